@@ -367,6 +367,11 @@ impl Db {
         self.live_entry(key).map(|entry| entry.expire_at())
     }
 
+    /// Like [`Db::expire_at`], but neither removes nor hides an expired key.
+    pub fn stored_expire_at(&self, key: &[u8]) -> Option<Option<i64>> {
+        self.tables.get(key).map(Entry::expire_at)
+    }
+
     /// Like [`Db::expire_at`], but updates the access clock. For commands that may change the TTL.
     pub fn expire_at_for_write(&mut self, key: &[u8]) -> Option<Option<i64>> {
         self.entry_for_read(key).map(|entry| entry.expire_at())

@@ -7,7 +7,9 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use almandine_tests::differential::{COMMANDS_PER_ROUND, Mode, Plan, access, forbidden, run};
+use almandine_tests::differential::{
+    COMMANDS_PER_ROUND, Mode, Plan, access, forbidden, run, scenario,
+};
 use almandine_tests::process::Server;
 
 const COMMANDS: usize = 200_000;
@@ -16,6 +18,8 @@ const DECISIONS: usize = 50_000;
 /// Number of requests sent by a user with restricted key access.
 const RESTRICTED_REQUESTS: usize = 100_000;
 
+/// Length of the random scenario.
+const SCENARIO_STEPS: usize = 3_000;
 /// Seeds that always run: regression seeds for rare differences, and a few low ones to keep runs comparable.
 const FIXED_SEEDS: &[u64] = &[1, 2, 3, 1_798_201_516];
 
@@ -113,4 +117,46 @@ fn replies_match_newer_peers() {
     for peer in Server::newer_peers() {
         compare_with(&peer);
     }
+}
+
+fn compare_scenario(steps: &str) {
+    if let Some(redis) = Server::newest_redis_if_installed() {
+        scenario::compare(steps, &redis).unwrap_or_else(|difference| panic!("{difference}"));
+    }
+}
+
+#[test]
+fn random_scenario_matches_redis() {
+    let seed = fresh_seed();
+    eprintln!("seed {seed}, {SCENARIO_STEPS} steps");
+    compare_scenario(&scenario::generate(seed, SCENARIO_STEPS));
+}
+
+/// Defines a test for each named file in `data/scenarios`.
+macro_rules! scenarios {
+    ($($name:ident,)*) => {
+        mod scenarios {$(
+            #[test]
+            fn $name() {
+                super::compare_scenario(include_str!(concat!("../data/scenarios/", stringify!($name), ".txt")));
+            }
+        )*}
+    };
+}
+
+scenarios! {
+    buffer_limits_apply_to_complete_requests_and_fast_readers,
+    busy_script_on_a_replica_delays_the_stream,
+    cluster_routes_scripts_by_their_flags,
+    maxmemory_clients_counts_watches_subscriptions_and_prefixes,
+    noloop_clients_are_notified_of_keys_that_leave_the_tracking_table,
+    replica_counts_as_good_at_once_and_not_as_a_client,
+    replica_reports_replicated_commands,
+    script_errors_are_counted_once,
+    stale_replica_refuses_queued_reads,
+    time_is_frozen_until_a_script_is_busy,
+    waitaof_fails_when_the_aof_is_disabled,
+    watch_ignores_keys_that_had_already_expired,
+    writable_replica_expires_only_its_own_keys,
+    write_pause_follows_script_flags,
 }

@@ -153,13 +153,12 @@ unsafe extern "C-unwind" fn pcall(state: State) -> c_int {
     }
 }
 
-/// Yields to the server to run a command, then pushes its reply. Returns false for an error reply. Passing `true` to
-/// `push_error` sets the error's `ignore_error_stats_update` field, as in Redis.
+/// Yields to the server to run a command, then pushes its reply. Returns false for an error reply.
 unsafe fn run_command(state: State) -> bool {
     // SAFETY: no reference to the exchange is held across the yield.
     unsafe {
         if let Err(reason) = build_request(state) {
-            push_error(state, reason.as_bytes(), true);
+            push_error(state, reason.as_bytes(), false);
             return false;
         }
         let exchange: *mut Exchange = Exchange::of(state);
@@ -173,7 +172,7 @@ unsafe fn run_command(state: State) -> bool {
             push_error(
                 state,
                 b"The command's reply cannot be converted to a Lua value",
-                true,
+                false,
             );
             return false;
         }

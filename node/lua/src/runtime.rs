@@ -17,6 +17,7 @@ use mlua_sys as ffi;
 use crate::library::cjson;
 use crate::library::guards::BYTECODE_MARKER;
 use crate::sandbox;
+use crate::vm::errors::ReplyErrors;
 use crate::vm::exchange::{
     Chunk, Dialect, Exchange, REPL_ALL, RegisteredFunction, Request, ServerInfo, Step, Task,
 };
@@ -204,6 +205,7 @@ impl LuaVm {
                 exchange.has_failed = true;
                 exchange.text.clear();
                 exchange.text.extend_from_slice(b"ERR not enough memory");
+                exchange.reply_errors = ReplyErrors::single(&exchange.text, false);
                 Step::Done
             }
         }
@@ -268,9 +270,16 @@ impl LuaVm {
         }
     }
 
+    /// Returns `None` if the finished script's reply contains no error. Otherwise returns the codes of its errors,
+    /// except those passed on from a command, which the server has already counted.
+    pub fn error_codes(&mut self) -> Option<impl Iterator<Item = &str>> {
+        self.exchange().reply_errors.codes()
+    }
+
     /// Frees the large buffers of a script that has ended. Its result is no longer available afterwards.
     pub fn release_buffers(&mut self) {
         let exchange = self.exchange();
+        exchange.reply_errors = ReplyErrors::default();
         for buffer in [
             &mut exchange.request.bytes,
             &mut exchange.reply,
@@ -395,6 +404,7 @@ unsafe fn run_task(state: State, exchange: *mut Exchange) {
     // SAFETY: no reference to the exchange is held while Lua runs.
     unsafe {
         (*exchange).has_failed = false;
+        (*exchange).reply_errors = ReplyErrors::default();
         ffi::lua_pushvalue(state, DISPATCHER);
         let status = ffi::lua_pcall(state, 0, 0, HANDLER);
         let heap = Heap::of(state);
@@ -405,6 +415,8 @@ unsafe fn run_task(state: State, exchange: *mut Exchange) {
             }
             (*exchange).has_failed = true;
             errors::describe(state, &mut *exchange);
+            let is_counted = errors::is_counted(state, -1);
+            (*exchange).reply_errors = ReplyErrors::single(&(*exchange).text, is_counted);
             ffi::lua_settop(state, DISPATCHER);
         }
         if (*exchange).is_killed {
@@ -457,7 +469,12 @@ unsafe fn run(state: State, exchange: *mut Exchange, handle: c_int, keys: usize)
         let exchange = &mut *exchange;
         exchange.result.clear();
         let mut reply = Reply::new(&mut exchange.result, exchange.client_version);
-        from_lua::write(state, &mut reply, exchange.script_version);
+        from_lua::write(
+            state,
+            &mut reply,
+            &mut exchange.reply_errors,
+            exchange.script_version,
+        );
     }
 }
 

@@ -17,6 +17,7 @@
 //!   shrink.rs       minimizes a failing command sequence
 //!   access.rs       compares ACL decisions for random users
 //!   forbidden.rs    checks that random commands cannot reach keys that ACLs deny
+//!   scenario/       several connections, expiry, replicas and limits, one step at a time
 //! ```
 //!
 //! Keyspace events and pub/sub messages are compared as well as replies. A run consists of rounds; each starts with
@@ -33,6 +34,7 @@ mod generate;
 mod grammar;
 mod mode;
 mod runner;
+pub mod scenario;
 mod shrink;
 mod side;
 mod state;

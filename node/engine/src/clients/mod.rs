@@ -79,12 +79,16 @@ pub struct Profile {
     pub resp: u8,
     /// Number of subscribed channels, patterns and shard channels.
     pub subscriptions: [usize; 3],
+    /// Bytes held by subscriptions.
+    pub subscription_memory: usize,
     /// Number of queued commands, or `None` outside MULTI.
     pub multi: Option<usize>,
     /// Bytes of queued commands.
     pub multi_memory: usize,
     /// Number of watched keys.
     pub watched: usize,
+    /// Bytes held by watched keys.
+    pub watch_memory: usize,
     /// Whether the client is in a blocking command.
     pub blocked: bool,
     /// Bytes held by the arguments of the blocking command.
@@ -113,6 +117,8 @@ pub struct Tracking {
     pub broadcast: bool,
     /// The redirect target has disconnected.
     pub is_redirect_broken: bool,
+    /// Bytes held by BCAST prefixes.
+    pub prefix_memory: usize,
 }
 
 /// The role of the remote end of a connection.
@@ -202,11 +208,17 @@ impl Client {
         Client { tls, ..self }
     }
 
-    /// Returns the bytes used by the connection: fixed overhead, I/O buffers, and queued or blocked commands.
+    /// Returns the bytes used by the connection: fixed overhead, I/O buffers, queued or blocked commands, watched keys,
+    /// subscriptions, tracking prefixes and names.
     pub fn memory(&self, profile: &Profile) -> u64 {
         let buffers = self.buffer_memory.load(Ordering::Relaxed);
         let requests = profile.multi_memory + profile.blocked_memory;
-        CONNECTION_MEMORY + buffers + requests as u64
+        let prefixes = profile
+            .tracking
+            .map_or(0, |tracking| tracking.prefix_memory);
+        let registered = profile.watch_memory + profile.subscription_memory + prefixes;
+        let names = profile.name.len() + profile.lib_name.len() + profile.lib_ver.len();
+        CONNECTION_MEMORY + buffers + (requests + registered + names) as u64
     }
 
     /// Records that another actor, on thread `worker`, now owns the connection. `mailbox` is `None` while it has no

@@ -166,6 +166,13 @@ impl Session {
         self.client.id
     }
 
+    /// Records the number of watched keys and the bytes that they take.
+    pub(crate) fn set_watched(&mut self, count: usize, memory: usize) {
+        self.watched = count;
+        let mut profile = self.client.profile();
+        (profile.watched, profile.watch_memory) = (count, memory);
+    }
+
     /// Returns whether the connection can move to another thread, which requires that the command thread holds no state
     /// for it.
     pub fn is_relocatable(&self) -> bool {

@@ -93,6 +93,13 @@ impl<'a> Call<'a> {
         self.dbs.clear_cached_hash(db);
     }
 
+    /// Reports the changes so far to WATCH and client tracking, instead of after the command or transaction.
+    pub(crate) fn signal_touched_keys(&mut self) {
+        self.changes.record_expired(self.dbs);
+        self.registries
+            .signal_touched_keys(self.changes, self.dbs, self.services.clients());
+    }
+
     /// Parses argument `i` as a database index.
     pub fn database(&self, i: usize) -> Result<usize, CommandError> {
         let index = i32::try_from(self.args.integer(i)?).map_err(|_| CommandError::NOT_INT32)?;

@@ -4,6 +4,7 @@ use almandine_catalog::{Acl, CommandError, Flags, Group, KeyFlags, KeySpec, Trai
 
 use super::{Call, Command, CommandResult, Run};
 use crate::clients::session::Transaction;
+use crate::registries::watch::KeyState;
 use crate::scripting::Compound;
 
 fn multi(call: &mut Call<'_>) -> CommandResult {
@@ -31,8 +32,13 @@ fn exec(call: &mut Call<'_>) -> CommandResult {
     if is_valid && call.session.transaction.is_none() {
         return Err(CommandError::new("ERR EXEC without MULTI"));
     }
-    expire_watched(call);
-    let is_dirty = unwatch_all(call);
+    // Admitting this command may have evicted a watched key.
+    call.signal_touched_keys();
+    let has_expired = call
+        .registries
+        .watches
+        .has_expired(call.session.id(), call.dbs, call.now_ms);
+    let is_dirty = unwatch_all(call) || has_expired;
     let transaction = call.session.transaction.take();
     let transaction = transaction.filter(|_| is_valid).ok_or(CommandError::new(
         "EXECABORT Transaction discarded because of: wrong number of arguments for 'exec' command",
@@ -77,15 +83,14 @@ fn watch(call: &mut Call<'_>) -> CommandResult {
     if call.session.transaction.is_some() {
         return Err(CommandError::new("ERR WATCH inside MULTI is not allowed"));
     }
+    // Keys that were evicted or expired while this command was admitted must not invalidate the new watches.
+    call.signal_touched_keys();
     for key in call.args.from(1) {
-        // This lookup deletes an already expired key now, so that its removal does not invalidate the watch later.
-        call.dbs[call.db].contains(key);
-        call.session.watched = call
-            .registries
-            .watches
-            .watch(call.session.id(), call.db, key);
+        let state = KeyState::of(&call.dbs[call.db], key, call.now_ms);
+        let watches = &mut call.registries.watches;
+        let (count, memory) = watches.watch(call.session.id(), call.db, key, state);
+        call.session.set_watched(count, memory);
     }
-    call.session.client.profile().watched = call.session.watched;
     // Modified keys are recorded only while this flag is set. It is computed once per batch of pipelined requests, so
     // set it now for the rest of the current batch.
     call.changes.watched = true;
@@ -99,25 +104,12 @@ fn unwatch(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-/// Lazily expires the client's watched keys, because expiry counts as a modification.
-fn expire_watched(call: &mut Call<'_>) {
-    for (db, key) in call.registries.watches.keys_of_client(call.session.id()) {
-        call.dbs[db].contains(&key);
-    }
-    call.changes.record_expired(call.dbs);
-    // Invalidate watches now. Other notifications are sent with the transaction's changes.
-    for (db, key) in &call.changes.touched {
-        call.registries.watches.touch(*db, key.clone());
-    }
-}
-
 /// Removes all of the client's watches. Returns whether a watched key was modified.
 pub(super) fn unwatch_all(call: &mut Call<'_>) -> bool {
     if call.session.watched == 0 {
         return false;
     }
-    call.session.watched = 0;
-    call.session.client.profile().watched = 0;
+    call.session.set_watched(0, 0);
     call.registries.watches.unwatch(call.session.id())
 }
 

@@ -34,6 +34,8 @@ pub struct Changes {
     pub total: u64,
     /// Keys whose watchers must fail.
     pub touched: Vec<(usize, Vec<u8>)>,
+    /// The indexes in `touched` that are due to expiry or eviction, which no client has requested.
+    pub unrequested: Vec<usize>,
     /// In chronological order.
     pub notifications: Vec<Notification>,
     /// Index of the current command's first notification.
@@ -103,6 +105,13 @@ impl Changes {
     pub fn touch(&mut self, db: usize, key: &[u8]) {
         if self.watched {
             self.touched.push((db, key.to_vec()));
+        }
+    }
+
+    fn touch_unrequested(&mut self, db: usize, key: &[u8]) {
+        if self.watched {
+            self.unrequested.push(self.touched.len());
+            self.touch(db, key);
         }
     }
 
@@ -280,7 +289,7 @@ impl Changes {
     /// Records that a key was expired or evicted.
     pub fn removed(&mut self, db: usize, key: &[u8], class: Class, event: &'static str) {
         self.total += 1;
-        self.touch(db, key);
+        self.touch_unrequested(db, key);
         self.notify(db, key, class, event);
         if let Some(writes) = &mut self.writes {
             writes.append(db, [b"DEL".as_slice(), key].into_iter());
@@ -305,7 +314,7 @@ impl Changes {
         let (key, count) = (expired.key.as_slice(), expired.fields.len() as u64);
         self.expired_fields += count;
         self.total += count;
-        self.touch(db, key);
+        self.touch_unrequested(db, key);
         let (class, event, command) = match expired.kind {
             Kind::Set => (Class::SET, "sexpired", b"SREM"),
             _ => (Class::HASH, "hexpired", b"HDEL"),

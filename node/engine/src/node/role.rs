@@ -75,6 +75,7 @@ impl RoleChange<'_> {
         if !self.node.replication.promote() {
             return;
         }
+        self.registries.local_ttls.clear();
         let (journal, id) = (&self.node.journal, Id::new(self.rng.bits()));
         let was_emptied = self.node.replication.set_flushed_for_resync(false);
         match was_emptied && self.node.cluster.is_some() {

@@ -7,6 +7,7 @@ use almandine_catalog::channels::Kind;
 use almandine_protocol::{Reply, Version};
 use almandine_storage::glob::Glob;
 
+use super::ENTRY_MEMORY;
 use crate::acl::User;
 use crate::clients::{Client, Payload};
 
@@ -33,6 +34,7 @@ struct Listeners {
 
 #[derive(Debug)]
 struct Subscriber {
+    client: Arc<Client>,
     channels: Names,
     patterns: Names,
     shard_channels: Names,
@@ -56,12 +58,16 @@ impl Subscriptions {
             .subscribers
             .entry(client.id)
             .or_insert_with(|| Subscriber {
+                client: client.clone(),
                 channels: Names::new(),
                 patterns: Names::new(),
                 shard_channels: Names::new(),
             });
         let names = subscriber.names_mut(kind);
         let is_new = names.insert(name.clone(), user.clone()).is_none();
+        if is_new {
+            client.profile().subscription_memory += subscription_memory(kind, &name);
+        }
         let listeners = self.listeners_mut(kind).entry(name);
         let listeners = listeners.or_insert_with_key(|name| Listeners {
             clients: Recipients::new(),
@@ -81,6 +87,7 @@ impl Subscriptions {
         if subscriber.names_mut(kind).remove(name).is_none() {
             return false;
         }
+        subscriber.client.profile().subscription_memory -= subscription_memory(kind, name);
         if subscriber.is_idle() {
             self.subscribers.remove(&client);
         }
@@ -294,4 +301,10 @@ impl Subscriber {
     fn is_idle(&self) -> bool {
         self.channels.is_empty() && self.patterns.is_empty() && self.shard_channels.is_empty()
     }
+}
+
+/// Estimates the bytes of one subscription. A pattern is also stored in compiled form.
+fn subscription_memory(kind: Kind, name: &[u8]) -> usize {
+    let copies = if kind == Kind::Pattern { 2 } else { 1 };
+    ENTRY_MEMORY + copies * name.len()
 }

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use almandine_protocol::{Reply, Version};
 
-use super::Outgoing;
+use super::{ENTRY_MEMORY, Outgoing};
 use crate::acl::Accounts;
 use crate::clients::{Client, Clients};
 
@@ -103,13 +103,13 @@ impl Tracking {
         tracker.no_loop = options.no_loop;
         tracker.broadcast = options.broadcast;
         tracker.is_redirect_broken = false;
-        tracker.update_profile();
         let all = options.broadcast && options.prefixes.is_empty();
         for prefix in options.prefixes.into_iter().chain(all.then(Vec::new)) {
             tracker.prefixes.insert(prefix.clone());
             let broadcast = self.prefixes.entry(prefix).or_default();
             broadcast.listeners.insert(client.id);
         }
+        tracker.update_profile();
     }
 
     /// Disables tracking for `client`.
@@ -143,19 +143,30 @@ impl Tracking {
         self.items += usize::from(is_new);
     }
 
-    /// Invalidates a key that was modified or deleted.
-    pub fn changed(&mut self, key: &[u8], clients: &Clients, outgoing: &mut Outgoing) {
-        let writer = outgoing.current_client();
+    /// Invalidates a key that was modified or deleted. `writer` is the client that requested the change, if any.
+    pub fn changed(
+        &mut self,
+        key: &[u8],
+        writer: Option<u64>,
+        clients: &Clients,
+        outgoing: &mut Outgoing,
+    ) {
         for (prefix, broadcast) in &mut self.prefixes {
             if key.starts_with(prefix) {
                 broadcast.keys.insert(key.to_vec(), writer);
                 self.has_pending_broadcasts = true;
             }
         }
-        self.invalidate(key, clients, outgoing);
+        self.invalidate(key, writer, clients, outgoing);
     }
 
-    fn invalidate(&mut self, key: &[u8], clients: &Clients, outgoing: &mut Outgoing) {
+    fn invalidate(
+        &mut self,
+        key: &[u8],
+        writer: Option<u64>,
+        clients: &Clients,
+        outgoing: &mut Outgoing,
+    ) {
         let Some(readers) = self.readers.remove(key) else {
             return;
         };
@@ -163,7 +174,7 @@ impl Tracking {
         for reader in readers {
             if let Some(tracker) = self.trackers.get_mut(&reader)
                 && !tracker.broadcast
-                && !(tracker.no_loop && outgoing.current_client() == Some(reader))
+                && !(tracker.no_loop && writer == Some(reader))
             {
                 tracker.send_invalidation(&[key], clients, outgoing);
             }
@@ -188,7 +199,7 @@ impl Tracking {
                 return;
             };
             let key = key.clone();
-            self.invalidate(&key, clients, outgoing);
+            self.invalidate(&key, None, clients, outgoing);
             self.last_evicted = key;
         }
     }
@@ -265,8 +276,9 @@ impl Tracker {
 
     /// Marks the redirect as broken and notifies the client if it uses RESP3.
     fn redirect_broken(&mut self, target: u64, outgoing: &mut Outgoing) {
-        self.is_redirect_broken = true;
-        self.update_profile();
+        if !mem::replace(&mut self.is_redirect_broken, true) {
+            self.update_profile();
+        }
         let version = self.client.profile().version();
         if version == Version::Resp3 {
             let mut bytes = Vec::new();
@@ -284,6 +296,11 @@ impl Tracker {
             redirect: self.redirect.unwrap_or(0),
             broadcast: self.broadcast,
             is_redirect_broken: self.is_redirect_broken,
+            prefix_memory: self
+                .prefixes
+                .iter()
+                .map(|prefix| ENTRY_MEMORY + 2 * prefix.len())
+                .sum(),
         });
     }
 }

@@ -183,6 +183,7 @@ impl Replication {
     pub fn remove(&self, id: u64) {
         let mut replicas = lock(&self.replicas);
         replicas.remove(&id);
+        self.good_replicas.store(0, Ordering::Release);
         self.count.store(replicas.len(), Ordering::Release);
         *lock(&self.last_disconnect) = Some(Instant::now());
     }
@@ -231,7 +232,7 @@ impl Replication {
         good_replicas
     }
 
-    /// Returns the last result of [`Replication::count_good`].
+    /// Returns the last result of [`Replication::count_good`], or 0 if a replica has disconnected since.
     #[inline]
     pub fn good_replicas(&self) -> usize {
         self.good_replicas.load(Ordering::Acquire)

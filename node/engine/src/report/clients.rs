@@ -4,10 +4,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::Source;
 use super::fields::Fields;
-use crate::clients::Client;
+use crate::clients::{Client, Peer};
 
 #[derive(Debug, Clone, Default)]
 pub struct Clients {
+    /// Connections other than those of replicas.
     pub connected: u64,
     /// `maxclients`.
     pub limit: u64,
@@ -41,7 +42,10 @@ impl Clients {
         };
         let (watching, watched) = registries.watches.counts();
         Clients {
-            connected: all.len() as u64,
+            connected: all
+                .iter()
+                .filter(|client| client.profile().peer != Peer::Replica)
+                .count() as u64,
             limit: source.shared.params.maxclients as u64,
             longest_input: longest(|client| &client.query_buffer),
             longest_output: longest(|client| &client.output_buffer),

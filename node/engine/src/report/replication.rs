@@ -129,7 +129,8 @@ impl Replication {
             now_ms,
             upstream: replication.upstream().clone(),
             replicas: replicas.collect(),
-            good_replicas: needs_replicas.then(|| replication.good_replicas() as u64),
+            good_replicas: needs_replicas
+                .then(|| replication.count_good(params.min_replicas_max_lag, now_ms) as u64),
             shard: shard.map(|shard| AckStatus {
                 mode: shard.ack_mode.name(),
                 in_sync: cluster_view.map_or(0, |view| view.in_sync.len() as u64),

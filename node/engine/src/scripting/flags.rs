@@ -1,7 +1,7 @@
 //! Shebang lines, such as `#!lua name=library flags=no-writes,allow-stale`.
 
-use almandine_catalog::CommandError;
 use almandine_catalog::params::conf;
+use almandine_catalog::{CommandError, Flags};
 
 bitflags::bitflags! {
     /// Flags declared by a script or function.
@@ -36,6 +36,25 @@ impl ScriptFlags {
     pub fn named(name: &[u8]) -> Option<ScriptFlags> {
         let found = NAMES.iter().find(|(known, _)| *known == name);
         found.map(|(_, flag)| *flag)
+    }
+
+    /// Adjusts the flags of the command that runs the script.
+    pub fn apply_to(self, mut flags: Flags) -> Flags {
+        if !self.contains(Self::UNDECLARED) {
+            flags.remove(Flags::MAY_REPLICATE);
+            flags.set(Flags::WRITE, !self.contains(Self::NO_WRITES));
+            flags.set(
+                Flags::DENYOOM,
+                !self.intersects(Self::NO_WRITES | Self::ALLOW_OOM),
+            );
+            flags.set(Flags::STALE, self.contains(Self::ALLOW_STALE));
+        }
+        flags
+    }
+
+    /// Whether all keys of the script must be in one slot, in cluster mode.
+    pub fn needs_single_slot(self) -> bool {
+        !self.intersects(Self::UNDECLARED | Self::ALLOW_CROSS_SLOT)
     }
 }
 

@@ -13,10 +13,11 @@ pub mod functions;
 pub mod scripts;
 mod vm;
 
-use std::time::Instant;
+use std::time::{Instant, SystemTime};
 
 use almandine_catalog::CommandError;
 use almandine_catalog::params::RedisVersion;
+use almandine_cluster::slot::Slot;
 use almandine_lua::{Chunk, Dialect, Invocation};
 use almandine_protocol::Version;
 
@@ -31,6 +32,8 @@ pub struct Scripting {
     pub functions: Functions,
     /// The busy script, if any.
     pub running: Option<BusyScript>,
+    /// The reply to TIME within the running transaction or script, once it has been called.
+    pub frozen_time: Option<SystemTime>,
 }
 
 /// A sequence of commands that runs atomically.
@@ -55,6 +58,8 @@ pub struct Script {
     pub name: Vec<u8>,
     /// Number of arguments that are keys.
     pub keys: usize,
+    /// In cluster mode, the slot of the declared keys, or else of the first key that the script has accessed.
+    pub slot: Option<Slot>,
     /// The declared flags.
     pub flags: ScriptFlags,
     /// Whether one of the `_RO` commands runs it.
@@ -95,6 +100,7 @@ impl Scripting {
             scripts: Scripts::new(version),
             functions: Functions::new(version),
             running: None,
+            frozen_time: None,
         }
     }
 

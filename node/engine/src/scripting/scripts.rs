@@ -138,6 +138,10 @@ impl Scripts {
         Some(&script.source)
     }
 
+    pub fn flags(&self, digest: &Digest) -> Option<ScriptFlags> {
+        Some(self.scripts.get(digest)?.flags)
+    }
+
     pub fn contains(&self, digest: &Digest) -> bool {
         self.scripts.contains_key(digest)
     }

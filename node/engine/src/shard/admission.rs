@@ -19,8 +19,8 @@ use super::{Phase, Shard};
 use crate::acl::{Access, Context};
 use crate::clients::session::Session;
 
+use crate::commands::Command;
 use crate::commands::server::guard_debug;
-use crate::commands::{Command, table};
 use crate::replication::Upstream;
 use crate::scripting::busy_text;
 
@@ -64,27 +64,28 @@ impl Shard {
             self.check_memory(command, args, session)?;
         }
         if let Some(reason) = self.node.write_error()
-            && (writes(command, session) || command.traits.contains(Traits::HEALTH_CHECK))
+            && (self.has_any_flag(command, args, session, Flags::WRITE)
+                || command.traits.contains(Traits::HEALTH_CHECK))
         {
             return Err(CommandError::text(reason));
         }
         if self.role.limits_writes() {
-            self.redirect(command, session)?;
-            self.check_writable(command, session)
+            self.redirect(command, args, session)?;
+            self.check_writable(command, args, session)
                 .inspect_err(|_| self.close_if_demoted(session))?;
         }
         if session.is_subscriber() && !command.traits.contains(Traits::FOR_SUBSCRIBERS) {
             return Err(index::not_for_subscribers(command.name));
         }
         if self.role.is_link_down() {
-            self.check_stale_data(command)?;
+            self.check_stale_data(command, args, session)?;
         }
         if let Some(running) = &self.scripting.running
             && !flags.contains(Flags::ALLOW_BUSY)
         {
             return Err(CommandError::new(busy_text(running.dialect)));
         }
-        if self.phase != Phase::Serving && !flags.contains(Flags::LOADING) {
+        if self.phase != Phase::Serving && self.lacks_flag(command, args, session, Flags::LOADING) {
             return Err(CommandError::LOADING);
         }
         // A barrier is a reason why the node cannot serve linearizable reads at the moment.
@@ -97,14 +98,19 @@ impl Shard {
     /// Redirects a client with CLIENT CAPA redirect from a replica to its primary, as Valkey does. After READONLY, only
     /// writes are redirected.
     #[cold]
-    fn redirect(&self, command: &'static Command, session: &Session) -> Result<(), CommandError> {
+    fn redirect(
+        &self,
+        command: &'static Command,
+        args: Args<'_>,
+        session: &Session,
+    ) -> Result<(), CommandError> {
         let redirected_flags = match session.is_readonly {
             true => Flags::WRITE,
             false => Flags::WRITE.union(Flags::READONLY),
         };
         if !session.follows_redirects
             || !self.role.is_replica()
-            || !has_any_flag(command, session, redirected_flags)
+            || !self.has_any_flag(command, args, session, redirected_flags)
         {
             return Ok(());
         }
@@ -142,12 +148,14 @@ impl Shard {
     pub(super) fn check_writable(
         &mut self,
         command: &'static Command,
+        args: Args<'_>,
         session: &Session,
     ) -> Result<(), CommandError> {
-        let writes = writes(command, session);
+        let writes = self.has_any_flag(command, args, session, Flags::WRITE);
         if self.role.is_replica() {
             // On a writable replica, a write deletes an expired key first.
-            self.dbs.set_keeps_expired(!writes);
+            self.dbs
+                .set_keeps_expired(!writes || self.params.replica_read_only);
         }
         if !writes {
             return Ok(());
@@ -166,8 +174,15 @@ impl Shard {
 
     /// Enforces `replica-serve-stale-data no` while the link to the primary is down.
     #[cold]
-    pub(super) fn check_stale_data(&self, command: &'static Command) -> Result<(), CommandError> {
-        if self.params.replica_serve_stale_data || command.flags.contains(Flags::STALE) {
+    pub(super) fn check_stale_data(
+        &self,
+        command: &'static Command,
+        args: Args<'_>,
+        session: &Session,
+    ) -> Result<(), CommandError> {
+        if self.params.replica_serve_stale_data
+            || !self.lacks_flag(command, args, session, Flags::STALE)
+        {
             return Ok(());
         }
         Err(CommandError::new(
@@ -183,7 +198,7 @@ impl Shard {
         session: &Session,
     ) -> Result<(), CommandError> {
         self.eviction.delays_request = false;
-        if !has_any_flag(command, session, Flags::DENYOOM) {
+        if !self.has_any_flag(command, args, session, Flags::DENYOOM) {
             self.check_maxmemory();
             return Ok(());
         }
@@ -195,24 +210,4 @@ impl Shard {
             _ => Ok(()),
         }
     }
-}
-
-pub(super) fn may_write(command: &Command, session: &Session) -> bool {
-    has_any_flag(command, session, Flags::WRITE.union(Flags::MAY_REPLICATE))
-}
-
-fn writes(command: &Command, session: &Session) -> bool {
-    has_any_flag(command, session, Flags::WRITE)
-}
-
-/// Whether the command, or for EXEC any queued command, has one of these flags.
-pub(super) fn has_any_flag(command: &Command, session: &Session, flags: Flags) -> bool {
-    command.flags.intersects(flags)
-        || (command.runs_transaction()
-            && session.transaction.as_ref().is_some_and(|transaction| {
-                let queued = &transaction.queued;
-                queued
-                    .iter()
-                    .any(|queued| table::entry(queued.id).flags.intersects(flags))
-            }))
 }

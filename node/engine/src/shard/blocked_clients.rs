@@ -14,6 +14,7 @@ use crate::acl::Context;
 use crate::clients::session::{ReplyMode, Session};
 use crate::commands::{Services, table};
 use crate::registries::blocking::{BlockedCommand, Waiter};
+use crate::registries::wait::Acknowledgements;
 
 impl Shard {
     pub(super) fn block(&mut self, blocked: BlockedCommand, session: &Session) {
@@ -58,7 +59,7 @@ impl Shard {
         }
     }
 
-    /// Replies to the clients whose acknowledgements have arrived.
+    /// Replies to the clients whose acknowledgements have arrived, or never can because the AOF is disabled.
     pub fn serve_acknowledged(&mut self) {
         for client in self.registries.blocked.ack_waiters() {
             let wait = self
@@ -67,7 +68,10 @@ impl Shard {
                 .get(client)
                 .map(|waiter| &waiter.command.wait);
             let wanted = wait.and_then(|wait| wait.acknowledgements);
-            if wanted.is_some_and(|wanted| wanted.is_satisfied(Services::new(&self.node))) {
+            if !self.params.appendonly && wanted.is_some_and(|wanted| wanted.on_disk == Some(true))
+            {
+                self.fail_blocked(client, &Acknowledgements::AOF_DISABLED);
+            } else if wanted.is_some_and(|wanted| wanted.is_satisfied(Services::new(&self.node))) {
                 self.finish_wait(client);
             }
         }

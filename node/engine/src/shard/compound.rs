@@ -30,6 +30,8 @@ use crate::stats::ExecutedCommand;
 
 /// Commands that a script calls between clock reads.
 const CALLS_PER_CLOCK_CHECK: u32 = 64;
+/// The reply to a script that [`Shard::abort_script`] has killed.
+const ABORTED: &[u8] = b"ERR Script aborted because the node's role or replicated data is changing";
 
 /// A transaction or script in progress.
 struct Execution {
@@ -50,6 +52,8 @@ struct ScriptRun {
     /// Whether `maxmemory` was exceeded at the start and nothing could be evicted.
     lacks_memory: bool,
     has_written: bool,
+    /// Whether the node itself has killed the script.
+    is_aborted: bool,
     /// The client's database and RESP version, restored when the script finishes.
     saved_session: (usize, Version),
 }
@@ -136,6 +140,8 @@ impl Shard {
         out: &mut Vec<u8>,
         deadline: Option<Instant>,
     ) -> bool {
+        // As in Redis, TIME advances again once a script is busy, so a script that waits for it still finishes.
+        self.scripting.frozen_time = None;
         loop {
             if let Some(run) = &mut execution.script {
                 if !self.advance_script(run, session, out, deadline) {
@@ -230,6 +236,7 @@ impl Shard {
             reply_start: out.len(),
             lacks_memory,
             has_written: false,
+            is_aborted: false,
             saved_session: (session.db, session.version),
             script,
         })
@@ -269,15 +276,11 @@ impl Shard {
             (session.db, session.version) = run.saved_session;
             match run.vm.result() {
                 Ok(reply) => out.extend_from_slice(reply),
-                Err(reason) => {
-                    let code = reason
-                        .split(|byte| *byte == b' ')
-                        .next()
-                        .unwrap_or_default();
-                    let code = std::str::from_utf8(code).unwrap_or("ERR");
-                    self.stats.failed(run.script.command, code);
-                    Reply::new(out, session.version).error(reason);
-                }
+                Err(_) if run.is_aborted => Reply::new(out, session.version).error(ABORTED),
+                Err(reason) => Reply::new(out, session.version).error(reason),
+            }
+            if let Some(codes) = run.vm.error_codes() {
+                self.stats.failed_with(run.script.command, codes);
             }
         }
         is_finished
@@ -348,12 +351,14 @@ impl Shard {
         }
     }
 
-    /// Kills the suspended script, even if it has written. Called when the node's role changes.
+    /// Kills the suspended script, even if it has written. Called when the node's role changes, and before a replica
+    /// applies changes that cannot wait.
     pub fn abort_script(&mut self) {
         if let Some(mut suspended) = self.suspended.take() {
-            warn!("Killing the running script because the node's role is changing");
+            warn!("Killing the running script because the role or replicated data is changing");
             if let Some(run) = &mut suspended.execution.script {
                 run.vm.kill();
+                run.is_aborted = true;
                 if run.has_written {
                     // The new primary may still be reading this node's stream, and must not get half a script.
                     self.node

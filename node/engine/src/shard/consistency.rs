@@ -12,7 +12,6 @@
 use almandine_catalog::{Args, CommandError, Flags, Traits};
 use almandine_cluster::view::{Down, Redirection};
 
-use super::admission::has_any_flag;
 use super::{Journalled, Shard};
 use crate::clients::session::Session;
 use crate::cluster::ClusterView;
@@ -198,8 +197,11 @@ impl Shard {
         if !request_accesses_data(command, args, session) {
             return Ok(());
         }
-        let writes = has_any_flag(command, session, Flags::WRITE);
-        let may_write = writes || has_any_flag(command, session, Flags::MAY_REPLICATE);
+        let writes = self.has_any_flag(command, args, session, Flags::WRITE);
+        // PFCOUNT may replicate its cached result, but is a read to its client.
+        let may_write = writes
+            || (!command.flags.contains(Flags::READONLY)
+                && self.has_any_flag(command, args, session, Flags::MAY_REPLICATE));
         match barrier {
             ReadBarrier::NoLease if !writes && self.params.cluster_allow_reads_when_down => Ok(()),
             ReadBarrier::NoLease if self.cluster.is_cluster() => {

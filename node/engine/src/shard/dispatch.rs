@@ -11,8 +11,6 @@ use almandine_catalog::{Args, CommandError, CommandId, Flags, OwnedRequest, Trai
 use almandine_cluster::frame::Publish;
 use almandine_protocol::{Reply, peek_argument};
 
-use super::admission::has_any_flag;
-use super::admission::may_write;
 use super::consistency::waits_for_writes;
 use super::executor::{execute_monitored, finish_compound};
 use super::prefetch::likely_key;
@@ -27,6 +25,8 @@ use crate::scripting::Compound;
 
 /// A batch pauses to send its replies once they exceed this size.
 const REPLY_FLUSH_BYTES: usize = 1 << 20;
+/// Flags of the requests that wait while writes are paused.
+const MAY_WRITE: Flags = Flags::WRITE.union(Flags::MAY_REPLICATE);
 
 impl Shard {
     /// Prefetches the first key in each of several clients' read buffers, assuming database 0. A wrong guess only
@@ -273,8 +273,7 @@ impl Shard {
         }
         session.transaction = None;
         if session.watched > 0 {
-            session.watched = 0;
-            session.client.profile().watched = 0;
+            session.set_watched(0, 0);
             self.registries.watches.unwatch(session.id());
         }
         if error.is_redirection() {
@@ -288,25 +287,36 @@ impl Shard {
     fn is_paused(&mut self, command: &Command, args: Args<'_>, session: &Session) -> bool {
         let pause = &self.node.pause;
         pause.blocks(self.now_ms, || {
-            may_write(command, session) || settings::changes_library(command, args)
+            self.has_any_flag(command, args, session, MAY_WRITE)
+                || settings::changes_library(command, args)
         }) || std::mem::take(&mut self.eviction.delays_request)
             || (self.slot_transfers.is_running()
                 && self.waits_for_migration(command, args, session))
             || (self.may_have_busy_keys() && self.must_wait_for_keys(command, args, session))
-            || (self.cluster.is_cluster() && self.waits_for_pubsub_queues(command, session))
+            || (self.cluster.is_cluster() && self.waits_for_pubsub_queues(command, args, session))
     }
 
     /// Whether a request must wait because it could publish and the pub/sub queues to other nodes are full. Scripts
     /// wait only if their client has published before.
     #[inline]
-    fn waits_for_pubsub_queues(&self, command: &Command, session: &Session) -> bool {
+    fn waits_for_pubsub_queues(
+        &self,
+        command: &Command,
+        args: Args<'_>,
+        session: &Session,
+    ) -> bool {
         (session.has_published || command.flags.contains(Flags::PUBSUB))
             && self
                 .node
                 .cluster
                 .as_ref()
                 .is_some_and(|cluster| cluster.relay.is_full())
-            && has_any_flag(command, session, Flags::MAY_REPLICATE)
+            && self.has_any_flag(
+                command,
+                args,
+                session,
+                Flags::MAY_REPLICATE | Flags::SCRIPT_RUNNER,
+            )
     }
 
     /// Runs a command on the slow path, where it is timed individually. Returns whether the client is now blocked.
@@ -373,14 +383,8 @@ impl Shard {
 
     /// Delivers the events collected in [`super::Changes`] to WATCH, client tracking and keyspace notifications.
     pub(super) fn notify_changes(&mut self) {
-        for (db, key) in self.changes.touched.drain(..) {
-            self.registries.tracking.changed(
-                &key,
-                &self.node.clients,
-                &mut self.registries.outgoing,
-            );
-            self.registries.watches.touch(db, key);
-        }
+        self.registries
+            .signal_touched_keys(&mut self.changes, &self.dbs, &self.node.clients);
         for notification in self.changes.take_notifications() {
             let (pubsub, outgoing) = (
                 self.registries.pubsub.borrow(),

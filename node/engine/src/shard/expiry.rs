@@ -85,7 +85,11 @@ impl Shard {
         let pause = started.saturating_duration_since(paused_at.unwrap_or(started));
         let deadline = started + (pause / 3).clamp(SLICE_MIN, SLICE_MAX);
         while self.is_expiring() {
-            if !self.expiry.step(&mut self.dbs, &mut self.stats) {
+            let has_more = match self.role.is_replica() {
+                true => self.expire_local_key(),
+                false => self.expiry.step(&mut self.dbs, &mut self.stats),
+            };
+            if !has_more {
                 self.expiry.next_db(self.dbs.count());
             } else if self.stats.now() > deadline {
                 break;
@@ -102,12 +106,25 @@ impl Shard {
             .record(latency::EXPIRE_CYCLE, took, self.now_ms);
     }
 
-    /// Whether active expiry may run. A replica waits for its primary to delete expired keys.
+    /// Removes one expired key that a client has written on this replica. Returns false if the database has none.
+    fn expire_local_key(&mut self) -> bool {
+        let db = self.expiry.db;
+        let Some(key) = self.registries.local_ttls.pop_expired(db, self.now_ms) else {
+            return false;
+        };
+        self.dbs.set_keeps_expired(false);
+        // The lookup removes the key.
+        self.dbs[db].contains(&key);
+        self.dbs.set_keeps_expired(true);
+        true
+    }
+
+    /// Whether active expiry may run. A replica waits for its primary to delete the keys that came from there.
     fn may_expire(&self) -> bool {
         self.is_serving()
             && !self.has_suspended_script()
             && !self.consistency.suspends_expiry()
-            && !self.role.is_replica()
+            && (!self.role.is_replica() || !self.registries.local_ttls.is_empty())
             && self.node.debug_flags.allows_active_expiry()
             && !self.node.pause.suspends_expiry(self.now_ms)
     }

@@ -7,6 +7,7 @@ use almandine_protocol::Reply;
 
 use super::Shard;
 use crate::clients::session::Session;
+use crate::registries::watch::KeyState;
 
 /// Distinguishes a migration's ID (its `ticket`) from client IDs, which count from 1, in the WATCH table.
 const MIGRATION_WATCHER_BIT: u64 = 1 << 63;
@@ -26,9 +27,12 @@ impl Shard {
     pub(super) fn watch_migration(&mut self) {
         if let Some((ticket, migration)) = self.registries.migrations.latest() {
             for key in &migration.keys {
-                self.registries
-                    .watches
-                    .watch(MIGRATION_WATCHER_BIT | ticket, migration.db, key);
+                self.registries.watches.watch(
+                    MIGRATION_WATCHER_BIT | ticket,
+                    migration.db,
+                    key,
+                    KeyState::Live,
+                );
             }
             self.changes.watched = true;
         }

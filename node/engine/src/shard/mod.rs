@@ -14,6 +14,7 @@
 //! | | `compound` | transactions and scripts |
 //! | | `partition` | distributing slots over several command threads |
 //! | checks | `admission` | all checks before a command runs |
+//! | | `request_flags` | the flags of a script or a transaction |
 //! | | `authorizer` | ACL checks |
 //! | | `routing` | cluster redirects, the lease, and lost slots |
 //! | | `consistency` | linearizable reads on a durable primary |
@@ -64,6 +65,7 @@ mod prefetch;
 mod replay;
 pub mod replica_stream;
 mod report;
+mod request_flags;
 mod requests;
 mod role;
 pub mod role_notice;
@@ -213,12 +215,13 @@ impl Shard {
         }
         // Must follow the parameter update, which selects LRU or LFU tracking.
         self.set_now(now.ms);
-        let is_watched =
-            !self.registries.watches.is_empty() || !self.registries.tracking.is_empty();
+        self.role = RoleState::read(&self.node.replication, &self.params, now.ms);
+        self.registries.local_ttls.is_recording =
+            self.role.is_replica() && !self.params.replica_read_only;
+        let is_watched = self.registries.needs_touched_keys();
         let classes = self.params.notify_keyspace_events;
         self.changes.start_batch(classes, is_watched);
         self.dbs.set_tracks_created(classes.contains(Class::NEW));
-        self.role = RoleState::read(&self.node.replication, &self.params);
         let is_expiry_paused = self.node.pause.suspends_expiry(self.now_ms);
         self.dbs
             .set_keeps_expired(self.role.is_replica() || is_expiry_paused);

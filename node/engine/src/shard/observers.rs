@@ -8,6 +8,7 @@ use almandine_protocol::quoting;
 use almandine_catalog::{Flags, Traits, keys};
 
 use crate::commands::Call;
+use crate::replication::Upstream;
 use crate::stats::commandlog;
 
 /// The origin of a command.
@@ -15,6 +16,8 @@ use crate::stats::commandlog;
 pub(super) enum Source {
     Client,
     Script,
+    /// The replication stream.
+    Primary,
 }
 
 /// Sends an executed command to MONITOR clients. Skips administrative commands and redacts passwords.
@@ -37,6 +40,16 @@ pub(super) fn feed_monitors(call: &mut Call<'_>, source: Source) {
     let _ = match source {
         Source::Client => write!(head, "+{seconds}.{micros:06} [{db} {prefix}{peer}]"),
         Source::Script => write!(head, "+{seconds}.{micros:06} [{db} lua]"),
+        Source::Primary => {
+            let upstream = call.services.replication().upstream();
+            let (host, port) = upstream.as_ref().map_or((Upstream::UNKNOWN, 0), |primary| {
+                (&primary.host, primary.port)
+            });
+            match host.contains(':') {
+                true => write!(head, "+{seconds}.{micros:06} [{db} [{host}]:{port}]"),
+                false => write!(head, "+{seconds}.{micros:06} [{db} {host}:{port}]"),
+            }
+        }
     };
     let mut line = head.into_bytes();
     for word in commandlog::without_secrets(call.command, call.args) {
@@ -61,6 +74,8 @@ pub(super) fn feed_monitors(call: &mut Call<'_>, source: Source) {
 pub(super) fn track_reads(call: &mut Call<'_>) {
     let (client, command) = (call.session.id(), call.command);
     if command.flags.contains(Flags::READONLY) && call.session.tracking.tracks_reads() {
+        // A change that precedes this read must not end the tracking that it starts.
+        call.signal_touched_keys();
         let (args, tracking) = (call.args, &mut call.registries.tracking);
         // If the keys cannot be extracted, the handler has rejected the request.
         let _ = keys::for_each(command, args, |key| {

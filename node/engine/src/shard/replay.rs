@@ -8,12 +8,12 @@
 use std::fmt;
 use std::sync::atomic::Ordering;
 
-use almandine_catalog::{Args, CommandError, index};
+use almandine_catalog::{Args, CommandError, CommandId, index};
 
 use super::Shard;
 use super::executor::execute;
 use crate::clients::session::Session;
-use crate::commands::{Command, table};
+use crate::commands::table;
 
 /// A command that succeeded elsewhere but fails on this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,7 +61,19 @@ impl Shard {
         session: &mut Session,
         out: &mut Vec<u8>,
     ) -> Result<(), ReplayError> {
-        let command = resolve(args).map_err(|error| self.replay_error(args, error.text_bytes()))?;
+        let id = self.check_replayable(args)?;
+        self.replay_checked(id, args, session, out)
+    }
+
+    /// Like [`Shard::replay`], for a request that has passed [`Shard::check_replayable`].
+    pub(super) fn replay_checked(
+        &mut self,
+        id: CommandId,
+        args: Args<'_>,
+        session: &mut Session,
+        out: &mut Vec<u8>,
+    ) -> Result<(), ReplayError> {
+        let command = table::entry(id);
         let db = session.db;
         out.clear();
         let mut succeeded = execute(&mut self.call(command, args, session, out));
@@ -88,9 +100,8 @@ impl Shard {
     ///
     /// # Errors
     /// Fails if the command is unknown or has the wrong arity.
-    pub(super) fn check_replayable(&self, args: Args<'_>) -> Result<(), ReplayError> {
-        let resolved = resolve(args).map(drop);
-        resolved.map_err(|error| self.replay_error(args, error.text_bytes()))
+    pub(super) fn check_replayable(&self, args: Args<'_>) -> Result<CommandId, ReplayError> {
+        resolve(args).map_err(|error| self.replay_error(args, error.text_bytes()))
     }
 
     fn replay_error(&self, args: Args<'_>, reason: &[u8]) -> ReplayError {
@@ -101,8 +112,8 @@ impl Shard {
 }
 
 /// Looks up the command and checks its arity.
-fn resolve(args: Args<'_>) -> Result<&'static Command, CommandError> {
-    let command = table::entry(table::index().resolve_with_original_names(args)?);
-    index::check_arity(command, args.len())?;
-    Ok(command)
+fn resolve(args: Args<'_>) -> Result<CommandId, CommandError> {
+    let id = table::index().resolve_with_original_names(args)?;
+    index::check_arity(table::entry(id), args.len())?;
+    Ok(id)
 }

@@ -9,16 +9,19 @@
 
 use std::mem;
 
-use almandine_catalog::{Args, OwnedRequest};
+use almandine_catalog::{Args, CommandId, OwnedRequest};
 use almandine_storage::{Databases, Removed};
 
+use super::observers::{self, Source};
 use super::replay::ReplayError;
 use super::requests::Requests;
 use super::{Phase, Shard};
 use crate::clients::session::Session;
+use crate::commands::table;
 use crate::journal::changes::WriteBuffer;
 use crate::journal::{History, Id};
 use crate::process::moment::Moment;
+use crate::registries::watch::KeyState;
 use crate::replication::Incompatibility;
 
 /// The state of the incoming replication stream.
@@ -77,6 +80,8 @@ impl Shard {
     ) -> Result<StreamOutcome, Incompatibility> {
         self.abort_script();
         self.start_batch(now);
+        self.registries.local_ttls.is_recording = false;
+        self.changes.watched = self.registries.needs_touched_keys();
         let access = self.access();
         self.now_ms = 0;
         self.dbs.set_now(0, access);
@@ -129,10 +134,12 @@ impl Shard {
                 for request in &queued {
                     self.apply_request(request.args(), unjournalled, stream)?;
                 }
+                self.report_marker(args, stream);
                 writes.append_raw(&mem::take(&mut stream.queued_bytes));
             } else if args.is(0, "multi") {
                 writes.append_raw(&requests.buffer[copied..start]);
                 copied = start;
+                self.report_marker(args, stream);
                 stream.queued = Some(Vec::new());
                 start = end;
                 continue;
@@ -167,11 +174,32 @@ impl Shard {
         stream: &mut ReplicaStream,
     ) -> Result<(), Incompatibility> {
         if args.is(0, "ping") {
+            self.report_marker(args, stream);
             return Ok(());
         }
         let ReplicaStream { session, out, .. } = stream;
-        let replayed = self.replay(args, session, out);
+        let checked = self.check_replayable(args);
+        let id = checked.map_err(|error| self.incompatibility(&error, unjournalled))?;
+        let replayed = self.replay_checked(id, args, session, out);
+        self.report_replicated(id, args, stream);
         replayed.map_err(|error| self.incompatibility(&error, unjournalled))
+    }
+
+    /// Reports PING, MULTI or EXEC, whose handlers do not run for the stream.
+    fn report_marker(&mut self, args: Args<'_>, stream: &mut ReplicaStream) {
+        if let Ok(id) = table::index().resolve_with_original_names(args) {
+            self.report_replicated(id, args, stream);
+        }
+    }
+
+    /// Reports a command from the primary to INFO commandstats and MONITOR.
+    #[inline]
+    fn report_replicated(&mut self, id: CommandId, args: Args<'_>, stream: &mut ReplicaStream) {
+        self.stats.commands.count_untimed(id);
+        if !self.registries.outgoing.monitors.is_empty() {
+            let mut call = self.call(table::entry(id), args, &mut stream.session, &mut stream.out);
+            observers::feed_monitors(&mut call, Source::Primary);
+        }
     }
 
     fn incompatibility(&self, error: &ReplayError, unjournalled: usize) -> Incompatibility {
@@ -312,10 +340,10 @@ impl Shard {
 
     fn replace_databases(&mut self, dbs: Databases) {
         for db in 0..self.dbs.count() {
-            for key in self.registries.watches.keys_of(db) {
-                self.registries.watches.touch(db, key);
-            }
+            // Any key may have been written and deleted in the part of the stream that is skipped.
+            self.registries.watches.replace_db(db, |_| KeyState::Live);
         }
+        self.registries.local_ttls.clear();
         self.registries
             .tracking
             .flushed(&self.node.clients, &mut self.registries.outgoing);

@@ -17,13 +17,15 @@ pub(super) struct RoleState {
 
 impl RoleState {
     #[inline]
-    pub(super) fn read(replication: &Replication, params: &Params) -> RoleState {
+    pub(super) fn read(replication: &Replication, params: &Params, now_ms: i64) -> RoleState {
         let status = replication.role_status();
         let required = params.min_replicas_to_write as usize;
         let lacks_replicas = required > 0
             && params.min_replicas_max_lag > 0
             && !status.is_replica
-            && replication.good_replicas() < required;
+            && replication.good_replicas() < required
+// The cached count may predate a replica, so count again before refusing writes.
+&& replication.count_good(params.min_replicas_max_lag, now_ms) < required;
         RoleState {
             status,
             lacks_replicas,

@@ -92,6 +92,15 @@ fn for_each_routing_key<'a>(command: &Command, args: Args<'a>, mut visit: impl F
     });
 }
 
+/// Returns the slot of a request's first key or shard channel.
+pub(super) fn first_slot(command: &Command, args: Args<'_>) -> Option<Slot> {
+    let mut slot = None;
+    for_each_routing_key(command, args, |name| {
+        slot.get_or_insert_with(|| Slot::of(name));
+    });
+    slot
+}
+
 /// Determines which keys of a request or a queued transaction exist locally.
 fn presence(
     dbs: &mut Databases,
@@ -174,7 +183,7 @@ impl Shard {
         let Some(cluster_view) = &self.cluster.cluster_mode_view else {
             return Ok(());
         };
-        let (mut slots, mut flags) = (Slots::default(), command.flags);
+        let (mut slots, mut flags) = (Slots::default(), self.request_flags(command, args));
         let mut is_channel = is_shard_pubsub(command);
         match queued {
             None if is_channel => for_each_routing_key(command, args, |name| slots.add_name(name)),
@@ -188,7 +197,7 @@ impl Shard {
                 conditions::keys(args).for_each(|(_, key)| slots.add_name(key));
                 for queued in &transaction.queued {
                     let command = table::entry(queued.id);
-                    flags |= command.flags;
+                    flags |= self.request_flags(command, queued.request.args());
                     is_channel |= is_shard_pubsub(command);
                     slots.add_cursor(command, queued.request.args());
                     for_each_routing_key(command, queued.request.args(), |name| {

@@ -66,8 +66,8 @@ impl CommandStats {
         }
     }
 
-    /// Counts a call from a script. Its time is attributed to the script.
-    pub fn count_script_call(&mut self, id: CommandId) {
+    /// Counts a call from a script, which is charged the time, or from the primary.
+    pub fn count_untimed(&mut self, id: CommandId) {
         self.rows[id.index()].calls += 1;
         self.calls += 1;
     }

@@ -238,7 +238,13 @@ impl Stats {
     /// Counts an error reply from the named command.
     #[cold]
     pub fn failed(&mut self, command: &str, code: &str) {
-        self.errors.count(code);
+        self.failed_with(command, [code].into_iter());
+    }
+
+    /// Counts one failed call of the named command, and an error reply for each of `codes`.
+    #[cold]
+    pub fn failed_with<'a>(&mut self, command: &str, codes: impl Iterator<Item = &'a str>) {
+        codes.for_each(|code| self.errors.count(code));
         // Failures are rare, so look up the ID instead of passing it around.
         if let Some(id) = self.index.find_full(command.as_bytes()) {
             self.commands.failed(id);

@@ -11,6 +11,60 @@ use super::exchange::Exchange;
 use super::raw;
 use super::raw::State;
 
+/// The field of an error table that is true if INFO errorstats already includes the error.
+const IS_COUNTED: &[u8] = b"ignore_error_stats_update";
+/// The first word of an error is its code only if it is shorter than this, as in Redis.
+const CODE_LIMIT: usize = 31;
+
+/// The errors in a script's reply, for INFO errorstats and commandstats.
+#[derive(Debug, Default)]
+pub(crate) struct ReplyErrors {
+    /// The codes that have yet to be counted, each followed by a space. `None` if the reply has no error.
+    codes: Option<String>,
+}
+
+impl ReplyErrors {
+    /// Describes a reply that is a single error.
+    pub(crate) fn single(text: &[u8], is_counted: bool) -> Self {
+        let mut errors = ReplyErrors::default();
+        errors.add(text, is_counted);
+        errors
+    }
+
+    pub(crate) fn add(&mut self, text: &[u8], is_counted: bool) {
+        let codes = self.codes.get_or_insert_default();
+        if is_counted {
+            return;
+        }
+        let end = text.iter().take(CODE_LIMIT).position(|byte| *byte == b' ');
+        let code = end.map_or(b"ERR".as_slice(), |end| &text[..end]);
+        // The code becomes part of an INFO field's name.
+        codes.push_str(&String::from_utf8_lossy(code).replace(['#', ':', '\r', '\n'], "_"));
+        codes.push(' ');
+    }
+
+    pub(crate) fn codes(&self) -> Option<impl Iterator<Item = &str>> {
+        Some(self.codes.as_ref()?.split_terminator(' '))
+    }
+}
+
+/// Whether the value at `index` is an error table that INFO errorstats already includes.
+///
+/// # Safety
+/// `index` must be valid, and the stack must have a free slot.
+pub(crate) unsafe fn is_counted(state: State, index: c_int) -> bool {
+    // SAFETY: the field is read only from a table, and is popped.
+    unsafe {
+        if ffi::lua_type(state, index) != ffi::LUA_TTABLE {
+            return false;
+        }
+        raw::get(state, index, IS_COUNTED);
+        let is_counted = ffi::lua_toboolean(state, -1) != 0;
+        ffi::lua_pop(state, 1);
+        is_counted
+    }
+}
+
 /// Pushes an error table. `-CODE text` keeps its code; any other text gets `ERR`. `is_counted` marks the error as
 /// already counted in INFO errorstats.
 ///
@@ -32,7 +86,7 @@ pub(crate) unsafe fn push_error(state: State, text: &[u8], is_counted: bool) {
         if is_counted {
             // Already counted in INFO errorstats.
             ffi::lua_pushboolean(state, 1);
-            raw::set(state, -2, b"ignore_error_stats_update");
+            raw::set(state, -2, IS_COUNTED);
         }
     }
 }

@@ -9,6 +9,7 @@ use almandine_protocol::{Span, Version};
 use corosensei::Yielder;
 use mlua_sys as ffi;
 
+use super::errors::ReplyErrors;
 use super::raw::{self, Function, State};
 use super::scratch::Scratch;
 
@@ -105,6 +106,7 @@ pub(crate) struct Exchange {
     pub(crate) text: Vec<u8>,
     /// Whether the script has failed.
     pub(crate) has_failed: bool,
+    pub(crate) reply_errors: ReplyErrors,
     /// The client's RESP version.
     pub(crate) client_version: Version,
     /// The RESP version selected by `redis.setresp`.
@@ -190,6 +192,7 @@ impl Exchange {
             result: Vec::new(),
             text: Vec::new(),
             has_failed: false,
+            reply_errors: ReplyErrors::default(),
             client_version: Version::Resp2,
             script_version: Version::Resp2,
             repl_targets: REPL_ALL,

@@ -7,6 +7,7 @@ use std::ffi::c_int;
 use almandine_protocol::{Reply, Version};
 use mlua_sys as ffi;
 
+use super::errors::{ReplyErrors, is_counted};
 use super::heap::Heap;
 use super::raw;
 use super::raw::State;
@@ -16,7 +17,12 @@ use super::raw::State;
 ///
 /// # Safety
 /// The stack must not be empty, and no live value may need dropping.
-pub(crate) unsafe fn write(state: State, reply: &mut Reply<'_>, script_version: Version) {
+pub(crate) unsafe fn write(
+    state: State,
+    reply: &mut Reply<'_>,
+    errors: &mut ReplyErrors,
+    script_version: Version,
+) {
     // SAFETY: only out-of-memory errors are raised: stack space is checked, and `lua_next` gets valid keys.
     unsafe {
         let length = raw::string(state, -1).map_or(0, <[u8]>::len);
@@ -36,7 +42,7 @@ pub(crate) unsafe fn write(state: State, reply: &mut Reply<'_>, script_version: 
                 (true, Version::Resp2) => reply.integer(1),
                 (false, Version::Resp2) => reply.null(),
             },
-            ffi::LUA_TTABLE => write_table(state, reply, script_version),
+            ffi::LUA_TTABLE => write_table(state, reply, errors, script_version),
             _ => reply.null(),
         }
         ffi::lua_pop(state, 1);
@@ -65,18 +71,23 @@ enum Form {
     Set,
 }
 
-unsafe fn write_table(state: State, reply: &mut Reply<'_>, script_version: Version) {
+unsafe fn write_table(
+    state: State,
+    reply: &mut Reply<'_>,
+    errors: &mut ReplyErrors,
+    script_version: Version,
+) {
     // SAFETY: each pushed field is popped.
     unsafe {
         for (name, kind, form) in FORMS {
-            let is_written =
-                raw::get(state, -1, name) == kind && write_form(state, reply, script_version, form);
+            let is_written = raw::get(state, -1, name) == kind
+                && write_form(state, reply, errors, script_version, form);
             ffi::lua_pop(state, 1);
             if is_written {
                 return;
             }
         }
-        write_array(state, reply, script_version);
+        write_array(state, reply, errors, script_version);
     }
 }
 
@@ -84,6 +95,7 @@ unsafe fn write_table(state: State, reply: &mut Reply<'_>, script_version: Versi
 unsafe fn write_form(
     state: State,
     reply: &mut Reply<'_>,
+    errors: &mut ReplyErrors,
     script_version: Version,
     form: Form,
 ) -> bool {
@@ -91,13 +103,17 @@ unsafe fn write_form(
     unsafe {
         let text = raw::string(state, -1).unwrap_or_default();
         match form {
-            Form::Error => reply.error(without_line_ends(before_nul(text))),
+            Form::Error => {
+                let text = without_line_ends(before_nul(text));
+                errors.add(text, is_counted(state, -2));
+                reply.error(text);
+            }
             Form::Status => reply.simple(&one_line(before_nul(text))),
             Form::Double => reply.double(ffi::lua_tonumber(state, -1)),
             Form::BigNumber => reply.big_number(&one_line(text)),
             Form::Verbatim => return write_verbatim(state, reply),
-            Form::Map => write_pairs(state, reply, script_version, true),
-            Form::Set => write_pairs(state, reply, script_version, false),
+            Form::Map => write_pairs(state, reply, errors, script_version, true),
+            Form::Set => write_pairs(state, reply, errors, script_version, false),
         }
         true
     }
@@ -145,16 +161,22 @@ unsafe fn write_verbatim(state: State, reply: &mut Reply<'_>) -> bool {
 }
 
 /// Encodes the table on top of the stack as a map, or its keys as a set.
-unsafe fn write_pairs(state: State, reply: &mut Reply<'_>, script_version: Version, is_map: bool) {
+unsafe fn write_pairs(
+    state: State,
+    reply: &mut Reply<'_>,
+    errors: &mut ReplyErrors,
+    script_version: Version,
+    is_map: bool,
+) {
     // SAFETY: `lua_next` gets back the key that it returned.
     unsafe {
         let (header, mut count) = (reply.reserve(), 0);
         ffi::lua_pushnil(state);
         while ffi::lua_next(state, -2) != 0 {
             ffi::lua_pushvalue(state, -2);
-            write(state, reply, script_version);
+            write(state, reply, errors, script_version);
             match is_map {
-                true => write(state, reply, script_version),
+                true => write(state, reply, errors, script_version),
                 false => ffi::lua_pop(state, 1),
             }
             count += 1;
@@ -166,7 +188,12 @@ unsafe fn write_pairs(state: State, reply: &mut Reply<'_>, script_version: Versi
     }
 }
 
-unsafe fn write_array(state: State, reply: &mut Reply<'_>, script_version: Version) {
+unsafe fn write_array(
+    state: State,
+    reply: &mut Reply<'_>,
+    errors: &mut ReplyErrors,
+    script_version: Version,
+) {
     // SAFETY: each element is popped by `write`.
     unsafe {
         let header = reply.reserve();
@@ -177,7 +204,7 @@ unsafe fn write_array(state: State, reply: &mut Reply<'_>, script_version: Versi
                 ffi::lua_pop(state, 1);
                 break;
             }
-            write(state, reply, script_version);
+            write(state, reply, errors, script_version);
             count += 1;
         }
         reply.fill_array(header, count as usize);

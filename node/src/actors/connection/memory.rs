@@ -1,8 +1,11 @@
-//! Publishes the size of a connection's buffers, for CLIENT LIST, `maxmemory-clients` and eviction.
+//! Publishes the size of a connection's buffers, for CLIENT LIST, `maxmemory-clients` and eviction, and checks the
+//! query buffer limit.
 
 use std::sync::atomic::Ordering;
 
 use almandine_engine::process::buffers::{Account, MemoryCharge};
+use almandine_protocol::Limits;
+use tracing::debug;
 
 use super::ConnectionActor;
 
@@ -23,7 +26,31 @@ impl Default for BufferMemory {
     }
 }
 
+impl BufferMemory {
+    /// Returns the bytes of the commands queued by MULTI, as last published.
+    pub(super) fn queued(&self) -> usize {
+        self.transaction.bytes()
+    }
+}
+
 impl ConnectionActor {
+    /// Whether the unexecuted requests have reached their limit. If so, logs and counts the disconnection.
+    pub(super) fn exceeds_query_limit(&self) -> bool {
+        let limit = match self.is_authenticated() {
+            true => self.node.params().client_query_buffer_limit,
+            false => Limits::UNAUTHENTICATED_QUERY as u64,
+        };
+        let bytes = (self.query_buf.len() + self.memory.queued()) as u64;
+        if bytes >= limit {
+            debug!(
+                client = self.client.id,
+                bytes, "Closing client that reached max query buffer length"
+            );
+            self.traffic().query_too_long();
+        }
+        bytes >= limit
+    }
+
     /// Publishes the current sizes. Writes to shared memory only where a size has changed.
     pub(super) fn publish_buffer_sizes(&mut self) {
         // Space reserved for the rest of a large argument counts only as its bytes arrive.

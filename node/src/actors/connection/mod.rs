@@ -55,7 +55,6 @@ use almandine_engine::stats::bump;
 use almandine_engine::stats::traffic::ThreadCounters;
 use almandine_protocol::{Limits, Parser, Reply};
 use tokio::sync::oneshot;
-use tracing::debug;
 
 use self::held::HeldReplies;
 pub use self::io_uring::{ProbeError, probe, start as start_ring, watch as watch_ring};
@@ -246,22 +245,14 @@ impl ConnectionActor {
     }
 
     fn read(&mut self, ctx: &mut Context<Self>, task: &mut Task<'_>) -> Read {
-        if self.query_buf.is_empty() && self.state == State::Reading && self.large_arg.is_none() {
+        if self.query_buf.is_empty()
+            && self.state == State::Reading
+            && self.large_arg.is_none()
+            && self.memory.queued() < scratch::READ_BUFFER
+        {
             return self.read_and_execute(ctx, task);
         }
-        let limit = match self.is_authenticated() {
-            true => {
-                usize::try_from(self.node.params().client_query_buffer_limit).unwrap_or(usize::MAX)
-            }
-            false => Limits::UNAUTHENTICATED_QUERY,
-        };
-        if self.query_buf.len() >= limit {
-            debug!(
-                client = self.client.id,
-                bytes = self.query_buf.len(),
-                "Closing client that reached max query buffer length"
-            );
-            self.traffic().query_too_long();
+        if self.exceeds_query_limit() {
             return Read::Closed;
         }
         match self.read_more(task) {
@@ -270,6 +261,10 @@ impl ConnectionActor {
             Poll::Ready(Err(_)) => Read::Closed,
             Poll::Ready(Ok(count)) => {
                 self.count_read(count);
+                // These bytes may complete an oversized request. Before AUTH has run, its limit is not known.
+                if self.is_authenticated() && self.exceeds_query_limit() {
+                    return Read::Closed;
+                }
                 self.client.active_ms.store(now_ms(), Ordering::Relaxed);
                 self.needs_parse = !self.is_reading_large_arg();
                 Read::Bytes

@@ -27,6 +27,9 @@ use crate::actors::reply_gate;
 
 /// A reply buffer larger than this many bytes is moved to the outbox instead of being copied.
 const COPY_MAX: usize = 1 << 20;
+/// Output up to this size counts toward the limit only if the socket does not accept it. Redis likewise exempts its
+/// fixed reply buffer.
+const UNCHECKED_MAX: usize = 16 << 10;
 
 impl ConnectionActor {
     /// Sends replies once `barrier` is confirmed, after any that are already held.
@@ -186,7 +189,7 @@ impl ConnectionActor {
 
     /// Writes immediately, or queues the bytes behind earlier output.
     pub(super) fn send(&mut self, bytes: &[u8]) {
-        if bytes.is_empty() || self.state == State::Broken {
+        if bytes.is_empty() || !self.admit_output(bytes.len()) {
             return;
         }
         self.count_written(bytes.len());
@@ -196,12 +199,27 @@ impl ConnectionActor {
 
     /// Like [`ConnectionActor::send`], but with one vectored write and without copying owned parts.
     fn send_parts(&mut self, parts: Vec<Part<'_>>) {
-        if self.state == State::Broken {
+        let length = parts.iter().map(|part| part.len()).sum();
+        if !self.admit_output(length) {
             return;
         }
-        self.count_written(parts.iter().map(|part| part.len()).sum());
+        self.count_written(length);
         let is_ok = self.outbox.send_parts(&mut self.socket, parts);
         self.after_write(is_ok);
+    }
+
+    /// Whether `length` more bytes may be sent. Closes the client if they exceed its hard limit, however fast it reads.
+    #[inline]
+    fn admit_output(&mut self, length: usize) -> bool {
+        if self.state == State::Broken {
+            return false;
+        }
+        let is_over =
+            length > UNCHECKED_MAX && (1..length as u64).contains(&self.output_limit().hard);
+        if is_over {
+            self.close_over_limit(length as u64);
+        }
+        !is_over
     }
 
     fn count_written(&self, bytes: usize) {
@@ -223,14 +241,19 @@ impl ConnectionActor {
         let waiting = (self.outbox.len() + self.held.len()) as u64;
         self.publish_buffer_sizes();
         if self.exceeds_limits(waiting) {
-            debug!(
-                client = self.client.id,
-                bytes = waiting,
-                "Closing client that exceeded its output buffer limit"
-            );
-            self.traffic().output_too_long();
-            self.abort();
+            self.close_over_limit(waiting);
         }
+    }
+
+    #[cold]
+    fn close_over_limit(&mut self, waiting: u64) {
+        debug!(
+            client = self.client.id,
+            bytes = waiting,
+            "Closing client that exceeded its output buffer limit"
+        );
+        self.traffic().output_too_long();
+        self.abort();
     }
 
     /// Discards all pending output and closes the connection.

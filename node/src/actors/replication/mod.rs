@@ -168,10 +168,9 @@ impl ReplicationActor {
     fn heartbeat(&mut self) {
         self.migrate_pool.close_old();
         let (params, now_ms) = (self.node.params(), now_ms());
-        if params.min_replicas_to_write > 0 {
-            let replication = &self.node.replication;
-            replication.count_good(params.min_replicas_max_lag, now_ms);
-        }
+        self.node
+            .replication
+            .count_good(params.min_replicas_max_lag, now_ms);
         let has_replicas = self.node.replication.has_replicas();
         if has_replicas || !self.node.journal.is_enabled() {
             self.no_replicas_since_ms = now_ms;

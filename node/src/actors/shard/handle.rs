@@ -48,6 +48,8 @@ pub(super) struct Local {
     /// Whether the `Shard` was borrowed since its last tick; notifying `used` wakes the tick timer of an idle thread.
     pub(super) was_used: Cell<bool>,
     pub(super) used: Notify,
+    /// Notified after each tick that leaves no script suspended.
+    pub(super) no_script: Notify,
     /// Whether the background eviction task is running.
     pub(super) is_evicting: Cell<bool>,
     /// Whether the background expiry task is running.
@@ -195,6 +197,7 @@ impl LocalShard {
             is_flush_scheduled: Cell::new(false),
             was_used: Cell::new(true),
             used: Notify::new(),
+            no_script: Notify::new(),
             is_evicting: Cell::new(false),
             is_expiring: Cell::new(false),
             secondaries: RefCell::default(),

@@ -144,7 +144,7 @@ impl ShardActor {
         if self.index == 0 {
             grace.record_progress(tick);
         }
-        if self.shard.0.shard.borrow().has_suspended_script() {
+        if self.shard.has_suspended_script() {
             self.node.record_script(self.index);
         } else {
             self.node.record_progress(self.index);
@@ -158,6 +158,9 @@ impl ShardActor {
         let started = tokio::time::Instant::now();
         self.record_tick();
         self.maintain();
+        if !self.shard.has_suspended_script() {
+            local.no_script.notify_waiters();
+        }
         self.signal_backpressure();
         // A snapshot may have waited for the end of a script.
         self.start_next_snapshot(ctx);

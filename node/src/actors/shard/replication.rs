@@ -21,6 +21,15 @@ use super::messages::{
 use crate::actors::pubsub::messages::Published;
 
 impl LocalShard {
+    pub fn has_suspended_script(&self) -> bool {
+        self.0.shard.borrow().has_suspended_script()
+    }
+
+    /// Waits until the suspended script has finished.
+    pub async fn script_finished(&self) {
+        self.0.no_script.notified().await;
+    }
+
     /// Runs `work` if the node's count of role changes still equals `role_epoch`.
     pub fn if_role_unchanged<T>(
         &self,

@@ -23,7 +23,7 @@ pub static COMMANDS: &[Command] = &[
     Command {
         name: "pfcount",
         arity: -2,
-        flags: Flags::READONLY,
+        flags: Flags::READONLY.union(Flags::MAY_REPLICATE),
         acl: Acl::HYPERLOGLOG,
         keys: &[KeySpec::keys(1, -1, KeyFlags::RW.union(KeyFlags::ACCESS))],
         group: Group::Hyperloglog,

@@ -38,9 +38,7 @@ pub(super) fn waitaof(call: &mut Call<'_>) -> CommandResult {
         ));
     }
     if local > 0 && !call.params.appendonly {
-        return Err(CommandError::new(
-            "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.",
-        ));
+        return Err(Acknowledgements::AOF_DISABLED);
     }
     wait_for_acks(call, Some(local > 0), replicas, deadline_ms)
 }
@@ -88,6 +86,10 @@ fn deadline(args: Args<'_>, i: usize, now_ms: i64) -> Result<Option<i64>, Comman
 }
 
 impl Acknowledgements {
+    pub const AOF_DISABLED: CommandError = CommandError::new(
+        "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.",
+    );
+
     /// Returns whether the required acknowledgements have arrived.
     pub fn is_satisfied(&self, services: Services<'_>) -> bool {
         let Some(offset) = self.offset else {

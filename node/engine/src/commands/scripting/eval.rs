@@ -3,6 +3,7 @@
 use almandine_catalog::{
     Acl, BeginSearch, CommandError, FindKeys, Flags, Group, KeyFlags, KeySpec,
 };
+use almandine_cluster::slot::Slot;
 use almandine_lua::Dialect;
 
 use crate::commands::{Call, Command, CommandResult, Run};
@@ -55,6 +56,7 @@ fn run_script(
             chunk,
             name: digest.to_vec(),
             keys,
+            slot: declared_slot(call, keys),
             flags,
             is_read_only,
         },
@@ -84,10 +86,15 @@ fn call_function(call: &mut Call<'_>, is_read_only: bool) -> CommandResult {
             chunk,
             name: name.to_vec(),
             keys,
+            slot: declared_slot(call, keys),
             flags,
             is_read_only,
         },
     )
+}
+
+fn declared_slot(call: &Call<'_>, keys: usize) -> Option<Slot> {
+    (keys > 0 && call.cluster.is_cluster()).then(|| Slot::of(call.args.at(3)))
 }
 
 /// Parses and validates `numkeys` at argument 2.

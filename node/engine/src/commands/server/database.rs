@@ -9,6 +9,7 @@ use almandine_storage::rdb::RdbBuilder;
 use crate::commands::{Call, Command, CommandResult, Run};
 use crate::node::effects::{Effect, EffectSink, EmptySnapshot, PersistenceRequest};
 use crate::registries::wait::Wait;
+use crate::registries::watch::KeyState;
 
 /// The databases that a flush empties.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -70,6 +71,7 @@ fn swapdb(call: &mut Call<'_>) -> CommandResult {
             touch_watched(call, from, Some(to));
         }
         call.dbs.swap(first, second);
+        call.registries.local_ttls.swap(first, second);
     }
     call.changes.dirty += 1;
     call.reply.ok();
@@ -165,11 +167,15 @@ fn save_empty_snapshot(call: &Call<'_>, reply: Option<Arc<DeferredReply>>) {
 
 /// Invalidates the watched keys of `db` that exist now or will exist after a swap with `replacement`.
 fn touch_watched(call: &mut Call<'_>, db: usize, replacement: Option<usize>) {
-    for key in call.registries.watches.keys_of(db) {
-        let exists = call.dbs[db].view(&key).is_some();
-        if exists || replacement.is_some_and(|other| call.dbs[other].view(&key).is_some()) {
-            call.changes.touch(db, &key);
-        }
+    call.signal_touched_keys();
+    call.registries
+        .watches
+        .replace_db(db, |key| match replacement {
+            Some(other) => KeyState::of(&call.dbs[other], key, call.now_ms),
+            None => KeyState::Missing,
+        });
+    if replacement.is_none() {
+        call.registries.local_ttls.clear_db(db);
     }
 }
 

@@ -56,9 +56,14 @@ fn shutdown(call: &mut Call<'_>) -> CommandResult {
 /// Reads the system clock instead of the time cached for each batch of pipelined requests, because clients use TIME for
 /// measurements.
 fn time(call: &mut Call<'_>) -> CommandResult {
-    let now = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
+    let now = match call.in_exec {
+        true => *call
+            .scripting
+            .frozen_time
+            .get_or_insert_with(SystemTime::now),
+        false => SystemTime::now(),
+    };
+    let now = now.duration_since(UNIX_EPOCH).unwrap_or_default();
     call.reply.array(2);
     call.reply.bulk(now.as_secs().to_string().as_bytes());
     call.reply.bulk(now.subsec_micros().to_string().as_bytes());

@@ -15,6 +15,7 @@ use crate::scripting::flags::ScriptFlags;
 use crate::shard::Shard;
 use crate::shard::executor::execute;
 use crate::shard::observers::{self, Source};
+use crate::shard::routing::first_slot;
 
 const UNKNOWN: CommandError = CommandError::new("ERR Unknown Redis command called from script");
 const ARITY: CommandError =
@@ -25,6 +26,8 @@ const READ_ONLY: CommandError =
     CommandError::new("ERR Write commands are not allowed from read-only scripts.");
 const NOT_LOCAL: CommandError =
     CommandError::new("ERR Script attempted to access a non local key in a cluster node");
+const OTHER_SLOT: CommandError =
+    CommandError::new("ERR Script attempted to access keys that do not hash to the same slot");
 const NO_MEMORY: CommandError =
     CommandError::new("OOM command not allowed when used memory > 'maxmemory'.");
 
@@ -107,10 +110,11 @@ impl Shard {
             lacks_memory: run.lacks_memory && !run.script.flags.contains(ScriptFlags::ALLOW_OOM),
             has_written: run.has_written,
         };
-        let (id, command) = match self.admit_script_call(args, rules, session) {
+        let (id, command) = match self.admit_script_call(args, rules, &mut run.script, session) {
             Ok(admitted) => admitted,
             Err(error) => {
-                self.stats.rejected(None, &error);
+                self.stats
+                    .rejected(table::index().resolve(args).ok(), &error);
                 return Reply::new(reply, session.version).error(error.text_bytes());
             }
         };
@@ -138,13 +142,14 @@ impl Shard {
         if writes.is_some() {
             self.changes.writes = writes;
         }
-        self.stats.commands.count_script_call(id);
+        self.stats.commands.count_untimed(id);
     }
 
     fn admit_script_call(
         &mut self,
         args: Args<'_>,
         rules: CallRules,
+        script: &mut Script,
         session: &mut Session,
     ) -> Result<(CommandId, &'static Command), CommandError> {
         let (id, command) = table::resolve_entry(args).map_err(|_| UNKNOWN)?;
@@ -164,29 +169,36 @@ impl Shard {
         if rules.is_read_only && flags.intersects(Flags::WRITE.union(Flags::MAY_REPLICATE)) {
             return Err(READ_ONLY);
         }
-        self.admit_slots(command, args, session)
-            .map_err(script_routing_error)?;
-        // The key's slot is migrating and Raft has yet to commit its owner. Had the script declared the key, it would
-        // have waited before starting.
-        if self.slot_transfers.is_running() && self.awaits_slot_owner(command, args) {
-            return Err(NOT_LOCAL);
-        }
         // A script that has already written is not stopped halfway.
         if flags.contains(Flags::WRITE) && !rules.has_written {
             if let Some(reason) = self.node.write_error() {
                 return Err(CommandError::text(reason));
             }
             if self.role.limits_writes() {
-                self.check_writable(command, session)?;
+                self.check_writable(command, args, session)?;
             }
         }
         if rules.lacks_memory && !rules.has_written && flags.contains(Flags::DENYOOM) {
             return Err(NO_MEMORY);
         }
-        if self.role.is_link_down() && self.check_stale_data(command).is_err() {
+        if self.role.is_link_down() && self.check_stale_data(command, args, session).is_err() {
             return Err(CommandError::new(
                 "ERR Can not execute the command on a stale replica",
             ));
+        }
+        self.admit_slots(command, args, session)
+            .map_err(|error| script_routing_error(&error, command))?;
+        if self.cluster.is_cluster()
+            && script.flags.needs_single_slot()
+            && let Some(slot) = first_slot(command, args)
+            && *script.slot.get_or_insert(slot) != slot
+        {
+            return Err(OTHER_SLOT);
+        }
+        // The key's slot is migrating and Raft has yet to commit its owner. Had the script declared the key, it would
+        // have waited before starting.
+        if self.slot_transfers.is_running() && self.awaits_slot_owner(command, args) {
+            return Err(NOT_LOCAL);
         }
         Ok((id, command))
     }
@@ -230,11 +242,12 @@ struct CallRules {
 }
 
 /// Converts a cluster redirect into a script error, because a running script cannot be redirected.
-fn script_routing_error(error: CommandError) -> CommandError {
+fn script_routing_error(error: &CommandError, command: &Command) -> CommandError {
     match error.code() {
-        "CROSSSLOT" => CommandError::new(
-            "ERR Script attempted to access keys that do not hash to the same slot",
-        ),
+        "CROSSSLOT" => CommandError::text(format!(
+            "ERR Command '{}' in script attempted to access keys that don't hash to the same slot",
+            command.name
+        )),
         "CLUSTERDOWN" => {
             CommandError::new("ERR Script attempted to execute a command while the cluster is down")
         }

@@ -36,20 +36,23 @@ pub(super) async fn replicate(
     clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut acked = acknowledge(link, connection).await?;
     loop {
-        let wants_acknowledgement = apply(link, connection, &mut parser, &mut batch)?;
+        let is_awaited = link.node.primary_awaits_acks();
+        // Applying the stream aborts a busy script, which is justified only if the primary's clients would wait for it.
+        let is_held = !is_awaited && link.local.has_suspended_script();
+        let wants_acknowledgement = !is_held && apply(link, connection, &mut parser, &mut batch)?;
         if target_offset
             .take_if(|target_offset| link.node.journal.offset() >= *target_offset)
             .is_some()
         {
             link.complete_sync()?;
         }
-        let is_awaited = link.node.primary_awaits_acks();
         if wants_acknowledgement || (is_awaited && link.node.locally_durable_offset() > acked) {
             acked = acknowledge(link, connection).await?;
         }
         let is_behind = is_awaited && acked < link.node.journal.offset();
         tokio::select! {
-            read = connection.read() => {
+            () = link.local.script_finished(), if is_held => last_read = Instant::now(),
+            read = connection.read(), if !is_held => {
                 if read? >= YIELD_AFTER {
                     tokio::task::yield_now().await;
                 }
@@ -63,7 +66,7 @@ pub(super) async fn replicate(
             due = clock.tick() => {
                 // A late tick means that this thread was blocked, and the primary's bytes may be waiting in the socket.
                 last_read = (last_read + due.elapsed()).min(Instant::now());
-                if last_read.elapsed() > link.timeout() {
+                if !is_held && last_read.elapsed() > link.timeout() {
                     return Err(LinkError::Timeout);
                 }
                 acked = acknowledge(link, connection).await?;

@@ -5,6 +5,7 @@
 
 mod array;
 mod hash;
+mod json;
 mod list;
 mod path_hash;
 mod set;
@@ -34,6 +35,7 @@ macro_rules! with_collections {
             Zset "zset" zset zset_mut zset_or_create;
             Stream "stream" stream stream_mut stream_or_create;
             Array "array" array array_mut array_or_create;
+            Json "ReJSON-RL" json json_mut json_or_create;
             PathHash "pathhash" path_hash path_hash_mut path_hash_or_create;
             VectorSet "vectorset" vector_set vector_set_mut vector_set_or_create;
         }

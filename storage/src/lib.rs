@@ -31,6 +31,7 @@ pub mod glob;
 pub mod hash;
 pub mod hyperloglog;
 pub mod intset;
+pub mod json;
 pub mod list;
 pub mod listpack;
 pub mod long_string;
@@ -64,6 +65,7 @@ pub use db::{
 };
 pub use hash::Hash;
 pub use intset::Intset;
+pub use json::Json;
 pub use list::List;
 pub use listpack::Listpack;
 pub use long_string::SharedBytes;

@@ -24,7 +24,7 @@
 
 mod bucket;
 mod growth;
-mod hashing;
+pub(crate) mod hashing;
 mod iter;
 mod lookahead;
 mod marks;

@@ -6,7 +6,7 @@ use almandine_cluster::frame::Frame;
 use almandine_storage::rdb::{Compression, Item, Reader, Verify, dump};
 use almandine_storage::{Rng, Thresholds};
 
-use crate::contents::{LIBRARY, newer_samples, samples, write_file};
+use crate::contents::{LIBRARY, json_documents, newer_samples, samples, write_file};
 use crate::differential::Requests;
 use crate::process::Identity;
 use crate::resp::encode_request;
@@ -63,7 +63,9 @@ fn streams() -> impl Iterator<Item = Vec<u8>> {
 /// Returns one RDB file per sample.
 fn snapshots() -> Vec<Vec<u8>> {
     let keys = samples().into_iter().chain(newer_samples(&newest_redis()));
-    let files = keys.map(|key| write_file(&[key].into(), &[LIBRARY]));
+    let files = keys
+        .chain(json_documents())
+        .map(|key| write_file(&[key].into(), &[LIBRARY]));
     files.filter(|file| file.len() <= MAX_INPUT_LEN).collect()
 }
 

@@ -330,6 +330,7 @@ mod tests {
         packed.set(b"f", b"v", &limits, &mut rng);
         ints.add(b"12", &limits, &mut rng);
         let stream = stream();
+        let json = crate::Json::parse(format!("{:?}", [[12_345; 300]; 200]).as_bytes());
         for value in [
             ValueRef::Stream(&stream),
             ValueRef::String(StrRef::Bytes(&long)),
@@ -338,6 +339,7 @@ mod tests {
             ValueRef::Set(&set),
             ValueRef::Hash(&hash),
             ValueRef::Zset(&zset),
+            ValueRef::Json(&json.expect("valid JSON")),
             ValueRef::Array(&array),
             ValueRef::PathHash(&paths),
             ValueRef::VectorSet(&vectors),

@@ -32,6 +32,7 @@ impl<I: Input> Decoder<I> {
     pub(super) fn module_value(&mut self) -> Result<Value, DecodeError> {
         let (name, version) = self.module_type()?;
         match (name.as_str(), version) {
+            ("ReJSON-RL", 0 | 2..=4) => self.json(version),
             ("vectorset", 0) => self.vector_set(),
             ("TSDB-TYPE", _) => Err(DecodeError::unsupported("a time series")),
             ("bloomfltr", _) => Err(DecodeError::unsupported("a Valkey Bloom filter")),

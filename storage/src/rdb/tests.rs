@@ -56,7 +56,10 @@ fn model(value: ValueRef<'_>) -> (Model, &'static str) {
                 "sliced-array",
             )
         }
-        ValueRef::Stream(_) | ValueRef::PathHash(_) | ValueRef::VectorSet(_) => {
+        ValueRef::Json(_)
+        | ValueRef::Stream(_)
+        | ValueRef::PathHash(_)
+        | ValueRef::VectorSet(_) => {
             panic!("this type has separate tests")
         }
     }

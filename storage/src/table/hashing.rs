@@ -58,7 +58,7 @@ pub fn seed_hashing(random: [u64; 2]) {
 
 /// Returns the hash of `key` in a table that was created with `seed`.
 #[inline]
-pub(super) fn hash(seed: u64, key: &[u8]) -> u64 {
+pub(crate) fn hash(seed: u64, key: &[u8]) -> u64 {
     SECRET.get_or_init(Secret::fixed).hash(seed, key)
 }
 

@@ -10,8 +10,8 @@ use almandine_storage::list::End;
 use almandine_storage::rdb::{ChecksumMode, Compression, Error, Item, Reader, Verify, Writer};
 use almandine_storage::vector::{Quantization, Shape};
 use almandine_storage::{
-    Array, Hash, List, PathHash, Rng, Set, StoredKey, StrRef, Thresholds, Usage, Value, ValueRef,
-    VectorSet, Zset,
+    Array, Hash, Json, List, PathHash, Rng, Set, StoredKey, StrRef, Thresholds, Usage, Value,
+    ValueRef, VectorSet, Zset,
 };
 
 use super::{Content, Contents, KeyState, StreamContent};
@@ -118,6 +118,7 @@ fn content_of(value: &Value) -> Content {
             let elements = elements.map(|(index, text)| (index, text.to_vec()));
             Content::Array(elements.collect(), array.next().unwrap_or(u64::MAX))
         }
+        ValueRef::Json(json) => Content::Json(json.view().text().into()),
         ValueRef::PathHash(hash) => {
             let paths = hash.iter_from(Unbounded).map(|(path, fields)| {
                 let pairs = fields.iter().map(|(f, v)| (f.to_vec(), v.to_vec()));
@@ -183,6 +184,7 @@ fn value_of(content: &Content) -> Value {
             array.seek(*next);
             Value::Array(array)
         }
+        Content::Json(text) => Value::Json(Json::parse(text).expect("valid JSON")),
         Content::PathHash(paths) => {
             let mut hash = PathHash::default();
             for (path, fields) in paths {
@@ -232,6 +234,7 @@ fn as_value_ref(value: &Value) -> ValueRef<'_> {
         Value::Zset(zset) => ValueRef::Zset(zset),
         Value::Stream(stream) => ValueRef::Stream(stream),
         Value::Array(array) => ValueRef::Array(array),
+        Value::Json(json) => ValueRef::Json(json),
         Value::PathHash(hash) => ValueRef::PathHash(hash),
         Value::VectorSet(set) => ValueRef::VectorSet(set),
     }

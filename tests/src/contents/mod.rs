@@ -18,7 +18,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub use file::{File, encodings, read_file, write_file};
 pub use newer::{
-    arrays, fill_newer, newer_samples, path_hashes, unsupported_vector_set, vector_sets,
+    arrays, fill_newer, json_documents, newer_samples, path_hashes, unsupported_vector_set,
+    vector_sets,
 };
 pub use samples::{LIBRARY, samples};
 pub use server::{fill, read_contents, read_databases};
@@ -48,6 +49,8 @@ pub enum Content {
     Array(BTreeMap<u64, Vec<u8>>, u64),
     /// Valkey's `pathhash` type: an ordered map from paths (byte strings) to hashes.
     PathHash(BTreeMap<Vec<u8>, BTreeMap<Vec<u8>, Vec<u8>>>),
+    /// Compact text.
+    Json(Vec<u8>),
     /// The VADD quantization keyword, and each element's rounded vector and attributes.
     VectorSet(&'static str, BTreeMap<Vec<u8>, (Vec<i64>, Vec<u8>)>),
 }

@@ -72,6 +72,24 @@ pub fn arrays(identity: &Identity) -> Contents {
     keys.into()
 }
 
+/// Returns small JSON documents, and one that is large enough to be saved in parts.
+pub fn json_documents() -> Contents {
+    let members: Vec<_> = (0..9000)
+        .map(|n| format!(r#""m{n}":{{"id":{n},"tags":["é",1.5]}}"#))
+        .collect();
+    let large = format!("{{{}}}", members.join(","));
+    let all = [
+        ("json:empty", "{}", None),
+        ("json:small", r#"[null,true,"\n",{"a":-1e100}]"#, None),
+        ("json:large", &large, Some(4_000_000_000_000)),
+    ];
+    let keys = all.map(|(name, text, expire_at)| {
+        let content = Content::Json(text.into());
+        ((0, name.into()), KeyState { content, expire_at })
+    });
+    keys.into()
+}
+
 /// Returns one path hash with many paths and one with many fields per path.
 pub fn path_hashes() -> Contents {
     let fields = |count: usize| {

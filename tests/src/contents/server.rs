@@ -55,6 +55,7 @@ fn commands(name: &[u8], content: &Content) -> Vec<Vec<Vec<u8>>> {
             return elements.collect();
         }
         Content::String(text) => ("SET", vec![text.clone()]),
+        Content::Json(text) => ("JSON.SET", vec![b"$".to_vec(), text.clone()]),
         Content::List(elements) => ("RPUSH", elements.clone()),
         Content::Set(members) => ("SADD", members.iter().cloned().collect()),
         Content::Hash(pairs) => {
@@ -181,6 +182,7 @@ fn content(client: &mut Client, name: &[u8]) -> Option<Content> {
             let elements = pairs.collect();
             Content::Array(elements, array_index(&ok(client, &[b"ARNEXT", name])))
         }
+        "ReJSON-RL" => Content::Json(ok(client, &[b"JSON.GET", name]).text()?.into()),
         "pathhash" => {
             let scan: [&[u8]; 5] = [b"PHPATHSCAN", name, b"0", b"COUNT", b"1000000"];
             let page = ok(client, &scan)

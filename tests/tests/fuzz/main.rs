@@ -8,6 +8,7 @@
 //!   aof.rs           AOFs and their manifests
 //!   configs.rs       configuration files
 //!   frames.rs        authenticated cluster bus frames
+//!   json.rs          JSON text, paths and CBOR; edits against a model; memory usage
 //!   lengths.rs       length fields that exceed the input
 //!   patterns.rs      glob patterns: against a reference matcher, and their running time
 //!   requests.rs      requests split at every byte; inline commands against a reference parser
@@ -19,6 +20,7 @@ mod allocations;
 mod aof;
 mod configs;
 mod frames;
+mod json;
 mod lengths;
 mod patterns;
 mod requests;

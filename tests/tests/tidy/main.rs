@@ -164,7 +164,10 @@ const DEPENDENCIES: &[Dependency] = &[
     // Certificates for tests.
     dependency("rcgen", &[]),
     // Matches untrusted patterns in linear time.
-    dependency("regex", &["node/engine/src/commands/array/"]),
+    dependency(
+        "regex",
+        &["node/engine/src/commands/array/", "storage/src/json/path/"],
+    ),
     // A third-party client for tests.
     dependency("redis", &[]),
     dependency("rmp_serde", &["cluster/src/raft/state.rs"]),

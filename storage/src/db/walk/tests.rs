@@ -42,6 +42,7 @@ fn text(value: ValueRef<'_>) -> String {
             let paths = hash.iter_from(std::ops::Bound::Unbounded);
             paths.map(|path| format!("{path:?}")).collect()
         }
+        ValueRef::Json(json) => vec![json.view().text().escape_ascii().to_string()],
         ValueRef::Array(array) => {
             let elements = array.range(0..=crate::array::MAX_INDEX);
             elements.map(|element| format!("{element:?}")).collect()

@@ -98,6 +98,7 @@ impl Digest {
                 .iter()
                 .for_each(|member| self.xor(member.bytes(&mut itoa::Buffer::new()))),
             ValueRef::Hash(hash) => self.xor_fields(hash),
+            ValueRef::Json(json) => self.mix(&json.view().text()),
             ValueRef::PathHash(hash) => {
                 for (path, fields) in hash.iter_from(Unbounded) {
                     let (mut item, mut fields_digest) = (Digest::default(), Digest::default());
@@ -175,7 +176,7 @@ fn type_number(kind: Kind) -> u32 {
         Kind::Set => 2,
         Kind::Zset => 3,
         Kind::Hash => 4,
-        Kind::VectorSet => 5,
+        Kind::Json | Kind::VectorSet => 5,
         Kind::Stream => 6,
         Kind::Array => 7,
         // This type does not exist in Redis.

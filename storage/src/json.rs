@@ -1,0 +1,144 @@
+//! JSON documents.
+//!
+//! A value is stored as *canonical text*: compact, with one spelling for each number and string, and no repeated member
+//! names. An array or object longer than `PACKED_MAX` is split into pieces of that text, which a tree finds by position
+//! and a hash index by name. Following a path therefore scans at most one piece per level.
+//!
+//! ```text
+//!   parse.rs      JSON to canonical text          cbor.rs       CBOR to JSON
+//!   text.rs       scanning and quoting            number.rs     numbers and float precisions
+//!   view.rs       borrowed values                 container.rs  arrays and objects in pieces
+//!   rope.rs       the tree of pieces              names.rs      the index of member names
+//!   path/         JSONPath                        edit.rs       atomic changes
+//! ```
+//!
+//! Results and limits depend only on a document's text, never on how it is split, so replicas agree with their primary.
+
+mod cbor;
+mod container;
+mod edit;
+mod names;
+mod number;
+mod parse;
+mod path;
+mod rope;
+mod text;
+mod view;
+
+use std::fmt;
+
+use self::container::Container;
+pub use self::edit::{Edit, Edits};
+pub use self::number::{Number, Precision};
+pub use self::path::{Budget, Location, Match, Path, Target};
+pub use self::text::{quote, unquote};
+pub use self::view::{JsonRef, Type};
+
+/// Maximum nesting of arrays and objects. RedisJSON cannot load deeper documents.
+pub const DEPTH_MAX: usize = 127;
+/// Maximum length of a document's text, so that it fits in one argument of a request.
+pub const TEXT_MAX: usize = 512 << 20;
+/// Maximum length of text that is scanned to find an element or a member.
+pub(crate) const PACKED_MAX: usize = 1024;
+
+/// An owned JSON value.
+#[derive(Debug, Clone)]
+pub struct Json(Repr);
+
+#[derive(Debug, Clone)]
+enum Repr {
+    /// A scalar of any length, or a container of at most [`PACKED_MAX`] bytes.
+    Packed(Box<[u8]>),
+    Split(Box<Container>),
+}
+
+/// The reason why input or an operation was rejected.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Error {
+    /// Invalid JSON. Lines and columns count from 1.
+    Syntax {
+        problem: &'static str,
+        line: usize,
+        column: usize,
+    },
+    /// An invalid path, with the offset of the first unexpected byte.
+    Path {
+        expected: &'static str,
+        position: usize,
+    },
+    /// CBOR that is malformed or has no JSON equivalent.
+    Cbor,
+    TooDeep,
+    TooLarge,
+    /// The [`Budget`] ran out, or a path or regular expression is too large.
+    TooComplex,
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Error::Syntax {
+                problem,
+                line,
+                column,
+            } => write!(f, "{problem} at line {line} column {column}"),
+            Error::Path { expected, position } => write!(
+                f,
+                "Error occurred at position {position}, expected {expected}"
+            ),
+            Error::Cbor => f.write_str("invalid CBOR"),
+            Error::TooDeep => write!(f, "JSON document would exceed {DEPTH_MAX} levels"),
+            Error::TooLarge => write!(f, "JSON text would exceed {} MiB", TEXT_MAX >> 20),
+            Error::TooComplex => f.write_str("JSON path exceeds the work limit of one command"),
+        }
+    }
+}
+
+impl std::error::Error for Error {}
+
+impl Default for Json {
+    fn default() -> Self {
+        Json::packed(b"null")
+    }
+}
+
+impl From<bool> for Json {
+    fn from(value: bool) -> Self {
+        Json::packed(if value { b"true" } else { b"false" })
+    }
+}
+
+impl From<Number> for Json {
+    fn from(number: Number) -> Self {
+        Json::packed(number.to_string().as_bytes())
+    }
+}
+
+impl Json {
+    /// Parses JSON text. A repeated member name keeps its first position and its last value.
+    pub fn parse(text: &[u8]) -> Result<Json, Error> {
+        Json::parse_rounded(text, None)
+    }
+
+    /// Like [`Json::parse`], and converts arrays that hold only numbers, including a float, to floats of `precision`.
+    pub fn parse_rounded(text: &[u8], precision: Option<Precision>) -> Result<Json, Error> {
+        Ok(Json::from_canonical(&parse::canonical(text, precision)?))
+    }
+
+    /// Decodes CBOR, as Redis 8.8 and later save it.
+    pub fn from_cbor(bytes: &[u8]) -> Result<Json, Error> {
+        Json::parse(&cbor::to_json(bytes)?)
+    }
+
+    fn packed(text: &[u8]) -> Json {
+        Json(Repr::Packed(text.into()))
+    }
+
+    /// Builds the value at the start of `text`.
+    fn from_canonical(text: &[u8]) -> Json {
+        match text::packed_len(text) {
+            Some(len) => Json::packed(&text[..len]),
+            None => Container::from_canonical(text).into(),
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! JSON numbers, and the precisions to which floats can be rounded.
+
+use std::cmp::Ordering;
+use std::fmt;
+
+/// A number. `1` and `1.0` are different values.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub enum Number {
+    /// In the range of `i64` or of `u64`.
+    Integer(i128),
+    /// Finite.
+    Float(f64),
+}
+
+impl Number {
+    /// Returns `None` if `value` is out of range.
+    pub fn integer(value: i128) -> Option<Number> {
+        let range = i128::from(i64::MIN)..=i128::from(u64::MAX);
+        range.contains(&value).then_some(Number::Integer(value))
+    }
+
+    /// Returns `None` if `value` is not finite.
+    pub fn float(value: f64) -> Option<Number> {
+        value.is_finite().then_some(Number::Float(value))
+    }
+
+    /// Converts a number in JSON syntax. Negative zero and integers that are out of range become floats.
+    pub(super) fn parse(text: &[u8]) -> Option<Number> {
+        let text = str::from_utf8(text).ok()?;
+        let integer = text.parse().ok().filter(|_| text != "-0");
+        integer
+            .and_then(Number::integer)
+            .or_else(|| Number::float(text.parse().ok()?))
+    }
+
+    pub fn to_f64(self) -> f64 {
+        match self {
+            Number::Integer(value) => value as f64,
+            Number::Float(value) => value,
+        }
+    }
+
+    /// Compares by numeric value, regardless of the type.
+    pub(super) fn compare(self, other: Number) -> Option<Ordering> {
+        match (self, other) {
+            (Number::Integer(left), Number::Integer(right)) => Some(left.cmp(&right)),
+            _ => self.to_f64().partial_cmp(&other.to_f64()),
+        }
+    }
+}
+
+impl fmt::Display for Number {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Number::Integer(value) => write!(f, "{value}"),
+            // RedisJSON switches to an exponent one decade later than `Debug` does.
+            Number::Float(value) if (1e-5..1e-4).contains(&value.abs()) => write!(f, "{value}"),
+            Number::Float(value) => write!(f, "{value:?}"),
+        }
+    }
+}
+
+/// A binary floating-point format.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Precision {
+    Fp16,
+    Bf16,
+    Fp32,
+    Fp64,
+}
+
+impl Precision {
+    /// Returns the nearest value of this format, or `None` on overflow.
+    pub(super) fn round(self, value: f64) -> Option<f64> {
+        let (fraction_bits, exponent_max) = match self {
+            Precision::Fp16 => (10, 15),
+            Precision::Bf16 => (7, 127),
+            Precision::Fp32 => (23, 127),
+            Precision::Fp64 => return Some(value),
+        };
+        let exponent = (value.abs().to_bits() >> 52) as i32 - 1023;
+        let unit = power_of_two(exponent.max(1 - exponent_max) - fraction_bits);
+        let rounded = (value / unit).round_ties_even() * unit;
+        (rounded.abs() < power_of_two(exponent_max + 1)).then_some(rounded)
+    }
+
+    /// Returns the exact value that `bits` have in this format.
+    pub(super) fn decode(self, bits: u64) -> f64 {
+        match self {
+            Precision::Fp16 => {
+                let fraction = (bits & 0x3ff) as f64;
+                let magnitude = match (bits >> 10 & 0x1f) as i32 {
+                    0 => fraction * power_of_two(-24),
+                    0x1f => f64::NAN,
+                    exponent => (1024.0 + fraction) * power_of_two(exponent - 25),
+                };
+                if bits >> 15 == 0 {
+                    magnitude
+                } else {
+                    -magnitude
+                }
+            }
+            Precision::Bf16 => Precision::Fp32.decode(bits << 16),
+            Precision::Fp32 => f32::from_bits(bits as u32).into(),
+            Precision::Fp64 => f64::from_bits(bits),
+        }
+    }
+}
+
+fn power_of_two(exponent: i32) -> f64 {
+    f64::from_bits(((exponent + 1023) as u64) << 52)
+}

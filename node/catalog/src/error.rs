@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use almandine_protocol::before_nul;
-use almandine_storage::WrongType;
+use almandine_storage::{WrongType, json};
 
 /// An error reply, starting with its code and without the leading dash. Stored as bytes because it may quote the
 /// request.
@@ -112,5 +112,15 @@ impl CommandError {
 impl From<WrongType> for CommandError {
     fn from(WrongType: WrongType) -> Self {
         CommandError::WRONG_TYPE
+    }
+}
+
+impl From<json::Error> for CommandError {
+    fn from(error: json::Error) -> Self {
+        CommandError::text(match error {
+            // RedisJSON sends these without an error code.
+            json::Error::Syntax { .. } | json::Error::Path { .. } => error.to_string(),
+            _ => format!("ERR {error}"),
+        })
     }
 }

@@ -21,7 +21,7 @@ mod fixture;
 mod foreign;
 mod hostile;
 mod interrupted_sync;
-mod path_hashes;
+mod newer_types;
 mod peers;
 mod restarts;
 mod semantics;

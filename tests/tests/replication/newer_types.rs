@@ -1,14 +1,14 @@
-//! Persistence and replication of path hashes, between Almandine nodes only: no other server accepts them yet.
+//! Persistence and replication of path hashes and JSON, between Almandine nodes only: the reference servers lack them.
 //!
 //! A path hash is Valkey 9.2's type that maps paths to sets of fields and values.
 
-use almandine_tests::contents::{differences, fill, path_hashes, read_contents};
+use almandine_tests::contents::{differences, fill, json_documents, path_hashes, read_contents};
 use almandine_tests::process::{TestNode, wait_until};
 
 use crate::fixture::{TIMEOUT, assert_same, field, replicate_from};
 
 #[test]
-fn path_hashes_reach_replicas_and_both_forms_of_files() {
+fn path_hashes_and_json_reach_replicas_and_both_forms_of_files() {
     for preamble in ["yes", "no"] {
         let args = ["--appendonly", "yes", "--aof-use-rdb-preamble", preamble];
         let mut primary = TestNode::start_with(&args);
@@ -19,6 +19,7 @@ fn path_hashes_reach_replicas_and_both_forms_of_files() {
         primary.allow_torn_aof();
         let mut client = primary.client();
         fill(&mut client, &path_hashes());
+        fill(&mut client, &json_documents());
         let reply = client.line("BGREWRITEAOF").expect("a reply");
         assert!(!reply.is_error(), "{reply:?}");
         let is_written = || field(&mut client, "aof_rewrite_in_progress") == "0";
@@ -28,6 +29,10 @@ fn path_hashes_reach_replicas_and_both_forms_of_files() {
         for line in [
             "PHSET late p FIELDS 1 f v",
             "PHDEL late p",
+            "JSON.DEL json:large $[?(@.id<50)]",
+            "JSON.NUMINCRBY json:large $.m70..* 0.1",
+            "JSON.MSET json:late $ [] json:empty $.a 1",
+            "JSON.ARRPOP json:small",
             "PHMSET paths:odd p FIELDS 1 f v q FIELDS 1 f v",
             "PHSET paths:odd p FNX FIELDS 1 f w",
             "PHPATHDEL paths:many /a/1 WITHSUBPATHS",
@@ -37,7 +42,8 @@ fn path_hashes_reach_replicas_and_both_forms_of_files() {
         }
         assert_same(&primary, &replica);
         let expected = read_contents(&mut client);
-        assert!(!differences(&expected, &path_hashes()).is_empty());
+        let initial = path_hashes().into_iter().chain(json_documents()).collect();
+        assert!(!differences(&expected, &initial).is_empty());
         primary.restart(&[]);
         let found = || differences(&expected, &read_contents(&mut primary.client()));
         assert!(wait_until(TIMEOUT, || found().is_empty()), "{:?}", found());

@@ -135,6 +135,7 @@ const KEYSPACE: &[&str] = &[
     "ZADD zset 1 a 2 b 3 c",
     "ZADD lex 0 a 0 b 0 c",
     "XADD stream 1 a 1",
+    r#"JSON.SET json $ '{"a":[1,[2]],"b":true,"c":1.5,"f":"text"}'"#,
     "XADD stream 2 a 2 b c",
     "PFADD sketch a b c",
     r#"SET damaged "HYLL\x01\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x80\x7f""#,
@@ -154,6 +155,7 @@ const KEYS: &[&str] = &[
     "lex",
     "stream",
     "sketch",
+    "json",
     "damaged",
     "large-list",
     "large-set",
@@ -274,6 +276,9 @@ fn generate_args(arguments: &[Argument], rng: &mut Rng, words: &mut Vec<Vec<u8>>
                 Kind::OneOf => {
                     let choice = rng.below(argument.parts.len());
                     generate_args(&argument.parts[choice..=choice], rng, words);
+                }
+                Kind::String if argument.name == "path" && rng.below(2) == 0 => {
+                    words.push(pick(&["$", ".", "$..*", "$.a[0,0,-9]", "..[?(@>0)]"], rng));
                 }
                 Kind::Key => words.push(pick(KEYS, rng)),
                 Kind::Integer | Kind::UnixTime if rng.below(3) > 0 => {

@@ -55,6 +55,7 @@ pub static COMMAND_LISTS: &[&[Command]] = &[
     super::stream::trim::COMMANDS,
     super::string::COMMANDS,
     super::transactions::COMMANDS,
+    super::json::COMMANDS,
     super::vector::COMMANDS,
 ];
 

@@ -25,6 +25,7 @@ fn samples() -> Contents {
     };
     let all = [
         contents::samples(),
+        contents::json_documents(),
         contents::arrays(&newest),
         contents::vector_sets(&newest),
         contents::path_hashes(),

@@ -163,7 +163,7 @@ fn reads_what_the_source_cannot_dump_and_names_what_it_cannot_copy() {
             ["DUMP", _] => Value::NilBulk,
             ["TYPE", "json"] => Value::bulk("ReJSON-RL"),
             ["TYPE", "bloom"] => Value::bulk("MBbloom--"),
-            ["JSON.GET", "json"] => Value::bulk("[1]"),
+            ["JSON.GET", "json"] => Value::bulk("[ 1 ]"),
             ["ZPEXPIRETIME", ..] => Value::Array(vec![Value::Integer(9_000_000_000_000)]),
             ["FUNCTION" | "PEXPIRETIME", ..] => Value::Error(b"ERR unknown command".to_vec()),
             _ => return None,
@@ -173,12 +173,11 @@ fn reads_what_the_source_cannot_dump_and_names_what_it_cannot_copy() {
         "\"bloom\" in database 0: type MBbloom--",
         "\"timed\" in database 0: TTLs",
         "\"hll\" in database 0: copied, but",
-        "1 JSON document",
         "Verified 4 keys",
         "3 failures",
     ];
     assert_output(import(garnet, &target, ""), 1, &expected);
-    assert_eq!(call(&target, "GET json"), Value::bulk("[1]"));
+    assert_eq!(call(&target, "JSON.GET json"), Value::bulk("[1]"));
     assert!(call(&target, "TTL text").integer() > Some(8000));
     for line in ["GET text", "LRANGE list 0 -1", "SELECT 3; SMEMBERS set"] {
         assert_eq!(call(&target, line), call(&source, line), "{line}");

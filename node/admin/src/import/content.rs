@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use almandine_protocol::Value;
+use almandine_storage::Json;
 
 use super::reader::{
     Bytes, Expiry, Outcome, Request, error_text, is_unknown_command, push, scan_page, string,
@@ -23,7 +24,8 @@ pub(super) enum Kind {
     List,
     Table(Table),
     Stream,
-    /// A type that only DUMP or JSON.GET can read.
+    Json,
+    /// A type that only DUMP can read.
     Other(String),
 }
 
@@ -37,6 +39,10 @@ pub(super) enum Table {
 
 impl Kind {
     pub(super) fn named(name: &str) -> Kind {
+        // Servers differ in the name of this type.
+        if name.contains("JSON") {
+            return Kind::Json;
+        }
         let tables = [Table::Hash, Table::Set, Table::Zset].map(Kind::Table);
         let mut known = [Kind::String, Kind::List, Kind::Stream]
             .into_iter()
@@ -54,6 +60,7 @@ impl Kind {
             Kind::Table(Table::Set) => "set",
             Kind::Table(Table::Zset) => "zset",
             Kind::Stream => "stream",
+            Kind::Json => "ReJSON-RL",
             Kind::Other(name) => name,
         }
     }
@@ -66,7 +73,7 @@ impl Kind {
             Kind::Table(Table::Set) => "SCARD",
             Kind::Table(Table::Zset) => "ZCARD",
             Kind::Stream => "XLEN",
-            Kind::Other(_) => "EXISTS",
+            Kind::Json | Kind::Other(_) => "EXISTS",
         }
     }
 }
@@ -217,6 +224,7 @@ pub(super) enum Content {
     List(Vec<Bytes>),
     Table(Table, Members),
     Stream(Stream),
+    Json(Json),
 }
 
 impl Content {
@@ -230,6 +238,7 @@ impl Content {
             }
             Content::Table(table, members) => table.write(members, job)?,
             Content::Stream(stream) => stream.write(job),
+            Content::Json(json) => push(job, "JSON.SET", &[b"$".as_slice(), &json.view().text()]),
         }
         if let Some(expiry) = expiry {
             push(job, "PEXPIREAT", &[expiry.unix_ms.to_string()]);
@@ -249,7 +258,11 @@ impl Fetch {
     pub(super) fn new(kind: &Kind) -> Fetch {
         let (content, request) = match kind {
             Kind::String => (Content::String(Vec::new()), Request::new("GET", &[])),
-            Kind::Other(_) => (Content::String(Vec::new()), Request::new("JSON.GET", &[])),
+            // A source may report a document under a type name that is not known here.
+            Kind::Json | Kind::Other(_) => (
+                Content::Json(Json::default()),
+                Request::new("JSON.GET", &[]),
+            ),
             Kind::List => (Content::List(Vec::new()), list_part(0)),
             Kind::Table(table) => (Content::Table(*table, Members::new()), table.scan("0")),
             Kind::Stream => (
@@ -270,7 +283,9 @@ impl Fetch {
             Some(error) if reads_expiries(request) && is_unknown_command(&error) => {}
             Some(error) if error == "ERR no such key" => self.content = Ok(None),
             Some(error) => self.content = Err(format!("{command} failed: {error}")),
-            None if reply.is_null() && command == "GET" => self.content = Ok(None),
+            None if reply.is_null() && matches!(command, "GET" | "JSON.GET") => {
+                self.content = Ok(None)
+            }
             None => {
                 if self.store(request, reply).is_none() {
                     self.content = Err(format!("unexpected reply to {command}"));
@@ -282,6 +297,7 @@ impl Fetch {
     fn store(&mut self, request: &Request, reply: Value) -> Option<()> {
         match self.content.as_mut().ok()?.as_mut()? {
             Content::String(bytes) => *bytes = string(reply)?,
+            Content::Json(json) => *json = Json::parse(&string(reply)?).ok()?,
             Content::List(elements) => {
                 let part = strings(reply)?;
                 self.next = (part.len() == PART).then(|| list_part(elements.len() + PART));
@@ -299,7 +315,7 @@ impl Fetch {
         Ok(self.content?.filter(|content| match content {
             Content::List(elements) => !elements.is_empty(),
             Content::Table(_, members) => !members.is_empty(),
-            Content::String(_) | Content::Stream(_) => true,
+            Content::String(_) | Content::Stream(_) | Content::Json(_) => true,
         }))
     }
 }

@@ -162,9 +162,7 @@ impl Copier<'_> {
                 });
             match (prepared, &key.kind) {
                 (Ok(()), _) => jobs.push(job),
-                (Err(reason), Kind::Other(kind))
-                    if !kind.contains("JSON") && reason.contains("JSON.GET") =>
-                {
+                (Err(reason), Kind::Other(kind)) if reason.contains("JSON.GET") => {
                     let reason = format!("type {kind} needs a DUMP that the target can restore");
                     self.fail(db, &key.name, reason);
                 }

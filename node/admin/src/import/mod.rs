@@ -161,12 +161,6 @@ fn transfer(
             count(verified.opaque, "more key")
         ));
     }
-    if verified.json > 0 {
-        line(format!(
-            "warning: stored {} as text; use GET instead of JSON.GET",
-            count(verified.json, "JSON document")
-        ));
-    }
     if let extra @ 1.. = loader
         .deployment()
         .keys()

@@ -19,8 +19,6 @@ const TTL_TOLERANCE_MS: u64 = 10_000;
 #[derive(Default)]
 pub(super) struct Summary {
     pub(super) equal: u64,
-    /// The equal keys that are JSON documents on the source and strings on the target.
-    pub(super) json: u64,
     /// Keys whose type and TTL are equal, and whose values cannot be compared.
     pub(super) opaque: u64,
     pub(super) failed: u64,
@@ -132,7 +130,6 @@ impl Verifier<'_> {
             return Err("copied, but PFCOUNT cannot read Garnet's HyperLogLog format".to_owned());
         }
         self.summary.equal += 1;
-        self.summary.json += u64::from(is_other);
         Ok(())
     }
 }

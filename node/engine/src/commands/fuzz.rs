@@ -135,7 +135,7 @@ const KEYSPACE: &[&str] = &[
     "ZADD zset 1 a 2 b 3 c",
     "ZADD lex 0 a 0 b 0 c",
     "XADD stream 1 a 1",
-    r#"JSON.SET json $ '{"a":[1,[2]],"b":true,"c":1.5,"f":"text"}'"#,
+    r#"JSON.SET json $ "{\"a\":[1,[2]],\"b\":true,\"c\":1.5,\"f\":\"text\"}""#,
     "XADD stream 2 a 2 b c",
     "PFADD sketch a b c",
     r#"SET damaged "HYLL\x01\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x80\x7f""#,

@@ -6,7 +6,8 @@ const DOCUMENT: &str = r#"{"a":[1,2],"b":true,"e":[],"n":1,"max":922337203685477
 
 fn fixture() -> Fixture {
     let mut fixture = Fixture::new();
-    fixture.run(&format!("JSON.SET k $ '{DOCUMENT}'"));
+    let reply = fixture.run(&format!("JSON.SET k $ {DOCUMENT:?}"));
+    assert!(reply.starts_with("+OK"), "{reply}");
     fixture
 }
 
@@ -20,7 +21,7 @@ fn changes_raise_an_event_named_after_the_command() {
         ("clear", "$.a"),
         ("toggle", "$.b"),
         ("numincrby", "$.n 1"),
-        ("strappend", "$.s '\"y\"'"),
+        ("strappend", r#"$.s "\"y\"""#),
         ("arrappend", "$.* 1"),
         ("arrpop", "$.a"),
     ] {

@@ -131,6 +131,7 @@ const KEYSPACE: &[&str] = &[
     "RPUSH list a b c 1 2 3",
     "SADD ints 1 2 3 300 70000",
     "SADD set a b c",
+    "ARSET array 0 a b c",
     "HSET hash a 1 b 2 field x",
     "ZADD zset 1 a 2 b 3 c",
     "ZADD lex 0 a 0 b 0 c",
@@ -156,6 +157,7 @@ const KEYS: &[&str] = &[
     "stream",
     "sketch",
     "json",
+    "array",
     "damaged",
     "large-list",
     "large-set",
@@ -241,6 +243,15 @@ fn request(target: &Target, rng: &mut Rng) -> Vec<Vec<u8>> {
         let length = min_len + rng.below(7);
         words.resize_with(length.max(name_len), || random_arg(target, rng));
     }
+    // Often use the key that is named after the command's prefix or group, to get past the type check.
+    let prefix = target.command.name.split_once('.');
+    let typed_key = prefix.map_or(target.command.group.name(), |(prefix, _)| prefix);
+    if let Some(key) = words.get_mut(name_len)
+        && KEYS.contains(&typed_key)
+        && rng.below(2) == 0
+    {
+        *key = typed_key.into();
+    }
     for _ in 0..rng.below(3) {
         let at = name_len + rng.below(words.len() - name_len + 1);
         match rng.below(3) {
@@ -277,8 +288,8 @@ fn generate_args(arguments: &[Argument], rng: &mut Rng, words: &mut Vec<Vec<u8>>
                     let choice = rng.below(argument.parts.len());
                     generate_args(&argument.parts[choice..=choice], rng, words);
                 }
-                Kind::String if argument.name == "path" && rng.below(2) == 0 => {
-                    words.push(pick(&["$", ".", "$..*", "$.a[0,0,-9]", "..[?(@>0)]"], rng));
+                Kind::String if !plausible(argument).is_empty() && rng.below(2) == 0 => {
+                    words.push(pick(plausible(argument), rng));
                 }
                 Kind::Key => words.push(pick(KEYS, rng)),
                 Kind::Integer | Kind::UnixTime if rng.below(3) > 0 => {
@@ -291,6 +302,17 @@ fn generate_args(arguments: &[Argument], rng: &mut Rng, words: &mut Vec<Vec<u8>>
                 }),
             }
         }
+    }
+}
+
+/// Returns valid values for the string arguments whose syntax a random word rarely has.
+fn plausible(argument: &Argument) -> &'static [&'static str] {
+    match argument.name.as_str() {
+        "path" => &["$", ".", "$..*", "$.a[0,0,-9]", "..[?(@>0)]"],
+        "value" => &["1", r#""text""#, r#"{"a":[null]}"#],
+        "min" | "max" | "start" | "stop" | "end" => &["-", "+", "0"],
+        "id" | "last-id" | "min-idle-time" | "cursor" => &["0", "2"],
+        _ => &[],
     }
 }
 

@@ -53,6 +53,8 @@ pub enum Event {
     AddressChanged(Address),
     /// This node has reached itself at [`Machine::unconfirmed_address`](super::Machine::unconfirmed_address).
     AddressConfirmed,
+    /// A connection to this bus address has reached this node itself.
+    ReachedSelf { ip: IpAddr, bus_port: u16 },
     /// Whether this node has keys, which affects which side of a MEET joins the other.
     HoldsKeys(bool),
     /// Join the replication group (a single-shard deployment) of `via`, whose replication history contains all local

@@ -200,6 +200,16 @@ impl Machine {
         }
     }
 
+    /// Completes every pending MEET with an address of this node. Setup scripts send the same MEET to all nodes.
+    pub(super) fn complete_meets_with_self(&mut self, ip: IpAddr, bus_port: u16) {
+        for meet in &mut self.meets {
+            if (meet.ip, meet.bus_port) == (ip, bus_port) {
+                meet.node = Some(self.identity.node);
+            }
+        }
+        self.check_meets();
+    }
+
     /// Fails every pending MEET that targets `from`.
     pub(super) fn fail_meets(&mut self, from: NodeId, refusal: &Refusal) {
         let is_target = |meet: &PendingMeet| meet.node == Some(from);

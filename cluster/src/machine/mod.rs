@@ -346,6 +346,7 @@ impl Machine {
             Event::Zone { node, zone } => self.peers.set_zone(node, zone),
             Event::Version { node, version } => self.peers.set_version(node, version),
             Event::AddressConfirmed => self.on_address_confirmed(),
+            Event::ReachedSelf { ip, bus_port } => self.complete_meets_with_self(ip, bus_port),
             Event::HoldsKeys(holds_keys) => self.holds_keys = holds_keys,
             Event::Join {
                 via,

@@ -6,6 +6,15 @@ use almandine_tests::resp::Value;
 
 use crate::fixture::{TIMEOUT, assert_alone, error, info, is_covered, pair, replication};
 
+#[test]
+fn node_can_meet_itself() {
+    let cluster = Plan::new().start(2);
+    for number in [0, 1, 0] {
+        cluster.meet(number, 0);
+    }
+    cluster.wait_for_topology("two nodes", |topology| topology.nodes.len() == 2);
+}
+
 /// Follows the command sequence that most guides describe.
 #[test]
 fn one_primary_and_one_replica() {

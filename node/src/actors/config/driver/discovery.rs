@@ -190,12 +190,13 @@ impl ClusterDriver {
 
     /// Handles a connection that reached this node itself.
     pub(super) fn on_reached_self(&mut self, address: &str) {
-        if self
-            .discovery
-            .unverified
-            .is_some_and(|unverified| unverified.to_string() == address)
-        {
+        let Ok(address) = address.parse::<SocketAddr>() else {
+            return;
+        };
+        if self.discovery.unverified == Some(address) {
             self.handle(Event::AddressConfirmed);
         }
+        let (ip, bus_port) = (address.ip(), address.port());
+        self.handle(Event::ReachedSelf { ip, bus_port });
     }
 }

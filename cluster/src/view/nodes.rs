@@ -12,9 +12,14 @@ impl View<'_> {
     /// CLUSTER NODES. Witnesses (voters without data) are omitted, except that a witness lists itself because tools
     /// need a `myself` line.
     pub fn nodes(&self) -> String {
+        self.nodes_except(&[])
+    }
+
+    /// CLUSTER NODES without the lines of the `hidden` peers.
+    pub fn nodes_except(&self, hidden: &[NodeId]) -> String {
         let mut text = String::new();
         for (&node, member) in self.topology.members() {
-            if member.kind == Kind::Data || node == self.myself {
+            if (member.kind == Kind::Data && !hidden.contains(&node)) || node == self.myself {
                 text += &self.line(node, member).to_string();
                 text.push('\n');
             }

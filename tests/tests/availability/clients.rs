@@ -128,3 +128,30 @@ fn isolated_primary_releases_blocked_subscribed_and_caching_clients() {
         matches!(caching.receive(), Ok(Value::Push(push)) if push[0] == Value::bulk("invalidate"))
     );
 }
+
+#[test]
+fn only_the_topology_refresh_of_lettuce_7_omits_a_failed_primary() {
+    const REFRESH: &str = "lettuce#ClusterTopologyRefresh";
+    let mut cluster = Plan::new()
+        .args(&["--ack-mode", "durable"])
+        .start_shards(1, 2);
+    let victim = cluster.owner_of(0);
+    let id = cluster.id(victim);
+    let is_listed = |cluster: &Cluster, name: &str, version: &str| {
+        let name = format!("CLIENT SETNAME {name}");
+        let version = format!("CLIENT SETINFO lib-ver {version}");
+        let reply = connect(cluster, (victim + 1) % 3, &[&name, &version]).line("CLUSTER NODES");
+        let nodes = reply.expect("a reply").text().expect("a string");
+        nodes.lines().any(|line| line.starts_with(&id))
+    };
+    cluster.kill(victim);
+    cluster.wait("the node to be omitted", |it| {
+        !is_listed(it, REFRESH, "7.8.0.RELEASE")
+    });
+    assert!(is_listed(&cluster, REFRESH, "6.8.1.RELEASE"));
+    assert!(is_listed(&cluster, "application", "7.8.0.RELEASE"));
+    cluster.restart(victim).expect("the node starts");
+    cluster.wait("the node to be listed", |it| {
+        is_listed(it, REFRESH, "7.8.0.RELEASE")
+    });
+}

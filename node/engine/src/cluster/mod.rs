@@ -116,10 +116,21 @@ pub struct Observations {
     pub switchovers_received: u64,
     /// The last known failover of each shard.
     pub last_failovers: BTreeMap<ShardId, FailoverRecord>,
+    /// The last change of each shard's primary in the Raft log. `last_failovers` covers only shards with a link to this
+    /// node.
+    pub demotions: BTreeMap<ShardId, Demotion>,
     /// The Sentinel port of each peer.
     pub sentinel_ports: BTreeMap<NodeId, u16>,
     pub failovers: Failovers,
     pub settings: SettingsStatus,
+}
+
+/// A former primary.
+#[derive(Debug, Clone, Copy)]
+pub struct Demotion {
+    pub node: NodeId,
+    /// The Unix time at which this node applied the change.
+    pub at_ms: i64,
 }
 
 /// Failovers observed since this node started.

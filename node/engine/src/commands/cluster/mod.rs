@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   show.rs        NODES, SLOTS, SHARDS, INFO, ..., served from the local view
+//!   lettuce.rs     the nodes that NODES omits for the topology refresh of Lettuce
 //!   usage.rs       COUNTKEYSINSLOT, GETKEYSINSLOT, SLOT-STATS
 //!   scan.rs        CLUSTERSCAN
 //!   slots.rs       ADDSLOTS, DELSLOTS, SETSLOT, ...
@@ -19,6 +20,7 @@
 mod client;
 mod entries;
 mod layout;
+mod lettuce;
 mod members;
 pub(super) mod migration;
 mod quarantine;

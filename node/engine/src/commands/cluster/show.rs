@@ -9,7 +9,7 @@ use almandine_cluster::topology::Role;
 use almandine_cluster::view::{ReplyValue, State, Verdict, View};
 use almandine_protocol::Reply;
 
-use super::{DISABLED, parse_node_id, refusal_error, require_cluster_mode, unknown_node};
+use super::{DISABLED, lettuce, parse_node_id, refusal_error, require_cluster_mode, unknown_node};
 use crate::cluster::{ClusterView, Observations, announced};
 use crate::commands::help::help;
 use crate::commands::{Call, CommandResult};
@@ -68,7 +68,11 @@ pub(super) fn write(reply: &mut Reply<'_>, value: &ReplyValue) {
 }
 
 pub(super) fn nodes(call: &mut Call<'_>) -> CommandResult {
-    let text = with_view(call, |view, _| view.nodes())?;
+    let is_lettuce = lettuce::is_topology_refresh(call);
+    let text = with_view(call, |view, observations| match is_lettuce {
+        true => view.nodes_except(&lettuce::hidden_nodes(view, observations, call.now_ms)),
+        false => view.nodes(),
+    })?;
     call.reply.verbatim(b"txt", text.as_bytes());
     Ok(())
 }

@@ -6,6 +6,8 @@
 use std::time::{Duration, Instant};
 
 use almandine_cluster::topology::Topology;
+use almandine_engine::cluster::Demotion;
+use almandine_engine::process::moment::now_ms;
 use almandine_engine::shard::role_notice::RoleNotice;
 
 use super::ClusterDriver;
@@ -30,14 +32,23 @@ pub(super) struct Notices {
 
 impl ClusterDriver {
     pub(super) fn schedule_primary_notices(&mut self, previous: &Topology) {
-        let has_changed = previous.shards().iter().any(|(id, old)| {
-            self.topology
-                .shards()
-                .get(id)
-                .is_some_and(|new| new.primary != old.primary)
-        });
-        if has_changed {
+        let shards = self.topology.shards();
+        for (id, old) in previous.shards() {
+            if shards.get(id).is_none_or(|new| new.primary == old.primary) {
+                continue;
+            }
             self.notices.primary_changed_due = Some((Instant::now() + FIRST_DELAY, REPEAT_COUNT));
+            if let Some(cluster) = self.shared() {
+                let demotions = &mut cluster.observations().demotions;
+                demotions.retain(|id, _| shards.contains_key(id));
+                demotions.insert(
+                    *id,
+                    Demotion {
+                        node: old.primary,
+                        at_ms: now_ms(),
+                    },
+                );
+            }
         }
     }
 

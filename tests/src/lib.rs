@@ -15,7 +15,7 @@
 //!   failovers/       planned and unplanned failovers under load, checked for lost writes
 //!   maintenance/     restarts, adds and replaces nodes under load
 //!   scaling/         slot migrations, layout changes and upgrades under load
-//!   sentinel/        runs Sentinel clients while primaries are killed, replaced and frozen
+//!   clients/         runs client libraries through failovers and slot migrations
 //!   crash_images/    the metadata store on a disk that loses unsynced writes
 //!   simulation/      cluster state machines with simulated clocks, disks and network
 //!   contents/        comparable dumps of servers and RDB files
@@ -30,6 +30,7 @@
 
 pub mod authority;
 pub mod bench;
+pub mod clients;
 pub mod cluster;
 pub mod contents;
 pub mod corpus;
@@ -49,7 +50,6 @@ pub mod resp;
 pub mod resync_faults;
 pub mod scaling;
 pub mod scrapes;
-pub mod sentinel;
 pub mod simulation;
 pub mod sys;
 pub mod transcript;

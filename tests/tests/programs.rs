@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 use std::path::Path;
 
+use almandine_tests::clients::{Fault, Library, Mode, Plan, Servers, run_plan};
 use almandine_tests::process::{TestNode, Tool};
 
 /// Runs a file of `data/programs` against a node.
@@ -47,4 +48,44 @@ fn locks_of_laravel_have_one_owner() {
 #[test]
 fn pending_entries_of_killed_consumer_are_processed_once() {
     run_program(Tool::node_with("ioredis"), "consumer_group.js");
+}
+
+/// Runs the Go and Java libraries together, with the settings that the manual recommends.
+#[track_caller]
+fn run_libraries(mode: Mode, faults: &[Fault]) {
+    let libraries = Library::installed(Library::GO_AND_JAVA);
+    if libraries.is_empty() {
+        return;
+    }
+    let mut args = mode.durable_args();
+    // A busy host must not cause further failovers.
+    args.extend(["--cluster-node-timeout", "5000"].map(str::to_owned));
+    let plan = Plan {
+        mode,
+        servers: Servers::Ours(args),
+        libraries,
+        faults: faults.to_vec(),
+        times: 1,
+    };
+    let report = run_plan(&plan, |line| eprintln!("{line}"));
+    let report = report.unwrap_or_else(|error| panic!("{error}"));
+    assert_eq!(report.lost, 0, "{report}");
+}
+
+#[test]
+fn go_and_java_clients_survive_a_restart() {
+    run_libraries(Mode::Standalone, &[Fault::Killed]);
+}
+
+#[test]
+fn go_and_java_clients_survive_failovers_through_sentinel() {
+    run_libraries(Mode::Group, &[Fault::Switched, Fault::Killed]);
+}
+
+#[test]
+fn go_and_java_clients_survive_a_migration_and_failovers_in_a_cluster() {
+    run_libraries(
+        Mode::Cluster,
+        &[Fault::Migrated, Fault::Switched, Fault::Killed],
+    );
 }

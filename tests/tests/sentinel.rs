@@ -5,14 +5,14 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use almandine_tests::clients::{Fault, Fixture, Library, Mode, Plan, Servers, run_plan};
 use almandine_tests::process::{Directory, Server, ServerBuilder, StartError, wait_until};
 use almandine_tests::resp::{Client, Protocol, Value};
-use almandine_tests::sentinel::{Fault, Fixture, Library, Plan, Servers, run_plan};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn ours() -> Servers {
-    Servers::Ours(["--ack-mode", "durable"].map(str::to_owned).to_vec())
+    Servers::Ours(Mode::Group.durable_args())
 }
 
 fn start_group() -> Fixture {
@@ -220,9 +220,10 @@ fn port_is_closed_without_quorum() {
 #[test]
 fn client_libraries_survive_failovers() {
     let plan = Plan {
+        mode: Mode::Group,
         servers: ours(),
-        libraries: Library::installed(),
-        faults: Fault::ALL.to_vec(),
+        libraries: Library::installed(Library::SENTINEL_ONLY.into_iter().chain([Library::GoRedis])),
+        faults: Mode::Group.faults().to_vec(),
         times: 1,
     };
     let report = run_plan(&plan, |line| eprintln!("{line}"));

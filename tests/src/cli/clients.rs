@@ -1,38 +1,38 @@
-//! `sentinel`: tests client libraries that discover the primary through Sentinel.
-//!
-//! In durable mode, a write is acknowledged only once the in-sync replicas have it.
+//! `clients`: measures how long client libraries cannot write after a fault.
 
 use std::process::ExitCode;
 
+use almandine_tests::clients::{Fault, Library, Mode, Plan, Servers, run_plan};
 use almandine_tests::flags::Flags;
 use almandine_tests::process::Server;
-use almandine_tests::sentinel::{Fault, Library, Plan, Servers, run_plan};
 
 use super::Failure;
 
 pub(super) const HELP: &str = "\
-sentinel [--times 20] [--peer /path/to/redis-server]... [--faults killed,switched,frozen]
-    [--programs redis-py,redis-py-asyncio,ioredis,node-redis,redis-rs,go-redis,celery]
-    Runs a writer for each installed client library against three Almandine nodes in durable mode, and against three
-    --peer servers with three Sentinels. The primary is killed, switched over by SENTINEL FAILOVER and frozen,
-    --times times each. Reports each client's write gaps and lost acknowledged writes.
+clients [--mode group|cluster|standalone] [--times 20] [--faults killed,switched,frozen,migrated]
+    [--programs go-redis,rueidis,asynq,jedis,lettuce,redisson,spring] [--peer /path/to/redis-server]...
+    Runs a writer for each client library, injects each fault --times times, and reports write gaps and lost writes.
+    A group also takes the programs redis-py, redis-py-asyncio, ioredis, node-redis, redis-rs and celery, and is
+    compared with three --peer servers with three Sentinels. Set CLIENT_DEFAULTS=1 for the libraries' default settings.
 ";
 
 pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {
     let mut flags = Flags::parse(args, &[])?;
+    let mode = flags.value("mode", Mode::Group)?;
     let times = flags.value("times", 20)?;
     let redis_servers: Vec<Server> = flags.all("peer").into_iter().map(Server::at).collect();
-    let faults: Vec<Fault> = flags.list("faults", &Fault::ALL.map(Fault::name).join(","))?;
-    let mut libraries: Vec<Library> = flags.list("programs", "")?;
+    let all_faults: Vec<&str> = mode.faults().iter().map(|it| it.name()).collect();
+    let faults: Vec<Fault> = flags.list("faults", &all_faults.join(","))?;
+    let libraries: Vec<Library> = flags.list(
+        "programs",
+        &Library::GO_AND_JAVA.map(Library::name).join(","),
+    )?;
     flags.finish()?;
-    if libraries.is_empty() {
-        libraries = Library::installed();
-    }
-    let ours = Servers::Ours(vec!["--ack-mode".into(), "durable".into()]);
     let references = redis_servers.into_iter().map(Servers::Sentinel);
-    for servers in references.into_iter().chain([ours]) {
+    for servers in references.chain([Servers::Ours(mode.durable_args())]) {
         eprintln!("{servers:?}");
         let plan = Plan {
+            mode,
             servers,
             libraries: libraries.clone(),
             faults: faults.clone(),
@@ -40,6 +40,9 @@ pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {
         };
         let report = run_plan(&plan, |line| eprintln!("{line}"))?;
         eprintln!("{report}");
+        if report.lost > 0 && matches!(plan.servers, Servers::Ours(_)) {
+            return Ok(ExitCode::FAILURE);
+        }
     }
     Ok(ExitCode::SUCCESS)
 }

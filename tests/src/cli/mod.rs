@@ -1,5 +1,6 @@
 //! The command line of the tools.
 
+mod clients;
 mod cluster_kills;
 mod corpus;
 mod crash_images;
@@ -14,7 +15,6 @@ mod pressure;
 mod replacements;
 mod scaling;
 mod scrapes;
-mod sentinel;
 mod simulate;
 mod soak;
 mod transcripts;
@@ -54,7 +54,7 @@ pub(crate) fn run(args: &[String]) -> Result<ExitCode, Failure> {
         Some((tool, args)) if tool == "history" => history::run(args),
         Some((tool, args)) if tool == "losses" => failovers::run_losses(args),
         Some((tool, args)) if tool == "scrapes" => scrapes::run(args),
-        Some((tool, args)) if tool == "sentinel" => sentinel::run(args),
+        Some((tool, args)) if tool == "clients" => clients::run(args),
         Some((tool, args)) if tool == "soak" => soak::run(args),
         Some((tool, args)) if tool == "simulate" => simulate::run(args),
         Some((tool, args)) if tool == "crash-images" => crash_images::run(args),
@@ -83,7 +83,7 @@ fn help() -> String {
         cluster_kills::HELP,
         failovers::HELP,
         history::HELP,
-        sentinel::HELP,
+        clients::HELP,
         scrapes::HELP,
         soak::HELP,
         crash_images::HELP,

@@ -1,7 +1,6 @@
 //! A primary, two replicas and three Sentinel ports. State is queried only through the Sentinel protocol, so that
 //! Almandine and Redis are treated alike.
 
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -19,7 +18,8 @@ const REPLY_TIMEOUT: Duration = Duration::from_millis(500);
 /// Redis Sentinel's `down-after-milliseconds`. Lower values cause false alarms.
 const DOWN_AFTER: u32 = 1000;
 /// Warnings that are normal when peers stop or restart, or when a node is frozen during a disk write.
-const EXPECTED_WARNINGS: [&str; 7] = [
+const EXPECTED_WARNINGS: [&str; 8] = [
+    "Cannot reach a seed",
     "Slow disk",
     "Connection with master lost",
     "Connection with replica lost",
@@ -253,6 +253,7 @@ impl Fixture {
         let primary = self.primary()?;
         let node = &mut self.nodes[primary];
         match fault {
+            Fault::Migrated => return Err("a group has no slots".to_owned()),
             Fault::Killed => node.process = None,
             Fault::Frozen => node.process.iter().for_each(ServerProcess::freeze),
             Fault::Switched => {
@@ -274,22 +275,9 @@ impl Fixture {
         match fault {
             Fault::Killed => node.process = Some(node.builder.clone().run().map_err(describe)?),
             Fault::Frozen => node.process.iter().for_each(ServerProcess::thaw),
-            Fault::Switched => {}
+            Fault::Switched | Fault::Migrated => {}
         }
         Ok(())
-    }
-
-    /// Reads a set of numbers from the primary.
-    ///
-    /// # Errors
-    /// Fails if SMEMBERS fails.
-    pub fn members_of(&self, key: &str) -> Result<BTreeSet<u64>, String> {
-        let port = self.nodes[self.primary()?].port;
-        let mut client = Client::connect(local(port)).map_err(describe)?;
-        let members = client.call(&["SMEMBERS", key]).map_err(describe)?;
-        let members = members.elements().ok_or("SMEMBERS reply is not an array")?;
-        let number = |member: &Value| member.text()?.parse().ok();
-        Ok(members.iter().filter_map(number).collect())
     }
 
     /// Returns the logs of all data nodes.

@@ -1,40 +1,104 @@
-//! Tests Sentinel client libraries while the primary is killed, is frozen or is replaced by SENTINEL FAILOVER.
+//! Tests client libraries while the primary is killed, frozen or switched over, or loses a slot to another shard.
 //!
 //! ```text
-//!   fixture.rs   three Almandine nodes, or three Redis servers with three Sentinels
-//!   programs.rs  writers built on third-party client libraries
-//!   report.rs    write gaps and lost writes
+//!   deployment.rs  applies faults to a standalone node, a group or a cluster
+//!   group.rs       three Almandine nodes, or three Redis servers with three Sentinels
+//!   libraries.rs   the third-party client libraries
+//!   programs.rs    runs the writers that use them
+//!   report.rs      write gaps and lost writes
 //! ```
 
-mod fixture;
+mod deployment;
+mod group;
+mod libraries;
 mod programs;
 mod report;
 
 use std::str::FromStr;
 use std::time::{Duration, Instant};
 
-pub use self::fixture::{Fixture, Servers};
-pub use self::programs::Library;
+pub use self::group::{Fixture, Servers};
+pub use self::libraries::Library;
+pub(crate) use self::libraries::{go_program, java_program};
 pub use self::report::Report;
 
+use self::deployment::Deployment;
 use self::programs::Writer;
 
-/// Time allowed for a client to resume writing. Redis Sentinel can be very slow with a frozen primary.
-const TIMEOUT: Duration = Duration::from_secs(60);
+/// Time allowed for a client to resume writing. Some default timeouts are a minute long.
+const TIMEOUT: Duration = Duration::from_secs(90);
+/// The hash tag of the keys that the Go and Java programs write.
+const TAG: &str = "{writes}";
+
+/// The kind of deployment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Mode {
+    Standalone,
+    /// A replication group, which clients reach through its Sentinel ports.
+    Group,
+    Cluster,
+}
+
+impl Mode {
+    fn name(self) -> &'static str {
+        match self {
+            Mode::Standalone => "standalone",
+            Mode::Group => "group",
+            Mode::Cluster => "cluster",
+        }
+    }
+
+    /// Returns the faults that the deployment can survive.
+    pub fn faults(self) -> &'static [Fault] {
+        match self {
+            Mode::Standalone => &[Fault::Killed],
+            Mode::Group => &[Fault::Killed, Fault::Switched, Fault::Frozen],
+            Mode::Cluster => &Fault::ALL,
+        }
+    }
+
+    /// Returns the server arguments with which no fault loses an acknowledged write.
+    pub fn durable_args(self) -> Vec<String> {
+        let args = match self {
+            Mode::Standalone => ["--appendonly", "yes"],
+            Mode::Group | Mode::Cluster => ["--ack-mode", "durable"],
+        };
+        args.map(str::to_owned).to_vec()
+    }
+}
+
+impl FromStr for Mode {
+    type Err = String;
+
+    fn from_str(name: &str) -> Result<Mode, String> {
+        named(
+            [Mode::Standalone, Mode::Group, Mode::Cluster],
+            Mode::name,
+            name,
+        )
+    }
+}
 
 /// A fault applied to the primary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
     /// `kill -9`, with a restart after the failover.
     Killed,
-    /// `SENTINEL FAILOVER`.
+    /// `SENTINEL FAILOVER` or `CLUSTER FAILOVER`.
     Switched,
     /// `SIGSTOP` until the failover.
     Frozen,
+    /// An atomic migration of the slot that the clients write to.
+    Migrated,
 }
 
 impl Fault {
-    pub const ALL: [Fault; 3] = [Fault::Killed, Fault::Switched, Fault::Frozen];
+    const ALL: [Fault; 4] = [
+        Fault::Killed,
+        Fault::Switched,
+        Fault::Frozen,
+        Fault::Migrated,
+    ];
 
     /// Returns the name used in flags and reports.
     pub fn name(self) -> &'static str {
@@ -42,6 +106,7 @@ impl Fault {
             Fault::Killed => "killed",
             Fault::Switched => "switched",
             Fault::Frozen => "frozen",
+            Fault::Migrated => "migrated",
         }
     }
 }
@@ -67,6 +132,8 @@ fn named<T: Copy>(
 /// Test settings.
 #[derive(Debug, Clone)]
 pub struct Plan {
+    /// The kind of deployment.
+    pub mode: Mode,
     /// The servers under test.
     pub servers: Servers,
     /// The client libraries to run.
@@ -81,55 +148,76 @@ pub struct Plan {
 ///
 /// # Errors
 /// Fails if a client or the servers do not recover on their own.
-pub fn run_plan(plan: &Plan, mut progress: impl FnMut(&str)) -> Result<Report, String> {
-    let mut fixture = Fixture::start(&plan.servers)?;
-    let mut report = Report::default();
-    let ports = fixture.sentinel_ports();
-    let writers: Vec<Writer> = plan
-        .libraries
+pub fn run_plan(plan: &Plan, progress: impl FnMut(&str)) -> Result<Report, String> {
+    if let Some(fault) = plan
+        .faults
         .iter()
-        .map(|library| Writer::start(*library, &ports))
-        .collect::<Result<_, String>>()?;
-    for fault in std::iter::repeat_n(&plan.faults, plan.times).flatten() {
-        let fault = *fault;
-        fixture.wait_until_healthy()?;
+        .find(|it| !plan.mode.faults().contains(it))
+    {
+        return Err(format!(
+            "mode {} has no fault {}",
+            plan.mode.name(),
+            fault.name()
+        ));
+    }
+    let mut deployment = deployment::start(plan.mode, &plan.servers)?;
+    let report = run_faults(plan, &mut *deployment, progress)
+        .map_err(|error| format!("{error}\n{}", deployment.logs()))?;
+    deployment.finish();
+    Ok(report)
+}
+
+fn run_faults(
+    plan: &Plan,
+    deployment: &mut dyn Deployment,
+    mut progress: impl FnMut(&str),
+) -> Result<Report, String> {
+    let mut report = Report::default();
+    let writers = Writer::start_all(&plan.libraries, plan.mode, &deployment.ports())?;
+    check_clients(plan, &writers, &mut progress)?;
+    for &fault in std::iter::repeat_n(&plan.faults, plan.times).flatten() {
         let started = Instant::now();
-        for writer in &writers {
-            writer.wait_for_writes_after(started, 1, &fixture)?;
-        }
-        let started = Instant::now();
-        let victim = fixture.inject(fault)?;
-        fixture.wait_for_new_primary(victim)?;
-        let replaced = started.elapsed();
-        let promoted_at = Instant::now();
-        let recovering = || {
-            let writers = writers.iter();
-            writers.filter(|writer| writer.library.recovers_during(fault))
-        };
-        for writer in recovering() {
-            writer.wait_for_writes_after(
-                promoted_at,
-                writer.library.settling_writes(),
-                &fixture,
-            )?;
-        }
-        fixture.undo(fault, victim)?;
+        let victim = deployment.replace_primary(fault)?;
+        let replaced = Instant::now();
         let mut line = format!(
-            "{}: new primary announced after {} ms; write gaps in ms:",
+            "{}: new primary after {} ms; write gaps in ms:",
             fault.name(),
-            replaced.as_millis()
+            (replaced - started).as_millis()
         );
-        for writer in recovering() {
+        for writer in writers
+            .iter()
+            .filter(|it| it.library.recovers_during(fault))
+        {
+            writer.wait_for_writes_after(replaced, writer.library.settling_writes())?;
             let gap = writer.longest_gap_since(started);
             line += &format!(" {} {}", writer.library.name(), gap.as_millis());
             report.add(writer.library, fault, gap);
         }
         progress(&line);
+        deployment.repair(fault, victim)?;
+        check_clients(plan, &writers, &mut progress)?;
     }
-    fixture.wait_until_healthy()?;
-    for writer in writers {
-        report.add_writes(writer.finish(&fixture)?);
+    for writer in &writers {
+        report.add_writes(writer.count_writes(deployment)?);
     }
-    fixture.check_logs();
     Ok(report)
+}
+
+/// Checks that every client writes, and that the features of the Go and Java libraries work.
+fn check_clients(
+    plan: &Plan,
+    writers: &[Writer],
+    mut progress: impl FnMut(&str),
+) -> Result<(), String> {
+    let now = Instant::now();
+    for writer in writers {
+        writer.wait_for_writes_after(now, 1)?;
+    }
+    // The checks use JSON and Bloom filters, which a peer may lack.
+    if matches!(plan.servers, Servers::Sentinel(_)) {
+        return Ok(());
+    }
+    let mut checked = writers.iter().filter(|it| it.library.suite().is_some());
+    checked.clone().try_for_each(Writer::start_check)?;
+    checked.try_for_each(|it| it.finish_check(&mut progress))
 }

@@ -1,123 +1,55 @@
-//! Client programs that each add numbers to a set, print every acknowledged number and retry failures.
+//! Client programs that store consecutive numbers, print every acknowledged number and retry failures.
+//!
+//! A program in `data/sentinel` takes a key and the Sentinel ports. A suite, one of the programs in `data/clients`,
+//! takes a list of libraries, the mode and the ports, and starts each line of output with the name of a library. When
+//! it reads such a name from stdin, it checks that library's features and prints `passed` or `failed REASON`.
 
 use std::collections::BTreeSet;
-use std::path::Path;
-use std::str::FromStr;
+use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use super::fixture::Fixture;
-use super::{Fault, TIMEOUT, named};
-use crate::process::{BackgroundProcess, Tool, wait_until};
+use super::deployment::Deployment;
+use super::{Library, Mode, TIMEOUT};
+use crate::process::{BackgroundProcess, wait_for, wait_until};
+use crate::resp::Value;
 
-/// Environment variable with the path of the go-redis writer, built from `data/sentinel/go_redis`.
-const GO_REDIS_VARIABLE: &str = "GO_REDIS_WRITER";
+/// A check can meet a pooled connection that a fault has closed, or a client timeout on a busy host.
+const CHECK_ATTEMPTS: usize = 10;
 
-/// A client library.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Library {
-    RedisPy,
-    RedisPyAsyncio,
-    Ioredis,
-    NodeRedis,
-    RedisRs,
-    GoRedis,
-    Celery,
-}
-
-impl Library {
-    const ALL: [Library; 7] = [
-        Library::RedisPy,
-        Library::RedisPyAsyncio,
-        Library::Ioredis,
-        Library::NodeRedis,
-        Library::RedisRs,
-        Library::GoRedis,
-        Library::Celery,
-    ];
-
-    /// Returns the installed libraries. All are required if `CI` is set.
-    pub fn installed() -> Vec<Library> {
-        let installed = |library: &Library| library.program().is_some();
-        Library::ALL.into_iter().filter(installed).collect()
-    }
-
-    /// Returns whether the client resumes writing before the fault is undone. A Celery worker blocks without a timeout,
-    /// even on a frozen server.
-    pub(super) fn recovers_during(self, fault: Fault) -> bool {
-        (self, fault) != (Library::Celery, Fault::Frozen)
-    }
-
-    /// Returns the name used in flags and reports.
-    pub fn name(self) -> &'static str {
-        match self {
-            Library::RedisPy => "redis-py",
-            Library::RedisPyAsyncio => "redis-py-asyncio",
-            Library::Ioredis => "ioredis",
-            Library::NodeRedis => "node-redis",
-            Library::RedisRs => "redis-rs",
-            Library::GoRedis => "go-redis",
-            Library::Celery => "celery",
-        }
-    }
-
-    /// Returns the number of writes after which a client has seen all effects of a fault, such as its old connection
-    /// closing. Each Celery write takes a dozen requests and one connection per worker thread.
-    pub(super) fn settling_writes(self) -> usize {
-        match self {
-            Library::Celery => 10,
-            _ => 100,
-        }
-    }
-
-    fn program(self) -> Option<Tool> {
-        let (tool, file, kind) = match self {
-            Library::RedisPy => (Tool::python_with("redis.sentinel"), "redis_py.py", "sync"),
-            Library::RedisPyAsyncio => (
-                Tool::python_with("redis.asyncio.sentinel"),
-                "redis_py.py",
-                "asyncio",
-            ),
-            Library::Ioredis => (Tool::node_with("ioredis"), "ioredis.js", ""),
-            Library::NodeRedis => (Tool::node_with("redis"), "node_redis.js", ""),
-            Library::RedisRs => return Tool::example("sentinel_writer"),
-            Library::GoRedis => return Tool::from_variable(GO_REDIS_VARIABLE),
-            Library::Celery => {
-                let python = Tool::python_with("celery, redis.sentinel");
-                (python, "celery_tasks.py", "")
-            }
-        };
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("data/sentinel");
-        let kind = (!kind.is_empty()).then_some(kind);
-        Some(tool?.args([folder.join(file)]).args(kind))
-    }
-}
-
-impl FromStr for Library {
-    type Err = String;
-
-    fn from_str(name: &str) -> Result<Library, String> {
-        named(Library::ALL, Library::name, name)
-    }
-}
-
-/// The acknowledgements and errors that a program has printed.
+/// The acknowledgements and errors that a program has printed for one library.
 #[derive(Debug, Default)]
 struct Progress {
     acknowledged: Vec<Instant>,
     /// Errors that its application saw.
     errors: u64,
     last_error: String,
+    check: Option<Result<(), String>>,
 }
 
-/// A running client program.
+impl Progress {
+    fn record(&mut self, line: &str) {
+        if line.parse() == Ok(self.acknowledged.len()) {
+            self.acknowledged.push(Instant::now());
+        } else if line == "passed" {
+            self.check = Some(Ok(()));
+        } else if let Some(reason) = line.strip_prefix("failed ") {
+            self.check = Some(Err(reason.to_owned()));
+        } else {
+            self.errors += 1;
+            line.clone_into(&mut self.last_error);
+        }
+    }
+}
+
+/// A library in a running program.
 pub(super) struct Writer {
     pub(super) library: Library,
     progress: Arc<Mutex<Progress>>,
-    program: BackgroundProcess,
+    program: Rc<BackgroundProcess>,
 }
 
-/// A program's write counts.
+/// A library's write counts.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Writes {
     pub(super) acknowledged: u64,
@@ -130,39 +62,53 @@ fn lock(progress: &Mutex<Progress>) -> MutexGuard<'_, Progress> {
 }
 
 impl Writer {
-    pub(super) fn start(library: Library, sentinels: &[u16]) -> Result<Writer, String> {
-        let program = library.program();
-        let program = program.ok_or_else(|| format!("{} is not installed", library.name()))?;
-        let ports = sentinels.iter().map(u16::to_string);
-        let program = program.args([library.name().to_owned()]).args(ports);
-        let progress = Arc::new(Mutex::new(Progress::default()));
+    pub(super) fn start_all(
+        libraries: &[Library],
+        mode: Mode,
+        ports: &[u16],
+    ) -> Result<Vec<Writer>, String> {
+        let mut writers = Vec::new();
+        for together in libraries.chunk_by(|a, b| a.suite().is_some() && a.suite() == b.suite()) {
+            writers.extend(Writer::start_program(together, mode, ports)?);
+        }
+        Ok(writers)
+    }
+
+    fn start_program(
+        libraries: &[Library],
+        mode: Mode,
+        ports: &[u16],
+    ) -> Result<Vec<Writer>, String> {
+        let names: Vec<&str> = libraries.iter().map(|it| it.name()).collect();
+        let is_suite = libraries[0].suite().is_some();
+        if !is_suite && mode != Mode::Group {
+            return Err(format!("the program for {} needs a group", names[0]));
+        }
+        let program = libraries[0]
+            .program()
+            .ok_or_else(|| format!("{} is not installed", names[0]))?
+            .args([names.join(",")])
+            .args(is_suite.then_some(mode.name()))
+            .args(ports.iter().map(u16::to_string));
+        let progress: Vec<Arc<Mutex<Progress>>> = names.iter().map(|_| Arc::default()).collect();
         let shared = progress.clone();
-        let program = program.start_with_output(move |line| {
-            let mut progress = lock(&shared);
-            match line.parse::<usize>() {
-                Ok(number) if number == progress.acknowledged.len() => {
-                    progress.acknowledged.push(Instant::now());
-                }
-                _ => {
-                    progress.errors += 1;
-                    line.clone_into(&mut progress.last_error);
-                }
-            }
-        });
-        Ok(Writer {
+        let program = Rc::new(program.start_with_output(move |line| {
+            let named = line
+                .split_once(' ')
+                .and_then(|(name, rest)| Some((names.iter().position(|it| *it == name)?, rest)));
+            let (index, line) = named.unwrap_or((0, line));
+            lock(&shared[index]).record(line);
+        }));
+        let writer = |(&library, progress)| Writer {
             library,
             progress,
-            program,
-        })
+            program: program.clone(),
+        };
+        Ok(libraries.iter().zip(progress).map(writer).collect())
     }
 
     /// Waits for `times` writes to be acknowledged after `time`.
-    pub(super) fn wait_for_writes_after(
-        &self,
-        time: Instant,
-        times: usize,
-        fixture: &Fixture,
-    ) -> Result<(), String> {
+    pub(super) fn wait_for_writes_after(&self, time: Instant, times: usize) -> Result<(), String> {
         let has_written = || {
             let progress = lock(&self.progress);
             let before = progress
@@ -173,12 +119,36 @@ impl Writer {
         match wait_until(TIMEOUT, has_written) {
             true => Ok(()),
             false => Err(format!(
-                "{} stopped writing; last error: {}\n{}",
+                "{} stopped writing; last error: {}",
                 self.library.name(),
-                lock(&self.progress).last_error,
-                fixture.logs()
+                lock(&self.progress).last_error
             )),
         }
+    }
+
+    /// Starts a check of the features of a library in a suite.
+    pub(super) fn start_check(&self) -> Result<(), String> {
+        let name = self.library.name();
+        self.program
+            .send_line(name)
+            .map_err(|error| format!("{name}: {error}"))
+    }
+
+    /// Waits for a started check to pass, passing failed attempts to `log`.
+    pub(super) fn finish_check(&self, mut log: impl FnMut(&str)) -> Result<(), String> {
+        let name = self.library.name();
+        for attempt in 0..CHECK_ATTEMPTS {
+            if attempt > 0 {
+                self.wait_for_writes_after(Instant::now(), self.library.settling_writes())?;
+                self.start_check()?;
+            }
+            match wait_for(TIMEOUT, || lock(&self.progress).check.take()) {
+                Some(Ok(())) => return Ok(()),
+                Some(Err(reason)) => log(&format!("{name} failed a check: {reason}")),
+                None => return Err(format!("{name} did not finish a check")),
+            }
+        }
+        Err(format!("{name} failed {CHECK_ATTEMPTS} checks in a row"))
     }
 
     /// Returns the longest gap between two writes that ended after `time`.
@@ -191,17 +161,23 @@ impl Writer {
         gaps.max().unwrap_or_default()
     }
 
-    /// Stops the program and counts its lost writes.
-    pub(super) fn finish(self, fixture: &Fixture) -> Result<Writes, String> {
-        drop(self.program);
-        let stored: BTreeSet<u64> = fixture.members_of(self.library.name())?;
-        let progress = lock(&self.progress);
-        let acknowledged = progress.acknowledged.len() as u64;
+    /// Compares the writes acknowledged so far with the stored numbers.
+    pub(super) fn count_writes(&self, deployment: &dyn Deployment) -> Result<Writes, String> {
+        let acknowledged = lock(&self.progress).acknowledged.len() as u64;
+        let command = self.library.read_command();
+        let reply = deployment.connect_to_primary()?.line(&command);
+        let Ok(Value::Array(numbers)) = reply else {
+            return Err(format!("{command}: {reply:?}"));
+        };
+        let stored: BTreeSet<u64> = numbers
+            .iter()
+            .filter_map(|it| it.text()?.parse().ok())
+            .collect();
         let lost = (0..acknowledged).filter(|number| !stored.contains(number));
         Ok(Writes {
             acknowledged,
             lost: lost.count() as u64,
-            errors: progress.errors,
+            errors: lock(&self.progress).errors,
         })
     }
 }

@@ -1,11 +1,11 @@
-//! The results of a Sentinel client run.
+//! The results of a run of client libraries.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use super::Fault;
-use super::programs::{Library, Writes};
+use super::programs::Writes;
+use super::{Fault, Library};
 
 /// Write gaps and loss counts.
 #[derive(Debug, Default)]

@@ -38,6 +38,18 @@ pub struct Output {
 #[derive(Debug)]
 pub struct BackgroundProcess(Child);
 
+impl BackgroundProcess {
+    /// Writes a line to the stdin of a program from [`Tool::start_with_output`].
+    pub(crate) fn send_line(&self, line: &str) -> std::io::Result<()> {
+        let mut stdin = self
+            .0
+            .stdin
+            .as_ref()
+            .ok_or(std::io::ErrorKind::BrokenPipe)?;
+        writeln!(stdin, "{line}")
+    }
+}
+
 impl Drop for BackgroundProcess {
     fn drop(&mut self) {
         // It may have ended already.
@@ -51,6 +63,14 @@ impl Tool {
     pub fn almandine() -> Tool {
         Tool {
             program: build::almandine().into(),
+            args: Vec::new(),
+        }
+    }
+
+    /// The program at `path`.
+    pub(crate) fn at(path: impl Into<PathBuf>) -> Tool {
+        Tool {
+            program: path.into(),
             args: Vec::new(),
         }
     }
@@ -200,7 +220,7 @@ impl Tool {
         let mut command = Command::new(&self.program);
         command
             .args(&self.args)
-            .stdin(Stdio::null())
+            .stdin(Stdio::piped())
             .stdout(Stdio::piped());
         let mut child =
             spawn(command, None).unwrap_or_else(|error| panic!("{self:?} does not start: {error}"));

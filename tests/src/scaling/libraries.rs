@@ -1,19 +1,15 @@
 //! Writers that use cluster client libraries with their default settings.
 //!
-//! Each program in `data/scaling` sends the writes that `ledger.rs` describes, and prints one line for each: the reply,
-//! or the error that the library has returned.
+//! The programs are in `data/scaling` and `data/clients`. Each sends the writes that `ledger.rs` describes, and prints
+//! one line for each: the reply, or the error that the library has returned.
 
 use std::path::Path;
 use std::str::FromStr;
 use std::sync::Arc;
 
 use super::ledger::{KEYS, Ledger, Outcome};
-use crate::process::{BackgroundProcess, Tool, report_if_missing};
-
-/// Environment variable with the path of the program built from `data/scaling/go_redis`.
-const GO_REDIS_VARIABLE: &str = "GO_REDIS_CLUSTER_WRITER";
-/// Environment variable with the directory that holds Lettuce and its dependencies.
-const LETTUCE_VARIABLE: &str = "LETTUCE_JARS";
+use crate::clients::{go_program, java_program};
+use crate::process::{BackgroundProcess, Tool};
 
 /// An installed client library.
 #[derive(Debug, Clone)]
@@ -34,8 +30,8 @@ impl FromStr for Library {
         let program = match name {
             "redis-py" => Tool::python_with("redis.cluster").map(|it| it.args(file("redis_py.py"))),
             "ioredis" => Tool::node_with("ioredis").map(|it| it.args(file("ioredis.js"))),
-            "go-redis" => Tool::from_variable(GO_REDIS_VARIABLE),
-            "lettuce" => java_with_lettuce().map(|it| it.args(file("lettuce/Writer.java"))),
+            "go-redis" => go_program().map(|it| it.args(["append"])),
+            "lettuce" => java_program("Appender"),
             _ => return Err(format!("unknown client library {name}")),
         };
         let program = program.ok_or_else(|| format!("{name} is not installed"))?;
@@ -44,12 +40,6 @@ impl FromStr for Library {
             program,
         })
     }
-}
-
-fn java_with_lettuce() -> Option<Tool> {
-    let jars = report_if_missing(std::env::var(LETTUCE_VARIABLE).ok(), LETTUCE_VARIABLE)?;
-    // The optimising compiler would take CPU time from the nodes.
-    Some(Tool::if_installed("java")?.args(["-XX:TieredStopAtLevel=1", "-cp", &format!("{jars}/*")]))
 }
 
 impl Library {

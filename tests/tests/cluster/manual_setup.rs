@@ -15,6 +15,21 @@ fn node_can_meet_itself() {
     cluster.wait_for_topology("two nodes", |topology| topology.nodes.len() == 2);
 }
 
+#[test]
+fn owner_cancels_the_migration_of_an_empty_slot_with_setslot_node() {
+    let cluster = Plan::new().start_shards(2, 0);
+    cluster.call_ok(0, &format!("CLUSTER SETSLOT 0 MIGRATING {}", cluster.id(1)));
+    let is_open = || {
+        cluster
+            .call(0, "CLUSTER NODES")
+            .text()
+            .is_some_and(|it| it.contains("[0->-"))
+    };
+    assert!(is_open());
+    cluster.call_ok(0, &format!("CLUSTER SETSLOT 0 NODE {}", cluster.id(0)));
+    assert!(!is_open());
+}
+
 /// Follows the command sequence that most guides describe.
 #[test]
 fn one_primary_and_one_replica() {

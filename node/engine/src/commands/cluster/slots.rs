@@ -135,6 +135,13 @@ fn assign(call: &mut Call<'_>, by: NodeId, slot: Slot) -> CommandResult {
             "ERR Can't assign hashslot {slot} to a different node while I still hold keys for this hash slot."
         )));
     }
+    // As in Redis, the owner cancels the migration of an empty slot by assigning it to itself.
+    let owner = topology(call)?.owner(slot);
+    let is_migrating =
+        owner.is_some_and(|(_, it)| it.primary == by && it.migrating.contains_key(&slot));
+    if is_migrating && to == by && !has_keys {
+        return propose(call, Change::MarkStable { node: by, slot });
+    }
     let emptied = match call.params.cluster_allow_replica_migration {
         true => EmptyShardPolicy::Replicate,
         false => EmptyShardPolicy::Keep,

@@ -44,7 +44,7 @@ class SpringLibrary extends Library {
         var cache = RedisCacheManager.create(factory).getCache(id);
         cache.put("key", "value");
         await(() -> "value".equals(cache.get("key", String.class)));
-        cache.clear();
+        cache.evict("key");
         await(() -> cache.get("key") == null);
 
         try (var connection = factory.getConnection()) {

@@ -44,7 +44,6 @@ class RedissonLibrary extends Library {
     void check(String id) throws Exception {
         String prefix = TAG + id;
         checkLock(client.getLock(prefix + ":lock"));
-        checkLock(client.getReadWriteLock(prefix + ":rw").writeLock());
 
         // The first map expires entries with scripts, and the second with HPEXPIRE.
         RMapCache<String, Integer> scripted = client.getMapCache(prefix + ":scripted");

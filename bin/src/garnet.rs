@@ -84,7 +84,9 @@ pub(crate) fn apply(layers: &mut Layers, matches: &ArgMatches) -> Result<(), Fla
         result.map_err(|reason| (CLUSTER_TIMEOUT, reason))?;
     }
     if switch(matches, COMMIT_WAIT)? == Some(true) {
-        let result = layers.flag("appendfsync", &[b"always"]);
+        let result = layers
+            .flag("appendonly", &[b"yes"])
+            .and_then(|()| layers.flag("appendfsync", &[b"always"]));
         result.map_err(|reason| (COMMIT_WAIT, reason))?;
     }
     Ok(())

@@ -89,7 +89,9 @@ impl fmt::Display for Error {
             Error::Cbor => f.write_str("invalid CBOR"),
             Error::TooDeep => write!(f, "JSON document would exceed {DEPTH_MAX} levels"),
             Error::TooLarge => write!(f, "JSON text would exceed {} MiB", TEXT_MAX >> 20),
-            Error::TooComplex => f.write_str("JSON path exceeds the work limit of one command"),
+            Error::TooComplex => {
+                f.write_str("JSON path is too long, too deeply nested or too expensive")
+            }
         }
     }
 }

@@ -8,6 +8,7 @@ mod hash;
 mod json;
 mod list;
 mod path_hash;
+mod probabilistic;
 mod set;
 mod vector;
 mod zset;
@@ -26,6 +27,7 @@ use crate::rdb::version::Version;
 use crate::rdb::{self};
 
 /// Invokes a macro with each collection's type, its TYPE name, and its read, write and create lookup methods.
+/// A type that needs parameters to be created has no create method.
 macro_rules! with_collections {
     ($macro:ident) => {
         $macro! {
@@ -36,6 +38,11 @@ macro_rules! with_collections {
             Stream "stream" stream stream_mut stream_or_create;
             Array "array" array array_mut array_or_create;
             Json "ReJSON-RL" json json_mut json_or_create;
+            Bloom "MBbloom--" bloom bloom_mut;
+            Cuckoo "MBbloomCF" cuckoo cuckoo_mut;
+            CountMin "CMSk-TYPE" count_min count_min_mut;
+            TopK "TopK-TYPE" top_k top_k_mut;
+            TDigest "TDIS-TYPE" t_digest t_digest_mut;
             PathHash "pathhash" path_hash path_hash_mut path_hash_or_create;
             VectorSet "vectorset" vector_set vector_set_mut vector_set_or_create;
         }

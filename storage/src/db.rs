@@ -122,7 +122,7 @@ impl KeyDetails<'_> {
 
 /// Generates the lookup methods for each collection type.
 macro_rules! lookups {
-    ($($name:ident $word:literal $read:ident $write:ident $create:ident;)*) => {
+    ($($name:ident $word:literal $read:ident $write:ident $($create:ident)?;)*) => {
         impl Db {
             $(
                 /// Looks up the collection for reading.
@@ -143,19 +143,21 @@ macro_rules! lookups {
                     }
                 }
 
-                /// Looks up the collection for writing, creating it if needed. The caller must not leave it empty.
-                pub fn $create(&mut self, key: &[u8]) -> Result<&mut crate::$name, WrongType> {
-                    let hash = self.prepare_write(key);
-                    if self.tables.get_hashed(hash, key).is_none() {
-                        let value = Value::$name(<crate::$name>::default());
-                        self.raise_rdb_version(value.as_value_ref());
-                        let entry = Entry::new(key, value, None, self.initial_meta());
-                        self.signal_created(key);
-                        return self.tables.insert_new(hash, entry).$write().ok_or(WrongType);
+                $(
+                    /// Looks up the collection for writing, creating it if needed. The caller must not leave it empty.
+                    pub fn $create(&mut self, key: &[u8]) -> Result<&mut crate::$name, WrongType> {
+                        let hash = self.prepare_write(key);
+                        if self.tables.get_hashed(hash, key).is_none() {
+                            let value = Value::$name(<crate::$name>::default());
+                            self.raise_rdb_version(value.as_value_ref());
+                            let entry = Entry::new(key, value, None, self.initial_meta());
+                            self.signal_created(key);
+                            return self.tables.insert_new(hash, entry).$write().ok_or(WrongType);
+                        }
+                        self.$write(key)
+                            .map(|value| value.expect("key was just found"))
                     }
-                    self.$write(key)
-                        .map(|value| value.expect("key was just found"))
-                }
+                )?
             )*
         }
     };

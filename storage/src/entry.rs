@@ -48,7 +48,7 @@ pub(crate) struct Entry(NonNull<u8>);
 
 /// Generates `Repr` and the methods that dispatch on the collection type.
 macro_rules! reprs {
-    ($($name:ident $word:literal $read:ident $write:ident $create:ident;)*) => {
+    ($($name:ident $word:literal $read:ident $write:ident $($create:ident)?;)*) => {
         /// The type of an entry's payload.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         #[repr(u8)]

@@ -12,7 +12,7 @@ use crate::{SharedBytes, StrRef, TableStats};
 // Defines the value enums. `with_collections!` passes each collection's Rust type (`$name`), its TYPE name (`$word`)
 // and the names of three lookup methods, which are unused here.
 macro_rules! values {
-    ($($name:ident $word:literal $read:ident $write:ident $create:ident;)*) => {
+    ($($name:ident $word:literal $read:ident $write:ident $($create:ident)?;)*) => {
         /// An owned value, as inserted into or removed from a [`crate::Db`].
         #[derive(Debug)]
         pub enum Value {

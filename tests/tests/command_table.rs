@@ -43,7 +43,12 @@ const EXTENSIONS: &[(&str, &str)] = &[
 ];
 
 /// Subcommands that we do not have, and why.
-const UNSUPPORTED: &[(&str, &str)] = &[("cluster|syncslots", "slots move over the cluster bus")];
+const UNSUPPORTED: &[(&str, &str)] = &[
+    ("cluster|syncslots", "slots move over the cluster bus"),
+    ("module|load", "all modules are built in"),
+    ("module|loadex", "all modules are built in"),
+    ("module|unload", "all modules are built in"),
+];
 
 fn ours() -> Vec<CommandInfo> {
     let node = TestNode::start();

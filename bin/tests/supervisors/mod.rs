@@ -278,7 +278,7 @@ fn accepts_directives_as_flags() {
     let node = Node::start("image", "", &[], &modules, "");
     assert!(
         node.log()
-            .contains("the commands of rejson.so are unavailable"),
+            .contains("the commands of rejson.so are built in"),
         "{}",
         node.log()
     );

@@ -8,14 +8,13 @@
 //!
 //! ```text
 //!   dense.rs      six bits per register              sparse.rs    run-length encoding for low cardinalities
-//!   registers.rs  one byte per register, for merges  estimate.rs  the estimator         murmur.rs  the hash
+//!   registers.rs  one byte per register, for merges  estimate.rs  the estimator
 //! ```
 //!
 //! Clients can store arbitrary bytes in a string, so all input is untrusted; invalid values yield [`Corrupt`].
 
 mod dense;
 mod estimate;
-mod murmur;
 mod registers;
 mod sparse;
 #[cfg(test)]
@@ -149,7 +148,8 @@ fn add_one(bytes: &mut Vec<u8>, element: &[u8], sparse_max: usize) -> Result<boo
 
 /// Returns an element's register and its value: the trailing zeros of the remaining hash bits, plus one.
 fn register_of(element: &[u8]) -> (usize, u8) {
-    let hash = murmur::hash(element);
+    const REDIS_SEED: u64 = 0xadc8_3b19;
+    let hash = crate::murmur::hash64(element, REDIS_SEED);
     let register = hash as usize % REGISTERS;
     let counted = (hash >> REGISTER_BITS) | 1 << COUNTED_BITS;
     (register, counted.trailing_zeros() as u8 + 1)

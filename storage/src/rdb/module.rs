@@ -33,6 +33,11 @@ impl<I: Input> Decoder<I> {
         let (name, version) = self.module_type()?;
         match (name.as_str(), version) {
             ("ReJSON-RL", 0 | 2..=4) => self.json(version),
+            ("MBbloom--", 2..=4) => self.bloom(version),
+            ("MBbloomCF", 4) => self.cuckoo(),
+            ("CMSk-TYPE", 0) => self.count_min(),
+            ("TopK-TYPE", 0) => self.top_k(),
+            ("TDIS-TYPE", 0) => self.t_digest(),
             ("vectorset", 0) => self.vector_set(),
             ("TSDB-TYPE", _) => Err(DecodeError::unsupported("a time series")),
             ("bloomfltr", _) => Err(DecodeError::unsupported("a Valkey Bloom filter")),
@@ -98,6 +103,18 @@ impl<I: Input> Decoder<I> {
     pub(crate) fn module_uint(&mut self) -> Result<u64, DecodeError> {
         self.expect_opcode(module_opcode::UNSIGNED)?;
         length::read_plain(&mut self.input)
+    }
+
+    /// Reads a module unsigned integer that must fit in `T`.
+    pub(crate) fn module_narrow<T: TryFrom<u64>>(&mut self) -> Result<T, DecodeError> {
+        T::try_from(self.module_uint()?)
+            .map_err(|_| DecodeError::Corrupt("module integer out of range"))
+    }
+
+    /// Reads a module string into an allocation of its exact size.
+    pub(crate) fn module_bytes(&mut self) -> Result<Box<[u8]>, DecodeError> {
+        self.expect_opcode(module_opcode::TEXT)?;
+        self.read_owned_string().map(Vec::into_boxed_slice)
     }
 
     /// Reads a module double.

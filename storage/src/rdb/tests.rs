@@ -56,10 +56,7 @@ fn model(value: ValueRef<'_>) -> (Model, &'static str) {
                 "sliced-array",
             )
         }
-        ValueRef::Json(_)
-        | ValueRef::Stream(_)
-        | ValueRef::PathHash(_)
-        | ValueRef::VectorSet(_) => {
+        _ => {
             panic!("this type has separate tests")
         }
     }

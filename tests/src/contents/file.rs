@@ -7,7 +7,9 @@ use std::ops::Bound::Unbounded;
 
 use almandine_storage::array::MAX_INDEX;
 use almandine_storage::list::End;
-use almandine_storage::rdb::{ChecksumMode, Compression, Error, Item, Reader, Verify, Writer};
+use almandine_storage::rdb::{
+    self, ChecksumMode, Compression, Error, Item, Reader, Verify, Writer,
+};
 use almandine_storage::vector::{Quantization, Shape};
 use almandine_storage::{
     Array, Hash, Json, List, PathHash, Rng, Set, StoredKey, StrRef, Thresholds, Usage, Value,
@@ -75,7 +77,7 @@ pub fn write_file(contents: &Contents, functions: &[&str]) -> Vec<u8> {
             let value = value_of(&state.content);
             writer.entry(StoredKey {
                 key: name,
-                value: as_value_ref(&value),
+                value: value.as_value_ref(),
                 expire_at: state.expire_at,
                 usage: Usage::Unknown,
                 is_no_evict: false,
@@ -90,15 +92,26 @@ pub fn write_file(contents: &Contents, functions: &[&str]) -> Vec<u8> {
 
 /// Returns the OBJECT ENCODING that Almandine would use for each collection.
 pub fn encodings(contents: &Contents) -> Vec<((usize, Vec<u8>), &'static str)> {
-    let encoding = |content: &Content| as_value_ref(&value_of(content)).encoding();
+    let encoding = |content: &Content| value_of(content).as_value_ref().encoding();
     contents
         .iter()
         .filter_map(|(key, state)| Some((key.clone(), encoding(&state.content)?)))
         .collect()
 }
 
-fn content_of(value: &Value) -> Content {
-    match as_value_ref(value) {
+/// Decodes a DUMP payload.
+pub(super) fn restore(payload: &[u8]) -> Value {
+    let restored = rdb::restore(
+        payload,
+        &Thresholds::default(),
+        &mut Rng::new(1),
+        Verify::Yes,
+    );
+    restored.expect("the payload is valid")
+}
+
+pub(super) fn content_of(value: &Value) -> Content {
+    match value.as_value_ref() {
         ValueRef::String(text) => Content::String(text.to_vec()),
         ValueRef::List(list) => Content::List(list.iter().map(StrRef::to_vec).collect()),
         ValueRef::Set(set) => Content::Set(set.iter().map(StrRef::to_vec).collect()),
@@ -119,6 +132,15 @@ fn content_of(value: &Value) -> Content {
             Content::Array(elements.collect(), array.next().unwrap_or(u64::MAX))
         }
         ValueRef::Json(json) => Content::Json(json.view().text().into()),
+        ValueRef::Bloom(_)
+        | ValueRef::Cuckoo(_)
+        | ValueRef::CountMin(_)
+        | ValueRef::TopK(_)
+        | ValueRef::TDigest(_) => {
+            let mut payload = Vec::new();
+            rdb::dump(value.as_value_ref(), Compression::None, &mut payload);
+            Content::Probabilistic(payload)
+        }
         ValueRef::PathHash(hash) => {
             let paths = hash.iter_from(Unbounded).map(|(path, fields)| {
                 let pairs = fields.iter().map(|(f, v)| (f.to_vec(), v.to_vec()));
@@ -185,6 +207,7 @@ fn value_of(content: &Content) -> Value {
             Value::Array(array)
         }
         Content::Json(text) => Value::Json(Json::parse(text).expect("valid JSON")),
+        Content::Probabilistic(payload) => restore(payload),
         Content::PathHash(paths) => {
             let mut hash = PathHash::default();
             for (path, fields) in paths {
@@ -220,22 +243,4 @@ fn vector_set(quantization: &str, elements: &BTreeMap<Vec<u8>, (Vec<i64>, Vec<u8
         set.set_attributes(name, attributes);
     }
     set
-}
-
-fn as_value_ref(value: &Value) -> ValueRef<'_> {
-    match value {
-        Value::String(text) | Value::Text(text) | Value::Edited(text) => {
-            ValueRef::String(StrRef::Bytes(text))
-        }
-        Value::Shared(text) => ValueRef::String(StrRef::Bytes(text)),
-        Value::List(list) => ValueRef::List(list),
-        Value::Set(set) => ValueRef::Set(set),
-        Value::Hash(hash) => ValueRef::Hash(hash),
-        Value::Zset(zset) => ValueRef::Zset(zset),
-        Value::Stream(stream) => ValueRef::Stream(stream),
-        Value::Array(array) => ValueRef::Array(array),
-        Value::Json(json) => ValueRef::Json(json),
-        Value::PathHash(hash) => ValueRef::PathHash(hash),
-        Value::VectorSet(set) => ValueRef::VectorSet(set),
-    }
 }

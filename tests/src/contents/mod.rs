@@ -45,6 +45,8 @@ pub enum Content {
     Hash(BTreeMap<Vec<u8>, Vec<u8>>),
     Zset(BTreeMap<Vec<u8>, f64>),
     Stream(StreamContent),
+    /// The uncompressed DUMP payload of a filter or sketch.
+    Probabilistic(Vec<u8>),
     /// The elements by index, and the next insert index.
     Array(BTreeMap<u64, Vec<u8>>, u64),
     /// Valkey's `pathhash` type: an ordered map from paths (byte strings) to hashes.

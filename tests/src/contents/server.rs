@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use super::file::{content_of, restore};
 use super::{Content, Contents, KeyState, StreamContent};
 use crate::resp::{Client, Value};
 
@@ -56,6 +57,7 @@ fn commands(name: &[u8], content: &Content) -> Vec<Vec<Vec<u8>>> {
         }
         Content::String(text) => ("SET", vec![text.clone()]),
         Content::Json(text) => ("JSON.SET", vec![b"$".to_vec(), text.clone()]),
+        Content::Probabilistic(payload) => ("RESTORE", vec![b"0".to_vec(), payload.clone()]),
         Content::List(elements) => ("RPUSH", elements.clone()),
         Content::Set(members) => ("SADD", members.iter().cloned().collect()),
         Content::Hash(pairs) => {
@@ -183,6 +185,9 @@ fn content(client: &mut Client, name: &[u8]) -> Option<Content> {
             Content::Array(elements, array_index(&ok(client, &[b"ARNEXT", name])))
         }
         "ReJSON-RL" => Content::Json(ok(client, &[b"JSON.GET", name]).text()?.into()),
+        "MBbloom--" | "MBbloomCF" | "CMSk-TYPE" | "TopK-TYPE" | "TDIS-TYPE" => {
+            content_of(&restore(ok(client, &[b"DUMP", name]).bytes()?))
+        }
         "pathhash" => {
             let scan: [&[u8]; 5] = [b"PHPATHSCAN", name, b"0", b"COUNT", b"1000000"];
             let page = ok(client, &scan)

@@ -41,7 +41,7 @@ const THREADS: DirectiveKind =
     DirectiveKind::Ignored("every worker thread handles both reads and writes");
 const DEBUG_OPTION: DirectiveKind =
     DirectiveKind::Ignored("it is a debugging option of Redis or Valkey");
-const MODULES: DirectiveKind = DirectiveKind::Ignored("modules are not supported");
+const MODULES: DirectiveKind = DirectiveKind::Ignored("it configures a module library");
 
 /// All non-parameter directives, by name.
 pub static DIRECTIVES: &[(&str, DirectiveKind)] = &[
@@ -86,15 +86,18 @@ pub static DIRECTIVES: &[(&str, DirectiveKind)] = &[
 ];
 
 /// Parameter prefixes of the modules bundled with Redis.
-const MODULE_PREFIXES: &[&str] = &["search-", "ts-", "bf-", "cf-", "json-"];
-/// Modules bundled with Redis. They are safe to skip: they only add commands and types, so a client that needs one gets
-/// an error.
-const BUNDLED_MODULES: &[&[u8]] = &[
+const MODULE_PREFIXES: &[&str] = &["search-", "ts-", "json-"];
+/// Libraries of Redis and Valkey whose commands are built in.
+const BUILT_IN_MODULES: &[&[u8]] = &[
     b"redisbloom.so",
-    b"redisearch.so",
     b"rejson.so",
-    b"redistimeseries.so",
+    b"librejson.so",
+    b"libjson.so",
+    b"libvalkey_bloom.so",
 ];
+/// Other modules bundled with Redis. They are safe to skip: they only add commands and types, so a client that needs
+/// one gets an error.
+const MISSING_MODULES: &[&[u8]] = &[b"redisearch.so", b"redistimeseries.so"];
 
 /// Looks up a directive by its lowercase name.
 pub fn find(name: &str) -> Option<DirectiveKind> {
@@ -117,12 +120,21 @@ pub(super) fn load_module(words: &[&[u8]]) -> Result<String, String> {
     let path = words.first().copied().unwrap_or_default();
     let file = path.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
     let file_name = file.escape_ascii();
-    match BUNDLED_MODULES.contains(&file) {
+    if BUILT_IN_MODULES.contains(&file) {
+        let arguments = match words.len() {
+            1 => "",
+            _ => "; its arguments are ignored, so set the equivalent parameters",
+        };
+        return Ok(format!(
+            "the commands of {file_name} are built in{arguments}"
+        ));
+    }
+    match MISSING_MODULES.contains(&file) {
         true => Ok(format!(
-            "modules are not supported, so the commands of {file_name} are unavailable"
+            "modules cannot be loaded, so the commands of {file_name} are unavailable"
         )),
         false => Err(format!(
-            "modules are not supported; remove the line if you do not need {file_name}"
+            "modules cannot be loaded; remove the line if you do not need {file_name}"
         )),
     }
 }

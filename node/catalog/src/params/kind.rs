@@ -241,6 +241,29 @@ pub fn memory(word: &[u8]) -> Option<u64> {
     Some(number.saturating_mul(factor))
 }
 
+/// A number strictly between 0 and 1.
+pub struct Probability;
+
+impl Kind for Probability {
+    type Value = f64;
+
+    fn read(&self, words: &[&[u8]], parsed: &mut f64) -> Result<(), ParamError> {
+        let number = number::parse_double(single(words)?).filter(|it| *it > 0.0 && *it < 1.0);
+        *parsed = number.ok_or(ParamError::new(
+            "argument must be between 0 and 1 exclusive",
+        ))?;
+        Ok(())
+    }
+
+    fn print(&self, value: &f64, out: &mut Vec<u8>) {
+        append(out, value);
+    }
+
+    fn synopsis(&self) -> String {
+        "above 0, below 1".into()
+    }
+}
+
 /// A byte count or a percentage of `maxmemory`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MemoryOrPercent {

@@ -17,7 +17,8 @@ use crate::params::entry::parameters;
 use crate::params::enums::{Fsync, IoUring, LogFormat, LogLevel, Permission, Policy, Supervised};
 use crate::params::group_name::GroupName;
 use crate::params::kind::{
-    AnyBytes, Bytes, Choice, FileName, Int, MemoryOrPercent, MemoryShare, OneOf, Text, YesNo,
+    AnyBytes, Bytes, Choice, FileName, Int, MemoryOrPercent, MemoryShare, OneOf, Probability, Text,
+    YesNo,
 };
 use crate::params::node_timeout::{MillisOrAuto, NodeTimeout};
 use crate::params::password::Sha256Hex;
@@ -120,7 +121,7 @@ parameters! {
         requirepass_sha256: Bytes = "", Sha256Hex, Live, Works, "SHA-256 of the default user's password in lowercase hex, which keeps the plaintext out of config files. Used only while `requirepass` is empty.";
         enable_debug_command: Permission = "no", OneOf::ANY, Startup, Works, "Allow the DEBUG command. `local` allows it only over loopback and Unix socket connections.";
         enable_protected_configs: Permission = "no", OneOf::ANY, Startup, Works, "Allow CONFIG SET to change `dir` and `dbfilename`. `local` allows it only over loopback and Unix socket connections.";
-        enable_module_command: &'static str = "no", Choice(&["no", "yes", "local"]), Startup, Inert("modules are not supported"), "Allow the MODULE command. `local` allows it only over loopback and Unix socket connections.";
+        enable_module_command: &'static str = "no", Choice(&["no", "yes", "local"]), Startup, Inert("modules cannot be loaded"), "Allow MODULE LOAD. `local` allows it only over loopback and Unix socket connections.";
         enable_debug_assert: bool = "no", YesNo, Startup, Inert("debug assertions are selected at build time"), "Enable additional debug assertions.";
         aclfile ~ "acl-file": String = "", Text::ANY, Startup, Works, "Path of the file of users and roles used by ACL LOAD and ACL SAVE. If empty, they are defined in the config file.";
         acllog_max_len: i64 = "128", Int::new(0, I64), Live, Works, "Maximum number of entries in the ACL LOG.";
@@ -161,6 +162,16 @@ parameters! {
         hotkeys_top_k: u32 = "0", Int::new(0, 1000), Live, NO_HOTKEYS, "Number of hot keys to track. 0 disables tracking.";
         hotkeys_sampling_percentage: u32 = "1", Int::new(1, 100), Live, NO_HOTKEYS, "Percentage of requests sampled for hot key tracking.";
         hotkeys_window_seconds: u32 = "1", Int::new(1, 300), Live, NO_HOTKEYS, "Length of the hot key tracking window in seconds.";
+    }
+    "Filters" {
+        bf_error_rate: f64 = "0.01", Probability, Live, Works, "Default false positive rate of a new Bloom filter. Rates above 0.25 count as 0.25.";
+        bf_initial_size: u64 = "100", Int::new(1, 1 << 30), Live, Works, "Default capacity of a new Bloom filter, in items.";
+        bf_expansion_factor: u16 = "2", Int::new(0, 32_768), Live, Works, "Default capacity of each layer of a new Bloom filter, relative to the previous layer. 0 disables growth.";
+        cf_initial_size: u64 = "1024", Int::new(2, 1 << 30), Live, Works, "Default capacity of a new cuckoo filter, in items. A filter has at least two buckets.";
+        cf_bucket_size: u16 = "2", Int::new(1, 255), Live, Works, "Default number of items per bucket of a new cuckoo filter.";
+        cf_max_iterations: u16 = "20", Int::new(1, 65_535), Live, Works, "Default number of items that an insertion may move before a new cuckoo filter grows.";
+        cf_expansion_factor: u16 = "1", Int::new(0, 32_768), Live, Works, "Default capacity of each layer of a new cuckoo filter, relative to the previous layer. 0 disables growth.";
+        cf_max_expansions: usize = "32", Int::new(1, 65_536), Live, Works, "Number of layers at which a cuckoo filter refuses new items.";
     }
     "Encodings" {
         list_max_listpack_size | "list-max-ziplist-size": i32 = "-2", Int::new(i32::MIN as i64, I32), Live, Works, "Maximum size of each listpack in a list. A positive value counts elements; -1, -2, -3, -4 and -5 mean 4, 8, 16, 32 and 64 KiB.";

@@ -100,6 +100,12 @@ impl<'a> Call<'a> {
             .signal_touched_keys(self.changes, self.dbs, self.services.clients());
     }
 
+    /// Returns whether the request comes from a primary or the AOF. Its `now_ms` is then 0, and its nondeterministic
+    /// parts are already resolved.
+    pub fn is_replayed(&self) -> bool {
+        self.now_ms == 0
+    }
+
     /// Parses argument `i` as a database index.
     pub fn database(&self, i: usize) -> Result<usize, CommandError> {
         let index = i32::try_from(self.args.integer(i)?).map_err(|_| CommandError::NOT_INT32)?;

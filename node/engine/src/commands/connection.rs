@@ -155,7 +155,11 @@ fn write_hello(call: &mut Call<'_>) {
         call.reply.bulk(value.as_bytes());
     }
     call.reply.bulk(b"modules");
-    call.reply.array(0);
+    match has_role {
+        true => super::server::reply_modules(&mut call.reply),
+        // The Sentinel port has no data commands.
+        false => call.reply.array(0),
+    }
 }
 
 fn ping(call: &mut Call<'_>) -> CommandResult {

@@ -42,6 +42,7 @@ pub mod hyperloglog;
 pub mod json;
 pub mod list;
 pub mod path_hash;
+pub mod probabilistic;
 pub mod pubsub;
 pub mod random;
 pub mod replication;

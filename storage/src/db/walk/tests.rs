@@ -38,6 +38,11 @@ fn text(value: ValueRef<'_>) -> String {
                 .map(|(member, score)| format!("{:?} {score}", member.to_vec()))
                 .collect()
         }
+        ValueRef::Bloom(_)
+        | ValueRef::Cuckoo(_)
+        | ValueRef::CountMin(_)
+        | ValueRef::TopK(_)
+        | ValueRef::TDigest(_) => vec![format!("{value:?}")],
         ValueRef::PathHash(hash) => {
             let paths = hash.iter_from(std::ops::Bound::Unbounded);
             paths.map(|path| format!("{path:?}")).collect()

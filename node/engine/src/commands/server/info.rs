@@ -2,7 +2,7 @@
 
 mod text;
 
-use almandine_catalog::{Acl, Args, Flags, Group};
+use almandine_catalog::{Acl, Args, Flags, Group, Module};
 
 use self::text::Text;
 use crate::commands::{Call, Command, CommandResult, Run};
@@ -53,7 +53,13 @@ const SECTIONS: &[Section] = &[
     section("cpu", "CPU", |_, out| {
         cpu_fields(CpuTime::of_process(), CpuTime::of_thread(), out);
     }),
-    section("modules", "Modules", |_, _| {}),
+    section("modules", "Modules", |_, out| {
+        for module in Module::ALL {
+            let (name, version) = (module.name(), module.version());
+            let details = "api=1,filters=0,usedby=[],using=[],options=[]";
+            out.text("module", &format!("name={name},ver={version},{details}"));
+        }
+    }),
     Section {
         is_default: false,
         ..section("commandstats", "Commandstats", |source, out| {

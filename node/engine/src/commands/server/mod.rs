@@ -13,6 +13,7 @@ mod info;
 mod latency;
 mod lolwut;
 mod memory;
+mod module;
 mod monitor;
 mod persistence;
 mod process;
@@ -22,6 +23,7 @@ mod usage;
 pub(crate) use command::{Filter as CommandFilter, describe};
 pub(crate) use debug::guard as guard_debug;
 pub(crate) use info::sections as info_sections;
+pub(crate) use module::reply_modules;
 
 pub static COMMANDS: &[Command] = &[
     backup::BACKUP,
@@ -125,6 +127,7 @@ pub static COMMANDS: &[Command] = &[
     latency::LATENCY,
     lolwut::LOLWUT,
     memory::MEMORY,
+    module::MODULE,
     monitor::MONITOR,
     persistence::SAVE,
     process::SHUTDOWN,

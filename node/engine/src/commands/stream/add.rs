@@ -10,7 +10,7 @@ use sha1_smol::Sha1;
 use super::super::{Call, Command, CommandResult, Run};
 use super::ids::{self, NewId};
 use super::trim::{Idempotency, Options, Syntax};
-use super::{entries, is_replayed, metadata_changed};
+use super::{entries, metadata_changed};
 use almandine_catalog::params::Params;
 
 const NOT_ABOVE_ZERO: CommandError =
@@ -28,7 +28,7 @@ const AUTO_IID_LEN: usize = 16;
 
 fn xadd(call: &mut Call<'_>) -> CommandResult {
     let (args, key) = (call.args, call.args.at(1));
-    let options = Options::parse(args, Syntax::Xadd, is_replayed(call))?;
+    let options = Options::parse(args, Syntax::Xadd, call.is_replayed())?;
     let first = options.id_at + 1;
     let (Some(requested), true) = (options.id, has_pairs(args, first)) else {
         return Err(call.command.wrong_arity());
@@ -155,7 +155,7 @@ fn idempotency_key<'a>(idmp: Idempotency<'a>, args: Args<'a>, first: usize) -> (
 }
 
 fn xsetid(call: &mut Call<'_>) -> CommandResult {
-    let (args, key, is_replayed) = (call.args, call.args.at(1), is_replayed(call));
+    let (args, key, is_replayed) = (call.args, call.args.at(1), call.is_replayed());
     let last_id = ids::parse(args.at(2))?;
     let (mut added, mut max_deleted_id, mut i) = (None, None, 3);
     while i < args.len() {

@@ -8,7 +8,7 @@ use almandine_storage::stream::{ConsumerId, Id, Pending};
 use super::super::{Call, Command, CommandResult, Run};
 use super::propagation::{CreatesPending, Deliveries, GroupConsumer};
 use super::read::{increment_deliveries, touch_consumer};
-use super::{entries, ids, is_replayed, no_such_key_or_group, seen_ms, stream_with_group};
+use super::{entries, ids, no_such_key_or_group, seen_ms, stream_with_group};
 
 /// XAUTOCLAIM scans at most COUNT times this many pending entries.
 const SCAN_FACTOR: usize = 10;
@@ -83,7 +83,7 @@ fn xclaim(call: &mut Call<'_>) -> CommandResult {
     let options = Options::parse(args, 5 + ids.len(), now_ms)?;
     // A delivery time in the future becomes the current time, unless the command comes from the primary or the AOF,
     // whose timestamps may be ahead of this node's clock.
-    let latest_ms = if is_replayed(call) { i64::MAX } else { now_ms };
+    let latest_ms = if call.is_replayed() { i64::MAX } else { now_ms };
     let delivered_ms = options
         .delivered_ms
         .filter(|ms| (0..=latest_ms).contains(ms));

@@ -41,12 +41,6 @@ use super::Call;
 use crate::journal::Changes;
 use crate::process::moment;
 
-/// Returns whether the request comes from a primary or the AOF. Its `now_ms` is then 0, and its nondeterministic parts
-/// are already resolved.
-fn is_replayed(call: &Call<'_>) -> bool {
-    call.now_ms == 0
-}
-
 /// Returns the Unix time in milliseconds to record as a consumer's seen time. As in Redis, replicas use their own
 /// clock.
 fn seen_ms(call: &Call<'_>) -> i64 {

@@ -10,7 +10,6 @@ use almandine_storage::{Stream, ValueRef};
 
 use super::super::{Call, Command, CommandResult, Run};
 use super::ids::{self, NewId};
-use super::is_replayed;
 
 /// Upper bound on the default LIMIT of an approximate trim.
 const LIMIT_MAX: u64 = 1_000_000;
@@ -188,7 +187,7 @@ impl<'a> Options<'a> {
         };
         let max_entries = match self.limit {
             // A replayed trim has an exact threshold, so no limit applies.
-            _ if is_replayed(call) || !self.is_approximate => None,
+            _ if call.is_replayed() || !self.is_approximate => None,
             Some((limit, _)) => Some(limit).filter(|limit| *limit > 0),
             None => Some(default_limit),
         };
@@ -264,7 +263,7 @@ pub(super) fn references_at(args: Args<'_>, at: usize) -> Option<References> {
 }
 
 fn xtrim(call: &mut Call<'_>) -> CommandResult {
-    let options = Options::parse(call.args, Syntax::Xtrim, is_replayed(call))?;
+    let options = Options::parse(call.args, Syntax::Xtrim, call.is_replayed())?;
     let key = call.args.at(1);
     let deleted = options.trim(call, key)?;
     if deleted > 0 {

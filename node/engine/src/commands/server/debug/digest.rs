@@ -8,6 +8,7 @@ use std::ops::Bound::Unbounded;
 
 use almandine_protocol::number::write_shortest;
 use almandine_storage::array::MAX_INDEX;
+use almandine_storage::rdb::{self, Compression};
 use almandine_storage::stream::Id;
 use almandine_storage::{Hash, Kind, StrRef, ValueRef};
 use sha1_smol::Sha1;
@@ -99,6 +100,15 @@ impl Digest {
                 .for_each(|member| self.xor(member.bytes(&mut itoa::Buffer::new()))),
             ValueRef::Hash(hash) => self.xor_fields(hash),
             ValueRef::Json(json) => self.mix(&json.view().text()),
+            ValueRef::Bloom(_)
+            | ValueRef::Cuckoo(_)
+            | ValueRef::CountMin(_)
+            | ValueRef::TopK(_)
+            | ValueRef::TDigest(_) => {
+                let mut payload = Vec::new();
+                rdb::dump(value, Compression::None, &mut payload);
+                self.mix(&payload);
+            }
             ValueRef::PathHash(hash) => {
                 for (path, fields) in hash.iter_from(Unbounded) {
                     let (mut item, mut fields_digest) = (Digest::default(), Digest::default());
@@ -177,6 +187,7 @@ fn type_number(kind: Kind) -> u32 {
         Kind::Zset => 3,
         Kind::Hash => 4,
         Kind::Json | Kind::VectorSet => 5,
+        Kind::Bloom | Kind::Cuckoo | Kind::CountMin | Kind::TopK | Kind::TDigest => 5,
         Kind::Stream => 6,
         Kind::Array => 7,
         // This type does not exist in Redis.

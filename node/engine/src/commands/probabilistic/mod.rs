@@ -1,0 +1,142 @@
+//! Commands for filters and sketches. As in Redis, they raise no keyspace events, and many errors lack the ERR prefix.
+//!
+//! ```text
+//!   bloom.rs   BF.*     count_min.rs  CMS.*     t_digest.rs  TDIGEST.*
+//!   cuckoo.rs  CF.*     top_k.rs      TOPK.*    filter.rs    code shared by BF.* and CF.*
+//! ```
+
+pub mod bloom;
+pub mod count_min;
+pub mod cuckoo;
+mod filter;
+pub mod t_digest;
+pub mod top_k;
+
+use std::cell::Cell;
+use std::ops::RangeInclusive;
+
+use almandine_catalog::params::Policy;
+use almandine_catalog::{Args, CommandError, Flags, Group, KeyFlags, KeySpec};
+use almandine_protocol::{Reply, number};
+use almandine_storage::Value;
+use almandine_storage::probabilistic::Refusal;
+
+use super::{Call, Command};
+
+const READ_KEY: KeyFlags = KeyFlags::RO.union(KeyFlags::ACCESS);
+const WRITTEN_KEY: KeySpec = KeySpec::key(
+    1,
+    KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::UPDATE),
+);
+const MERGED_KEYS: &[KeySpec] = &[WRITTEN_KEY, KeySpec::counted(2, READ_KEY)];
+
+/// Defaults for the entries of read-only commands.
+const READER: Command = Command {
+    flags: Flags::MODULE.union(Flags::READONLY),
+    keys: &[KeySpec::key(1, READ_KEY)],
+    group: Group::Module,
+    since: "8.0.0",
+    ..Command::DEFAULTS
+};
+
+/// Defaults for the entries of commands that write.
+const WRITER: Command = Command {
+    flags: Flags::MODULE.union(Flags::WRITE).union(Flags::DENYOOM),
+    keys: &[WRITTEN_KEY],
+    ..READER
+};
+
+/// Like any other write, a command that has been admitted may exceed `maxmemory` a little.
+const OVERSHOOT_BYTES: usize = 64 << 10;
+/// `maxmemory` divided by this may be allocated ahead of eviction.
+const EVICTION_CREDIT_DIVISOR: usize = 4;
+
+/// Returns the command's allocation check. Admission judges a request by its length, but these requests can allocate
+/// gigabytes with a few bytes.
+fn quota<'a>(call: &Call<'a>) -> impl Fn(usize) -> bool + use<'a> {
+    let (params, services, is_replayed) = (call.params, call.services, call.is_replayed());
+    let allocated = Cell::new(0);
+    move |bytes| {
+        let limit = params.maxmemory as usize;
+        allocated.set(allocated.get() + bytes);
+        if limit == 0 || is_replayed || allocated.get() <= OVERSHOOT_BYTES {
+            return true;
+        }
+        let credit = match params.maxmemory_policy {
+            Policy::NoEviction => 0,
+            _ => limit / EVICTION_CREDIT_DIVISOR,
+        };
+        let (used, exempt) = services.journal().used_and_exempt();
+        used.saturating_sub(exempt) + bytes <= limit + credit
+    }
+}
+
+fn refused(refusal: Refusal) -> CommandError {
+    CommandError::new(match refusal {
+        Refusal::Full => "ERR non scaling filter is full",
+        Refusal::TooLarge => "ERR the value would exceed the size limit of its type",
+        Refusal::OutOfMemory => "OOM not enough free memory for a value of this size",
+        Refusal::Malformed => "ERR received bad data",
+    })
+}
+
+/// Records a change to the command's first key.
+fn changed(call: &mut Call<'_>) {
+    call.changes.dirty += 1;
+    call.changes.touch(call.db, call.args.at(1));
+}
+
+/// Stores a new value under the command's first key.
+fn create(call: &mut Call<'_>, value: Value) {
+    call.dbs[call.db].insert(call.args.at(1), value, None);
+    changed(call);
+}
+
+/// Parses argument `i`, which may be missing, as an integer.
+fn integer(args: Args<'_>, i: usize, error: &'static str) -> Result<i64, CommandError> {
+    integer_in(args, i, i64::MIN..=i64::MAX, error)
+}
+
+/// Parses argument `i`, which may be missing, as an integer in `range`.
+fn integer_in<T: TryFrom<i64> + PartialOrd>(
+    args: Args<'_>,
+    i: usize,
+    range: RangeInclusive<T>,
+    error: &'static str,
+) -> Result<T, CommandError> {
+    let number = args
+        .get(i)
+        .and_then(number::parse_i64)
+        .and_then(|number| T::try_from(number).ok());
+    number
+        .filter(|number| range.contains(number))
+        .ok_or(CommandError::new(error))
+}
+
+/// Parses argument `i`, which may be missing, as a number other than NaN.
+fn double(args: Args<'_>, i: usize, error: &'static str) -> Result<f64, CommandError> {
+    let number = args.get(i).and_then(number::parse_double);
+    number
+        .filter(|number| !number.is_nan())
+        .ok_or(CommandError::new(error))
+}
+
+/// Parses argument `i`, which may be missing, as a number strictly between 0 and 1.
+fn probability(args: Args<'_>, i: usize, error: &'static str) -> Result<f64, CommandError> {
+    let number = double(args, i, error)?;
+    (number > 0.0 && number < 1.0)
+        .then_some(number)
+        .ok_or(CommandError::new(error))
+}
+
+fn reply_count(reply: &mut Reply<'_>, count: u64) {
+    reply.integer(count.try_into().unwrap_or(i64::MAX));
+}
+
+/// Writes the pairs of an INFO reply, after the caller has started the map.
+fn reply_fields(reply: &mut Reply<'_>, fields: &[(&str, u64)]) {
+    for (name, count) in fields {
+        reply.simple(name);
+        reply_count(reply, *count);
+    }
+}

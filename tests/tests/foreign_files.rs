@@ -7,11 +7,14 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use almandine_storage::rdb::Verify;
 use almandine_tests::contents::{
-    differences, fill, fill_newer, read_contents, samples, unsupported_vector_set, vector_sets,
+    differences, fill, fill_newer, read_contents, read_file, samples, unsupported_vector_set,
+    vector_sets,
 };
 use almandine_tests::process::{
-    Directory, Identity, Server, ServerBuilder, ServerProcess, StartError, TestNode, wait_until,
+    Directory, Identity, Server, ServerBuilder, ServerProcess, StartError, TestNode, Tool,
+    wait_until,
 };
 use almandine_tests::resp::{Client, info_field};
 
@@ -279,5 +282,51 @@ fn failed_reload_keeps_dataset() {
         assert!(reply.is_error(), "{line}: {reply:?}");
         let differences = differences(&samples(), &read_contents(&mut client));
         assert!(differences.is_empty(), "{line}\n{}", differences.join("\n"));
+    }
+}
+
+fn redis_stack_file(name: &str) -> Vec<u8> {
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("data/golden/redis-stack-7.4");
+    fs::read(dir.join(name)).expect(name)
+}
+
+#[test]
+fn redis_stack_snapshots_load_with_the_recorded_replies() {
+    let Some(cli) = Tool::if_installed("redis-cli") else {
+        return;
+    };
+    let recorded = String::from_utf8(redis_stack_file("expected.txt")).expect("UTF-8");
+    for (file, session) in [
+        ("one-string.rdb", "\n> GET greeting\n\"hello\""),
+        ("json-and-filters.rdb", &recorded),
+    ] {
+        let dir = Directory::new();
+        fs::write(dir.path("dump.rdb"), redis_stack_file(file)).expect("a writable directory");
+        let node = TestNode::start_in(&dir, &[]);
+        let port = node.address().port().to_string();
+        for exchange in session.split("\n> ").skip(1) {
+            let (request, reply) = exchange.split_once('\n').expect("a request and its reply");
+            let args = ["--no-raw", "-p", &port]
+                .into_iter()
+                .chain(request.split(' '));
+            assert_eq!(
+                cli.clone().args(args).run(b"").out.trim(),
+                reply.trim(),
+                "{request}"
+            );
+        }
+    }
+}
+
+#[test]
+fn search_index_and_dictionary_are_refused_by_name() {
+    // The offsets of the counts in the file's empty search blocks.
+    for (offset, name) in [(0x69, "a search index"), (0x8d, "a search dictionary")] {
+        let mut bytes = redis_stack_file("one-string.rdb");
+        bytes[offset] = 1;
+        let error = read_file(&bytes, Verify::No)
+            .map(drop)
+            .expect_err("the file is refused");
+        assert!(error.to_string().contains(name), "{error}");
     }
 }

@@ -31,6 +31,16 @@ fn limiters_locks_and_socket_io_work() {
 }
 
 #[test]
+fn json_and_probabilistic_apis_of_redis_py_work() {
+    run_program(Tool::python_with("redis"), "modules.py");
+}
+
+#[test]
+fn json_and_probabilistic_apis_of_node_redis_work() {
+    run_program(Tool::node_with("redis"), "modules.js");
+}
+
+#[test]
 fn celery_joins_a_chord() {
     run_program(Tool::python_with("celery, redis"), "celery_chord.py");
 }

@@ -10,6 +10,7 @@
 
 mod file;
 mod newer;
+mod probabilistic;
 mod samples;
 mod server;
 mod stream;
@@ -21,6 +22,7 @@ pub use newer::{
     arrays, fill_newer, json_documents, newer_samples, path_hashes, unsupported_vector_set,
     vector_sets,
 };
+pub use probabilistic::filters_and_sketches;
 pub use samples::{LIBRARY, samples};
 pub use server::{fill, read_contents, read_databases};
 pub use stream::{GroupContent, StreamContent};

@@ -12,6 +12,7 @@
 //!   lengths.rs       length fields that exceed the input
 //!   patterns.rs      glob patterns: against a reference matcher, and their running time
 //!   requests.rs      requests split at every byte; inline commands against a reference parser
+//!   sketches.rs      filters and sketches: damaged payloads and headers, and their accuracy
 //!   streams.rs       the replication stream
 //!   users.rs         ACL files
 //! ```
@@ -24,6 +25,7 @@ mod json;
 mod lengths;
 mod patterns;
 mod requests;
+mod sketches;
 mod streams;
 mod users;
 

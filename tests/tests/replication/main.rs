@@ -23,6 +23,7 @@ mod hostile;
 mod interrupted_sync;
 mod newer_types;
 mod peers;
+mod probabilistic;
 mod restarts;
 mod semantics;
 mod slow;

@@ -45,7 +45,7 @@ pub trait Kind {
 }
 
 /// Returns the only word, or an error if there is not exactly one.
-fn single<'a>(words: &[&'a [u8]]) -> Result<&'a [u8], ParamError> {
+pub(super) fn single<'a>(words: &[&'a [u8]]) -> Result<&'a [u8], ParamError> {
     match words {
         [word] => Ok(word),
         _ => Err(ParamError::WORD_COUNT),
@@ -239,29 +239,6 @@ pub fn memory(word: &[u8]) -> Option<u64> {
             .saturating_add(u64::from(digit - b'0'))
     });
     Some(number.saturating_mul(factor))
-}
-
-/// A number strictly between 0 and 1.
-pub struct Probability;
-
-impl Kind for Probability {
-    type Value = f64;
-
-    fn read(&self, words: &[&[u8]], parsed: &mut f64) -> Result<(), ParamError> {
-        let number = number::parse_double(single(words)?).filter(|it| *it > 0.0 && *it < 1.0);
-        *parsed = number.ok_or(ParamError::new(
-            "argument must be between 0 and 1 exclusive",
-        ))?;
-        Ok(())
-    }
-
-    fn print(&self, value: &f64, out: &mut Vec<u8>) {
-        append(out, value);
-    }
-
-    fn synopsis(&self) -> String {
-        "above 0, below 1".into()
-    }
 }
 
 /// A byte count or a percentage of `maxmemory`.

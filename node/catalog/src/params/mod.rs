@@ -26,6 +26,7 @@ pub mod kind;
 pub mod layers;
 pub mod node_timeout;
 mod password;
+mod probability;
 pub mod rewrite;
 mod sentinel_port;
 mod sharing;

@@ -17,11 +17,11 @@ use crate::params::entry::parameters;
 use crate::params::enums::{Fsync, IoUring, LogFormat, LogLevel, Permission, Policy, Supervised};
 use crate::params::group_name::GroupName;
 use crate::params::kind::{
-    AnyBytes, Bytes, Choice, FileName, Int, MemoryOrPercent, MemoryShare, OneOf, Probability, Text,
-    YesNo,
+    AnyBytes, Bytes, Choice, FileName, Int, MemoryOrPercent, MemoryShare, OneOf, Text, YesNo,
 };
 use crate::params::node_timeout::{MillisOrAuto, NodeTimeout};
 use crate::params::password::Sha256Hex;
+use crate::params::probability::Probability;
 use crate::params::version::{DottedVersion, RedisVersion};
 
 const I32: i64 = i32::MAX as i64;

@@ -25,6 +25,7 @@ fn samples() -> Contents {
     };
     let all = [
         contents::samples(),
+        contents::filters_and_sketches(),
         contents::json_documents(),
         contents::arrays(&newest),
         contents::vector_sets(&newest),

@@ -10,7 +10,7 @@ use almandine_protocol::number::write_shortest;
 use almandine_storage::array::MAX_INDEX;
 use almandine_storage::rdb::{self, Compression};
 use almandine_storage::stream::Id;
-use almandine_storage::{Hash, Kind, StrRef, ValueRef};
+use almandine_storage::{Hash, Kind, StrRef, ValueRef, VectorSet};
 use sha1_smol::Sha1;
 
 use crate::commands::{Call, CommandResult};
@@ -90,6 +90,24 @@ impl Digest {
         }
     }
 
+    fn xor_vectors(&mut self, set: &VectorSet) {
+        let (mut all, mut sizes) = (Digest::default(), Digest::default());
+        sizes.mix(set.len().to_string().as_bytes());
+        sizes.mix(set.shape().dimensions.to_string().as_bytes());
+        all.xor(&sizes.0);
+        for name in set.names_from(b"", true) {
+            let (mut item, raw) = (Digest::default(), set.raw(name));
+            raw.iter().for_each(|(vector, ..)| item.mix(vector));
+            item.mix(name);
+            let attributes = set.attributes(name).flatten();
+            attributes
+                .iter()
+                .for_each(|attributes| item.mix(attributes));
+            all.xor(&item.0);
+        }
+        self.xor(&all.0);
+    }
+
     fn mix_value(&mut self, value: ValueRef<'_>, has_ttl: bool) {
         self.mix(&type_number(value.kind()).to_be_bytes());
         match value {
@@ -139,23 +157,7 @@ impl Digest {
                     end = index + 1;
                 }
             }
-            ValueRef::VectorSet(set) => {
-                let (mut all, mut sizes) = (Digest::default(), Digest::default());
-                sizes.mix(set.len().to_string().as_bytes());
-                sizes.mix(set.shape().dimensions.to_string().as_bytes());
-                all.xor(&sizes.0);
-                for name in set.names_from(b"", true) {
-                    let (mut item, raw) = (Digest::default(), set.raw(name));
-                    raw.iter().for_each(|(vector, ..)| item.mix(vector));
-                    item.mix(name);
-                    let attributes = set.attributes(name).flatten();
-                    attributes
-                        .iter()
-                        .for_each(|attributes| item.mix(attributes));
-                    all.xor(&item.0);
-                }
-                self.xor(&all.0);
-            }
+            ValueRef::VectorSet(set) => self.xor_vectors(set),
             ValueRef::Stream(stream) => {
                 for entry in stream.range(Id::MIN..=Id::MAX) {
                     self.mix(entry.id.to_string().as_bytes());

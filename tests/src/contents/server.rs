@@ -188,25 +188,27 @@ fn content(client: &mut Client, name: &[u8]) -> Option<Content> {
         "MBbloom--" | "MBbloomCF" | "CMSk-TYPE" | "TopK-TYPE" | "TDIS-TYPE" => {
             content_of(&restore(ok(client, &[b"DUMP", name]).bytes()?))
         }
-        "pathhash" => {
-            let scan: [&[u8]; 5] = [b"PHPATHSCAN", name, b"0", b"COUNT", b"1000000"];
-            let page = ok(client, &scan)
-                .elements()
-                .expect("PHPATHSCAN reply is an array");
-            let paths = elements(
-                page.into_iter()
-                    .next_back()
-                    .expect("PHPATHSCAN reply ends with the paths"),
-            );
-            let paths = paths.into_iter().map(|path| {
-                let fields = elements(ok(client, &[b"PHGETALL", name, path.as_slice()]));
-                (path, pairs(fields).into_iter().collect())
-            });
-            Content::PathHash(paths.collect())
-        }
+        "pathhash" => path_hash(client, name),
         "vectorset" => vector_set(client, name),
         other => panic!("unknown key type {other}"),
     })
+}
+
+fn path_hash(client: &mut Client, name: &[u8]) -> Content {
+    let scan: [&[u8]; 5] = [b"PHPATHSCAN", name, b"0", b"COUNT", b"1000000"];
+    let page = ok(client, &scan)
+        .elements()
+        .expect("PHPATHSCAN reply is an array");
+    let paths = elements(
+        page.into_iter()
+            .next_back()
+            .expect("PHPATHSCAN reply ends with the paths"),
+    );
+    let paths = paths.into_iter().map(|path| {
+        let fields = elements(ok(client, &[b"PHGETALL", name, path.as_slice()]));
+        (path, pairs(fields).into_iter().collect())
+    });
+    Content::PathHash(paths.collect())
 }
 
 fn vector_set(client: &mut Client, name: &[u8]) -> Content {

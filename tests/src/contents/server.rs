@@ -146,11 +146,6 @@ fn content(client: &mut Client, name: &[u8]) -> Option<Content> {
             &head.into_iter().chain(rest).collect::<Vec<_>>(),
         ))
     };
-    let pairs = |flat: Vec<Vec<u8>>| -> Vec<(Vec<u8>, Vec<u8>)> {
-        flat.chunks_exact(2)
-            .map(|pair| (pair[0].clone(), pair[1].clone()))
-            .collect()
-    };
     Some(match kind.as_str() {
         "none" => return None,
         "string" => match ok(client, &[b"GET", name]) {
@@ -192,6 +187,12 @@ fn content(client: &mut Client, name: &[u8]) -> Option<Content> {
         "vectorset" => vector_set(client, name),
         other => panic!("unknown key type {other}"),
     })
+}
+
+fn pairs(flat: Vec<Vec<u8>>) -> Vec<(Vec<u8>, Vec<u8>)> {
+    flat.chunks_exact(2)
+        .map(|pair| (pair[0].clone(), pair[1].clone()))
+        .collect()
 }
 
 fn path_hash(client: &mut Client, name: &[u8]) -> Content {

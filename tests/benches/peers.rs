@@ -9,8 +9,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use almandine_tests::bench::{
-    Case, Pinning, ServerSet, ServerSpec, Transport, files, latency, memory, replicated, slow,
-    throughput, unpipelined, vectors,
+    Case, Pinning, ServerSet, ServerSpec, Transport, files, latency, long_tail, memory, mixed,
+    replicated, slow, throughput, unpipelined, vectors,
 };
 use almandine_tests::flags::Flags;
 
@@ -18,7 +18,7 @@ use almandine_tests::flags::Flags;
 type Failure = String;
 
 const HELP: &str = "\
-cargo bench -p almandine-tests -- [throughput|unpipelined|memory|latency|slow|files|full-resync|replicated|vectors|tls] [--server NAME=PROGRAM ARG...]... [--server-cpu 1] [--client-cpu 0] [--seed N]
+cargo bench -p almandine-tests -- [throughput|long-tail|mixed|unpipelined|memory|latency|slow|files|full-resync|replicated|vectors|tls] [--server NAME=PROGRAM ARG...]... [--server-cpu 1] [--client-cpu 0] [--seed N]
     Without --server, runs Almandine (the program `almandine`, built automatically) and the installed reference servers.
     throughput (the default): requests/s and server CPU per request
         [--commands ping,set,get,incr,lpush,hset,zadd,mset] [--pipelines 1,16,64] [--sizes 16,1024] [--keys 1000000]
@@ -28,6 +28,10 @@ cargo bench -p almandine-tests -- [throughput|unpipelined|memory|latency|slow|fi
         A cluster node is assigned all slots first. To measure the overhead of cluster mode, use
         --commands set,get --pipelines 16 --server alone=almandine
         --server 'cluster=almandine --cluster-enabled yes --cluster-port 27999'
+    long-tail: server CPU per request at pipeline 16 for every command family, worst ratio to the best peer first
+        [--cases FAMILY,CASE-PREFIX,...] [--rounds 7] [--seconds 0.02]
+        [--file PATH] replaces the cases; tests/src/bench/long_tail/cases.txt describes the format.
+    mixed: a cache at maxmemory and a job queue, each alone and with an AOF and a replica [--rounds 9]
     unpipelined: requests/s and latency without pipelining; fails if Almandine is slower than Redis 7.0
         [--commands ping,set,get] [--clients 1,50,500] [--transport tcp|unix] [--bytes 3] [--keys 100000]
         [--rounds 5] [--seconds 1] [--warm-up 0.2]
@@ -92,13 +96,20 @@ fn run_benchmark(
     let start = || ServerSet::start(&specs, pinning);
     let text = match mode {
         "throughput" => {
-            let plan = throughput_plan(&mut flags)?;
-            flags.finish()?;
+            let plan = throughput_plan(flags)?;
             start().and_then(|servers| throughput::run(&servers, &plan, progress))
         }
-        "unpipelined" => {
-            let plan = unpipelined_plan(&mut flags)?;
+        "long-tail" => {
+            let plan = long_tail_plan(flags)?;
+            start().and_then(|servers| long_tail::run(&servers, &plan, progress))
+        }
+        "mixed" => {
+            let (rounds, seed) = (flags.value("rounds", 9)?, flags.value("seed", 1)?);
             flags.finish()?;
+            mixed::run(&specs, pinning, rounds, seed)
+        }
+        "unpipelined" => {
+            let plan = unpipelined_plan(flags)?;
             let configured = specs
                 .into_iter()
                 .map(|spec| spec.with_transport(plan.transport));
@@ -140,8 +151,7 @@ fn run_benchmark(
             replicated::run(&specs, rounds, Duration::from_secs_f64(seconds))
         }
         "vectors" => {
-            let plan = vectors_plan(&mut flags)?;
-            flags.finish()?;
+            let plan = vectors_plan(flags)?;
             start().and_then(|servers| vectors::run(&servers, &plan, progress))
         }
         "tls" => {
@@ -154,8 +164,8 @@ fn run_benchmark(
     text.map_err(|error| error.to_string())
 }
 
-fn throughput_plan(flags: &mut Flags) -> Result<throughput::Plan, Failure> {
-    Ok(throughput::Plan {
+fn throughput_plan(mut flags: Flags) -> Result<throughput::Plan, Failure> {
+    let plan = throughput::Plan {
         cases: flags.list("commands", &Case::basic_names())?,
         pipelines: flags.list("pipelines", "1,16,64")?,
         value_sizes: flags.list("sizes", "16,1024")?,
@@ -168,20 +178,38 @@ fn throughput_plan(flags: &mut Flags) -> Result<throughput::Plan, Failure> {
             measured: Duration::from_secs_f64(flags.value("seconds", 1.5)?),
         },
         seed: flags.value("seed", 1)?,
-    })
+    };
+    flags.finish().map(|_| plan)
 }
 
-fn vectors_plan(flags: &mut Flags) -> Result<vectors::Plan, Failure> {
-    Ok(vectors::Plan {
+fn long_tail_plan(mut flags: Flags) -> Result<long_tail::Plan, Failure> {
+    let plan = long_tail::Plan {
+        suite: match flags.optional::<String>("file")? {
+            Some(path) => {
+                std::fs::read_to_string(&path).map_err(|error| format!("{path}: {error}"))?
+            }
+            None => long_tail::CASES.to_owned(),
+        },
+        selection: flags.list("cases", "")?,
+        rounds: flags.value("rounds", 7)?,
+        time: Duration::from_secs_f64(flags.value("seconds", 0.02)?),
+        seed: flags.value("seed", 1)?,
+    };
+    flags.finish().map(|_| plan)
+}
+
+fn vectors_plan(mut flags: Flags) -> Result<vectors::Plan, Failure> {
+    let plan = vectors::Plan {
         elements: flags.value("elements", 100_000)?,
         dimensions: flags.value("dimensions", 384)?,
         searches: flags.value("searches", 500)?,
         seed: flags.value("seed", 1)?,
-    })
+    };
+    flags.finish().map(|_| plan)
 }
 
-fn unpipelined_plan(flags: &mut Flags) -> Result<unpipelined::Plan, Failure> {
-    Ok(unpipelined::Plan {
+fn unpipelined_plan(mut flags: Flags) -> Result<unpipelined::Plan, Failure> {
+    let plan = unpipelined::Plan {
         cases: flags.list("commands", "ping,set,get")?,
         clients: flags.list("clients", "1,50,500")?,
         transport: match flags.value("transport", "tcp".to_owned())?.as_str() {
@@ -195,7 +223,8 @@ fn unpipelined_plan(flags: &mut Flags) -> Result<unpipelined::Plan, Failure> {
         time: Duration::from_secs_f64(flags.value("seconds", 1.0)?),
         warm_up: Duration::from_secs_f64(flags.value("warm-up", 0.2)?),
         seed: flags.value("seed", 1)?,
-    })
+    };
+    flags.finish().map(|_| plan)
 }
 
 fn latency_plan(flags: &mut Flags) -> Result<latency::Plan, Failure> {

@@ -2,10 +2,13 @@
 //!
 //! ```text
 //!   load.rs         load generator: one thread, many connections, pre-encoded requests
+//!   waves.rs        load generator that decodes and checks every reply
 //!   case.rs         request generation and dataset loading
 //!   cases.rs        the benchmarked commands and their datasets
 //!   servers.rs      starts the servers and pins them to CPUs
 //!   throughput.rs   requests/s and CPU time per request
+//!   long_tail/      CPU time per request for every command family
+//!   mixed/          a cache and a job queue
 //!   unpipelined.rs  wall-clock throughput and latency without pipelining
 //!   latency.rs      percentiles at a fixed rate: idle, during expiry, during table growth
 //!   memory.rs       bytes per key
@@ -25,7 +28,9 @@ mod cases;
 pub mod files;
 pub mod latency;
 mod load;
+pub mod long_tail;
 pub mod memory;
+pub mod mixed;
 mod noise;
 pub mod replicated;
 mod servers;
@@ -34,6 +39,7 @@ mod table;
 pub mod throughput;
 pub mod unpipelined;
 pub mod vectors;
+mod waves;
 
 pub use case::Case;
 pub use load::Transport;

@@ -172,7 +172,7 @@ impl<W: Workload> Deployment<W> {
 
 fn await_replica(primary: &ServerProcess) -> Result<(), Failure> {
     let mut client = primary.client();
-    // WAIT covers only the writes of its own connection.
+    // WAIT covers only the writes on the same connection.
     call(&mut client, &["INCR", "barrier"])?;
     let is_synced = || {
         client

@@ -24,7 +24,7 @@ const POWERS_STEP: i32 = 8;
 
 /// Appends `x` as Redis 7.2 and later print a double.
 pub fn write_double(out: &mut Vec<u8>, x: f64) {
-    if x != 0.0 && x.abs() <= INTEGER_MAX && x == x.trunc() {
+    if x != 0.0 && x.abs() <= INTEGER_MAX && x == x as i64 as f64 {
         out.extend_from_slice(Itoa::new().format(x as i64).as_bytes());
     } else {
         write_shortest(out, x);
@@ -50,9 +50,31 @@ pub fn write_shortest(out: &mut Vec<u8>, x: f64) {
 
 /// Appends `x` like C's `%.17g`, as ZSCAN does for large sorted sets.
 pub fn write_double_g17(out: &mut Vec<u8>, x: f64) {
-    if !x.is_finite() {
+    if !x.is_finite() || (x.abs() < 1e17 && x == x as i64 as f64) {
         return write_double(out, x);
     }
+    if !(1e-5..1e17).contains(&x.abs()) {
+        return write_any_g17(out, x);
+    }
+    // `x` has a fraction, so its exponent is negative. Scaled by up to 10^21, it is exact in 128 bits.
+    let Scaled { fraction, exponent } = Scaled::of(x.abs());
+    let scaled = |decimals| u128::from(fraction) * 10_u128.pow(decimals);
+    let decimals = 21 - (scaled(5) >> -exponent).ilog10();
+    let exact = scaled(decimals);
+    // Ties round to even.
+    let half = (1 << (-exponent - 1)) - 1 + (exact >> -exponent & 1);
+    let mut digits = Itoa::new();
+    let digits = digits.format(((exact + half) >> -exponent) as u64);
+    format_g17(
+        out,
+        x < 0.0,
+        digits,
+        digits.len() as i32 - 1 - decimals as i32,
+    );
+}
+
+/// The slow path of [`write_double_g17`], for any finite number.
+fn write_any_g17(out: &mut Vec<u8>, x: f64) {
     let text = format!("{:.16e}", x.abs());
     let (mantissa, exponent) = text.split_once('e').unwrap_or((&text, "0"));
     let digits: String = mantissa.chars().filter(char::is_ascii_digit).collect();
@@ -71,18 +93,7 @@ pub(super) fn format_g17(out: &mut Vec<u8>, is_negative: bool, digits: &str, exp
     }
     let count = digits.len() as i32;
     match exponent {
-        -4..0 => {
-            let zeros = "0".repeat((-exponent - 1) as usize);
-            out.extend_from_slice(format!("0.{zeros}{digits}").as_bytes());
-        }
-        0..17 if exponent + 1 >= count => {
-            let zeros = "0".repeat((exponent + 1 - count) as usize);
-            out.extend_from_slice(format!("{digits}{zeros}").as_bytes());
-        }
-        0..17 => {
-            let (int_part, decimals) = digits.split_at(exponent as usize + 1);
-            out.extend_from_slice(format!("{int_part}.{decimals}").as_bytes());
-        }
+        -4..17 => format_plain(out, digits.as_bytes(), exponent + 1 - count),
         _ => {
             let (first, rest) = digits.split_at(1);
             let point = if rest.is_empty() { "" } else { "." };
@@ -97,21 +108,12 @@ pub(super) fn format_g17(out: &mut Vec<u8>, is_negative: bool, digits: &str, exp
 fn format_digits(out: &mut Vec<u8>, digits: &[u8], power: i32, is_negative: bool) {
     let count = digits.len() as i32;
     let exponent = power + count - 1;
-    if power >= 0 && exponent < count + 7 {
-        out.extend_from_slice(digits);
-        out.extend(std::iter::repeat_n(b'0', power as usize));
-    } else if power < 0 && (power > -7 || exponent.abs() < 4) {
-        let int_part = count + power;
-        if int_part <= 0 {
-            out.extend_from_slice(b"0.");
-            out.extend(std::iter::repeat_n(b'0', -int_part as usize));
-            out.extend_from_slice(digits);
-        } else {
-            let (int_part, decimals) = digits.split_at(int_part as usize);
-            out.extend_from_slice(int_part);
-            out.push(b'.');
-            out.extend_from_slice(decimals);
-        }
+    let is_plain = match power {
+        0.. => exponent < count + 7,
+        _ => power > -7 || exponent.abs() < 4,
+    };
+    if is_plain {
+        format_plain(out, digits, power);
     } else {
         let kept = digits.len().min(DIGITS_MAX - usize::from(is_negative));
         out.push(digits[0]);
@@ -121,6 +123,24 @@ fn format_digits(out: &mut Vec<u8>, digits: &[u8], power: i32, is_negative: bool
         }
         out.extend_from_slice(if exponent < 0 { b"e-" } else { b"e+" });
         out.extend_from_slice(Itoa::new().format(exponent.abs()).as_bytes());
+    }
+}
+
+/// Formats `digits * 10^power` without an exponent.
+fn format_plain(out: &mut Vec<u8>, digits: &[u8], power: i32) {
+    let int_part = digits.len() as i32 + power;
+    if power >= 0 {
+        out.extend_from_slice(digits);
+        out.extend(std::iter::repeat_n(b'0', power as usize));
+    } else if int_part <= 0 {
+        out.extend_from_slice(b"0.");
+        out.extend(std::iter::repeat_n(b'0', -int_part as usize));
+        out.extend_from_slice(digits);
+    } else {
+        let (int_part, decimals) = digits.split_at(int_part as usize);
+        out.extend_from_slice(int_part);
+        out.push(b'.');
+        out.extend_from_slice(decimals);
     }
 }
 
@@ -244,15 +264,16 @@ impl Digits {
     /// value, which is `distance` below `upper`.
     fn generate(&mut self, upper: u64, point: u32, mut delta: u64, distance: u64) {
         let one = 1_u64 << point;
-        let (mut int_part, mut frac_part) = (upper >> point, upper & (one - 1));
-        let mut unit = 1_000_000_000_u64;
-        for left in (0..10).rev() {
-            self.push(int_part / unit);
+        let (mut int_part, mut frac_part) = ((upper >> point) as u32, upper & (one - 1));
+        let highest = int_part.max(1).ilog10();
+        let mut unit = 10_u32.pow(highest);
+        for left in (0..=highest as i32).rev() {
+            self.push(u64::from(int_part / unit));
             int_part %= unit;
-            let rest = (int_part << point) + frac_part;
+            let rest = (u64::from(int_part) << point) + frac_part;
             if rest <= delta {
                 self.power += left;
-                return self.round_last_digit(delta, rest, unit << point, distance);
+                return self.round_last_digit(delta, rest, u64::from(unit) << point, distance);
             }
             unit /= 10;
         }
@@ -387,6 +408,23 @@ mod tests {
             let mut out = Vec::new();
             write_double_g17(&mut out, x);
             assert_eq!(String::from_utf8_lossy(&out), text);
+        }
+    }
+
+    #[test]
+    fn g17_fast_path_matches_the_slow_path() {
+        let powers = (-6..19).map(|power| 10_f64.powi(power));
+        let edges = powers.flat_map(|x| [x.next_down(), x, x.next_up()]);
+        let mixed = (1..50_000_u64).map(|n| {
+            // Short fractions produce ties.
+            let fraction = n.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (n % 61);
+            fraction as f64 / (-2_f64).powi((n % 73) as i32)
+        });
+        for x in edges.chain(mixed) {
+            let (mut fast, mut slow) = (Vec::new(), Vec::new());
+            write_double_g17(&mut fast, x);
+            write_any_g17(&mut slow, x);
+            assert_eq!(fast, slow, "{x:e}");
         }
     }
 

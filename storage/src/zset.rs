@@ -173,9 +173,10 @@ impl Zset {
         match self {
             Zset::Packed(pack) => {
                 let mut digits = itoa::Buffer::new();
-                pack.iter()
-                    .step_by(2)
-                    .position(|other| other.bytes(&mut digits) == member)
+                pack.iter().step_by(2).position(|other| {
+                    let other = other.bytes(&mut digits);
+                    other.last() == member.last() && other == member
+                })
             }
             Zset::Indexed(index) => {
                 let score = index.scores.get(member).map(score_of)?;

@@ -1,4 +1,4 @@
-//! Bulk construction of sorted sets, for RDB loading.
+//! Bulk construction of sorted sets, for RDB loading and for commands that store a result.
 
 use std::cmp::Ordering;
 
@@ -25,6 +25,12 @@ impl ZsetBuilder {
         }
     }
 
+    /// Allocates space for `count` members.
+    pub fn reserve(&mut self, count: usize) {
+        self.scores.reserve(count);
+        self.items.reserve(count);
+    }
+
     /// Adds a member. Returns `false` and changes nothing for a duplicate. `score` must not be NaN.
     pub fn add(&mut self, member: &[u8], score: f64) -> bool {
         debug_assert!(!score.is_nan());
@@ -46,7 +52,7 @@ impl ZsetBuilder {
             self.items.reverse();
         }
         if !self.items.is_sorted_by(|a, b| compare(a, b).is_lt()) {
-            self.items.sort_unstable_by(compare);
+            self.items.sort_by(compare);
         }
         let mut order = Tree::default();
         for item in self.items {

@@ -1,11 +1,13 @@
 //! Unions, intersections and differences of sorted sets and sets.
 
+use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::collections::HashMap;
 
 use almandine_catalog::{Acl, ArgNote, Args, CommandError, Flags, Group, KeyFlags, KeySpec};
 use almandine_protocol::{Version, number};
-use almandine_storage::{Db, Zset};
+use almandine_storage::Db;
+use almandine_storage::zset::ZsetBuilder;
 
 use super::inputs::{Aggregate, Input};
 use super::range::store;
@@ -26,7 +28,7 @@ struct Query<'a> {
 }
 
 /// Members and their scores.
-type Scores = HashMap<Vec<u8>, f64>;
+type Scores<'a> = Vec<(Cow<'a, [u8]>, f64)>;
 
 fn zunion(call: &mut Call<'_>) -> CommandResult {
     reply_result(call, Operation::Union)
@@ -55,8 +57,7 @@ fn zdiffstore(call: &mut Call<'_>) -> CommandResult {
 fn reply_result(call: &mut Call<'_>, operation: Operation) -> CommandResult {
     let query = parse(call, 1, operation, true)?;
     let with_scores = query.with_scores;
-    let mut result: Vec<(Vec<u8>, f64)> =
-        combine(call.db(), query, operation).into_iter().collect();
+    let mut result = combine(&call.dbs[call.db], query, operation);
     // Zeros of both signs are equal, and no score is NaN.
     let by_score = |a: f64, b: f64| a.partial_cmp(&b).unwrap_or(Ordering::Equal);
     result.sort_by(|a, b| by_score(a.1, b.1).then_with(|| a.0.cmp(&b.0)));
@@ -80,13 +81,13 @@ fn reply_result(call: &mut Call<'_>, operation: Operation) -> CommandResult {
 
 fn store_result(call: &mut Call<'_>, operation: Operation, event: &'static str) -> CommandResult {
     let query = parse(call, 2, operation, false)?;
-    let result = combine(call.db(), query, operation);
-    let mut stored = Zset::default();
-    let longest = result.keys().map(Vec::len).max().unwrap_or(0);
-    stored.prepare_insert(result.len(), longest, call.thresholds, call.rng);
+    let result = combine(&call.dbs[call.db], query, operation);
+    let mut builder = ZsetBuilder::new(call.rng);
+    builder.reserve(result.len());
     for (member, score) in result {
-        stored.set(&member, score, call.thresholds, call.rng);
+        builder.add(&member, score);
     }
+    let stored = builder.finish(call.thresholds);
     let target = call.args.at(1);
     // Counts as one change, regardless of the size of the result.
     store(call, target, stored, event, 1);
@@ -109,12 +110,13 @@ fn zintercard(call: &mut Call<'_>) -> CommandResult {
     }
     let max_count = if limit == 0 { usize::MAX } else { limit };
     inputs.sort_by_key(|input| input.size);
-    let (db, mut members, mut count) = (call.db(), Vec::new(), 0);
+    let (db, mut count) = (&call.dbs[call.db], 0);
     if let [smallest, rest @ ..] = inputs.as_slice() {
-        smallest.visit(db, &mut |member, _| members.push(member.to_vec()));
-        let is_in_all =
-            |member: &&Vec<u8>| rest.iter().all(|input| input.score(db, member).is_some());
-        count = members.iter().filter(is_in_all).take(max_count).count();
+        let lookups: Vec<_> = rest.iter().map(|input| input.scores(db)).collect();
+        let common = smallest
+            .members(db)
+            .filter(|(member, _)| lookups.iter().all(|score_of| score_of(member).is_some()));
+        count = common.take(max_count).count();
     }
     call.reply.length(count);
     Ok(())
@@ -189,37 +191,50 @@ fn aggregate(args: Args<'_>, i: usize) -> Result<Aggregate, CommandError> {
 }
 
 /// Aggregates from the smallest input to the largest, like Redis, because floating-point sums depend on the order.
-fn combine(db: &mut Db, mut query: Query<'_>, operation: Operation) -> Scores {
-    let (mut result, aggregate) = (Scores::new(), query.aggregate);
+fn combine<'d>(db: &'d Db, mut query: Query<'_>, operation: Operation) -> Scores<'d> {
+    let aggregate = query.aggregate;
     if operation != Operation::Diff {
         query.inputs.sort_by_key(|input| input.size);
     }
-    let [first, rest @ ..] = query.inputs.as_slice() else {
-        return result;
+    let (Operation::Inter | Operation::Diff, [first, rest @ ..]) =
+        (operation, query.inputs.as_slice())
+    else {
+        return union(db, &query);
     };
-    first.visit(db, &mut |member, score| {
-        result.insert(
-            member.to_vec(),
-            aggregate.weighted_or_zero(score, first.weight),
-        );
-    });
+    let mut result = Scores::with_capacity(first.size);
+    result.extend(
+        first
+            .members(db)
+            .map(|(member, score)| (member, aggregate.weighted_or_zero(score, first.weight))),
+    );
     for input in rest {
-        match operation {
-            Operation::Union => input.visit(db, &mut |member, score| {
-                let score = aggregate.weighted_or_zero(score, input.weight);
-                result
-                    .entry(member.to_vec())
-                    .and_modify(|sum| *sum = aggregate.combine(*sum, score))
-                    .or_insert(score);
-            }),
-            Operation::Inter => result.retain(|member, sum| {
-                let score = input.score(db, member);
-                *sum = score.map_or(*sum, |score| {
-                    aggregate.combine(*sum, aggregate.weighted(score, input.weight))
-                });
-                score.is_some()
-            }),
-            Operation::Diff => result.retain(|member, _| input.score(db, member).is_none()),
+        let score_of = input.scores(db);
+        result.retain_mut(|(member, sum)| {
+            let Some(score) = score_of(member) else {
+                return operation == Operation::Diff;
+            };
+            *sum = aggregate.combine(*sum, aggregate.weighted(score, input.weight));
+            operation == Operation::Inter
+        });
+    }
+    result
+}
+
+/// Keeps the members in the order of the inputs, whose sorted runs make the final sort cheaper.
+fn union<'d>(db: &'d Db, query: &Query<'_>) -> Scores<'d> {
+    let largest = query.inputs.last().map_or(0, |input| input.size);
+    let (mut result, mut positions) = (
+        Scores::with_capacity(largest),
+        HashMap::with_capacity(largest),
+    );
+    for input in &query.inputs {
+        for (member, score) in input.members(db) {
+            let score = query.aggregate.weighted_or_zero(score, input.weight);
+            let at = *positions.entry(member.clone()).or_insert(result.len());
+            match result.get_mut(at) {
+                Some((_, sum)) => *sum = query.aggregate.combine(*sum, score),
+                None => result.push((member, score)),
+            }
         }
     }
     result

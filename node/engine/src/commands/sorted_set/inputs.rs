@@ -1,5 +1,7 @@
 //! Operands of ZUNION, ZINTER and ZDIFF. Members of a plain set have the score 1.
 
+use std::borrow::Cow;
+
 use almandine_catalog::CommandError;
 use almandine_storage::{Db, Set, StrRef, ValueRef};
 
@@ -66,23 +68,28 @@ impl<'a> Input<'a> {
         })
     }
 
-    /// Visits all members with their scores.
-    pub(super) fn visit(&self, db: &mut Db, visitor: &mut dyn FnMut(StrRef<'_>, f64)) {
-        match db.peek(self.key) {
-            Some(ValueRef::Zset(zset)) => {
-                zset.iter()
-                    .for_each(|(member, score)| visitor(member, score));
-            }
-            Some(ValueRef::Set(set)) => set.iter().for_each(|member| visitor(member, 1.0)),
-            _ => {}
-        }
+    /// Iterates over the members and their scores.
+    pub(super) fn members<'d>(
+        &self,
+        db: &'d Db,
+    ) -> impl Iterator<Item = (Cow<'d, [u8]>, f64)> + use<'d> {
+        let members: Box<dyn Iterator<Item = (StrRef<'d>, f64)>> = match db.view(self.key) {
+            Some(ValueRef::Zset(zset)) => Box::new(zset.iter()),
+            Some(ValueRef::Set(set)) => Box::new(set.iter().map(|member| (member, 1.0))),
+            _ => Box::new(std::iter::empty()),
+        };
+        members.map(|(member, score)| match member {
+            StrRef::Bytes(bytes) => (bytes.into(), score),
+            StrRef::Int(_) => (member.to_vec().into(), score),
+        })
     }
 
-    /// Returns the score of `member`, if present.
-    pub(super) fn score(&self, db: &mut Db, member: &[u8]) -> Option<f64> {
-        match db.peek(self.key)? {
-            ValueRef::Zset(zset) => zset.score(member),
-            ValueRef::Set(set) => set.contains(member).then_some(1.0),
+    /// Returns a function that looks up the score of a member.
+    pub(super) fn scores(&self, db: &Db) -> impl Fn(&[u8]) -> Option<f64> {
+        let value = db.view(self.key);
+        move |member| match value {
+            Some(ValueRef::Zset(zset)) => zset.score(member),
+            Some(ValueRef::Set(set)) => set.contains(member).then_some(1.0),
             _ => None,
         }
     }

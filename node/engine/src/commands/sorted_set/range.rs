@@ -5,7 +5,7 @@ use almandine_catalog::{
     Acl, ArgNote, Args, CommandError, Deprecated, Flags, Group, KeyFlags, KeySpec,
 };
 use almandine_protocol::Version;
-use almandine_storage::zset::Iter;
+use almandine_storage::zset::{Iter, ZsetBuilder};
 use almandine_storage::{Kind, Value, Zset};
 
 use super::bounds::{Bounds, lex_bound, score_bound};
@@ -155,22 +155,15 @@ fn zrangestore(call: &mut Call<'_>) -> CommandResult {
         },
     )?;
     let (target, source) = (call.args.at(1), call.args.at(2));
-    let mut stored = Zset::default();
+    let mut builder = ZsetBuilder::new(call.rng);
     if let Some(zset) = call.dbs[call.db].zset(source)? {
         let (members, count) = query.select(zset);
-        let members: Vec<(Vec<u8>, f64)> = members
-            .map(|(member, score)| (member.to_vec(), score))
-            .collect();
-        let longest = members
-            .iter()
-            .map(|(member, _)| member.len())
-            .max()
-            .unwrap_or(0);
-        stored.prepare_insert(count, longest, call.thresholds, call.rng);
+        builder.reserve(count);
         for (member, score) in members {
-            stored.set(&member, score, call.thresholds, call.rng);
+            builder.add(member.bytes(&mut itoa::Buffer::new()), score);
         }
     }
+    let stored = builder.finish(call.thresholds);
     if query.offset < 0 && call.dbs[call.db].contains(target) {
         // A negative offset selects nothing here, but a Valkey replica would count from the end and store members.
         call.changes.journal(&[b"DEL", target]);

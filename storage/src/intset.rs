@@ -55,6 +55,7 @@ impl Intset {
     }
 
     /// Returns the `index`-th smallest integer.
+    #[inline]
     pub fn get(&self, index: usize) -> Option<i64> {
         (index < self.len()).then(|| self.at(index))
     }
@@ -64,6 +65,7 @@ impl Intset {
         (0..self.len()).map(|index| self.at(index))
     }
 
+    #[inline]
     pub fn contains(&self, n: i64) -> bool {
         width_of(n) <= self.width() && self.find(n).is_ok()
     }
@@ -72,7 +74,7 @@ impl Intset {
     pub fn add(&mut self, n: i64) -> bool {
         let width = width_of(n);
         if width > self.width() {
-            self.widen(width);
+            *self = Intset::from_sorted(self.iter(), width);
         }
         let Err(index) = self.find(n) else {
             return false;
@@ -99,6 +101,19 @@ impl Intset {
         true
     }
 
+    /// Returns the integers that are in either set.
+    pub(crate) fn union(&self, other: &Intset) -> Intset {
+        let mut all: Vec<i64> = self.iter().chain(other.iter()).collect();
+        #[expect(
+            clippy::stable_sort_primitive,
+            reason = "it merges two sorted runs in linear time"
+        )]
+        all.sort();
+        all.dedup();
+        let width = all.iter().map(|n| width_of(*n)).fold(2, usize::max);
+        Intset::from_sorted(all.into_iter(), width)
+    }
+
     /// Returns a uniformly random integer.
     pub fn random(&self, rng: &mut Rng) -> Option<i64> {
         (!self.is_empty()).then(|| self.at(rng.below(self.len())))
@@ -122,28 +137,27 @@ impl Intset {
     /// Binary search, with a one-comparison fast path for appending in ascending order.
     fn find(&self, n: i64) -> Result<usize, usize> {
         let (body, width) = (&self.as_bytes()[HEADER..], self.width());
-        let (mut low, mut high) = (0, self.len());
-        if high > 0 && read(body, width, high - 1) < n {
-            return Err(high);
+        let len = self.len();
+        if len > 0 && read(body, width, len - 1) < n {
+            return Err(len);
         }
-        while low < high {
-            let middle = low + (high - low) / 2;
-            match read(body, width, middle).cmp(&n) {
-                Ordering::Less => low = middle + 1,
-                Ordering::Equal => return Ok(middle),
-                Ordering::Greater => high = middle,
-            }
+        // Select the width once, instead of at every step.
+        match width {
+            2 => search::<2>(body, n),
+            4 => search::<4>(body, n),
+            _ => search::<8>(body, n),
         }
-        Err(low)
     }
 
-    fn widen(&mut self, width: usize) {
-        let mut bytes = Vec::with_capacity(HEADER + (self.len() + 1) * width);
+    fn from_sorted(integers: impl ExactSizeIterator<Item = i64>, width: usize) -> Self {
+        let len = integers.len();
+        let mut bytes = Vec::with_capacity(HEADER + len * width);
         bytes.extend_from_slice(&(width as u32).to_le_bytes());
-        bytes.extend_from_slice(&self.as_bytes()[4..HEADER]);
-        self.iter()
-            .for_each(|n| bytes.extend_from_slice(&n.to_le_bytes()[..width]));
-        self.0 = Blob::from_slice(&bytes);
+        bytes.resize(HEADER, 0);
+        integers.for_each(|n| bytes.extend_from_slice(&n.to_le_bytes()[..width]));
+        let mut set = Intset(Blob::from_slice(&bytes));
+        set.set_len(len);
+        set
     }
 
     fn set_len(&mut self, len: usize) {
@@ -166,6 +180,22 @@ fn read(body: &[u8], width: usize, index: usize) -> i64 {
         [a, b, c, d, e, f, g, h] => i64::from_le_bytes([a, b, c, d, e, f, g, h]),
         _ => unreachable!("width must be 2, 4 or 8"),
     }
+}
+
+#[inline]
+fn search<const WIDTH: usize>(body: &[u8], n: i64) -> Result<usize, usize> {
+    let (integers, _) = body.as_chunks::<WIDTH>();
+    // The branchless search of `std` is slower for the ascending lookups of SINTER and SDIFF.
+    let (mut low, mut high) = (0, integers.len());
+    while low < high {
+        let middle = low.midpoint(high);
+        match read(&integers[middle], WIDTH, 0).cmp(&n) {
+            Ordering::Less => low = middle + 1,
+            Ordering::Equal => return Ok(middle),
+            Ordering::Greater => high = middle,
+        }
+    }
+    Err(low)
 }
 
 fn width_of(n: i64) -> usize {
@@ -251,6 +281,26 @@ mod tests {
             let mut bad = good;
             bad[at] = byte;
             assert!(Intset::from_bytes(&bad).is_none(), "byte {at} = {byte}");
+        }
+    }
+
+    #[test]
+    fn union_equals_adding_each_integer() {
+        let of = |integers: &[i64]| {
+            let mut set = Intset::new();
+            for n in integers {
+                set.add(*n);
+            }
+            set
+        };
+        let samples: [&[i64]; 4] = [&[], &[3, -1, 7], &[7, 1 << 20], &[i64::MIN, 3]];
+        for a in samples {
+            for b in samples {
+                assert_eq!(
+                    of(a).union(&of(b)).as_bytes(),
+                    of(&[a, b].concat()).as_bytes()
+                );
+            }
         }
     }
 

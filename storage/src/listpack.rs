@@ -134,7 +134,10 @@ impl Listpack {
         let bytes = self.bytes();
         match canonical_int(wanted) {
             Some(n) => find(bytes, stride, |at| is_int(bytes, at, n)),
-            None => find(bytes, stride, |at| string(bytes, at) == Some(wanted)),
+            // Names tend to share a prefix, so the last byte rules out most of them without a call to `memcmp`.
+            None => find(bytes, stride, |at| {
+                string(bytes, at).is_some_and(|it| it.last() == wanted.last() && it == wanted)
+            }),
         }
         .map(Offset)
     }

@@ -50,6 +50,19 @@ impl Set {
         set
     }
 
+    /// Merges two intsets without formatting their members. Returns `None` if either set has another encoding.
+    pub fn union_of_intsets(
+        &self,
+        other: &Set,
+        limits: &Thresholds,
+        rng: &mut Rng,
+    ) -> Option<Self> {
+        let (Repr::Ints(a), Repr::Ints(b)) = (&self.0, &other.0) else {
+            return None;
+        };
+        Some(Set::from_intset(a.union(b), limits, rng))
+    }
+
     /// Builds a set from an RDB listpack. Returns `None` if it is empty or has duplicates.
     pub fn from_listpack(pack: Listpack, limits: &Thresholds, rng: &mut Rng) -> Option<Self> {
         if pack.is_empty() || !pack.all_distinct(1) {
@@ -414,6 +427,7 @@ impl Set {
 
     fn convert_to_table(&mut self, rng: &mut Rng) {
         let mut table = Table::new(rng.bits());
+        table.reserve(self.len());
         let mut digits = itoa::Buffer::new();
         for member in self.iter() {
             let bytes = member.bytes(&mut digits);

@@ -22,6 +22,7 @@ pub enum StringEncoding {
 
 impl<'a> StrRef<'a> {
     /// Returns the bytes, formatting an integer into `digits`.
+    #[inline]
     pub fn bytes(self, digits: &'a mut itoa::Buffer) -> &'a [u8] {
         match self {
             StrRef::Int(n) => digits.format(n).as_bytes(),

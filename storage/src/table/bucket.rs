@@ -38,6 +38,7 @@ pub(super) struct Location<R> {
 }
 
 impl<R> Bucket<R> {
+    #[inline]
     pub(super) fn tag(&self, cell: usize) -> u8 {
         (self.meta >> (cell * 8)) as u8
     }
@@ -61,7 +62,8 @@ impl<R> Bucket<R> {
         } else {
             CELLS - 1
         };
-        (0..cells).find(|cell| self.tag(*cell) == 0)
+        let first = (matches(self.meta, 0).trailing_zeros() / 8) as usize;
+        (first < cells).then_some(first)
     }
 
     pub(super) fn fill(&mut self, cell: usize, tag: u8, is_marked: bool, record: R) {

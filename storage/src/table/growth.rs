@@ -118,6 +118,10 @@ impl<R: Record> Table<R> {
     /// Removes all records from a bucket and frees its children. Does not update `len`.
     pub(super) fn drain_bucket(&mut self, index: usize) -> Vec<(R, u8, bool)> {
         let head = self.bucket(index);
+        // SAFETY: the bucket belongs to the table.
+        if unsafe { head.as_ref() }.meta == 0 {
+            return Vec::new();
+        }
         let mut chain = Vec::with_capacity(CELLS * 2);
         let mut bucket = Some(head);
         while let Some(mut this) = bucket {

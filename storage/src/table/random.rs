@@ -56,8 +56,11 @@ impl<R: Record> Table<R> {
         for _ in 0..64 {
             let head = self.bucket(rng.below(self.buckets()));
             let wanted = rng.below(CELLS * self.depth as usize);
-            if let Some(found) = self.occupied(head, marked).nth(wanted) {
-                return Some((head, found));
+            let cell = wanted % CELLS;
+            if let Some((bucket, this)) = self.chain(head).nth(wanted / CELLS)
+                && qualifies(this, cell, marked)
+            {
+                return Some((head, Location { bucket, cell }));
             }
         }
         let (index, found) = self.first_from(rng.below(self.buckets()), marked)?;
@@ -81,13 +84,31 @@ impl<R: Record> Table<R> {
         head: NonNull<Bucket<R>>,
         marked: bool,
     ) -> impl Iterator<Item = Location<R>> {
-        // SAFETY: the chain belongs to the table, which is borrowed.
-        let chain = std::iter::successors(Some(head), |bucket| unsafe { bucket.as_ref() }.child());
-        chain.flat_map(move |bucket| {
-            let this = unsafe { bucket.as_ref() };
+        self.chain(head).flat_map(move |(bucket, this)| {
             (0..CELLS)
-                .filter(move |cell| this.tag(*cell) != 0 && (!marked || this.is_marked(*cell)))
+                .filter(move |cell| qualifies(this, *cell, marked))
                 .map(move |cell| Location { bucket, cell })
         })
     }
+
+    /// Iterates over the buckets of a chain.
+    fn chain(
+        &self,
+        head: NonNull<Bucket<R>>,
+    ) -> impl Iterator<Item = (NonNull<Bucket<R>>, &Bucket<R>)> {
+        let mut next = Some(head);
+        std::iter::from_fn(move || {
+            let bucket = next?;
+            // SAFETY: the chain belongs to the table, which is borrowed.
+            let this = unsafe { bucket.as_ref() };
+            next = this.child();
+            Some((bucket, this))
+        })
+    }
+}
+
+/// Returns whether a cell holds a record, which must be a marked one if `marked`.
+#[inline]
+fn qualifies<R>(bucket: &Bucket<R>, cell: usize, marked: bool) -> bool {
+    bucket.tag(cell) != 0 && (!marked || bucket.is_marked(cell))
 }

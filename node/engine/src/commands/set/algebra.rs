@@ -213,6 +213,11 @@ fn inherit_ttls(
 fn evaluate(operation: Operation, sets: Operands<'_>, limits: &Thresholds, rng: &mut Rng) -> Set {
     let mut result = Set::default();
     if matches!(operation, Operation::Union) {
+        if let [Some(a), Some(b)] = sets[..]
+            && let Some(union) = a.union_of_intsets(b, limits, rng)
+        {
+            return union;
+        }
         let min_len = sets
             .iter()
             .flatten()

@@ -35,6 +35,12 @@ impl Avx2 {
         unsafe { max_6bit(packed, to) }
     }
 
+    /// Packs values below 64 into six bits each, 32 at a time.
+    pub(crate) fn pack_6bit(self, values: &[u8], packed: &mut [u8]) {
+        // SAFETY: `self` proves that the CPU supports AVX2.
+        unsafe { pack_6bit(values, packed) }
+    }
+
     /// Counts the occurrences of each value below 64.
     pub(crate) fn histogram(self, blocks: &[[u8; 32 * WIDTH]]) -> [u32; 64] {
         // SAFETY: `self` proves that the CPU supports AVX2.
@@ -93,6 +99,23 @@ fn max_6bit(packed: &[u8], to: &mut [u8]) {
         let low = _mm256_and_si256(_mm256_srli_epi16::<4>(pairs), _mm256_set1_epi16(0x003f));
         let high = _mm256_and_si256(_mm256_srli_epi16::<2>(pairs), _mm256_set1_epi16(0x3f00));
         *to = bytes(_mm256_max_epu8(load(*to), _mm256_or_si256(low, high)));
+    }
+}
+
+#[target_feature(enable = "avx2")]
+fn pack_6bit(values: &[u8], packed: &mut [u8]) {
+    // Moves the low three bytes of each 32-bit lane to the start of its half.
+    let shuffle = load([
+        0, 1, 2, 4, 5, 6, 8, 9, 10, 12, 13, 14, 0, 0, 0, 0, 0, 1, 2, 4, 5, 6, 8, 9, 10, 12, 13, 14,
+        0, 0, 0, 0,
+    ]);
+    let join_halves = _mm256_setr_epi32(0, 1, 2, 4, 5, 6, 0, 0);
+    let (rows, _) = values.as_chunks::<WIDTH>();
+    for (row, group) in rows.iter().zip(packed.as_chunks_mut::<24>().0) {
+        let pairs = _mm256_maddubs_epi16(load(*row), _mm256_set1_epi16(0x4001));
+        let fours = _mm256_madd_epi16(pairs, _mm256_set1_epi32(0x1000_0001));
+        let halves = _mm256_shuffle_epi8(fours, shuffle);
+        group.copy_from_slice(&bytes(_mm256_permutevar8x32_epi32(halves, join_halves))[..24]);
     }
 }
 

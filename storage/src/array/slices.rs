@@ -195,16 +195,19 @@ impl Element {
         }
     }
 
+    #[inline]
     fn raw_offset(&self) -> u16 {
         match self {
             Element::Inline { offset, .. } | Element::Heap { offset, .. } => *offset,
         }
     }
 
+    #[inline]
     pub(super) fn offset(&self) -> u64 {
         u64::from(self.raw_offset())
     }
 
+    #[inline]
     pub(super) fn text(&self) -> &[u8] {
         match self {
             Element::Inline { len, bytes, .. } => &bytes[..usize::from(*len)],

@@ -56,9 +56,19 @@ pub(super) fn replace(bytes: &mut Vec<u8>, registers: &[u8; REGISTERS]) {
     bytes.truncate(HEADER);
     bytes[ENCODING] = 0;
     bytes.reserve_exact(SIZE);
+    bytes.resize(HEADER + SIZE, 0);
+    #[cfg(target_arch = "x86_64")]
+    if let Some(avx2) = crate::avx2::Avx2::detect() {
+        return avx2.pack_6bit(registers, &mut bytes[HEADER..]);
+    }
+    pack_portable(registers, &mut bytes[HEADER..]);
+}
+
+/// Packs all registers without SIMD.
+pub(super) fn pack_portable(registers: &[u8; REGISTERS], packed: &mut [u8]) {
     let (groups, _) = registers.as_chunks::<8>();
-    for group in groups {
-        bytes.extend_from_slice(&pack(*group));
+    for (group, to) in groups.iter().zip(packed.as_chunks_mut::<6>().0) {
+        *to = pack(*group);
     }
 }
 

@@ -181,6 +181,10 @@ fn simd_matches_portable() {
         dense::merge(&packed, &mut fast);
         dense::merge_portable(&packed, &mut portable);
         assert!(fast == portable, "seed {seed}");
+        let (mut value, mut expected) = (empty(), packed);
+        dense::replace(&mut value, &fast);
+        dense::pack_portable(&fast, &mut expected);
+        assert!(value[HEADER..] == expected, "seed {seed}");
         assert_eq!(
             estimate::histogram(&fast),
             estimate::histogram_portable(&fast),

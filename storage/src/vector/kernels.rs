@@ -63,9 +63,12 @@ pub(super) fn dot_f32(from: &[f32], rows: &Rows<f32>, row_ids: &[u32], sums: &mu
 #[multiversion(targets("x86_64+avx2"))]
 pub(super) fn dot_i8(from: &[i8], rows: &Rows<i8>, row_ids: &[u32], sums: &mut Vec<f32>) {
     for_each_row(rows, row_ids, sums, |to| {
-        let products = from.iter().zip(to);
-        let products = products.map(|(from, to)| i32::from(*from).wrapping_mul(i32::from(*to)));
-        products.fold(0_i32, |sum, product| sum.wrapping_add(product)) as f32
+        // A closure here would not be inlined into `fold`, which is compiled without the target's features.
+        let mut sum = 0_i32;
+        for (from, to) in from.iter().zip(to) {
+            sum = sum.wrapping_add(i32::from(*from).wrapping_mul(i32::from(*to)));
+        }
+        sum as f32
     });
 }
 
@@ -73,7 +76,10 @@ pub(super) fn dot_i8(from: &[i8], rows: &Rows<i8>, row_ids: &[u32], sums: &mut V
 #[multiversion(targets("x86_64+avx2+popcnt"))]
 pub(super) fn hamming(from: &[u64], rows: &Rows<u64>, row_ids: &[u32], sums: &mut Vec<f32>) {
     for_each_row(rows, row_ids, sums, |to| {
-        let different = from.iter().zip(to).map(|(from, to)| from ^ to);
-        different.fold(0_u32, |sum, bits| sum.wrapping_add(bits.count_ones())) as f32
+        let mut sum = 0_u32;
+        for (from, to) in from.iter().zip(to) {
+            sum = sum.wrapping_add((from ^ to).count_ones());
+        }
+        sum as f32
     });
 }

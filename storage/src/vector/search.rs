@@ -43,6 +43,25 @@ impl Neighbour {
     }
 }
 
+/// Adds `candidate` to `best` if it is among the `limit` nearest.
+#[inline]
+fn keep_nearest(best: &mut BinaryHeap<Neighbour>, limit: usize, candidate: Neighbour) {
+    if best.len() < limit {
+        best.push(candidate);
+    } else if let Some(mut farthest) = best.peek_mut()
+        && candidate < *farthest
+    {
+        *farthest = candidate;
+    }
+}
+
+/// Faster than the heapsort of `into_sorted_vec`.
+fn nearest_first(best: BinaryHeap<Neighbour>) -> Vec<Neighbour> {
+    let mut sorted = best.into_vec();
+    sorted.sort_unstable();
+    sorted
+}
+
 /// A bitmap of visited nodes.
 #[derive(Debug)]
 struct Visited(Vec<u64>);
@@ -53,6 +72,7 @@ impl Visited {
     }
 
     /// Marks a node as visited. Returns whether it is the first visit.
+    #[inline]
     fn insert(&mut self, index: u32) -> bool {
         let (word, bit) = (index as usize / 64, 1 << (index % 64));
         if word >= self.0.len() {
@@ -62,6 +82,26 @@ impl Visited {
         let is_new = self.0[word] & bit == 0;
         self.0[word] |= bit;
         is_new
+    }
+
+    /// Marks nodes as visited, and replaces `fresh` with those that were not.
+    fn insert_all(&mut self, indexes: &[u32], fresh: &mut Vec<u32>) {
+        // Whether a node is new is unpredictable, so find the new ones without branching.
+        fresh.clear();
+        for chunk in indexes.chunks(64) {
+            let mut new = 0_u64;
+            for index in chunk.iter().rev() {
+                let word = self.0.get(*index as usize / 64).copied().unwrap_or(0);
+                new = new << 1 | !word >> (index % 64) & 1;
+            }
+            while new != 0 {
+                let index = chunk[new.trailing_zeros() as usize];
+                if self.insert(index) {
+                    fresh.push(index);
+                }
+                new &= new - 1;
+            }
+        }
     }
 }
 
@@ -124,10 +164,7 @@ impl GraphSearch {
             let (is_accepted, bytes) = accepts(candidate.index());
             *budget = budget.saturating_sub(bytes);
             if is_accepted {
-                self.best.push(candidate);
-                if self.best.len() > self.limit {
-                    self.best.pop();
-                }
+                keep_nearest(&mut self.best, self.limit, candidate);
             }
         }
     }
@@ -158,9 +195,8 @@ impl GraphSearch {
             if next.index() >= graph.len() {
                 continue;
             }
-            let links = graph.node(next.index()).links(level).iter();
-            fresh.clear();
-            fresh.extend(links.copied().filter(|index| self.visited.insert(*index)));
+            let links = graph.node(next.index()).links(level);
+            self.visited.insert_all(links, &mut fresh);
             vectors.distances(from, &fresh, &mut self.found);
             *budget = budget.saturating_sub(fresh.len() * vectors.width());
         }
@@ -168,7 +204,7 @@ impl GraphSearch {
 
     /// Returns the results, nearest first.
     pub(super) fn finish(self) -> Vec<Neighbour> {
-        self.best.into_sorted_vec()
+        nearest_first(self.best)
     }
 }
 
@@ -212,13 +248,7 @@ impl LinearScan {
             vectors.distances(from, &batch, &mut found);
             *budget = budget.saturating_sub(batch.len() * vectors.width());
             for candidate in found.drain(..) {
-                if self.best.len() < self.limit {
-                    self.best.push(candidate);
-                } else if let Some(mut farthest) = self.best.peek_mut()
-                    && candidate < *farthest
-                {
-                    *farthest = candidate;
-                }
+                keep_nearest(&mut self.best, self.limit, candidate);
             }
         }
         self.next == 0
@@ -226,6 +256,6 @@ impl LinearScan {
 
     /// Returns the results, nearest first.
     pub(super) fn finish(self) -> Vec<Neighbour> {
-        self.best.into_sorted_vec()
+        nearest_first(self.best)
     }
 }

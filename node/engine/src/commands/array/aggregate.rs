@@ -51,13 +51,15 @@ pub(super) fn arop(call: &mut Call<'_>) -> CommandResult {
         return Err(call.command.wrong_arity());
     }
     let array = call.dbs[call.db].array(args.at(1))?;
-    let elements = array.into_iter().flat_map(|array| {
+    let mut elements = array.into_iter().flat_map(|array| {
         let elements = array.range(range.indexes.clone());
         elements.map(|(_, text)| text)
     });
     match operation {
         Operation::Sum => {
-            let sum = elements.filter_map(Number::parse).map(Some);
+            let (integers, next) = sum_leading_integers(&mut elements);
+            let rest = next.into_iter().chain(elements).filter_map(Number::parse);
+            let sum = integers.into_iter().chain(rest).map(Some);
             // `None` represents NaN, which propagates.
             match sum.reduce(|sum, number| sum?.plus(number?)) {
                 Some(Some(sum)) => call.reply.bulk(&sum.text()),
@@ -79,6 +81,20 @@ pub(super) fn arop(call: &mut Call<'_>) -> CommandResult {
         },
     }
     Ok(())
+}
+
+/// Sums elements while they and their sum fit in an `i64`, where `long double` is exact but much slower. Returns the
+/// sum, if there was an integer, and the element that it stopped at.
+fn sum_leading_integers<'a>(
+    elements: &mut impl Iterator<Item = &'a [u8]>,
+) -> (Option<Number>, Option<&'a [u8]>) {
+    let mut sum = None;
+    let next = elements.find(|text| {
+        let new = number::parse_i64(text).and_then(|n| n.checked_add(sum.unwrap_or(0)));
+        sum = new.or(sum);
+        new.is_none()
+    });
+    (sum.map(|sum| Number::Finite(sum.into())), next)
 }
 
 /// Replies with the number of elements in the range that satisfy `predicate`.
@@ -118,6 +134,9 @@ fn integer_part(text: &[u8]) -> Option<i64> {
 
 impl Number {
     fn parse(text: &[u8]) -> Option<Self> {
+        if let Some(integer) = number::parse_i64(text) {
+            return Some(Number::Finite(integer.into()));
+        }
         let is_negative = text.first() == Some(&b'-');
         let number = match stored_as_double(text) {
             Some(number) => LongDouble::try_from(number).ok(),

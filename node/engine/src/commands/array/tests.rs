@@ -65,3 +65,21 @@ fn huge_index_is_cheap() {
     // The format is `number of changes | keyspace events`.
     assert_eq!(fixture.side_effects(all), "2 | ardelrange a, del a");
 }
+
+#[test]
+fn sum_continues_after_the_leading_integers() {
+    for (elements, sum) in [
+        ("1 2 0.5 x 4", "7.5"),
+        ("9223372036854775807 2 -9223372036854775807", "2"),
+        ("x 1 2", "3"),
+        ("-0", "-0"),
+        ("0 -0", "0"),
+    ] {
+        let mut fixture = Fixture::new();
+        fixture.run(&format!("ARSET a 0 {elements}"));
+        assert_eq!(
+            fixture.run("AROP a 0 9 SUM"),
+            format!("${}\r\n{sum}\r\n", sum.len())
+        );
+    }
+}

@@ -62,9 +62,18 @@ pub(super) fn first_within(bytes: &[u8], bits: Range<usize>, bit: bool) -> Optio
 
 /// Counts the leading bytes that equal `byte`.
 fn leading(bytes: &[u8], byte: u8) -> usize {
-    let (blocks, _) = bytes.as_chunks::<64>();
-    let blocks = blocks.iter().take_while(|block| **block == [byte; 64]);
-    let skipped = blocks.count() * 64;
-    let rest = bytes[skipped..].iter().take_while(|other| **other == byte);
-    skipped + rest.count()
+    // The bit is often close, as in a dense bitmap.
+    if bytes.first() != Some(&byte) {
+        return 0;
+    }
+    let mut skipped = leading_blocks::<2048>(bytes, byte);
+    skipped += leading_blocks::<16>(&bytes[skipped..], byte);
+    skipped + leading_blocks::<1>(&bytes[skipped..], byte)
+}
+
+/// Returns the total size of the leading blocks that consist only of `byte`, which is 0x00 or 0xff.
+fn leading_blocks<const SIZE: usize>(bytes: &[u8], byte: u8) -> usize {
+    let filled = if byte == 0 { &[0; SIZE] } else { &[0xff; SIZE] };
+    let (blocks, _) = bytes.as_chunks::<SIZE>();
+    blocks.iter().take_while(|block| *block == filled).count() * SIZE
 }

@@ -164,3 +164,15 @@ fn field_writes_leave_other_bits_unchanged() {
         }
     }
 }
+
+#[test]
+fn a_bit_is_found_after_a_long_run() {
+    for (fill, wanted) in [(0, true), (0xff, false)] {
+        for at in (0..40).chain(2040..2070).chain(4090..4200) {
+            let mut bytes = [fill; 4200];
+            bytes[at] ^= 0x80;
+            assert_eq!(first_within(&bytes, 0..4200 * 8, wanted), Some(at * 8));
+            assert_eq!(first_within(&bytes, 0..at * 8, wanted), None);
+        }
+    }
+}

@@ -82,6 +82,11 @@ impl<'a> Reply<'a> {
         self.out.truncate(position);
     }
 
+    /// Appends a reply that is already encoded in this protocol version.
+    pub fn encoded(&mut self, reply: &[u8]) {
+        self.out.extend_from_slice(reply);
+    }
+
     /// Writes `+OK`.
     pub fn ok(&mut self) {
         self.out.extend_from_slice(b"+OK\r\n");

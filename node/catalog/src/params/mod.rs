@@ -37,6 +37,7 @@ pub mod text;
 mod version;
 
 use std::borrow::Cow;
+use std::collections::HashMap;
 use std::fmt;
 use std::net::IpAddr;
 use std::path::Path;
@@ -103,10 +104,15 @@ impl Params {
     /// Looks up a parameter by name or alias, ignoring case. Also returns the table's spelling of the name that
     /// matched.
     pub fn find(name: &[u8]) -> Option<(&'static Param, &'static str)> {
-        TABLE.iter().find_map(|param| {
-            let is_match = |spelling: &&str| spelling.as_bytes().eq_ignore_ascii_case(name);
-            Some((param, param.names().find(is_match)?))
-        })
+        static BY_NAME: LazyLock<HashMap<&[u8], (&Param, &str)>> = LazyLock::new(|| {
+            let entries = |param: &'static Param| {
+                param
+                    .names()
+                    .map(move |name| (name.as_bytes(), (param, name)))
+            };
+            TABLE.iter().flat_map(entries).collect()
+        });
+        BY_NAME.get(name.to_ascii_lowercase().as_slice()).copied()
     }
 
     /// Sets one parameter.

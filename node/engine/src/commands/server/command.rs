@@ -1,23 +1,41 @@
 //! COMMAND: introspection of the command table.
 
+use std::sync::{LazyLock, OnceLock};
+
 use almandine_catalog::{
-    Acl, Args, BeginSearch, CommandError, FindKeys, Flags, Group, KeyFlags, KeySpec, Module,
-    Traits, docs, index, keys,
+    Acl, Args, BeginSearch, CommandError, CommandId, FindKeys, Flags, Group, KeyFlags, KeySpec,
+    Module, Traits, docs, index, keys,
 };
-use almandine_protocol::Reply;
+use almandine_protocol::{Reply, Version};
 use almandine_storage::glob::Glob;
 
 use crate::commands::{Call, Command, CommandResult, Run, help, table};
 
 /// Returns the top-level commands that clients can call.
-fn commands() -> impl Iterator<Item = &'static Command> {
-    let commands = table::index().callable().map(table::entry);
-    commands.filter(|command| !command.name.contains('|'))
+fn commands() -> impl Iterator<Item = CommandId> {
+    table::index()
+        .callable()
+        .filter(|id| !table::entry(*id).name.contains('|'))
+}
+
+/// Like [`describe`], but encodes each command only once. Cluster clients request all of them when they connect.
+fn describe_cached(reply: &mut Reply<'_>, id: CommandId) {
+    type ByVersion = [OnceLock<Box<[u8]>>; 2];
+    static CACHE: LazyLock<Vec<ByVersion>> =
+        LazyLock::new(|| vec![ByVersion::default(); table::index().count()]);
+    let version = reply.version();
+    reply.encoded(
+        CACHE[id.index()][usize::from(version == Version::Resp3)].get_or_init(|| {
+            let mut bytes = Vec::new();
+            describe(&mut Reply::new(&mut bytes, version), table::entry(id));
+            bytes.into()
+        }),
+    );
 }
 
 fn command_all(call: &mut Call<'_>) -> CommandResult {
     call.reply.array(commands().count());
-    commands().for_each(|command| describe(&mut call.reply, command));
+    commands().for_each(|id| describe_cached(&mut call.reply, id));
     Ok(())
 }
 
@@ -40,7 +58,7 @@ fn command_docs(call: &mut Call<'_>) -> CommandResult {
         pairs += 1;
     };
     if all {
-        commands().for_each(&mut document);
+        commands().map(table::entry).for_each(&mut document);
     } else {
         named.for_each(|id| document(table::entry(id)));
     }
@@ -76,7 +94,7 @@ fn command_info(call: &mut Call<'_>) -> CommandResult {
     call.reply.array(call.args.len() - 2);
     for name in call.args.from(2) {
         match table::index().find_full(name) {
-            Some(id) => describe(&mut call.reply, table::entry(id)),
+            Some(id) => describe_cached(&mut call.reply, id),
             None => call.reply.null(),
         }
     }

@@ -1,0 +1,52 @@
+//! Checks that the long-tail benchmark measures only requests that succeed.
+
+use std::time::Duration;
+
+use almandine_tests::bench::{Pinning, ServerSet, long_tail};
+
+fn run(suite: &str, selection: &[&str]) -> Result<String, String> {
+    let spec = "almandine=almandine".parse()?;
+    let servers = ServerSet::start(
+        &[spec],
+        Pinning {
+            server: None,
+            client: None,
+        },
+    );
+    let plan = long_tail::Plan {
+        suite: suite.to_owned(),
+        selection: selection.iter().map(|it| (*it).to_owned()).collect(),
+        rounds: 1,
+        time: Duration::ZERO,
+        seed: 1,
+    };
+    servers
+        .and_then(|servers| long_tail::run(&servers, &plan, |_| ()))
+        .map_err(|error| error.to_string())
+}
+
+#[test]
+fn every_case_succeeds() {
+    let report = run(long_tail::CASES, &[]).expect("every case should succeed");
+    assert!(report.contains("| lindex-large "), "{report}");
+}
+
+#[test]
+fn errors_and_misses_are_not_measured() {
+    let suite = "[bad]\n\
+        load 1 x 1: SET text a\n\
+        error: LLEN text\n\
+        nested: MULTI ; LLEN text ; EXEC\n\
+        miss: GET other\n\
+        typo: GET <kye>";
+    for (case, reason) in [
+        ("error", "WRONGTYPE"),
+        ("nested", "WRONGTYPE"),
+        ("miss", "null or empty"),
+        ("typo", "invalid placeholder"),
+        ("absent", "no family or case"),
+    ] {
+        let error = run(suite, &[case]).expect_err(case);
+        assert!(error.contains(reason), "{case}: {error}");
+    }
+}

@@ -92,9 +92,38 @@ impl Quantiles {
     pub fn trimmed_mean(&self, low: f64, high: f64) -> f64 {
         let (from, to) = ((low * self.count()).floor(), (high * self.count()).ceil());
         let parts = self.centroids.iter().zip(self.below.windows(2));
-        let sums = parts.map(|(centroid, ranks)| {
-            centroid.mean * (ranks[1].min(to) - ranks[0].max(from)).max(0.0)
+        let parts = parts.map(|(centroid, ranks)| {
+            (
+                centroid.mean,
+                (ranks[1].min(to) - ranks[0].max(from)).max(0.0),
+            )
         });
-        sums.sum::<f64>() / (to - from)
+        let sum: f64 = parts.clone().map(|(mean, weight)| mean * weight).sum();
+        if sum.is_finite() {
+            return sum / (to - from);
+        }
+        // Dividing first avoids the overflow, but rounds differently from Redis.
+        let shares = parts.map(|(mean, weight)| mean * (weight / (to - from)));
+        shares.sum::<f64>().clamp(f64::MIN, f64::MAX)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn trimmed_mean_of_huge_values_is_finite() {
+        for (low, high, expected) in [
+            (1e308, 1e308, 1e308),
+            (-1e308, 1e308, 0.0),
+            (f64::MIN, f64::MIN, f64::MIN),
+        ] {
+            for weight in [1, 3] {
+                let centroids = [low, high].map(|mean| Centroid { mean, weight });
+                let quantiles = Quantiles::new(centroids.into(), (low, high));
+                assert_eq!(quantiles.trimmed_mean(0.0, 1.0), expected);
+            }
+        }
     }
 }

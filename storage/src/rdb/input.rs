@@ -9,8 +9,8 @@ use super::error::DecodeError;
 
 /// Read buffer size in bytes.
 const BUFFER: usize = 64 << 10;
-/// Initial growth step for a long string, which then doubles.
-const STEP: usize = BUFFER;
+/// A long string's buffer is at most this many times the bytes that have arrived.
+const GROWTH: usize = 8;
 /// Maximum string length. In-memory lengths are 32 bits and must also cover headers.
 const STRING_MAX: u64 = (1 << 32) - (1 << 16);
 
@@ -161,7 +161,7 @@ impl<R: Read> Stream<R> {
         let buffered = count.min(self.end - self.start);
         self.take_buffered(long, buffered);
         while long.len() < count {
-            let step = (count - long.len()).min(STEP.max(long.len()));
+            let step = next_capacity(long.len(), count) - long.len();
             let from = long.len();
             long.reserve_exact(step);
             let read = self.source.by_ref().take(step as u64).read_to_end(long)?;
@@ -211,5 +211,33 @@ impl<R: Read> Input for Stream<R> {
         let mut long = Vec::new();
         self.take_long(count, &mut long)?;
         Ok(long)
+    }
+}
+
+/// Returns the next buffer size for a string of `count` bytes. Growing holds the old and the new buffer at once, so
+/// sizes are counted down from `count`, which keeps the last old buffer small.
+fn next_capacity(arrived: usize, count: usize) -> usize {
+    let mut capacity = count;
+    while capacity > BUFFER.max(arrived.saturating_mul(GROWTH)) {
+        capacity = capacity.div_ceil(GROWTH);
+    }
+    capacity
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_string_needs_a_seventh_more_than_its_size() {
+        for count in [1 << 20, (1 << 29) + 1, 755_000_000] {
+            let (mut arrived, mut allocated) = (0, 0);
+            while arrived < count {
+                let capacity = next_capacity(arrived, count);
+                assert!(capacity > arrived && capacity <= BUFFER.max(arrived * GROWTH));
+                (arrived, allocated) = (capacity, allocated + capacity);
+            }
+            assert!(allocated <= count + count / 7, "{count}");
+        }
     }
 }

@@ -93,15 +93,38 @@ fn allocations_beyond_maxmemory_are_refused_and_not_replicated() {
         "TOPK.RESERVE k 5 10000000 2 0.9",
         &format!("BF.INSERT grows CAPACITY 200 ERROR 1e-30 EXPANSION 32768 ITEMS{items}"),
     ] {
-        let reply = client.line(line).expect("a reply");
-        let last = reply.clone().elements().and_then(|mut all| all.pop());
-        let error = b"OOM not enough free memory for a value of this size";
-        assert_eq!(
-            last.unwrap_or(reply),
-            Value::Error(error.to_vec()),
-            "{line}"
-        );
+        assert_out_of_memory(client.line(line).expect("a reply"), line);
     }
     assert_eq!(call(&mut client, "BF.CARD grows"), Value::Integer(200));
     assert_same(&primary, &replica);
+}
+
+/// Checks that the reply, or its last element, is the OOM error.
+fn assert_out_of_memory(reply: Value, line: &str) {
+    let error = Value::Error(b"OOM not enough free memory for a value of this size".to_vec());
+    let last = reply.clone().elements().and_then(|mut all| all.pop());
+    assert_eq!(last.unwrap_or(reply), error, "{line}");
+}
+
+#[test]
+fn value_that_can_never_fit_evicts_nothing() {
+    let node = start(&["--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru"]);
+    let mut client = node.client();
+    // A second layer of 50 MiB would fit alone, but not together with the first.
+    call(
+        &mut client,
+        "CF.RESERVE grows 52428800 BUCKETSIZE 25 EXPANSION 1",
+    );
+    let line = format!("CF.INSERT grows ITEMS{}", " same".repeat(60));
+    assert_out_of_memory(client.line(&line).expect("a reply"), &line);
+    assert_eq!(call(&mut client, "DEL grows"), Value::Integer(1));
+    call(&mut client, "SET kept 1");
+    for line in [
+        "BF.RESERVE z .001 60000000",
+        "CMS.INITBYDIM z 28000000 1",
+        "TOPK.RESERVE z 1000000 11000000 1 0.9",
+    ] {
+        assert_out_of_memory(client.line(line).expect("a reply"), line);
+    }
+    assert_eq!(call(&mut client, "EXISTS kept"), Value::Integer(1));
 }

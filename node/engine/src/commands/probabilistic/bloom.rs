@@ -12,8 +12,8 @@ use super::filter::{
     self, CAPACITY_MAX, EXISTS, EXPANSION_MAX, HEADER_CURSOR, NOT_FOUND, Replies, UNKNOWN_ARGUMENT,
 };
 use super::{
-    READER, WRITER, changed, create, double, integer, integer_in, probability, quota, refused,
-    reply_count,
+    Budget, READER, WRITER, changed, create, double, integer, integer_in, probability, quota,
+    refused, reply_count,
 };
 use crate::commands::{Call, Command, CommandResult, Run};
 
@@ -144,11 +144,12 @@ fn add_items(
     options: Option<Options>,
     replies: Replies,
 ) -> CommandResult {
-    let (key, quota, is_replayed) = (call.args.at(1), quota(call), call.is_replayed());
+    let (key, budget, is_replayed) = (call.args.at(1), Budget::of(call), call.is_replayed());
     if call.db().bloom_mut(key)?.is_none() {
         options.ok_or(NOT_FOUND)?.create(call)?;
     }
     let filter = call.dbs[call.db].bloom_mut(key)?.ok_or(NOT_FOUND)?;
+    let quota = budget.quota(filter.bytes());
     let array = (replies == Replies::Array).then(|| call.reply.reserve());
     let (mut added, mut count) = (Vec::new(), 0);
     for item in call.args.from(first) {

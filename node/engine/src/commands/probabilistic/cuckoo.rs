@@ -11,7 +11,7 @@ use almandine_storage::{Cuckoo, Value};
 use super::filter::{
     self, CAPACITY_MAX, EXISTS, EXPANSION_MAX, HEADER_CURSOR, NOT_FOUND, Replies, UNKNOWN_ARGUMENT,
 };
-use super::{READER, WRITER, changed, create, integer, integer_in, quota, reply_fields};
+use super::{Budget, READER, WRITER, changed, create, integer, integer_in, quota, reply_fields};
 use crate::commands::{Call, Command, CommandResult, Run};
 
 /// The overhead in bytes that Redis includes in the size of a filter and of each layer.
@@ -156,7 +156,7 @@ fn add_items(
     duplicates: Duplicates,
     replies: Replies,
 ) -> CommandResult {
-    let (key, quota, is_replayed) = (call.args.at(1), quota(call), call.is_replayed());
+    let (key, budget, is_replayed) = (call.args.at(1), Budget::of(call), call.is_replayed());
     let layers_max = if is_replayed {
         usize::MAX
     } else {
@@ -170,6 +170,7 @@ fn add_items(
         Some(_) => {}
     }
     let filter = call.dbs[call.db].cuckoo_mut(key)?.ok_or(NOT_FOUND)?;
+    let quota = budget.quota(filter.bytes());
     // CF.INSERTNX has three results, so it keeps its integers in RESP3.
     let is_boolean = call.reply.version() == Version::Resp3
         && (duplicates, replies) != (Duplicates::Skip, Replies::Array);
@@ -185,7 +186,11 @@ fn add_items(
             Some(Err(refusal)) if filter::fails_command(refusal, is_replayed, replies) => {
                 return Err(refused(refusal));
             }
-            Some(Err(_)) => -1,
+            Some(Err(Refusal::Full)) => -1,
+            Some(Err(refusal)) => {
+                call.reply.error(refused(refusal).text_bytes());
+                continue;
+            }
         };
         match is_boolean {
             true => call.reply.boolean(result == 1),

@@ -21,7 +21,7 @@ use almandine_protocol::{Reply, number};
 use almandine_storage::Value;
 use almandine_storage::probabilistic::Refusal;
 
-use super::{Call, Command};
+use super::{Call, Command, Services};
 
 const READ_KEY: KeyFlags = KeyFlags::RO.union(KeyFlags::ACCESS);
 const WRITTEN_KEY: KeySpec = KeySpec::key(
@@ -51,24 +51,48 @@ const OVERSHOOT_BYTES: usize = 64 << 10;
 /// `maxmemory` divided by this may be allocated ahead of eviction.
 const EVICTION_CREDIT_DIVISOR: usize = 4;
 
-/// Returns the command's allocation check. Admission judges a request by its length, but these requests can allocate
+/// The memory that a command may allocate. Admission judges a request by its length, but these requests can allocate
 /// gigabytes with a few bytes.
-fn quota<'a>(call: &Call<'a>) -> impl Fn(usize) -> bool + use<'a> {
-    let (params, services, is_replayed) = (call.params, call.services, call.is_replayed());
-    let allocated = Cell::new(0);
-    move |bytes| {
-        let limit = params.maxmemory as usize;
-        allocated.set(allocated.get() + bytes);
-        if limit == 0 || is_replayed || allocated.get() <= OVERSHOOT_BYTES {
-            return true;
-        }
-        let credit = match params.maxmemory_policy {
+struct Budget<'a> {
+    services: Services<'a>,
+    /// The highest memory usage after an allocation, or `None` if nothing is limited.
+    used_max: Option<usize>,
+    /// The largest value that fits once all other keys are evicted.
+    value_max: usize,
+}
+
+impl<'a> Budget<'a> {
+    fn of(call: &Call<'a>) -> Self {
+        let limit = call.params.maxmemory as usize;
+        let credit = match call.params.maxmemory_policy {
             Policy::NoEviction => 0,
             _ => limit / EVICTION_CREDIT_DIVISOR,
         };
-        let (used, exempt) = services.journal().used_and_exempt();
-        used.saturating_sub(exempt) + bytes <= limit + credit
+        Budget {
+            services: call.services,
+            used_max: (limit > 0 && !call.is_replayed()).then_some(limit.saturating_add(credit)),
+            value_max: limit.saturating_sub(call.stats.startup_memory),
+        }
     }
+
+    /// Returns the allocation check for a value that has `size` bytes already.
+    fn quota(self, size: usize) -> impl Fn(usize) -> bool + use<'a> {
+        let allocated = Cell::new(0);
+        move |bytes| {
+            allocated.set(allocated.get() + bytes);
+            let Some(used_max) = self.used_max.filter(|_| allocated.get() > OVERSHOOT_BYTES) else {
+                return true;
+            };
+            let (used, exempt) = self.services.journal().used_and_exempt();
+            size + allocated.get() <= self.value_max
+                && used.saturating_sub(exempt) + bytes <= used_max
+        }
+    }
+}
+
+/// Returns the allocation check for a new value.
+fn quota<'a>(call: &Call<'a>) -> impl Fn(usize) -> bool + use<'a> {
+    Budget::of(call).quota(0)
 }
 
 fn refused(refusal: Refusal) -> CommandError {

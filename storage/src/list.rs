@@ -4,9 +4,9 @@
 //! because a push at the front moves the entire node.
 
 mod nodes;
+mod quicklist;
 
-use std::collections::VecDeque;
-
+pub use self::quicklist::Quicklist;
 use crate::listpack::{Listpack, Offset};
 use crate::{StrRef, Thresholds};
 
@@ -22,13 +22,6 @@ pub enum List {
     Packed(Listpack),
     /// `quicklist`
     Quicklist(Box<Quicklist>),
-}
-
-/// The nodes of a long list; none of them is empty.
-#[derive(Debug, Clone, Default)]
-pub struct Quicklist {
-    nodes: VecDeque<Listpack>,
-    len: usize,
 }
 
 /// One end of a list.
@@ -87,10 +80,7 @@ impl List {
     pub fn memory(&self) -> usize {
         match self {
             List::Packed(pack) => pack.memory(),
-            List::Quicklist(quicklist) => {
-                let nodes: usize = quicklist.nodes.iter().map(Listpack::memory).sum();
-                size_of::<Quicklist>() + quicklist.nodes.capacity() * size_of::<Listpack>() + nodes
-            }
+            List::Quicklist(quicklist) => quicklist.memory(),
         }
     }
 
@@ -197,7 +187,9 @@ impl List {
                 }
             }
             List::Quicklist(quicklist) => {
-                quicklist.nodes[position.node].replace(position.at, element);
+                quicklist.nodes[position.node]
+                    .pack
+                    .replace(position.at, element);
                 quicklist.split_node(position.node, size_limit);
             }
         }
@@ -223,10 +215,7 @@ impl List {
                 is_full = !size_limit.fits(pack, element.len());
                 pack
             }
-            List::Quicklist(quicklist) => {
-                quicklist.len += 1;
-                &mut quicklist.nodes[position.node]
-            }
+            List::Quicklist(quicklist) => quicklist.count_insertion(position.node),
         };
         match before {
             true => pack.insert_before(position.at, element),
@@ -259,13 +248,12 @@ impl List {
             };
             let pack = match self {
                 List::Packed(pack) => pack,
-                List::Quicklist(quicklist) => &mut quicklist.nodes[node],
+                List::Quicklist(quicklist) => &mut quicklist.nodes[node].pack,
             };
             removed += remove_from(pack, from, limit - removed, element);
         }
         if let List::Quicklist(quicklist) = self {
-            quicklist.len -= removed;
-            quicklist.nodes.retain(|pack| !pack.is_empty());
+            quicklist.renumber();
         }
         self.pack_if_small(limits);
         removed
@@ -294,10 +282,11 @@ impl List {
         }
     }
 
+    #[inline]
     fn node(&self, node: usize) -> Option<&Listpack> {
         match self {
             List::Packed(pack) => (node == 0).then_some(pack),
-            List::Quicklist(quicklist) => quicklist.nodes.get(node),
+            List::Quicklist(quicklist) => quicklist.nodes.get(node).map(|node| &node.pack),
         }
     }
 
@@ -317,13 +306,7 @@ impl List {
 
     fn convert_to_quicklist(&mut self) {
         if let List::Packed(pack) = self {
-            let pack = std::mem::take(pack);
-            let len = pack.len();
-            let nodes = Some(pack).filter(|pack| !pack.is_empty());
-            *self = List::Quicklist(Box::new(Quicklist {
-                nodes: nodes.into_iter().collect(),
-                len,
-            }));
+            *self = List::Quicklist(Box::new(Quicklist::new([std::mem::take(pack)])));
         }
     }
 
@@ -337,9 +320,11 @@ impl List {
         if quicklist.nodes.len() > max_nodes || quicklist.len > size_limit.elements / 2 {
             return;
         }
-        let bytes: usize = quicklist.nodes.iter().map(Listpack::size).sum();
+        let bytes: usize = quicklist.nodes.iter().map(|node| node.pack.size()).sum();
         if bytes <= size_limit.bytes / 2 {
-            let mut nodes = std::mem::take(&mut quicklist.nodes).into_iter();
+            let mut nodes = std::mem::take(&mut quicklist.nodes)
+                .into_iter()
+                .map(|node| node.pack);
             let mut pack = nodes.next().unwrap_or_default();
             for element in
                 nodes.flat_map(|node| node.iter().map(StrRef::to_vec).collect::<Vec<_>>())
@@ -348,112 +333,6 @@ impl List {
             }
             *self = List::Packed(pack);
         }
-    }
-}
-
-impl Quicklist {
-    fn push(&mut self, end: End, element: &[u8], size_limit: SizeLimit) {
-        let node = match end {
-            End::Left => self.nodes.front_mut(),
-            End::Right => self.nodes.back_mut(),
-        };
-        self.len += 1;
-        match node {
-            Some(node) if size_limit.for_node().fits(node, element.len()) => match end {
-                End::Left => node.push_front(element),
-                End::Right => node.push_back(element),
-            },
-            _ => {
-                let mut node = Listpack::new();
-                node.push_back(element);
-                match end {
-                    End::Left => self.nodes.push_front(node),
-                    End::Right => self.nodes.push_back(node),
-                }
-            }
-        }
-    }
-
-    fn pop<T>(&mut self, end: End, take: impl FnOnce(StrRef<'_>) -> T) -> Option<T> {
-        let node = match end {
-            End::Left => self.nodes.front_mut()?,
-            End::Right => self.nodes.back_mut()?,
-        };
-        let taken = pop_from(node, end, take)?;
-        self.len -= 1;
-        if node.is_empty() {
-            match end {
-                End::Left => self.nodes.pop_front(),
-                End::Right => self.nodes.pop_back(),
-            };
-        }
-        Some(taken)
-    }
-
-    fn remove_end(&mut self, end: End, mut count: usize) {
-        self.len -= count;
-        while count > 0 {
-            let node = match end {
-                End::Left => self.nodes.front_mut(),
-                End::Right => self.nodes.back_mut(),
-            };
-            let Some(node) = node else { return };
-            let node_len = node.len();
-            if node_len > count {
-                return remove_end(node, end, count);
-            }
-            count -= node_len;
-            match end {
-                End::Left => self.nodes.pop_front(),
-                End::Right => self.nodes.pop_back(),
-            };
-        }
-    }
-
-    /// Walks the nodes from the nearer end.
-    fn seek(&self, index: usize) -> Option<Position> {
-        if index >= self.len {
-            return None;
-        }
-        if index <= self.len / 2 {
-            let mut before = 0;
-            for (node, pack) in self.nodes.iter().enumerate() {
-                let count = pack.len();
-                if index < before + count {
-                    return pack.seek(index - before).map(|at| Position { node, at });
-                }
-                before += count;
-            }
-        } else {
-            let mut after = self.len;
-            for (node, pack) in self.nodes.iter().enumerate().rev() {
-                after -= pack.len();
-                if index >= after {
-                    return pack.seek(index - after).map(|at| Position { node, at });
-                }
-            }
-        }
-        None
-    }
-
-    /// Splits a node that an insertion has made too large.
-    fn split_node(&mut self, node: usize, size_limit: SizeLimit) {
-        let size_limit = size_limit.for_node();
-        let pack = &mut self.nodes[node];
-        let count = pack.len();
-        if count < 2 || (pack.size() <= size_limit.bytes * 2 && count <= size_limit.elements) {
-            return;
-        }
-        let half = count / 2;
-        let Some(at) = pack.seek(half) else { return };
-        let mut tail = Listpack::new();
-        let mut next = Some(at);
-        while let Some(here) = next {
-            tail.push_back(&pack.get(here).to_vec());
-            next = pack.next(here);
-        }
-        pack.remove(at, count - half);
-        self.nodes.insert(node + 1, tail);
     }
 }
 
@@ -471,6 +350,7 @@ impl SizeLimit {
         }
     }
 
+    #[inline]
     fn for_node(self) -> Self {
         SizeLimit {
             bytes: self.bytes.min(NODE_BYTES),
@@ -479,12 +359,14 @@ impl SizeLimit {
     }
 
     /// Returns whether one more element of `length` bytes fits, by Redis's accounting.
+    #[inline]
     fn fits(self, pack: &Listpack, length: usize) -> bool {
         pack.size() + length <= self.bytes
             && (self.elements == usize::MAX || pack.len() < self.elements)
     }
 }
 
+#[inline]
 fn pop_from<T>(pack: &mut Listpack, end: End, take: impl FnOnce(StrRef<'_>) -> T) -> Option<T> {
     let at = match end {
         End::Left => pack.first()?,
@@ -547,6 +429,7 @@ pub struct Iter<'a> {
 impl<'a> Iterator for Iter<'a> {
     type Item = StrRef<'a>;
 
+    #[inline]
     fn next(&mut self) -> Option<StrRef<'a>> {
         let Position { node, at } = self.next?;
         let pack = self.list.node(node)?;
@@ -570,177 +453,4 @@ impl<'a> Iterator for Iter<'a> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::Rng;
-
-    fn contents(list: &List) -> Vec<Vec<u8>> {
-        list.iter().map(StrRef::to_vec).collect()
-    }
-
-    /// Runs random operations against a `VecDeque`.
-    #[expect(clippy::too_many_lines, reason = "one match arm per operation")]
-    fn compare(seed: u64, limits: &Thresholds, growth: usize) {
-        let (mut rng, mut list, mut model) =
-            (Rng::new(seed), List::default(), VecDeque::<Vec<u8>>::new());
-        for step in 0..6_000 {
-            let element = match rng.below(4) {
-                0 => rng.below(50).to_string().into_bytes(),
-                1 => vec![b'x'; rng.below(200)],
-                2 if rng.below(50) == 0 => vec![b'y'; 20_000],
-                _ => format!("element {}", rng.below(30)).into_bytes(),
-            };
-            let end = if rng.below(2) == 0 {
-                End::Left
-            } else {
-                End::Right
-            };
-            let index = rng.below(model.len() + 1);
-            match rng.below(14 + growth) {
-                0..4 => {
-                    let popped = list.pop(end, limits, |element| element.to_vec());
-                    assert_eq!(
-                        popped,
-                        if end == End::Left {
-                            model.pop_front()
-                        } else {
-                            model.pop_back()
-                        }
-                    );
-                }
-                4 => {
-                    let set = list.set(index, &element, limits);
-                    assert_eq!(set, index < model.len());
-                    if let Some(old) = model.get_mut(index) {
-                        *old = element;
-                    }
-                }
-                5 => {
-                    let pivot = model.get(index).cloned().unwrap_or_default();
-                    let at = model.iter().position(|other| *other == pivot);
-                    assert_eq!(
-                        list.insert(end == End::Left, &pivot, &element, limits),
-                        at.is_some()
-                    );
-                    at.into_iter().for_each(|at| {
-                        model.insert(at + usize::from(end == End::Right), element.clone())
-                    });
-                }
-                6 => {
-                    let limit = rng.below(3) + 1;
-                    let removed = list.remove(end, limit, &element, limits);
-                    let mut at: Vec<usize> =
-                        (0..model.len()).filter(|i| model[*i] == element).collect();
-                    if end == End::Right {
-                        at.reverse();
-                    }
-                    at.truncate(limit);
-                    assert_eq!(removed, at.len());
-                    at.sort_unstable_by(|a, b| b.cmp(a));
-                    at.into_iter().for_each(|i| drop(model.remove(i)));
-                }
-                7 if rng.below(40) == 0 => {
-                    let end = index + rng.below(model.len() - index + 1);
-                    list.trim(index..end, limits);
-                    model = model.range(index..end).cloned().collect();
-                }
-                8 => {
-                    assert_eq!(
-                        list.get(index).map(StrRef::to_vec),
-                        model.get(index).cloned()
-                    );
-                    let back: Vec<_> = list.iter_back_from(index).map(StrRef::to_vec).collect();
-                    let expected: Vec<_> = model.iter().take(index + 1).rev().cloned().collect();
-                    assert_eq!(
-                        back,
-                        if index < model.len() {
-                            expected
-                        } else {
-                            Vec::new()
-                        }
-                    );
-                }
-                _ => {
-                    list.push(end, &element, limits);
-                    match end {
-                        End::Left => model.push_front(element),
-                        End::Right => model.push_back(element),
-                    }
-                }
-            }
-            assert_eq!(
-                (list.len(), list.is_empty()),
-                (model.len(), model.is_empty()),
-                "seed {seed} step {step}"
-            );
-        }
-        assert_eq!(contents(&list), Vec::from(model), "seed {seed}");
-    }
-
-    #[test]
-    fn matches_deque_in_every_encoding() {
-        for seed in 0..6 {
-            compare(seed, &Thresholds::default(), seed as usize);
-            compare(
-                seed,
-                &Thresholds {
-                    list_max_listpack_size: 4,
-                    ..Thresholds::default()
-                },
-                3,
-            );
-            compare(
-                seed,
-                &Thresholds {
-                    list_max_listpack_size: -1,
-                    ..Thresholds::default()
-                },
-                6,
-            );
-        }
-    }
-
-    #[test]
-    fn converting_empty_list_leaves_no_empty_node() {
-        for end in [End::Left, End::Right] {
-            let (mut list, limits) = (List::default(), Thresholds::default());
-            list.prepare_insert(2, 12_000, &limits);
-            list.push(End::Right, &[b'x'; 6_000], &limits);
-            list.push(End::Right, &[b'y'; 6_000], &limits);
-            let length = list.pop(end, &limits, |element| element.to_vec().len());
-            assert_eq!((length, list.len()), (Some(6_000), 1));
-        }
-    }
-
-    #[test]
-    fn prepared_push_ignores_overhead_up_to_a_cap() {
-        let limits = Thresholds::default();
-        for (element, count, encoding) in [
-            ([b'x'; 100].as_slice(), 81, "listpack"),
-            (&[b'x'; 100], 82, "quicklist"),
-            (b"", 9_000, "quicklist"),
-        ] {
-            let mut list = List::default();
-            list.prepare_insert(count, count * element.len(), &limits);
-            (0..count).for_each(|_| list.push_prepared(End::Left, element, &limits));
-            assert_eq!((list.len(), list.encoding()), (count, encoding));
-        }
-    }
-
-    #[test]
-    fn converts_at_limit_and_back_at_half() {
-        let limits = Thresholds {
-            list_max_listpack_size: 4,
-            ..Thresholds::default()
-        };
-        let mut list = List::default();
-        (0..4).for_each(|n| list.push(End::Right, n.to_string().as_bytes(), &limits));
-        assert_eq!(list.encoding(), "listpack");
-        list.push(End::Right, b"4", &limits);
-        assert_eq!(list.encoding(), "quicklist");
-        (0..2).for_each(|_| drop(list.pop(End::Left, &limits, |element| element.to_vec())));
-        assert_eq!(list.encoding(), "quicklist");
-        list.pop(End::Left, &limits, |element| element.to_vec());
-        assert_eq!(list.encoding(), "listpack");
-    }
-}
+mod tests;

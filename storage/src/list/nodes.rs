@@ -31,8 +31,7 @@ impl List {
                 .flat_map(|node| node.split(NODE_BYTES).collect::<Vec<_>>())
                 .collect();
         }
-        let len = nodes.iter().map(Listpack::len).sum();
-        (len > 0).then(|| List::Quicklist(Box::new(Quicklist { nodes, len })))
+        (!nodes.is_empty()).then(|| List::Quicklist(Box::new(Quicklist::new(nodes))))
     }
 }
 

@@ -272,7 +272,6 @@ const LINES_MAX: usize = 600;
 const SLACK: usize = 100;
 const LONG_FILES: &[(&str, usize)] = &[
     ("storage/src/entry.rs", 700),
-    ("storage/src/list.rs", 750),
     ("storage/src/listpack.rs", 750),
     ("tests/src/differential/tolerated.rs", 700),
 ];

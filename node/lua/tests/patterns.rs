@@ -27,6 +27,7 @@ note(pcall(string.find, text, pattern, 2, true))
 note(pcall(string.match, text, pattern, 3))
 note(pcall(string.gsub, text, pattern, '<%0%1%%>'))
 note(pcall(string.gsub, text, pattern, '%2', 2))
+note(pcall(string.gsub, text, pattern, 'new'))
 note(pcall(string.gsub, text, pattern, { a = 'x', b = false, ab = 7 }, 3))
 note(pcall(string.gsub, text, pattern, function(...) return select('#', ...) .. ':' .. tostring((...)) end))
 local is_good, next = pcall(string.gmatch, text, pattern)
@@ -161,6 +162,33 @@ fn matches_like_stock_lua() {
         matching += usize::from(actual.starts_with(b"true,1"));
     }
     assert!(matching > CASES / 20, "only {matching} cases matched");
+}
+
+/// A width or precision selects `sprintf`.
+#[test]
+fn formatting_shortcuts_match_sprintf() {
+    const SCRIPT: &str = r"
+        local function check(n)
+            assert(tostring(n) == ('%.14g'):format(n), n)
+            assert(('%d %i'):format(n, n) == ('%1d %1i'):format(n, n), n)
+        end
+        for _, n in ipairs({ 0, 1e14 - 1, 1e14, 2^63, 1/0, 0/0 }) do check(n) check(-n) end
+        math.randomseed(1)
+        for i = 1, 2000 do
+            local n = (math.random() - 0.5) * 10^(i % 20)
+            check(n) check(math.floor(n))
+            local pad, text = ('-'):rep(7000 + i), ('x'):rep(1 + i % 120) .. ('\0y'):rep(i % 2)
+            assert((pad .. '%s'):format(text) == pad .. ('%1s'):format(text), i)
+        end
+        return 1";
+    let mut vm = new_vm();
+    let chunk = vm.compile(SCRIPT.as_bytes()).expect("script compiles");
+    start(&mut vm, chunk, &[]);
+    while vm.resume(None) != Step::Done {}
+    let result = vm
+        .result()
+        .map_err(|error| error.escape_ascii().to_string());
+    assert_eq!(result.expect("the texts are equal"), b":1\r\n");
 }
 
 /// Each script would run for at least minutes if it were not killed.

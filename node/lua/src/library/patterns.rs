@@ -41,6 +41,7 @@ pub(crate) struct Matcher<'a> {
     pattern: &'a [u8],
     captures: [Capture; CAPTURES_MAX],
     count: usize,
+    is_anchored: bool,
     /// Steps left until the next interrupt check.
     steps: u32,
 }
@@ -57,6 +58,7 @@ type Cursor = (usize, usize);
 
 impl<'a> Matcher<'a> {
     /// Creates a matcher. As in Lua, the pattern ends at its first NUL.
+    #[inline]
     pub(crate) fn new(text: &'a [u8], pattern: &'a [u8]) -> Self {
         let end = pattern.iter().position(|byte| *byte == 0);
         let unset = Capture {
@@ -68,48 +70,94 @@ impl<'a> Matcher<'a> {
             pattern: &pattern[..end.unwrap_or(pattern.len())],
             captures: [unset; CAPTURES_MAX],
             count: 0,
+            is_anchored: false,
             steps: CHECK_INTERVAL,
         }
     }
 
-    /// Strips a leading `^` and returns whether there was one.
+    /// Treats a leading `^` as an anchor, and returns whether there was one.
+    #[inline]
     pub(crate) fn take_anchor(&mut self) -> bool {
         let rest = self.pattern.strip_prefix(b"^");
         self.pattern = rest.unwrap_or(self.pattern);
-        rest.is_some()
+        self.is_anchored = rest.is_some();
+        self.is_anchored
     }
 
+    #[inline]
     pub(crate) fn captures(&self) -> &[Capture] {
         &self.captures[..self.count]
     }
 
-    /// Returns the end of the match that starts at `at`, if any. `choices` is the backtracking stack; `should_abort` is
-    /// polled periodically.
+    /// Returns the start and end of the first match at or after `from`. `choices` is the backtracking stack;
+    /// `should_abort` is polled periodically.
     ///
     /// # Errors
     /// Fails if the pattern is malformed or the script must abort.
-    pub(crate) fn match_at(
+    #[inline]
+    pub(crate) fn find(
         &mut self,
-        at: usize,
+        from: usize,
         choices: &mut Vec<ChoicePoint>,
         should_abort: impl FnMut() -> bool,
-    ) -> Result<Option<usize>, MatchError> {
-        self.count = 0;
-        choices.clear();
+    ) -> Result<Option<(usize, usize)>, MatchError> {
+        let (text, first_byte) = (self.text, self.first_byte());
+        let last = if self.is_anchored { from } else { text.len() };
         let mut search = Search {
             matcher: self,
             choices,
             should_abort,
         };
-        search.run((at, 0))
+        for at in from..last + 1 {
+            if first_byte.is_some() && text.get(at).copied() != first_byte {
+                search.step()?;
+                continue;
+            }
+            search.matcher.count = 0;
+            search.choices.clear();
+            if let Some(end) = search.run((at, 0))? {
+                return Ok(Some((at, end)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Fast path for a pattern of one literal byte, such as a separator. Returns `None` if [`Matcher::find`] is needed,
+    /// which includes every interrupt check.
+    #[inline]
+    pub(crate) fn find_byte(&mut self, from: usize) -> Option<(usize, usize)> {
+        let byte = self
+            .first_byte()
+            .filter(|_| self.pattern.len() == 1 && !self.is_anchored)?;
+        let at = self
+            .text
+            .get(from..)?
+            .iter()
+            .take(self.steps as usize - 1)
+            .position(|it| *it == byte)?;
+        self.steps -= at as u32 + 1;
+        Some((from + at, from + at + 1))
+    }
+
+    /// Returns the literal that every match starts with, if there is one.
+    #[inline]
+    fn first_byte(&self) -> Option<u8> {
+        match self.pattern {
+            [] | [b'(' | b')' | b'.' | b'[' | b'$' | ESCAPE, ..] | [_, b'*' | b'?' | b'-', ..] => {
+                None
+            }
+            [literal, ..] => Some(*literal),
+        }
     }
 
     /// Returns the pattern byte at `item`, or 0 past the end.
+    #[inline]
     fn pattern_byte(&self, item: usize) -> u8 {
         self.pattern.get(item).copied().unwrap_or(0)
     }
 
     /// Returns the end of the character class that starts at `item`.
+    #[inline]
     fn end_of_item(&self, item: usize) -> Result<usize, MatchError> {
         match self.pattern_byte(item) {
             ESCAPE if item + 1 >= self.pattern.len() => {
@@ -136,6 +184,7 @@ impl<'a> Matcher<'a> {
     }
 
     /// Returns whether the byte at `at` matches the character class at `item..end`.
+    #[inline]
     fn matches_at(&self, at: usize, item: usize, end: usize) -> bool {
         let Some(byte) = self.text.get(at).copied() else {
             return false;
@@ -194,6 +243,7 @@ impl<F: FnMut() -> bool> Search<'_, '_, F> {
     }
 
     /// Counts one step and periodically checks for an interrupt.
+    #[inline]
     fn step(&mut self) -> Result<(), MatchError> {
         self.matcher.steps -= 1;
         if self.matcher.steps > 0 {
@@ -354,6 +404,7 @@ impl<F: FnMut() -> bool> Search<'_, '_, F> {
 }
 
 /// Tests a class such as `%a`. Any other escaped byte matches itself.
+#[inline]
 fn is_in_class(byte: u8, class: u8) -> bool {
     let in_class = match class.to_ascii_lowercase() {
         b'a' => byte.is_ascii_alphabetic(),

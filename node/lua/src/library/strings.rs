@@ -61,7 +61,8 @@ unsafe extern "C-unwind" fn find(state: State) -> c_int {
             return 2;
         }
         let mut matcher = matcher(state, text, pattern);
-        let Some((at, end)) = first_match(state, &mut matcher, text, from) else {
+        matcher.take_anchor();
+        let Some((at, end)) = first_match(state, &mut matcher, from) else {
             ffi::lua_pushnil(state);
             return 1;
         };
@@ -75,7 +76,8 @@ unsafe extern "C-unwind" fn match_(state: State) -> c_int {
     unsafe {
         let (text, pattern, from) = text_and_pattern(state);
         let mut matcher = matcher(state, text, pattern);
-        match first_match(state, &mut matcher, text, from) {
+        matcher.take_anchor();
+        match first_match(state, &mut matcher, from) {
             Some(full_match) => push_captures(state, &matcher, text, Some(full_match)),
             None => {
                 ffi::lua_pushnil(state);
@@ -108,6 +110,7 @@ unsafe fn push_range(state: State, at: usize, end: usize) {
     }
 }
 
+#[inline]
 unsafe fn matcher<'a>(state: State, text: &'a [u8], pattern: &'a [u8]) -> Matcher<'a> {
     if pattern.len() > PATTERN_MAX {
         // SAFETY: the message is a static C string.
@@ -116,33 +119,25 @@ unsafe fn matcher<'a>(state: State, text: &'a [u8], pattern: &'a [u8]) -> Matche
     Matcher::new(text, pattern)
 }
 
-/// Returns the start and end of the first match at or after `from`.
+/// Returns the start and end of the first match at or after `from`. Raises an error for a malformed pattern.
+#[inline]
 unsafe fn first_match(
     state: State,
     matcher: &mut Matcher<'_>,
-    text: &[u8],
     from: usize,
 ) -> Option<(usize, usize)> {
-    let last = match matcher.take_anchor() {
-        true => from,
-        false => text.len(),
-    };
-    // SAFETY: the running function has the exchange as its first upvalue.
-    let mut ends = (from..=last).map(|at| (at, unsafe { match_at(state, matcher, at) }));
-    ends.find_map(|(at, end)| Some((at, end?)))
-}
-
-/// Returns the end of the match that starts at `at`. Raises an error for a malformed pattern.
-unsafe fn match_at(state: State, matcher: &mut Matcher<'_>, at: usize) -> Option<usize> {
+    if let Some(range) = matcher.find_byte(from) {
+        return Some(range);
+    }
     // SAFETY: the buffer is restored before any error is raised, and no reference to the exchange is held across a
     // yield.
     unsafe {
         let exchange: *mut Exchange = Exchange::of(state);
         let mut choices = std::mem::take(&mut (*exchange).choices);
-        let found = matcher.match_at(at, &mut choices, || interrupt::should_abort(exchange));
+        let found = matcher.find(from, &mut choices, || interrupt::should_abort(exchange));
         (*exchange).choices = choices;
         match found {
-            Ok(end) => end,
+            Ok(range) => range,
             Err(MatchError::Malformed(reason)) => raw::fail(state, reason.to_owned()),
             Err(MatchError::Aborted) => interrupt::abort(state, exchange),
         }
@@ -210,10 +205,8 @@ unsafe extern "C-unwind" fn next_match(state: State) -> c_int {
         let text = raw::string(state, TEXT).unwrap_or_default();
         let pattern = raw::string(state, PATTERN).unwrap_or_default();
         let mut matcher = matcher(state, text, pattern);
-        for at in ffi::lua_tointeger(state, NEXT) as usize..=text.len() {
-            let Some(end) = match_at(state, &mut matcher, at) else {
-                continue;
-            };
+        let from = ffi::lua_tointeger(state, NEXT) as usize;
+        if let Some((at, end)) = first_match(state, &mut matcher, from) {
             // Advance by one byte after an empty match.
             let next = end.max(at + 1);
             ffi::lua_pushinteger(state, next as i64);
@@ -244,24 +237,24 @@ unsafe extern "C-unwind" fn gsub(state: State) -> c_int {
         collect_before_alloc(state, text.len());
         let mut matcher = matcher(state, text, pattern);
         let is_anchored = matcher.take_anchor();
+        let template = (replacement_type == ffi::LUA_TSTRING).then(|| raw::check_string(state, 3));
+        let literal = template.filter(|template| !template.contains(&b'%'));
         let mut out = MaybeUninit::<ffi::luaL_Buffer>::uninit();
         let out = out.as_mut_ptr();
         ffi::luaL_buffinit(state, out);
         // `copied..at` is unmatched text that has not been copied yet.
         let (mut at, mut copied, mut count) = (0, 0, 0);
-        while count < max_count {
-            let end = match_at(state, &mut matcher, at);
-            if let Some(end) = end {
-                count += 1;
-                add(state, out, &text[copied..at]);
-                add_replacement(state, out, &matcher, text, (at, end));
-                copied = end;
+        while count < max_count
+            && let Some((start, end)) = first_match(state, &mut matcher, at)
+        {
+            count += 1;
+            add(state, out, &text[copied..start]);
+            match literal {
+                Some(literal) => add(state, out, literal),
+                None => add_replacement(state, out, &matcher, text, (start, end)),
             }
-            match end {
-                Some(end) if end > at => at = end,
-                _ if at < text.len() => at += 1,
-                _ => break,
-            }
+            // Advance by one byte after an empty match.
+            (copied, at) = (end, end.max(start + 1));
             if is_anchored {
                 break;
             }

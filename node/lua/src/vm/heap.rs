@@ -9,6 +9,9 @@ use mlua_sys as ffi;
 
 use super::raw::State;
 
+/// The alignment of `LUAI_USER_ALIGNMENT_T`. A larger one would take the allocator's slow path.
+const ALIGN: usize = 8;
+
 /// Counts the bytes of one VM: its Lua values and its scratch buffer.
 #[derive(Debug)]
 pub(crate) struct Heap {
@@ -95,7 +98,7 @@ unsafe extern "C" fn allocate(
         if new.saturating_sub(old) > heap.available() && !heap.is_collecting.get() {
             return ptr::null_mut();
         }
-        let layout = |size| Layout::from_size_align_unchecked(size, ffi::SYS_MIN_ALIGN);
+        let layout = |size| Layout::from_size_align_unchecked(size, ALIGN);
         let resized = match (block.is_null(), new) {
             (true, 0) => ptr::null_mut(),
             (true, _) => alloc::alloc(layout(new)),

@@ -40,6 +40,7 @@ pub(crate) unsafe fn string<'a>(state: State, index: c_int) -> Option<&'a [u8]> 
 ///
 /// # Safety
 /// As for [`string`], and no live value may need dropping.
+#[inline]
 pub(crate) unsafe fn check_string<'a>(state: State, index: c_int) -> &'a [u8] {
     // SAFETY: the returned pointer is valid for `length` bytes.
     unsafe {
@@ -53,6 +54,7 @@ pub(crate) unsafe fn check_string<'a>(state: State, index: c_int) -> &'a [u8] {
 ///
 /// # Safety
 /// The stack must have a free slot, and no live value may need dropping.
+#[inline]
 pub(crate) unsafe fn push(state: State, bytes: &[u8]) {
     // SAFETY: Lua copies the bytes.
     unsafe { ffi::lua_pushlstring_(state, bytes.as_ptr().cast(), bytes.len()) }

@@ -61,7 +61,10 @@ impl Hash {
         if len == 0 || len % 2 == 1 || !pack.all_distinct(2) {
             return None;
         }
-        let longest = pack.iter().map(StrRef::len).max().unwrap_or(0);
+        let mut longest = 0;
+        for element in &pack {
+            longest = longest.max(element.len());
+        }
         let mut hash = Hash(Packed::pack(Packed::pack(pack)));
         hash.prepare_insert(len / 2, longest, limits, rng);
         Some(hash)

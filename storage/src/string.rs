@@ -35,6 +35,7 @@ impl<'a> StrRef<'a> {
     }
 
     /// Returns the length in bytes, as STRLEN does.
+    #[inline]
     pub fn len(self) -> usize {
         self.bytes(&mut itoa::Buffer::new()).len()
     }

@@ -3,8 +3,8 @@
 use std::collections::HashSet;
 
 use super::{
-    COUNT_UNKNOWN, END, EncodeBuffer, FIRST, Listpack, after, canonical_int, encode_backlen,
-    encoded_len, string,
+    COUNT_UNKNOWN, END, EncodeBuffer, FIRST, Listpack, after, backlen_size, canonical_int,
+    encode_backlen, encoded_len, string,
 };
 use crate::{Blob, StrRef};
 
@@ -41,10 +41,18 @@ impl Listpack {
     /// Returns whether every `stride`-th element is distinct.
     pub fn all_distinct(&self, stride: usize) -> bool {
         let elements = || self.iter().step_by(stride);
-        if self.len() / stride <= PAIRWISE_MAX {
-            return elements()
-                .enumerate()
-                .all(|(at, element)| !elements().take(at).any(|other| other == element));
+        if self.len() <= PAIRWISE_MAX * stride {
+            let (mut is_seen, mut rest) = ([false; 256], self.iter());
+            let (mut next, mut at) = (rest.next(), 0);
+            while let Some(element) = next {
+                let is_suspect =
+                    std::mem::replace(&mut is_seen[usize::from(fingerprint(element))], true);
+                if is_suspect && elements().take(at).any(|other| other == element) {
+                    return false;
+                }
+                (next, at) = (rest.nth(stride - 1), at + 1);
+            }
+            return true;
         }
         let hasher = foldhash::fast::RandomState::default();
         let mut seen = HashSet::with_capacity_and_hasher(self.len() / stride + 1, hasher);
@@ -103,13 +111,28 @@ fn validate(bytes: &[u8]) -> Option<Validated> {
             _ => {}
         }
         let len = encoded_len(bytes, at);
-        let (back, width) = encode_backlen(len);
-        if rest.get(len..len + width)? != &back[..width] {
+        let width = backlen_size(len);
+        let is_intact = match rest.get(len..len + width)? {
+            [back] => usize::from(*back) == len,
+            back => back == &encode_backlen(len).0[..width],
+        };
+        if !is_intact {
             return None;
         }
         canonical &= string(bytes, at).is_none_or(|text| canonical_int(text).is_none());
         at += len + width;
         count += 1;
+    }
+}
+
+/// A cheap hash that spares most elements the pairwise comparison.
+#[inline]
+fn fingerprint(element: StrRef<'_>) -> u8 {
+    match element {
+        StrRef::Int(n) => n as u8,
+        StrRef::Bytes(bytes) => bytes
+            .iter()
+            .fold(0, |sum: u8, byte| sum.rotate_left(3) ^ byte),
     }
 }
 

@@ -5,7 +5,7 @@
 //! several encoders, and combined in any order. The per-type encodings are in `collection`.
 
 use super::incremental::PartWriter;
-use super::lzf::Compressor;
+use super::lzf;
 use super::tag::opcode;
 use super::{Usage, VALKEY_VERSION_WITH_FIELD_TTL, VERSION, field_ttl, length};
 use crate::db::EncodeCursor;
@@ -36,8 +36,7 @@ pub struct Encoder {
     /// RDB version of the target file or payload.
     version: u32,
     compression: Compression,
-    /// Created on first use; `compressed` is its output buffer.
-    compressor: Option<Compressor>,
+    /// The compressor's output buffer.
     compressed: Vec<u8>,
 }
 
@@ -51,7 +50,7 @@ impl Encoder {
         Encoder {
             version,
             compression,
-            compressor: None,
+
             compressed: Vec::new(),
         }
     }
@@ -184,9 +183,8 @@ impl Encoder {
             }
         }
         if bytes.len() > COMPRESSED_ABOVE && self.compression == Compression::Lzf {
-            let compressor = self.compressor.get_or_insert_default();
             self.compressed.clear();
-            if compressor.compress(bytes, bytes.len() - SAVED_MIN, &mut self.compressed) {
+            if lzf::compress(bytes, bytes.len() - SAVED_MIN, &mut self.compressed) {
                 length::write_compressed(self.compressed.len(), bytes.len(), out);
                 out.extend_from_slice(&self.compressed);
                 return;

@@ -6,6 +6,8 @@
 //! 111ddddd llllllll dddddddd   copy l + 9 bytes from d + 1 bytes back
 //! ```
 
+use std::cell::RefCell;
+
 /// Maximum length of a literal run.
 const LITERAL_MAX: usize = 32;
 /// Minimum and maximum match length.
@@ -19,11 +21,23 @@ const HASH_BITS: u32 = 13;
 /// Maximum expansion ratio: three input bytes yield at most one longest match.
 const EXPANSION_MAX: usize = COPY_MAX / 3;
 
+thread_local! {
+    /// Shared by all encoders, because clearing a new table costs more than compressing a short string.
+    static COMPRESSOR: RefCell<Compressor> = RefCell::default();
+}
+
+/// Appends the compressed `input` to `out`. Returns `false` and leaves `out` unchanged if the result would exceed
+/// `max_len` bytes.
+pub(super) fn compress(input: &[u8], max_len: usize, out: &mut Vec<u8>) -> bool {
+    out.reserve(max_len.min(WINDOW));
+    COMPRESSOR.with_borrow_mut(|compressor| compressor.compress(input, max_len, out))
+}
+
 /// A hash table of the last position of each 3-byte sequence. It is reused across strings without clearing, because
 /// stale positions are below `base`.
 #[derive(Debug)]
-pub(super) struct Compressor {
-    seen: Box<[u32]>,
+struct Compressor {
+    seen: Box<[u32; 1 << HASH_BITS]>,
     /// The position of the first byte of the next string; those of earlier strings are below.
     base: u32,
 }
@@ -31,16 +45,14 @@ pub(super) struct Compressor {
 impl Default for Compressor {
     fn default() -> Self {
         Compressor {
-            seen: vec![0; 1 << HASH_BITS].into(),
+            seen: Box::new([0; 1 << HASH_BITS]),
             base: 1,
         }
     }
 }
 
 impl Compressor {
-    /// Appends the compressed `input` to `out`. Returns `false` and leaves `out` unchanged if the result would exceed
-    /// `max_len` bytes.
-    pub(super) fn compress(&mut self, input: &[u8], max_len: usize, out: &mut Vec<u8>) -> bool {
+    fn compress(&mut self, input: &[u8], max_len: usize, out: &mut Vec<u8>) -> bool {
         let start = out.len();
         let Some(next_base) = self.reserve_positions(input.len()) else {
             return false;
@@ -93,24 +105,31 @@ impl Compressor {
     }
 
     /// Returns the position and length of an earlier match for the bytes at `at`.
+    #[inline]
     fn find(&mut self, input: &[u8], at: usize) -> Option<(usize, usize)> {
         let before = self.index_position(input, at).checked_sub(self.base)? as usize;
         if at - before > WINDOW || input[before..before + COPY_MIN] != input[at..at + COPY_MIN] {
             return None;
         }
-        let max_len = COPY_MAX.min(input.len() - at);
-        let pairs = input[before..].iter().zip(&input[at..at + max_len]);
-        Some((before, pairs.take_while(|(a, b)| a == b).count()))
+        let ahead = &input[at..input.len().min(at + COPY_MAX)];
+        let (earlier, mut len) = (&input[before..][..ahead.len()], COPY_MIN);
+        while len < ahead.len() && ahead[len] == earlier[len] {
+            len += 1;
+        }
+        Some((before, len))
     }
 
     /// Indexes the three bytes at `at` and returns the previous position with the same hash.
+    #[inline]
     fn index_position(&mut self, input: &[u8], at: usize) -> u32 {
-        let trigram = u32::from_le_bytes([input[at], input[at + 1], input[at + 2], 0]);
+        let bytes = &input[at..][..COPY_MIN];
+        let trigram = u32::from_le_bytes([bytes[0], bytes[1], bytes[2], 0]);
         let slot = trigram.wrapping_mul(0x9e37_79b1) >> (32 - HASH_BITS);
         std::mem::replace(&mut self.seen[slot as usize], self.base + at as u32)
     }
 }
 
+#[inline]
 fn put_literals(bytes: &[u8], out: &mut Vec<u8>) {
     for run in bytes.chunks(LITERAL_MAX) {
         out.push((run.len() - 1) as u8);
@@ -118,6 +137,7 @@ fn put_literals(bytes: &[u8], out: &mut Vec<u8>) {
     }
 }
 
+#[inline]
 fn put_copy(distance: usize, len: usize, out: &mut Vec<u8>) {
     let (back, short) = (distance - 1, len - 2);
     if len < COPY_LONG {
@@ -207,6 +227,17 @@ mod tests {
             }
         }
         bytes
+    }
+
+    #[test]
+    fn output_does_not_depend_on_earlier_strings() {
+        for seed in 0..50 {
+            let bytes = sample(&mut Rng::new(seed / 2));
+            let (mut reused, mut fresh) = (Vec::new(), Vec::new());
+            compress(&bytes, bytes.len(), &mut reused);
+            Compressor::default().compress(&bytes, bytes.len(), &mut fresh);
+            assert_eq!(reused, fresh, "seed {seed}");
+        }
     }
 
     #[test]

@@ -16,13 +16,16 @@ const BAD_FOOTER: CommandError =
     CommandError::new("ERR DUMP payload version or checksum are wrong");
 const BAD_VALUE: CommandError = CommandError::new("ERR Bad data format");
 
+/// Payloads up to this size are written without growing the buffer.
+const SMALL_PAYLOAD_BYTES: usize = 512;
+
 pub(super) fn dump(call: &mut Call<'_>) -> CommandResult {
     let compression = call.params.rdb_compression();
     let Some(value) = call.dbs[call.db].get(call.args.at(1)) else {
         call.reply.null();
         return Ok(());
     };
-    let mut payload = Vec::new();
+    let mut payload = Vec::with_capacity(SMALL_PAYLOAD_BYTES);
     rdb::dump_for(
         call.params.rdb_target_family(),
         value,
@@ -126,8 +129,12 @@ fn put(call: &mut Call<'_>, value: Value, expire_at: Option<i64>, options: Optio
     let (old, new) = (call.changes.kind_before_overwrite(db, key), value.kind());
     db.delete(key);
     db.insert(key, value, expire_at);
-    db.set_no_evict(key, no_evict);
-    db.set_usage(key, options.usage);
+    if no_evict {
+        db.set_no_evict(key, true);
+    }
+    if !matches!(options.usage, Usage::Unknown) {
+        db.set_usage(key, options.usage);
+    }
     call.changes
         .modified(call.db, key, Class::GENERIC, "restore");
     call.changes.overwritten(call.db, key, old, new);

@@ -61,6 +61,7 @@ macro_rules! reprs {
         }
 
         impl Repr {
+            #[inline]
             const fn payload_size(self) -> usize {
                 match self {
                     Repr::Int => 8,
@@ -453,7 +454,8 @@ impl Entry {
         }
     }
 
-    /// Returns the block's address, for debugging output.
+    /// Returns the block's address.
+    #[inline]
     pub(crate) fn address(&self) -> usize {
         self.0.as_ptr().addr()
     }

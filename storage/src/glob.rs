@@ -8,14 +8,18 @@ const CLASS_MAX: usize = 2 * 256 + 2;
 
 /// A preprocessed pattern. The cost of a match is bounded by the length of the text, however long the pattern is.
 #[derive(Debug, Clone)]
-pub struct Glob<'a>(Cow<'a, [u8]>);
+pub struct Glob<'a> {
+    pattern: Cow<'a, [u8]>,
+    /// Length of the literal start of the pattern, which rules out most texts with one comparison.
+    prefix_len: usize,
+}
 
 impl<'a> Glob<'a> {
     /// Preprocesses a long pattern by collapsing consecutive stars and normalizing long classes.
     pub fn new(pattern: impl Into<Cow<'a, [u8]>>) -> Self {
         let pattern = pattern.into();
         if pattern.len() <= CLASS_MAX {
-            return Glob(pattern);
+            return Glob::of_normalized(pattern);
         }
         let (mut short, mut rest) = (Vec::new(), &*pattern);
         while let Some(first) = rest.first() {
@@ -31,13 +35,30 @@ impl<'a> Glob<'a> {
             }
             rest = after;
         }
-        Glob(Cow::Owned(short))
+        Glob::of_normalized(Cow::Owned(short))
+    }
+
+    fn of_normalized(pattern: Cow<'a, [u8]>) -> Self {
+        let prefix_len = pattern
+            .iter()
+            .take_while(|byte| !matches!(byte, b'*' | b'?' | b'[' | b'\\'))
+            .count();
+        Glob {
+            pattern,
+            prefix_len,
+        }
     }
 
     /// Returns whether `text` matches; see [`matches()`].
     #[inline]
     pub fn matches(&self, text: &[u8]) -> bool {
-        matches(&self.0, text)
+        let (prefix, rest) = self.pattern.split_at(self.prefix_len);
+        match text.strip_prefix(prefix) {
+            None => false,
+            // A star matches an empty remainder, but not an empty text.
+            Some([]) => matches(&self.pattern, text),
+            Some(remainder) => matches(rest, remainder),
+        }
     }
 }
 
@@ -220,6 +241,8 @@ mod tests {
             };
             let found = matches(&pattern, &text);
             assert_eq!(found, expected, "{pattern:?} {text:?}");
+            let found = super::Glob::new(&pattern).matches(&text);
+            assert_eq!(found, expected, "prepared {pattern:?} {text:?}");
         }
     }
 }

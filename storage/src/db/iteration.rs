@@ -3,11 +3,12 @@
 //! The hash tables keep one mark bit per entry; an entry is "marked" if its key has a TTL. A "hidden" slot holds copies
 //! of keys that another shard owns, as during a slot import; clients do not see them.
 
-use std::mem;
+use std::{mem, ptr};
 
 use super::field_expiry::FieldExpiryIndex;
 use super::{Db, Removed};
 use crate::entry::Entry;
+use crate::table::prefetch;
 use crate::{Rng, Table, TableStats, ValueRef, rdb};
 
 /// Maximum attempts to draw an eligible random key.
@@ -16,6 +17,8 @@ const DRAWS_MAX: usize = 100;
 const SAMPLE_SIZE: usize = 16;
 /// Maximum entries examined per sample when some keys are exempt from eviction.
 const SAMPLE_SCAN_MAX: usize = 1000;
+/// Entries that a full iteration prefetches together, so that their cache misses overlap.
+const PREFETCH_BATCH: usize = 64;
 
 /// A key that might be evicted.
 #[derive(Debug)]
@@ -62,23 +65,23 @@ impl Db {
 
     /// Visits every unexpired key.
     pub fn for_each(&mut self, visit: &mut dyn FnMut(&[u8], ValueRef<'_>)) {
-        for entry in self
-            .tables
-            .records()
-            .filter(|entry| !entry.is_expired(self.now_ms) && !self.is_hidden(entry.key()))
-        {
-            visit(entry.key(), entry.value());
-        }
+        self.for_each_entry(|key, value, _| visit(key, value));
     }
 
     /// Visits every unexpired key with its value and expiry.
     pub fn for_each_entry(&mut self, mut visit: impl FnMut(&[u8], ValueRef<'_>, Option<i64>)) {
-        for entry in self
-            .tables
-            .records()
-            .filter(|entry| !entry.is_expired(self.now_ms) && !self.is_hidden(entry.key()))
-        {
-            visit(entry.key(), entry.value(), entry.expire_at());
+        let mut entries = self.tables.records().peekable();
+        let mut batch = Vec::with_capacity(PREFETCH_BATCH);
+        while entries.peek().is_some() {
+            for entry in entries.by_ref().take(PREFETCH_BATCH) {
+                prefetch(ptr::without_provenance(entry.address()));
+                batch.push(entry);
+            }
+            for entry in batch.drain(..) {
+                if !entry.is_expired(self.now_ms) && !self.is_hidden(entry.key()) {
+                    visit(entry.key(), entry.value(), entry.expire_at());
+                }
+            }
         }
     }
 

@@ -85,6 +85,13 @@ impl<R> Bucket<R> {
         )
     }
 
+    /// Returns the first cell at or after `from` that holds a record.
+    #[inline]
+    pub(super) fn next_occupied(&self, from: usize) -> Option<usize> {
+        let tags = (self.meta & TAGS) >> (from * 8);
+        (tags != 0).then(|| from + tags.trailing_zeros() as usize / 8)
+    }
+
     /// Chains a new child bucket from the last cell and moves that cell's record into it.
     pub(super) fn chain(&mut self) -> NonNull<Bucket<R>> {
         let last = CELLS - 1;

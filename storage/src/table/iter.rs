@@ -6,7 +6,7 @@
 
 use std::ptr::NonNull;
 
-use super::bucket::{Bucket, CELLS};
+use super::bucket::Bucket;
 use super::{Record, Table};
 
 /// See [`Table::iter`].
@@ -32,16 +32,14 @@ impl<R: Record> Iter<'_, R> {
 impl<'a, R: Record> Iterator for Iter<'a, R> {
     type Item = &'a R;
 
+    #[inline]
     fn next(&mut self) -> Option<&'a R> {
         loop {
             // SAFETY: the table is borrowed for 'a, and cells with a nonzero tag hold a record.
             let this: &'a Bucket<R> = unsafe { &*self.bucket?.as_ptr() };
-            while self.cell < CELLS {
-                let cell = self.cell;
-                self.cell += 1;
-                if this.tag(cell) != 0 {
-                    return Some(unsafe { &this.cells[cell].record });
-                }
+            if let Some(cell) = this.next_occupied(self.cell) {
+                self.cell = cell + 1;
+                return Some(unsafe { &this.cells[cell].record });
             }
             self.cell = 0;
             self.bucket = this.child().or_else(|| {

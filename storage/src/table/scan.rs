@@ -52,11 +52,10 @@ impl<R: Record> Table<R> {
         while let Some(this) = bucket {
             // SAFETY: the table is borrowed, and cells with a nonzero tag hold a record.
             let this = unsafe { this.as_ref() };
-            for cell in 0..CELLS {
-                if this.tag(cell) != 0 {
-                    let is_marked = this.is_marked(cell);
-                    visit(unsafe { &this.cells[cell].record }, is_marked);
-                }
+            let mut from = 0;
+            while let Some(cell) = this.next_occupied(from) {
+                visit(unsafe { &this.cells[cell].record }, this.is_marked(cell));
+                from = cell + 1;
             }
             bucket = this.child();
         }

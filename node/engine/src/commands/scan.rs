@@ -176,6 +176,7 @@ impl<'a> Options<'a> {
 
 impl<'r> Page<'_, 'r> {
     /// Adds a set member if it passes MATCH.
+    #[inline]
     pub fn member(&mut self, name: &[u8]) {
         if self.admits(name) {
             self.reply.bulk(name);
@@ -184,6 +185,7 @@ impl<'r> Page<'_, 'r> {
     }
 
     /// Adds a key if it passes TYPE and MATCH.
+    #[inline]
     pub fn key(&mut self, name: &[u8], kind: Kind) {
         let wanted = self.options.kind;
         if wanted.is_none_or(|wanted| wanted.eq_ignore_ascii_case(kind.name().as_bytes())) {
@@ -205,6 +207,7 @@ impl<'r> Page<'_, 'r> {
         }
     }
 
+    #[inline]
     fn admits(&mut self, name: &[u8]) -> bool {
         self.visited += 1;
         let pattern = self.pattern.as_ref();

@@ -6,7 +6,7 @@ use std::fmt;
 use num_bigint::BigUint;
 
 use super::double::{Scaled, format_g17};
-use super::{is_hex, is_infinity, split_sign};
+use super::{Itoa, is_hex, is_infinity, split_sign};
 
 /// Input length limit in bytes (Redis's `MAX_LONG_DOUBLE_CHARS`).
 const LONG_DOUBLE_CHARS: usize = 5 * 1024;
@@ -19,8 +19,8 @@ const EXPONENT_MIN: i64 = -16382 - 63;
 const DECIMALS: u32 = 17;
 /// Significant digits needed to distinguish all doubles.
 const DIGITS: i32 = 17;
-/// Fast path limits: the most digits, and the highest power of five, that fit in 64 bits.
-const FAST_DIGITS_MAX: usize = 19;
+/// Fast path limits: the most digits that fit in 128 bits, and the highest power of five that fits in 63.
+const FAST_DIGITS_MAX: usize = 38;
 const FAST_POWER_MAX: usize = 27;
 
 /// A finite number of x86's extended precision: `mantissa * 2^exponent`.
@@ -77,16 +77,14 @@ impl LongDouble {
 
     /// Fast path for short decimals without an exponent. Returns `None` if the general parser is needed.
     fn parse_short(negative: bool, body: &[u8]) -> Option<Self> {
-        if body.len() > FAST_DIGITS_MAX + 1 {
+        if body.len() > FAST_DIGITS_MAX {
             return None;
         }
-        let (mut number, mut digits, mut point) = (0_u64, 0, None);
+        let (mut number, mut digits, mut point) = (0_u128, 0, None);
         for byte in body {
             match byte {
                 b'0'..=b'9' => {
-                    number = number
-                        .checked_mul(10)?
-                        .checked_add(u64::from(byte - b'0'))?;
+                    number = number * 10 + u128::from(byte - b'0');
                     digits += 1;
                 }
                 b'.' if point.is_none() => point = Some(digits),
@@ -101,9 +99,9 @@ impl LongDouble {
             return Some(Self::ZERO);
         }
         // 10^decimals = 5^decimals * 2^decimals.
-        let fives = 5_u128.pow(decimals as u32);
-        let shift = number.leading_zeros() + u64::BITS;
-        let scaled = u128::from(number) << shift;
+        let fives = u128::from(5_u64.pow(decimals as u32));
+        let shift = number.leading_zeros();
+        let scaled = number << shift;
         let (quotient, rest) = (scaled / fives, scaled % fives);
         let exponent = -(i64::from(shift) + decimals as i64);
         Self::nearest(negative, quotient, rest != 0, exponent).ok()
@@ -216,6 +214,15 @@ impl LongDouble {
             digits = self.div_pow10(power - DIGITS + 1).to_string();
         }
         format_g17(out, self.negative, &digits, power);
+    }
+
+    /// Fast path for `div_pow10(-DECIMALS)`. Returns `None` if 128 bits are not enough.
+    fn to_fixed_point(self) -> Option<u128> {
+        let scaled = u128::from(self.mantissa) * const { 10_u128.pow(DECIMALS) };
+        let shift = u32::try_from(-self.exponent).ok()?;
+        let int_part = scaled.checked_shr(shift)?;
+        let (twice_rest, one) = ((scaled - (int_part << shift)) * 2, 1 << shift);
+        Some(int_part + u128::from(twice_rest > one || (twice_rest == one && int_part % 2 == 1)))
     }
 
     /// Divides by `10^power` and rounds to the nearest integer, ties to even.
@@ -372,25 +379,24 @@ impl PartialOrd for LongDouble {
 impl fmt::Display for LongDouble {
     /// `%.17Lf` without trailing zeros.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let scaled = BigUint::from(self.mantissa) * BigUint::from(10_u8).pow(DECIMALS);
-        let rounded = if self.exponent >= 0 {
-            scaled << self.exponent as u64
-        } else {
-            shr_rounded(scaled, self.exponent.unsigned_abs())
+        let mut buffer = Itoa::new();
+        let digits = match self.to_fixed_point() {
+            Some(number) => buffer.format(number),
+            None => &self.div_pow10(-DECIMALS.cast_signed()).to_string(),
         };
-        let digits = rounded.to_string();
-        let digits = format!("{digits:0>width$}", width = DECIMALS as usize + 1);
-        let (int_part, decimals) = digits.split_at(digits.len() - DECIMALS as usize);
-        let decimals = decimals.trim_end_matches('0');
-        let sign = if self.negative && rounded != BigUint::ZERO {
-            "-"
-        } else {
-            ""
-        };
-        if decimals.is_empty() {
-            write!(f, "{sign}{int_part}")
-        } else {
-            write!(f, "{sign}{int_part}.{decimals}")
+        if self.negative && digits != "0" {
+            f.write_str("-")?;
+        }
+        let (int_part, decimals) = digits.split_at(digits.len().saturating_sub(DECIMALS as usize));
+        f.write_str(if int_part.is_empty() { "0" } else { int_part })?;
+        let leading_zeros = DECIMALS as usize - decimals.len();
+        match decimals.trim_end_matches('0') {
+            "" => Ok(()),
+            decimals => write!(
+                f,
+                ".{decimals:0>width$}",
+                width = leading_zeros + decimals.len()
+            ),
         }
     }
 }

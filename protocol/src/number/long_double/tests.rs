@@ -180,3 +180,37 @@ fn doubles_keep_their_value() {
     assert_eq!(LongDouble::try_from(-0.0), Ok(LongDouble::ZERO));
     assert_eq!(LongDouble::try_from(f64::NAN), Err(Infinite));
 }
+
+#[test]
+fn long_decimals_parse_and_print_as_with_big_integers() {
+    let mut state = 11_u128;
+    for _ in 0..10_000 {
+        state = state
+            .wrapping_mul(0x2360_ed05_1fc6_5da4_4385_df64_9fcc_f645)
+            .wrapping_add(1);
+        let random = (state >> 96) as usize;
+        let mut text = (state >> (6 + random % 100)).to_string();
+        text.insert(
+            text.len()
+                .saturating_sub(random / 100 % (FAST_POWER_MAX + 1)),
+            '.',
+        );
+        let general = LongDouble::parse(format!("{text}e0").as_bytes());
+        assert_eq!(
+            LongDouble::parse_short(false, text.as_bytes()),
+            general,
+            "{text}"
+        );
+        // Trailing zero bits produce ties.
+        let number = LongDouble {
+            negative: false,
+            mantissa: ((state >> 32) as u64) << (random % 61),
+            exponent: -(random as i64 % 128),
+        };
+        assert_eq!(
+            number.to_fixed_point().map(BigUint::from),
+            Some(number.div_pow10(-17)),
+            "{number:?}"
+        );
+    }
+}

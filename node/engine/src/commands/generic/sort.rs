@@ -1,6 +1,6 @@
 //! SORT and SORT_RO: sort a list, set or sorted set, optionally with weights and values from other keys.
 
-use std::cmp::Ordering;
+use std::ops::Range;
 
 use almandine_catalog::CommandError;
 use almandine_catalog::events::Class;
@@ -10,6 +10,10 @@ use almandine_storage::{Db, Kind, List, Set, StrRef, Value, ValueRef};
 
 use crate::acl::{Access, Request};
 use crate::commands::{Call, CommandResult, table};
+
+const BAD_SCORE: CommandError =
+    CommandError::new("ERR One or more scores can't be converted into double");
+const TYPICAL_ELEMENT_BYTES: usize = 8;
 
 /// The options of SORT.
 #[derive(Debug, Default)]
@@ -24,12 +28,33 @@ struct Query<'a> {
     store: Option<&'a [u8]>,
 }
 
-/// An element's sort key.
-#[derive(Debug)]
-enum Weight {
-    Number(f64),
-    /// `None` if the key referenced by BY does not exist.
-    Text(Option<Vec<u8>>),
+/// A copy of the elements in one buffer, which leaves the database free for the lookups of BY and GET.
+#[derive(Debug, Default)]
+struct Elements {
+    bytes: Vec<u8>,
+    spans: Vec<Range<usize>>,
+}
+
+impl Elements {
+    fn copy<'a>(count: usize, elements: impl Iterator<Item = StrRef<'a>>) -> Self {
+        let (mut bytes, mut spans) = (
+            Vec::with_capacity(count * TYPICAL_ELEMENT_BYTES),
+            Vec::with_capacity(count),
+        );
+        for element in elements {
+            let start = bytes.len();
+            bytes.extend_from_slice(element.bytes(&mut itoa::Buffer::new()));
+            spans.push(start..bytes.len());
+        }
+        Elements { bytes, spans }
+    }
+
+    fn slices(&self) -> Vec<&[u8]> {
+        self.spans
+            .iter()
+            .map(|span| &self.bytes[span.clone()])
+            .collect()
+    }
 }
 
 pub(super) fn sort(call: &mut Call<'_>) -> CommandResult {
@@ -48,47 +73,62 @@ fn run(call: &mut Call<'_>, query: &Query<'_>) -> CommandResult {
     if let Ok(Some(zset)) = db.zset_mut(call.args.at(1)) {
         zset.index(call.rng);
     }
-    let elements = read(db, call.args.at(1), query)?;
+    let elements = read(db, call.args.at(1))?;
     let is_set = matches!(db.peek(call.args.at(1)), Some(ValueRef::Set(_)));
-    let mut elements = elements;
-    // Set iteration order is undefined, so STORE sorts a set even if BY disables sorting.
-    let keeps_order = query.keeps_order() && !(is_set && query.store.is_some());
-    if !keeps_order {
-        elements = sorted(db, elements, query, is_set && query.keeps_order())?;
+    let mut elements = elements.slices();
+    if !query.keeps_order() {
+        sort_elements(db, &mut elements, query)?;
+    } else if is_set && query.store.is_some() {
+        // Set iteration order is undefined, so STORE sorts a set even if BY disables sorting.
+        let by_name = Query {
+            alpha: true,
+            descending: query.descending,
+            ..Query::default()
+        };
+        sort_elements(db, &mut elements, &by_name)?;
+    } else if query.descending && !is_set {
+        elements.reverse();
     }
-    let elements = apply_limit(elements, query);
-    let results: Vec<Option<Vec<u8>>> = if query.gets.is_empty() {
-        elements.into_iter().map(Some).collect()
+    let elements = apply_limit(&elements, query);
+    if query.gets.is_empty() {
+        output(call, query, elements.iter().copied().map(Some));
     } else {
-        let gets = &query.gets;
-        elements
+        let results: Vec<_> = elements
             .iter()
-            .flat_map(|element| gets.iter().map(move |pattern| (*pattern, element)))
+            .flat_map(|element| query.gets.iter().map(move |pattern| (*pattern, element)))
             .map(|(pattern, element)| resolve_pattern(db, pattern, element))
-            .collect()
-    };
-    match query.store {
-        Some(target) => store(call, target, results),
-        None => {
-            call.reply.array(results.len());
-            for result in results {
-                match result {
-                    Some(bytes) => call.reply.bulk(&bytes),
-                    None => call.reply.null(),
-                }
-            }
-        }
+            .collect();
+        output(call, query, results.iter().map(Option::as_deref));
     }
     Ok(())
 }
 
-fn store(call: &mut Call<'_>, target: &[u8], results: Vec<Option<Vec<u8>>>) {
+/// Replies with the results, or stores them.
+fn output<'a>(
+    call: &mut Call<'_>,
+    query: &Query<'_>,
+    results: impl ExactSizeIterator<Item = Option<&'a [u8]>>,
+) {
+    if let Some(target) = query.store {
+        let results: Vec<_> = results.map(Option::unwrap_or_default).collect();
+        return store(call, target, &results);
+    }
+    call.reply.array(results.len());
+    for result in results {
+        match result {
+            Some(bytes) => call.reply.bulk(bytes),
+            None => call.reply.null(),
+        }
+    }
+}
+
+fn store(call: &mut Call<'_>, target: &[u8], results: &[&[u8]]) {
     let (count, limits) = (results.len(), call.thresholds);
     if count > 0 {
         let mut list = List::default();
-        let results: Vec<Vec<u8>> = results.into_iter().map(Option::unwrap_or_default).collect();
-        list.prepare_insert(count, results.iter().map(Vec::len).sum(), limits);
-        for element in &results {
+
+        list.prepare_insert(count, results.iter().map(|it| it.len()).sum(), limits);
+        for element in results {
             list.push(almandine_storage::list::End::Right, element, limits);
         }
         call.changes
@@ -190,85 +230,90 @@ fn check_slot(option: &str, pattern: &[u8], slot: Option<Slot>) -> Result<(), Co
     }
 }
 
-fn read(db: &mut Db, key: &[u8], query: &Query<'_>) -> Result<Vec<Vec<u8>>, CommandError> {
-    match db.get(key) {
-        None => Ok(Vec::new()),
-        Some(ValueRef::List(list)) => {
-            let mut elements: Vec<_> = list.iter().map(StrRef::to_vec).collect();
-            if query.keeps_order() && query.descending {
-                elements.reverse();
-            }
-            Ok(elements)
-        }
-        Some(ValueRef::Set(set)) => Ok(Set::iter(set).map(StrRef::to_vec).collect()),
+fn read(db: &mut Db, key: &[u8]) -> Result<Elements, CommandError> {
+    Ok(match db.get(key) {
+        None => Elements::default(),
+        Some(ValueRef::List(list)) => Elements::copy(list.len(), list.iter()),
+        Some(ValueRef::Set(set)) => Elements::copy(set.len(), Set::iter(set)),
         Some(ValueRef::Zset(zset)) => {
-            let names = |(member, _): (StrRef<'_>, f64)| member.to_vec();
-            match zset.len() {
-                0 => Ok(Vec::new()),
-                count if query.keeps_order() && query.descending => {
-                    Ok(zset.iter_back_from(count - 1).map(names).collect())
-                }
-                _ => Ok(zset.iter().map(names).collect()),
-            }
+            Elements::copy(zset.len(), zset.iter().map(|(member, _)| member))
         }
-        Some(_) => Err(CommandError::WRONG_TYPE),
+        Some(_) => return Err(CommandError::WRONG_TYPE),
+    })
+}
+
+fn sort_elements(db: &mut Db, elements: &mut [&[u8]], query: &Query<'_>) -> CommandResult {
+    match (query.alpha, query.by) {
+        (true, Some(pattern)) => {
+            sort_by_text(db, elements, pattern, query.descending);
+            return Ok(());
+        }
+        (true, None) => elements.sort_unstable(),
+        (false, by) => sort_by_number(db, elements, by)?,
+    }
+    if query.descending {
+        elements.reverse();
+    }
+    Ok(())
+}
+
+/// Elements with equal weights keep their order in both directions.
+fn sort_by_text(db: &mut Db, elements: &mut [&[u8]], pattern: &[u8], descending: bool) {
+    let mut weighted: Vec<_> = elements
+        .iter()
+        .map(|element| (resolve_pattern(db, pattern, element), *element))
+        .collect();
+    weighted.sort_by(|(a, _), (b, _)| if descending { b.cmp(a) } else { a.cmp(b) });
+    for (target, (_, element)) in elements.iter_mut().zip(weighted) {
+        *target = element;
     }
 }
 
-/// Sorts the elements. `by_name` forces lexicographic order, for storing a set when BY disables sorting.
-fn sorted(
-    db: &mut Db,
-    elements: Vec<Vec<u8>>,
-    query: &Query<'_>,
-    by_name: bool,
-) -> Result<Vec<Vec<u8>>, CommandError> {
+/// Elements with equal weights are ordered by their bytes.
+fn sort_by_number(db: &mut Db, elements: &mut [&[u8]], by: Option<&[u8]>) -> CommandResult {
     let mut weighted = Vec::with_capacity(elements.len());
-    for element in elements {
-        let by = query.by.filter(|_| !by_name);
-        let text = match by {
-            Some(pattern) => resolve_pattern(db, pattern, &element),
-            None => Some(element.clone()),
+    for &element in &*elements {
+        let weight = match by {
+            Some(pattern) => weight(
+                resolve_pattern(db, pattern, element)
+                    .as_deref()
+                    .unwrap_or(b"0"),
+            ),
+            None => weight(element),
         };
-        let weight = if query.alpha || by_name {
-            Weight::Text(text)
-        } else {
-            let number = text.map_or(Some(0.0), |text| number::parse_double(&text));
-            Weight::Number(number.ok_or(CommandError::new(
-                "ERR One or more scores can't be converted into double",
-            ))?)
+        let Some(weight) = weight else {
+            return Err(BAD_SCORE);
         };
         weighted.push((weight, element));
     }
-    weighted.sort_by(|a, b| {
-        let order = compare(a, b);
-        if query.descending {
-            order.reverse()
-        } else {
-            order
-        }
-    });
-    Ok(weighted.into_iter().map(|(_, element)| element).collect())
-}
-
-fn compare(a: &(Weight, Vec<u8>), b: &(Weight, Vec<u8>)) -> Ordering {
-    match (&a.0, &b.0) {
-        (Weight::Number(x), Weight::Number(y)) => x
-            .partial_cmp(y)
-            .unwrap_or(Ordering::Equal)
-            .then_with(|| a.1.cmp(&b.1)),
-        (Weight::Text(x), Weight::Text(y)) => x.cmp(y),
-        _ => Ordering::Equal,
+    // Sorting by the integer alone needs no branches, and ties are rare.
+    weighted.sort_unstable_by_key(|(weight, _)| *weight);
+    weighted
+        .chunk_by_mut(|a, b| a.0 == b.0)
+        .for_each(<[_]>::sort_unstable);
+    for (target, (_, element)) in elements.iter_mut().zip(weighted) {
+        *target = element;
     }
+    Ok(())
 }
 
-fn apply_limit(mut elements: Vec<Vec<u8>>, query: &Query<'_>) -> Vec<Vec<u8>> {
+/// Parses a double, and returns an integer with the same ordering.
+#[inline]
+fn weight(text: &[u8]) -> Option<i64> {
+    let number = match number::parse_i64(text) {
+        Some(integer) => integer as f64,
+        None => number::parse_double(text)?,
+    };
+    let magnitude = number.abs().to_bits().cast_signed();
+    Some(if number < 0.0 { -magnitude } else { magnitude })
+}
+
+fn apply_limit<'a, T>(elements: &'a [T], query: &Query<'_>) -> &'a [T] {
     let start = usize::try_from(query.offset)
         .unwrap_or(0)
         .min(elements.len());
     let count = usize::try_from(query.count).unwrap_or(usize::MAX);
-    let end = start.saturating_add(count).min(elements.len());
-    elements.truncate(end);
-    elements.split_off(start)
+    &elements[start..start.saturating_add(count).min(elements.len())]
 }
 
 /// Resolves `pattern` for an element: `#` is the element itself, `key_*` a string and `key_*->field` a hash field.
@@ -291,5 +336,39 @@ fn resolve_pattern(db: &mut Db, pattern: &[u8], element: &[u8]) -> Option<Vec<u8
         (ValueRef::String(value), None) => Some(value.to_vec()),
         (ValueRef::Hash(hash), Some(field)) => hash.get(field).map(StrRef::to_vec),
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use almandine_storage::Rng;
+
+    use super::*;
+    use crate::commands::testing::Fixture;
+
+    #[test]
+    fn numbers_sort_like_doubles_with_ties_by_bytes() {
+        let mut fixture = Fixture::new();
+        for seed in 0..100 {
+            let mut rng = Rng::new(seed);
+            let mut pick = |parts: &[&'static str]| parts[rng.below(parts.len())];
+            let texts: Vec<_> = (0..50)
+                .map(|_| {
+                    [
+                        pick(&["", "-", "+"]),
+                        pick(&["0", "1", "900719925474099"]),
+                        pick(&["", "2", "3", ".0", ".5", "e-300"]),
+                    ]
+                    .concat()
+                })
+                .collect();
+            let mut sorted: Vec<_> = texts.iter().map(String::as_bytes).collect();
+            sorted.extend([b"inf".as_slice(), b"-inf"]);
+            sort_by_number(&mut fixture.dbs[0], &mut sorted, None).unwrap();
+            assert!(
+                sorted.is_sorted_by_key(|text| (number::parse_double(text), *text)),
+                "seed {seed}"
+            );
+        }
     }
 }

@@ -160,6 +160,8 @@ fn serve(
     (pid_file, daemon): (&Rc<PidFile>, Option<Daemon>),
 ) -> Result<ExitCode, String> {
     let (pid_writer, signal_node) = (pid_file.clone(), node.clone());
+    // The first call opens a file for good; do that before clients can use up the descriptors.
+    almandine_engine::stats::process::resident_memory();
     almandine_node::run(node, membership, move || {
         // Install the handlers first: a script may send SIGTERM as soon as it can read the PID.
         let handler = signals::install_handlers(log, signal_node);

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use almandine_protocol::number::Itoa;
+
 /// A sink for the fields of a section.
 pub trait Fields {
     /// Writes one field.
@@ -26,7 +28,7 @@ pub trait Fields {
     /// Writes a size in bytes, followed by its `_human` field.
     fn size(&mut self, name: &str, bytes: u64) {
         self.number(name, bytes);
-        self.text(&format!("{name}_human"), &human(bytes));
+        self.text(&[name, "_human"].concat(), &human(bytes));
     }
 }
 
@@ -68,9 +70,9 @@ impl fmt::Display for Value<'_> {
         match self {
             Value::Count(number) => write!(f, "{number}"),
             Value::Integer(number) => write!(f, "{number}"),
-            Value::Ratio(number) => write!(f, "{number:.2}"),
-            Value::Percentage(number) => write!(f, "{number:.2}%"),
-            Value::Seconds(number) => write!(f, "{number:.6}"),
+            Value::Ratio(number) => Fixed::<2>(*number).fmt(f),
+            Value::Percentage(number) => write!(f, "{}%", Fixed::<2>(*number)),
+            Value::Seconds(number) => Fixed::<6>(*number).fmt(f),
             Value::Status(is_ok) => f.write_str(if *is_ok { "ok" } else { "err" }),
             Value::Text(text) => f.write_str(text),
             Value::Formatted(text) => write!(f, "{text}"),
@@ -86,12 +88,46 @@ pub fn human(bytes: u64) -> String {
     }
     let unit = (bytes.ilog2() / 10) as usize;
     let value = bytes as f64 / (1u64 << (10 * unit)) as f64;
-    format!("{value:.2}{}", UNITS[unit - 1])
+    format!("{}{}", Fixed::<2>(value), UNITS[unit - 1])
+}
+
+/// Prints like `{:.DECIMALS}`, but with integer arithmetic where that rounds the same way.
+struct Fixed<const DECIMALS: usize>(f64);
+
+impl<const DECIMALS: usize> fmt::Display for Fixed<DECIMALS> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let scale = const { 10_u64.pow(DECIMALS as u32) };
+        let scaled = self.0 * scale as f64;
+        let rounded = (scaled + 0.5) as u64;
+        // Below 10^12 the product is off by less than 0.001, which matters only near a tie.
+        let is_exact =
+            scaled.is_sign_positive() && scaled < 1e12 && (scaled - rounded as f64).abs() < 0.499;
+        if !is_exact {
+            return write!(f, "{:.*}", DECIMALS, self.0);
+        }
+        let mut digits = Itoa::new();
+        f.write_str(digits.format(rounded / scale))?;
+        f.write_str(".")?;
+        // Adding `scale` pads the decimals with zeros.
+        f.write_str(&digits.format(scale + rounded % scale)[1..])
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::human;
+    use super::{Fixed, human};
+
+    #[test]
+    fn fixed_point_matches_standard_formatting() {
+        let mut rng = almandine_storage::Rng::new(1);
+        for _ in 0..5_000 {
+            let whole = (rng.bits() >> rng.below(64)) as f64;
+            for number in [whole / 1e3, whole / 1e7, whole / 1024.0, -whole, f64::NAN] {
+                assert_eq!(Fixed::<2>(number).to_string(), format!("{number:.2}"));
+                assert_eq!(Fixed::<6>(number).to_string(), format!("{number:.6}"));
+            }
+        }
+    }
 
     #[test]
     fn human_sizes_have_two_decimals() {

@@ -224,8 +224,8 @@ impl Memory {
     /// `mem_fragmentation_*`.
     fn ratio_fields(&self, out: &mut dyn Fields) {
         for name in ["allocator_frag", "allocator_rss", "rss_overhead"] {
-            out.field(&format!("{name}_ratio"), Value::Ratio(1.0));
-            out.number(&format!("{name}_bytes"), 0);
+            out.field(&[name, "_ratio"].concat(), Value::Ratio(1.0));
+            out.number(&[name, "_bytes"].concat(), 0);
         }
         out.field(
             "mem_fragmentation_ratio",

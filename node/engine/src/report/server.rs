@@ -1,6 +1,7 @@
 //! INFO server and INFO cpu.
 
 use std::path::PathBuf;
+use std::sync::LazyLock;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -17,6 +18,8 @@ const MULTIPLEXING_API: &str = if cfg!(target_os = "linux") {
 } else {
     "kqueue"
 };
+
+static EXECUTABLE: LazyLock<String> = LazyLock::new(|| path(std::env::current_exe().ok().as_ref()));
 
 /// INFO server.
 #[derive(Debug, Clone)]
@@ -84,7 +87,7 @@ impl Server {
         out.text("redis_git_sha1", "00000000");
         out.numbers(&[("redis_git_dirty", 0), ("redis_build_id", 0)]);
         out.text("redis_mode", self.mode);
-        out.text("os", &process::system_name());
+        out.text("os", process::system_name());
         out.number("arch_bits", usize::BITS.into());
         out.text("monotonic_clock", "POSIX clock_gettime");
         out.text("multiplexing_api", MULTIPLEXING_API);
@@ -109,7 +112,7 @@ impl Server {
             ("configured_hz", self.hz.into()),
         ]);
         out.field("lru_clock", Value::Integer(self.lru_clock));
-        out.text("executable", &path(std::env::current_exe().ok().as_ref()));
+        out.text("executable", &EXECUTABLE);
         out.text("config_file", &path(self.config_file.as_ref()));
         out.number("io_threads_active", u64::from(self.threads > 1));
         for (number, listener) in self.listeners.iter().enumerate() {
@@ -141,7 +144,7 @@ pub fn cpu_fields(process: CpuTime, thread: Option<CpuTime>, out: &mut dyn Field
     let mut times = |suffix: &str, time: CpuTime| {
         for (name, time) in [("sys", time.system), ("user", time.user)] {
             let seconds = Value::Seconds(time.as_secs_f64());
-            out.field(&format!("used_cpu_{name}{suffix}"), seconds);
+            out.field(&["used_cpu_", name, suffix].concat(), seconds);
         }
     };
     times("", process);

@@ -6,7 +6,9 @@
 
 use std::fs;
 use std::mem::MaybeUninit;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::{LazyLock, OnceLock};
 use std::time::Duration;
 
 /// CPU time consumed.
@@ -214,11 +216,23 @@ pub fn idle_time() -> Option<Duration> {
     None
 }
 
-/// Returns the resident set size in bytes, if available.
+/// Returns the resident set size in bytes, if available. Keeps a file of this process open, so it must not be called
+/// before a fork.
 pub fn resident_memory() -> Option<usize> {
-    let text = fs::read_to_string("/proc/self/statm").ok()?;
+    // Opening the file costs several times as much as reading it.
+    static STATM: OnceLock<fs::File> = OnceLock::new();
+    let file = cached(&STATM, || fs::File::open("/proc/self/statm").ok())?;
+    let mut buffer = [0; 64];
+    let len = file.read_at(&mut buffer, 0).ok()?;
+    let text = str::from_utf8(&buffer[..len]).ok()?;
     let pages: usize = text.split(' ').nth(1)?.parse().ok()?;
     Some(pages * page_size())
+}
+
+/// Caches the first success of `read`, which fails while the process is out of file descriptors.
+fn cached<T>(cell: &OnceLock<T>, read: impl FnOnce() -> Option<T>) -> Option<&T> {
+    cell.get()
+        .or_else(|| read().map(|value| cell.get_or_init(|| value)))
 }
 
 fn page_size() -> usize {
@@ -229,6 +243,11 @@ fn page_size() -> usize {
 
 /// Returns the host's physical memory in bytes, if available.
 pub fn total_memory() -> Option<u64> {
+    static TOTAL: OnceLock<u64> = OnceLock::new();
+    cached(&TOTAL, read_total_memory).copied()
+}
+
+fn read_total_memory() -> Option<u64> {
     let text = fs::read_to_string("/proc/meminfo").ok()?;
     let line = text
         .lines()
@@ -238,7 +257,12 @@ pub fn total_memory() -> Option<u64> {
 }
 
 /// Returns the OS name, release and architecture, such as `Linux 6.1.0 x86_64`.
-pub fn system_name() -> String {
+pub fn system_name() -> &'static str {
+    static NAME: LazyLock<String> = LazyLock::new(read_system_name);
+    &NAME
+}
+
+fn read_system_name() -> String {
     let mut names = MaybeUninit::<libc::utsname>::zeroed();
     // SAFETY: the call writes a `utsname` into memory of that size; all zeros are a valid one if it fails.
     let names = unsafe {

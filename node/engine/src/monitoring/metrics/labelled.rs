@@ -33,7 +33,7 @@ pub(super) fn write_node(node: &NodeReport, out: &mut Exposition) {
         ("redis_version", &server.redis_version),
         ("redis_build_id", "0"),
         ("redis_mode", server.mode),
-        ("os", &process::system_name()),
+        ("os", process::system_name()),
         ("maxmemory_policy", &String::from_utf8_lossy(&policy)),
         ("tcp_port", &port),
         ("run_id", &server.run_id),

@@ -6,11 +6,11 @@
 //!  control   NodeActor ─── ConfigActor, ListenerActor
 //!                │                          │ accepted sockets
 //!  worker 0  ShardActor, ConnectionActor ...
-//!  worker k              (ShardActor,) ConnectionActor ...   ── ExecuteBatches ──▶ ShardActor
+//!  worker k              ConnectionActor ...   ── ExecuteBatches ──▶ ShardActor
 //! ```
 //!
 //! Actors move messages and bytes. Commands are implemented in the engine, which the actors call on the command
-//! threads. `actors/node/effects.rs` routes the engine's effects (requests for I/O or background work) to the actors
+//! thread. `actors/node/effects.rs` routes the engine's effects (requests for I/O or background work) to the actors
 //! that carry them out.
 
 pub mod actors;

@@ -74,6 +74,12 @@ pub struct Batch {
 }
 
 impl Batch {
+    /// Returns the arguments of all requests.
+    #[inline]
+    pub fn spans(&self) -> &[Span] {
+        &self.spans
+    }
+
     /// Removes all requests and releases excess capacity.
     pub fn clear(&mut self) {
         self.spans.clear();

@@ -26,7 +26,7 @@ fn main() -> io::Result<()> {
     let mut out = io::stdout();
     let by_slot = Layout::BySlot(|key| Slot::of(key).into());
     let mut keyspaces = Vec::new();
-    for (name, layout) in [("one table", Layout::Single), ("by slot", by_slot)] {
+    for (name, layout) in [("one table", Layout::ByHash), ("by slot", by_slot)] {
         let mut dbs = Databases::new(1, layout, 1);
         dbs.set_now(1, Access::default());
         let start = Instant::now();

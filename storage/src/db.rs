@@ -12,17 +12,19 @@ mod export;
 mod field_expiry;
 mod hidden;
 mod iteration;
+mod loan;
 mod no_evict;
 mod prefetch;
 mod replacement;
 mod stored;
 mod strings;
-mod transfer;
+
 mod waiters;
 mod walk;
 
-use std::collections::HashMap;
 use std::mem;
+
+use foldhash::HashMap;
 
 use self::field_expiry::FieldExpiryIndex;
 use self::waiters::Waiters;
@@ -30,15 +32,16 @@ use self::walk::SnapshotWalk;
 use crate::access::Access;
 use crate::collection::with_collections;
 use crate::entry::Entry;
-use crate::tables::{Layout, Tables};
+use crate::tables::{KeyHasher, Layout, Tables};
 use crate::{Kind, Table, Value, ValueRef, WrongType, rdb};
 
 pub use databases::Databases;
 pub use export::{KeyUse, SlotExport};
 pub use field_expiry::ExpiredFields;
 pub use iteration::Candidate;
+pub use loan::Loan;
 pub use stored::StoredKey;
-pub use transfer::KeyTransfer;
+pub use waiters::AwaitedKeys;
 pub use walk::{EncodeCursor, KeyEncoder};
 
 /// How a write affects the key's TTL.
@@ -78,8 +81,7 @@ pub struct Db {
     created: Vec<Vec<u8>>,
     tracks_created: bool,
     field_expiry: FieldExpiryIndex,
-    /// Number of keys exempt from eviction. May be negative while the slots are split across command threads, because
-    /// the count is not split with them.
+    /// Number of keys exempt from eviction.
     no_evict_count: isize,
     /// Highest RDB version that any value has required since the database was last flushed, ignoring hash field TTLs.
     rdb_version: u32,
@@ -186,7 +188,7 @@ impl Db {
             no_evict_count: 0,
             rdb_version: rdb::VERSION,
             expired_fields: Vec::new(),
-            waiting: HashMap::new(),
+            waiting: HashMap::default(),
             ready: Vec::new(),
         }
     }
@@ -218,6 +220,10 @@ impl Db {
     /// Returns and resets the keyspace hit and miss counts.
     pub fn take_hits_and_misses(&mut self) -> (u64, u64) {
         (mem::take(&mut self.hits), mem::take(&mut self.misses))
+    }
+
+    pub fn hasher(&self) -> KeyHasher {
+        self.tables.hasher()
     }
 
     /// Extracts the cluster slot from a key's hash. Returns `None` without per-slot tables.

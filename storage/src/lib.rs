@@ -41,6 +41,7 @@ mod murmur;
 mod packed;
 pub mod pair;
 pub mod path_hash;
+pub mod prefetch;
 pub mod probabilistic;
 pub mod rdb;
 pub mod rng;
@@ -62,8 +63,8 @@ pub use access::{Access, Usage};
 pub use array::Array;
 pub use blob::Blob;
 pub use db::{
-    Candidate, Databases, Db, EncodeCursor, ExpiredFields, KeyDetails, KeyEncoder, KeyTransfer,
-    KeyUse, Removed, SlotExport, StoredKey, Ttl,
+    AwaitedKeys, Candidate, Databases, Db, EncodeCursor, ExpiredFields, KeyDetails, KeyEncoder,
+    KeyUse, Loan, Removed, SlotExport, StoredKey, Ttl,
 };
 pub use hash::Hash;
 pub use intset::Intset;
@@ -82,7 +83,7 @@ pub use stream::Stream;
 pub use string::{StrRef, StringEncoding};
 pub use table::{Record, Table};
 pub use table_stats::TableStats;
-pub use tables::{Layout, SLOTS, SlotOf};
+pub use tables::{GROUPS, KeyHasher, Layout, SLOTS, SlotOf};
 pub use thresholds::Thresholds;
 pub use value::{Kind, Value, ValueRef, WrongType};
 pub use vector::VectorSet;

@@ -37,6 +37,7 @@ use std::mem::size_of;
 use std::ptr::NonNull;
 
 use self::bucket::{Bucket, CELLS, CHAINED, Location, TAGS, matches, tag};
+pub(crate) use self::hashing::hash;
 pub use self::hashing::seed_hashing;
 pub use self::iter::Iter;
 use self::segments::{BLOCK_MAX, allocate, block_capacity, locate, release, size_of_segment};

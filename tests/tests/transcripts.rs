@@ -25,9 +25,8 @@ fn files() -> Vec<PathBuf> {
 }
 
 #[track_caller]
-fn run_all(server: Server, protocol: Protocol) {
-    let mut runner =
-        Runner::open(ServerBuilder::new(server)).unwrap_or_else(|error| panic!("{error}"));
+fn run_all(server: ServerBuilder, protocol: Protocol) {
+    let mut runner = Runner::open(server).unwrap_or_else(|error| panic!("{error}"));
     let mut report = Report::default();
     for file in files() {
         runner.run_file(&file, protocol, &mut report);
@@ -38,7 +37,7 @@ fn run_all(server: Server, protocol: Protocol) {
 }
 
 /// Runs the transcripts against Almandine, after rewriting them if `UPDATE_EXPECT` is set.
-fn run_on_almandine(protocol: Protocol) {
+fn run_on_almandine(protocol: Protocol, args: &[&str]) {
     static REWRITTEN: std::sync::Once = std::sync::Once::new();
     REWRITTEN.call_once(|| {
         if std::env::var_os("UPDATE_EXPECT").is_some() {
@@ -51,17 +50,22 @@ fn run_on_almandine(protocol: Protocol) {
             }
         }
     });
-    run_all(Server::Almandine, protocol);
+    run_all(ServerBuilder::new(Server::Almandine).args(args), protocol);
 }
 
 #[test]
 fn almandine_matches_in_resp2() {
-    run_on_almandine(Protocol::Resp2);
+    run_on_almandine(Protocol::Resp2, &[]);
 }
 
 #[test]
 fn almandine_matches_in_resp3() {
-    run_on_almandine(Protocol::Resp3);
+    run_on_almandine(Protocol::Resp3, &[]);
+}
+
+#[test]
+fn almandine_matches_on_several_threads() {
+    run_on_almandine(Protocol::Resp3, &["--shards", "3"]);
 }
 
 /// Validates the transcripts themselves against Redis.
@@ -71,7 +75,7 @@ fn redis_matches() {
         return;
     };
     for protocol in Protocol::BOTH {
-        run_all(redis.clone(), protocol);
+        run_all(ServerBuilder::new(redis.clone()), protocol);
     }
 }
 
@@ -80,7 +84,7 @@ fn redis_matches() {
 fn newer_peers_match() {
     for server in Server::newer_peers() {
         for protocol in Protocol::BOTH {
-            run_all(server.clone(), protocol);
+            run_all(ServerBuilder::new(server.clone()), protocol);
         }
     }
 }

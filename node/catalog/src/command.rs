@@ -51,16 +51,16 @@ pub struct Command<H: 'static> {
     pub run: Run<H>,
 }
 
-/// Where a command runs.
+/// What a command works on.
 #[derive(Debug, Clone, Copy)]
 pub enum Run<H: 'static> {
-    /// On the command thread that owns its keys.
+    /// Its declared keys.
     Keyspace(H),
-    /// With the connection's session; needs no key.
+    /// The connection's session; needs no key.
     Session(H),
-    /// With the node's shared state; needs no key.
+    /// The node's shared state; needs no key.
     Node(H),
-    /// On every command thread, with the replies merged. Equivalent to `Keyspace` if there is only one.
+    /// Any key.
     AllKeys(H),
     /// Dispatches to the subcommand named by the second argument.
     Container(&'static [Command<H>]),
@@ -218,9 +218,9 @@ bitflags::bitflags! {
     /// Internal command flags that COMMAND INFO does not report.
     #[derive(Debug, Clone, Copy, PartialEq, Eq)]
     pub struct Traits: u16 {
-        /// Accesses no keys and leaves no state that later commands must check.
-        const NO_KEYSPACE_ACCESS = 1 << 0;
-        /// Has keys, but also does work other than accessing them.
+        /// Replies with the string of each key, as MGET does, so different threads can read the keys.
+        const GETS_STRINGS = 1 << 0;
+        /// Has keys, but also needs the session or node-wide state, so it never runs in parallel with others.
         const HAS_NON_KEY_EFFECTS = 1 << 1;
         /// Runs immediately inside MULTI instead of being queued.
         const NEVER_QUEUED = 1 << 2;
@@ -247,6 +247,8 @@ bitflags::bitflags! {
         const ROUTED_BY_CURSOR = 1 << 12;
         /// Its reply depends on keys or functions, although Redis gives it neither the READONLY nor the WRITE flag.
         const INSPECTS_DATA = 1 << 13;
+        /// Extends a value up to an offset, so a short request can allocate a lot.
+        const PADS_VALUE = 1 << 14;
     }
 }
 

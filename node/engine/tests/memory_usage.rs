@@ -12,7 +12,7 @@ static ALLOCATOR: Counting<System> = Counting(System);
 /// Asserts that the size reported for the key `key` equals the bytes that `make` allocates.
 #[track_caller]
 fn check(label: &str, make: impl FnOnce(&mut Db)) {
-    let mut db = Db::new(Layout::Single, 1);
+    let mut db = Db::new(Layout::ByHash, 1);
     let (table, before) = (db.table_memory(), used());
     make(&mut db);
     let allocated = used() - before - (db.table_memory() - table);
@@ -77,7 +77,7 @@ fn main() {
 
 fn sampling_is_exact_for_uniform_fields() {
     let (thresholds, mut rng) = (Thresholds::default(), Rng::new(1));
-    let mut db = Db::new(Layout::Single, 1);
+    let mut db = Db::new(Layout::ByHash, 1);
     let hash = db.hash_or_create(b"key").expect("key is a hash");
     for n in 0..2000 {
         hash.set(

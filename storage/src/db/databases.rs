@@ -193,7 +193,7 @@ mod tests {
 
     #[test]
     fn tracks_borrowed_databases() {
-        let mut dbs = Databases::new(66, Layout::Single, 1);
+        let mut dbs = Databases::new(66, Layout::ByHash, 1);
         let borrowed = |dbs: &mut Databases| dbs.take_accessed().collect::<Vec<_>>();
         assert_eq!(borrowed(&mut dbs), []);
         for db in [7, 0, 62] {
@@ -208,7 +208,7 @@ mod tests {
         assert_eq!(borrowed(&mut dbs), [62, 63, 64, 65]);
         assert!(dbs.iter_mut().all(|db| db.len() <= 1));
         assert_eq!(borrowed(&mut dbs), (0..66).collect::<Vec<_>>());
-        let mut few = Databases::new(2, Layout::Single, 1);
+        let mut few = Databases::new(2, Layout::ByHash, 1);
         assert_eq!(few.iter_mut().count(), 2);
         assert_eq!(borrowed(&mut few), [0, 1]);
     }

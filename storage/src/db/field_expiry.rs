@@ -6,7 +6,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
-use std::ops::Range;
 
 use super::Db;
 use crate::entry::Entry;
@@ -23,12 +22,17 @@ type Record = (i64, u64);
 /// Keys with field TTLs, ordered by expiry.
 #[derive(Debug, Default)]
 pub(super) struct FieldExpiryIndex {
-    /// One tree per slot, so that moving a slot is cheap. Without per-slot tables, everything is in slot 0.
+    /// One tree per slot, so that removing a slot is cheap. Without per-slot tables, everything is in slot 0.
     slots: BTreeMap<u16, Tree<Record>>,
     /// The earliest expiry of each slot.
     order: BTreeSet<(i64, u16)>,
     len: usize,
+    /// Set while lent: the updates to apply to the real index. `order` and `len` are then only bounds.
+    deferred: Option<Vec<Update>>,
 }
+
+/// The arguments of [`FieldExpiryIndex::update`].
+type Update = (u16, u64, Option<i64>, Option<i64>);
 
 /// Hash fields or set members that were removed because they expired.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,6 +62,11 @@ impl FieldExpiryIndex {
 
     /// Moves a key from expiry `old` to `new`; `None` means not indexed.
     fn update(&mut self, slot: u16, hash: u64, old: Option<i64>, new: Option<i64>) {
+        if let Some(deferred) = &mut self.deferred {
+            self.len += 1;
+            self.order.extend(new.map(|time| (time, 0)));
+            return deferred.push((slot, hash, old, new));
+        }
         let hashes = self.slots.entry(slot).or_default();
         let (before, first) = (hashes.len(), earliest(hashes));
         if let Some(record) = old.map(|time| (time, hash)) {
@@ -86,23 +95,28 @@ impl FieldExpiryIndex {
         self.slots.get(slot)?.get(0)
     }
 
-    /// Removes and returns the records of `slots`.
-    pub(super) fn take(&mut self, slots: Range<u16>) -> Self {
-        let mut taken = FieldExpiryIndex::default();
-        let occupied: Vec<u16> = self.slots.range(slots).map(|(slot, _)| *slot).collect();
-        for slot in occupied {
-            let hashes = self.slots.remove(&slot).unwrap_or_default();
+    /// Removes the records of a slot.
+    pub(super) fn remove_slot(&mut self, slot: u16) {
+        if let Some(hashes) = self.slots.remove(&slot) {
             self.len -= hashes.len();
             self.remove_from_order(slot, earliest(&hashes));
-            taken.put(slot, hashes);
         }
-        taken
     }
 
-    /// Adds the records of `other`, whose slots must be empty here.
-    pub(super) fn merge(&mut self, other: Self) {
-        for (slot, hashes) in other.slots {
-            self.put(slot, hashes);
+    /// Returns the index for lent key groups, which only collects updates.
+    pub(super) fn lend(&self) -> Self {
+        FieldExpiryIndex {
+            slots: BTreeMap::new(),
+            order: self.order.first().copied().into_iter().collect(),
+            len: self.len,
+            deferred: Some(Vec::new()),
+        }
+    }
+
+    /// Applies the updates that `lent` has collected.
+    pub(super) fn take_back(&mut self, lent: Self) {
+        for (slot, hash, old, new) in lent.deferred.into_iter().flatten() {
+            self.update(slot, hash, old, new);
         }
     }
 
@@ -110,13 +124,6 @@ impl FieldExpiryIndex {
         if let Some(time) = time {
             self.order.remove(&(time, slot));
         }
-    }
-
-    fn put(&mut self, slot: u16, hashes: Tree<Record>) {
-        self.len += hashes.len();
-        self.order
-            .extend(earliest(&hashes).map(|time| (time, slot)));
-        self.slots.insert(slot, hashes);
     }
 }
 

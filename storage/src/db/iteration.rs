@@ -235,7 +235,7 @@ impl Db {
         match self.tables.take_slot(slot) {
             None => Removed::default(),
             Some(table) => {
-                drop(self.field_expiry.take(slot..slot + 1));
+                self.field_expiry.remove_slot(slot);
                 if self.no_evict_count != 0 {
                     let no_evict = table.iter().filter(|entry| entry.is_no_evict());
                     self.no_evict_count -= no_evict.count().cast_signed();

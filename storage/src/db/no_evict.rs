@@ -1,7 +1,4 @@
 //! Keys exempt from eviction (BLESS NO-EVICT). The flag is a bit in the entry and survives overwrites.
-//!
-//! Each database counts these keys. When slots move to another command thread, the entire count moves with them, to
-//! avoid a scan. One thread's count may then be wrong or negative, until the slots return and the counts are added.
 
 use super::Db;
 

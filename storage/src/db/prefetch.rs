@@ -58,25 +58,33 @@ impl Db {
     /// Stage 2: prefetches the bucket, about 100 ns before it is needed.
     #[inline]
     pub fn prefetch_bucket(&self, hash: u64) {
-        self.tables.prefetch_bucket(hash);
+        if let Some(table) = self.tables.table_for(hash) {
+            table.prefetch_bucket(hash);
+        }
     }
 
     /// Stage 3: prefetches the entry, about 100 ns before the lookup. Returns `true` if the entry may be in an overflow
     /// (chained) bucket; then call [`Db::prefetch_chained`] about 50 ns later.
     #[inline]
     pub fn prefetch_entry(&self, hash: u64) -> bool {
-        self.tables.prefetch_record(hash)
+        self.tables
+            .table_for(hash)
+            .is_some_and(|table| table.prefetch_record(hash))
     }
 
     /// Prefetches the entry from a chained bucket; see [`Db::prefetch_entry`].
     #[inline]
     pub fn prefetch_chained(&self, hash: u64) {
-        self.tables.prefetch_chained(hash);
+        if let Some(table) = self.tables.table_for(hash) {
+            table.prefetch_chained(hash);
+        }
     }
 
     /// Prefetches the rest of the entry after [`Db::prefetch_entry`]. Only worthwhile for large values.
     #[inline]
     pub fn prefetch_value(&self, hash: u64) {
-        self.tables.prefetch_rest(hash, Entry::size);
+        if let Some(table) = self.tables.table_for(hash) {
+            table.prefetch_rest(hash, Entry::size);
+        }
     }
 }

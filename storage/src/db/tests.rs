@@ -218,7 +218,7 @@ fn eviction_finds_every_key() {
 
 #[test]
 fn single_table_layout_has_empty_slots() {
-    let mut db = Db::new(Layout::Single, 1);
+    let mut db = Db::new(Layout::ByHash, 1);
     db.set_string(b"k", b"v", Ttl::Clear);
     let found = (0..crate::SLOTS as u16).find(|slot| db.count_in_slot(*slot) > 0);
     assert_eq!((found, db.keys_in_slot(0, 9).len()), (None, 0));

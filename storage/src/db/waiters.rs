@@ -2,6 +2,8 @@
 
 use std::mem;
 
+use foldhash::HashMap;
+
 use super::Db;
 
 /// Waiter counts for one key.
@@ -13,7 +15,22 @@ pub(super) struct Waiters {
     on_delete: usize,
 }
 
+/// The keys of a database that blocked clients wait for. Unlike the database, threads can share it.
+#[derive(Debug, Clone, Copy)]
+pub struct AwaitedKeys<'a>(&'a HashMap<Vec<u8>, Waiters>);
+
+impl AwaitedKeys<'_> {
+    #[inline]
+    pub fn contains(self, key: &[u8]) -> bool {
+        !self.0.is_empty() && self.0.contains_key(key)
+    }
+}
+
 impl Db {
+    pub fn awaited_keys(&self) -> AwaitedKeys<'_> {
+        AwaitedKeys(&self.waiting)
+    }
+
     /// Registers a waiter for `key`. Pair each call with [`Db::remove_waiter`].
     pub fn add_waiter(&mut self, key: &[u8]) {
         self.waiting.entry(key.to_vec()).or_default().count += 1;
@@ -109,7 +126,7 @@ mod tests {
 
     #[test]
     fn deletion_signals_only_delete_waiters() {
-        let mut dbs = Databases::new(1, Layout::Single, 1);
+        let mut dbs = Databases::new(1, Layout::ByHash, 1);
         dbs.set_now(5, Access::default());
         let db = &mut dbs[0];
         let delete: [fn(&mut crate::Db); 5] = [

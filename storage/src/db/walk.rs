@@ -381,10 +381,9 @@ fn find_entry<'a>(
     detached: &'a mut Option<Tables<Entry>>,
     key: &[u8],
 ) -> Option<&'a mut Entry> {
-    let hash = tables.hash(key);
     match detached {
-        Some(detached) if detached.has_table_for(hash) => detached.get_mut_hashed(hash, key),
-        _ => tables.get_mut_hashed(hash, key),
+        Some(detached) if detached.table_for(detached.hash(key)).is_some() => detached.get_mut(key),
+        _ => tables.get_mut(key),
     }
 }
 

@@ -129,7 +129,7 @@ fn collections(kind: usize, count: usize, rng: &mut Rng) -> Vec<Value> {
 
 /// Builds databases with values of many sizes and encodings.
 fn database() -> Databases {
-    let mut dbs = Databases::new(3, Layout::Single, 9);
+    let mut dbs = Databases::new(3, Layout::ByHash, 9);
     dbs.set_now(
         1_700_000_000_000,
         Access::Lru {
@@ -210,7 +210,7 @@ fn file(dbs: &Databases, compression: Compression, checksum_mode: ChecksumMode) 
 /// Loads a file. Returns the databases and the non-key items.
 fn load(source: impl Read, verify: Verify) -> Result<(Databases, Vec<String>), Error> {
     let (limits, mut rng) = (Thresholds::default(), Rng::new(2));
-    let mut dbs = Databases::new(16, Layout::Single, 3);
+    let mut dbs = Databases::new(16, Layout::ByHash, 3);
     dbs.set_now(
         1_700_000_000_000,
         Access::Lru {
@@ -380,7 +380,7 @@ fn huge_counts_do_not_preallocate() {
 
 #[test]
 fn corrupt_files_never_panic() {
-    let mut dbs = Databases::new(3, Layout::Single, 9);
+    let mut dbs = Databases::new(3, Layout::ByHash, 9);
     let mut rng = Rng::new(12);
     for kind in 0..5 {
         for (n, value) in collections(kind, 7, &mut rng).into_iter().enumerate() {

@@ -10,13 +10,15 @@ use super::bucket::Bucket;
 /// Buckets in a full-size block and in a small segment: 64 KiB.
 pub(super) const BLOCK_MAX: usize = 1 << BLOCK_SHIFT;
 const BLOCK_SHIFT: u32 = 10;
-/// Buckets in a large segment: 2 MiB. Also the index of the first bucket that is stored in one. There are no larger
-/// segments, because allocators keep a separate memory area for each large size, and because zeroing many megabytes at
-/// once stalls the caller.
+/// Buckets in a large segment: 2 MiB. There are no larger segments, because allocators keep a separate memory area for
+/// each large size, and because zeroing many megabytes at once stalls the caller.
 pub(super) const LARGE: usize = 1 << LARGE_SHIFT;
 const LARGE_SHIFT: u32 = 15;
+/// The first bucket that is stored in a large segment. All tables of a database grow at about the same time, so a new
+/// segment must be small compared with its table.
+pub(super) const LARGE_FROM: usize = 4 * LARGE;
 /// Number of small segments.
-pub(super) const SMALL_SEGMENTS: usize = LARGE / BLOCK_MAX - 1;
+pub(super) const SMALL_SEGMENTS: usize = LARGE_FROM / BLOCK_MAX - 1;
 /// Large segments are page-aligned.
 const PAGE: usize = 4096;
 
@@ -29,10 +31,10 @@ pub(super) fn block_capacity(buckets: usize) -> usize {
 /// Returns the segment and offset of bucket `index`, which must lie beyond the block.
 #[inline]
 pub(super) fn locate(index: usize) -> (usize, usize) {
-    if index < LARGE {
+    if index < LARGE_FROM {
         return ((index >> BLOCK_SHIFT) - 1, index & (BLOCK_MAX - 1));
     }
-    let segment = SMALL_SEGMENTS + (index >> LARGE_SHIFT) - 1;
+    let segment = SMALL_SEGMENTS + ((index - LARGE_FROM) >> LARGE_SHIFT);
     (segment, index & (LARGE - 1))
 }
 

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::segments::{LARGE, SMALL_SEGMENTS};
+use super::segments::{LARGE_FROM, SMALL_SEGMENTS};
 use super::*;
 use crate::Rng;
 use crate::pair::Pair;
@@ -24,7 +24,7 @@ fn segments_are_contiguous() {
             expected = (expected.0 + 1, 0);
         }
     }
-    assert_eq!(locate(LARGE), (SMALL_SEGMENTS, 0));
+    assert_eq!(locate(LARGE_FROM), (SMALL_SEGMENTS, 0));
 }
 
 #[test]

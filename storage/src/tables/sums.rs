@@ -1,17 +1,16 @@
 //! Prefix sums of per-slot record counts, for finding the slot of the n-th record quickly.
 //!
 //! This is a binary indexed tree (Fenwick 1994): node `i`, counted from 1, holds the sum of the `i & -i` slots ending
-//! at slot `i - 1`. Updates and searches touch 14 nodes each.
+//! at slot `i - 1`. Updates and searches touch 8 nodes each.
 
-use super::SLOTS;
+use super::layout::SLOTS_PER_GROUP as SLOTS;
 
-/// A Fenwick tree with one count per slot.
-pub(super) struct PrefixSums(Box<[u64]>);
+/// A Fenwick tree with one count for each slot of a key group.
+#[derive(Debug)]
+pub(super) struct PrefixSums([u64; SLOTS + 1]);
 
 impl PrefixSums {
-    pub(super) fn new() -> Self {
-        PrefixSums(vec![0; SLOTS + 1].into_boxed_slice())
-    }
+    pub(super) const ZERO: Self = PrefixSums([0; SLOTS + 1]);
 
     #[inline]
     pub(super) fn total(&self) -> usize {
@@ -25,19 +24,6 @@ impl PrefixSums {
         while node <= SLOTS {
             self.0[node] = self.0[node].wrapping_add_signed(delta as i64);
             node += node & node.wrapping_neg();
-        }
-    }
-
-    /// Rebuilds the tree from `count`, which is cheaper than many single updates.
-    pub(super) fn recount(&mut self, count: impl Fn(usize) -> usize) {
-        self.0.fill(0);
-        for slot in 0..SLOTS {
-            let node = slot + 1;
-            self.0[node] += count(slot) as u64;
-            let parent = node + (node & node.wrapping_neg());
-            if parent <= SLOTS {
-                self.0[parent] += self.0[node];
-            }
         }
     }
 
@@ -71,27 +57,6 @@ impl PrefixSums {
         }
         sum as usize
     }
-
-    /// Splits the slots into `count` ranges with similar record counts. Returns the start of every range but the first,
-    /// or `None` if one would be empty.
-    pub(super) fn split_points(&self, count: usize) -> Option<Vec<usize>> {
-        let mut last = self.next(0)?;
-        let mut starts = Vec::with_capacity(count);
-        for range in 1..count {
-            let start = self.slot_of(self.total() * range / count);
-            if start <= last {
-                return None;
-            }
-            starts.push(start);
-            last = start;
-        }
-        Some(starts)
-    }
-
-    /// Returns heap usage in bytes.
-    pub(super) fn memory(&self) -> usize {
-        size_of_val(&*self.0)
-    }
 }
 
 #[cfg(test)]
@@ -103,7 +68,7 @@ mod tests {
 
     #[test]
     fn matches_linear_scan() {
-        let (mut rng, mut sums) = (Rng::new(1), PrefixSums::new());
+        let (mut rng, mut sums) = (Rng::new(1), PrefixSums::ZERO);
         let mut model = BTreeMap::<usize, usize>::new();
         for step in 0..3_000 {
             let slot = match rng.below(4) {
@@ -119,9 +84,6 @@ mod tests {
             let from = rng.below(SLOTS + 1);
             let next = model.range(from..).next().map(|(slot, _)| *slot);
             assert_eq!(sums.next(from), next, "step {step}");
-            let mut counted = PrefixSums::new();
-            counted.recount(|slot| model.get(&slot).copied().unwrap_or_default());
-            assert_eq!(counted.0, sums.0, "step {step}");
             if sums.total() > 0 {
                 let n = rng.below(sums.total());
                 let mut before = 0;
@@ -137,36 +99,5 @@ mod tests {
             sums.add(slot, -(count as isize));
         }
         assert_eq!((sums.total(), sums.next(0)), (0, None));
-    }
-
-    #[test]
-    fn splits_slots_evenly() {
-        let with = |records: &[(usize, isize)]| {
-            let mut sums = PrefixSums::new();
-            records
-                .iter()
-                .for_each(|(slot, delta)| sums.add(*slot, *delta));
-            sums
-        };
-        assert_eq!(with(&[]).split_points(2), None);
-        assert_eq!(
-            with(&[(7, 100)]).split_points(2),
-            None,
-            "all are in one slot"
-        );
-        assert_eq!(with(&[(7, 100)]).split_points(1), Some(vec![]));
-        let even = with(&[(0, 10), (5, 10), (9, 10), (SLOTS - 1, 10)]);
-        assert_eq!(even.split_points(2), Some(vec![9]));
-        assert_eq!(even.split_points(4), Some(vec![5, 9, SLOTS - 1]));
-        assert_eq!(even.split_points(5), None);
-        assert_eq!(
-            with(&[(3, 1), (4, 90), (8, 9)]).split_points(2),
-            Some(vec![4])
-        );
-        assert_eq!(
-            with(&[(3, 90), (8, 10)]).split_points(2),
-            None,
-            "the first range would be empty"
-        );
     }
 }

@@ -1,4 +1,4 @@
-//! Tests the single-table and per-slot layouts. A mark is one bit per record that the table's owner sets; it flags keys
+//! Tests the layouts with and without slots. A mark is one bit per record that the table's owner sets; it flags keys
 //! or hash fields that have a TTL.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::*;
 use crate::pair::Pair;
 
-/// The layouts to test: a single table, a few dense slots, and many sparse slots.
+/// The layouts to test: no slots, a few dense slots, and many sparse slots.
 pub(crate) const LAYOUTS: [Layout; 3] = [
-    Layout::Single,
+    Layout::ByHash,
     Layout::BySlot(few_slots),
     Layout::BySlot(any_slot),
 ];
@@ -26,10 +26,10 @@ fn any_slot(key: &[u8]) -> u16 {
 }
 
 impl Layout {
-    /// Returns a key's slot, or `None` for the single-table layout.
+    /// Returns a key's slot, or `None` without slots.
     pub(crate) fn slot_of(self, key: &[u8]) -> Option<u16> {
         match self {
-            Layout::Single => None,
+            Layout::ByHash => None,
             Layout::BySlot(slot_of) => Some(slot_of(key)),
         }
     }
@@ -49,11 +49,6 @@ fn insert(tables: &mut Tables<Pair>, key: &[u8]) {
 
 fn remove(tables: &mut Tables<Pair>, key: &[u8]) -> bool {
     tables.remove_hashed(tables.hash(key), key).is_some()
-}
-
-#[test]
-fn enum_adds_no_size() {
-    assert_eq!(size_of::<Tables<Pair>>(), size_of::<Table<Pair>>());
 }
 
 #[test]

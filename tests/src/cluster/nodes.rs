@@ -18,8 +18,6 @@ use crate::sys;
 
 /// Environment variable that selects another server binary, to validate a test against `redis-server`.
 const SERVER_VARIABLE: &str = "CLUSTER_SERVER";
-/// Environment variable with the default number of command threads (`--shards`) of each node.
-const COMMAND_THREADS_VARIABLE: &str = "CLUSTER_SHARDS";
 /// Another process may take a free port before the node does.
 const START_ATTEMPTS: u32 = 5;
 /// Warnings that are normal when peers stop or restart, or when tests share a slow disk. A former primary "quarantines"
@@ -70,15 +68,10 @@ pub struct Plan {
 impl Default for Plan {
     fn default() -> Self {
         let server = std::env::var_os(SERVER_VARIABLE);
-        let shards = std::env::var(COMMAND_THREADS_VARIABLE).ok();
-        let shard_args = |shards: String| {
-            let args = ["--shards", shards.as_str(), "--threads", shards.as_str()];
-            args.map(str::to_owned).to_vec()
-        };
         Plan {
             mode: ClusterMode::default(),
             server: server.map_or(Server::Almandine, Server::at),
-            args: shards.map(shard_args).unwrap_or_default(),
+            args: Vec::new(),
             has_proxies: false,
             has_file_limits: false,
             has_tls_ports: false,

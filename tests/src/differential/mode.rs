@@ -16,7 +16,8 @@ const NODES: usize = 3;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
     Standalone,
-    /// The primary of a replication group, which replies once both replicas have each write.
+    /// The primary of a replication group, which replies once both replicas have each write. It executes
+    /// commands on several threads.
     Group,
 }
 
@@ -80,7 +81,9 @@ impl Deployment {
     /// On timeout.
     fn group() -> Deployment {
         let plan = Plan::new().mode(ClusterMode::Group);
-        let nodes = plan.args(&["--ack-mode", "durable"]).start(NODES);
+        let nodes = plan
+            .args(&["--ack-mode", "durable", "--shards", "3"])
+            .start(NODES);
         for number in 1..NODES {
             nodes.meet(number, 0);
         }

@@ -24,8 +24,8 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 /// Another process may take the free port that we found before the server binds it.
 const START_ATTEMPTS: u32 = 5;
 
-/// Environment variable (`yes` or `no`) that selects io_uring for every node that tests start.
-const TRANSPORT_VARIABLE: &str = "ALMANDINE_IO_URING";
+/// Environment variables that apply to every node that tests start.
+const INHERITED_VARIABLES: [&str; 2] = ["ALMANDINE_IO_URING", "ALMANDINE_SHARDS"];
 /// Set to 0 to distribute connections evenly over all threads.
 const PLACEMENT_VARIABLE: &str = "ALMANDINE_THREAD_BUSY_LIMIT";
 
@@ -223,7 +223,7 @@ impl ServerBuilder {
         // may be selected this way.
         for (name, _) in std::env::vars_os() {
             let name_text = name.to_string_lossy();
-            if name_text.starts_with("ALMANDINE_") && name_text != TRANSPORT_VARIABLE {
+            if name_text.starts_with("ALMANDINE_") && !INHERITED_VARIABLES.contains(&&*name_text) {
                 command.env_remove(name);
             }
         }

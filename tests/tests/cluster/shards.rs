@@ -1,8 +1,7 @@
-//! A node with several command threads (`--shards`), each owning some of its slots, behaves like a node with one.
+//! A node that executes commands on several threads (`--shards`) behaves like a node with one.
 
 use std::collections::BTreeSet;
 use std::thread;
-use std::time::{Duration, Instant};
 
 use almandine_tests::cluster::{Cluster, Plan};
 use almandine_tests::process::wait_until;
@@ -11,9 +10,6 @@ use almandine_tests::resp::{Client, Value, info_field};
 use crate::fixture::{TIMEOUT, error};
 
 const THREE_COMMAND_THREADS: [&str; 4] = ["--shards", "3", "--threads", "3"];
-/// How long to send reads between INFO checks. INFO itself moves all slots back to the first command thread for a
-/// while.
-const READ_TIME: Duration = Duration::from_millis(250);
 const KEYS: usize = 600;
 
 /// One node with all slots, and keys in many of them.
@@ -36,32 +32,17 @@ pub(crate) fn info_number(cluster: &Cluster, node: usize, name: &str) -> u64 {
         .unwrap_or(0)
 }
 
-/// Waits until command threads other than the first have executed requests, which shows that slots are distributed.
-/// `shards_batches_of_others` counts their batches of requests.
+/// Waits until the node executes reads on several threads.
 #[track_caller]
-pub(crate) fn wait_until_distributed(cluster: &Cluster, node: usize) {
+pub(crate) fn wait_for_rounds(cluster: &Cluster, node: usize) {
     let mut client = cluster.client(node);
-    let is_distributed = wait_until(TIMEOUT, || {
-        let before = info_number(cluster, node, "shards_batches_of_others");
-        read_for_a_while(&mut client);
-        info_number(cluster, node, "shards_batches_of_others") > before
+    let reads: Vec<String> = (0..20).map(|n| format!("GET key:{n}")).collect();
+    let before = info_number(cluster, node, "shards_parallel_commands");
+    let has_run = wait_until(TIMEOUT, || {
+        reads.iter().for_each(|read| drop(call(&mut client, read)));
+        info_number(cluster, node, "shards_parallel_commands") > before
     });
-    assert!(
-        is_distributed,
-        "slots were never distributed\n{}",
-        cluster.logs()
-    );
-    // The last INFO moved the slots back to the first command thread.
-    read_for_a_while(&mut client);
-}
-
-/// Reads keys in many slots, using only commands that let the slots stay distributed.
-fn read_for_a_while(client: &mut Client) {
-    let requests: Vec<Vec<String>> = (0..KEYS).map(|n| words(&format!("GET key:{n}"))).collect();
-    let started = Instant::now();
-    while started.elapsed() < READ_TIME {
-        client.pipeline(&requests).expect("replies");
-    }
+    assert!(has_run, "no round has run\n{}", cluster.logs());
 }
 
 fn words(line: &str) -> Vec<String> {
@@ -83,7 +64,7 @@ fn key_names() -> BTreeSet<String> {
     (0..KEYS).map(|n| format!("key:{n}")).collect()
 }
 
-/// Returns all keys found by SCAN, letting the slots be redistributed between calls.
+/// Returns all keys found by SCAN, with rounds between calls.
 fn scan_all(cluster: &Cluster, client: &mut Client) -> BTreeSet<String> {
     let (mut cursor, mut found, mut calls) = ("0".to_owned(), BTreeSet::new(), 0);
     loop {
@@ -97,7 +78,7 @@ fn scan_all(cluster: &Cluster, client: &mut Client) -> BTreeSet<String> {
         }
         calls += 1;
         if calls % 4 == 1 {
-            wait_until_distributed(cluster, 0);
+            wait_for_rounds(cluster, 0);
         }
     }
 }
@@ -107,20 +88,20 @@ fn keyspace_commands_cover_all_threads() {
     let cluster = node_with_keys(&[]);
     let mut client = cluster.client(0);
     let all = Value::Integer(KEYS as i64);
-    wait_until_distributed(&cluster, 0);
+    wait_for_rounds(&cluster, 0);
     assert_eq!(call(&mut client, "DBSIZE"), all);
-    wait_until_distributed(&cluster, 0);
+    wait_for_rounds(&cluster, 0);
     let keys = call(&mut client, "KEYS *").elements().expect("an array");
     let keys: BTreeSet<String> = keys.into_iter().filter_map(|key| key.text()).collect();
     assert_eq!(keys, key_names());
     assert_eq!(scan_all(&cluster, &mut client), key_names());
-    wait_until_distributed(&cluster, 0);
+    wait_for_rounds(&cluster, 0);
     let mut seen = BTreeSet::new();
     for _ in 0..100 {
         seen.extend(call(&mut client, "RANDOMKEY").text());
     }
     assert!(seen.len() > 50 && seen.is_subset(&key_names()), "{seen:?}");
-    wait_until_distributed(&cluster, 0);
+    wait_for_rounds(&cluster, 0);
     for n in 0..20 {
         let slot = call(&mut client, &format!("CLUSTER KEYSLOT key:{n}"));
         let slot = slot.integer().expect("a slot");
@@ -130,7 +111,7 @@ fn keyspace_commands_cover_all_threads() {
         assert_eq!(count, Value::Integer(keys.len() as i64));
         assert!(keys.contains(&Value::bulk(format!("key:{n}"))));
     }
-    wait_until_distributed(&cluster, 0);
+    wait_for_rounds(&cluster, 0);
     let cross_slot = error("CROSSSLOT Keys in request don't hash to the same slot");
     assert_eq!(call(&mut client, "MGET key:1 key:2"), cross_slot);
     assert_eq!(call(&mut client, "FLUSHALL SYNC"), Value::ok());
@@ -141,7 +122,7 @@ fn keyspace_commands_cover_all_threads() {
 #[test]
 fn every_call_is_counted_once() {
     let cluster = node_with_keys(&[]);
-    wait_until_distributed(&cluster, 0);
+    wait_for_rounds(&cluster, 0);
     let mut client = cluster.client(0);
     let lines: Vec<String> = (0..KEYS).map(|n| format!("APPEND key:{n} x")).collect();
     pipeline(&mut client, &lines);
@@ -160,7 +141,6 @@ fn every_call_is_counted_once() {
     assert!(info_number(&cluster, 0, "rdb_changes_since_last_save") >= 2 * KEYS as u64);
 }
 
-/// A node that sampled only its first command thread would report a third of the hot keys.
 #[test]
 fn hot_keys_of_all_threads_are_found() {
     const HOT: usize = 30;
@@ -168,7 +148,7 @@ fn hot_keys_of_all_threads_are_found() {
     let mut client = cluster.client(0);
     let start = "HOTKEYS START METRICS 1 NET COUNT 64";
     assert_eq!(call(&mut client, start), Value::ok());
-    wait_until_distributed(&cluster, 0);
+    wait_for_rounds(&cluster, 0);
     let lines: Vec<String> = (0..HOT).map(|n| format!("GET key:{n}")).collect();
     for _ in 0..1_000 {
         pipeline(&mut client, &lines);
@@ -193,7 +173,7 @@ fn hot_keys_of_all_threads_are_found() {
 #[test]
 fn replies_stay_ordered_across_threads() {
     let cluster = node_with_keys(&["--appendonly", "yes"]);
-    wait_until_distributed(&cluster, 0);
+    wait_for_rounds(&cluster, 0);
     thread::scope(|scope| {
         for number in 0..4 {
             let client = cluster.client(0);
@@ -245,7 +225,7 @@ fn watched_keys_of_any_thread_abort_a_transaction() {
     let cluster = node_with_keys(&[]);
     let [mut watcher, mut other] = [cluster.client(0), cluster.client(0)];
     for n in 0..8 {
-        wait_until_distributed(&cluster, 0);
+        wait_for_rounds(&cluster, 0);
         let key = format!("key:{n}");
         assert_eq!(call(&mut watcher, &format!("WATCH {key}")), Value::ok());
         assert_eq!(
@@ -269,13 +249,13 @@ fn blocked_clients_are_served_on_any_thread() {
     let cluster = node_with_keys(&[]);
     let [mut waiter, mut other] = [cluster.client(0), cluster.client(0)];
     for n in 0..6 {
-        wait_until_distributed(&cluster, 0);
+        wait_for_rounds(&cluster, 0);
         waiter
             .send(&words(&format!("BLPOP list:{n} 0")))
             .expect("the request is sent");
         let is_blocked = wait_until(TIMEOUT, || info_number(&cluster, 0, "blocked_clients") == 1);
         assert!(is_blocked);
-        read_for_a_while(&mut other);
+        wait_for_rounds(&cluster, 0);
         assert_eq!(
             call(&mut other, &format!("RPUSH list:{n} a b")),
             Value::Integer(2)
@@ -301,9 +281,8 @@ fn notifications_and_monitor_cover_all_threads() {
     let cluster = node_with_keys(&[]);
     let [mut subscriber, mut client] = [cluster.client(0), cluster.client(0)];
     call(&mut subscriber, "SUBSCRIBE __keyevent@0__:set");
-    wait_until_distributed(&cluster, 0);
+    wait_for_rounds(&cluster, 0);
     call(&mut client, "CONFIG SET notify-keyspace-events KEA");
-    read_for_a_while(&mut client);
     let lines: Vec<String> = (0..KEYS).map(|n| format!("SET key:{n} x")).collect();
     pipeline(&mut client, &lines);
     for n in 0..KEYS {
@@ -314,9 +293,8 @@ fn notifications_and_monitor_cover_all_threads() {
     let nothing = ["CONFIG", "SET", "notify-keyspace-events", ""];
     assert_eq!(client.call(&nothing).expect("a reply"), Value::ok());
     let mut monitor = cluster.client(0);
-    wait_until_distributed(&cluster, 0);
+    wait_for_rounds(&cluster, 0);
     call(&mut monitor, "MONITOR");
-    read_for_a_while(&mut client);
     pipeline(&mut client, &lines[..50]);
     let mut shown = 0;
     while shown < 50 {
@@ -332,7 +310,7 @@ fn notifications_and_monitor_cover_all_threads() {
 #[test]
 fn keys_of_all_threads_expire() {
     let cluster = node_with_keys(&["--appendonly", "yes"]);
-    wait_until_distributed(&cluster, 0);
+    wait_for_rounds(&cluster, 0);
     let mut client = cluster.client(0);
     let lines: Vec<String> = (0..KEYS).map(|n| format!("PEXPIRE key:{n} 400")).collect();
     pipeline(&mut client, &lines);
@@ -348,7 +326,7 @@ fn keys_of_all_threads_expire() {
 #[test]
 fn memory_is_limited_for_all_threads_together() {
     let cluster = node_with_keys(&[]);
-    wait_until_distributed(&cluster, 0);
+    wait_for_rounds(&cluster, 0);
     let used = info_number(&cluster, 0, "used_memory");
     let limit = format!("CONFIG SET maxmemory {}", used + (4 << 20));
     cluster.call_ok(0, &limit);
@@ -363,4 +341,35 @@ fn memory_is_limited_for_all_threads_together() {
         assert!(replies.iter().all(|reply| *reply == Value::ok()));
     }
     assert!(info_number(&cluster, 0, "evicted_keys") > 1000);
+}
+
+#[test]
+fn rounds_evict_and_the_aof_records_it() {
+    let mut cluster = node_with_keys(&[
+        "--appendonly",
+        "yes",
+        "--maxmemory-policy",
+        "allkeys-lru",
+        "--repl-backlog-size",
+        "64kb",
+    ]);
+    let limit = info_number(&cluster, 0, "used_memory") + (4 << 20);
+    cluster.call_ok(0, &format!("CONFIG SET maxmemory {limit}"));
+    let (mut client, value) = (cluster.client(0), "x".repeat(500));
+    let mut write = |parts: std::ops::Range<usize>| {
+        for part in parts {
+            let lines: Vec<String> = (0..8).map(|n| format!("SET {part}:{n} {value}")).collect();
+            assert_eq!(pipeline(&mut client, &lines), vec![Value::ok(); 8]);
+        }
+    };
+    write(0..1200);
+    cluster.call_ok(0, "CONFIG RESETSTAT");
+    write(1200..1700);
+    assert!(info_number(&cluster, 0, "evicted_keys") > 2000);
+    assert!(info_number(&cluster, 0, "shards_parallel_commands") > 2000);
+    cluster.call_ok(0, "CONFIG SET maxmemory 0");
+    let digest = cluster.call_ok(0, "DEBUG DIGEST");
+    cluster.restart(0).expect("the server starts");
+    cluster.wait_until_ok();
+    assert_eq!(cluster.call_ok(0, "DEBUG DIGEST"), digest);
 }

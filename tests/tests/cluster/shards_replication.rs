@@ -1,5 +1,4 @@
-//! Replication, persistence and slot migration on nodes with several command threads (`--shards`), across which a node
-//! distributes its slots.
+//! Replication, persistence and slot migration on nodes that execute commands on several threads (`--shards`).
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,7 +9,7 @@ use almandine_tests::process::wait_until;
 use almandine_tests::resp::{Client, Value};
 
 use crate::fixture::{TIMEOUT, wait_for_links};
-use crate::shards::{info_number, wait_until_distributed};
+use crate::shards::{info_number, wait_for_rounds};
 
 const KEYS: usize = 600;
 const WRITERS: usize = 3;
@@ -92,7 +91,7 @@ fn recovers_from_kill_with_different_thread_count() {
     let mut all = Counts::new();
     for shards in ["2", "1", "3"] {
         if info_number(&cluster, 0, "shards") > 1 {
-            wait_until_distributed(&cluster, 0);
+            wait_for_rounds(&cluster, 0);
         }
         let counts = under_load(&mut cluster, |cluster| {
             let mut client = cluster.client(0);
@@ -126,17 +125,17 @@ fn a_snapshot_holds_the_keys_of_all_threads() {
     cluster.call_ok(0, "CLUSTER ADDSLOTSRANGE 0 16383");
     cluster.wait_until_ok();
     cluster.fill("key", 0..KEYS);
-    wait_until_distributed(&cluster, 0);
+    wait_for_rounds(&cluster, 0);
     cluster.call_ok(0, "SAVE");
     cluster.restart(0).expect("the server starts");
     cluster.wait_until_ok();
     cluster.assert_filled("key", 0..KEYS);
-    wait_until_distributed(&cluster, 0);
+    wait_for_rounds(&cluster, 0);
     assert_eq!(cluster.call_ok(0, "DEBUG RELOAD"), Value::ok());
     cluster.assert_filled("key", 0..KEYS);
 }
 
-/// Covers a full resync under load with distributed slots, then streaming, then a switchover.
+/// Covers a full resync under load, then streaming, then a switchover.
 #[test]
 fn replica_with_different_thread_count_syncs_and_takes_over() {
     let mut cluster = node("2");
@@ -144,12 +143,12 @@ fn replica_with_different_thread_count_syncs_and_takes_over() {
     let primary = cluster.id(0);
     cluster.meet(0, replica);
     cluster.wait_for_topology("two nodes", |topology| topology.nodes.len() == 2);
-    wait_until_distributed(&cluster, 0);
+    wait_for_rounds(&cluster, 0);
     let counts = under_load(&mut cluster, |cluster| {
         cluster.call_ok(replica, &format!("CLUSTER REPLICATE {primary}"));
         wait_for_links(cluster, &[replica]);
         // Exercise a replication stream written by concurrent command threads.
-        wait_until_distributed(cluster, 0);
+        wait_for_rounds(cluster, 0);
     });
     let mut digests = [Value::Null, Value::Null];
     let are_same = wait_until(TIMEOUT, || {
@@ -164,7 +163,7 @@ fn replica_with_different_thread_count_syncs_and_takes_over() {
     });
     cluster.wait_until_ok();
     cluster.assert_filled("key", 0..KEYS);
-    wait_until_distributed(&cluster, replica);
+    wait_for_rounds(&cluster, replica);
     cluster.fill("later", 0..KEYS);
     cluster.assert_filled("later", 0..KEYS);
     wait_for_links(&cluster, &[0]);
@@ -175,7 +174,6 @@ fn replica_with_different_thread_count_syncs_and_takes_over() {
     assert!(are_same, "{digests:?}\n{}", cluster.logs());
 }
 
-/// Migrates slots between nodes while both distribute them across command threads.
 #[test]
 fn slots_move_between_nodes_with_several_command_threads() {
     let cluster = Plan::new().args(&command_thread_args("3")).start(2);
@@ -188,7 +186,7 @@ fn slots_move_between_nodes_with_several_command_threads() {
     let [a, b] = [0, 1].map(|number| cluster.id(number));
     for slot in 8192..8392 {
         if slot % 50 == 0 {
-            wait_until_distributed(&cluster, 0);
+            wait_for_rounds(&cluster, 0);
         }
         cluster.call_ok(0, &format!("CLUSTER SETSLOT {slot} IMPORTING {b}"));
         cluster.call_ok(1, &format!("CLUSTER SETSLOT {slot} MIGRATING {a}"));
@@ -204,5 +202,5 @@ fn slots_move_between_nodes_with_several_command_threads() {
         }
     }
     cluster.assert_filled("key", 0..KEYS);
-    wait_until_distributed(&cluster, 1);
+    wait_for_rounds(&cluster, 1);
 }

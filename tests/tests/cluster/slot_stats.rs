@@ -3,9 +3,9 @@
 use almandine_tests::cluster::Cluster;
 use almandine_tests::resp::Value;
 
-use crate::shards::{node_with_keys, wait_until_distributed};
+use crate::shards::{node_with_keys, wait_for_rounds};
 
-/// The slot of `foo`, which the last of the node's three command threads holds once slots are distributed across them.
+/// The slot of `foo`.
 const SLOT: u16 = 12182;
 
 /// Returns the metrics of [`SLOT`] that follow its key count.
@@ -28,7 +28,7 @@ fn slot_metrics_cover_all_command_threads_and_are_reset() {
     let cluster = node_with_keys(&[]);
     assert_eq!(metrics(&cluster), []);
     cluster.call_ok(0, "CONFIG SET cluster-slot-stats-enabled yes");
-    wait_until_distributed(&cluster, 0);
+    wait_for_rounds(&cluster, 0);
     let mut client = cluster.client(0);
     for line in ["GET foo"; 99]
         .into_iter()

@@ -324,31 +324,6 @@ fn supports_pipelined_requests() {
     assert_eq!(replies.matches("the process is running\n").count(), 3);
 }
 
-#[test]
-fn the_keys_of_all_command_threads_are_counted() {
-    let port = free_port().expect("a free port");
-    let mut cluster = Plan::new().start(0);
-    let args = ["--shards", "2", "--threads", "2", "--http-port"];
-    cluster.add(&[&args[..], &[&port.to_string()]].concat());
-    cluster.call_ok(0, "CLUSTER ADDSLOTSRANGE 0 16383");
-    cluster.wait_until_ok();
-    let mut client = cluster.client(0);
-    let keys = || {
-        let metrics =
-            Exposition::read(&get(localhost(port), "/metrics", "").body).expect("valid metrics");
-        metrics.series[r#"redis_db_keys{db="db0"}"#]
-    };
-    // Slots are distributed across both command threads soon after the first writes, and scraping does not move them
-    // back to the first.
-    for (from, to) in [(0, 100), (100, 300)] {
-        for n in from..to {
-            let reply = client.line(&format!("SET k{n} v"));
-            assert_eq!(reply.expect("a reply"), Value::ok());
-        }
-        assert!(wait_until(TIMEOUT, || keys() == f64::from(to)), "{to}");
-    }
-}
-
 /// Starts a primary with two replicas. Returns the cluster and the HTTP ports.
 fn cluster() -> (Cluster, Vec<u16>) {
     let mut cluster = Plan::new().start(0);

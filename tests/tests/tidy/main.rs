@@ -35,7 +35,6 @@ const DEPENDENCIES: &[Dependency] = &[
         &[
             "node/engine/src/node/mod.rs",
             "node/engine/src/cluster/mod.rs",
-            "node/engine/src/cluster/slot_distribution.rs",
             "node/tls/src/credentials.rs",
         ],
     ),
@@ -81,6 +80,8 @@ const DEPENDENCIES: &[Dependency] = &[
             "node/engine/src/registries/outgoing.rs",
             "node/engine/src/scripting/scripts.rs",
             "storage/src/table/hashing.rs",
+            "storage/src/db.rs",
+            "storage/src/db/waiters.rs",
             "storage/src/listpack/import.rs",
             "storage/src/vector/loader.rs",
         ],
@@ -161,6 +162,7 @@ const DEPENDENCIES: &[Dependency] = &[
     dependency("pkcs8", &["node/tls/src/files.rs"]),
     dependency("protobuf", &["cluster/src/raft/", "cluster/src/record.rs"]),
     dependency("raft", &["cluster/src/raft/", "cluster/src/record.rs"]),
+    dependency("rayon_core", &["node/src/actors/shard/parallelism.rs"]),
     // Certificates for tests.
     dependency("rcgen", &[]),
     // Matches untrusted patterns in linear time.

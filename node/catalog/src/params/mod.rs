@@ -14,7 +14,7 @@
 //! Every source uses the same parser for a parameter, so CONFIG SET accepts whatever CONFIG GET prints.
 //!
 //! A *replication group* is a primary and its replicas with Raft-based failover, outside cluster mode. The `shards`
-//! parameter is the number of threads that execute commands on this node, not a number of cluster shards.
+//! parameter limits the threads that execute commands on this node, not a number of cluster shards.
 
 pub mod compound;
 pub mod conf;
@@ -194,13 +194,6 @@ impl Params {
                 "a cluster or replication group node needs port or tls-port",
             ));
         }
-        if self.cluster_enabled && self.shards > self.worker_threads() {
-            return Err(ParamError::text(format!(
-                "shards is {}, but there are {} threads; each shard needs a dedicated thread, so raise threads or lower shards",
-                self.shards,
-                self.worker_threads()
-            )));
-        }
         if self.cluster_port == 0 && self.client_port().checked_add(BUS_OFFSET).is_none() {
             return Err(ParamError::new(
                 "the default cluster bus port (port + 10000) exceeds 65535; set cluster-port",
@@ -248,12 +241,13 @@ impl Params {
         }
     }
 
-    /// Returns the number of command threads in cluster mode.
-    pub fn command_thread_count(&self) -> usize {
-        match self.shards {
+    /// Returns the most threads that may execute commands at once.
+    pub fn shard_limit(&self) -> usize {
+        let limit = match self.shards {
             0 => self.worker_threads(),
             shards => shards,
-        }
+        };
+        limit.min(almandine_storage::GROUPS)
     }
 
     /// Returns the client port from which the default bus port is derived.

@@ -77,7 +77,7 @@ parameters! {
     "General" {
         databases ~ "max-databases": usize = "16", Int::new(1, I32), Startup, Works, "Number of databases. Cluster mode uses only database 0.";
         threads | "io-threads": usize = "0", Int::new(0, 128), Startup, Works, "Number of worker threads that serve connections. 0 starts one per CPU.";
-        thread_busy_limit: u32 = "90", Int::new(0, 100), Live, Works, "CPU utilization, in percent, at which a worker thread hands connections to the next thread, provided that a CPU has that much spare capacity. 0 distributes connections evenly.";
+        thread_busy_limit: u32 = "90", Int::new(0, 100), Live, Works, "CPU utilization, in percent, at which a worker thread hands connections to the next thread, provided that a CPU has that much spare capacity. 0 distributes connections evenly, and always executes commands on `shards` threads (one if that is 0).";
         busy_poll_us: u64 = "100", Int::new(0, 100_000), Live, Works, "Busy-poll instead of sleeping while a thread's only active client sends requests at most this many microseconds apart. Lowers latency but occupies a full CPU. 0 disables polling.";
         io_uring: IoUring = "auto", OneOf::ANY, Startup, Works, "Use io_uring for client connections. `auto` uses it, if the kernel allows, for all but each thread's first two connections; `yes` uses it for all and refuses to start without it; `no` uses epoll.";
         hz: u32 = "10", Int::new(0, I32).clamped(1, 500), Live, Works, "Number of times per second that periodic housekeeping runs.";
@@ -279,7 +279,7 @@ parameters! {
     "Cluster" {
         replication_group: String = "", GroupName, Startup, Works, "Name of the replication group to join: one primary and its replicas with automatic failover, which clients use like a standalone server. Given without a value, the name is `mymaster`. Empty means no group.";
         cluster_enabled ~ "cluster": bool = "no", YesNo, Startup, Works, "Run in cluster mode, with keys partitioned across nodes by hash slot.";
-        shards: usize = "1", Int::new(0, 128), Startup, Works, "Number of local shards among which a cluster node divides its slots, each on a dedicated thread. 0 uses one per worker thread. Outside cluster mode there is always one.";
+        shards: usize = "0", Int::new(0, 128), Startup, Works, "Upper limit on the threads that execute commands in parallel under load; at most 64 are used. 0 means `threads`.";
         cluster_config_file: String = "nodes.conf", Text::FILE_PATH, Startup, Works, "Path of the human-readable copy of the cluster state, absolute or relative to `dir`. The authoritative state is in a `.db` directory next to it. If that directory is missing, an existing Redis or Valkey file with this name is imported.";
         cluster_port | "bus-port": u16 = "0", Int::new(0, 65535), Startup, Works, "Port of the cluster bus, used between nodes. 0 uses the client port + 10000.";
         cluster_secret: Bytes = "", AnyBytes, Live, Works, "Shared secret that authenticates nodes on the cluster bus. If unset, protected mode rejects nodes on other hosts. If explicitly set to empty, any host that can reach the bus can join.";

@@ -240,19 +240,14 @@ fn rejects_unsupported_and_reports_inert_parameters() {
 }
 
 #[test]
-fn command_threads_cannot_exceed_worker_threads() {
-    // The `shards` parameter is the number of threads that execute commands; 0 means one per worker thread.
-    let resolved = |is_cluster: &[u8], shards: &[u8]| {
-        let mut params = Params::default();
-        params.set("cluster-enabled", &[is_cluster]).unwrap();
-        params.set("threads", &[b"3"]).unwrap();
-        params.set("shards", &[shards]).unwrap();
-        params.resolve().map(|()| params.command_thread_count())
+fn shard_limit_follows_threads_unless_it_is_set() {
+    let limit = |shards| {
+        Params {
+            threads: 3,
+            shards,
+            ..Params::default()
+        }
+        .shard_limit()
     };
-    assert_eq!(resolved(b"yes", b"1"), Ok(1));
-    assert_eq!(resolved(b"yes", b"3"), Ok(3));
-    assert_eq!(resolved(b"yes", b"0"), Ok(3));
-    let refused = resolved(b"yes", b"4").unwrap_err().to_string();
-    assert!(refused.contains("there are 3 threads"), "{refused}");
-    assert!(resolved(b"no", b"4").is_ok());
+    assert_eq!([0, 1, 4, 128].map(limit), [3, 1, 4, 64]);
 }

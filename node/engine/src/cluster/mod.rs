@@ -18,7 +18,6 @@ pub mod change;
 pub mod errors;
 pub mod relay;
 pub mod settings;
-pub mod slot_distribution;
 mod state;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -13,7 +13,7 @@ const QUEUED_MAX: usize = 16 << 20;
 /// Estimated memory overhead per message, including its queue entries.
 const OVERHEAD: usize = 256;
 
-/// Counters shared by the command threads and the pub/sub thread.
+/// Counters shared by the command thread and the pub/sub thread.
 #[derive(Debug, Default)]
 pub struct Relay {
     queued_bytes: AtomicUsize,

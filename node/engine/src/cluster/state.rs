@@ -134,11 +134,6 @@ impl ClusterState {
         self.draft.is_none() && self.changes.is_empty()
     }
 
-    /// Returns whether there are no pending changes and no keys of lost slots to delete.
-    pub(crate) fn has_no_pending_work(&self) -> bool {
-        self.is_idle() && self.lost_slots.is_empty()
-    }
-
     /// Discards the draft and returns the queued changes in order.
     pub(crate) fn take_changes(&mut self) -> Vec<ClusterChange> {
         self.draft = None;

@@ -261,7 +261,6 @@ pub static COMMANDS: &[Command] = &[
         summary: "Authenticates the connection.",
         complexity: "O(N) where N is the length of the password",
         args: "[username] password",
-        traits: Traits::NO_KEYSPACE_ACCESS,
         secrets: Secrets::All,
         notes: &[ArgNote::on("username").since("6.0.0")],
         run: Run::Session(auth),
@@ -278,7 +277,6 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns its argument.",
         complexity: "O(1)",
         args: "message",
-        traits: Traits::NO_KEYSPACE_ACCESS,
         run: Run::Session(echo),
         ..Command::DEFAULTS
     },
@@ -297,7 +295,6 @@ pub static COMMANDS: &[Command] = &[
         summary: "Selects the protocol version and optionally authenticates and names the connection.",
         complexity: "O(1)",
         args: "[arguments=(protover:integer [AUTH auth=(username password)] [SETNAME clientname])]",
-        traits: Traits::NO_KEYSPACE_ACCESS,
         secrets: Secrets::AfterAuth,
         run: Run::Session(hello),
         ..Command::DEFAULTS
@@ -312,9 +309,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Checks that the server is responding.",
         complexity: "O(1)",
         args: "[message]",
-        traits: Traits::NO_KEYSPACE_ACCESS
-            .union(Traits::FOR_SUBSCRIBERS)
-            .union(Traits::HEALTH_CHECK),
+        traits: Traits::FOR_SUBSCRIBERS.union(Traits::HEALTH_CHECK),
         tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
         run: Run::Session(ping),
         ..Command::DEFAULTS
@@ -333,9 +328,7 @@ pub static COMMANDS: &[Command] = &[
         since: "1.0.0",
         summary: "Closes the connection.",
         complexity: "O(1)",
-        traits: Traits::NO_KEYSPACE_ACCESS
-            .union(Traits::NEVER_QUEUED)
-            .union(Traits::FOR_SUBSCRIBERS),
+        traits: Traits::NEVER_QUEUED.union(Traits::FOR_SUBSCRIBERS),
         deprecated: Deprecated::since("7.2.0", "just closing the connection"),
         run: Run::Session(quit),
         ..Command::DEFAULTS
@@ -369,7 +362,6 @@ pub static COMMANDS: &[Command] = &[
         summary: "Selects the database for the connection.",
         complexity: "O(1)",
         args: "index:integer",
-        traits: Traits::NO_KEYSPACE_ACCESS,
         run: Run::Session(select),
         ..Command::DEFAULTS
     },

@@ -121,7 +121,7 @@ const WORDS: &[&[u8]] = &[
 ];
 const LIBRARY: &[u8] =
     b"#!lua name=lib\nredis.register_function{function_name='f',callback=function() end,flags={'no-writes'}}";
-const KEYSPACE: &[&str] = &[
+pub(crate) const KEYSPACE: &[&str] = &[
     "SET string abc",
     "SET number 41",
     "SET edge 9223372036854775807",
@@ -147,7 +147,7 @@ const KEYSPACE: &[&str] = &[
     "TDIGEST.ADD tdigest 1 2 2",
     r#"SET damaged "HYLL\x01\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x80\x7f""#,
 ];
-const KEYS: &[&str] = &[
+pub(crate) const KEYS: &[&str] = &[
     "string",
     "number",
     "edge",
@@ -217,14 +217,14 @@ fn tokens(arguments: &[Argument], found: &mut Vec<&'static str>) {
     }
 }
 
-struct Target {
-    command: &'static Command,
+pub(crate) struct Target {
+    pub(crate) command: &'static Command,
     arguments: Vec<Argument>,
     /// All keywords that the command accepts.
     tokens: Vec<&'static str>,
 }
 
-fn targets() -> Vec<Target> {
+pub(crate) fn targets() -> Vec<Target> {
     let commands = table::index().ids().map(|id| table::entry(id));
     let fuzzed =
         commands.filter(|command| command.handler().is_some() && !EXCLUDED.contains(&command.name));
@@ -243,7 +243,7 @@ fn targets() -> Vec<Target> {
 }
 
 /// Generates a valid, nearly valid or random request for `target`.
-fn request(target: &Target, rng: &mut Rng) -> Vec<Vec<u8>> {
+pub(crate) fn request(target: &Target, rng: &mut Rng) -> Vec<Vec<u8>> {
     let name = target.command.name.split('|');
     let mut words: Vec<Vec<u8>> = name.map(|word| word.as_bytes().to_vec()).collect();
     let name_len = words.len();
@@ -413,7 +413,7 @@ fn changeable(words: &[Vec<u8>], selected: usize) -> impl Fn(usize, &[u8]) -> bo
     }
 }
 
-fn env_number(variable: &str, default: u64) -> u64 {
+pub(crate) fn env_number(variable: &str, default: u64) -> u64 {
     std::env::var(variable).map_or(default, |text| text.parse().expect(variable))
 }
 

@@ -22,7 +22,7 @@ pub mod cluster;
 pub mod config;
 pub mod element;
 #[cfg(test)]
-mod fuzz;
+pub(crate) mod fuzz;
 pub mod help;
 mod services;
 pub mod settings;

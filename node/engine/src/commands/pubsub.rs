@@ -270,7 +270,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Subscribes to the channels that match the given patterns.",
         complexity: "O(N) where N is the number of patterns",
         args: "pattern:pattern...",
-        traits: Traits::NO_KEYSPACE_ACCESS.union(Traits::FOR_SUBSCRIBERS),
+        traits: Traits::FOR_SUBSCRIBERS,
         run: Run::Keyspace(psubscribe),
         ..Command::DEFAULTS
     },
@@ -288,7 +288,6 @@ pub static COMMANDS: &[Command] = &[
         summary: "Sends a message to a channel.",
         complexity: "O(N+M) where N is the number of subscribers and M the number of patterns",
         args: "channel message",
-        traits: Traits::NO_KEYSPACE_ACCESS,
         run: Run::Keyspace(publish),
         ..Command::DEFAULTS
     },
@@ -386,7 +385,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Unsubscribes from patterns.",
         complexity: "O(N) where N is the number of patterns",
         args: "[pattern:pattern...]",
-        traits: Traits::NO_KEYSPACE_ACCESS.union(Traits::FOR_SUBSCRIBERS),
+        traits: Traits::FOR_SUBSCRIBERS,
         run: Run::Keyspace(punsubscribe),
         ..Command::DEFAULTS
     },
@@ -441,7 +440,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Subscribes to channels.",
         complexity: "O(N) where N is the number of channels",
         args: "channel...",
-        traits: Traits::NO_KEYSPACE_ACCESS.union(Traits::FOR_SUBSCRIBERS),
+        traits: Traits::FOR_SUBSCRIBERS,
         run: Run::Keyspace(subscribe),
         ..Command::DEFAULTS
     },
@@ -474,7 +473,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Unsubscribes from channels.",
         complexity: "O(N) where N is the number of channels",
         args: "[channel...]",
-        traits: Traits::NO_KEYSPACE_ACCESS.union(Traits::FOR_SUBSCRIBERS),
+        traits: Traits::FOR_SUBSCRIBERS,
         run: Run::Keyspace(unsubscribe),
         ..Command::DEFAULTS
     },

@@ -13,7 +13,6 @@ use crate::acl::Accounts;
 use crate::clients::Clients;
 use crate::clients::pause::Pause;
 use crate::cluster::Cluster;
-use crate::cluster::slot_distribution::SlotDistribution;
 use crate::journal::Journal;
 use crate::node::effects::{Effect, EffectSink};
 use crate::node::file_locks::FileLocks;
@@ -83,11 +82,6 @@ impl<'a> Services<'a> {
     /// Returns whether the dataset is unavailable; see [`Node::lacks_dataset`].
     pub(crate) fn lacks_dataset(self) -> bool {
         self.0.lacks_dataset()
-    }
-
-    /// The assignment of slots to command threads.
-    pub(crate) fn slot_distribution(self) -> &'a SlotDistribution {
-        &self.0.slot_distribution
     }
 
     /// The configuration file and the allocator of the process.

@@ -163,9 +163,7 @@ pub static COMMANDS: &[Command] = &[
         since: "1.2.0",
         summary: "Starts a transaction; later commands are queued until EXEC.",
         complexity: "O(1)",
-        traits: Traits::NO_KEYSPACE_ACCESS
-            .union(Traits::NEVER_QUEUED)
-            .union(Traits::BEGINS_TRANSACTION),
+        traits: Traits::NEVER_QUEUED.union(Traits::BEGINS_TRANSACTION),
         run: Run::Session(multi),
         ..Command::DEFAULTS
     },

@@ -403,6 +403,26 @@ impl WriteBuffer {
         self.bytes.extend_from_slice(bytes);
     }
 
+    /// Empties the buffer and makes it collect writes to database 0 without a SELECT, for [`WriteBuffer::append_part`].
+    pub(crate) fn into_part(mut self) -> Self {
+        self.clear();
+        self.db = Some(0);
+        self
+    }
+
+    /// Moves writes that another thread has collected into this buffer, as writes to `db`.
+    pub(crate) fn append_part(
+        &mut self,
+        db: usize,
+        part: &mut WriteBuffer,
+        has_client_writes: bool,
+    ) {
+        self.has_client_writes |= has_client_writes;
+        self.write_prelude(db);
+        self.bytes.extend_from_slice(&part.bytes);
+        part.clear();
+    }
+
     fn open_transaction(&mut self) {
         self.transaction = Some(false);
     }

@@ -132,7 +132,7 @@ impl Journal {
         }
     }
 
-    /// Returns whether command threads record their writes.
+    /// Returns whether the command thread records its writes.
     #[inline]
     pub fn is_enabled(&self) -> bool {
         self.is_enabled.load(Ordering::Acquire)

@@ -160,6 +160,17 @@ impl Journal {
         Ok(())
     }
 
+    /// Returns the number of readers that are at most `lag` bytes behind the end of the stream.
+    pub fn readers_within(&self, lag: u64) -> usize {
+        let oldest = Some(self.offset().saturating_sub(lag));
+        self.lock()
+            .readers
+            .by_id
+            .values()
+            .filter(|reader| reader.needed >= oldest)
+            .count()
+    }
+
     /// Marks a reader whose socket is full as lagging. Replies do not wait for it until it catches up.
     pub fn mark_lagging(&self, reader: u64) {
         let mut inner = self.lock();

@@ -25,7 +25,7 @@ struct Status {
     node: Identity,
     /// Result of the readiness check.
     ready: HealthResult,
-    /// Age of `load`, `memory`, `keys` and `slow`, or `None` before the first command thread report.
+    /// Age of `load`, `memory`, `keys` and `slow`, or `None` before the first report.
     age_ms: Option<u64>,
     load: Option<Load>,
     memory: Option<Memory>,
@@ -79,7 +79,7 @@ struct TimeSeries {
     memory: Vec<u64>,
 }
 
-/// Renders the JSON document. `shard` is the first command thread's latest report and its age, if there is
+/// Renders the JSON document. `shard` is the command thread's latest report and its age, if there is
 /// one yet.
 pub fn render(
     now: Instant,

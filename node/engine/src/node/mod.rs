@@ -30,7 +30,6 @@ use self::progress::Progress;
 use crate::acl::{Accounts, AclSnapshot};
 use crate::clients::Clients;
 use crate::clients::pause::Pause;
-use crate::cluster::slot_distribution::SlotDistribution;
 use crate::cluster::{Cluster, ClusterView};
 use crate::journal::{Id, Journal};
 use crate::process::moment::now_ms;
@@ -77,9 +76,7 @@ pub struct Node {
     mode: Mode,
     /// Cluster or replication group state, or `None` on a standalone node.
     pub cluster: Option<Cluster>,
-    /// How the node's slots are divided among its command threads.
-    pub slot_distribution: SlotDistribution,
-    /// When the command threads and the AOF last advanced, to detect stalls.
+    /// When the command thread and the AOF last advanced, to detect stalls.
     progress: Progress,
     is_shutting_down: AtomicBool,
     /// Whether clients are served by io_uring rather than epoll.
@@ -220,11 +217,10 @@ impl Node {
             seed,
             started: Instant::now(),
             started_ms: now_ms(),
-            layout: Layout::Single,
+            layout: Layout::ByHash,
             mode: Mode::Standalone,
             cluster: None,
-            slot_distribution: SlotDistribution::new(1),
-            progress: Progress::new(1),
+            progress: Progress::default(),
             is_shutting_down: AtomicBool::new(false),
             uses_io_uring: AtomicBool::new(false),
             tls: Tls::default(),
@@ -269,8 +265,6 @@ impl Node {
         Node {
             mode: Mode::Cluster,
             cluster: Some(Cluster::new(cluster_view, is_new)),
-            slot_distribution: SlotDistribution::new(self.params().command_thread_count()),
-            progress: Progress::new(self.params().command_thread_count()),
             ..self.by_slot(|key| Slot::of(key).into())
         }
     }
@@ -288,7 +282,7 @@ impl Node {
     /// Creates an empty keyspace with this node's layout.
     pub fn empty_databases(&self, seed: u64) -> Databases {
         let count = match self.layout {
-            Layout::Single => self.params.load().databases,
+            Layout::ByHash => self.params.load().databases,
             Layout::BySlot(_) => 1,
         };
         Databases::new(count, self.layout, seed)

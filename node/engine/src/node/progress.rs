@@ -1,4 +1,4 @@
-//! Progress tracking for the command threads and the AOF, read by heartbeats and health checks on other threads.
+//! Progress tracking for the command thread and the AOF, read by heartbeats and health checks on other threads.
 //!
 //! An impairment is a reason why a running node is unable to serve, such as a stalled thread or disk.
 
@@ -17,96 +17,92 @@ const COMPUTING_FACTOR: u64 = 4;
 /// overloaded.
 const COMPUTING_SHARE: u32 = 50;
 
-/// A thread's CPU clock and its reading at the last progress; `None` while a script runs.
-type CpuReading = Option<(ThreadClock, Duration)>;
-
-/// Times of the last progress, by [`Node::uptime_ms`]. Each command thread updates its entry, and the first also
-/// updates `disk_ms`.
-#[derive(Debug)]
+/// Times of the last progress, by [`Node::uptime_ms`], which the command thread updates.
+#[derive(Debug, Default)]
 pub(super) struct Progress {
-    command_threads_ms: Box<[AtomicU64]>,
-    cpu: Box<[Mutex<CpuReading>]>,
+    commands_ms: AtomicU64,
+    cpu: Mutex<CpuUse>,
     disk_ms: AtomicU64,
     /// [`Node::locally_durable_offset`] at the previous tick.
     locally_durable_offset: AtomicU64,
 }
 
-impl Progress {
-    pub(super) fn new(command_thread_count: usize) -> Progress {
-        Progress {
-            command_threads_ms: (0..command_thread_count)
-                .map(|_| AtomicU64::default())
-                .collect(),
-            cpu: (0..command_thread_count)
-                .map(|_| Mutex::default())
-                .collect(),
-            disk_ms: AtomicU64::default(),
-            locally_durable_offset: AtomicU64::default(),
-        }
-    }
+/// The CPU time of the threads that execute commands.
+#[derive(Debug, Default)]
+struct CpuUse {
+    clocks: Vec<ThreadClock>,
+    /// The total at the last progress; `None` while a script runs.
+    before: Option<Duration>,
+}
 
-    fn cpu(&self, thread_index: usize) -> MutexGuard<'_, CpuReading> {
-        self.cpu[thread_index]
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+impl CpuUse {
+    fn total(&self) -> Duration {
+        self.clocks.iter().filter_map(|clock| clock.time()).sum()
+    }
+}
+
+impl Progress {
+    fn cpu(&self) -> MutexGuard<'_, CpuUse> {
+        self.cpu.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Node {
-    /// Records that the command thread with this index is free to execute commands.
-    pub fn record_progress(&self, thread_index: usize) {
+    /// Registers the calling thread as one that executes commands.
+    pub fn add_executing_thread(&self) {
+        self.progress
+            .cpu()
+            .clocks
+            .extend(ThreadClock::of_this_thread());
+    }
+
+    /// Records that the command thread is free to execute commands.
+    pub fn record_progress(&self) {
         let (progress, now) = (&self.progress, self.uptime_ms());
-        if thread_index == 0 {
-            let (end, durable) = (self.journal.offset(), self.locally_durable_offset());
-            let has_advanced = progress
-                .locally_durable_offset
-                .swap(durable, Ordering::Relaxed)
-                != durable;
-            if self.lacks_dataset()
-                || ((has_advanced || durable >= end) && self.write_error().is_none())
-            {
-                progress.disk_ms.store(now, Ordering::Relaxed);
-            }
+        let (end, durable) = (self.journal.offset(), self.locally_durable_offset());
+        let has_advanced = progress
+            .locally_durable_offset
+            .swap(durable, Ordering::Relaxed)
+            != durable;
+        if self.lacks_dataset()
+            || ((has_advanced || durable >= end) && self.write_error().is_none())
+        {
+            progress.disk_ms.store(now, Ordering::Relaxed);
         }
-        progress.command_threads_ms[thread_index].store(now, Ordering::Relaxed);
+        progress.commands_ms.store(now, Ordering::Relaxed);
         if self.cluster.is_some() {
-            *progress.cpu(thread_index) =
-                ThreadClock::of_this_thread().and_then(|clock| Some((clock, clock.time()?)));
+            let mut cpu = progress.cpu();
+            cpu.before = Some(cpu.total());
         }
     }
 
-    /// Records that a script occupies the command thread with this index. A script may loop forever, so its CPU use
-    /// does not earn it the extra time that a slow command gets.
-    pub fn record_script(&self, thread_index: usize) {
-        *self.progress.cpu(thread_index) = None;
+    /// Records that a script occupies the command thread. A script may loop forever, so its CPU use does not earn it the
+    /// extra time that a slow command gets.
+    pub fn record_script(&self) {
+        self.progress.cpu().before = None;
     }
 
     /// Whether a command has outlasted `cluster-stall-timeout` but is still using the CPU. Such a command finishes
     /// eventually, so the node does not count as stuck: a failover would lose the command's work.
     pub fn is_slow_command_computing(&self) -> bool {
-        let (timeout, now) = (self.params().cluster_stall_timeout, self.uptime_ms());
-        self.progress
-            .command_threads_ms
-            .iter()
-            .enumerate()
-            .any(|(thread_index, at)| {
-                let age = now.saturating_sub(at.load(Ordering::Relaxed));
-                (timeout..timeout.saturating_mul(COMPUTING_FACTOR)).contains(&age)
-                    && self
-                        .progress
-                        .cpu(thread_index)
-                        .is_some_and(|(clock, before)| {
-                            clock.time()
-                                >= Some(before + Duration::from_millis(age) / COMPUTING_SHARE)
-                        })
-            })
+        let timeout = self.params().cluster_stall_timeout;
+        let age = self
+            .uptime_ms()
+            .saturating_sub(self.progress.commands_ms.load(Ordering::Relaxed));
+        if !(timeout..timeout.saturating_mul(COMPUTING_FACTOR)).contains(&age) {
+            return false;
+        }
+        let cpu = self.progress.cpu();
+        cpu.before.is_some_and(|before| {
+            cpu.total() >= before + Duration::from_millis(age) / COMPUTING_SHARE
+        })
     }
 
     /// Returns the impairment that has lasted at least `for_ms`, if any.
     pub fn impairment(&self, for_ms: u64) -> Option<Impairment> {
         let now = self.uptime_ms();
         let is_old = |at: &AtomicU64| now.saturating_sub(at.load(Ordering::Relaxed)) >= for_ms;
-        match self.progress.command_threads_ms.iter().any(is_old) {
+        match is_old(&self.progress.commands_ms) {
             true => Some(Impairment::Stalled),
             false => is_old(&self.progress.disk_ms).then_some(Impairment::Disk),
         }

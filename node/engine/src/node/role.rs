@@ -24,7 +24,7 @@ const FLUSHALL: &[u8] = b"*1\r\n$8\r\nFLUSHALL\r\n";
 
 /// A request to change the node's role. Raft decisions, REPLICAOF and FAILOVER all take this form.
 ///
-/// `ConfigActor`, which applies the Raft log, sends it to the first command thread's mailbox. Commands already run on
+/// `ConfigActor`, which applies the Raft log, sends it to the command thread's mailbox. Commands already run on
 /// that command thread and apply it at once, because the next command of a transaction (typically CONFIG REWRITE) must
 /// see the new role.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -10,7 +10,7 @@ use std::cell::Cell;
 use std::sync::atomic::{AtomicIsize, AtomicUsize, Ordering};
 
 /// Number of threads that get a dedicated cell. All later threads share one more.
-const DEDICATED_CELLS: usize = 63;
+const DEDICATED_CELLS: usize = 255;
 
 #[repr(align(64))]
 struct ThreadCell(AtomicIsize);

@@ -13,7 +13,7 @@ use crate::journal::Changes;
 
 /// Returns two databases. The first has the key `k`, which expires at 100.
 fn databases() -> Databases {
-    let mut dbs = Databases::new(2, Layout::Single, 1);
+    let mut dbs = Databases::new(2, Layout::ByHash, 1);
     dbs[0].list_or_create(b"k").expect("the key is new");
     dbs[0].set_expire_at(b"k", Some(100));
     dbs

@@ -143,6 +143,11 @@ impl Tracking {
         self.items += usize::from(is_new);
     }
 
+    /// Whether a change to `key` concerns any client.
+    pub fn covers(&self, key: &[u8]) -> bool {
+        self.readers.contains_key(key) || self.prefixes.keys().any(|prefix| key.starts_with(prefix))
+    }
+
     /// Invalidates a key that was modified or deleted. `writer` is the client that requested the change, if any.
     pub fn changed(
         &mut self,

@@ -51,6 +51,10 @@ impl Watches {
         self.by_client.is_empty()
     }
 
+    pub fn contains(&self, key: &Key) -> bool {
+        self.by_key.contains_key(key)
+    }
+
     /// Number of clients that watch keys, and of different keys that are watched.
     pub fn counts(&self) -> (usize, usize) {
         (self.by_client.len(), self.by_key.len())

@@ -19,14 +19,14 @@ const BYTES_PER_SECOND: u64 = 10 << 20;
 /// Bounds a period that further slow commands keep extending.
 const PERIOD_MAX: Duration = Duration::from_secs(60);
 
-/// The current grace period. Command threads write it on their ticks; the failure detector and the code that holds
+/// The current grace period. The command thread writes it on its ticks; the failure detector and the code that holds
 /// replies until writes are durable read it.
 #[derive(Debug, Default)]
 pub struct AckGracePeriod(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// The last tick of the first command thread. While that thread is stalled, acknowledgements go unread.
+    /// The last tick of the command thread. While that thread is stalled, acknowledgements go unread.
     ticked: Option<Instant>,
     period: Option<Period>,
 }

@@ -196,7 +196,11 @@ impl Replication {
     /// Returns whether any replica is attached.
     #[inline]
     pub fn has_replicas(&self) -> bool {
-        self.count.load(Ordering::Acquire) > 0
+        self.replica_count() > 0
+    }
+
+    pub fn replica_count(&self) -> usize {
+        self.count.load(Ordering::Acquire)
     }
 
     /// Returns whether PUBLISH must be propagated: a replica is attached, or may reconnect for a partial resync.

@@ -12,7 +12,7 @@ use crate::replication;
 use crate::stats::meter::Batches;
 use crate::stats::rates::Rates;
 use crate::stats::traffic::Totals;
-use crate::stats::{self, Stats};
+use crate::stats::{self};
 
 #[derive(Debug, Clone)]
 pub struct Counters {
@@ -42,10 +42,11 @@ pub struct Counters {
     /// Error replies.
     pub errors: u64,
     pub denied: AclDenials,
-    /// Batches of pipelined requests that the command threads have run.
+    /// Batches of pipelined requests that the command thread has run.
     pub batches: Batches,
-    /// `None` on a node with one command thread.
-    pub command_threads: Option<CommandThreadCounters>,
+    /// The most threads that execute commands at once.
+    pub thread_limit: u64,
+    pub rounds: stats::Rounds,
 }
 
 /// ACL denials by reason.
@@ -74,17 +75,6 @@ pub struct ReplicationCounters {
     pub received: u64,
     /// Bytes sent to replicas.
     pub sent: u64,
-}
-
-/// Counters of a node with several command threads.
-#[derive(Debug, Clone, Copy)]
-pub struct CommandThreadCounters {
-    pub count: u64,
-    /// Number of times that the first command thread, which takes all slots back for node-wide commands, has divided
-    /// them among the threads.
-    pub distributions: u64,
-    /// Batches run by command threads other than the first.
-    pub secondary_batches: u64,
 }
 
 impl Counters {
@@ -119,7 +109,8 @@ impl Counters {
             errors: stats.errors.total() + traffic.protocol_errors,
             denied: AclDenials::read(&node.accounts),
             batches: stats.meter.batches,
-            command_threads: CommandThreadCounters::of(source, stats),
+            thread_limit: source.shared.params.shard_limit() as u64,
+            rounds: stats.rounds,
         }
     }
 
@@ -149,17 +140,15 @@ impl Counters {
                 self.rates.micros_per_batch(),
             ),
         ]);
-        // In these field names, a shard is a command thread.
-        if let Some(command_threads) = self.command_threads {
-            out.numbers(&[
-                ("shards", command_threads.count),
-                ("shards_spread_count", command_threads.distributions),
-                (
-                    "shards_batches_of_others",
-                    command_threads.secondary_batches,
-                ),
-            ]);
-        }
+        let rounds = self.rounds;
+        out.numbers(&[
+            ("shards", self.thread_limit),
+            ("shards_spread_count", rounds.count),
+            ("shards_batches_of_others", rounds.batches),
+            ("shards_parallel_commands", rounds.commands),
+            ("shards_parallel_usec", rounds.elapsed.as_micros() as u64),
+            ("shards_busy_usec", rounds.busy.as_micros() as u64),
+        ]);
     }
 
     fn rates(&self, out: &mut dyn Fields) {
@@ -279,17 +268,6 @@ impl AclDenials {
             channels: accounts.denied(Reason::Channel),
             databases: accounts.denied(Reason::Database),
         }
-    }
-}
-
-impl CommandThreadCounters {
-    fn of(source: &Source<'_>, stats: &Stats) -> Option<CommandThreadCounters> {
-        let distribution = &source.shared.node.slot_distribution;
-        (distribution.command_threads() > 1).then(|| CommandThreadCounters {
-            count: distribution.command_threads() as u64,
-            distributions: distribution.distributions(),
-            secondary_batches: stats.secondary_batches,
-        })
     }
 }
 

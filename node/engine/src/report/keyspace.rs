@@ -4,7 +4,6 @@ use almandine_storage::{Db, Rng};
 
 use super::Source;
 use super::fields::{Fields, Value};
-use crate::cluster::slot_distribution::KeyspaceSize;
 
 /// Number of keys with a TTL sampled per database.
 const TTL_SAMPLES: usize = 32;
@@ -29,15 +28,14 @@ pub struct Database {
 impl Keyspace {
     pub fn collect(source: &mut Source<'_>) -> Keyspace {
         let mut databases = Vec::new();
-        for number in 0..source.dbs.count() {
-            let size = total_size(source, number);
-            if size.keys > 0 {
+        for (number, db) in source.dbs.iter().enumerate() {
+            if db.visible_len() > 0 {
                 databases.push(Database {
                     number,
-                    keys: size.keys,
-                    expires: size.expires,
-                    mean_ttl_ms: mean_ttl(&source.dbs[number], source.rng, source.now_ms),
-                    keys_with_field_ttls: size.keys_with_field_ttls,
+                    keys: db.visible_len() as u64,
+                    expires: db.expires() as u64,
+                    mean_ttl_ms: mean_ttl(db, source.rng, source.now_ms),
+                    keys_with_field_ttls: db.keys_with_field_ttls() as u64,
                 });
             }
         }
@@ -56,19 +54,6 @@ impl Keyspace {
     }
 }
 
-impl std::ops::Sub for KeyspaceSize {
-    type Output = KeyspaceSize;
-
-    fn sub(self, other: KeyspaceSize) -> KeyspaceSize {
-        KeyspaceSize {
-            keys: self.keys - other.keys,
-            expires: self.expires - other.expires,
-            keys_with_field_ttls: self.keys_with_field_ttls - other.keys_with_field_ttls,
-            table_bytes: self.table_bytes - other.table_bytes,
-        }
-    }
-}
-
 /// Estimates the mean TTL in milliseconds from a sample, as Redis does.
 fn mean_ttl(db: &Db, rng: &mut Rng, now_ms: i64) -> i64 {
     let left = sample_expiry_times(db, rng).map(|at| (at - now_ms).max(0));
@@ -82,14 +67,4 @@ fn mean_ttl(db: &Db, rng: &mut Rng, now_ms: i64) -> i64 {
 pub(super) fn sample_expiry_times(db: &Db, rng: &mut Rng) -> impl Iterator<Item = i64> {
     // `true` selects only keys with a TTL.
     std::iter::from_fn(|| db.candidate(rng, true)?.expire_at()).take(TTL_SAMPLES)
-}
-
-/// Returns the size of a database summed over all command threads.
-pub(super) fn total_size(source: &Source<'_>, number: usize) -> KeyspaceSize {
-    let first = KeyspaceSize::of(&source.dbs[number]);
-    // Several command threads exist only in cluster mode, which has only database 0.
-    match number {
-        0 => first + source.shared.node.slot_distribution.secondary_size(),
-        _ => first,
-    }
 }

@@ -1,8 +1,7 @@
 //! Memory usage for INFO memory, MEMORY STATS and MEMORY DOCTOR.
 
+use super::Source;
 use super::fields::{Fields, Value, human};
-use super::{Source, keyspace};
-use crate::cluster::slot_distribution::KeyspaceSize;
 use crate::stats::process;
 
 /// A breakdown of memory usage. Sizes are in bytes.
@@ -67,10 +66,13 @@ impl Memory {
         let usage = clients
             .iter()
             .map(|client| client.memory(&client.profile()));
-        let numbers = 0..source.dbs.count();
-        let databases = numbers.map(|number| (number, keyspace::total_size(source, number)));
-        let databases = databases.filter(|(_, usage)| usage.keys > 0);
-        let databases: Vec<(usize, KeyspaceSize)> = databases.collect();
+        let databases = || {
+            source
+                .dbs
+                .iter()
+                .enumerate()
+                .filter(|(_, db)| db.visible_len() > 0)
+        };
         let scripts = &mut source.scripting.scripts;
         let scripts = LuaMemory {
             count: scripts.len() as u64,
@@ -97,11 +99,10 @@ impl Memory {
             resident: process::resident_memory().map_or(used, |bytes| bytes as u64),
             clients: usage.sum(),
             client_count: clients.len() as u64,
-            tables: databases
-                .iter()
-                .map(|(number, usage)| (*number, usage.table_bytes))
+            tables: databases()
+                .map(|(number, db)| (number, db.table_memory() as u64))
                 .collect(),
-            keys: databases.iter().map(|(_, usage)| usage.keys).sum(),
+            keys: databases().map(|(_, db)| db.visible_len() as u64).sum(),
             backlog: node.journal.backlog().1 as u64,
             unwritten: node.journal.unwritten_len() as u64,
             exempt: exempt as u64,

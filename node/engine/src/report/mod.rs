@@ -1,7 +1,7 @@
-//! Node state as plain data, in sections collected from the command threads and from shared state.
+//! Node state as plain data, in sections collected from the command thread and from shared state.
 //!
 //! ```text
-//!   Source  first command thread only ─▶ clients.rs  memory.rs  counters.rs  commands.rs  keyspace.rs ─┐
+//!   Source    the command thread only ─▶ clients.rs  memory.rs  counters.rs  commands.rs  keyspace.rs ─┐
 //!   Shared  readable on any thread ────▶ server.rs  persistence.rs  replication.rs  members.rs ... ────┤
 //!                                                                                                      ▼
 //!                                INFO, MEMORY ◀── fields.rs: names and values in the order of INFO ── a section
@@ -59,10 +59,10 @@ pub struct Shared<'a> {
     pub cluster_view: Option<&'a ClusterView>,
 }
 
-/// Report inputs that are available only on the first command thread.
+/// Report inputs that are available only on the command thread.
 pub struct Source<'a> {
     pub shared: Shared<'a>,
-    /// The first command thread's databases, which hold only its slots.
+    /// The command thread's databases.
     pub dbs: &'a mut Databases,
     /// Keyspace changes since startup.
     pub changes: u64,
@@ -74,7 +74,7 @@ pub struct Source<'a> {
     pub now_ms: i64,
 }
 
-/// The sections collected on the first command thread.
+/// The sections collected on the command thread.
 #[derive(Debug, Clone)]
 pub struct CommandThreadReport {
     /// INFO clients.

@@ -199,7 +199,6 @@ impl Shard {
     ) -> Result<(), CommandError> {
         self.eviction.delays_request = false;
         if !self.has_any_flag(command, args, session, Flags::DENYOOM) {
-            self.check_maxmemory();
             return Ok(());
         }
         let bytes = || args.from(0).map(<[u8]>::len).sum();

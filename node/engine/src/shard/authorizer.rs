@@ -60,6 +60,23 @@ impl Authorizer<'_> {
         }
     }
 
+    /// Whether an authenticated client may run a command outside a transaction. Logs nothing.
+    #[inline]
+    pub(super) fn permits(&self, id: CommandId, args: Args<'_>, session: &Session) -> bool {
+        let (db, db_count) = (session.db, self.db_count);
+        session.login.access() == Access::Full
+            || session
+                .login
+                .user()
+                .check(&Request {
+                    id,
+                    args,
+                    db,
+                    db_count,
+                })
+                .is_ok()
+    }
+
     /// Checks a command against the ACL rules of the client's user, and logs a denial.
     pub(super) fn check(
         &self,

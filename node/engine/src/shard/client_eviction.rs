@@ -41,8 +41,7 @@ impl Shard {
             .maxmemory_clients
             .to_bytes(self.params.maxmemory);
         let is_due = self.now_ms >= self.client_eviction.next_check_ms || self.client_excess() > 0;
-        // Only the first command thread evicts clients.
-        let Some(limit) = limit.filter(|_| self.partition.is_first() && is_due) else {
+        let Some(limit) = limit.filter(|_| is_due) else {
             return;
         };
         self.client_eviction.next_check_ms = self.now_ms + INTERVAL_MS;

@@ -33,10 +33,6 @@ pub(super) struct ClusterWaiters {
 }
 
 impl ClusterWaiters {
-    pub(super) fn is_empty(&self) -> bool {
-        self.pending.is_empty()
-    }
-
     /// Sends the waiter's next request. Returns false if there is none or it cannot be sent.
     fn send_next(&mut self, effects: &EffectSink, mut pending: ClusterWaiter) -> bool {
         let Some(change) = pending.remaining.pop_front() else {

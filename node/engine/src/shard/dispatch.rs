@@ -13,7 +13,7 @@ use almandine_protocol::{Reply, peek_argument};
 
 use super::consistency::waits_for_writes;
 use super::executor::{execute_monitored, finish_compound};
-use super::prefetch::likely_key;
+use super::prefetch::{likely_hash, likely_key};
 use super::requests::{Progress, Requests, Stop};
 
 use super::{Shard, cross_protocol};
@@ -39,8 +39,11 @@ impl Shard {
     /// [`Shard::run`] stalls.
     #[inline]
     pub fn prefetch(&mut self, requests: Requests<'_>, first: usize, session: &Session) {
-        self.prefetcher
-            .start(&self.dbs[session.db], requests, first);
+        self.prefetcher.start(
+            &self.dbs[session.db],
+            first..requests.len(),
+            likely_hash(requests),
+        );
     }
 
     /// Runs the second stage of [`Shard::prefetch`]. Best called about 100 ns later.
@@ -61,6 +64,10 @@ impl Shard {
         out: &mut Vec<u8>,
     ) -> Progress {
         self.authorizer().refresh_auth(session);
+        if self.params.maxmemory > 0 {
+            // Replies take memory too, so even reads can make eviction necessary.
+            self.check_maxmemory();
+        }
         self.dbs.set_updates_lru_lfu(!session.no_touch);
         if session.subscriptions > 0 && self.cluster.is_cluster() {
             self.refresh_subscription_count(session);
@@ -101,14 +108,8 @@ impl Shard {
     ) -> Progress {
         let flush_at = out.len() + REPLY_FLUSH_BYTES;
         for i in first..requests.len() {
-            if !self.partition.has_all_slots() && self.needs_other_thread(requests.args(i), session)
-            {
-                return Progress {
-                    done: i,
-                    stop: Stop::OtherCommandThread,
-                };
-            }
-            self.prefetcher.advance(&self.dbs[session.db], requests, i);
+            self.prefetcher
+                .advance(&self.dbs[session.db], i, likely_hash(requests));
             if self.cluster.is_cluster() {
                 self.cache_prefetched_hash(requests, i);
             }

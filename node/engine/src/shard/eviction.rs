@@ -14,11 +14,12 @@ use std::time::Duration;
 
 use almandine_catalog::events::Class;
 use almandine_catalog::params::{Params, Policy};
-use almandine_storage::Kind;
+use almandine_storage::{Db, Kind};
 
 use super::Shard;
 use super::victim_pool::VictimPool;
 use crate::journal::changes::WriteBuffer;
+use crate::node::lazyfree::Lazyfree;
 use crate::process::memory;
 use crate::stats::latency;
 
@@ -27,7 +28,7 @@ const UNSAVED_SKIPS_MAX: usize = 16;
 /// Memory that a request may need beyond its arguments: the key's entry and its position in the table.
 const KEY_OVERHEAD_BYTES: usize = 256;
 /// `maxmemory` divided by this is the excess tolerated while memory is about to be freed.
-const TOLERANCE_DIVISOR: usize = 128;
+pub(super) const TOLERANCE_DIVISOR: usize = 128;
 /// `maxmemory` divided by this is the excess tolerated when the BLESS command protects keys from eviction.
 const BLESSED_DIVISOR: usize = 4;
 /// `maxmemory` divided by this is the excess at which background eviction starts.
@@ -48,6 +49,26 @@ pub fn snapshot_buffer_limit(max_bytes: usize, params: &Params) -> usize {
         0 => max_bytes,
         limit => max_bytes.min((limit / TOLERANCE_DIVISOR).max(SNAPSHOT_BUFFER_MIN)),
     }
+}
+
+/// Estimates the memory that a request of `bytes` may add.
+#[inline]
+pub(super) fn growth_estimate(bytes: usize) -> usize {
+    2 * bytes + KEY_OVERHEAD_BYTES
+}
+
+/// Deletes a key, freeing a large value in the background if so configured. Returns false if it no longer exists.
+pub(super) fn remove_victim(db: &mut Db, key: &[u8], params: &Params, lazyfree: &Lazyfree) -> bool {
+    if !params.lazyfree_lazy_eviction || db.kind(key) == Some(Kind::String) {
+        return db.delete(key);
+    }
+    let Some(value) = db.remove(key) else {
+        return false;
+    };
+    if value.len() > LAZYFREE_THRESHOLD {
+        lazyfree.discard(value, 1);
+    }
+    true
 }
 
 /// Eviction state that persists between calls.
@@ -84,9 +105,7 @@ enum Choice {
 }
 
 impl Shard {
-    /// Returns the bytes above `maxmemory` if `more` were allocated. As in Redis, replication and AOF buffers do not
-    /// count. Neither do client buffers above `maxmemory-clients`: they are freed by closing clients, not by evicting
-    /// keys.
+    /// Returns the bytes above `maxmemory` if `more` were allocated.
     pub(super) fn excess_with(&self, more: usize) -> usize {
         let limit = self.params.maxmemory as usize;
         if limit == 0 || !self.enforces_maxmemory() {
@@ -95,6 +114,12 @@ impl Shard {
         if memory::used() + more <= limit {
             return 0;
         }
+        (self.counted_memory() + more).saturating_sub(limit)
+    }
+
+    /// Returns the bytes that count toward `maxmemory`. As in Redis, replication and AOF buffers do not. Neither do client
+    /// buffers above `maxmemory-clients`: they are freed by closing clients, not by evicting keys.
+    pub(super) fn counted_memory(&self) -> usize {
         // Other threads free and allocate client buffers, so read their excess before and after `used`, and exempt the
         // larger value.
         let clients = self.client_excess();
@@ -106,7 +131,7 @@ impl Shard {
             .as_ref()
             .map_or(0, WriteBuffer::uncharged);
         let exempt = exempt + buffered + clients.max(self.client_excess());
-        (used + more).saturating_sub(limit).saturating_sub(exempt)
+        used.saturating_sub(exempt)
     }
 
     /// Returns the bytes above `maxmemory`.
@@ -147,7 +172,7 @@ impl Shard {
         if !self.check_maxmemory() {
             return EvictionProgress::WithinLimit;
         }
-        let max_bytes = (2 * bytes() + KEY_OVERHEAD_BYTES).min(PER_REQUEST_MAX_BYTES) as isize;
+        let max_bytes = growth_estimate(bytes()).min(PER_REQUEST_MAX_BYTES) as isize;
         let start = memory::used_by_thread();
         let mut progress = self.evict(0, |_| start - memory::used_by_thread() < max_bytes);
         if progress == EvictionProgress::Exhausted && self.tolerates_blessed_excess() {
@@ -184,17 +209,15 @@ impl Shard {
         bytes: usize,
         should_continue: impl Fn(&Shard) -> bool,
     ) -> EvictionProgress {
-        let started = self.stats.now();
+        let started = self.stats.start_latency_event();
         let progress = loop {
             let progress = self.evict_one(bytes);
             if progress != EvictionProgress::InProgress || !should_continue(self) {
                 break progress;
             }
         };
-        let took = self.stats.now().saturating_duration_since(started);
         self.stats
-            .latency
-            .record(latency::EVICTION_CYCLE, took, self.now_ms);
+            .finish_latency_event(latency::EVICTION_CYCLE, started, self.now_ms);
         progress
     }
 
@@ -239,23 +262,10 @@ impl Shard {
 
     /// Deletes a key. Returns false if it no longer exists.
     fn evict_key(&mut self, db: usize, key: &[u8]) -> bool {
-        let started = self.stats.now();
-        let keys = &mut self.dbs[db];
-        let existed = if !self.params.lazyfree_lazy_eviction || keys.kind(key) == Some(Kind::String)
-        {
-            keys.delete(key)
-        } else {
-            let value = keys.remove(key);
-            let existed = value.is_some();
-            if let Some(large) = value.filter(|value| value.len() > LAZYFREE_THRESHOLD) {
-                self.node.lazyfree.discard(large, 1);
-            }
-            existed
-        };
-        let took = self.stats.now().saturating_duration_since(started);
+        let started = self.stats.start_latency_event();
+        let existed = remove_victim(&mut self.dbs[db], key, &self.params, &self.node.lazyfree);
         self.stats
-            .latency
-            .record(latency::EVICTION_DEL, took, self.now_ms);
+            .finish_latency_event(latency::EVICTION_DEL, started, self.now_ms);
         existed
     }
 

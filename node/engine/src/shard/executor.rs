@@ -11,13 +11,13 @@
 //! A `Shard` is the keyspace of one command thread. A compound is a transaction or script: a request that runs several
 //! commands.
 
-use almandine_catalog::Args;
+use almandine_catalog::{Args, CommandError};
 use almandine_protocol::Reply;
 
 use super::Shard;
 use super::observers::{self, Source};
 use crate::clients::session::{Session, TrackingMode};
-use crate::commands::{Call, Command, CommandResult, Run, Services};
+use crate::commands::{Call, Command, Services};
 use crate::scripting::Compound;
 
 impl Shard {
@@ -53,26 +53,34 @@ impl Shard {
     }
 }
 
-/// Runs the handler and returns whether it succeeded. An error replaces any partial reply.
-pub(crate) fn execute(call: &mut Call<'_>) -> bool {
+/// Runs only the handler and returns whether it succeeded. An error replaces any partial reply.
+#[inline]
+pub(super) fn run_handler(
+    call: &mut Call<'_>,
+    on_error: impl FnOnce(&mut Call<'_>, CommandError),
+) -> bool {
     let start = call.reply.position();
-    let result: CommandResult = match call.command.run {
-        Run::Keyspace(run)
-        | Run::Session(run)
-        | Run::Node(run)
-        | Run::AllKeys(run)
-        | Run::ContainerOr(run, _) => run(call),
-        Run::Container(_) => Err(call.command.wrong_arity()),
+    let result = match call.command.handler() {
+        Some(run) => run(call),
+        None => Err(call.command.wrong_arity()),
     };
+    let Err(error) = result else { return true };
+    call.reply.rewind(start);
+    call.reply.error(error.text_bytes());
+    on_error(call, error);
+    false
+}
+
+/// Runs the handler, updates client tracking and the error statistics, and returns whether it succeeded.
+pub(crate) fn execute(call: &mut Call<'_>) -> bool {
+    let has_succeeded = run_handler(call, |call, error| {
+        call.stats.failed(call.command.name, error.code());
+    });
     // A transaction or script has not run yet; `finish_compound` handles its tracking state.
     if call.session.tracking != TrackingMode::Off && call.compound.is_none() {
         observers::track_reads(call);
     }
-    let Err(error) = result else { return true };
-    call.stats.failed(call.command.name, error.code());
-    call.reply.rewind(start);
-    call.reply.error(error.text_bytes());
-    false
+    has_succeeded
 }
 
 /// Like [`execute`], and also feeds MONITOR. A script appears before the commands it calls, EXEC after its queued

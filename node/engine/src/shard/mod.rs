@@ -12,7 +12,7 @@
 //! | | `prefetch` | prefetching the keys of upcoming requests |
 //! | | `executor` | calling a handler |
 //! | | `compound` | transactions and scripts |
-//! | | `partition` | distributing slots over several command threads |
+//! | | `round` | running many batches on several threads |
 //! | checks | `admission` | all checks before a command runs |
 //! | | `request_flags` | the flags of a script or a transaction |
 //! | | `authorizer` | ACL checks |
@@ -60,7 +60,6 @@ mod journal_writer;
 pub mod loader;
 pub mod migrations;
 mod observers;
-pub mod partition;
 mod prefetch;
 mod replay;
 pub mod replica_stream;
@@ -70,6 +69,7 @@ mod requests;
 mod role;
 pub mod role_notice;
 mod role_state;
+pub mod round;
 mod routing;
 mod settings;
 pub mod slot_transfer;
@@ -118,7 +118,6 @@ pub struct Shard {
     // The dataset.
     pub(crate) dbs: Databases,
     pub(crate) phase: Phase,
-    partition: partition::Partition,
     expiry: expiry::Expiry,
     eviction: eviction::Eviction,
     snapshot: Option<snapshot::Snapshot>,
@@ -139,6 +138,7 @@ pub struct Shard {
     /// The last command that was run or refused; `None` if it was unknown.
     last_command: Option<CommandId>,
     prefetcher: Prefetcher,
+    round_buffers: round::RoundBuffers,
     settings: settings::AppliedSettings,
     suspended: Option<Box<compound::SuspendedExecution>>,
     cluster_waiters: cluster_wait::ClusterWaiters,
@@ -179,7 +179,7 @@ impl Shard {
             scripting: Scripting::new(params.redis_version),
             suspended: None,
             role: RoleState::default(),
-            partition: partition::Partition::default(),
+            round_buffers: round::RoundBuffers::default(),
             client_eviction: client_eviction::ClientEviction::default(),
             writer: JournalWriter::default(),
             phase: Phase::Serving,
@@ -203,10 +203,7 @@ impl Shard {
     pub fn start_batch(&mut self, now: Moment) {
         self.consistency
             .set_ack_epoch(self.node.journal.ack_epoch());
-        // New parameters or a new cluster view must be applied to all slots at once, so they wait while the slots are
-        // distributed over several command threads.
-        let is_distributed = self.is_distributed();
-        if !is_distributed && self.node.params_changed(&self.params) {
+        if self.node.params_changed(&self.params) {
             self.params = self.node.params();
             self.thresholds = self.params.thresholds();
             self.stats.configure(&self.params);
@@ -232,7 +229,7 @@ impl Shard {
                 .start_batch(&self.node.journal, &mut self.changes);
         }
         // Must follow the write buffer setup, so that deleting the keys of lost slots is journalled.
-        let has_new_view = !is_distributed && self.cluster.is_outdated(self.node.cluster.as_ref());
+        let has_new_view = self.cluster.is_outdated(self.node.cluster.as_ref());
         if has_new_view {
             self.refresh_cluster_view();
         }
@@ -310,6 +307,11 @@ impl Shard {
             false => 0,
         };
         self.params.access(self.now_ms, random)
+    }
+
+    /// Whether any client is in MONITOR.
+    pub fn has_monitors(&self) -> bool {
+        !self.registries.outgoing.monitors.is_empty()
     }
 
     /// Removes all state of a disconnected client.

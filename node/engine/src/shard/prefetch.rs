@@ -1,16 +1,21 @@
 //! Prefetches the keys of upcoming requests while earlier ones run. A random key costs two cache misses, and
 //! overlapping misses are cheap.
 
+use std::ops::Range;
+
 use almandine_storage::Db;
 
 use super::requests::Requests;
 
 /// Prefetch distances, in requests, for a key's table (a cluster has one per slot), its bucket, its entry, and an entry
 /// in a chained bucket.
-const TABLE_AHEAD: usize = 24;
-const BUCKET_AHEAD: usize = 16;
-const ENTRY_AHEAD: usize = 8;
+const TABLE_AHEAD: usize = 32;
+const BUCKET_AHEAD: usize = 24;
+const ENTRY_AHEAD: usize = 16;
 const CHAINED_AHEAD: usize = 4;
+/// The first three stages advance by this many requests at once. A prefetch that misses the TLB stalls the CPU, and only
+/// adjacent misses overlap.
+const BURST: usize = 8;
 /// Prefetch distance for the rest of a large value, and the average size of request plus reply above which values count
 /// as large.
 const VALUE_AHEAD: usize = 2;
@@ -25,6 +30,15 @@ pub(super) fn likely_key<'a>(argument: impl Fn(usize) -> Option<&'a [u8]>) -> Op
     match argument(0)? {
         [b'E' | b'e', b'V' | b'v', ..] | [b'F' | b'f', b'C' | b'c', ..] => argument(3),
         _ => argument(1),
+    }
+}
+
+/// Returns a function that hashes the [`likely_key`] of a request.
+#[inline]
+pub(super) fn likely_hash(requests: Requests<'_>) -> impl Fn(&Db, usize) -> Option<u64> {
+    move |db, i| {
+        let args = requests.args(i);
+        likely_key(|index| args.get(index)).map(|key| db.hash_of(key))
     }
 }
 
@@ -48,14 +62,19 @@ pub(super) struct Prefetcher {
 }
 
 impl Prefetcher {
-    /// Starts a batch at request `first` and prefetches the first tables. Does nothing for a single request.
+    /// Starts on these request indexes and prefetches the first tables. Does nothing for a single request.
     #[inline]
-    pub(super) fn start(&mut self, db: &Db, requests: Requests<'_>, first: usize) {
-        let end = requests.len();
+    pub(super) fn start(
+        &mut self,
+        db: &Db,
+        indexes: Range<usize>,
+        hash_of: impl Fn(&Db, usize) -> Option<u64>,
+    ) {
+        let Range { start: first, end } = indexes;
         (self.next_table, self.next_bucket) = (first, first);
         (self.next_entry, self.next_chained, self.next_value) = (first, first, first);
         self.end = if end - first > 1 { end } else { first };
-        self.prefetch_tables(db, requests, first);
+        self.prefetch_tables(db, first, hash_of);
     }
 
     /// Prefetches the first buckets. Callers should do as much other work as possible between `start` and this call.
@@ -66,13 +85,21 @@ impl Prefetcher {
 
     /// Advances every stage. Called before request `i` runs.
     #[inline]
-    pub(super) fn advance(&mut self, db: &Db, requests: Requests<'_>, i: usize) {
-        self.prefetch_tables(db, requests, i);
-        self.prefetch_buckets(db, i);
-        while self.next_entry < self.next_bucket.min(i + ENTRY_AHEAD) {
-            let index = self.next_entry % WINDOW;
-            self.is_chained[index] = self.hashes[index].is_some_and(|hash| db.prefetch_entry(hash));
-            self.next_entry += 1;
+    pub(super) fn advance(
+        &mut self,
+        db: &Db,
+        i: usize,
+        hash_of: impl Fn(&Db, usize) -> Option<u64>,
+    ) {
+        if self.next_entry <= i + ENTRY_AHEAD - BURST {
+            self.prefetch_tables(db, i, hash_of);
+            self.prefetch_buckets(db, i);
+            while self.next_entry < self.next_bucket.min(i + ENTRY_AHEAD) {
+                let index = self.next_entry % WINDOW;
+                self.is_chained[index] =
+                    self.hashes[index].is_some_and(|hash| db.prefetch_entry(hash));
+                self.next_entry += 1;
+            }
         }
         while self.next_chained < self.next_entry.min(i + CHAINED_AHEAD) {
             let index = self.next_chained % WINDOW;
@@ -102,11 +129,9 @@ impl Prefetcher {
     }
 
     #[inline]
-    fn prefetch_tables(&mut self, db: &Db, requests: Requests<'_>, i: usize) {
+    fn prefetch_tables(&mut self, db: &Db, i: usize, hash_of: impl Fn(&Db, usize) -> Option<u64>) {
         while self.next_table < self.end.min(i + TABLE_AHEAD) {
-            let args = requests.args(self.next_table);
-            let key = likely_key(|index| args.get(index));
-            let hash = key.map(|key| db.hash_of(key));
+            let hash = hash_of(db, self.next_table);
             if let Some(hash) = hash {
                 db.prefetch_table(hash);
             }

@@ -23,6 +23,7 @@ use crate::journal::{History, Id};
 use crate::process::moment::Moment;
 use crate::registries::watch::KeyState;
 use crate::replication::Incompatibility;
+use crate::shard::prefetch::likely_hash;
 
 /// The state of the incoming replication stream.
 #[derive(Debug)]
@@ -111,11 +112,14 @@ impl Shard {
         // Bytes before this position have been copied to `writes` or to the incomplete transaction.
         let mut copied = 0;
         let mut start = 0;
-        self.prefetcher
-            .start(&self.dbs[stream.session.db], requests, 0);
+        self.prefetcher.start(
+            &self.dbs[stream.session.db],
+            0..requests.len(),
+            likely_hash(requests),
+        );
         for i in 0..requests.len() {
             self.prefetcher
-                .advance(&self.dbs[stream.session.db], requests, i);
+                .advance(&self.dbs[stream.session.db], i, likely_hash(requests));
             let args = requests.args(i);
             let end = start + requests.size(i);
             if let Some(queued) = &mut stream.queued {

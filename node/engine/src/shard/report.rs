@@ -6,8 +6,7 @@ use super::Shard;
 use crate::report::{CommandThreadReport, Detail, Shared, Source};
 
 impl Shard {
-    /// Returns the metrics that only the first command thread can read. Those of secondary command threads are up to
-    /// 100 ms old.
+    /// Returns the metrics that only the command thread can read.
     pub fn report(&mut self, detail: Detail) -> CommandThreadReport {
         let mut source = Source {
             shared: Shared::new(&self.node, &self.params, self.cluster.cluster_view()),

@@ -33,8 +33,6 @@ pub enum Stop {
     Closing,
     /// The buffered replies must be sent before the batch continues.
     OutputFull,
-    /// The next request must run on another command thread.
-    OtherCommandThread,
 }
 
 impl<'a> Requests<'a> {

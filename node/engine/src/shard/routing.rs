@@ -294,8 +294,8 @@ impl Shard {
         let before = self
             .cluster
             .refresh(self.node.cluster.as_ref(), self.node.mode().is_cluster());
-        if !self.partition.is_first() || !self.cluster.is_cluster() {
-            // Keys of lost slots are deleted by the first command thread only. A group never loses slots.
+        if !self.cluster.is_cluster() {
+            // A group never loses slots.
             return;
         }
         if let Some(view) = self.cluster.cluster_mode_view.clone() {

@@ -1,5 +1,5 @@
 //! Applies the cluster-wide settings: the parameters, ACL users and roles, and function libraries in the Raft log. This
-//! runs on the first command thread; a `Shard` is the state of one command thread.
+//! runs on the command thread; a `Shard` is the state of one command thread.
 //!
 //! An entry is applied once each time it is written, so a per-node command can override it afterwards. Function
 //! libraries are part of the dataset: the primary applies them as journalled writes, and again whenever it starts to
@@ -53,10 +53,7 @@ fn written_since<'a>(current: &'a Arc<Settings>, applied: Option<&Arc<Settings>>
 
 impl Shard {
     fn committed_settings(&self) -> Option<Arc<Settings>> {
-        let view = self
-            .cluster
-            .cluster_view()
-            .filter(|_| self.partition.is_first())?;
+        let view = self.cluster.cluster_view()?;
         Some(view.topology.settings().clone())
     }
 

@@ -40,10 +40,8 @@ impl Shard {
         self.publish_has_keys();
         self.record_expired();
         self.notify_changes();
-        self.merge_secondary_stats();
-        if self.stats.expire_hot_keys(self.now_ms, &self.params) {
-            self.node.slot_distribution.set_hot_keys_plan(None);
-        }
+        self.round_buffers.free_if_idle(self.now_ms);
+        self.stats.expire_hot_keys(self.now_ms, &self.params);
         self.stats.tick(&self.node.traffic, self.now_ms);
         self.node.persistence.set_changes(self.changes.total);
     }
@@ -59,11 +57,7 @@ impl Shard {
 
     /// Publishes whether the node has keys, which determines whether it may join a cluster or group.
     pub fn publish_has_keys(&self) {
-        // While other command threads hold some of the slots, this one cannot see all keys. The published value stays
-        // true, because slots are distributed only if there are keys.
-        if let Some(cluster) = &self.node.cluster
-            && !self.is_distributed()
-        {
+        if let Some(cluster) = &self.node.cluster {
             cluster.set_holds_keys(self.dbs.iter().any(|db| db.visible_len() > 0));
         }
     }

@@ -40,6 +40,11 @@ impl VictimPool {
         }
     }
 
+    /// Forgets the candidates whose keys `keeps` rejects.
+    pub(super) fn retain(&mut self, keeps: impl Fn(&[u8]) -> bool) {
+        self.pool.retain(|victim| keeps(&victim.key));
+    }
+
     fn random_victim(
         &mut self,
         dbs: &mut Databases,

@@ -124,19 +124,6 @@ impl CommandLog {
         self.logs[kind as usize].entries.iter()
     }
 
-    /// Removes and returns the entries of all logs.
-    pub fn take(&mut self) -> [VecDeque<Entry>; 3] {
-        let logs = self.logs.each_mut();
-        logs.map(|log| std::mem::take(&mut log.entries))
-    }
-
-    /// Adds entries from another command thread, assigning new IDs.
-    pub fn merge(&mut self, entries: [VecDeque<Entry>; 3]) {
-        for (log, entries) in self.logs.iter_mut().zip(entries) {
-            entries.into_iter().rev().for_each(|entry| log.add(entry));
-        }
-    }
-
     /// Empties a log without resetting its IDs.
     pub fn reset(&mut self, kind: Kind) {
         self.logs[kind as usize].entries.clear();

@@ -101,23 +101,6 @@ impl CommandStats {
         &self.rows[id.index()]
     }
 
-    /// Returns the statistics and resets them.
-    pub fn take(&mut self) -> CommandStats {
-        let fresh = CommandStats {
-            tracks_latency: self.tracks_latency,
-            ..CommandStats::new(self.rows.len())
-        };
-        std::mem::replace(self, fresh)
-    }
-
-    /// Adds the statistics of another command thread.
-    pub fn merge(&mut self, other: &CommandStats) {
-        self.calls += other.calls;
-        for (row, other) in self.rows.iter_mut().zip(&other.rows) {
-            row.merge(other);
-        }
-    }
-
     pub fn reset(&mut self) {
         self.rows.fill_with(Row::default);
         self.calls = 0;
@@ -125,18 +108,6 @@ impl CommandStats {
 }
 
 impl Row {
-    fn merge(&mut self, other: &Row) {
-        self.calls += other.calls;
-        self.nanos = self.nanos.saturating_add(other.nanos);
-        self.rejected += other.rejected;
-        self.failed += other.failed;
-        if let Some(times) = &other.histogram {
-            let own = &mut self.histogram;
-            let own = own.get_or_insert_with(|| Box::new(new_histogram()));
-            own.add(&**times).expect("both have the same bounds");
-        }
-    }
-
     /// Returns whether nothing was recorded for the command.
     pub fn is_empty(&self) -> bool {
         self.calls == 0 && self.rejected == 0 && self.failed == 0

@@ -45,7 +45,7 @@ impl Usage {
     }
 }
 
-/// A HOTKEYS session. With several command threads, each counts separately and the first merges the results.
+/// A HOTKEYS session.
 #[derive(Debug, Default)]
 pub struct HotKeys {
     pub plan: Plan,
@@ -76,36 +76,10 @@ impl HotKeys {
     pub fn new(plan: Plan, now_ms: i64) -> Self {
         HotKeys {
             process_cpu_time: CpuTime::of_process(),
-            ..HotKeys::for_secondary_thread(plan, now_ms)
-        }
-    }
-
-    /// Creates another command thread's counters for a session that the first command thread started at `started_ms`.
-    pub fn for_secondary_thread(plan: Plan, started_ms: i64) -> Self {
-        HotKeys {
             plan,
-            started_ms,
+            started_ms: now_ms,
             ..HotKeys::default()
         }
-    }
-
-    /// Returns the counts and resets them.
-    pub fn take(&mut self) -> Self {
-        let fresh = HotKeys {
-            ended_ms: self.ended_ms,
-            ..HotKeys::for_secondary_thread(self.plan.clone(), self.started_ms)
-        };
-        std::mem::replace(self, fresh)
-    }
-
-    /// Adds the counts of another command thread.
-    pub fn merge(&mut self, other: HotKeys) {
-        self.all.add(other.all);
-        self.selected.add(other.selected);
-        self.sampled.add(other.sampled);
-        let capacity = self.plan.count * CAPACITY_FACTOR;
-        self.by_cpu.merge(other.by_cpu, capacity);
-        self.by_net.merge(other.by_net, capacity);
     }
 
     /// Returns whether the session is running.
@@ -192,12 +166,6 @@ impl Ranking {
             .insert(key.to_vec(), inherited.saturating_add(cost));
     }
 
-    fn merge(&mut self, other: Ranking, capacity: usize) {
-        for (key, cost) in other.costs {
-            self.add(&key, cost, capacity);
-        }
-    }
-
     fn top(&self, count: usize) -> Vec<(&[u8], u64)> {
         let mut all: Vec<_> = self.costs.iter().collect();
         all.sort_by(|a, b| b.1.cmp(a.1).then(a.0.cmp(b.0)));
@@ -219,34 +187,13 @@ mod tests {
             until_ms: Some(10),
             ..Plan::default()
         };
-        stats.sync_hot_keys(Some(HotKeys::new(plan, 0)), &params);
+        stats.hot_keys = Some(Box::new(HotKeys::new(plan, 0)));
+        stats.configure(&params);
         for (now_ms, has_expired) in [(9, false), (10, true)] {
-            assert_eq!(stats.expire_hot_keys(now_ms, &params), has_expired);
+            stats.expire_hot_keys(now_ms, &params);
             stats.meter.start_batch(stats.now(), 0, 0);
             assert_eq!(stats.meter.can_join(get, || 0), has_expired);
         }
-    }
-
-    #[test]
-    fn merges_counts_from_several_threads() {
-        let plan = Plan {
-            cpu: true,
-            count: 2,
-            ..Plan::default()
-        };
-        let mut first = HotKeys::new(plan.clone(), 5);
-        let mut other = HotKeys::for_secondary_thread(plan, 5);
-        for (keys, name) in [(&mut first, "a"), (&mut other, "b")] {
-            keys.by_cpu.add(name.as_bytes(), 7, 16);
-            keys.all.micros += 9;
-        }
-        first.merge(other.take());
-        first.merge(other.take());
-        assert_eq!(first.by_cpu(), [(&b"a"[..], 7), (b"b", 7)]);
-        assert_eq!(
-            (first.all.micros, other.all.micros, other.started_ms),
-            (18, 0, 5)
-        );
     }
 
     #[test]

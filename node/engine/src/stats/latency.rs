@@ -69,21 +69,6 @@ impl LatencyMonitor {
         }
     }
 
-    /// Returns the samples and resets the monitor.
-    pub fn take(&mut self) -> LatencyMonitor {
-        let fresh = LatencyMonitor::new(self.threshold_ms);
-        std::mem::replace(self, fresh)
-    }
-
-    /// Adds the samples of another command thread.
-    pub fn merge(&mut self, other: &LatencyMonitor) {
-        for (event, series) in other.events() {
-            for Sample { time_s, took_ms } in series.samples() {
-                self.add_sample(event, took_ms, time_s);
-            }
-        }
-    }
-
     #[cold]
     fn add_sample(&mut self, event: &'static str, took_ms: u64, time_s: i64) {
         let series = self.events.entry(event).or_default();

@@ -167,6 +167,11 @@ impl Meter {
         self.skips_size_check = self.bytes <= self.limits.request;
     }
 
+    #[inline]
+    pub fn is_quick(&self, id: CommandId) -> bool {
+        self.cells[id.index()].is_quick
+    }
+
     /// Returns whether a command may join a run. None may while the meter is paused, because the clock must be read
     /// first.
     #[inline]

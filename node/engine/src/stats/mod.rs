@@ -4,7 +4,7 @@
 //!   meter.rs       command timing without a clock read per command
 //!   commands.rs    per-command calls, time and failures        errors.rs   error replies by code
 //!   commandlog.rs  slow commands, large requests and replies   latency.rs  latency spikes
-//!   rates.rs       per-second rates                            delta.rs    statistics from other command threads
+//!   rates.rs       per-second rates
 //!   traffic.rs     per-thread network counters                 process.rs  process statistics from the OS
 //!   hot_keys.rs    HOTKEYS: top keys by CPU time and bytes     slots.rs    CLUSTER SLOT-STATS
 //! ```
@@ -13,7 +13,6 @@
 
 pub mod commandlog;
 pub mod commands;
-pub mod delta;
 pub mod errors;
 pub mod hot_keys;
 pub mod latency;
@@ -68,8 +67,7 @@ pub struct Stats {
     pub keyspace: Keyspace,
     /// Connections closed for `maxmemory-clients`.
     pub evicted_clients: u64,
-    /// Batches run by command threads other than the first.
-    pub secondary_batches: u64,
+    pub rounds: Rounds,
     /// Peak memory in bytes, and its time in Unix milliseconds.
     pub peak: (usize, i64),
     /// Bytes in use before the first client connected.
@@ -79,6 +77,18 @@ pub struct Stats {
     pub baseline: Baseline,
     sampled: Instant,
     clock: fn() -> Instant,
+}
+
+/// Counters of the rounds, in which several threads execute commands.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Rounds {
+    pub count: u64,
+    pub batches: u64,
+    pub commands: u64,
+    /// The duration of the parallel steps.
+    pub elapsed: Duration,
+    /// The time that all threads together worked in those steps.
+    pub busy: Duration,
 }
 
 /// Expiry, eviction and lookup counters.
@@ -164,7 +174,7 @@ impl Stats {
             meter: Meter::new(index, now),
             keyspace: Keyspace::default(),
             evicted_clients: 0,
-            secondary_batches: 0,
+            rounds: Rounds::default(),
             peak: (0, 0),
             startup_memory: memory::used(),
             baseline: Baseline::default(),
@@ -192,30 +202,38 @@ impl Stats {
         self.meter.configure(limits);
     }
 
-    /// Mirrors the first command thread's HOTKEYS session on another command thread, or stops tracking if there is
-    /// none.
-    pub fn sync_hot_keys(&mut self, hot_keys: Option<HotKeys>, params: &Params) {
-        if self.hot_keys.is_some() || hot_keys.is_some() {
-            self.hot_keys = hot_keys.map(Box::new);
-            self.configure(params);
-        }
-    }
-
-    /// Ends a HOTKEYS session whose DURATION has passed, so that commands are no longer timed individually. Returns
-    /// whether it did.
-    pub fn expire_hot_keys(&mut self, now_ms: i64, params: &Params) -> bool {
+    /// Ends a HOTKEYS session whose DURATION has passed, so that commands are no longer timed individually.
+    pub fn expire_hot_keys(&mut self, now_ms: i64, params: &Params) {
         match &mut self.hot_keys {
             Some(keys) if keys.ended_ms.is_none() && !keys.is_running(now_ms) => keys.end(now_ms),
-            _ => return false,
+            _ => return,
         }
         self.configure(params);
-        true
     }
 
     /// Reads the clock used for timing.
     #[inline]
     pub fn now(&self) -> Instant {
         (self.clock)()
+    }
+
+    /// Reads the clock only if the latency monitor is on.
+    #[inline]
+    pub fn start_latency_event(&self) -> Option<Instant> {
+        (self.latency.threshold_ms > 0).then(|| self.now())
+    }
+
+    #[inline]
+    pub fn finish_latency_event(
+        &mut self,
+        event: &'static str,
+        started: Option<Instant>,
+        now_ms: i64,
+    ) {
+        if let Some(started) = started {
+            let took = self.now().saturating_duration_since(started);
+            self.latency.record(event, took, now_ms);
+        }
     }
 
     /// Resumes the meter if it is paused.
@@ -255,6 +273,11 @@ impl Stats {
     pub fn executed(&mut self, executed: ExecutedCommand<'_>) {
         self.commands.record(executed.id, 1, executed.took);
         bump(&executed.client.commands, 1);
+        self.observe(&executed);
+    }
+
+    /// Passes a command that has been counted to the latency monitor, HOTKEYS, the slot statistics and the logs.
+    pub fn observe(&mut self, executed: &ExecutedCommand<'_>) {
         let command = &self.index[executed.id];
         let event = match command.flags.contains(Flags::FAST) {
             true => latency::FAST_COMMAND,
@@ -264,12 +287,12 @@ impl Stats {
         if let Some(keys) = &mut self.hot_keys
             && keys.is_running(executed.now_ms)
         {
-            keys.count(command, &executed);
+            keys.count(command, executed);
         }
         if let Some(slots) = &mut self.slots {
-            slots.count(command, &executed);
+            slots.count(command, executed);
         }
-        self.log.record(command, &executed);
+        self.log.record(command, executed);
     }
 
     /// Records the open run: the consecutive fast commands from `client` that were timed together. If their mean
@@ -355,7 +378,7 @@ impl Stats {
             ..Keyspace::default()
         };
         self.evicted_clients = 0;
-        self.secondary_batches = 0;
+        self.rounds = Rounds::default();
         self.baseline = baseline;
     }
 }

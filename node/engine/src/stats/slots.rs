@@ -40,13 +40,6 @@ impl SlotStats {
         sum.bytes_out += cost.bytes_out;
     }
 
-    pub(super) fn merge(&mut self, other: SlotStats) {
-        other
-            .0
-            .into_iter()
-            .for_each(|(slot, cost)| self.add(slot, cost));
-    }
-
     /// Resets the counters of the slots that `keeps` rejects.
     pub fn retain(&mut self, keeps: impl Fn(Slot) -> bool) {
         self.0.retain(|slot, _| keeps(*slot));

@@ -9,7 +9,7 @@ pub struct Traffic {
     cells: Box<[ThreadCounters]>,
     /// Accepted and rejected connections, counted by the listener.
     pub listeners: ConnectionCounters,
-    /// Commands executed since the last reset, as last published by the first command thread for threads that must not
+    /// Commands executed since the last reset, as last published by the command thread for threads that must not
     /// wait for it.
     pub commands: AtomicU64,
 }

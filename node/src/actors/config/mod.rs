@@ -3,7 +3,7 @@
 //! `NodeActor` starts `ConfigActor` on a dedicated thread that runs no commands. In a cluster or replication group it
 //! owns the state machine and starts the metadata store, the bus, the failure detector and, in cluster mode, pub/sub.
 //! It accepts the messages in `messages.rs`, reports from those actors, `WritesPaused` and `PrepareShutdown`. If it
-//! stops, the process exits. Command threads need no notice of parameter changes: they read the published parameters
+//! stops, the process exits. The command thread needs no notice of parameter changes: it reads the published parameters
 //! for every batch.
 //!
 //! ```text

@@ -11,7 +11,7 @@ use almandine_tls::Session;
 
 use super::workers::ConnectionPermit;
 
-/// Output for the client: a pub/sub message or the reply to a blocked command. Sent by command threads.
+/// Output for the client: a pub/sub message or the reply to a blocked command. Sent by the command thread.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct Deliver {

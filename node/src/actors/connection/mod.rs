@@ -4,11 +4,11 @@
 //! session, and accepts `Deliver`, `BatchReply`, `Kill` and `Move`. When it stops, the client is disconnected, unless
 //! the socket has passed to another actor.
 //!
-//! A `Shard`, the keyspace of one command thread, is borrowed directly if it is on the same thread. One on another
-//! thread receives the entire batch and the session in one message, so commands run in the same order either way.
+//! A connection on the command thread borrows the keyspace directly. Any other posts the entire batch and the session,
+//! as all do while commands run on several threads. Commands run in the same order either way.
 //!
 //! ```text
-//!   Reading ──batch on another thread──▶ InFlight ──BatchReply──▶ Reading
+//!   Reading ──batch posted──▶ InFlight ──BatchReply──▶ Reading
 //!      ├──BLPOP──▶ Blocked ──reply delivered──▶ Reading
 //!      ├──CLIENT PAUSE──▶ Paused ──pause ends──▶ Reading
 //!      ├──Move──▶ Detaching ──▶ Moved ──▶ stopped; the connection continues on another thread
@@ -69,8 +69,8 @@ use self::workers::ConnectionPermit;
 use super::exit_guard::ExitGuard;
 use super::shard;
 use super::shard::eviction::Reservation;
-use super::shard::handle::{ShardHandle, Shards};
-use super::shard::messages::RemoteBatch;
+use super::shard::link::ShardLink;
+use super::shard::messages::{PostedBatch, RemoteBatch};
 
 /// Reads from one connection before it yields to other tasks.
 const READS_PER_TURN: usize = 4;
@@ -80,8 +80,8 @@ const MAILBOX: usize = 1024;
 /// State shared by the connections of all threads. `NodeActor` sets each field once.
 #[derive(Default)]
 pub struct Shared {
-    /// State shared with the command threads.
-    pub shards: Arc<shard::Shared>,
+    /// State shared with the command thread.
+    pub shard: Arc<shard::Shared>,
     /// The worker threads, by index.
     pub workers: OnceLock<Vec<workers::Worker>>,
     /// Takes over the connections of replicas.
@@ -92,9 +92,7 @@ pub struct Shared {
 pub struct ConnectionActor {
     node: Arc<Node>,
     shared: Arc<Shared>,
-    shards: Shards,
-    /// The command thread that has the batch while the state is `InFlight`.
-    remote_thread: usize,
+    shard: ShardLink,
     client: Arc<Client>,
     /// `None` while the state is `InFlight`, because the session travels with the batch.
     session: Option<Box<Session>>,
@@ -120,8 +118,10 @@ pub struct ConnectionActor {
     waker: Option<Waker>,
     /// A pending request to move to another thread.
     pending_move: Option<Move>,
-    /// Messages that arrived in the `Moved` state and must be forwarded.
+    /// Messages that arrived in the `Moved` state and must be forwarded, or that close the connection after its batch in flight.
     late_messages: Vec<Deliver>,
+    /// `Kill` has arrived while a batch was in flight.
+    is_killed: bool,
     /// `None` once the connection is handed over.
     permit: Option<ConnectionPermit>,
     exit_guard: ExitGuard,
@@ -159,7 +159,7 @@ impl ConnectionActor {
     pub fn new(
         node: Arc<Node>,
         shared: Arc<Shared>,
-        shards: Shards,
+        shard: ShardLink,
         socket: Socket,
         session: Box<Session>,
         permit: ConnectionPermit,
@@ -169,8 +169,7 @@ impl ConnectionActor {
             limits: node.params().limits(),
             node,
             shared,
-            shards,
-            remote_thread: 0,
+            shard,
             client: session.client.clone(),
             session: Some(session),
             socket,
@@ -188,6 +187,7 @@ impl ConnectionActor {
             waker: None,
             pending_move: None,
             late_messages: Vec::new(),
+            is_killed: false,
             permit: Some(permit),
             exit_guard,
         }
@@ -383,31 +383,27 @@ impl ConnectionActor {
 
     /// Runs one batch and returns the number of bytes consumed.
     fn run(&mut self, bytes: &[u8], scratch: &mut Scratch, ctx: &mut Context<Self>) -> usize {
-        let (mut done, mut is_refused) = (0, false);
+        let Some(shard) = self.shard.direct().cloned() else {
+            return self.post(bytes, scratch, ctx);
+        };
+        let mut done = 0;
         let (stop, now) = loop {
             let requests = Requests {
                 buffer: bytes,
                 batch: &scratch.batch,
             };
-            let thread_index = self.command_thread_for(requests, done, is_refused);
-            let ShardHandle::Local(shard) = self.shards.get(thread_index) else {
-                return self.send_remote(bytes, scratch, (thread_index, done), ctx);
-            };
-            let shard = shard.clone();
             let Some(mut session) = self.session.take() else {
                 return 0;
             };
             scratch.out.clear();
             let (progress, barrier, now) =
                 shard.run(requests, done, &mut session, &mut scratch.out);
-            is_refused = progress.done == done;
             done = progress.done;
             let spliced = session.spliced.take();
             // Restore the session first, because the output limits depend on it.
             self.session = Some(session);
             self.reply_all(&mut scratch.out, spliced, barrier);
-            let has_more = matches!(progress.stop, Stop::OutputFull | Stop::OtherCommandThread);
-            if !has_more || self.state == State::Broken {
+            if progress.stop != Stop::OutputFull || self.state == State::Broken {
                 break (progress.stop, now);
             }
         };
@@ -418,45 +414,22 @@ impl ConnectionActor {
         consumed_bytes(&scratch.batch, done)
     }
 
-    /// Returns the index of the command thread for request `i`. A request that a command thread has refused goes to the
-    /// first one, which can run any request.
-    #[inline]
-    fn command_thread_for(&self, requests: Requests<'_>, i: usize, is_refused: bool) -> usize {
-        match &self.session {
-            Some(session) if !is_refused => self.shards.route(&self.node, requests, i, session),
-            _ => 0,
-        }
-    }
-
-    /// Sends the batch and the session to another command thread. The requests before index `first` have already run.
-    fn send_remote(
-        &mut self,
-        bytes: &[u8],
-        scratch: &mut Scratch,
-        (thread_index, first): (usize, usize),
-        ctx: &mut Context<Self>,
-    ) -> usize {
-        let ShardHandle::Remote(link) = self.shards.get(thread_index) else {
-            return 0;
-        };
+    /// Sends the batch and the session to the shard.
+    fn post(&mut self, bytes: &[u8], scratch: &mut Scratch, ctx: &mut Context<Self>) -> usize {
         let Some(session) = self.session.take() else {
             return 0;
         };
         let end = consumed_bytes(&scratch.batch, scratch.batch.requests.len());
-        let mut parts = link.take_buffers();
+        let mut buffers = self.shard.take_buffers();
         if session.large_request.is_none() {
-            parts.buffer.extend_from_slice(&bytes[..end]);
+            buffers.buffer.extend_from_slice(&bytes[..end]);
         }
-        std::mem::swap(&mut parts.batch, &mut scratch.batch);
-        link.post(RemoteBatch {
-            buffer: parts.buffer,
-            batch: parts.batch,
-            first,
-            session,
-            out: parts.out,
-            reply_to: ctx.address().recipient(),
+        std::mem::swap(&mut buffers.batch, &mut scratch.batch);
+        self.shard.post(PostedBatch {
+            batch: RemoteBatch::new(buffers, session),
+            connection: ctx.address().recipient(),
         });
-        (self.state, self.remote_thread) = (State::InFlight, thread_index);
+        self.state = State::InFlight;
         end
     }
 
@@ -469,7 +442,7 @@ impl ConnectionActor {
             self.sync_request = Some(request);
         }
         self.state = match progress.stop {
-            Stop::Finished | Stop::OutputFull | Stop::OtherCommandThread => State::Reading,
+            Stop::Finished | Stop::OutputFull => State::Reading,
             Stop::Blocked => State::Blocked,
             Stop::Closing => State::Closing,
             Stop::Paused => self.start_pause(ctx),
@@ -567,7 +540,10 @@ impl Actor for ConnectionActor {
         if self.state != State::HandedOver {
             self.node.clients.remove(self.client.id);
         }
-        self.shards.client_closed(self.client.id);
+        match self.session {
+            Some(_) => self.shard.client_closed(self.client.id),
+            None => self.shard.client_closed_in_flight(self.client.id),
+        }
     }
 }
 

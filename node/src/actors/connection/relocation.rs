@@ -9,8 +9,6 @@
 //! those that arrive after the move.
 //!
 //! [`Client`]: almandine_engine::clients::Client
-//!
-//! `shards` are the handles to the command threads.
 
 use std::io;
 use std::os::fd::AsRawFd;
@@ -27,7 +25,7 @@ use super::workers::ConnectionPermit;
 use super::{ActorMailbox, ConnectionActor, Socket, State};
 use crate::actors::connection::Shared;
 use crate::actors::exit_guard::{Child, ChildExited, ExitGuard};
-use crate::actors::shard::handle::Shards;
+use crate::actors::shard::link::ShardLink;
 
 /// The state that is transferred to the new actor.
 struct MovedState {
@@ -91,7 +89,7 @@ impl ConnectionActor {
         self.permit = None;
         if !worker
             .permit()
-            .run(move |shards, permit| moved.start_actor(shards, permit))
+            .run(move |shard, permit| moved.start_actor(shard, permit))
         {
             warn!("Dropping a connection because its target thread has stopped");
         }
@@ -99,7 +97,7 @@ impl ConnectionActor {
 }
 
 impl MovedState {
-    fn start_actor(self, shards: Shards, permit: ConnectionPermit) {
+    fn start_actor(self, shard: ShardLink, permit: ConnectionPermit) {
         let MovedState {
             node,
             shared,
@@ -121,7 +119,7 @@ impl MovedState {
                 warn!(%error, "Cannot register a moved connection on its new thread; closing it");
                 client.set_owner(worker, -1, None);
                 node.clients.remove(client.id);
-                shards.client_closed(client.id);
+                shard.client_closed(client.id);
                 return;
             }
         };
@@ -129,7 +127,7 @@ impl MovedState {
         ConnectionActor::create(|ctx| {
             client.set_owner(worker, fd, Some(ActorMailbox::for_client(&ctx.address())));
             let mut actor =
-                ConnectionActor::new(node, shared, shards, socket, session, permit, exit_guard);
+                ConnectionActor::new(node, shared, shard, socket, session, permit, exit_guard);
             actor.needs_parse = !unread.is_empty();
             actor.query_buf = unread;
             actor

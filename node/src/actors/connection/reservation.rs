@@ -21,13 +21,13 @@ impl ConnectionActor {
             if !is_limited
                 || !self
                     .shared
-                    .shards
+                    .shard
                     .reservations
                     .needs_eviction(bytes, &params)
             {
                 return Poll::Ready(None);
             }
-            self.memory_request = Some(self.shared.shards.reservations.request(bytes));
+            self.memory_request = Some(self.shared.shard.reservations.request(bytes));
         }
         let Some(request) = &mut self.memory_request else {
             return Poll::Ready(None);

@@ -8,15 +8,15 @@ use std::time::Duration;
 use actix::ArbiterHandle;
 use almandine_engine::stats::process::ThreadClock;
 
-use crate::actors::shard::handle::Shards;
+use crate::actors::shard::link::ShardLink;
 
 thread_local! {
-    static SHARDS: RefCell<Option<Shards>> = const { RefCell::new(None) };
+    static SHARD: RefCell<Option<ShardLink>> = const { RefCell::new(None) };
 }
 
-/// Sets the handles through which this thread's connections reach each `Shard`, the keyspace of one command thread.
-pub fn set_shards(handles: Shards) {
-    SHARDS.with(|shards| *shards.borrow_mut() = Some(handles));
+/// Sets the link through which this thread's connections reach the shard.
+pub fn set_shard(link: ShardLink) {
+    SHARD.with(|shard| *shard.borrow_mut() = Some(link));
 }
 
 /// A handle to a worker thread.
@@ -64,7 +64,7 @@ impl Worker {
         worker
     }
 
-    /// Returns the worker's index. Command thread k is worker k.
+    /// Returns the worker's index. Worker 0 is the command thread.
     pub fn index(&self) -> usize {
         self.0.index
     }
@@ -117,11 +117,11 @@ impl ConnectionPermit {
     }
 
     /// Runs `start` on the worker's thread. Returns `false` if the thread has stopped.
-    pub fn run(self, start: impl FnOnce(Shards, ConnectionPermit) + Send + 'static) -> bool {
+    pub fn run(self, start: impl FnOnce(ShardLink, ConnectionPermit) + Send + 'static) -> bool {
         let worker = self.0.clone();
         worker.0.arbiter.spawn_fn(move || {
-            if let Some(shards) = SHARDS.with(|shards| shards.borrow().clone()) {
-                start(shards, self);
+            if let Some(shard) = SHARD.with(|shard| shard.borrow().clone()) {
+                start(shard, self);
             }
         })
     }

@@ -8,7 +8,7 @@
 //! ```text
 //!   ConfigActor ── Reconfigured, PeerMessage, LinkChanged, ... ───────▶ Failover ── DetectorReport ──▶ ConfigActor
 //!   replication ── state of the dataset ──▶                                ├── PauseWrites, ResumeWrites ──▶ ShardActor
-//!                                                                          └── lease ──▶ Cluster, read by the command threads
+//!                                                                          └── lease ──▶ Cluster, read by the command thread
 //!   NodeActor ── PrepareShutdown ──▶ ConfigActor ──▶ Failover ── ShutdownReady ──▶ NodeActor
 //! ```
 //!
@@ -196,7 +196,7 @@ impl FailureDetectorActor {
         }
     }
 
-    /// Publishes the lease (`authority`) to the command threads immediately, and notifies `ConfigActor` when it is
+    /// Publishes the lease (`authority`) to the command thread immediately, and notifies `ConfigActor` when it is
     /// gained or lost.
     fn publish_lease(&mut self, authority: Authority) {
         if let Some(cluster) = &self.node.cluster {

@@ -1,9 +1,9 @@
-//! Balances connections across workers.
+//! Balances connections across workers, and decides how many threads may execute commands.
 //!
 //! Commands run on worker 0, whose connections reach the keyspace without a message, so all connections stay there
 //! while it has capacity. An overloaded worker offloads some to a later one and takes them back when they fit again.
 //! Offloading requires enough idle CPU for another busy thread; otherwise the messages between threads cost more than
-//! they gain.
+//! they gain. If worker 0 is still overloaded when it has nothing left to offload, commands get more threads.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -25,6 +25,8 @@ const OFFLOAD_DIVISOR: usize = 4;
 const RETURN_SAMPLES: u32 = 20;
 /// The maximum number of connections moved at once.
 const MOVES_MAX: usize = 256;
+/// With less idle CPU, in percent of one core, threads compete for cores.
+const SPARE_MIN: u32 = 10;
 
 /// The previous load sample.
 pub(super) struct Balancer {
@@ -37,6 +39,9 @@ pub(super) struct Balancer {
     /// The host's idle CPU, in percent of one core.
     spare: u32,
     low_samples: u32,
+    /// How many threads may execute commands.
+    command_threads: usize,
+    cpus: usize,
 }
 
 /// A move that would improve the balance.
@@ -68,8 +73,14 @@ impl Balancer {
             idle: process::idle_time(),
             spare: 0,
             low_samples: 0,
+            command_threads: 1,
+            cpus: std::thread::available_parallelism().map_or(1, usize::from),
             workers,
         }
+    }
+
+    pub(super) fn command_threads(&self) -> usize {
+        self.command_threads
     }
 
     /// Samples the load and moves connections if needed.
@@ -80,14 +91,32 @@ impl Balancer {
         let limit = node.params().thread_busy_limit;
         let has_spare = self.measure(limit);
         let busy: Vec<u32> = self.workers.iter().map(Worker::busy).collect();
-        let connections: Vec<usize> = self.workers.iter().map(Worker::connections).collect();
+        // An overloaded worker can only shed load through its active connections.
+        let count = |worker: &Worker| match limit > 0 && worker.busy() >= limit {
+            true => active(node, worker.index()).len(),
+            false => worker.connections(),
+        };
+        let connections: Vec<usize> = self.workers.iter().map(count).collect();
         let plan = plan(&busy, &connections, has_spare, limit);
+        // The host's idle time does not reflect a CPU quota, but `cpus` does.
+        let free_cpus = self
+            .cpus
+            .saturating_sub((busy[1..].iter().sum::<u32>() as usize + 50) / 100);
+        let can_grow = has_spare && !matches!(plan, Some(Rebalance::Offload { from: 0, .. }));
+        let threads = next_thread_count(self.command_threads, busy[0], self.spare, can_grow, limit);
+        self.command_threads = threads.min(free_cpus).clamp(1, node.params().shard_limit());
         self.low_samples = match plan {
             Some(Rebalance::Return { .. }) => self.low_samples + 1,
             _ => 0,
         };
         let (chosen, to) = match plan {
-            Some(Rebalance::Offload { from, to }) => (pick_for_offload(active(node, from)), to),
+            Some(Rebalance::Offload { from, to }) => (
+                active(node, from)
+                    .into_iter()
+                    .step_by(OFFLOAD_DIVISOR)
+                    .collect(),
+                to,
+            ),
             Some(Rebalance::Return { from, to }) if self.low_samples >= RETURN_SAMPLES => {
                 (clients_on(node, from), to)
             }
@@ -134,10 +163,10 @@ fn percent(part: Duration, total: Duration) -> u32 {
 }
 
 fn plan(busy: &[u32], connections: &[usize], has_spare: bool, limit: u32) -> Option<Rebalance> {
-    if let Some(from) = busy.iter().position(|busy| *busy >= limit) {
-        if !has_spare {
-            return None;
-        }
+    if busy.iter().any(|busy| *busy >= limit) {
+        // Moving a worker's only active connection would gain nothing.
+        let from = (0..busy.len())
+            .find(|from| has_spare && busy[*from] >= limit && connections[*from] > 1)?;
         let to = (from + 1..busy.len()).find(|to| busy[*to] < limit)?;
         return Some(Rebalance::Offload { from, to });
     }
@@ -147,11 +176,15 @@ fn plan(busy: &[u32], connections: &[usize], has_spare: bool, limit: u32) -> Opt
     Some(Rebalance::Return { from, to })
 }
 
-/// Picks the connections to offload. Moving a worker's only active connection would gain nothing.
-fn pick_for_offload(clients: Vec<Arc<Client>>) -> Vec<Arc<Client>> {
-    match clients.len() {
-        0 | 1 => Vec::new(),
-        _ => clients.into_iter().step_by(OFFLOAD_DIVISOR).collect(),
+/// Adds a thread for commands while worker 0 is overloaded. Removes one when it has capacity again, or when it
+/// loses time on a host without idle CPU: all threads of a round wait for one that is preempted.
+fn next_thread_count(current: usize, busy: u32, spare: u32, can_grow: bool, limit: u32) -> usize {
+    if busy >= limit && can_grow {
+        current + 1
+    } else if busy < limit * 2 / 3 || (busy < limit && spare < SPARE_MIN) {
+        current - 1
+    } else {
+        current
     }
 }
 
@@ -190,6 +223,24 @@ mod tests {
             None,
             "only later workers take over connections"
         );
+    }
+
+    #[test]
+    fn a_worker_with_one_connection_does_not_hold_up_the_others() {
+        assert_eq!(
+            plan(&[99, 95, 0], &[1, 9, 0], true, 90),
+            Some(Rebalance::Offload { from: 1, to: 2 })
+        );
+    }
+
+    #[test]
+    fn commands_get_threads_only_under_load_and_with_idle_cpu() {
+        assert_eq!(next_thread_count(2, 95, 200, true, 90), 3);
+        assert_eq!(next_thread_count(2, 95, 50, false, 90), 2);
+        assert_eq!(next_thread_count(2, 70, 200, true, 90), 2);
+        assert_eq!(next_thread_count(2, 95, 0, false, 90), 2);
+        assert_eq!(next_thread_count(2, 80, 0, false, 90), 1);
+        assert_eq!(next_thread_count(2, 30, 200, true, 90), 1);
     }
 
     #[test]

@@ -14,6 +14,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use actix::{
@@ -218,6 +219,10 @@ impl ListenerActor {
         };
         ctx.run_later(delay, move |me, ctx| {
             balancer.rebalance(&me.node);
+            me.connections
+                .shard
+                .available_threads
+                .store(balancer.command_threads(), Ordering::Relaxed);
             me.rebalance(balancer, ctx);
         });
     }
@@ -407,7 +412,7 @@ impl WorkerAssignment {
             parent,
             permit,
         } = self;
-        let is_running = permit.run(move |shards, permit| match open() {
+        let is_running = permit.run(move |shard, permit| match open() {
             Ok(socket) => {
                 let exit_guard = ExitGuard::new(Child::Connection(identity.id), parent);
                 ConnectionActor::create(|ctx| {
@@ -421,7 +426,7 @@ impl WorkerAssignment {
                     ConnectionActor::new(
                         node,
                         connections,
-                        shards,
+                        shard,
                         socket,
                         session,
                         permit,

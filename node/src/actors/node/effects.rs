@@ -34,7 +34,7 @@ pub(super) struct Addresses {
     changed: ParametersChanged,
     pub(super) pubsub: PubSubAddress,
     pub(super) persistence: OnceLock<Addr<PersistenceActor>>,
-    /// The first command thread, once it has loaded its data.
+    /// The command thread, once it has loaded its data.
     pub(super) shard: OnceLock<Addr<ShardActor>>,
     pub(super) handshakes: OnceLock<Handshakes>,
     pub(super) replication: OnceLock<Addr<ReplicationActor>>,

@@ -45,7 +45,7 @@ use super::replication::ReplicationActor;
 use super::reply_gate::{ReplyGate, ReplyGateActor, ReplyGates, WaiterFlag};
 use super::sentinel::SentinelActor;
 use super::shard::ShardActor;
-use super::shard::handle::Shards;
+use super::shard::link::ShardLink;
 use super::shard::messages::{Load, Serve};
 use crate::actors::connection::workers::Worker;
 use crate::actors::shard::messages::Recovered;
@@ -61,15 +61,14 @@ pub struct NodeActor {
     sockets: Option<Sockets>,
     http: http::Sockets,
     http_thread: Option<ArbiterHandle>,
-    /// The first command thread, where replication runs too.
-    first_command_thread: Option<ArbiterHandle>,
+    /// The command thread, where replication runs too.
+    command_thread: Option<ArbiterHandle>,
     membership: Option<Membership>,
     seed: u64,
     transport: Transport,
     config: Option<Addr<ConfigActor>>,
 
-    /// Indexed by command thread. Holding the addresses keeps the actors alive.
-    shards: Vec<Addr<ShardActor>>,
+    shard: Option<Addr<ShardActor>>,
     gates: Vec<ReplyGate>,
     persistence: Option<Addr<PersistenceActor>>,
     replication: Option<Addr<ReplicationActor>>,
@@ -109,12 +108,12 @@ impl NodeActor {
             sockets: Some(sockets),
             http,
             http_thread: None,
-            first_command_thread: None,
+            command_thread: None,
             membership,
             transport,
             config: None,
 
-            shards: Vec::new(),
+            shard: None,
             gates: Vec::new(),
             persistence: None,
             replication: None,
@@ -151,70 +150,27 @@ impl NodeActor {
         self.arbiters.push(arbiter);
     }
 
-    /// Starts the workers. The first ones are also command threads, and worker 0 holds the subscriptions. Every worker
-    /// can reach every command thread.
+    /// Starts the workers. Worker 0 is the command thread.
     fn start_workers(&mut self, me: &Addr<Self>) {
         let count = self.node.params().worker_threads();
         let arbiters: Vec<Arbiter> = (0..count).map(|_| Arbiter::new()).collect();
-        let Some(shards) = self.start_command_threads(&arbiters, me) else {
-            error!("Cannot start the shards");
-            System::current().stop_with_code(1);
-            return;
-        };
-        self.first_command_thread = arbiters.first().map(Arbiter::handle);
+        let (node, shared) = (self.node.clone(), self.connections.shard.clone());
+        let (seed, root) = (self.seed, me.clone());
+        let shard = ShardActor::start_in_arbiter(&arbiters[0].handle(), move |_| {
+            let exit_guard = ExitGuard::new(Child::Shard, root.clone().recipient());
+            ShardActor::new(node, shared, seed, root.recipient(), exit_guard)
+        });
+        self.command_thread = arbiters.first().map(Arbiter::handle);
         for arbiter in arbiters {
-            let shards = shards.clone();
-            arbiter.spawn_fn(move || workers::set_shards(Shards::for_this_thread(shards)));
+            let shard = shard.clone();
+            arbiter.spawn_fn(move || workers::set_shard(ShardLink::for_this_thread(shard)));
             self.add_worker(arbiter, me);
         }
         self.all_gates.set(std::mem::take(&mut self.gates));
         // The workers are started only once.
         let _ = self.connections.workers.set(self.workers.clone());
-        shards[0].do_send(Load);
-        self.shards = shards;
-    }
-
-    /// Starts a `ShardActor` on each command thread. Returns `None` if a thread has stopped.
-    fn start_command_threads(
-        &mut self,
-        arbiters: &[Arbiter],
-        me: &Addr<Self>,
-    ) -> Option<Vec<Addr<ShardActor>>> {
-        let (sender, receiver) = std::sync::mpsc::channel();
-        let (node, shared) = (self.node.clone(), self.connections.shards.clone());
-        let (seed, parent) = (self.seed, me.clone());
-        arbiters.first()?.spawn_fn(move || {
-            let exit_guard = ExitGuard::new(Child::Shard, parent.clone().recipient());
-            let root = parent.recipient();
-            let actor = ShardActor::new(node, shared, seed, root, exit_guard);
-            actor.local().register(0);
-            // The receiver waits below, so this can only fail during shutdown.
-            let _ = sender.send(actor.start());
-        });
-        let first = receiver.recv().ok()?;
-        let mut shards = vec![first];
-        for (index, arbiter) in arbiters
-            .iter()
-            .enumerate()
-            .take(self.node.slot_distribution.command_threads())
-            .skip(1)
-        {
-            let (sender, receiver) = std::sync::mpsc::channel();
-            let (node, shared) = (self.node.clone(), self.connections.shards.clone());
-            let parent = me.clone();
-            // Each command thread gets a different seed.
-            let seed = seed.wrapping_add(index as u64);
-            arbiter.spawn_fn(move || {
-                let exit_guard = ExitGuard::new(Child::Shard, parent.clone().recipient());
-                let root = parent.recipient();
-                let actor = ShardActor::new_secondary(index, node, shared, seed, root, exit_guard);
-                actor.local().register(index);
-                // This send can only fail during shutdown.
-                let _ = sender.send(actor.start());
-            });
-            shards.push(receiver.recv().ok()?);
-        }
-        Some(shards)
+        shard.do_send(Load);
+        self.shard = Some(shard);
     }
 
     fn add_worker(&mut self, arbiter: Arbiter, me: &Addr<Self>) {
@@ -265,7 +221,7 @@ impl NodeActor {
 
     /// Restarts the journal at the end of the loaded files and starts `PersistenceActor`.
     fn start_persistence(&mut self, loaded: loader::Recovered, me: &Addr<Self>) {
-        let Some(shard) = self.shards.first() else {
+        let Some(shard) = self.shard.as_ref() else {
             return;
         };
         let history = self.history_after(&loaded);
@@ -289,7 +245,7 @@ impl NodeActor {
                 return;
             }
         };
-        let (shared, writer) = (&self.connections.shards, actor.direct_writer());
+        let (shared, writer) = (&self.connections.shard, actor.direct_writer());
         shared
             .write_directly
             .get_or_init(|| Box::new(move || writer.try_write()));
@@ -303,11 +259,9 @@ impl NodeActor {
     }
 
     fn start_replication(&mut self, me: &Addr<Self>) {
-        let (Some(shard), Some(persistence), Some(thread)) = (
-            self.shards.first(),
-            &self.persistence,
-            &self.first_command_thread,
-        ) else {
+        let (Some(shard), Some(persistence), Some(thread)) =
+            (self.shard.as_ref(), &self.persistence, &self.command_thread)
+        else {
             return;
         };
         let (node, gates) = (self.node.clone(), self.all_gates.clone());
@@ -335,7 +289,7 @@ impl NodeActor {
         // A member without an HTTP port still reports to the consoles of its peers.
         let is_needed = !self.http.is_empty() || self.node.cluster.is_some();
         let (Some(shard), Some(config)) = (
-            self.shards.first().filter(|_| is_needed),
+            self.shard.as_ref().filter(|_| is_needed),
             self.config.clone(),
         ) else {
             return;
@@ -355,7 +309,7 @@ impl NodeActor {
             thread
         });
         let (node, shard) = (self.node.clone(), shard.clone());
-        let shared = self.connections.shards.clone();
+        let shared = self.connections.shard.clone();
         let exit_guard = ExitGuard::new(Child::Http, me.clone().recipient());
         HttpActor::start_in_arbiter(thread, move |_| {
             HttpActor::new(node, shared, shard, config, sockets, exit_guard)
@@ -458,7 +412,7 @@ impl Handler<Recovered> for NodeActor {
             .unzip();
         self.start_persistence(loaded, &ctx.address());
         self.start_replication(&ctx.address());
-        let Some(shard) = self.shards.first() else {
+        let Some(shard) = self.shard.as_ref() else {
             return;
         };
 

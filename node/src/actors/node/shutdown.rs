@@ -6,7 +6,7 @@
 //!                 └────────────┴── bounded by shutdown-timeout; skipped with NOW or FORCE
 //! ```
 //!
-//! `shards` are the handles to the command threads. The journal is the stream of writes that feeds the AOF and the
+//! The journal is the stream of writes that feeds the AOF and the
 //! replicas.
 
 use std::time::{Duration, Instant};
@@ -173,7 +173,7 @@ impl NodeActor {
             ctx.cancel_future(poll);
         }
         self.node.pause.end(Purpose::Shutdown);
-        let Some(shard) = self.shards.first() else {
+        let Some(shard) = self.shard.as_ref() else {
             return;
         };
         for client in self
@@ -197,7 +197,7 @@ impl NodeActor {
         self.listener = None;
         let pause = &self.node.pause;
         pause.start(Purpose::Shutdown, FOREVER_MS, PauseScope::All, now_ms());
-        let shard = self.shards.first().cloned();
+        let shard = self.shard.clone();
         let persistence = self.persistence.clone();
         let written = async move {
             // An actor that has already stopped has nothing left to write.
@@ -210,7 +210,7 @@ impl NodeActor {
         };
         ctx.spawn(written.into_actor(self).map(|(), me, _| {
             me.replication = None;
-            me.shards.clear();
+            me.shard = None;
             me.persistence = None;
             for arbiter in me.arbiters.drain(..).rev() {
                 arbiter.stop();

@@ -1,7 +1,5 @@
 //! Reports the node's lifecycle stage to the service manager. The report is repeated during loading and shutdown, so
 //! that a long stage does not look like a hang.
-//!
-//! `shards` are the handles to the command threads.
 
 use actix::{ActorFutureExt, AsyncContext, Context, WrapFuture};
 use almandine_engine::node::Stage;
@@ -23,7 +21,7 @@ impl NodeActor {
 
     /// Reports readiness once the command thread has started serving requests.
     pub(super) fn report_when_ready(&self, ctx: &mut Context<Self>) {
-        let Some(shard) = self.shards.first() else {
+        let Some(shard) = self.shard.as_ref() else {
             return;
         };
         // `Drain` does nothing; its reply shows that all earlier messages have been handled.

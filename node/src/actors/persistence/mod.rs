@@ -17,7 +17,7 @@
 //! ```
 //!
 //! Writes use group commit: everything appended during one write goes into the next, so batches grow with the load.
-//! While the actor is idle, command threads write small batches themselves (`direct.rs`).
+//! While the actor is idle, the command thread writes small batches itself (`direct.rs`).
 //!
 //! A `ShardActor` owns the keyspace of one command thread. The journal is the stream of writes that feeds the AOF and
 //! the replicas.
@@ -184,7 +184,7 @@ impl PersistenceActor {
         })
     }
 
-    /// Returns a handle with which command threads append directly.
+    /// Returns a handle with which the command thread appends directly.
     pub fn direct_writer(&self) -> DirectWriter {
         DirectWriter(Arc::downgrade(&self.state))
     }

@@ -5,18 +5,18 @@ use almandine_cluster::frame::Publish;
 use almandine_engine::cluster::relay::Reservation;
 
 /// Clients of this node have published these messages. The `Reservation` counts them toward the queue limit. Sent by
-/// command threads.
+/// the command thread.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct Broadcast(pub Vec<Publish>, pub Reservation);
 
-/// Clients of another node have published these messages. Sent to the first command thread, which has the
+/// Clients of another node have published these messages. Sent to the command thread, which has the
 /// subscriptions.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct Published(pub Vec<Publish>);
 
-/// The first command thread has loaded its files. Sent by `ConfigActor`.
+/// The command thread has loaded its files. Sent by `ConfigActor`.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct DeliverTo(pub Recipient<Published>);

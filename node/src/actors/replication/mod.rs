@@ -1,6 +1,6 @@
 //! Supervises the replication links.
 //!
-//! `NodeActor` starts `ReplicationActor` on the first command thread once the data is loaded. It owns the links to the
+//! `NodeActor` starts `ReplicationActor` on the command thread once the data is loaded. It owns the links to the
 //! primary and the replicas and the connections of MIGRATE, and adds PING and GETACK to the stream. It accepts the
 //! messages in `messages.rs`, `Attach` and `ChildExited`. If it stops, the process exits.
 //!

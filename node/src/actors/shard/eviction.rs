@@ -35,7 +35,7 @@ pub struct Reservations {
     waiting: Mutex<VecDeque<Waiter>>,
     /// Bytes that are reserved but not yet allocated.
     reserved: Arc<AtomicUsize>,
-    /// The first command thread. Set once startup is complete.
+    /// The command thread. Set once startup is complete.
     pub evictor: OnceLock<Recipient<Evict>>,
 }
 
@@ -53,7 +53,7 @@ pub struct Reservation {
     reserved: Arc<AtomicUsize>,
 }
 
-/// Starts eviction because memory exceeds the limit or a connection needs some. Sent by command threads and
+/// Starts eviction because memory exceeds the limit or a connection needs some. Sent by the command thread and
 /// connections.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]

@@ -1,7 +1,4 @@
 //! Continues an expiry cycle between requests, after a tick has started it.
-//!
-//! A `LocalShard` is the keyspace of the current command thread. `with_owned_slots` borrows it without first taking
-//! back the hash slots that other command threads hold, and `start_batch` sets its clock.
 
 use almandine_engine::process::moment::Moment;
 
@@ -17,7 +14,7 @@ impl LocalShard {
         actix_rt::spawn(async move {
             while local.0.is_expiring.get() {
                 tokio::task::yield_now().await;
-                local.with_owned_slots(|shard| {
+                local.with(|shard| {
                     shard.start_batch(Moment::now());
                     shard.expire_slice();
                     local.0.is_expiring.set(shard.is_expiring());

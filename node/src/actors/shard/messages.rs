@@ -1,12 +1,9 @@
-//! Messages to and from `ShardActor`, which owns the keyspace of one command thread (not a cluster shard). The first
-//! command thread may distribute hash slots to the other (secondary) ones.
+//! Messages to and from `ShardActor`, which owns the keyspace of this node (not a cluster shard).
 //!
 //! The journal is the stream of writes that feeds the AOF and the replicas. A replication group is a primary and its
 //! replicas with automatic failover, outside cluster mode.
 
-use std::ops::Range;
 use std::sync::Arc;
-use std::sync::mpsc::Sender;
 
 use actix::{Message, Recipient};
 use almandine_cluster::failover::SeqNo;
@@ -22,65 +19,70 @@ use almandine_engine::shard::migrations::MigrationResult;
 use almandine_engine::shard::replica_stream::FullSync;
 use almandine_engine::shard::role_notice::RoleNotice;
 use almandine_engine::shard::snapshot::Purpose;
-use almandine_engine::shard::{Progress, loader};
+use almandine_engine::shard::{Progress, Stop, loader};
 use almandine_protocol::Batch;
-use almandine_storage::KeyTransfer;
 
 /// The batches that one worker's connections have posted during an event loop iteration.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub struct ExecuteBatches(pub Vec<RemoteBatch>);
-
-/// The requests from one read of a connection on another thread.
-#[derive(Debug)]
-pub struct RemoteBatch {
-    /// The raw requests.
-    pub buffer: Vec<u8>,
-    /// The positions of the requests in `buffer`.
-    pub batch: Batch,
-    /// The index of the first request to run.
-    pub first: usize,
-    /// The connection's session, returned with the reply.
-    pub session: Box<Session>,
-    /// The buffer for the replies.
-    pub out: Vec<u8>,
-    pub reply_to: Recipient<BatchReply>,
+pub struct ExecuteBatches {
+    pub batches: Vec<PostedBatch>,
+    pub reply_to: Recipient<BatchesDone>,
 }
 
-/// The result of a [`RemoteBatch`], which also returns its buffers and session.
+/// Returns the batches of an [`ExecuteBatches`], except those that went directly to their connections.
+#[derive(Debug, Message)]
+#[rtype(result = "()")]
+pub struct BatchesDone(pub Vec<PostedBatch>);
+
 #[derive(Debug)]
-pub struct BatchDone {
-    /// The raw requests.
-    pub buffer: Vec<u8>,
-    /// The positions of the requests in `buffer`.
-    pub batch: Batch,
-    /// The index at which execution started.
-    pub first: usize,
+pub struct PostedBatch {
+    pub batch: RemoteBatch,
+    pub connection: Recipient<BatchReply>,
+}
+
+/// The requests from one read of a connection, and later their replies.
+#[derive(Debug)]
+pub struct RemoteBatch {
+    pub buffers: BatchBuffers,
     pub session: Box<Session>,
-    /// The encoded replies.
-    pub out: Vec<u8>,
+    /// A copy of the session's database, which saves the shard a cache miss.
+    pub db: usize,
     /// Where and why execution stopped.
     pub progress: Progress,
     /// The journal position that must be confirmed before the replies are sent.
     pub barrier: Option<WriteBarrier>,
 }
 
-/// Assigns slots to a secondary command thread. Sent by the first command thread when it distributes the slots.
-#[derive(Debug, Message)]
-#[rtype(result = "()")]
-pub struct AssignSlots {
-    pub slots: Range<u16>,
-    /// The keys in those slots.
-    pub keys: KeyTransfer,
+impl RemoteBatch {
+    #[inline]
+    pub fn new(buffers: BatchBuffers, session: Box<Session>) -> Self {
+        RemoteBatch {
+            buffers,
+            db: session.db,
+            session,
+            progress: Progress {
+                done: 0,
+                stop: Stop::Finished,
+            },
+            barrier: None,
+        }
+    }
+
+    pub(super) fn request_count(&self) -> usize {
+        self.buffers.batch.requests.len()
+    }
 }
 
-/// Takes all slots and keys back from a secondary command thread. Sent by the first command thread, which blocks until
-/// all have replied.
-#[derive(Debug, Message)]
-#[rtype(result = "()")]
-pub struct ReturnSlots {
-    /// Receives the keys, or `None` if the command thread had no slots.
-    pub to: Sender<Option<KeyTransfer>>,
+/// The buffers of a [`RemoteBatch`], which are reused.
+#[derive(Debug, Default)]
+pub struct BatchBuffers {
+    /// The raw requests.
+    pub buffer: Vec<u8>,
+    /// The positions of the requests in `buffer`.
+    pub batch: Batch,
+    /// The encoded replies.
+    pub out: Vec<u8>,
 }
 
 /// Removes a closed connection's watches, blocked commands and subscriptions. Sent by its `ConnectionActor`.
@@ -382,10 +384,10 @@ pub struct NotifyClients(pub RoleNotice);
 #[rtype(result = "()")]
 pub struct RotateAof;
 
-/// Returns a batch that ran on another thread to its `ConnectionActor`.
+/// Returns a posted batch to its `ConnectionActor`.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub struct BatchReply(pub BatchDone);
+pub struct BatchReply(pub RemoteBatch);
 
 /// The reply to [`PauseWrites`]: no write is in progress.
 #[derive(Debug, Clone, Copy, Message)]

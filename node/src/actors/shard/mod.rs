@@ -1,25 +1,27 @@
-//! The actor that owns a `Shard`, the keyspace of one command thread.
+//! The actor that owns the node's keyspace.
 //!
-//! `NodeActor` starts `ShardActor` k on worker k. It owns a [`Shard`], which connections on the same thread borrow and
-//! other connections reach by message, and runs its periodic maintenance. It accepts the messages in `messages.rs` and `slot_transfer.rs`,
-//! `Evict` and `Published`. If it stops or panics, the process exits.
-//!
-//! The secondary command threads own slots only while the first command thread has distributed them (`slots.rs`).
+//! `NodeActor` starts `ShardActor` on worker 0, the command thread. It owns a [`Shard`], which connections on that thread
+//! borrow and other connections reach by message, and runs its periodic maintenance. Under load it executes commands on a
+//! thread pool (`batches.rs`). It accepts the messages in `messages.rs` and `slot_transfer.rs`, `Evict` and `Published`.
+//! If it stops or panics, the process exits.
 //!
 //! The journal is the stream of writes that feeds the AOF and the replicas.
 
+mod batches;
 pub mod eviction;
 mod expiry;
 pub mod handle;
+pub mod link;
 pub mod messages;
+mod parallelism;
 mod reload;
 mod replication;
 mod rewind;
 pub mod slot_transfer;
-mod slots;
 mod snapshots;
 
 use std::rc::Rc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -30,14 +32,14 @@ use almandine_engine::node::Node;
 use almandine_engine::process::moment::Moment;
 use almandine_engine::replication::Tick;
 use almandine_engine::report::CommandThreadReport;
+use almandine_engine::shard::Shard;
 use almandine_engine::shard::loader::{self, Loader};
-use almandine_engine::shard::{Requests, Shard};
 use tracing::error;
 
 use self::handle::LocalShard;
 use self::messages::{
-    BatchDone, BatchReply, ClientClosed, ClusterReply, Drain, ExecuteBatches, Flushed, Load,
-    Migrated, Recovered, RemoteBatch, Report, Serve, UnblockClient,
+    ClientClosed, ClusterReply, Drain, Flushed, Load, Migrated, Recovered, Report, Serve,
+    UnblockClient,
 };
 use self::snapshots::Snapshots;
 use super::exit_guard::ExitGuard;
@@ -51,7 +53,7 @@ const LOAD_SLICE: Duration = Duration::from_millis(20);
 /// Mailbox capacity. Applies to `send` but not to `do_send`.
 const MAILBOX: usize = 4096;
 
-/// State shared by all command threads and accessible from any thread.
+/// The part of the shard's state that other threads use.
 #[derive(Default)]
 pub struct Shared {
     /// Reserves memory under `maxmemory` for large requests.
@@ -60,9 +62,11 @@ pub struct Shared {
     pub write_directly: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
     /// Set when clients are served for the first time.
     pub is_served: OnceLock<()>,
+    /// How many threads may execute commands. `ListenerActor` adjusts it to the idle CPUs.
+    pub available_threads: AtomicUsize,
 }
 
-/// Runs one command thread.
+/// Owns the keyspace.
 pub struct ShardActor {
     node: Arc<Node>,
     shard: LocalShard,
@@ -72,15 +76,13 @@ pub struct ShardActor {
     /// Set while the AOF is reloaded after a rewind, which truncates writes that the primary never received.
     rewinding: Option<rewind::Rewinding>,
     last_tick: Tick,
-    /// 0 for the first command thread.
-    index: usize,
     /// `NodeActor`, which is notified when loading completes.
     root: Recipient<Recovered>,
     _exit_guard: ExitGuard,
 }
 
 impl ShardActor {
-    /// Creates the actor of the first command thread, with an empty keyspace.
+    /// Creates the actor, with an empty keyspace, on the thread that will run it.
     pub fn new(
         node: Arc<Node>,
         shared: Arc<Shared>,
@@ -94,45 +96,18 @@ impl ShardActor {
         shard.start_loading();
         node.persistence
             .set_loading(loader::has_files(&node.params()));
+        let shard = LocalShard::new(node.clone(), shared, shard);
+        shard.clone().register();
         ShardActor {
-            shard: LocalShard::new(node.clone(), shared, shard),
+            shard,
             last_tick: Tick::now(&node.journal),
             node,
             loader: None,
             snapshots: Snapshots::default(),
             rewinding: None,
-            index: 0,
             root,
             _exit_guard: exit_guard,
         }
-    }
-
-    /// Creates the actor of a secondary command thread, which runs requests for the slots that it is assigned.
-    pub fn new_secondary(
-        index: usize,
-        node: Arc<Node>,
-        shared: Arc<Shared>,
-        seed: u64,
-        root: Recipient<Recovered>,
-        exit_guard: ExitGuard,
-    ) -> Self {
-        let shard = Shard::new(node.clone(), Rc::default(), seed).into_secondary();
-        ShardActor {
-            shard: LocalShard::new(node.clone(), shared, shard),
-            last_tick: Tick::now(&node.journal),
-            node,
-            loader: None,
-            snapshots: Snapshots::default(),
-            rewinding: None,
-            index,
-            root,
-            _exit_guard: exit_guard,
-        }
-    }
-
-    /// Returns a handle for the connections on this thread.
-    pub fn local(&self) -> LocalShard {
-        self.shard.clone()
     }
 
     /// Records the command thread's progress, and gives replicas more time to acknowledge if a slow or large write
@@ -141,17 +116,34 @@ impl ShardActor {
         let (grace, journal) = (&self.node.replication.grace, &self.node.journal);
         let tick = Tick::now(journal);
         grace.record_tick(std::mem::replace(&mut self.last_tick, tick), tick, journal);
-        if self.index == 0 {
-            grace.record_progress(tick);
-        }
+        grace.record_progress(tick);
         if self.shard.has_suspended_script() {
-            self.node.record_script(self.index);
+            self.node.record_script();
         } else {
-            self.node.record_progress(self.index);
+            self.node.record_progress();
         }
     }
 
-    /// Runs the first command thread's housekeeping and schedules the next tick.
+    fn maintain(&self) {
+        self.shard.with(|shard| {
+            if shard.is_serving() {
+                shard.start_batch(Moment::now());
+                shard.tick();
+            }
+        });
+        self.shard.continue_expiry();
+        self.update_parallelism();
+    }
+
+    fn update_parallelism(&self) {
+        let local = &self.shard.0;
+        let available = local.shared.available_threads.load(Ordering::Relaxed);
+        local
+            .parallelism
+            .update(&self.node, available, local.shard.borrow().command_time());
+    }
+
+    /// Runs the housekeeping and schedules the next tick.
     fn tick(&mut self, ctx: &mut Context<Self>) {
         let local = self.shard.0.clone();
         let was_used = local.was_used.replace(true);
@@ -186,44 +178,8 @@ impl Actor for ShardActor {
 
     fn started(&mut self, ctx: &mut Context<Self>) {
         ctx.set_mailbox_capacity(MAILBOX);
-        match self.index {
-            0 => drop(ctx.run_later(TICK, Self::tick)),
-            _ => Self::start_secondary_ticks(ctx),
-        }
-    }
-}
-
-impl Handler<ExecuteBatches> for ShardActor {
-    type Result = ();
-
-    fn handle(&mut self, ExecuteBatches(batches): ExecuteBatches, _: &mut Context<Self>) {
-        for RemoteBatch {
-            buffer,
-            batch,
-            first,
-            mut session,
-            mut out,
-            reply_to,
-        } in batches
-        {
-            let large = session.large_request.clone();
-            let requests = Requests {
-                buffer: large.as_ref().map_or(&buffer, |large| &large.block),
-                batch: &batch,
-            };
-            // If this stops early because of a large output, the connection checks its output limit and sends the
-            // remaining requests again.
-            let (progress, barrier, _) = self.shard.run(requests, first, &mut session, &mut out);
-            reply_to.do_send(BatchReply(BatchDone {
-                buffer,
-                batch,
-                first,
-                session,
-                out,
-                progress,
-                barrier,
-            }));
-        }
+        self.update_parallelism();
+        ctx.run_later(TICK, Self::tick);
     }
 }
 
@@ -318,6 +274,7 @@ impl Handler<ClientClosed> for ShardActor {
     type Result = ();
 
     fn handle(&mut self, ClientClosed(client): ClientClosed, _: &mut Context<Self>) {
+        self.shard.run_queued();
         self.shard.client_closed(client);
     }
 }
@@ -358,13 +315,12 @@ impl Handler<ClusterReply> for ShardActor {
 impl Handler<Report> for ShardActor {
     type Result = Arc<CommandThreadReport>;
 
-    /// Does not reclaim distributed slots, because monitoring must not slow the node down.
     fn handle(
         &mut self,
         Report(detail): Report,
         _: &mut Context<Self>,
     ) -> Arc<CommandThreadReport> {
-        let (report, _) = self.shard.with_owned_slots(|shard| {
+        let (report, _) = self.shard.with(|shard| {
             shard.start_batch(Moment::now());
             shard.report(detail)
         });
@@ -375,8 +331,7 @@ impl Handler<Report> for ShardActor {
 impl Handler<Drain> for ShardActor {
     type Result = ();
 
-    /// Reclaiming the slots ensures that no other command thread is still running a command.
     fn handle(&mut self, _: Drain, _: &mut Context<Self>) {
-        self.shard.reclaim_slots();
+        self.shard.run_queued();
     }
 }

@@ -196,7 +196,7 @@ impl Handler<Acknowledged> for ShardActor {
     type Result = ();
 
     fn handle(&mut self, _: Acknowledged, _: &mut Context<Self>) {
-        self.shard.with_owned_slots(|shard| {
+        self.shard.with(|shard| {
             shard.start_batch(Moment::now());
             shard.serve_acknowledged();
         });
@@ -259,7 +259,7 @@ impl Handler<Published> for ShardActor {
     type Result = ();
 
     fn handle(&mut self, Published(messages): Published, _: &mut Context<Self>) {
-        self.shard.with_owned_slots(|shard| {
+        self.shard.with(|shard| {
             messages
                 .iter()
                 .for_each(|it| shard.deliver_remote_publish(it))
@@ -271,7 +271,7 @@ impl Handler<NotifyClients> for ShardActor {
     type Result = ();
 
     fn handle(&mut self, NotifyClients(notice): NotifyClients, _: &mut Context<Self>) {
-        self.shard.with_owned_slots(|shard| {
+        self.shard.with(|shard| {
             shard.start_batch(Moment::now());
             shard.notify_clients(notice);
         });

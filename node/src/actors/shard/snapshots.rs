@@ -123,10 +123,7 @@ impl ShardActor {
     pub(super) fn start_next_snapshot(&mut self, ctx: &mut Context<Self>) {
         while self.snapshots.running.is_none()
             && !self.snapshots.waiting.is_empty()
-            && !self
-                .shard
-                .with_owned_slots(|shard| shard.has_suspended_script())
-                .0
+            && !self.shard.with(|shard| shard.has_suspended_script()).0
             && let Some(request) = self.snapshots.waiting.pop_front()
         {
             let (first_piece, _) = self.shard.with(|shard| {

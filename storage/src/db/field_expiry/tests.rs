@@ -108,7 +108,7 @@ fn run_random_operations(layout: Layout) {
                 _ => dbs.swap(0, 1),
             }
             // Checking all slots is slow.
-            if matches!(layout, Layout::Single) || rng.below(100) == 0 {
+            if matches!(layout, Layout::ByHash) || rng.below(100) == 0 {
                 dbs.iter().for_each(check);
             }
         }
@@ -122,38 +122,27 @@ fn run_random_operations(layout: Layout) {
 }
 
 #[test]
-fn index_moves_with_slots() {
-    fn by_first_byte(key: &[u8]) -> u16 {
-        u16::from(key[0]) * 64
-    }
-    let layout = Layout::BySlot(by_first_byte);
-    let (mut source, mut target) = (Databases::new(1, layout, 1), Databases::new(1, layout, 2));
-    for (n, key) in [b"a1", b"a2", b"b1", b"\xff1"].into_iter().enumerate() {
-        let hash = hash_with_ttls([50 + n as i64].into_iter());
-        source[0].insert(key, Value::Hash(hash), None);
-    }
-    let slots = by_first_byte(b"b")..16_384;
-    let transfer = source.take_slots(slots).expect("per-slot layout");
-    target.put_slots(transfer);
-    assert_eq!(
-        (
-            source[0].keys_with_field_ttls(),
-            target[0].keys_with_field_ttls()
-        ),
-        (2, 2)
-    );
-    assert_eq!(target[0].next_field_expiry(), Some(52));
-    [&source, &target]
-        .into_iter()
-        .for_each(|dbs| check(&dbs[0]));
-    drop(target[0].take_slot(by_first_byte(b"b")));
-    check(&target[0]);
-    assert_eq!(target[0].next_field_expiry(), Some(53));
+fn index_follows_loans_and_removed_slots() {
+    let mut db = Db::new(Layout::BySlot(|key| key[0].into()), 1);
+    let hash = |at| Value::Hash(hash_with_ttls([at].into_iter()));
+    db.insert(b"a", hash(50), None);
+    let mut loan = crate::Loan::default();
+    db.lend(0..crate::GROUPS, &mut loan);
+    loan.dbs[0].delete(b"a");
+    loan.dbs[0].insert(b"b", hash(40), None);
+    loan.dbs[0].insert(b"c", hash(60), None);
+    assert_eq!(loan.dbs[0].next_field_expiry(), Some(40));
+    db.take_back(&mut loan);
+    check(&db);
+    assert_eq!(db.keys_with_field_ttls(), 2);
+    drop(db.take_slot(b'b'.into()));
+    check(&db);
+    assert_eq!(db.next_field_expiry(), Some(60));
 }
 
 #[test]
 fn reports_expired_fields_once_and_deletes_empty_key() {
-    let mut dbs = Databases::new(1, Layout::Single, 1);
+    let mut dbs = Databases::new(1, Layout::ByHash, 1);
     dbs.set_now(10, Access::default());
     let db = &mut dbs[0];
     db.insert(
@@ -206,7 +195,7 @@ fn reports_expired_fields_once_and_deletes_empty_key() {
 #[test]
 fn snapshot_includes_fields_that_expire_during_it() {
     use crate::rdb::{Compression, RdbKeyEncoder, SaveUsage};
-    let mut dbs = Databases::new(1, Layout::Single, 1);
+    let mut dbs = Databases::new(1, Layout::ByHash, 1);
     dbs.set_now(10, Access::default());
     // Large enough to be saved incrementally.
     let many = hash_with_ttls(std::iter::repeat_n(20, 20_000));

@@ -285,7 +285,7 @@ fn snapshot_is_point_in_time_with_waiting_writers() {
 
 #[test]
 fn large_value_is_saved_incrementally_and_blocks_writers() {
-    let (mut db, limits) = (Db::new(Layout::Single, 1), Thresholds::default());
+    let (mut db, limits) = (Db::new(Layout::ByHash, 1), Thresholds::default());
     let list = db.list_or_create(b"long").expect("a list");
     for n in 0..100_000 {
         list.push(End::Right, format!("element {n}").as_bytes(), &limits);
@@ -317,7 +317,7 @@ fn large_value_is_saved_incrementally_and_blocks_writers() {
 
 #[test]
 fn writers_wait_once_they_have_forced_too_many_saves() {
-    let mut db = Db::new(Layout::Single, 1);
+    let mut db = Db::new(Layout::ByHash, 1);
     for n in 0..1000 {
         db.set_string(format!("{n}").as_bytes(), &[b'x'; 2000], Ttl::Clear);
     }
@@ -332,7 +332,7 @@ fn writers_wait_once_they_have_forced_too_many_saves() {
 
 #[test]
 fn writers_wait_when_output_buffer_is_full() {
-    let mut db = Db::new(Layout::Single, 1);
+    let mut db = Db::new(Layout::ByHash, 1);
     for n in 0..100 {
         db.set_string(format!("{n}").as_bytes(), &[b'x'; 2000], Ttl::Clear);
     }

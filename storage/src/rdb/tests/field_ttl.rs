@@ -99,7 +99,7 @@ fn incremental_files_keep_all_ttls() {
         hash_with_ttls(3_000, 40),
         hash_with_ttls(4, 400_000),
     ];
-    let mut dbs = Databases::new(1, Layout::Single, 1);
+    let mut dbs = Databases::new(1, Layout::ByHash, 1);
     assert_eq!(dbs.rdb_version(), 10);
     for (n, hash) in hashes.iter().enumerate() {
         dbs[0].insert(n.to_string().as_bytes(), Value::Hash(hash.clone()), None);

@@ -98,7 +98,7 @@ fn rejects_corrupt_payloads() {
 
 #[test]
 fn path_hashes_require_version_81() {
-    let mut dbs = Databases::new(1, Layout::Single, 1);
+    let mut dbs = Databases::new(1, Layout::ByHash, 1);
     let mut ttl_hash = Hash::default();
     ttl_hash.set(b"f", b"v", &Thresholds::default(), &mut Rng::new(1));
     ttl_hash.set_expiry(b"f", Some(1 << 40));

@@ -28,6 +28,8 @@ const ARGS: &[&str] = &[
     // The harness relies on each node staying in its shard.
     "--cluster-allow-replica-migration",
     "no",
+    "--shards",
+    "3",
 ];
 
 /// A group or a cluster that lives for a number of rounds.
@@ -90,6 +92,10 @@ impl Deployment {
             fixture
                 .cluster
                 .add_args(number, &["--cluster-seeds", &seeds]);
+            // After a restart, every other node executes commands on one thread.
+            if number % 2 == 1 {
+                fixture.cluster.add_args(number, &["--shards", "1"]);
+            }
         }
         Ok(Deployment {
             fixture,

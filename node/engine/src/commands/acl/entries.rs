@@ -2,7 +2,7 @@
 //!
 //! `Run::Node` handlers use node-wide state and no keys. `secrets` selects the arguments to redact in logs.
 
-use almandine_catalog::{Flags, Group, Secrets, Traits};
+use almandine_catalog::{Flags, Group, Secrets};
 
 use super::{query, roles, store, users};
 use crate::commands::{Command, Run};
@@ -86,7 +86,6 @@ pub static COMMANDS: &[Command] = &[Command {
             flags: NON_ADMIN,
             summary: "Generates a secure random password.",
             args: "[bits:integer]",
-            traits: Traits::NO_KEYSPACE_ACCESS,
             run: Run::Node(query::genpass),
             ..ACL
         },
@@ -196,7 +195,6 @@ pub static COMMANDS: &[Command] = &[Command {
             arity: 2,
             flags: NON_ADMIN,
             summary: "Returns the name of the connection's user.",
-            traits: Traits::NO_KEYSPACE_ACCESS,
             run: Run::Node(users::whoami),
             ..ACL
         },

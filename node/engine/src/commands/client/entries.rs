@@ -56,7 +56,7 @@ pub(in crate::commands) const CLIENT: Command = Command {
             since: "2.6.9",
             summary: "Returns the name of the connection.",
             complexity: "O(1)",
-            traits: Traits::NO_KEYSPACE_ACCESS.union(Traits::KEEPS_CLIENT_CACHING),
+            traits: Traits::KEEPS_CLIENT_CACHING,
             run: Run::Session(super::getname),
             ..Command::DEFAULTS
         },
@@ -82,7 +82,7 @@ pub(in crate::commands) const CLIENT: Command = Command {
             since: "5.0.0",
             summary: "Describes the subcommands.",
             complexity: "O(1)",
-            traits: Traits::NO_KEYSPACE_ACCESS.union(Traits::KEEPS_CLIENT_CACHING),
+            traits: Traits::KEEPS_CLIENT_CACHING,
             run: Run::Session(super::client_help),
             ..Command::DEFAULTS
         },
@@ -95,7 +95,7 @@ pub(in crate::commands) const CLIENT: Command = Command {
             since: "5.0.0",
             summary: "Returns the ID of the connection.",
             complexity: "O(1)",
-            traits: Traits::NO_KEYSPACE_ACCESS.union(Traits::KEEPS_CLIENT_CACHING),
+            traits: Traits::KEEPS_CLIENT_CACHING,
             run: Run::Session(super::id),
             ..Command::DEFAULTS
         },
@@ -122,7 +122,7 @@ pub(in crate::commands) const CLIENT: Command = Command {
             since: "6.2.0",
             summary: "Returns the state and statistics of the connection.",
             complexity: "O(1)",
-            traits: Traits::NO_KEYSPACE_ACCESS.union(Traits::KEEPS_CLIENT_CACHING),
+            traits: Traits::KEEPS_CLIENT_CACHING,
             tips: &["nondeterministic_output"],
             run: Run::Session(list::info),
             ..Command::DEFAULTS
@@ -171,7 +171,7 @@ pub(in crate::commands) const CLIENT: Command = Command {
             summary: "Lists connections.",
             complexity: "O(N) where N is the number of connections",
             args: "[TYPE client-type=<NORMAL|MASTER|REPLICA|PUBSUB>] [ID client-id:integer...]",
-            traits: Traits::NO_KEYSPACE_ACCESS.union(Traits::KEEPS_CLIENT_CACHING),
+            traits: Traits::KEEPS_CLIENT_CACHING,
             tips: &["nondeterministic_output"],
             notes: &[
                 ArgNote::on("client-type").since("5.0.0"),
@@ -193,7 +193,7 @@ pub(in crate::commands) const CLIENT: Command = Command {
             summary: "Sets whether the connection is exempt from client eviction.",
             complexity: "O(1)",
             args: "enabled=<ON|OFF>",
-            traits: Traits::NO_KEYSPACE_ACCESS.union(Traits::KEEPS_CLIENT_CACHING),
+            traits: Traits::KEEPS_CLIENT_CACHING,
             run: Run::Session(super::no_evict),
             ..Command::DEFAULTS
         },
@@ -207,7 +207,7 @@ pub(in crate::commands) const CLIENT: Command = Command {
             summary: "Sets whether the connection's commands leave LRU and LFU data unchanged.",
             complexity: "O(1)",
             args: "enabled=<ON|OFF>",
-            traits: Traits::NO_KEYSPACE_ACCESS.union(Traits::KEEPS_CLIENT_CACHING),
+            traits: Traits::KEEPS_CLIENT_CACHING,
             run: Run::Session(super::no_touch),
             ..Command::DEFAULTS
         },
@@ -253,7 +253,7 @@ pub(in crate::commands) const CLIENT: Command = Command {
             summary: "Sets the client library name or version of the connection.",
             complexity: "O(1)",
             args: "attr=<LIB-NAME libname|LIB-VER libver>",
-            traits: Traits::NO_KEYSPACE_ACCESS.union(Traits::KEEPS_CLIENT_CACHING),
+            traits: Traits::KEEPS_CLIENT_CACHING,
             tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
             run: Run::Session(super::setinfo),
             ..Command::DEFAULTS
@@ -268,7 +268,7 @@ pub(in crate::commands) const CLIENT: Command = Command {
             summary: "Sets the name of the connection.",
             complexity: "O(1)",
             args: "connection-name",
-            traits: Traits::NO_KEYSPACE_ACCESS.union(Traits::KEEPS_CLIENT_CACHING),
+            traits: Traits::KEEPS_CLIENT_CACHING,
             tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
             run: Run::Session(super::setname),
             ..Command::DEFAULTS

@@ -80,7 +80,6 @@ pub static COMMANDS: &[Command] = &[
             "O(1)",
             "",
             Command {
-                traits: Traits::NO_KEYSPACE_ACCESS,
                 ..entry(
                     "readonly",
                     1,
@@ -97,7 +96,6 @@ pub static COMMANDS: &[Command] = &[
             "O(1)",
             "",
             Command {
-                traits: Traits::NO_KEYSPACE_ACCESS,
                 ..entry(
                     "readwrite",
                     1,
@@ -215,7 +213,6 @@ const SUBCOMMANDS: &[Command] = &[
             "O(1)",
             "",
             Command {
-                traits: Traits::NO_KEYSPACE_ACCESS,
                 ..entry("cluster|help", 2, QUERY_LOADING, show::show_help)
             },
         ),
@@ -225,7 +222,6 @@ const SUBCOMMANDS: &[Command] = &[
         "O(N) with N nodes",
         "",
         Command {
-            traits: Traits::NO_KEYSPACE_ACCESS,
             tips: &["nondeterministic_output"],
             ..entry("cluster|info", 2, QUERY_LOADING, show::info)
         },
@@ -235,7 +231,6 @@ const SUBCOMMANDS: &[Command] = &[
         "O(N) with N bytes",
         "key",
         Command {
-            traits: Traits::NO_KEYSPACE_ACCESS,
             ..entry("cluster|keyslot", 3, QUERY_LOADING, show::keyslot)
         },
     ),
@@ -246,7 +241,6 @@ const SUBCOMMANDS: &[Command] = &[
             "O(N) with N nodes",
             "",
             Command {
-                traits: Traits::NO_KEYSPACE_ACCESS,
                 tips: &["nondeterministic_output"],
                 ..entry("cluster|links", 2, QUERY_LOADING, show::links)
             },
@@ -266,7 +260,6 @@ const SUBCOMMANDS: &[Command] = &[
         "O(1)",
         "",
         Command {
-            traits: Traits::NO_KEYSPACE_ACCESS,
             ..entry("cluster|myid", 2, QUERY_LOADING, show::myid)
         },
     ),
@@ -277,7 +270,6 @@ const SUBCOMMANDS: &[Command] = &[
             "O(1)",
             "",
             Command {
-                traits: Traits::NO_KEYSPACE_ACCESS,
                 tips: &["nondeterministic_output"],
                 ..entry("cluster|myshardid", 2, QUERY_LOADING, show::myshardid)
             },
@@ -288,7 +280,6 @@ const SUBCOMMANDS: &[Command] = &[
         "O(N) with N nodes",
         "",
         Command {
-            traits: Traits::NO_KEYSPACE_ACCESS,
             tips: &["nondeterministic_output"],
             ..entry("cluster|nodes", 2, QUERY_LOADING, show::nodes)
         },
@@ -365,7 +356,6 @@ const SUBCOMMANDS: &[Command] = &[
             "O(N) with N nodes",
             "",
             Command {
-                traits: Traits::NO_KEYSPACE_ACCESS,
                 tips: &["nondeterministic_output"],
                 ..entry("cluster|shards", 2, QUERY_LOADING, show::shards)
             },
@@ -398,7 +388,6 @@ const SUBCOMMANDS: &[Command] = &[
         "O(N) with N nodes",
         "",
         Command {
-            traits: Traits::NO_KEYSPACE_ACCESS,
             tips: &["nondeterministic_output"],
             deprecated: Deprecated::since("7.0.0", "`CLUSTER SHARDS`"),
             ..entry("cluster|slots", 2, QUERY_LOADING, show::slots)
@@ -411,7 +400,6 @@ const SUBCOMMANDS: &[Command] = &[
             "O(N) with N nodes",
             "",
             Command {
-                traits: Traits::NO_KEYSPACE_ACCESS,
                 tips: &["nondeterministic_output"],
                 ..entry("cluster|voters", 2, QUERY, show::voters)
             },

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use almandine_catalog::events::Class;
-use almandine_catalog::{Acl, CommandError, Flags, Group, KeyFlags, KeySpec};
+use almandine_catalog::{Acl, CommandError, Flags, Group, KeyFlags, KeySpec, Traits};
 use almandine_storage::{Hash, Kind, Value};
 
 use crate::commands::{Call, Command, CommandResult, Run};
@@ -126,6 +126,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
             summary: "Creates or replaces a hash from a prepared fieldset and its values.",
             complexity: "O(N) where N is the number of fields",
             args: "key:key fieldset-name value...",
+            traits: Traits::HAS_NON_KEY_EFFECTS,
             run: Run::Keyspace(set),
             ..IMPORT
         },

@@ -4,7 +4,7 @@ use std::sync::{LazyLock, OnceLock};
 
 use almandine_catalog::{
     Acl, Args, BeginSearch, CommandError, CommandId, FindKeys, Flags, Group, KeyFlags, KeySpec,
-    Module, Traits, docs, index, keys,
+    Module, docs, index, keys,
 };
 use almandine_protocol::{Reply, Version};
 use almandine_storage::glob::Glob;
@@ -330,7 +330,6 @@ pub(super) const COMMAND: Command = Command {
     since: "2.8.13",
     summary: "Describes all commands.",
     complexity: "O(N) with N commands",
-    traits: Traits::NO_KEYSPACE_ACCESS,
     tips: &["nondeterministic_output_order"],
     run: Run::ContainerOr(
         command_all,
@@ -344,7 +343,6 @@ pub(super) const COMMAND: Command = Command {
                 since: "2.8.13",
                 summary: "Counts the commands.",
                 complexity: "O(1)",
-                traits: Traits::NO_KEYSPACE_ACCESS,
                 run: Run::Node(command_count),
                 ..Command::DEFAULTS
             },
@@ -358,7 +356,6 @@ pub(super) const COMMAND: Command = Command {
                 summary: "Returns the documentation of one, several or all commands.",
                 complexity: "O(N) with N commands described",
                 args: "[command-name...]",
-                traits: Traits::NO_KEYSPACE_ACCESS,
                 tips: &["nondeterministic_output_order"],
                 run: Run::Node(command_docs),
                 ..Command::DEFAULTS
@@ -373,7 +370,6 @@ pub(super) const COMMAND: Command = Command {
                 summary: "Returns the keys that a command would access.",
                 complexity: "O(N) with N arguments of the request",
                 args: "command [arg...]",
-                traits: Traits::NO_KEYSPACE_ACCESS,
                 run: Run::Node(command_getkeys),
                 ..Command::DEFAULTS
             },
@@ -412,7 +408,6 @@ pub(super) const COMMAND: Command = Command {
                 summary: "Describes one, several or all commands.",
                 complexity: "O(N) with N commands described",
                 args: "[command-name...]",
-                traits: Traits::NO_KEYSPACE_ACCESS,
                 tips: &["nondeterministic_output_order"],
                 run: Run::Node(command_info),
                 ..Command::DEFAULTS
@@ -427,7 +422,6 @@ pub(super) const COMMAND: Command = Command {
                 summary: "Lists command names, optionally filtered.",
                 complexity: "O(N) with N commands",
                 args: "[FILTERBY filterby=<MODULE module-name|ACLCAT category|PATTERN pattern:pattern>]",
-                traits: Traits::NO_KEYSPACE_ACCESS,
                 tips: &["nondeterministic_output_order"],
                 run: Run::Node(command_list),
                 ..Command::DEFAULTS

@@ -25,11 +25,7 @@ fn start(call: &mut Call<'_>) -> CommandResult {
             "ERR hotkey tracking session already in progress",
         ));
     }
-    // `plan` holds the options. It is also stored node-wide, for command threads that are assigned slots later.
-    call.stats.hot_keys = Some(Box::new(HotKeys::new(plan.clone(), call.now_ms)));
-    call.services
-        .slot_distribution()
-        .set_hot_keys_plan(Some((plan, call.now_ms)));
+    call.stats.hot_keys = Some(Box::new(HotKeys::new(plan, call.now_ms)));
     call.stats.configure(call.params);
     call.reply.ok();
     Ok(())
@@ -154,7 +150,6 @@ fn stop(call: &mut Call<'_>) -> CommandResult {
         None => call.reply.null(),
         Some(tracker) => {
             tracker.end(call.now_ms);
-            call.services.slot_distribution().set_hot_keys_plan(None);
             call.stats.configure(call.params);
             call.reply.ok();
         }
@@ -176,9 +171,7 @@ fn reset(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn get(call: &mut Call<'_>) -> CommandResult {
-    if call.stats.expire_hot_keys(call.now_ms, call.params) {
-        call.services.slot_distribution().set_hot_keys_plan(None);
-    }
+    call.stats.expire_hot_keys(call.now_ms, call.params);
     let served = served_slots(call);
     let (reply, now_ms) = (&mut call.reply, call.now_ms);
     let Some(tracker) = &call.stats.hot_keys else {

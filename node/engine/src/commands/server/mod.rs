@@ -1,6 +1,6 @@
 //! Server administration commands.
 
-use almandine_catalog::{Flags, Group, Secrets, Traits};
+use almandine_catalog::{Flags, Group, Secrets};
 
 use super::{Command, Run, config};
 
@@ -52,7 +52,6 @@ pub static COMMANDS: &[Command] = &[
                 summary: "Returns the parameters that match the given names or patterns.",
                 complexity: "O(N) with N names and patterns",
                 args: "parameter...",
-                traits: Traits::NO_KEYSPACE_ACCESS,
                 run: Run::Node(config::get),
                 ..Command::DEFAULTS
             },

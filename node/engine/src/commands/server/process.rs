@@ -3,7 +3,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use almandine_catalog::params::ShutdownOptions;
-use almandine_catalog::{ArgNote, CommandError, Flags, Group, Traits};
+use almandine_catalog::{ArgNote, CommandError, Flags, Group};
 
 use crate::commands::{Call, Command, CommandResult, Run};
 use crate::node::effects::{Effect, Shutdown, ShutdownParams};
@@ -101,7 +101,6 @@ pub(super) const TIME: Command = Command {
     since: "2.6.0",
     summary: "Returns the time of the server.",
     complexity: "O(1)",
-    traits: Traits::NO_KEYSPACE_ACCESS,
     tips: &["nondeterministic_output"],
     run: Run::Node(time),
     ..Command::DEFAULTS

@@ -13,7 +13,7 @@ use crate::commands::config::{self, Assignment};
 use crate::commands::{Call, CommandResult, table};
 
 /// Overrides the configured parameters and users before any background task reads them. Failures are ignored here: the
-/// first command thread applies all settings again and reports them.
+/// command thread applies all settings again and reports them.
 pub fn apply_at_startup(settings: &Settings, params: &mut Params, acl: &mut AclSnapshot) {
     for (key, value) in settings.iter() {
         if key.kind == SettingKind::Parameter

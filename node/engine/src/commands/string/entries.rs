@@ -2,7 +2,7 @@
 
 use almandine_catalog::keys::KeyParser;
 use almandine_catalog::{
-    Acl, ArgNote, BeginSearch, Deprecated, FindKeys, Flags, Group, KeyFlags, KeySpec,
+    Acl, ArgNote, BeginSearch, Deprecated, FindKeys, Flags, Group, KeyFlags, KeySpec, Traits,
 };
 
 use super::{condition, increx, lcs, set};
@@ -279,6 +279,7 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(N) for N keys",
         args: "key:key...",
         tips: &["request_policy:multi_shard"],
+        traits: Traits::GETS_STRINGS,
         run: Run::Keyspace(super::mget),
         ..Command::DEFAULTS
     },
@@ -446,6 +447,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Overwrites part of a string, starting at an offset.",
         complexity: "O(N) where N is the number of bytes written",
         args: "key:key offset:integer value",
+        traits: Traits::PADS_VALUE,
         run: Run::Keyspace(super::setrange),
         ..Command::DEFAULTS
     },

@@ -10,6 +10,7 @@ mod tests;
 
 use almandine_catalog::CommandError;
 use almandine_catalog::events::Class;
+use almandine_protocol::Reply;
 use almandine_protocol::number::{self, Infinite, LongDouble};
 use almandine_storage::{Db, StrRef, Ttl, ValueRef};
 
@@ -43,12 +44,19 @@ fn get_long(call: &mut Call<'_>) {
 fn mget(call: &mut Call<'_>) -> CommandResult {
     call.reply.array(call.args.len() - 1);
     // The keys start at argument 1, with a step of 1.
-    call.for_keys(1, 1, |call, key, _| match call.dbs[call.db].get(key) {
-        Some(ValueRef::String(StrRef::Int(n))) => call.reply.bulk_integer(n),
-        Some(ValueRef::String(StrRef::Bytes(bytes))) => call.reply.bulk(bytes),
-        _ => call.reply.null(),
+    call.for_keys(1, 1, |call, key, _| {
+        mget_element(&mut call.dbs[call.db], key, &mut call.reply)
     });
     Ok(())
+}
+
+#[inline]
+pub(crate) fn mget_element(db: &mut Db, key: &[u8], reply: &mut Reply<'_>) {
+    match db.get(key) {
+        Some(ValueRef::String(StrRef::Int(n))) => reply.bulk_integer(n),
+        Some(ValueRef::String(StrRef::Bytes(bytes))) => reply.bulk(bytes),
+        _ => reply.null(),
+    }
 }
 
 fn strlen(call: &mut Call<'_>) -> CommandResult {

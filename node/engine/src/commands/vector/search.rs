@@ -137,9 +137,8 @@ pub(super) fn vsim(call: &mut Call<'_>) -> CommandResult {
         FIRST_SLICE
     };
     let mut search = suspended.unwrap_or_else(|| options.start_search(set, &vector));
-    // A search cannot be suspended inside a transaction or on a node with several command threads.
-    let may_suspend = !call.in_exec && call.services.slot_distribution().command_threads() == 1;
-    let mut work = if may_suspend { budget } else { usize::MAX };
+    // A search cannot be suspended inside a transaction.
+    let mut work = if call.in_exec { usize::MAX } else { budget };
     let is_done = set.resume_search(&mut search, &mut work, |attributes| match &options.filter {
         None => (true, 0),
         Some(filter) => {

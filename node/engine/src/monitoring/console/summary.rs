@@ -76,7 +76,7 @@ pub(super) struct Resync {
 }
 
 impl Summary {
-    /// `thread` is the first command thread's latest report and its age, if there is one.
+    /// `thread` is the command thread's latest report and its age, if there is one.
     pub fn new(
         phase: Phase,
         node: &NodeReport,

@@ -224,7 +224,7 @@ fn cluster(node: &NodeReport, out: &mut Exposition) {
     }
 }
 
-/// Writes the metrics derived from the first command thread's report.
+/// Writes the metrics derived from the command thread's report.
 pub(super) fn write_command_thread(
     thread_report: &CommandThreadReport,
     node: &NodeReport,

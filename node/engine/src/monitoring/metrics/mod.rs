@@ -19,7 +19,7 @@ use self::exposition::{Exposition, Kind};
 use crate::report::server::cpu_fields;
 use crate::report::{CommandThreadReport, NodeReport};
 
-/// Renders all metrics. The second argument is the first command thread's latest report and its age, if there is one
+/// Renders all metrics. The second argument is the command thread's latest report and its age, if there is one
 /// yet.
 pub fn render(
     node: &NodeReport,

@@ -12,7 +12,7 @@ use crate::report::NodeReport;
 use crate::report::members::{self, Members, ShardMembers};
 use crate::report::progress::Progress;
 
-/// `age` is the age of the first command thread's latest report, if there is one.
+/// `age` is the age of the command thread's latest report, if there is one.
 pub(super) fn write(node: &NodeReport, age: Option<Duration>, out: &mut Exposition) {
     out.family(
         "almandine_build_info",

@@ -23,6 +23,7 @@ use crate::process::moment::Moment;
 use crate::replication::ReplicaState;
 use crate::scripting::functions::RestorePolicy;
 use crate::shard::eviction::EvictionProgress;
+use crate::shard::prefetch::likely_hash;
 use crate::shard::replay::ReplayError;
 use crate::shard::{Requests, Shard};
 
@@ -132,11 +133,13 @@ impl Shard {
         self.record_expired();
         let mut writes = self.changes.writes.take();
         self.freeze_clock();
-        self.prefetcher.start(&self.dbs[0], requests, 0);
+        self.prefetcher
+            .start(&self.dbs[0], 0..requests.len(), likely_hash(requests));
         let (mut session, mut reply, mut unread) =
             (Session::internal(), Vec::new(), requests.buffer);
         let outcome = (0..requests.len()).try_for_each(|i| {
-            self.prefetcher.advance(&self.dbs[0], requests, i);
+            self.prefetcher
+                .advance(&self.dbs[0], i, likely_hash(requests));
             let (args, encoded) = (
                 requests.args(i),
                 unread.split_off(..requests.size(i)).unwrap_or_default(),

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
+use crate::Rng;
 use crate::pair::Pair;
 
 /// The layouts to test: no slots, a few dense slots, and many sparse slots.

@@ -535,8 +535,18 @@ fn encoded_len(bytes: &[u8], at: usize) -> usize {
 }
 
 /// Returns the offset of the element after the one at `at`.
-#[inline]
+#[inline(always)]
 fn after(bytes: &[u8], at: usize) -> usize {
+    match bytes[at] {
+        0..=0x7f => at + 2,
+        kind @ 0x80..=0xbf => at + 2 + usize::from(kind & 0x3f),
+        0xc0..=0xdf => at + 3,
+        _ => after_wide(bytes, at),
+    }
+}
+
+/// The slow path of [`after`], for any element.
+fn after_wide(bytes: &[u8], at: usize) -> usize {
     let len = encoded_len(bytes, at);
     at + len + backlen_size(len)
 }

@@ -114,6 +114,26 @@ impl Intset {
         Intset::from_sorted(all.into_iter(), width)
     }
 
+    /// Returns the integers that are in both sets, in ascending order.
+    pub(crate) fn intersection(&self, other: &Intset) -> Vec<i64> {
+        let (a, b) = (&self.as_bytes()[HEADER..], &other.as_bytes()[HEADER..]);
+        let (a_width, b_width, a_len, b_len) =
+            (self.width(), other.width(), self.len(), other.len());
+        let (mut i, mut j, mut common) = (0, 0, Vec::with_capacity(a_len.min(b_len)));
+        while i < a_len && j < b_len {
+            let n = read(a, a_width, i);
+            match n.cmp(&read(b, b_width, j)) {
+                Ordering::Less => i += 1,
+                Ordering::Greater => j += 1,
+                Ordering::Equal => {
+                    common.push(n);
+                    (i, j) = (i + 1, j + 1);
+                }
+            }
+        }
+        common
+    }
+
     /// Returns a uniformly random integer.
     pub fn random(&self, rng: &mut Rng) -> Option<i64> {
         (!self.is_empty()).then(|| self.at(rng.below(self.len())))
@@ -285,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn union_equals_adding_each_integer() {
+    fn merges_match_single_additions_and_lookups() {
         let of = |integers: &[i64]| {
             let mut set = Intset::new();
             for n in integers {
@@ -300,6 +320,8 @@ mod tests {
                     of(a).union(&of(b)).as_bytes(),
                     of(&[a, b].concat()).as_bytes()
                 );
+                let common: Vec<_> = of(a).iter().filter(|n| b.contains(n)).collect();
+                assert_eq!(of(a).intersection(&of(b)), common);
             }
         }
     }

@@ -23,6 +23,8 @@ use crate::{Intset, Listpack, Member, Rng, StrRef, Table, TableStats, Thresholds
 const SAMPLE_RATIO: usize = 3;
 /// SPOP rebuilds the set if it removes at least this many members for each one that remains.
 const REBUILD_RATIO: usize = 5;
+/// Merging two intsets beats binary searches while their sizes differ by at most this factor.
+const MERGE_RATIO: usize = 4;
 
 /// A set of byte strings.
 #[derive(Debug, Clone)]
@@ -61,6 +63,15 @@ impl Set {
             return None;
         };
         Some(Set::from_intset(a.union(b), limits, rng))
+    }
+
+    /// Intersects two intsets in one pass. Returns `None` if either set has another encoding, or if `larger` is so
+    /// large that lookups are cheaper.
+    pub fn intersection_of_intsets(&self, larger: &Set) -> Option<Vec<i64>> {
+        let (Repr::Ints(a), Repr::Ints(b)) = (&self.0, &larger.0) else {
+            return None;
+        };
+        (b.len() / MERGE_RATIO <= a.len()).then(|| a.intersection(b))
     }
 
     /// Builds a set from an RDB listpack. Returns `None` if it is empty or has duplicates.

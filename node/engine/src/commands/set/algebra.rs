@@ -285,6 +285,12 @@ fn intersect(sets: Operands<'_>, visit: &mut dyn FnMut(StrRef<'_>) -> bool) {
     let Some((smallest, other_sets)) = sets.split_first() else {
         return;
     };
+    if let [other] = other_sets
+        && let Some(common) = smallest.intersection_of_intsets(other)
+    {
+        common.into_iter().map(StrRef::Int).all(visit);
+        return;
+    }
     let mut common = smallest
         .iter()
         .filter(|member| other_sets.iter().all(|set| set.contains_ref(*member)));

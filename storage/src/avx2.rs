@@ -132,7 +132,8 @@ fn histogram(blocks: &[[u8; 32 * WIDTH]]) -> [u32; 64] {
                 // A match compares as -1.
                 hits = _mm256_sub_epi8(hits, _mm256_cmpeq_epi8(wanted, load(*row)));
             }
-            let hits: u64 = words(_mm256_sad_epu8(hits, zero)).iter().sum();
+            let [a, b, c, d] = words(_mm256_sad_epu8(hits, zero));
+            let hits = a + b + c + d;
             counts[usize::from(value)] += hits as u32;
             left -= hits;
             if left == 0 {

@@ -53,9 +53,8 @@ pub(super) fn merge_portable(packed: &[u8], to: &mut [u8; REGISTERS]) {
 
 /// Replaces everything after the header with dense registers.
 pub(super) fn replace(bytes: &mut Vec<u8>, registers: &[u8; REGISTERS]) {
-    bytes.truncate(HEADER);
     bytes[ENCODING] = 0;
-    bytes.reserve_exact(SIZE);
+    bytes.reserve_exact((HEADER + SIZE).saturating_sub(bytes.len()));
     bytes.resize(HEADER + SIZE, 0);
     #[cfg(target_arch = "x86_64")]
     if let Some(avx2) = crate::avx2::Avx2::detect() {

@@ -188,6 +188,8 @@ impl Shard {
             partition.execute(&context, routers, *i, output)
         });
 
+        // The replies are about to be sent, so they must not cost more keys than the writes have added.
+        let eviction_max = eviction_max.min(routers.iter().map(|router| router.growth).sum());
         let excess = match eviction_max {
             0 => 0,
             _ => {

@@ -20,6 +20,10 @@ use crate::stats::meter::Meter;
 
 /// The request bytes that one router copies at most. This also keeps offsets within 32 bits.
 const COPIED_BYTES_MAX: usize = 4 << 20;
+/// The most commands of one batch that may have a large reply, because a round cannot pause to send replies.
+const SLOW_COMMANDS_MAX: usize = 64;
+/// A longer MGET is not split, so that the slow log sees its whole duration.
+const SPLIT_KEYS_MAX: usize = 128;
 
 /// The place of a request in the order of the round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -104,7 +108,8 @@ pub(super) struct Router {
     /// The writes of the slice, in request order.
     pub(super) writes: WriteBuffer,
     copied: usize,
-    growth: usize,
+    /// The estimated bytes that the requests add, counted only with `maxmemory`.
+    pub(super) growth: usize,
 }
 
 impl Queue {
@@ -187,11 +192,14 @@ impl Router {
             },
             None,
         );
+        let mut slow_commands = 0;
         while (position.request as usize) < batch.requests.len()
+            && slow_commands < SLOW_COMMANDS_MAX
             && let Some(id) = self.route_request(rules, batch.requests, position, batch.session)
         {
             position.request += 1;
             last = Some(id);
+            slow_commands += usize::from(!rules.meter.is_quick(id));
         }
         if let Some(id) = last {
             batch.outcome.done = position.request as usize;
@@ -239,7 +247,11 @@ impl Router {
         job.hash = match class.keys {
             Keys::First if rules.awaited.contains(args.at(1)) => return None,
             Keys::First => rules.hasher.hash(args.at(1)),
-            Keys::Separate if job.timing == Timing::Shared && !rules.hasher.has_slots() => {
+            Keys::Separate
+                if job.timing == Timing::Shared
+                    && args.len() <= 1 + SPLIT_KEYS_MAX
+                    && !rules.hasher.has_slots() =>
+            {
                 return self.route_each_key(rules, job, args);
             }
             Keys::Separate | Keys::Together => first_hash_if_together(rules, command, args)?,

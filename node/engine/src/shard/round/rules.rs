@@ -47,6 +47,7 @@ pub(super) enum Growth {
     None,
     /// About as much as its arguments take.
     Arguments,
+    /// Such a handler may check the memory statistics itself, so with `maxmemory` it stays out of rounds.
     Unknown,
 }
 

@@ -298,6 +298,13 @@ fn node_wide_conditions_keep_requests_out() {
 }
 
 #[test]
+fn a_round_takes_few_requests_whose_replies_can_be_large() {
+    let mut fixture = Fixture::new(None);
+    assert_eq!(fixture.taken(&["GET a"; 200].join(";")), 200);
+    assert_eq!(fixture.taken(&["LRANGE a 0 -1"; 200].join(";")), 64);
+}
+
+#[test]
 fn a_primary_without_a_lease_runs_no_rounds() {
     let mut fixture = Fixture::new(Some(1));
     assert_eq!(fixture.taken("GET bar;GET foo"), 1);

@@ -201,3 +201,26 @@ fn busy_polling_does_not_count_as_load() {
         assert!(wait_until(TIMEOUT, is_idle));
     });
 }
+
+#[test]
+fn timers_run_while_other_threads_keep_the_command_thread_busy() {
+    let node = TestNode::start_with(&["--threads", "3"]);
+    let stop = AtomicBool::new(false);
+    let mut waiter = node.client();
+    waiter.timeout(TIMEOUT);
+    let reply = scope(|scope| {
+        for mut client in [(); CLIENTS].map(|()| node.client()) {
+            let stop = &stop;
+            client.timeout(TIMEOUT);
+            scope.spawn(move || {
+                while !stop.load(Ordering::Relaxed) {
+                    client.line("DEBUG SLEEP 0.01").expect("a reply");
+                }
+            });
+        }
+        let reply = waiter.line("BLPOP nothing 0.3");
+        stop.store(true, Ordering::Relaxed);
+        reply
+    });
+    assert!(reply.expect("the timeout fires").is_null());
+}

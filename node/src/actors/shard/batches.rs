@@ -22,13 +22,11 @@ impl Handler<ExecuteBatches> for ShardActor {
     type Result = ();
 
     fn handle(&mut self, message: ExecuteBatches, _: &mut Context<Self>) {
-        if !self.shard.0.parallelism.is_enabled() {
-            return self.shard.finish(message);
-        }
         let mut queue = self.shard.0.queue.borrow_mut();
         if queue.is_empty() {
             let shard = self.shard.clone();
-            // Yielding lets the other messages in the mailbox join the round, and sockets and timers get a turn.
+            // Actix handles messages until the mailbox is empty, which it never is under load if batches run here.
+            // Deferring them gives sockets and timers a turn, and lets the waiting messages share a round.
             actix_rt::spawn(async move {
                 tokio::task::yield_now().await;
                 shard.run_queued();
@@ -39,7 +37,7 @@ impl Handler<ExecuteBatches> for ShardActor {
 }
 
 impl LocalShard {
-    /// Runs the batches that are waiting for a round.
+    /// Runs the batches that have been posted.
     pub(super) fn run_queued(&self) {
         let mut messages = self.0.queue.take();
         let mut batches: Vec<&mut RemoteBatch> = messages

@@ -41,7 +41,7 @@ pub(super) struct Local {
     /// Whether the background expiry task is running.
     pub(super) is_expiring: Cell<bool>,
     pub(super) parallelism: Parallelism,
-    /// The batches that wait for the next round.
+    /// The posted batches that have not run yet.
     pub(super) queue: RefCell<Vec<ExecuteBatches>>,
 }
 

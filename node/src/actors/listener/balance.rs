@@ -25,8 +25,8 @@ const OFFLOAD_DIVISOR: usize = 4;
 const RETURN_SAMPLES: u32 = 20;
 /// The maximum number of connections moved at once.
 const MOVES_MAX: usize = 256;
-/// With less idle CPU, in percent of one core, threads compete for cores.
-const SPARE_MIN: u32 = 10;
+/// The kernel counts idle time in ticks of 10 ms, which is this percentage of a sample.
+const IDLE_RESOLUTION: u32 = 10;
 
 /// The previous load sample.
 pub(super) struct Balancer {
@@ -141,7 +141,7 @@ impl Balancer {
         let unused = unused.map(|(now, before)| now.saturating_sub(before));
         // If the OS does not report idle time, assume a free core.
         let spare = unused.map_or(100, |unused| percent(unused, elapsed));
-        let has_spare = spare.min(self.spare) >= limit;
+        let has_spare = spare.min(self.spare) + IDLE_RESOLUTION >= limit;
         (self.idle, self.spare) = (idle, spare);
         for (index, worker) in self.workers.iter().enumerate() {
             let time = worker.cpu_time();
@@ -181,7 +181,7 @@ fn plan(busy: &[u32], connections: &[usize], has_spare: bool, limit: u32) -> Opt
 fn next_thread_count(current: usize, busy: u32, spare: u32, can_grow: bool, limit: u32) -> usize {
     if busy >= limit && can_grow {
         current + 1
-    } else if busy < limit * 2 / 3 || (busy < limit && spare < SPARE_MIN) {
+    } else if busy < limit / 2 || (busy < limit * 3 / 4 && spare < IDLE_RESOLUTION) {
         current - 1
     } else {
         current
@@ -239,7 +239,7 @@ mod tests {
         assert_eq!(next_thread_count(2, 95, 50, false, 90), 2);
         assert_eq!(next_thread_count(2, 70, 200, true, 90), 2);
         assert_eq!(next_thread_count(2, 95, 0, false, 90), 2);
-        assert_eq!(next_thread_count(2, 80, 0, false, 90), 1);
+        assert_eq!(next_thread_count(2, 60, 0, false, 90), 1);
         assert_eq!(next_thread_count(2, 30, 200, true, 90), 1);
     }
 

@@ -191,6 +191,8 @@ fn conflicting_options_are_rejected_at_startup() {
 #[test]
 fn a_directory_belongs_to_its_group() {
     let mut group = nodes(1, &[]);
+    // A new node persists its membership before it accepts a write, but after it starts listening.
+    wait_for_reply(&group, 0, "SET key value", &Value::ok());
     group.kill(0);
     let refused = group.restart_with(0, &["--replication-group", "other"]);
     let refused = refused.expect_err("the directory belongs to another group");

@@ -46,8 +46,8 @@ const FORBIDDEN: &[libc::c_long] = &[
     libc::SYS_move_pages,
 ];
 
-/// Installs a seccomp filter that kills `command` on a forbidden call, as systemd does.
-pub fn confine_as_service(command: &mut Command) {
+/// Returns a seccomp filter that takes `action` on the given system calls and allows the rest.
+fn seccomp_program(numbers: &[libc::c_long], action: u32) -> Vec<libc::sock_filter> {
     let instruction = |code: u32, jump_if_equal, value| libc::sock_filter {
         code: code as u16,
         jt: jump_if_equal,
@@ -61,12 +61,18 @@ pub fn confine_as_service(command: &mut Command) {
         0,
         0,
     )];
-    for (number, after) in FORBIDDEN.iter().zip((1..=FORBIDDEN.len()).rev()) {
+    for (number, after) in numbers.iter().zip((1..=numbers.len()).rev()) {
         let compare = libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K;
         program.push(instruction(compare, after as u8, *number as u32));
     }
     program.push(instruction(ret, 0, libc::SECCOMP_RET_ALLOW));
-    program.push(instruction(ret, 0, libc::SECCOMP_RET_KILL_PROCESS));
+    program.push(instruction(ret, 0, action));
+    program
+}
+
+/// Installs a seccomp filter that kills `command` on a forbidden call, as systemd does.
+pub fn confine_as_service(command: &mut Command) {
+    let program = seccomp_program(FORBIDDEN, libc::SECCOMP_RET_KILL_PROCESS);
     // SAFETY: the closure runs between fork and exec, makes only async-signal-safe calls and owns the BPF program.
     unsafe {
         command.pre_exec(move || {
@@ -136,6 +142,24 @@ pub fn mount_tmpfs_if_permitted(dir: &std::path::Path, bytes: u64) -> bool {
     let mounted =
         mount_tmpfs(dir, bytes).inspect_err(|error| eprintln!("cannot mount a tmpfs: {error}"));
     crate::process::report_if_missing(mounted.ok(), "permission to mount a tmpfs (root)").is_some()
+}
+
+/// A tmpfs that is unmounted on drop.
+#[derive(Debug)]
+pub struct Tmpfs(std::path::PathBuf);
+
+impl Tmpfs {
+    /// Like [`mount_tmpfs_if_permitted`].
+    pub fn mount_if_permitted(dir: &std::path::Path, bytes: u64) -> Option<Tmpfs> {
+        mount_tmpfs_if_permitted(dir, bytes).then(|| Tmpfs(dir.to_owned()))
+    }
+}
+
+impl Drop for Tmpfs {
+    fn drop(&mut self) {
+        // Best-effort cleanup.
+        let _ = unmount(&self.0);
+    }
 }
 
 /// Resizes a tmpfs from [`mount_tmpfs`]. Fails if `bytes` is less than the space in use.

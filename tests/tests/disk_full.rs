@@ -2,7 +2,6 @@
 //! space is freed.
 
 use std::fs;
-use std::path::PathBuf;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -335,23 +334,13 @@ fn snapshot_is_retried_when_space_is_freed() {
     assert!(recovered, "the snapshot was not retried: {}", node.log());
 }
 
-struct Mounted(PathBuf);
-
-impl Drop for Mounted {
-    fn drop(&mut self) {
-        // Best-effort cleanup.
-        let _ = sys::unmount(&self.0);
-    }
-}
-
 #[test]
 fn recovers_from_full_disk() {
     for policy in ["always", "everysec"] {
         let dir = Directory::new();
-        if !sys::mount_tmpfs_if_permitted(&dir.path(""), 2 * DISK_SIZE) {
+        let Some(_volume) = sys::Tmpfs::mount_if_permitted(&dir.path(""), 2 * DISK_SIZE) else {
             return;
-        }
-        let _mounted = Mounted(dir.path(""));
+        };
         let filler_file = dir.path("ballast");
         fs::write(&filler_file, vec![0; DISK_SIZE as usize]).expect("enough free space");
         let reason = "No space left on device";

@@ -10,6 +10,7 @@
 //! An "increment" is an incremental AOF file. Its "preamble" is a leading SELECT that is not part of the replication
 //! stream. "History" files are obsolete and await deletion.
 
+mod closed;
 mod import;
 mod replace;
 mod rewrite;
@@ -21,7 +22,7 @@ use std::sync::Arc;
 
 use super::manifest::{FileKind, Manifest, ManifestError, Segment};
 use super::requests::RequestEncoder;
-use crate::disk::{Disk, DiskDir, DiskFile};
+use crate::disk::{Disk, DiskDir, DiskFile, parent};
 
 /// The append-only file, open for writing.
 #[derive(Debug)]
@@ -35,6 +36,9 @@ pub struct Log<D: Disk> {
     closed_files_size: u64,
     /// Whether the current increment needs an fsync.
     is_dirty: bool,
+    /// Whether the first base is still missing. The manifest on disk then describes the previous AOF, if any: listing
+    /// an increment without its base would claim that the dataset was empty where the increment starts.
+    awaits_base: bool,
 }
 
 /// A handle for fsyncing an increment; see [`Log::syncer`].
@@ -100,6 +104,7 @@ pub struct PartialAppend {
 
 /// Maximum bytes per write. Bounds the work wasted when the disk is full.
 const WRITE_CHUNK: usize = 1 << 20;
+const TEMPORARY_BASE: &str = "temp-rewriteaof-bg-";
 
 /// An error from an operation on the AOF directory.
 #[derive(Debug)]
@@ -155,6 +160,14 @@ impl<F: DiskFile> Syncer<F> {
 }
 
 impl<D: Disk> AofDir<D> {
+    fn new(disk: &D, dir: &Path, name: &str) -> Self {
+        AofDir {
+            disk: disk.clone(),
+            dir: dir.to_owned(),
+            name: name.to_owned(),
+        }
+    }
+
     fn path(&self, file: &str) -> PathBuf {
         self.dir.join(file)
     }
@@ -174,7 +187,11 @@ impl<D: Disk> AofDir<D> {
     }
 
     fn read_manifest(&self) -> Result<Manifest, LogError> {
-        let (path, mut text) = (self.manifest_path(), Vec::new());
+        self.read_manifest_at(self.manifest_path())
+    }
+
+    fn read_manifest_at(&self, path: PathBuf) -> Result<Manifest, LogError> {
+        let mut text = Vec::new();
         self.disk
             .read(&path)
             .and_then(|mut file| io::Read::read_to_end(&mut file, &mut text))
@@ -207,6 +224,47 @@ impl<D: Disk> AofDir<D> {
     fn sync_dir(&self, dir: &D::Dir) -> Result<(), LogError> {
         let synced = dir.sync_entries();
         synced.map_err(|error| LogError::Io("sync", self.dir.clone(), error))
+    }
+
+    /// Makes the listed files and their names durable. A process that was killed, or a tool that copied them here, may
+    /// have left them in the page cache only.
+    fn sync_all(&self, manifest: &Manifest) -> Result<(), LogError> {
+        let files = manifest.files().map(|segment| self.path(&segment.file));
+        for path in files.chain([self.manifest_path()]) {
+            if self.disk.exists(&path) {
+                let synced = self.disk.sync_file(&path);
+                synced.map_err(|error| LogError::Io("sync", path, error))?;
+            }
+        }
+        for dir in [&self.dir, parent(&self.dir)] {
+            let synced = self.disk.open_dir(dir).and_then(|dir| dir.sync_entries());
+            synced.map_err(|error| LogError::Io("sync", dir.to_owned(), error))?;
+        }
+        Ok(())
+    }
+
+    /// Keeps file positions and offsets aligned if the last increment was truncated to less than its preamble.
+    fn forget_lost_preamble(&self, manifest: &mut Manifest) -> Result<(), LogError> {
+        let Some(last) = manifest.increments.last_mut() else {
+            return Ok(());
+        };
+        let length = self.length(last)?;
+        if length >= last.preamble {
+            return Ok(());
+        }
+        last.preamble = length;
+        self.write_manifest(manifest)
+    }
+
+    /// Deletes a file, which may be gone already.
+    fn remove(&self, segment: &Segment) -> Result<(), LogError> {
+        let path = self.path(&segment.file);
+        match self.disk.remove(&path) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                Err(LogError::Io("remove", path, error))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Creates an increment that holds only its preamble. Does not add it to the manifest.
@@ -261,11 +319,7 @@ impl<D: Disk> AofDir<D> {
 impl<D: Disk> Log<D> {
     /// Reads the manifest in `dir`, if any, and checks that its files exist. `name` is `appendfilename`.
     pub fn find(disk: &D, dir: &Path, name: &str) -> Result<Option<Manifest>, LogError> {
-        let aof_dir = AofDir {
-            disk: disk.clone(),
-            dir: dir.to_owned(),
-            name: name.to_owned(),
-        };
+        let aof_dir = AofDir::new(disk, dir, name);
         if !disk.exists(&aof_dir.manifest_path()) {
             return Ok(None);
         }
@@ -273,14 +327,14 @@ impl<D: Disk> Log<D> {
         if aof_dir.is_import_pending(&manifest) {
             return Ok(None);
         }
-        for segment in manifest.base.iter().chain(&manifest.increments) {
+        for segment in manifest.files() {
             aof_dir.length(segment)?;
         }
         Ok(Some(manifest))
     }
 
     /// Opens the last increment for appending, creating the directory and the increment if needed. The caller must
-    /// already have truncated any partly written request at its end.
+    /// already have truncated any partly written request at its end. Everything that was loaded is durable afterwards.
     ///
     /// `manifest` is the result of [`Log::find`]; `end` is the replication stream position after loading.
     pub fn open(
@@ -290,19 +344,19 @@ impl<D: Disk> Log<D> {
         manifest: Option<Manifest>,
         end: StartPosition,
     ) -> Result<Self, LogError> {
-        let aof_dir = AofDir {
-            disk: disk.clone(),
-            dir: dir.to_owned(),
-            name: name.to_owned(),
-        };
+        let aof_dir = AofDir::new(disk, dir, name);
         let created = disk.create_dir(dir);
         created.map_err(|error| LogError::Io("create", dir.to_owned(), error))?;
         let mut manifest = manifest.unwrap_or_default();
+        if manifest.files().next().is_some() {
+            aof_dir.sync_all(&manifest)?;
+        }
         if manifest.increments.is_empty() {
             let (segment, _) = aof_dir.create_increment(&manifest, end)?;
             manifest.increments.push(segment);
             aof_dir.write_manifest(&manifest)?;
         }
+        aof_dir.forget_lost_preamble(&mut manifest)?;
         let Some((last, before)) = manifest.increments.split_last() else {
             unreachable!("an increment was just created");
         };
@@ -320,6 +374,7 @@ impl<D: Disk> Log<D> {
             length,
             closed_files_size,
             is_dirty: false,
+            awaits_base: false,
         };
         log.remove_history()?;
         Ok(log)
@@ -396,29 +451,16 @@ impl<D: Disk> Log<D> {
     ) -> Result<(Self, Rewrite), LogError> {
         let created = disk.create_dir(dir);
         created.map_err(|error| LogError::Io("create", dir.to_owned(), error))?;
+        Log::finish_discard(disk, dir, name)?;
         let old = Log::find(disk, dir, name)?.unwrap_or_default();
-        let aof_dir = AofDir {
-            disk: disk.clone(),
-            dir: dir.to_owned(),
-            name: name.to_owned(),
-        };
+        let aof_dir = AofDir::new(disk, dir, name);
         let (segment, file) = aof_dir.create_increment(&old, start)?;
         let (first_increment, length) = (segment.seq, segment.preamble);
-        let mut manifest = Manifest {
+        let manifest = Manifest {
             increments: vec![segment],
+            history: old.retired(),
             ..Manifest::default()
         };
-        let all = old
-            .base
-            .into_iter()
-            .chain(old.increments)
-            .chain(old.history);
-        manifest.history = all
-            .map(|segment| Segment {
-                kind: FileKind::History,
-                ..segment
-            })
-            .collect();
         let log = Log {
             aof_dir,
             manifest,
@@ -426,9 +468,20 @@ impl<D: Disk> Log<D> {
             length,
             closed_files_size: 0,
             is_dirty: false,
+            awaits_base: true,
         };
         let rewrite = log.rewrite(first_increment, format);
         Ok((log, rewrite))
+    }
+
+    /// Switches to `manifest`, on disk too unless the base is still missing.
+    fn commit(&mut self, manifest: Manifest) -> Result<(), LogError> {
+        if !self.awaits_base || manifest.base.is_some() {
+            self.aof_dir.write_manifest(&manifest)?;
+            self.awaits_base = false;
+        }
+        self.manifest = manifest;
+        Ok(())
     }
 
     fn rewrite(&self, first_increment: u64, format: BaseFormat) -> Rewrite {
@@ -448,7 +501,15 @@ impl<D: Disk> Log<D> {
 /// Returns the temporary path for a new base in `dir`; only one may be written at a time. It includes `name`
 /// (`appendfilename`) because processes in different containers can share a directory and a process ID.
 pub fn temporary_base(dir: &Path, name: &str) -> PathBuf {
-    dir.join(format!("temp-rewriteaof-bg-{}-{name}", std::process::id()))
+    dir.join(format!("{TEMPORARY_BASE}{}-{name}", std::process::id()))
+}
+
+/// Returns whether `file` is the name of a [`temporary_base`] of any process.
+pub fn is_temporary_base(file: &str, name: &str) -> bool {
+    let rest = file
+        .strip_prefix(TEMPORARY_BASE)
+        .and_then(|it| it.split_once('-'));
+    rest.is_some_and(|(process, rest)| process.parse::<u32>().is_ok() && rest == name)
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! The AOF manifest: one line per file, `file NAME seq N type b|h|i [startoffset N] [preamble N]`.
 //!
 //! Replication IDs are stored in comments, which Redis ignores: `# stream ID until OFFSET` for each previous ID, and `#
-//! stream ID` for the current one.
+//! stream ID` for the current one. So is the [`Coverage`].
 
 use std::fmt;
 
@@ -44,6 +44,19 @@ pub struct Manifest {
     pub history: Vec<Segment>,
     /// Replication IDs, oldest first; empty if unknown.
     pub id_spans: Vec<IdSpan>,
+    pub coverage: Coverage,
+}
+
+/// Whether the files hold the node's latest writes.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub enum Coverage {
+    /// They hold every write that the node has acknowledged, barring a power loss.
+    #[default]
+    Current,
+    /// `# behind`: the AOF was turned off, or was continued from a dataset that lacked acknowledged writes.
+    Behind,
+    /// `# superseded-by NAME`: the AOF was turned off, and this snapshot file holds a later state.
+    SupersededBy(String),
 }
 
 /// A replication ID and the offset up to which it applies.
@@ -83,6 +96,7 @@ impl Manifest {
             let at = at(number + 1);
             if line.starts_with('#') {
                 manifest.id_spans.extend(IdSpan::parse(line));
+                manifest.coverage = Coverage::parse(line).unwrap_or(manifest.coverage);
                 continue;
             }
             manifest
@@ -103,7 +117,22 @@ impl Manifest {
             .chain(&self.history)
             .chain(&self.increments);
         let id_spans = self.id_spans.iter().map(IdSpan::to_text);
-        all.map(Segment::to_text).chain(id_spans).collect()
+        let lines = all.map(Segment::to_text).chain(id_spans);
+        lines.chain(self.coverage.to_text()).collect()
+    }
+
+    /// Iterates over the base and the increments, in load order.
+    pub fn files(&self) -> impl Iterator<Item = &Segment> {
+        self.base.iter().chain(&self.increments)
+    }
+
+    /// Returns all listed files as history, for the manifest that replaces this one.
+    pub fn retired(&self) -> Vec<Segment> {
+        let retire = |segment: &Segment| Segment {
+            kind: FileKind::History,
+            ..segment.clone()
+        };
+        self.files().chain(&self.history).map(retire).collect()
     }
 
     /// Returns the sequence number for the next base or increment.
@@ -139,6 +168,25 @@ impl Manifest {
             }
         }
         Ok(())
+    }
+}
+
+impl Coverage {
+    /// Parses a comment. Returns `None` if it is about something else.
+    fn parse(line: &str) -> Option<Coverage> {
+        match split_words(line.strip_prefix('#')?)?.as_slice() {
+            [word] if word == "behind" => Some(Coverage::Behind),
+            [word, name] if word == "superseded-by" => Some(Coverage::SupersededBy(name.clone())),
+            _ => None,
+        }
+    }
+
+    fn to_text(&self) -> Option<String> {
+        match self {
+            Coverage::Current => None,
+            Coverage::Behind => Some("# behind\n".to_owned()),
+            Coverage::SupersededBy(name) => Some(format!("# superseded-by {}\n", quoted(name))),
+        }
     }
 }
 
@@ -333,6 +381,7 @@ mod tests {
                 start_offset: None,
                 preamble: 0,
             }],
+            coverage: Coverage::SupersededBy("my \"dump\n.rdb".into()),
             ..Manifest::default()
         };
         assert_eq!(

@@ -19,9 +19,10 @@ mod read;
 mod requests;
 
 pub use log::{
-    BaseFormat, Log, LogError, PartialAppend, Rewrite, StartPosition, Syncer, temporary_base,
+    BaseFormat, Log, LogError, PartialAppend, Rewrite, StartPosition, Syncer, is_temporary_base,
+    temporary_base,
 };
-pub use manifest::{FileKind, IdSpan, Manifest, ManifestError, Segment};
+pub use manifest::{Coverage, FileKind, IdSpan, Manifest, ManifestError, Segment};
 pub use read::{CommandOrTransaction, ReadError, RequestReader, Tail, contains_request};
 pub use requests::RequestEncoder;
 pub(crate) use requests::{ELEMENTS_PER_REQUEST, RequestBuilder};

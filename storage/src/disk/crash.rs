@@ -170,6 +170,10 @@ impl Disk for CrashDisk {
         file.sync()
     }
 
+    fn sync_file(&self, path: &Path) -> io::Result<()> {
+        self.append(path)?.sync()
+    }
+
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let mut state = self.lock();
         let file = state.find(from)?;

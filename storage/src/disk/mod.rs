@@ -46,6 +46,8 @@ pub trait Disk: Debug + Clone {
     fn length(&self, path: &Path) -> io::Result<u64>;
     /// Truncates a file to `length` bytes and fsyncs it.
     fn truncate(&self, path: &Path, length: u64) -> io::Result<()>;
+    /// Fsyncs a file that need not be writable.
+    fn sync_file(&self, path: &Path) -> io::Result<()>;
     /// Renames a file, replacing the destination.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     fn remove(&self, path: &Path) -> io::Result<()>;

@@ -1,5 +1,6 @@
 //! Routine operations leave a node's snapshot, append-only file and backups intact.
 
+mod continuity;
 mod flush;
 mod loading;
 mod locks;

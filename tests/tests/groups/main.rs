@@ -20,6 +20,7 @@
 mod bootstrap;
 mod clients;
 mod external_primary;
+mod files;
 mod fixture;
 mod identity;
 mod promotion;

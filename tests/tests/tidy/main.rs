@@ -130,6 +130,7 @@ const DEPENDENCIES: &[Dependency] = &[
             "bin/src/supervisor.rs",
             "node/src/actors/connection/io_uring/",
             "node/src/actors/listener/",
+            "node/src/actors/persistence/space.rs",
             "node/src/actors/persistence/write_behind.rs",
             "node/engine/src/commands/server/debug/",
             "node/engine/src/process/open_files.rs",

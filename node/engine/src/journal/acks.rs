@@ -10,7 +10,7 @@
 
 use std::sync::atomic::Ordering;
 
-use almandine_catalog::params::AofDurability;
+use almandine_catalog::params::{AofDurability, Fsync};
 
 use super::Journal;
 
@@ -145,6 +145,21 @@ impl Journal {
 
     fn is_blocked_by_full_disk(&self, offset: u64) -> bool {
         self.is_disk_full.load(Ordering::Acquire) && self.written.load(Ordering::Acquire) < offset
+    }
+
+    /// On a primary, returns the offset up to which the AOF has every acknowledged write, if there is a complete AOF.
+    pub fn stored_offset(&self, fsync: Fsync) -> Option<u64> {
+        let (written, synced) = (self.written.load(Ordering::Acquire), self.synced_offset()?);
+        let stored = if fsync == Fsync::No { written } else { synced };
+        // Writes that this primary executed and could not append were not acknowledged. Those of an earlier one were.
+        let promoted_at = self.history().previous().map_or(0, |(_, end)| end);
+        let is_rest_unacknowledged =
+            self.is_disk_full.load(Ordering::Acquire) && stored == written && promoted_at <= stored;
+        Some(if is_rest_unacknowledged {
+            self.offset()
+        } else {
+            stored
+        })
     }
 
     /// Returns the offset up to which this node's local copy satisfies `durability`.

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use almandine_storage::disk::spare;
 
-use super::{Id, Journal};
+use super::{Checkpoint, Id, Journal};
 
 /// An incremental AOF file and its position in the stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,6 +56,15 @@ impl OpenSegment {
         Ok(self.start() + length.saturating_sub(self.segment.preamble))
     }
 
+    /// Returns the database that the file starts in: the argument of its preamble's SELECT, or 0.
+    fn first_db(&self) -> Option<usize> {
+        const SELECT_MAX: u64 = 64;
+        let mut preamble = vec![0; self.segment.preamble.min(SELECT_MAX) as usize];
+        self.file.read_exact_at(&mut preamble, 0).ok()?;
+        let argument = str::from_utf8(&preamble).ok()?.lines().next_back();
+        argument.map_or(Some(0), |db| db.parse().ok())
+    }
+
     /// Converts a stream offset, at or after `start`, to a file position.
     fn position(&self, offset: u64) -> u64 {
         offset - self.start() + self.segment.preamble
@@ -74,6 +83,15 @@ impl Files {
         let mut list = self.list();
         list.clear();
         self.retired.store(0, Ordering::Relaxed);
+    }
+
+    /// Returns the start of the file that holds `offset`.
+    pub(super) fn checkpoint_before(&self, offset: u64) -> Option<Checkpoint> {
+        let file = self.list().iter().rfind(|it| it.start() <= offset)?.clone();
+        Some(Checkpoint {
+            offset: file.start(),
+            db: file.first_db(),
+        })
     }
 
     /// Returns a cursor if the files cover everything from `offset` on.

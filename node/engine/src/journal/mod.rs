@@ -17,6 +17,7 @@
 mod acks;
 mod backlog;
 pub mod changes;
+mod checkpoints;
 mod files;
 pub mod import;
 mod readers;
@@ -30,6 +31,8 @@ use almandine_catalog::params::{AofDurability, JournalLimits};
 pub use almandine_cluster::history::{History, Id};
 use almandine_storage::aof::StartPosition;
 pub use backlog::Backlog;
+pub use checkpoints::Checkpoint;
+use checkpoints::Checkpoints;
 pub use files::{AofSegment, FileCursor};
 pub use readers::OffsetUnavailable;
 use readers::Readers;
@@ -47,6 +50,10 @@ pub struct Journal {
     /// Whether writes are recorded at all: the AOF is enabled, or a replica has attached.
     is_enabled: AtomicBool,
     aof_enabled: AtomicBool,
+    /// Whether a restart would load the AOF. One that is turned on at run time first needs its base.
+    aof_has_base: AtomicBool,
+    /// The offset from which the next [`Checkpoint`] is wanted.
+    next_checkpoint: AtomicU64,
     offset: AtomicU64,
     written: AtomicU64,
     synced: AtomicU64,
@@ -79,6 +86,7 @@ struct Inner {
     /// Position in `unwritten` where a new incremental AOF file starts, and the database selected there.
     rotation: Option<(usize, usize)>,
     history: History,
+    checkpoints: Checkpoints,
     readers: Readers,
     wakers: Vec<Waker>,
     /// Tasks waiting for AOF progress.
@@ -108,6 +116,7 @@ impl Journal {
                 writer_capacity: 0,
                 rotation: None,
                 history: History::new(id),
+                checkpoints: Checkpoints::starting_at(0),
                 readers: Readers::new(limits.reader),
                 wakers: Vec::new(),
                 aof_wakers: Vec::new(),
@@ -117,6 +126,8 @@ impl Journal {
             files: files::Files::default(),
             is_enabled: AtomicBool::new(false),
             aof_enabled: AtomicBool::new(false),
+            aof_has_base: AtomicBool::new(false),
+            next_checkpoint: AtomicU64::new(0),
             offset: AtomicU64::new(0),
             written: AtomicU64::new(0),
             synced: AtomicU64::new(0),
@@ -161,6 +172,7 @@ impl Journal {
     pub fn set_aof_enabled(&self, aof_enabled: bool) {
         let mut inner = self.lock();
         self.aof_enabled.store(aof_enabled, Ordering::Release);
+        self.aof_has_base.store(aof_enabled, Ordering::Release);
         if aof_enabled {
             self.start_aof(self.offset());
         } else {
@@ -181,6 +193,11 @@ impl Journal {
         offset
     }
 
+    /// Records that the AOF which [`Journal::rotate_aof`] enabled has its base.
+    pub fn complete_aof(&self) {
+        self.aof_has_base.store(true, Ordering::Release);
+    }
+
     /// Starts the AOF watermarks at `offset`, so that no reply waits for earlier writes.
     fn start_aof(&self, offset: u64) {
         self.enable();
@@ -198,6 +215,8 @@ impl Journal {
             inner.unwritten.extend_from_slice(writes);
         }
         let offset = inner.backlog.end();
+        // Replicas resume by offset, so a skipped or repeated one would corrupt their data.
+        assert_eq!(offset, end, "the journal's offset must count every byte");
         self.offset.store(offset, Ordering::Release);
         offset
     }
@@ -338,9 +357,15 @@ impl Journal {
         self.aof_enabled.load(Ordering::Acquire)
     }
 
-    /// Returns whether the AOF is enabled and fsynced up to `offset`.
+    /// Returns the offset up to which a restart after a power loss would load the AOF, if it would load it at all.
+    pub fn synced_offset(&self) -> Option<u64> {
+        let has_base = self.aof_has_base.load(Ordering::Acquire);
+        has_base.then(|| self.synced.load(Ordering::Acquire))
+    }
+
+    /// Returns whether the AOF is complete and fsynced up to `offset`.
     pub fn is_synced(&self, offset: u64) -> bool {
-        self.aof_enabled.load(Ordering::Acquire) && self.synced.load(Ordering::Acquire) >= offset
+        self.synced_offset() >= Some(offset)
     }
 
     /// Returns the written and fsynced offsets of the AOF.
@@ -389,6 +414,8 @@ impl Journal {
         inner.unwritten.clear();
         inner.rotation = None;
         inner.readers.clear();
+        inner.checkpoints = Checkpoints::starting_at(offset);
+        self.next_checkpoint.store(offset, Ordering::Relaxed);
         self.update_sent(&inner);
         self.files.restart();
         self.publish_history(&inner);
@@ -429,9 +456,10 @@ impl Journal {
         let mut inner = self.lock();
         let offset = inner.backlog.end();
         let floor = self.floor(&mut inner, offset);
+        let start = offset.checked_sub(bytes.len() as u64);
         inner
             .backlog
-            .restart(offset.saturating_sub(bytes.len() as u64));
+            .restart(start.expect("the restored bytes precede the current offset"));
         inner.backlog.append(bytes, floor);
     }
 

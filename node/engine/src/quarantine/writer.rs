@@ -72,6 +72,20 @@ impl Quarantine {
         PendingFile::create(&self.dir)
     }
 
+    /// Removes the files that a crash left unfinished. Call it before any file is being written.
+    ///
+    /// # Errors
+    /// Returns any I/O error.
+    pub fn remove_unfinished(&self) -> io::Result<()> {
+        for entry in fs::read_dir(&self.dir).into_iter().flatten() {
+            let entry = entry?;
+            if entry.file_name().to_string_lossy().starts_with(TEMP_PREFIX) {
+                fs::remove_file(entry.path())?;
+            }
+        }
+        Ok(())
+    }
+
     /// Fsyncs a complete file and renames it to its final name.
     ///
     /// # Errors

@@ -2,11 +2,10 @@
 //!
 //! No key expires while the AOF is replayed, because it records expirations as deletions. Expired keys in a standalone
 //! RDB file are skipped.
-//!
-//! A `Shard` is the keyspace of one command thread. The journal is the stream of writes that feeds the AOF and the
-//! replicas. A replication group is a primary and its replicas with automatic failover, outside cluster mode.
 
 mod check;
+mod continuity;
+mod files;
 mod fingerprint;
 mod snapshot;
 
@@ -23,18 +22,22 @@ use almandine_catalog::events::Class;
 use almandine_catalog::params::Params;
 use almandine_protocol::Span;
 use almandine_storage::aof::{
-    CommandOrTransaction, Log, LogError, Manifest, ReadError, RequestReader, Tail, contains_request,
+    CommandOrTransaction, LogError, Manifest, ReadError, RequestReader, Tail, contains_request,
 };
 use almandine_storage::disk::{Disk, RealDisk};
 use almandine_storage::{Rng, Thresholds, rdb};
 use tracing::{error, info, warn};
 
 pub use self::check::{Checked, check};
+use self::continuity::{Continuity, Gap};
+pub use self::files::has_files;
+use self::files::{Files, Segment};
 use self::snapshot::SnapshotFile;
 use super::Shard;
 use crate::clients::session::Session;
 use crate::journal::{History, Id};
 use crate::node::persistence::PersistenceStatus;
+use crate::process::memory;
 use crate::process::moment::{Moment, now_ms};
 use crate::process::progress::Progress;
 use crate::scripting::functions::RestorePolicy;
@@ -58,10 +61,9 @@ pub struct Loader {
     torn_bytes: u64,
     /// Bytes of the current file that may be read.
     read_limit: u64,
-    /// The replication offset after the files read so far.
-    offset: u64,
-    /// Leading bytes of the current file that do not count toward the replication offset.
-    preamble: u64,
+    continuity: Continuity,
+    /// Bytes allocated before the first key was loaded.
+    empty_memory: usize,
     started: Instant,
     /// Total size of all files; `opened_bytes` is the current file's range within it.
     total_bytes: u64,
@@ -90,14 +92,6 @@ enum Access {
     ReadOnly,
 }
 
-/// A file to be read.
-#[derive(Debug)]
-struct Segment {
-    path: PathBuf,
-    start_offset: Option<u64>,
-    preamble: u64,
-}
-
 /// The section of the file being read. A file has RDB data, commands, or RDB data followed by commands.
 #[derive(Debug)]
 enum Contents {
@@ -118,7 +112,7 @@ pub struct Recovered {
     pub manifest: Option<Manifest>,
     /// The replication offset after the last file.
     pub offset: u64,
-    /// The replication history, if a standalone RDB file recorded one.
+    /// The replication history, if the only file is a snapshot that recorded one.
     pub history: Option<History>,
     /// In a cluster or group, a replication ID derived from the file contents, for files that record none.
     pub fingerprint: Option<Id>,
@@ -126,6 +120,8 @@ pub struct Recovered {
     pub keys: (u64, u64),
     /// The database selected at `offset`.
     pub db: usize,
+    /// Bytes that the process had allocated before the first key was loaded.
+    pub empty_memory: usize,
 }
 
 /// Why a node cannot start from its files.
@@ -143,6 +139,8 @@ pub enum LoadError {
     Torn(PathBuf, u64, &'static str),
     /// The command at this offset failed, for the given reason.
     Replay(PathBuf, u64, String),
+    /// Writes are missing before this incremental file.
+    Gap(PathBuf, Gap),
 }
 
 impl fmt::Display for LoadError {
@@ -171,6 +169,13 @@ impl fmt::Display for LoadError {
                 "{}: at offset {offset} {reason}; nothing was changed",
                 path.display()
             ),
+            LoadError::Gap(path, Gap { from, to }) => write!(
+                f,
+                "{}: the AOF lacks the writes from replication offset {from} to {to}, where this file starts; nothing \
+                 was changed. Restore the directory from a backup or, to load it without those writes, keep a copy and \
+                 delete the lines that start with '# stream' from the manifest",
+                path.display()
+            ),
         }
     }
 }
@@ -181,7 +186,10 @@ impl std::error::Error for LoadError {
             LoadError::Aof(error) => error.source(),
             LoadError::File(_, error) => error.source(),
             LoadError::Snapshot(_, error) => error.source(),
-            LoadError::Torn(..) | LoadError::Replay(..) | LoadError::Import(..) => None,
+            LoadError::Torn(..)
+            | LoadError::Replay(..)
+            | LoadError::Import(..)
+            | LoadError::Gap(..) => None,
         }
     }
 }
@@ -199,10 +207,7 @@ impl Loader {
         seed: u64,
         access: Access,
     ) -> Result<Self, LoadError> {
-        let (manifest, files) = match params.appendonly {
-            true => append_only_files(params, access)?,
-            false => (None, snapshot_file(params)),
-        };
+        let Files { manifest, files } = Files::find(params, access)?;
         let paths = files.iter().map(|segment| segment.path.as_path());
         let needs_fingerprint = params.runs_raft() && !files.is_empty();
         Ok(Loader {
@@ -214,14 +219,17 @@ impl Loader {
                 .then(|| fingerprint::compute(paths))
                 .transpose()?,
             files,
+            continuity: Continuity::new(
+                manifest.as_ref(),
+                params.runs_raft() && access == Access::Exclusive,
+            ),
             manifest,
             current: None,
             session,
             truncates_torn_tail: params.aof_load_truncated,
             torn_bytes: 0,
             read_limit: u64::MAX,
-            offset: 0,
-            preamble: 0,
+            empty_memory: memory::used(),
             started: Instant::now(),
             requests: 0,
             thresholds: params.thresholds(),
@@ -282,11 +290,8 @@ impl Loader {
         let Some(segment) = self.files.pop_front() else {
             return Ok(false);
         };
-        let Segment {
-            path,
-            start_offset,
-            preamble,
-        } = segment;
+        self.continuity.start_file(&segment)?;
+        let path = segment.path;
         let io_error = |error| LoadError::File(path.clone(), ReadError::Io(error));
         let file = RealDisk.read(&path).map_err(io_error)?;
         if self.access == Access::ReadOnly {
@@ -295,8 +300,6 @@ impl Loader {
         let mut file = file.take(self.read_limit);
         let start = file.fill_buf().map_err(io_error)?;
         let is_snapshot = rdb::has_magic(start);
-        self.offset = start_offset.unwrap_or(self.offset);
-        self.preamble = preamble;
         self.opened_bytes = self.opened_bytes.end..self.opened_bytes.end + size_of_file(&path);
         // Every file starts in database 0, as in Redis.
         self.session.db = 0;
@@ -358,7 +361,7 @@ impl Loader {
                 valid_len
             }
         };
-        self.offset += valid_len.saturating_sub(self.preamble);
+        self.continuity.finish_file(valid_len);
         Ok(())
     }
 
@@ -401,13 +404,15 @@ impl Loader {
         let seconds = self.started.elapsed().as_secs_f64();
         let ((keys, expired), requests, is_aof) =
             (self.keys, self.requests, self.manifest.is_some());
-        let history = match (self.stream.take(), is_aof) {
-            (Some((history, offset)), false) => {
-                self.offset = offset;
-                Some(history)
-            }
-            _ => None,
-        };
+        if let Some(manifest) = &mut self.manifest {
+            self.continuity.correct(manifest);
+        }
+        // A snapshot that no increment follows yet is continued at its own position.
+        let is_continued = self
+            .manifest
+            .as_ref()
+            .is_some_and(|it| !it.increments.is_empty());
+        let (history, offset) = self.stream.take().filter(|_| !is_continued).unzip();
         if is_aof {
             info!(
                 keys = key_count,
@@ -419,11 +424,12 @@ impl Loader {
         Recovered {
             appendonly: self.appendonly,
             manifest: self.manifest.take(),
-            offset: self.offset,
+            offset: offset.unwrap_or(self.continuity.offset()),
             history,
             fingerprint: self.fingerprint,
             keys: self.keys,
             db: self.session.db,
+            empty_memory: self.empty_memory,
         }
     }
 }
@@ -431,53 +437,6 @@ impl Loader {
 /// Returns the size for progress reports, or 0 on error. An unreadable file fails later, when it is opened.
 fn size_of_file(path: &Path) -> u64 {
     RealDisk.length(path).unwrap_or(0)
-}
-
-/// Lists the files of the AOF directory, after moving a legacy single-file AOF into it if `access` allows.
-fn append_only_files(
-    params: &Params,
-    access: Access,
-) -> Result<(Option<Manifest>, VecDeque<Segment>), LoadError> {
-    let (dir, name) = (Path::new(&params.appenddirname), &params.appendfilename);
-    if access == Access::ReadOnly {
-        if let Some(manifest) = Log::plan_upgrade(&RealDisk, dir, name).map_err(LoadError::Aof)? {
-            return Ok(with_segments(manifest, Path::new("")));
-        }
-    } else if Log::upgrade(&RealDisk, dir, name).map_err(LoadError::Aof)? {
-        info!(
-            "Moved the legacy AOF '{name}' into '{}' as its base file",
-            dir.display()
-        );
-    }
-    let Some(manifest) = Log::find(&RealDisk, dir, name).map_err(LoadError::Aof)? else {
-        return Ok(without_manifest(params));
-    };
-    Ok(with_segments(manifest, dir))
-}
-
-/// Lists the files of `manifest`, which are in `dir`.
-fn with_segments(manifest: Manifest, dir: &Path) -> (Option<Manifest>, VecDeque<Segment>) {
-    let segments = manifest.base.iter().chain(&manifest.increments);
-    let files = segments.map(|segment| Segment {
-        path: dir.join(&segment.file),
-        start_offset: segment.start_offset,
-        preamble: segment.preamble,
-    });
-    let files = files.collect();
-    (Some(manifest), files)
-}
-
-/// Plans a new AOF whose base is the RDB file, if there is one.
-fn without_manifest(params: &Params) -> (Option<Manifest>, VecDeque<Segment>) {
-    let (dir, snapshot) = (Path::new(&params.appenddirname), snapshot_file(params));
-    let manifest = snapshot.front().map(|file| {
-        info!(
-            "No AOF found; creating one from a copy of '{}'",
-            file.path.display()
-        );
-        Log::plan_import(&RealDisk, dir, &params.appendfilename)
-    });
-    (manifest, snapshot)
 }
 
 /// Appends recovery instructions for an AOF that is damaged at `offset`.
@@ -488,22 +447,6 @@ fn write_remedy(f: &mut fmt::Formatter<'_>, path: &Path, offset: u64) -> fmt::Re
          copy and run: truncate -s {offset} '{}'",
         path.display()
     )
-}
-
-/// Whether there may be an AOF or RDB file to load.
-pub fn has_files(params: &Params) -> bool {
-    params.appendonly || !snapshot_file(params).is_empty()
-}
-
-fn snapshot_file(params: &Params) -> VecDeque<Segment> {
-    let path = PathBuf::from(&params.dbfilename);
-    let exists = !params.dbfilename.is_empty() && RealDisk.exists(&path);
-    let file = exists.then_some(Segment {
-        path,
-        start_offset: None,
-        preamble: 0,
-    });
-    file.into_iter().collect()
 }
 
 /// Replays one request or transaction.

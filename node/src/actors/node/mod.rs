@@ -26,7 +26,7 @@ use almandine_engine::node::Node;
 use almandine_engine::node::effects::ShutdownParams;
 use almandine_engine::process::moment::now_ms;
 use almandine_engine::shard::loader;
-use almandine_storage::aof::IdSpan;
+use almandine_storage::aof::{Coverage, IdSpan, Manifest};
 use tracing::{error, info, warn};
 
 use self::effects::Addresses;
@@ -209,14 +209,14 @@ impl NodeActor {
 
     /// Whether the loaded files hold every acknowledged write, barring a power loss. A snapshot alone lacks whatever followed it.
     fn is_complete(&self, loaded: &loader::Recovered) -> bool {
-        let increments = loaded.manifest.as_ref().map(|loaded| &loaded.increments);
-        let has_increments = increments.is_some_and(|increments| !increments.is_empty());
+        let is_current =
+            |it: &Manifest| !it.increments.is_empty() && it.coverage == Coverage::Current;
         let is_new = self
             .node
             .cluster
             .as_ref()
             .is_some_and(|cluster| cluster.is_new);
-        is_new || (loaded.appendonly && has_increments)
+        is_new || (loaded.appendonly && loaded.manifest.as_ref().is_some_and(is_current))
     }
 
     /// Restarts the journal at the end of the loaded files and starts `PersistenceActor`.
@@ -224,7 +224,7 @@ impl NodeActor {
         let Some(shard) = self.shard.as_ref() else {
             return;
         };
-        let history = self.history_after(&loaded);
+        let (history, is_complete) = (self.history_after(&loaded), self.is_complete(&loaded));
         self.node.journal.restart(history, loaded.offset);
         if loaded.fingerprint.is_some() || loaded.history.is_some() {
             // The files have a replication ID, recorded or derived from their contents (`fingerprint`). Peers assume
@@ -235,7 +235,8 @@ impl NodeActor {
         self.node.persistence.lock().loaded = loaded.keys;
         let exit_guard = ExitGuard::new(Child::Persistence, me.clone().recipient());
         let (node, gates) = (self.node.clone(), self.all_gates.clone());
-        let actor = PersistenceActor::new(node, gates, loaded, shard.clone(), exit_guard);
+        let actor =
+            PersistenceActor::new(node, gates, loaded, is_complete, shard.clone(), exit_guard);
         let actor = match actor {
             Ok(actor) => actor,
             Err(error) => {

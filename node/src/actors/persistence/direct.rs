@@ -3,15 +3,13 @@
 //! A write to the page cache takes a few microseconds. A round trip to the disk thread takes ten times as long, which
 //! halves the throughput of a single client. Anything that is likely to block stays on the disk thread: fsyncs, appends
 //! during an fsync or a snapshot, large appends, and all appends for a while after a slow one.
-//!
-//! The journal is the stream of writes that feeds the AOF and the replicas.
 
 use std::sync::{Mutex, Weak};
 use std::time::{Duration, Instant};
 
 use almandine_catalog::params::AofDurability;
 
-use super::Persistence;
+use super::{Pace, Persistence};
 
 /// Appends larger than this many bytes go to the disk thread.
 const DIRECT_MAX: u64 = 32 << 10;
@@ -43,7 +41,7 @@ impl Persistence {
         if !self.is_idle() || end.saturating_sub(written(self)) > DIRECT_MAX {
             return false;
         }
-        self.write_next();
+        self.write_next(Pace::Immediate);
         written(self) >= end
     }
 
@@ -52,6 +50,8 @@ impl Persistence {
         let is_busy = self.is_syncing
             || self.is_suspended
             || self.disk_full_since.is_some()
+            || self.is_short_of_space
+            || self.is_space_check_due()
             || self.saves.running.is_some()
             || self.sealing_client.is_some();
         self.aof.is_some()

@@ -36,6 +36,7 @@ impl Handler<SaveFlushed> for PersistenceActor {
             running.is_superseded = true;
             me.interrupt_snapshot();
         }
+        me.flush_snapshot = me.node.next_snapshot_id();
         if let Some(files) = &me.snapshot_files {
             let reply_to = ctx.address().recipient();
             files.do_send(WriteEmptySnapshot { snapshot, reply_to });
@@ -47,7 +48,10 @@ impl Handler<EmptySnapshotWritten> for PersistenceActor {
     type Result = ();
 
     fn handle(&mut self, written: EmptySnapshotWritten, _: &mut Context<Self>) {
-        let me = self.state();
+        let me = &mut *self.state();
+        if written.outcome.is_ok() {
+            me.record_snapshot(me.flush_snapshot);
+        }
         let mut state = me.node.persistence.lock();
         // After a failure the save is retried, and writes are refused meanwhile, as after any other snapshot.
         state.snapshot.has_failed = written.outcome.is_err();

@@ -114,3 +114,13 @@ pub struct Truncate {
     /// The last offset in common with the primary's history.
     pub offset: u64,
 }
+
+/// Lets a replica whose volume is full delete its AOF and write a new one from memory. Sent by its link to the primary.
+#[derive(Debug, Clone, Copy, Message)]
+#[rtype(result = "()")]
+pub struct DiscardAof {
+    /// The node's count of role changes when the link was created.
+    pub role_epoch: u64,
+    /// The primary has every acknowledged write up to this offset on disk.
+    pub stored_on_primary: u64,
+}

@@ -18,44 +18,47 @@
 //!
 //! Writes use group commit: everything appended during one write goes into the next, so batches grow with the load.
 //! While the actor is idle, the command thread writes small batches itself (`direct.rs`).
-//!
-//! A `ShardActor` owns the keyspace of one command thread. The journal is the stream of writes that feeds the AOF and
-//! the replicas.
 
 mod backlog;
 mod backup;
 mod direct;
 mod flush;
+mod lapse;
+mod leftovers;
 pub mod messages;
+mod open;
+mod reclaim;
 mod replace;
 mod rewind;
 mod rewrite;
 mod saves;
 mod snapshot_file;
+mod space;
 mod sync;
 mod write_behind;
 
-use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use actix::{Actor, Addr, Arbiter, AsyncContext, Context, Handler};
-use almandine_catalog::params::{AofDurability, Fsync, Params};
+use almandine_catalog::params::{AofDurability, Fsync};
 use almandine_cluster::bootstrap::BackupSlots;
 use almandine_engine::journal::AofChunk;
 use almandine_engine::node::persistence::AofState;
 use almandine_engine::node::{Node, PersistenceFailure};
 use almandine_engine::shard::loader::Recovered;
 use almandine_engine::stats::process;
-use almandine_storage::aof::{Log, LogError, Manifest, Rewrite, StartPosition};
+use almandine_storage::aof::{Log, LogError, Rewrite};
 use almandine_storage::disk::RealDisk;
 use tracing::{error, info, warn};
 
 pub(super) use self::backup::restored_slots;
 pub use self::direct::DirectWriter;
+use self::lapse::Lapse;
 use self::messages::{Finish, Replace, Synced, WritePending};
 use self::saves::Saves;
 use self::snapshot_file::SnapshotFileActor;
+use self::space::Space;
 use self::sync::{Sync, SyncActor};
 use super::exit_guard::{Child, ExitGuard};
 use super::shard::ShardActor;
@@ -67,6 +70,8 @@ const MAILBOX: usize = 1024;
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 /// The retry interval while the disk is full.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+/// The retry interval while appends wait for a rewrite.
+const HOLD_INTERVAL: Duration = Duration::from_millis(5);
 /// How long replies wait while the disk is full. A brief shortage goes unnoticed, and every client gets a reply within
 /// a second.
 const DISK_FULL_GRACE: Duration = Duration::from_millis(500);
@@ -75,7 +80,16 @@ const DISK_FULL_GRACE: Duration = Duration::from_millis(500);
 pub struct PersistenceActor {
     /// Shared with [`DirectWriter`].
     state: Arc<Mutex<Persistence>>,
+    /// Whether a timer will retry the appends that are held back.
+    is_retry_scheduled: bool,
     exit_guard: ExitGuard,
+}
+
+/// Whether appends may be held back to leave space for a rewrite.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Pace {
+    Budgeted,
+    Immediate,
 }
 
 /// The open files and the operations in progress.
@@ -112,6 +126,17 @@ struct Persistence {
     snapshot_thread: Arbiter,
     /// The time of the last slow append, if it was recent.
     slow_at: Option<Instant>,
+    /// Present while no complete AOF is open, apart from a backup's temporary one.
+    lapse: Option<Lapse>,
+    /// The snapshot ID allocated for the latest FLUSHALL.
+    flush_snapshot: u64,
+    space: Space,
+    /// Whether a rewrite is due for lack of free space.
+    is_short_of_space: bool,
+    /// Since when the budget has allowed no append.
+    held_since: Option<Instant>,
+    /// Bytes allocated before the dataset was loaded.
+    empty_memory: usize,
 }
 
 impl PersistenceActor {
@@ -122,17 +147,23 @@ impl PersistenceActor {
         node: Arc<Node>,
         gates: Arc<ReplyGates>,
         loaded: Recovered,
+        is_complete: bool,
         shard: Addr<ShardActor>,
         exit_guard: ExitGuard,
     ) -> Result<Self, LogError> {
-        let (params, offset, db) = (node.params(), node.journal.offset(), loaded.db);
-        let mut aof = match loaded.appendonly && params.appendonly {
-            true => Some(open(
-                &params,
-                loaded.manifest,
-                StartPosition { offset, db },
-            )?),
-            false => None,
+        let (params, empty_memory) = (node.params(), loaded.empty_memory);
+        leftovers::remove(&params);
+        let mut lapse = None;
+        let mut aof = if loaded.appendonly && params.appendonly {
+            Some(open::open(&node, loaded, is_complete)?)
+        } else {
+            let lapse = lapse.insert(Lapse::new(0));
+            if loaded.appendonly {
+                lapse.give_up(&params);
+            } else if loaded.keys.0 > 0 {
+                lapse.record_snapshot(0, &params);
+            }
+            None
         };
         let saved_id_changes = match &mut aof {
             Some(aof) => replace::save_initial_replication_ids(&node, aof)?,
@@ -177,9 +208,16 @@ impl PersistenceActor {
             sync_thread: Arbiter::new(),
             snapshot_thread: Arbiter::new(),
             slow_at: None,
+            lapse,
+            flush_snapshot: 0,
+            space: Space::default(),
+            is_short_of_space: false,
+            held_since: None,
+            empty_memory,
         };
         Ok(PersistenceActor {
             state: Arc::new(Mutex::new(state)),
+            is_retry_scheduled: false,
             exit_guard,
         })
     }
@@ -198,7 +236,12 @@ impl PersistenceActor {
 }
 
 impl Persistence {
+    /// Writes everything that the journal has, unless the disk is full.
     fn write_pending(&mut self) {
+        self.write_pending_at(Pace::Immediate);
+    }
+
+    fn write_pending_at(&mut self, pace: Pace) {
         self.node.journal.clear_writer_wakeup();
         if self.is_suspended {
             return;
@@ -206,12 +249,18 @@ impl Persistence {
         if !self.save_replication_ids() {
             return;
         }
-        while self.write_next() {}
+        while self.write_next(pace) {
+            if pace == Pace::Budgeted && self.is_space_check_due() {
+                self.check_space();
+                if self.is_short_of_space {
+                    self.run_due_jobs();
+                }
+            }
+        }
     }
 
-    /// Writes one batch or opens the next incremental file. Returns `false` if there was nothing to do or the disk is
-    /// full.
-    fn write_next(&mut self) -> bool {
+    /// Writes one batch or opens the next incremental file. Returns `false` if there was nothing to do or no space.
+    fn write_next(&mut self, pace: Pace) -> bool {
         if self.buffer.is_empty() {
             match self.node.journal.take_unwritten(&mut self.buffer) {
                 AofChunk::Bytes(end) => self.buffer_end = end,
@@ -221,11 +270,20 @@ impl Persistence {
                 }
             }
         }
-        if self.buffer.is_empty() {
+        let count = match pace {
+            Pace::Budgeted => self.allowance(),
+            Pace::Immediate => self.buffer.len(),
+        };
+        if count == 0 && !self.buffer.is_empty() {
+            self.hold_appends();
+            return false;
+        }
+        self.held_since = None;
+        if count == 0 {
             self.clear_disk_full();
             return false;
         }
-        self.write_buffer()
+        self.write_buffer(count)
     }
 
     /// Refuses new writes because the disk is full. The pending data is retried later.
@@ -259,24 +317,31 @@ impl Persistence {
         }
     }
 
-    /// Appends the buffer to the AOF. Returns `false` if the disk is full; the rest is retried later.
-    fn write_buffer(&mut self) -> bool {
+    /// Appends `count` bytes of the buffer to the AOF. Returns `false` if the disk is full; the rest is retried later.
+    fn write_buffer(&mut self, count: usize) -> bool {
         let Some(aof) = &mut self.aof else {
             self.buffer.clear();
             return true;
         };
         let started = Instant::now();
         let written = aof
-            .append(&self.buffer)
+            .append(&self.buffer[..count])
             .unwrap_or_else(|error| fatal(&error));
         let appended = written.as_ref().err().map(|full| full.appended);
-        self.buffer.drain(..appended.unwrap_or(self.buffer.len()));
+        self.buffer.drain(..appended.unwrap_or(count));
+        let offset = self.buffer_end - self.buffer.len() as u64;
+        // Replies, replicas and the next restart all rely on file positions matching offsets.
+        assert!(
+            aof.end_offset().is_none_or(|end| end == offset),
+            "the AOF ends at {:?} after the stream was written up to {offset}",
+            aof.end_offset()
+        );
         let is_synced = self.node.params().durability() == AofDurability::Synced;
         if is_synced && let Err(error) = aof.sync() {
             fatal(&error);
         }
         self.record_append(started);
-        self.advance(self.buffer_end - self.buffer.len() as u64, is_synced);
+        self.advance(offset, is_synced);
         if let Err(full) = written {
             self.on_disk_full(&full.error);
             return false;
@@ -320,20 +385,6 @@ impl Persistence {
     }
 }
 
-/// Opens the AOF of the `loaded` manifest, or creates one. A snapshot that is to become its base has already been
-/// loaded.
-fn open(
-    params: &Params,
-    loaded: Option<Manifest>,
-    end: StartPosition,
-) -> Result<Log<RealDisk>, LogError> {
-    let (dir, name) = (Path::new(&params.appenddirname), &params.appendfilename);
-    if let Some(loaded) = &loaded {
-        Log::import_snapshot(&RealDisk, dir, name, loaded, Path::new(&params.dbfilename))?;
-    }
-    Log::open(&RealDisk, dir, name, loaded, end)
-}
-
 /// Formats an OS error without its number, as Redis does.
 fn os_error_text(error: &std::io::Error) -> String {
     let text = error.to_string();
@@ -359,19 +410,39 @@ impl PersistenceActor {
     /// Starts the snapshots that are due, and retries a write that found the disk full.
     fn tick(&mut self, ctx: &mut Context<Self>) {
         let mut me = self.state();
+        me.update_coverage();
+        me.check_space();
         me.run_due_jobs();
         if me.disk_full_since.is_some() {
             me.replace();
-            me.write_pending();
+            me.write_pending_at(Pace::Budgeted);
         }
+        let is_full = me.disk_full_since.is_some();
+        drop(me);
+        self.retry_held_appends(ctx);
         ctx.run_later(
-            if me.disk_full_since.is_some() {
+            if is_full {
                 RETRY_INTERVAL
             } else {
                 saves::CHECK_INTERVAL
             },
             Self::tick,
         );
+    }
+
+    fn append(&mut self, ctx: &mut Context<Self>) {
+        self.state().write_pending_at(Pace::Budgeted);
+        self.retry_held_appends(ctx);
+    }
+
+    fn retry_held_appends(&mut self, ctx: &mut Context<Self>) {
+        if !self.is_retry_scheduled && self.state().held_since.is_some() {
+            self.is_retry_scheduled = true;
+            ctx.run_later(HOLD_INTERVAL, |me, ctx| {
+                me.is_retry_scheduled = false;
+                me.append(ctx);
+            });
+        }
     }
 }
 
@@ -408,8 +479,8 @@ impl Actor for PersistenceActor {
 impl Handler<WritePending> for PersistenceActor {
     type Result = ();
 
-    fn handle(&mut self, _: WritePending, _: &mut Context<Self>) {
-        self.state().write_pending();
+    fn handle(&mut self, _: WritePending, ctx: &mut Context<Self>) {
+        self.append(ctx);
     }
 }
 

@@ -1,6 +1,4 @@
 //! The AOF's part in replication: records replication IDs in the manifest, and replaces the files after a full resync.
-//!
-//! The journal is the stream of writes that feeds the AOF and the replicas.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
@@ -91,7 +89,7 @@ pub(super) fn restore_backlog(node: &Node, aof: &Log<RealDisk>) -> io::Result<()
 }
 
 /// Converts the replication history to the manifest's list of replication IDs and end offsets.
-fn id_spans(history: &History) -> Vec<IdSpan> {
+pub(super) fn id_spans(history: &History) -> Vec<IdSpan> {
     let earlier = history.earlier().iter().map(|(id, end)| IdSpan {
         id: id.to_string(),
         end: Some(*end),
@@ -131,6 +129,7 @@ impl Handler<Replace> for PersistenceActor {
         let me = &mut *self.state();
         me.buffer.clear();
         me.file_epoch += 1;
+        me.space.reset();
         if me.backup_needs_aof() {
             me.fail_backup("a full resync replaced the dataset");
             me.release_aof();
@@ -141,7 +140,7 @@ impl Handler<Replace> for PersistenceActor {
         }
         let params = me.node.params();
         // `appendonly` can change during a full resync, and a diskless load that started without it has stored no snapshot.
-        if me.aof.is_none() || !params.appendonly || !RealDisk.exists(&base) {
+        if !me.has_base() || !params.appendonly || !RealDisk.exists(&base) {
             return me.detach_aof();
         }
         // Rename the file, because `PrimaryLinkActor` deletes the original path once this handler returns, even if the
@@ -163,6 +162,11 @@ impl Persistence {
         self.pending_replace = None;
         if self.aof.is_some() {
             self.close_aof();
+        }
+        // A resync counts no changes, so no save point would ever store the new dataset.
+        let params = self.node.params();
+        if !params.appendonly && !params.save.is_empty() {
+            self.node.persistence.lock().snapshot.is_scheduled = true;
         }
         self.is_suspended = false;
         self.write_pending();

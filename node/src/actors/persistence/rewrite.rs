@@ -5,9 +5,6 @@
 //!                    │
 //!                    └──▶ snapshot in a temporary file ──▶ when complete, it becomes the base and old files are removed
 //! ```
-//!
-//! The journal is the stream of writes that feeds the AOF and the replicas. The reply gates (`gates`) hold replies
-//! until writes are durable.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -21,6 +18,7 @@ use almandine_storage::aof::{BaseFormat, Log, LogError, Rewrite, StartPosition, 
 use almandine_storage::disk::{Disk, RealDisk};
 use tracing::{error, info, warn};
 
+use super::lapse::Lapse;
 use super::replace::publish_files;
 use super::saves::Reason;
 use super::snapshot_file::WriteSnapshot;
@@ -55,20 +53,31 @@ impl Persistence {
         }
     }
 
+    /// Returns whether an automatic rewrite may start.
+    pub(super) fn may_rewrite(&self) -> bool {
+        let state = self.node.persistence.lock();
+        self.node.params().auto_aof_rewrite_percentage > 0
+            && !is_backing_off(&state.rewrite)
+            && !state.backup.needs_aof()
+    }
+
     /// Returns whether the AOF has grown enough for an automatic rewrite.
     pub(super) fn has_grown(&self) -> bool {
         let params = self.node.params();
-        let Some(aof) = self.aof.as_ref().filter(|_| self.disk_full_since.is_none()) else {
+        let Some(aof) = self.aof.as_ref().filter(|_| self.may_rewrite()) else {
             return false;
         };
+        if self.is_short_of_space {
+            return true;
+        }
         let (size, percentage) = (aof.size(), u64::from(params.auto_aof_rewrite_percentage));
-        if percentage == 0 || size < params.auto_aof_rewrite_min_size.max(1) {
+        if self.disk_full_since.is_some() || size < params.auto_aof_rewrite_min_size.max(1) {
             return false;
         }
         let state = self.node.persistence.lock();
         let base = state.aof.map_or(0, |aof| aof.base_size).max(1);
         let growth = u128::from(size) * 100 / u128::from(base);
-        growth >= u128::from(percentage) + 100 && !is_backing_off(&state.rewrite)
+        growth >= u128::from(percentage) + 100
     }
 
     /// Switches to a new incremental file when the writer reaches a rotation point in the journal.
@@ -98,6 +107,7 @@ impl Persistence {
                 // temporary one for a backup.
                 rewrite.temporary = temporary;
                 self.rewrite = Some(rewrite);
+                self.space.start_rewrite(self.dataset_memory());
                 publish_files(&self.node, self.aof.as_ref());
             }
             Err(error) if error.is_fatal() => fatal(&error),
@@ -124,7 +134,11 @@ impl Persistence {
         };
         let locked = self.node.file_locks.acquire(file, &params);
         locked.map_err(|error| LogError::Io("lock", dir.join(&name), io::Error::other(error)))?;
-        let (aof, rewrite) = Log::start_fresh(&RealDisk, &dir, &name, start, format)?;
+        if let (DataFile::Aof, Some(lapse)) = (file, &mut self.lapse) {
+            lapse.give_up(&params);
+        }
+        let (mut aof, rewrite) = Log::start_fresh(&RealDisk, &dir, &name, start, format)?;
+        aof.set_coverage(self.coverage())?;
         self.aof = Some(aof);
         // The new manifest has no replication IDs yet.
         self.saved_id_changes = None;
@@ -133,8 +147,14 @@ impl Persistence {
 
     /// Completes or fails a rewrite once its snapshot has finished.
     pub(super) fn on_base_written(&mut self, outcome: io::Result<u64>) {
-        if let Err(error) = outcome {
-            return self.rewrite_failed(&error);
+        match outcome {
+            Ok(size) => self.space.calibrate(size),
+            Err(error) => {
+                if error.kind() == io::ErrorKind::StorageFull {
+                    self.record_base_too_large();
+                }
+                return self.rewrite_failed(&error);
+            }
         }
         let (Some(rewrite), Some(aof)) = (self.rewrite.take(), &mut self.aof) else {
             return self.rewrite_failed(&io::Error::other("cannot open a new incremental file"));
@@ -149,6 +169,12 @@ impl Persistence {
         let size = aof.size();
         remove_obsolete_files(aof);
         publish_files(&self.node, self.aof.as_ref());
+        self.release_space();
+        if !self.has_temporary_aof() && self.lapse.take().is_some() {
+            self.node.journal.complete_aof();
+            self.clear_rebuild_error();
+            self.gates.notify();
+        }
         self.link_base();
         let mut state = self.node.persistence.lock();
         state.rewrite.finish(true);
@@ -173,6 +199,7 @@ impl Persistence {
     pub(super) fn abandon_rewrite(&mut self) {
         self.fail_backup("the snapshot was cancelled");
         self.rewrite = None;
+        self.release_space();
         if !self.has_base() {
             // This rewrite was to create the AOF. Its incremental file is useless without a base, so drop the AOF.
             self.aof = None;
@@ -181,6 +208,25 @@ impl Persistence {
         publish_files(&self.node, self.aof.as_ref());
         self.disable_aof_if_missing();
         self.gates.notify();
+    }
+
+    fn release_space(&mut self) {
+        self.space.reset();
+        self.is_short_of_space = false;
+    }
+
+    /// Lifts the refusal of writes that discarding the AOF has imposed.
+    fn clear_rebuild_error(&self) {
+        if self.disk_full_since.is_none() {
+            self.node.set_write_error(PersistenceFailure::Aof, None);
+        }
+    }
+
+    /// Records that `dbfilename` now holds the snapshot `id`.
+    pub(super) fn record_snapshot(&mut self, id: u64) {
+        if let Some(lapse) = &mut self.lapse {
+            lapse.record_snapshot(id, &self.node.params());
+        }
     }
 
     fn disable_aof_if_missing(&self) {
@@ -213,6 +259,8 @@ impl Persistence {
             }
         } else if self.has_base() && !self.backup_needs_aof() {
             self.release_aof();
+        } else if self.aof.is_none() {
+            self.clear_rebuild_error();
         }
     }
 
@@ -237,6 +285,12 @@ impl Persistence {
         info!("AOF closed");
         self.rewrite = None;
         self.aof = None;
+        self.held_since = None;
+        self.release_space();
+        if self.lapse.is_none() {
+            let lapse = self.lapse.insert(Lapse::new(self.node.next_snapshot_id()));
+            lapse.give_up(&self.node.params());
+        }
         publish_files(&self.node, None);
         self.node.persistence.lock().aof = None;
         self.node.journal.set_aof_enabled(false);

@@ -94,7 +94,7 @@ impl Persistence {
         let is_rewrite_due = has_data && (self.needs_aof() || self.has_grown());
         if !backup_needs_aof && (is_rewrite_scheduled || is_rewrite_due) {
             self.start_snapshot(Reason::Rewrite(self.base_format()));
-        } else if is_save_scheduled {
+        } else if has_data && is_save_scheduled {
             self.start_snapshot(Reason::Background);
         } else if has_data && self.node.persistence.is_due(&params.save, now_ms()) {
             info!("Save point reached. Saving...");
@@ -286,7 +286,7 @@ impl Handler<SnapshotWritten> for PersistenceActor {
             outcome,
             changes,
         } = message;
-        if outcome.is_ok() {
+        if outcome.is_ok() && me.rewrite.is_none() {
             // `write_pending` opens a rewrite's new incremental file. It may not have run yet if no client has written
             // since the rewrite started.
             me.write_pending();
@@ -311,7 +311,12 @@ impl Handler<SnapshotWritten> for PersistenceActor {
                 me.abandon_rewrite();
             }
             Reason::Rewrite(_) => me.on_base_written(outcome),
-            reason => me.on_snapshot_done(reason, outcome, changes),
+            reason => {
+                if outcome.is_ok() {
+                    me.record_snapshot(id);
+                }
+                me.on_snapshot_done(reason, outcome, changes);
+            }
         }
         if me.saves.running.is_some() {
             return;

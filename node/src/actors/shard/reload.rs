@@ -21,7 +21,7 @@ const FAILED: &[u8] = b"-ERR Error trying to load the AOF files, check server lo
 
 impl ShardActor {
     /// Blocks the command thread, so that nothing more is appended, until the AOF has caught up. Returns `false` on
-    /// timeout or without an AOF.
+    /// timeout or without a complete AOF.
     fn wait_for_writer(&self) -> bool {
         self.node.wake_journal_consumers();
         let started = Instant::now();
@@ -31,7 +31,7 @@ impl ShardActor {
             }
             thread::sleep(POLL_INTERVAL);
         }
-        self.node.journal.has_aof()
+        self.node.journal.synced_offset().is_some()
     }
 }
 

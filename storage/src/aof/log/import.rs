@@ -43,11 +43,7 @@ impl<D: Disk> AofDir<D> {
 impl<D: Disk> Log<D> {
     /// Returns the manifest that [`Log::upgrade`] would write, or `None` if it would do nothing. Writes nothing.
     pub fn plan_upgrade(disk: &D, dir: &Path, name: &str) -> Result<Option<Manifest>, LogError> {
-        let aof_dir = AofDir {
-            disk: disk.clone(),
-            dir: dir.to_owned(),
-            name: name.to_owned(),
-        };
+        let aof_dir = AofDir::new(disk, dir, name);
         if !disk.exists(Path::new(name)) || disk.exists(&aof_dir.path(name)) {
             return Ok(None);
         }
@@ -73,11 +69,7 @@ impl<D: Disk> Log<D> {
         let Some(manifest) = Log::plan_upgrade(disk, dir, name)? else {
             return Ok(false);
         };
-        let aof_dir = AofDir {
-            disk: disk.clone(),
-            dir: dir.to_owned(),
-            name: name.to_owned(),
-        };
+        let aof_dir = AofDir::new(disk, dir, name);
         let old = Path::new(name);
         // Write the manifest first, so that after a crash the next startup can complete the rename.
         if !disk.exists(&aof_dir.manifest_path()) {
@@ -95,11 +87,7 @@ impl<D: Disk> Log<D> {
     /// Returns an initial manifest for `dir` with a snapshot as its base. Writes nothing; call [`Log::import_snapshot`]
     /// after loading the snapshot.
     pub fn plan_import(disk: &D, dir: &Path, name: &str) -> Manifest {
-        let aof_dir = AofDir {
-            disk: disk.clone(),
-            dir: dir.to_owned(),
-            name: name.to_owned(),
-        };
+        let aof_dir = AofDir::new(disk, dir, name);
         let seq = aof_dir.next_base_seq(&Manifest::default(), BaseFormat::Rdb);
         let base = Segment {
             file: aof_dir.base_name(seq, BaseFormat::Rdb),
@@ -122,11 +110,7 @@ impl<D: Disk> Log<D> {
         manifest: &Manifest,
         snapshot: &Path,
     ) -> Result<(), LogError> {
-        let aof_dir = AofDir {
-            disk: disk.clone(),
-            dir: dir.to_owned(),
-            name: name.to_owned(),
-        };
+        let aof_dir = AofDir::new(disk, dir, name);
         if !aof_dir.is_import_pending(manifest) {
             return Ok(());
         }

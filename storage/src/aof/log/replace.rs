@@ -1,12 +1,9 @@
 //! AOF operations for replication: recording replication IDs, truncating, and replacing the dataset.
-//!
-//! An "increment" is an incremental AOF file. Its "preamble" is a leading SELECT that is not part of the replication
-//! stream. "History" files are obsolete and await deletion.
 
 use std::path::Path;
 use std::sync::Arc;
 
-use super::super::manifest::{FileKind, IdSpan, Manifest, Segment};
+use super::super::manifest::{Coverage, FileKind, IdSpan, Manifest, Segment};
 use super::{BaseFormat, Log, LogError, StartPosition};
 use crate::disk::Disk;
 
@@ -16,13 +13,27 @@ impl<D: Disk> Log<D> {
         if self.manifest.id_spans == id_spans {
             return Ok(());
         }
-        let manifest = Manifest {
+        self.commit(Manifest {
             id_spans,
             ..self.manifest.clone()
-        };
-        self.aof_dir.write_manifest(&manifest)?;
-        self.manifest = manifest;
-        Ok(())
+        })
+    }
+
+    /// Records in the manifest whether the files hold the node's latest writes, if that has changed.
+    pub fn set_coverage(&mut self, coverage: Coverage) -> Result<(), LogError> {
+        if self.manifest.coverage == coverage {
+            return Ok(());
+        }
+        self.commit(Manifest {
+            coverage,
+            ..self.manifest.clone()
+        })
+    }
+
+    /// Returns the replication offset after the last byte, unless another server created the current increment.
+    pub fn end_offset(&self) -> Option<u64> {
+        let last = self.manifest.increments.last()?;
+        Some(last.start_offset? + self.length.saturating_sub(last.preamble))
     }
 
     /// Returns the increment that contains `offset`, or `None` if the base is newer.
@@ -34,6 +45,12 @@ impl<D: Disk> Log<D> {
     /// Drops the stream after `offset`, for which [`Log::increment_at`] has found a file. Later increments become history first,
     /// so a crash leaves a prefix of the stream.
     pub fn truncate(&mut self, offset: u64) -> Result<(), LogError> {
+        // Truncating beyond the end would pad the file with zeros.
+        assert!(
+            !self.awaits_base && self.end_offset().is_some_and(|end| offset <= end),
+            "cannot truncate an AOF that ends at {:?} to {offset}",
+            self.end_offset()
+        );
         let last = self.increment_at(offset).cloned();
         let last = last.ok_or_else(|| LogError::Missing(self.aof_dir.dir.clone()))?;
         let mut manifest = self.manifest.clone();
@@ -51,8 +68,8 @@ impl<D: Disk> Log<D> {
         let failed = |error| LogError::Io("truncate", path.clone(), error);
         self.aof_dir.disk.truncate(&path, length).map_err(failed)?;
         let file = self.aof_dir.disk.append(&path).map_err(failed)?;
-        let files = manifest.base.iter().chain(&manifest.increments);
-        let size = files
+        let size = manifest
+            .files()
             .map(|it| self.aof_dir.length(it))
             .sum::<Result<u64, _>>()?;
         (self.manifest, self.closed_files_size) = (manifest, size - length);
@@ -87,21 +104,16 @@ impl<D: Disk> Log<D> {
         renamed.map_err(|error| LogError::Io("rename", base.to_owned(), error))?;
         // The directory entries must be durable before the manifest refers to them.
         self.aof_dir.sync_dir(&dir)?;
-        let old = self.manifest.base.iter().chain(&self.manifest.increments);
-        let old = old.chain(&self.manifest.history).cloned();
-        let history = old.map(|segment| Segment {
-            kind: FileKind::History,
-            ..segment
-        });
         let manifest = Manifest {
-            history: history.collect(),
+            history: self.manifest.retired(),
             base: Some(segment.clone()),
             increments: vec![increment],
             id_spans,
+            coverage: self.manifest.coverage.clone(),
         };
         let sealed_size = self.aof_dir.length(&segment);
         let written = sealed_size.and_then(|sealed_size| {
-            self.aof_dir.write_manifest(&manifest)?;
+            self.commit(manifest)?;
             Ok(sealed_size)
         });
         if written.as_ref().is_err_and(|error| !error.is_fatal()) {
@@ -110,7 +122,6 @@ impl<D: Disk> Log<D> {
             restored.map_err(|error| LogError::Io("rename", path, error))?;
         }
         self.closed_files_size = written?;
-        self.manifest = manifest;
         (self.file, self.length, self.is_dirty) = (Arc::new(file), length, false);
         Ok(())
     }

@@ -1,9 +1,5 @@
 //! AOF rewrite: replaces the accumulated files with a snapshot.
-//!
-//! An "increment" is an incremental AOF file. Its "preamble" is a leading SELECT that is not part of the replication
-//! stream. "History" files are obsolete and await deletion.
 
-use std::io;
 use std::sync::Arc;
 
 use super::super::manifest::{FileKind, Segment};
@@ -23,13 +19,19 @@ impl<D: Disk> Log<D> {
 
     /// Switches to a new increment, keeping the earlier files. Returns its sequence number.
     pub fn begin_increment(&mut self, start: StartPosition) -> Result<u64, LogError> {
+        // A gap or an overlap would give every later write a wrong replication offset.
+        assert!(
+            self.end_offset().is_none_or(|end| end == start.offset),
+            "the AOF ends at {:?}, but its next file starts at {}",
+            self.end_offset(),
+            start.offset
+        );
         self.sync()?;
         let (segment, file) = self.aof_dir.create_increment(&self.manifest, start)?;
         let (seq, length) = (segment.seq, segment.preamble);
         let mut manifest = self.manifest.clone();
         manifest.increments.push(segment);
-        self.aof_dir.write_manifest(&manifest)?;
-        self.manifest = manifest;
+        self.commit(manifest)?;
         self.file = Arc::new(file);
         self.closed_files_size += std::mem::replace(&mut self.length, length);
         Ok(seq)
@@ -37,6 +39,12 @@ impl<D: Disk> Log<D> {
 
     /// Installs the fsynced snapshot of `rewrite` as the base and marks the files it supersedes as history.
     pub fn finish_rewrite(&mut self, rewrite: &Rewrite) -> Result<(), LogError> {
+        // Otherwise the files were replaced or truncated meanwhile, and the snapshot belongs to another history.
+        let mut increments = self.manifest.increments.iter();
+        assert!(
+            increments.any(|it| it.seq == rewrite.first_increment),
+            "the file that follows the new base is not part of the AOF"
+        );
         let seq = self.aof_dir.next_base_seq(&self.manifest, rewrite.format);
         let base = Segment {
             file: self.aof_dir.base_name(seq, rewrite.format),
@@ -74,33 +82,27 @@ impl<D: Disk> Log<D> {
             manifest.history.push(segment);
         }
         let mut total_size = 0;
-        for segment in manifest.base.iter().chain(&manifest.increments) {
+        for segment in manifest.files() {
             total_size += self.aof_dir.length(segment)?;
         }
-        self.aof_dir.write_manifest(&manifest)?;
-        self.manifest = manifest;
+        self.commit(manifest)?;
         self.closed_files_size = total_size - self.length;
         Ok(())
     }
 
     /// Deletes history files. After a non-fatal error, the next call retries.
     pub fn remove_history(&mut self) -> Result<(), LogError> {
-        if self.manifest.history.is_empty() {
+        if self.manifest.history.is_empty() || self.awaits_base {
             return Ok(());
         }
         for segment in &self.manifest.history {
-            let path = self.aof_dir.path(&segment.file);
-            match self.aof_dir.disk.remove(&path) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    return Err(LogError::Io("remove", path, error));
-                }
-                _ => {}
+            // A manifest from elsewhere may list one file twice.
+            if self.manifest.files().all(|it| it.file != segment.file) {
+                self.aof_dir.remove(segment)?;
             }
         }
         let mut manifest = self.manifest.clone();
         manifest.history.clear();
-        self.aof_dir.write_manifest(&manifest)?;
-        self.manifest = manifest;
-        Ok(())
+        self.commit(manifest)
     }
 }

@@ -80,11 +80,14 @@ impl Model {
         }
     }
 
+    fn begin_rewrite(&mut self) -> Result<Rewrite, LogError> {
+        let offset = self.log.end_offset().expect("increments have offsets");
+        self.log
+            .begin_rewrite(StartPosition { offset, db: 0 }, BaseFormat::Rdb)
+    }
+
     fn rewrite(&mut self, disk: &CrashDisk, finish: bool) {
-        let rewrite = self
-            .log
-            .begin_rewrite(StartPosition::default(), BaseFormat::Rdb)
-            .expect("start rewrite");
+        let rewrite = self.begin_rewrite().expect("start rewrite");
         self.synced = self.numbers.len();
         let file = disk.create(&rewrite.temporary).expect("a file");
         for number in &self.numbers {
@@ -202,18 +205,13 @@ fn rewrite_on_full_disk_changes_nothing() {
     };
     append(1, &mut model.log);
     disk.set_free_space(Some(0));
-    let refused = model
-        .log
-        .begin_rewrite(StartPosition::default(), BaseFormat::Rdb);
+    let refused = model.begin_rewrite();
     assert!(!refused.expect_err("no space for the manifest").is_fatal());
     disk.set_free_space(None);
     append(2, &mut model.log);
     assert_eq!(recover(&disk).0, [1, 2]);
 
-    let rewrite = model
-        .log
-        .begin_rewrite(StartPosition::default(), BaseFormat::Rdb)
-        .expect("start rewrite");
+    let rewrite = model.begin_rewrite().expect("start rewrite");
     let file = disk.create(&rewrite.temporary).expect("a file");
     file.write_all(b"1\n2\n").expect("written");
     file.sync().expect("synced");
@@ -230,9 +228,7 @@ fn rewrite_on_full_disk_changes_nothing() {
     assert_eq!(recover(&disk).0, [1, 2, 3]);
 
     disk.set_sync_fails(true);
-    let failed = model
-        .log
-        .begin_rewrite(StartPosition::default(), BaseFormat::Rdb);
+    let failed = model.begin_rewrite();
     assert!(failed.expect_err("fsync fails").is_fatal());
 }
 
@@ -280,9 +276,40 @@ fn rewrite_leaves_one_base_and_one_increment() {
     assert_eq!(
         model.log.manifest().to_text(),
         "file appendonly.aof.1.base.rdb seq 1 type b\n\
-         file appendonly.aof.2.incr.aof seq 2 type i startoffset 0\n"
+         file appendonly.aof.2.incr.aof seq 2 type i startoffset 55\n"
     );
     assert_eq!(model.log.size(), 10);
     assert!(!disk.exists(&Path::new(DIR).join("appendonly.aof.1.incr.aof")));
     assert_eq!(recover(&disk).0, [1, 2, 3, 4, 5]);
+}
+
+#[test]
+fn fresh_aof_stays_unlisted_until_it_has_a_base() {
+    let (disk, dir) = (CrashDisk::default(), Path::new(DIR));
+    let (_, mut old) = recover(&disk);
+    old.append(&request(1)).expect("open").expect("space");
+    old.sync().expect("synced");
+    let start = StartPosition { offset: 90, db: 0 };
+    let fresh = Log::start_fresh(&disk, dir, NAME, start, BaseFormat::Rdb);
+    let (mut log, _) = fresh.expect("a new AOF");
+    let id_span = crate::aof::IdSpan {
+        id: "a".into(),
+        end: None,
+    };
+    log.set_id_spans(vec![id_span]).expect("recorded");
+    log.remove_history().expect("nothing to remove");
+    log.append(&request(2)).expect("open").expect("space");
+    assert_eq!(recover(&disk).0, [1]);
+}
+
+#[test]
+fn opening_makes_the_loaded_writes_durable() {
+    for seed in 0..50 {
+        let disk = CrashDisk::default();
+        let (_, mut killed) = recover(&disk);
+        killed.append(&request(1)).expect("open").expect("space");
+        assert_eq!(recover(&disk).0, [1]);
+        let disk = disk.after_power_loss(&mut Rng::new(seed));
+        assert_eq!(recover(&disk).0, [1], "seed {seed}");
+    }
 }

@@ -21,6 +21,10 @@ pub(super) fn replconf(call: &mut Call<'_>) -> CommandResult {
     if call.args.is(1, "history") {
         return reply_common_offset(call);
     }
+    if call.args.is(1, "aof-offset") {
+        reply_stored_offset(call);
+        return Ok(());
+    }
     if call.args.is(1, "primary-id") && call.services.cluster().is_some() {
         return confirm_identity(call);
     }
@@ -49,6 +53,18 @@ fn reply_common_offset(call: &mut Call<'_>) -> CommandResult {
         None => call.reply.simple("none"),
     }
     Ok(())
+}
+
+/// Handles `REPLCONF aof-offset`, with which a replica checks that its own AOF is not the only one with its data.
+fn reply_stored_offset(call: &mut Call<'_>) {
+    let stored = call
+        .services
+        .journal()
+        .stored_offset(call.params.appendfsync);
+    match stored.filter(|_| !call.services.replication().is_replica()) {
+        Some(offset) => call.reply.simple(&offset.to_string()),
+        None => call.reply.simple("none"),
+    }
 }
 
 /// Handles `REPLCONF primary-id CLUSTER:NODE`, with which a replica checks that it has reached its primary. Replies

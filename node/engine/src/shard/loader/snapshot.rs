@@ -1,6 +1,4 @@
 //! Loads RDB data, from a standalone file or from the start of the AOF.
-//!
-//! A `Shard` is the keyspace of one command thread.
 
 use std::io::{Cursor, Read};
 use std::path::{Path, PathBuf};
@@ -74,6 +72,9 @@ impl Loader {
         };
         let import = file.import;
         self.stream = import.stream();
+        if let Some((history, offset)) = &self.stream {
+            self.continuity.record_base(history.id(), *offset);
+        }
         self.keys.0 += import.keys.0;
         self.keys.1 += import.keys.1;
         let functions = &mut shard.scripting.functions;

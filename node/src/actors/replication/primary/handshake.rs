@@ -38,8 +38,14 @@ pub(super) async fn perform(
     let params = node.params();
     connection.request(&[b"PING"]).await?;
     let pong = connection.line().await?;
-    let auth_errors = ["-NOAUTH", "-NOPERM", "-ERR operation not permitted"];
-    if !pong.starts_with('+') && !auth_errors.iter().any(|text| pong.starts_with(text)) {
+    // A primary that cannot write its files needs its replicas most.
+    let harmless = [
+        "-NOAUTH",
+        "-NOPERM",
+        "-ERR operation not permitted",
+        "-MISCONF",
+    ];
+    if !pong.starts_with('+') && !harmless.iter().any(|text| pong.starts_with(text)) {
         return Err(LinkError::NotReady(pong));
     }
     if !params.masterauth.as_bytes().is_empty() {

@@ -15,6 +15,7 @@
 
 mod connection;
 mod full_sync;
+mod full_volume;
 mod handshake;
 mod load;
 mod quarantine;
@@ -224,7 +225,7 @@ impl PrimaryLinkActor {
 }
 
 impl Link {
-    async fn run(self) {
+    async fn run(&self) {
         let (mut backoff, mut slow_backoff) = (Backoff::default(), SlowBackoff::default());
         let mut logged = None;
         loop {
@@ -434,8 +435,13 @@ impl Actor for PrimaryLinkActor {
 
     fn started(&mut self, ctx: &mut Context<Self>) {
         if let Some(link) = self.link.take() {
-            let task = link.run().into_actor(self).map(|(), _, ctx| ctx.stop());
-            ctx.spawn(task);
+            let task = async move {
+                tokio::select! {
+                    () = link.run() => {}
+                    never = full_volume::watch(&link) => match never {},
+                }
+            };
+            ctx.spawn(task.into_actor(self).map(|(), _, ctx| ctx.stop()));
         }
     }
 }

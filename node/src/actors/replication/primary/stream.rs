@@ -134,7 +134,7 @@ async fn acknowledge(link: &Link, connection: &mut Connection) -> Result<u64, Li
     };
     let offset = acked.to_string();
     let mut args: Vec<&[u8]> = vec![b"REPLCONF", b"ACK", offset.as_bytes()];
-    let synced = link.node.journal.aof_written_and_synced().1.to_string();
+    let synced = link.node.journal.synced_offset().unwrap_or(0).to_string();
     if link.node.params().appendonly {
         args.extend([b"FACK".as_slice(), synced.as_bytes()]);
     }

@@ -1,0 +1,120 @@
+//! Follows the replication offset through the files of the AOF, and checks that they form one unbroken history from an
+//! empty dataset or a base.
+
+use std::cmp::Ordering;
+
+use almandine_storage::aof::{Coverage, Manifest};
+use tracing::error;
+
+use super::LoadError;
+use super::files::Segment;
+use crate::journal::Id;
+
+/// A range of the replication stream that no file holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Gap {
+    pub from: u64,
+    pub to: u64,
+}
+
+#[derive(Debug)]
+pub(super) struct Continuity {
+    /// The replication IDs in the manifest. Other servers record none, and their offsets do not count bytes of the
+    /// files, so nothing can be proved about them.
+    ids: Vec<Id>,
+    /// Whether the node may start despite a gap, because its peers can supply the data.
+    can_resync: bool,
+    /// The replication offset after the files read so far.
+    offset: u64,
+    /// The offset at which the next file must start, if it is known.
+    expected: Option<u64>,
+    /// Leading bytes of the current file that are not part of the stream.
+    preamble: u64,
+    /// The offset at which each file was taken to start.
+    starts: Vec<Option<u64>>,
+    has_gap: bool,
+}
+
+impl Continuity {
+    pub(super) fn new(manifest: Option<&Manifest>, can_resync: bool) -> Continuity {
+        let id_spans = manifest.into_iter().flat_map(|it| &it.id_spans);
+        Continuity {
+            ids: id_spans.filter_map(|it| it.id.parse().ok()).collect(),
+            can_resync,
+            offset: 0,
+            expected: manifest.filter(|it| it.base.is_none()).map(|_| 0),
+            preamble: 0,
+            starts: Vec::new(),
+            has_gap: false,
+        }
+    }
+
+    pub(super) fn offset(&self) -> u64 {
+        self.offset
+    }
+
+    /// Checks that `file` starts where the previous one ended.
+    pub(super) fn start_file(&mut self, file: &Segment) -> Result<(), LoadError> {
+        let (mut start, expected) = (file.start_offset, self.expected.take());
+        if let Some((from, to)) = expected.zip(start) {
+            match to.cmp(&from) {
+                Ordering::Greater if !self.ids.is_empty() => {
+                    self.accept_gap(file, Gap { from, to })?;
+                    start = Some(from);
+                }
+                Ordering::Equal => {}
+                // The offsets of the earlier files come from another server.
+                Ordering::Less | Ordering::Greater => self.starts.fill(None),
+            }
+        }
+        self.starts.push(start);
+        (self.offset, self.preamble) = (start.unwrap_or(self.offset), file.preamble);
+        Ok(())
+    }
+
+    fn accept_gap(&mut self, file: &Segment, gap: Gap) -> Result<(), LoadError> {
+        // Earlier releases could lose the base and then keep serving from the increments alone. Those still open.
+        let lacks_base = self.starts.is_empty();
+        if !self.has_gap {
+            if !self.can_resync && !lacks_base {
+                return Err(LoadError::Gap(file.path.clone(), gap));
+            }
+            error!(
+                file = %file.path.display(),
+                from = gap.from,
+                to = gap.to,
+                "The AOF lacks the writes before this file; the dataset is incomplete and cannot resume replication"
+            );
+        }
+        self.has_gap = true;
+        Ok(())
+    }
+
+    /// Records the position that the current file, a snapshot, has stored.
+    pub(super) fn record_base(&mut self, id: Id, offset: u64) {
+        self.expected = self.ids.contains(&id).then_some(offset);
+    }
+
+    /// Records that the current file has `length` valid bytes.
+    pub(super) fn finish_file(&mut self, length: u64) {
+        self.offset = self
+            .offset
+            .saturating_add(length.saturating_sub(self.preamble));
+        if matches!(self.starts.last(), Some(Some(_))) {
+            self.expected = Some(self.offset);
+        }
+    }
+
+    /// Removes from the loaded `manifest` every claim that the files do not support. After a gap the offsets are
+    /// renumbered under no known replication ID, so no peer takes the dataset for a prefix of its own.
+    pub(super) fn correct(&self, manifest: &mut Manifest) {
+        let increments = manifest.increments.iter_mut().rev();
+        for (increment, start) in increments.zip(self.starts.iter().rev()) {
+            increment.start_offset = *start;
+        }
+        if self.has_gap {
+            manifest.id_spans.clear();
+            manifest.coverage = Coverage::Behind;
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! Opens the AOF at startup, and keeps its manifest from claiming more than the dataset that it continues.
+
+use std::path::Path;
+
+use almandine_engine::node::Node;
+use almandine_engine::shard::loader::Recovered;
+use almandine_storage::aof::{Coverage, Log, LogError, StartPosition};
+use almandine_storage::disk::RealDisk;
+
+use super::replace::id_spans;
+use super::{Persistence, fatal};
+
+/// Opens the AOF of the `loaded` manifest, or creates one. A snapshot that is to become its base has already been
+/// loaded. `is_complete` says whether the files held every acknowledged write.
+pub(super) fn open(
+    node: &Node,
+    loaded: Recovered,
+    is_complete: bool,
+) -> Result<Log<RealDisk>, LogError> {
+    let params = node.params();
+    let (dir, name) = (Path::new(&params.appenddirname), &params.appendfilename);
+    let mut manifest = loaded.manifest.unwrap_or_default();
+    Log::import_snapshot(
+        &RealDisk,
+        dir,
+        name,
+        &manifest,
+        Path::new(&params.dbfilename),
+    )?;
+    let coverage = coverage(node, is_complete);
+    if manifest.increments.is_empty() {
+        // They reach the disk together with the first increment.
+        (manifest.id_spans, manifest.coverage) =
+            (id_spans(&node.journal.history()), coverage.clone());
+    }
+    let end = StartPosition {
+        offset: node.journal.offset(),
+        db: loaded.db,
+    };
+    let mut aof = Log::open(&RealDisk, dir, name, Some(manifest), end)?;
+    record(&mut aof, coverage);
+    Ok(aof)
+}
+
+/// A standalone node has no peer with later writes, so whatever it has loaded is its dataset.
+fn coverage(node: &Node, is_complete: bool) -> Coverage {
+    if is_complete || node.cluster.is_none() {
+        Coverage::Current
+    } else {
+        Coverage::Behind
+    }
+}
+
+/// After a failure such as a full disk the manifest keeps its mark, and the next tick tries again.
+fn record(aof: &mut Log<RealDisk>, coverage: Coverage) {
+    if let Err(error) = aof.set_coverage(coverage)
+        && error.is_fatal()
+    {
+        fatal(&error);
+    }
+}
+
+impl Persistence {
+    /// Returns the coverage of an AOF that holds the dataset in memory.
+    pub(super) fn coverage(&self) -> Coverage {
+        let cluster = self.node.cluster.as_ref();
+        coverage(
+            &self.node,
+            cluster.and_then(|it| it.has_complete_dataset()) == Some(true),
+        )
+    }
+
+    /// Removes the mark from an AOF that was behind, once the dataset is complete and the files hold it.
+    pub(super) fn update_coverage(&mut self) {
+        let is_marked = |aof: &Log<RealDisk>| aof.manifest().coverage != Coverage::Current;
+        if !self.aof.as_ref().is_some_and(is_marked) || self.coverage() != Coverage::Current {
+            return;
+        }
+        self.write_pending();
+        if let Some(aof) = &mut self.aof
+            && !self.is_suspended
+            && self.disk_full_since.is_none()
+        {
+            aof.sync().unwrap_or_else(|error| fatal(&error));
+            record(aof, Coverage::Current);
+        }
+    }
+}

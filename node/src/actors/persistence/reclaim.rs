@@ -1,0 +1,141 @@
+//! Acts on the budget of `space.rs`: starts rewrites early, holds back appends, and frees a volume that is too full for
+//! a rewrite.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use actix::{Context, Handler};
+use almandine_engine::node::PersistenceFailure;
+use almandine_storage::aof::Log;
+use almandine_storage::disk::{Disk, RealDisk};
+use tracing::{error, warn};
+
+use super::messages::DiscardAof;
+use super::saves::Reason;
+use super::space::{Usage, free_space, no_space};
+use super::{DISK_FULL_GRACE, Persistence, PersistenceActor, source_text};
+
+/// How long a volume must stay full before the AOF is discarded.
+const DISCARD_AFTER: Duration = Duration::from_secs(2);
+
+impl Persistence {
+    /// Returns the memory that the dataset takes, approximately.
+    pub(super) fn dataset_memory(&self) -> u64 {
+        let (used, exempt) = self.node.journal.used_and_exempt();
+        let (_, backlog) = self.node.journal.backlog();
+        used.saturating_sub(exempt + backlog + self.empty_memory) as u64
+    }
+
+    fn usage(&self) -> Option<Usage> {
+        let aof_at_start = self.node.persistence.lock().aof?.base_size;
+        Some(Usage {
+            free: free_space(Path::new(&self.node.params().appenddirname))?,
+            aof: self.aof.as_ref()?.size(),
+            aof_at_start,
+            memory: self.dataset_memory(),
+        })
+    }
+
+    /// Returns the temporary file of the running rewrite.
+    fn new_base(&self) -> Option<&Path> {
+        let running = self.saves.running.as_ref()?;
+        matches!(running.reason, Reason::Rewrite(_)).then_some(&running.temporary)
+    }
+
+    /// Compares the free space with what a rewrite needs. [`Persistence::run_due_jobs`] starts one that is due.
+    pub(super) fn check_space(&mut self) {
+        let Some(usage) = self.usage() else {
+            self.is_short_of_space = false;
+            return self.space.reset();
+        };
+        self.is_short_of_space = self.may_rewrite() && self.space.needs_rewrite(usage);
+        if self.is_short_of_space {
+            self.node.journal.close_retired_files();
+        }
+        let is_pending = self.is_short_of_space || self.new_base().is_some();
+        self.space.check(usage, is_pending);
+    }
+
+    /// Returns whether the AOF has grown enough for [`Persistence::check_space`] to run before the next tick.
+    pub(super) fn is_space_check_due(&self) -> bool {
+        let size = self.aof.as_ref().map(Log::size);
+        size.is_some_and(|size| self.space.is_check_due(size))
+    }
+
+    /// Returns how many of the buffered bytes may be appended without taking the space of the next base.
+    pub(super) fn allowance(&self) -> usize {
+        let (size, wanted) = (self.aof.as_ref().map_or(0, Log::size), self.buffer.len());
+        let allowed = |base_written| {
+            let left = self.space.limit(base_written).saturating_sub(size);
+            usize::try_from(left).map_or(wanted, |left| left.min(wanted))
+        };
+        if allowed(0) == wanted {
+            return wanted;
+        }
+        allowed(
+            self.new_base()
+                .and_then(|it| RealDisk.length(it).ok())
+                .unwrap_or(0),
+        )
+    }
+
+    /// Records that appends wait for the rewrite. Clients get errors if none has been possible for a while.
+    pub(super) fn hold_appends(&mut self) {
+        if self.held_since.get_or_insert_with(Instant::now).elapsed() > DISK_FULL_GRACE {
+            self.on_disk_full(&no_space());
+        }
+    }
+
+    /// Learns from a rewrite that has filled the volume, so that it is not tried again in vain.
+    pub(super) fn record_base_too_large(&mut self) {
+        if let Some(usage) = self.usage() {
+            self.space.calibrate(usage.free + usage.free / 10);
+        }
+    }
+
+    fn may_discard(&self, request: DiscardAof) -> bool {
+        let is_stuck = self
+            .disk_full_since
+            .is_some_and(|it| it.elapsed() > DISCARD_AFTER);
+        let is_idle =
+            self.saves.running.is_none() && !self.is_suspended && !self.node.lacks_dataset();
+        let (written, _) = self.node.journal.aof_written_and_synced();
+        is_stuck
+            && is_idle
+            && written <= request.stored_on_primary
+            && self.node.params().auto_aof_rewrite_percentage > 0
+            // A backup has links to the files, which keep their space in use.
+            && self.node.persistence.lock().backup.files.is_empty()
+            && !self.backup_needs_aof()
+            && self.usage().is_some_and(|usage| self.space.needs_discard(usage))
+    }
+}
+
+impl Handler<DiscardAof> for PersistenceActor {
+    type Result = ();
+
+    fn handle(&mut self, request: DiscardAof, _: &mut Context<Self>) {
+        let me = &mut *self.state();
+        if !me.may_discard(request) {
+            return;
+        }
+        warn!(
+            "The volume has no space for an AOF rewrite; the primary has this data on disk, so the AOF is replaced in place"
+        );
+        me.close_aof();
+        // Until the new AOF is complete, the node must not look healthy or accept writes as a primary.
+        let reason = "MISCONF The AOF is being replaced after its volume was full";
+        me.node
+            .set_write_error(PersistenceFailure::Aof, Some(reason.to_owned()));
+        // Checked after closing: from now on this node vouches for no data, so two nodes cannot rely on each other.
+        if me.node.replication.role_epoch() == request.role_epoch {
+            let params = me.node.params();
+            let dir = Path::new(&params.appenddirname);
+            if let Err(error) = Log::discard(&RealDisk, dir, &params.appendfilename) {
+                error!(%error, cause = source_text(&error), "Cannot remove the old AOF");
+            }
+        }
+        me.node.persistence.lock().rewrite.consecutive_failures = 0;
+        me.run_due_jobs();
+    }
+}

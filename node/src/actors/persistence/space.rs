@@ -1,0 +1,188 @@
+//! Budgets the free space of the AOF's volume. A rewrite keeps the old files until the new base is complete, so an AOF
+//! that has grown into the space for that base can never shrink again.
+
+#![expect(unsafe_code, reason = "statvfs has no safe wrapper")]
+
+use std::ffi::CString;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+
+/// Bytes left alone for manifests, logs and the metadata store.
+const MARGIN: u64 = 2 << 20;
+/// The least gain for which a rewrite starts early.
+const GAIN_MIN: u64 = 4 << 20;
+/// The least growth of the AOF between two checks of the free space.
+const CHECK_BYTES_MIN: u64 = 256 << 10;
+
+/// The sizes that decide whether a rewrite fits, in bytes.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Usage {
+    pub(super) free: u64,
+    /// All files of the AOF.
+    pub(super) aof: u64,
+    /// The AOF after its last rewrite, or at startup.
+    pub(super) aof_at_start: u64,
+    /// The memory of the dataset.
+    pub(super) memory: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Space {
+    /// The size of the last base, and the memory of the dataset that it was written from.
+    sample: Option<(u64, u64)>,
+    /// The memory of the dataset when the running rewrite started.
+    rewritten_memory: u64,
+    /// The size of the AOF at which the free space is checked again.
+    next_check: u64,
+    reservation: Option<Reservation>,
+}
+
+/// Space set aside for a base that is being written or is about to be.
+#[derive(Debug, Clone, Copy)]
+struct Reservation {
+    base: u64,
+    /// The size of the AOF when the space was set aside.
+    aof: u64,
+    /// The bytes that may be appended until the base is complete.
+    spare: u64,
+}
+
+impl Space {
+    /// Estimates the size of the next base. Until one has been written, it is assumed to be no larger than the dataset
+    /// in memory or the AOF.
+    fn base_size(&self, usage: Usage) -> u64 {
+        match self.sample {
+            Some((base, memory)) => scale(usage.memory, base, memory),
+            None => usage.memory.min(usage.aof),
+        }
+    }
+
+    /// Returns whether free space is running out, and a rewrite would gain some and may still fit.
+    pub(super) fn needs_rewrite(&self, usage: Usage) -> bool {
+        let base = self.base_size(usage);
+        // Without a sample the estimate may be far too high, and only a rewrite can tell.
+        let (least, may_fit) = match self.sample {
+            Some(_) => (base, usage.free > base),
+            None => (base.min(usage.aof_at_start), usage.free > base / 4),
+        };
+        may_fit && usage.free < base + base / 2 + 2 * MARGIN && has_gain(usage.aof, least)
+    }
+
+    /// Returns whether the next base fits only in place of the present AOF.
+    pub(super) fn needs_discard(&self, usage: Usage) -> bool {
+        let base = self.base_size(usage);
+        usage.free <= base && has_gain(usage.aof, with_margin(base))
+    }
+
+    pub(super) fn is_check_due(&self, aof: u64) -> bool {
+        aof >= self.next_check
+    }
+
+    /// Sets space aside if a rewrite is running or due, and releases it otherwise.
+    pub(super) fn check(&mut self, usage: Usage, is_rewrite_pending: bool) {
+        self.next_check = usage.aof + (usage.free / 16).max(CHECK_BYTES_MIN);
+        let base = self.base_size(usage);
+        let reservation = (usage.free > base).then_some(Reservation {
+            base,
+            aof: usage.aof,
+            spare: usage.free.saturating_sub(with_margin(base)),
+        });
+        self.reservation = self
+            .reservation
+            .or(reservation)
+            .filter(|_| is_rewrite_pending);
+    }
+
+    /// Returns the size to which the AOF may grow once `base_written` bytes of the new base exist. Spreading the spare
+    /// bytes over the rewrite slows writers down to its pace instead of stopping them.
+    pub(super) fn limit(&self, base_written: u64) -> u64 {
+        self.reservation
+            .map_or(u64::MAX, |Reservation { base, aof, spare }| {
+                aof + spare / 4 + scale(spare / 4 * 3, base_written.min(base), base)
+            })
+    }
+
+    pub(super) fn start_rewrite(&mut self, memory: u64) {
+        self.rewritten_memory = memory;
+    }
+
+    /// Records that a base took `base` bytes, or at least that many if the volume filled up.
+    pub(super) fn calibrate(&mut self, base: u64) {
+        // The memory of a small dataset is mostly noise from buffers.
+        if self.rewritten_memory >= GAIN_MIN {
+            self.sample = Some((base, self.rewritten_memory));
+        }
+    }
+
+    /// Releases the reserved space, because the rewrite has ended or the files were replaced.
+    pub(super) fn reset(&mut self) {
+        (self.reservation, self.next_check) = (None, 0);
+    }
+}
+
+fn with_margin(base: u64) -> u64 {
+    base + base / 10 + MARGIN
+}
+
+fn has_gain(aof: u64, base: u64) -> bool {
+    aof >= base + (base / 10).max(GAIN_MIN)
+}
+
+/// Returns `value * numerator / denominator`.
+fn scale(value: u64, numerator: u64, denominator: u64) -> u64 {
+    let scaled = u128::from(value) * u128::from(numerator) / u128::from(denominator.max(1));
+    // Callers add such sizes up.
+    u64::try_from(scaled).unwrap_or(u64::MAX).min(u64::MAX / 4)
+}
+
+/// Returns the bytes that may still be written to the file system of `dir`, if it reports a size.
+pub(super) fn free_space(dir: &Path) -> Option<u64> {
+    let dir = CString::new(dir.as_os_str().as_bytes()).ok()?;
+    // SAFETY: `statvfs` holds only integers, so all zeros is a valid value.
+    let mut found: libc::statvfs = unsafe { std::mem::zeroed() };
+    // SAFETY: the string is NUL-terminated, and `found` is writable for the call.
+    let failed = unsafe { libc::statvfs(dir.as_ptr(), &raw mut found) } != 0;
+    (!failed && found.f_blocks > 0).then(|| scale(found.f_bavail, found.f_frsize, 1))
+}
+
+/// The error of a write to a full volume.
+pub(super) fn no_space() -> std::io::Error {
+    std::io::Error::from_raw_os_error(libc::ENOSPC)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MB: u64 = 1 << 20;
+
+    /// A dataset of 80 MB on a volume of 240 MB.
+    fn usage(aof_mb: u64) -> Usage {
+        Usage {
+            free: (240 - aof_mb) * MB,
+            aof: aof_mb * MB,
+            aof_at_start: 80 * MB,
+            memory: 80 * MB,
+        }
+    }
+
+    #[test]
+    fn rewrite_starts_while_its_base_still_fits() {
+        let mut space = Space::default();
+        space.start_rewrite(80 * MB);
+        space.calibrate(80 * MB);
+        let due = (80..240).filter(|&aof| space.needs_rewrite(usage(aof)));
+        assert_eq!(due.collect::<Vec<_>>(), Vec::from_iter(117..160));
+        assert!(!space.needs_discard(usage(159)) && space.needs_discard(usage(160)));
+    }
+
+    #[test]
+    fn appends_leave_space_for_the_base() {
+        let mut space = Space::default();
+        space.check(usage(120), true);
+        assert!(space.limit(0) > 120 * MB && space.limit(0) < space.limit(40 * MB));
+        assert!(space.limit(u64::MAX) + 80 * MB < 240 * MB);
+        space.check(usage(120), false);
+        assert_eq!(space.limit(0), u64::MAX);
+    }
+}

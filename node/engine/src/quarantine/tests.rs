@@ -4,6 +4,7 @@ use std::io::ErrorKind;
 use std::slice::from_ref;
 
 use super::*;
+use crate::journal::Checkpoint;
 
 /// A quarantine in a temporary directory, removed on drop.
 struct Fixture {
@@ -24,11 +25,17 @@ impl Fixture {
     fn save(&self, stream: &str, from: u64, time_ms: u64, step: usize) -> Outcome {
         let stream = stream.replace(';', "\r\n").into_bytes();
         let divergent_range = divergent_range(from, from + stream.len() as u64);
-        let saved = self.quarantine.save(divergent_range, time_ms, |at, into| {
-            let rest = &stream[(at - from) as usize..];
-            into.extend_from_slice(&rest[..rest.len().min(step)]);
-            Ok(())
-        });
+        let checkpoint = Checkpoint {
+            offset: from,
+            db: Some(0),
+        };
+        let saved = self
+            .quarantine
+            .save(divergent_range, Some(checkpoint), time_ms, |at, into| {
+                let rest = &stream[(at - from) as usize..];
+                into.extend_from_slice(&rest[..rest.len().min(step)]);
+                Ok(())
+            });
         saved.expect("save suffix")
     }
 
@@ -113,10 +120,48 @@ fn skips_duplicate_and_keepalive_only_ranges() {
 }
 
 #[test]
+fn starts_in_the_database_of_the_stream() {
+    let (select, write) = ("*2;$6;SELECT;$1;3;", "*2;$3;DEL;$1;b;");
+    let lookalike = format!("*3;$3;SET;$1;a;$21;{}", select.replace('3', "5"));
+    for (db, before, after, expected) in [
+        (
+            Some(0),
+            format!("{select}{lookalike}"),
+            write.to_owned(),
+            Some(select),
+        ),
+        (Some(3), lookalike.clone(), write.to_owned(), Some(select)),
+        (Some(0), String::new(), write.to_owned(), Some("")),
+        (None, String::new(), format!("{select}{write}"), Some("")),
+        (None, lookalike.clone(), write.to_owned(), None),
+    ] {
+        let fixture = Fixture::new("database");
+        let bytes = |text: &str| text.replace(';', "\r\n").into_bytes();
+        let stream = bytes(&format!("{before}{after}"));
+        let range = divergent_range(bytes(&before).len() as u64, stream.len() as u64);
+        let checkpoint = Some(Checkpoint { offset: 0, db });
+        let saved = fixture.quarantine.save(range, checkpoint, 1, |at, into| {
+            into.push(stream[at as usize]);
+            Ok(())
+        });
+        match (saved, expected) {
+            (Ok(Outcome::Saved(saved, 1)), Some(prefix)) => {
+                let file = fs::read(fixture.quarantine.path(&saved)).expect("read file");
+                assert_eq!(file, bytes(&format!("{prefix}{after}")), "{before}");
+            }
+            (Err(error), None) => assert_eq!(error.kind(), ErrorKind::NotFound),
+            other => panic!("{before}: {other:?}"),
+        }
+    }
+}
+
+#[test]
 fn read_error_leaves_no_file() {
     let fixture = Fixture::new("broken");
     let lost = |_: u64, _: &mut Vec<u8>| Err(ErrorKind::NotFound.into());
-    let error = fixture.quarantine.save(divergent_range(1, 9), 1, lost);
+    let error = fixture
+        .quarantine
+        .save(divergent_range(1, 9), None, 1, lost);
     assert_eq!(error.expect_err("lost").kind(), ErrorKind::NotFound);
     assert_eq!(fixture.names(), Vec::<String>::new());
 }

@@ -7,10 +7,12 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use almandine_storage::aof::RequestEncoder;
 use almandine_storage::disk::{Disk, RealDisk, sync_parent};
 
 use super::requests::{Next, RequestSplitter};
 use super::{DivergentRange, FileFormat, Quarantine, QuarantineFile};
+use crate::journal::Checkpoint;
 
 /// The result of quarantining a divergent range.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,12 +30,14 @@ const TEMP_PREFIX: &str = ".begun-";
 
 impl Quarantine {
     /// Writes the range to a file and fsyncs it. `read` must append at least one byte, starting at the given offset.
+    /// The file starts by selecting the stream's database, which is found by reading from `checkpoint`.
     ///
     /// # Errors
-    /// Returns any error from `read` or the file system.
+    /// Returns any error from `read` or the file system, and `NotFound` if the database cannot be determined.
     pub fn save(
         &self,
         divergent_range: DivergentRange,
+        checkpoint: Option<Checkpoint>,
         time_ms: u64,
         read: impl FnMut(u64, &mut Vec<u8>) -> io::Result<()>,
     ) -> io::Result<Outcome> {
@@ -41,7 +45,7 @@ impl Quarantine {
             return Ok(Outcome::AlreadySaved(saved));
         }
         let mut pending = self.create()?;
-        let requests = pending.fill(&divergent_range, read)?;
+        let requests = pending.fill(&divergent_range, checkpoint, read)?;
         if requests == 0 {
             return Ok(Outcome::NoWrites);
         }
@@ -136,13 +140,23 @@ impl PendingFile {
         self.file.write_all(bytes)
     }
 
+    fn select(&mut self, db: usize) -> io::Result<()> {
+        let mut request = Vec::new();
+        // The connection that replays the file starts in database 0.
+        if db > 0 {
+            RequestEncoder::select(db, &mut request);
+        }
+        self.write(&request)
+    }
+
     /// Copies the range without its keepalives and returns the number of write requests.
     fn fill(
         &mut self,
         divergent_range: &DivergentRange,
+        checkpoint: Option<Checkpoint>,
         mut read: impl FnMut(u64, &mut Vec<u8>) -> io::Result<()>,
     ) -> io::Result<u64> {
-        let mut requests = 0;
+        let (mut requests, mut has_database) = (0, false);
         let (mut splitter, mut chunk) = (RequestSplitter::default(), Vec::new());
         let (mut at, mut is_parseable) = (divergent_range.from, true);
         while at < divergent_range.to {
@@ -157,7 +171,11 @@ impl PendingFile {
             }
             let result = splitter.add(&chunk, |args, raw| {
                 if !["ping", "replconf"].iter().any(|word| args.is(0, word)) {
-                    requests += u64::from(!args.is(0, "select"));
+                    let is_select = args.is(0, "select");
+                    if !std::mem::replace(&mut has_database, true) && !is_select {
+                        self.select(database_at(divergent_range.from, checkpoint, &mut read)?)?;
+                    }
+                    requests += u64::from(!is_select);
                     self.write(raw)?;
                 }
                 Ok(Next::Continue)
@@ -175,6 +193,33 @@ impl PendingFile {
         }
         Ok(requests)
     }
+}
+
+/// Returns the database that the stream has selected at `offset`.
+fn database_at(
+    offset: u64,
+    checkpoint: Option<Checkpoint>,
+    mut read: impl FnMut(u64, &mut Vec<u8>) -> io::Result<()>,
+) -> io::Result<usize> {
+    let Checkpoint {
+        offset: mut at,
+        mut db,
+    } = checkpoint.ok_or(io::ErrorKind::NotFound)?;
+    let (mut splitter, mut chunk) = (RequestSplitter::default(), Vec::new());
+    while at < offset {
+        chunk.clear();
+        read(at, &mut chunk)?;
+        chunk.truncate(usize::try_from(offset - at).unwrap_or(usize::MAX));
+        at += chunk.len() as u64;
+        let parsed = splitter.add(&chunk, |args, _| {
+            if args.len() == 2 && args.is(0, "select") {
+                db = args.integer(1).ok().and_then(|db| usize::try_from(db).ok());
+            }
+            Ok(Next::Continue)
+        });
+        parsed.map_err(|_| io::ErrorKind::NotFound)?;
+    }
+    Ok(db.ok_or(io::ErrorKind::NotFound)?)
 }
 
 impl Drop for PendingFile {

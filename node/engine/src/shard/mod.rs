@@ -267,6 +267,9 @@ impl Shard {
         let journalled = self
             .writer
             .flush(&self.node.journal, self.changes.writes.as_mut());
+        if journalled.is_some_and(|it| self.node.journal.is_checkpoint_due(it.offset)) {
+            self.node.journal.add_checkpoint(self.stream_db());
+        }
         if self.slot_transfers.is_running() {
             self.forward_writes();
         }

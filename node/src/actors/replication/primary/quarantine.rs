@@ -126,7 +126,12 @@ fn save_commands(
             )),
         }
     };
-    match Quarantine::default().save(suffix, time_ms(), read) {
+    match Quarantine::default().save(
+        suffix,
+        node.journal.checkpoint_before(from),
+        time_ms(),
+        read,
+    ) {
         Ok(Outcome::Saved(saved, commands)) => warn!(
             file = saved.name(),
             bytes = saved.bytes,

@@ -17,6 +17,8 @@
 //!   scaling/         slot migrations, layout changes and upgrades under load
 //!   clients/         runs client libraries through failovers and slot migrations
 //!   crash_images/    the metadata store on a disk that loses unsynced writes
+//!   crash_points/    kills and power losses at each step of every long operation
+//!   golden.rs        the data directories of earlier releases
 //!   simulation/      cluster state machines with simulated clocks, disks and network
 //!   contents/        comparable dumps of servers and RDB files
 //!   corpus.rs        seed inputs for the fuzzers
@@ -35,11 +37,13 @@ pub mod cluster;
 pub mod contents;
 pub mod corpus;
 pub mod crash_images;
+pub mod crash_points;
 pub mod differential;
 pub mod exposition;
 pub mod facts;
 pub mod failovers;
 pub mod flags;
+pub mod golden;
 pub mod kills;
 pub mod load;
 pub mod maintenance;

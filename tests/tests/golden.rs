@@ -1,12 +1,4 @@
 //! This version opens the data directories, and reads the bus messages, of every release in `data/golden/releases`.
-//!
-//! `examples/capture_golden` writes them. Each scenario has a directory for each node, and `expected.txt`:
-//!
-//! ```text
-//!   args ARGUMENTS        of all nodes
-//!   node ID PRIMARY       the next node: its ID, and the number of its primary; `-` for none
-//!   read COMMAND = REPLY  what that node holds
-//! ```
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -15,36 +7,19 @@ use std::{fs, thread};
 use almandine_cluster::frame::Frame;
 use almandine_engine::monitoring::console::summary;
 use almandine_probe::free_port;
+use almandine_tests::golden::{Expected, ExpectedNode, copy_tree, entries, flatten, read_expected};
 use almandine_tests::process::{
     Directory, Server, ServerBuilder, ServerProcess, StartError, wait_until,
 };
-use almandine_tests::resp::{Value, info_field};
+use almandine_tests::resp::info_field;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Another process may take a free port before the node does.
 const START_ATTEMPTS: usize = 5;
 
-struct Expected {
-    args: Vec<String>,
-    nodes: Vec<ExpectedNode>,
-}
-
-struct ExpectedNode {
-    id: Option<String>,
-    primary: Option<usize>,
-    reads: Vec<(String, String)>,
-}
-
 struct Node {
     process: ServerProcess,
     _dir: Directory,
-}
-
-fn entries(dir: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(dir).unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
-    let mut paths: Vec<_> = entries.map(|it| it.expect("an entry").path()).collect();
-    paths.sort();
-    paths
 }
 
 fn releases() -> Vec<PathBuf> {
@@ -61,48 +36,6 @@ fn captures(scenario: &str) -> Vec<PathBuf> {
         .collect();
     assert!(!found.is_empty(), "no release has the scenario {scenario}");
     found
-}
-
-fn read_expected(capture: &Path) -> Expected {
-    let text = fs::read_to_string(capture.join("expected.txt")).expect("a description");
-    let (mut args, mut nodes) = (Vec::new(), Vec::new());
-    for line in text.lines() {
-        match line.split_once(' ') {
-            Some(("args", words)) => args = words.split(' ').map(str::to_owned).collect(),
-            Some(("node", words)) => {
-                let (id, primary) = words.split_once(' ').expect("an ID and a primary");
-                nodes.push(ExpectedNode {
-                    id: (id != "-").then(|| id.to_owned()),
-                    primary: primary.parse().ok(),
-                    reads: Vec::new(),
-                });
-            }
-            Some(("read", words)) => {
-                let (command, reply) = words.split_once(" = ").expect("a command and a reply");
-                let node: &mut ExpectedNode = nodes.last_mut().expect("a node");
-                node.reads.push((command.to_owned(), reply.to_owned()));
-            }
-            _ => panic!("{}: unknown line {line}", capture.display()),
-        }
-    }
-    Expected { args, nodes }
-}
-
-/// Copies a directory. A file `NAME.padded-to-N` becomes `NAME`, extended with zeros to N bytes.
-fn copy_tree(from: &Path, to: &Path) {
-    fs::create_dir_all(to).expect("a directory");
-    for path in entries(from) {
-        let name = path.file_name().expect("a name").to_string_lossy();
-        if path.is_dir() {
-            copy_tree(&path, &to.join(&*name));
-        } else if let Some((name, length)) = name.split_once(".padded-to-") {
-            let mut bytes = fs::read(&path).expect("a file");
-            bytes.resize(length.parse().expect("a length"), 0);
-            fs::write(to.join(name), bytes).expect("a copy");
-        } else {
-            fs::copy(&path, to.join(&*name)).expect("a copy");
-        }
-    }
 }
 
 /// Starts all nodes at once in copies of their directories. Their ports are new, so they find each other through `cluster-seeds`.
@@ -138,18 +71,6 @@ fn start(capture: &Path, expected: &Expected) -> Result<Vec<Node>, StartError> {
             .map(|it| it.join().expect("the thread does not panic"));
         started.collect()
     })
-}
-
-fn flatten(value: Value) -> String {
-    match value {
-        Value::Integer(number) => number.to_string(),
-        Value::Array(values) => values
-            .into_iter()
-            .map(flatten)
-            .collect::<Vec<_>>()
-            .join(" "),
-        other => other.text().unwrap_or_default(),
-    }
 }
 
 /// Returns the reply to a command. Replicas of a cluster serve reads too.

@@ -1,0 +1,196 @@
+//! The keys of a trial, and the check that a node has those it promised.
+
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use almandine_cluster::slot::Slot;
+
+use crate::resp::{Client, Value};
+
+/// The pause between the writer's requests.
+const PACE: Duration = Duration::from_millis(15);
+
+/// Hash tags of the slots at both ends of the range and in the middle, so that every migration moves some keys.
+static TAGS: LazyLock<[String; 3]> = LazyLock::new(|| {
+    [0..50, 8000..8100, 16_350..16_384].map(|slots| {
+        let mut tags = (0_u32..).map(|number| format!("{{{number}}}"));
+        let found = tags.find(|tag| slots.contains(&Slot::of(tag.as_bytes()).index()));
+        found.expect("every slot has a tag")
+    })
+});
+
+/// The slot that the migrations move. It is among the lowest.
+pub(super) fn moving_slot() -> usize {
+    Slot::of(TAGS[0].as_bytes()).index()
+}
+
+/// A key that is written once, by appending its name to it. A write that is applied twice thus changes the value.
+#[derive(Debug, Clone)]
+pub(super) struct Key {
+    pub(super) db: usize,
+    pub(super) name: String,
+}
+
+/// What must be true of a key after the crash.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Promise {
+    Present,
+    Absent,
+    /// It may be missing, but not wrong.
+    Nothing,
+}
+
+impl Promise {
+    pub(super) fn or_nothing(self, is_promised: bool) -> Promise {
+        if is_promised { self } else { Promise::Nothing }
+    }
+}
+
+impl Key {
+    pub(super) fn new(kind: &str, number: usize, db: usize) -> Key {
+        let name = format!("{}{kind}:{number}", TAGS[number % TAGS.len()]);
+        Key { db, name }
+    }
+
+    pub(super) fn slot(&self) -> usize {
+        Slot::of(self.name.as_bytes()).index()
+    }
+
+    pub(super) fn write(&self) -> [&str; 3] {
+        ["APPEND", &self.name, &self.name]
+    }
+}
+
+/// Runs one command for each key, in that key's database.
+pub(super) fn for_each(
+    client: &mut Client,
+    keys: &[Key],
+    command: impl Fn(&Key) -> Vec<&str>,
+) -> Result<Vec<Value>, String> {
+    let dbs: Vec<String> = keys.iter().map(|key| key.db.to_string()).collect();
+    let requests = keys
+        .iter()
+        .zip(&dbs)
+        .flat_map(|(key, db)| [vec!["SELECT", db], command(key)]);
+    let replies = client
+        .pipeline(&requests.collect::<Vec<_>>())
+        .map_err(|error| error.to_string())?;
+    if let Some(error) = replies.iter().find(|it| it.is_error()) {
+        return Err(error.text().unwrap_or_else(|| format!("{error:?}")));
+    }
+    Ok(replies.into_iter().skip(1).step_by(2).collect())
+}
+
+/// Returns which of `keys` a node has. Fails if a value is wrong.
+pub(super) fn find(client: &mut Client, keys: &[Key]) -> Result<Vec<bool>, String> {
+    // Only a cluster needs this.
+    client.line("READONLY").map_err(|error| error.to_string())?;
+    let values = for_each(client, keys, |key| vec!["GET", &key.name])?;
+    let check = |(key, value): (&Key, Value)| match value.text() {
+        Some(text) if text != key.name => Err(format!("{key:?} has the value {text}")),
+        text => Ok(text.is_some()),
+    };
+    keys.iter().zip(values).map(check).collect()
+}
+
+/// Checks the promises on one node. Returns which keys it has.
+pub(super) fn check(client: &mut Client, promises: &[(Key, Promise)]) -> Result<Vec<bool>, String> {
+    let keys: Vec<Key> = promises.iter().map(|(key, _)| key.clone()).collect();
+    let found = find(client, &keys)?;
+    let is_broken = |((_, promise), is_found): &(&(Key, Promise), &bool)| {
+        *promise
+            == if **is_found {
+                Promise::Absent
+            } else {
+                Promise::Present
+            }
+    };
+    let broken: Vec<_> = promises.iter().zip(&found).filter(is_broken).collect();
+    match broken.first() {
+        Some(((key, promise), _)) => Err(format!(
+            "{} of {} keys are not as promised, such as {key:?}, which must be {promise:?}",
+            broken.len(),
+            keys.len()
+        )),
+        None => Ok(found),
+    }
+}
+
+/// Writes new keys to whichever node accepts them. It never repeats a write whose outcome is unknown.
+pub(super) struct Writer {
+    is_stopped: Arc<AtomicBool>,
+    thread: Option<JoinHandle<Vec<(Key, bool)>>>,
+}
+
+impl Writer {
+    pub(super) fn start(nodes: Vec<SocketAddr>, db: usize) -> Writer {
+        let is_stopped = Arc::new(AtomicBool::new(false));
+        let stop = is_stopped.clone();
+        let thread = thread::spawn(move || {
+            let (mut written, mut node) = (Vec::new(), 0);
+            while !stop.load(Ordering::Relaxed) {
+                let key = Key::new("live", written.len(), db);
+                let is_acknowledged = write(nodes[node % nodes.len()], &key).is_some();
+                node += usize::from(!is_acknowledged);
+                written.push((key, is_acknowledged));
+                thread::sleep(PACE);
+            }
+            written
+        });
+        Writer {
+            is_stopped,
+            thread: Some(thread),
+        }
+    }
+
+    pub(super) fn is_running(&self) -> bool {
+        self.thread.is_some()
+    }
+
+    /// Returns the keys that were sent, and whether each was acknowledged.
+    pub(super) fn stop(&mut self) -> Vec<(Key, bool)> {
+        self.is_stopped.store(true, Ordering::Relaxed);
+        let written = self.thread.take().map(JoinHandle::join);
+        written.map_or(Vec::new(), |it| it.expect("the writer does not panic"))
+    }
+}
+
+impl Drop for Writer {
+    fn drop(&mut self) {
+        self.stop();
+    }
+}
+
+/// Writes `key`, following redirects. Returns `None` unless it is acknowledged.
+fn write(mut node: SocketAddr, key: &Key) -> Option<()> {
+    let (db, mut is_asking) = (key.db.to_string(), false);
+    for _ in 0..3 {
+        let mut client = Client::connect(node).ok()?;
+        client.timeout(Duration::from_millis(500));
+        let first = if is_asking {
+            vec!["ASKING"]
+        } else {
+            vec!["SELECT", &db]
+        };
+        match client
+            .pipeline(&[first, key.write().to_vec()])
+            .ok()?
+            .as_slice()
+        {
+            [_, Value::Integer(_)] => return Some(()),
+            [_, Value::Error(text)] if text.starts_with(b"MOVED") || text.starts_with(b"ASK") => {
+                is_asking = text.starts_with(b"ASK");
+                node = String::from_utf8_lossy(text)
+                    .rsplit(' ')
+                    .next()?
+                    .parse()
+                    .ok()?;
+            }
+            _ => return None,
+        }
+    }
+    None
+}

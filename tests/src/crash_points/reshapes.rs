@@ -1,0 +1,236 @@
+//! The operations of a cluster: both kinds of slot migration, and the steps of the planner.
+
+use super::host::Host;
+use super::keys::moving_slot;
+use super::operations::{Operation, is_replicated};
+use super::trial::{Done, Trial};
+use crate::resp::Value;
+
+/// A primary and a replica for most slots, and the same for a small second shard.
+const TWO_SHARDS: [(&str, &str); 4] = [
+    ("large primary", "a"),
+    ("other replica", "b"),
+    ("small primary", "a"),
+    ("small replica", "b"),
+];
+
+pub(super) const MIGRATION: Operation = Operation {
+    name: "migration",
+    applies: is_replicated,
+    prepare: |it| start(it, &TWO_SHARDS, 2),
+    run: |it| {
+        it.insist(2, &format!("CLUSTER MIGRATION IMPORT 0 {}", moving_slot()))?;
+        await_move(it)
+    },
+    finish: |it| {
+        let is_over = |it: &mut Trial| {
+            !flatten(it.nodes[0].call("CLUSTER MIGRATION STATUS ALL")).contains("end_time 0")
+        };
+        it.wait("the migration to end", is_over)
+    },
+};
+
+pub(super) const KEY_MIGRATION: Operation = Operation {
+    name: "key-migration",
+    run: |it| {
+        migrate_keys(it)?;
+        await_move(it)
+    },
+    finish: |it| {
+        let mut last = Ok(());
+        let done = it.wait("the migration to be completed", |it| {
+            last = migrate_keys(it);
+            last.is_ok()
+        });
+        done.map_err(|error| format!("{error}: {last:?}"))
+    },
+    ..MIGRATION
+};
+
+/// Only the first of its migrations has crash points: the others repeat it.
+pub(super) const SCALE_OUT: Operation = Operation {
+    name: "scale-out",
+    applies: is_replicated,
+    prepare: |it| {
+        start(
+            it,
+            &[TWO_SHARDS[0], TWO_SHARDS[1], ("spare", "a"), ("spare", "b")],
+            1,
+        )
+    },
+    run: |it| {
+        it.insist(0, "CLUSTER LAYOUT SET SHARDS 2 REPLICAS 1")?;
+        it.wait("the new shard to own slots", |it| {
+            it.nodes[0].text("CLUSTER INFO").contains("cluster_size:2")
+        })
+    },
+    finish: |it| converge(it, "SHARDS 2 REPLICAS 1"),
+};
+
+pub(super) const SCALE_IN: Operation = Operation {
+    name: "scale-in",
+    run: |it| converge(it, "SHARDS 1 REPLICAS 1"),
+    finish: |it| converge(it, "SHARDS 1 REPLICAS 1"),
+    ..MIGRATION
+};
+
+/// A spare becomes a replica, the primary switches over, and then it leaves its shard.
+pub(super) const DRAIN: Operation = Operation {
+    name: "drain",
+    applies: is_replicated,
+    prepare: |it| {
+        start(
+            it,
+            &[
+                ("primary", "a"),
+                ("replica", "b"),
+                ("spare", "a"),
+                ("spare", "a"),
+            ],
+            1,
+        )?;
+        converge(it, "SHARDS 1 REPLICAS 1")
+    },
+    run: drain,
+    finish: drain,
+};
+
+/// A spare in another zone replaces a replica.
+pub(super) const RELOCATION: Operation = Operation {
+    name: "relocation",
+    applies: is_replicated,
+    prepare: |it| start(it, &[("primary", "a"), ("replica", "a"), ("spare", "b")], 1),
+    run: |it| converge(it, "SHARDS 1 REPLICAS 1"),
+    finish: |it| converge(it, "SHARDS 1 REPLICAS 1"),
+};
+
+/// Forms a cluster of nodes with these roles and zones. The first `shards` pairs become shards.
+fn start(trial: &mut Trial, nodes: &[(&'static str, &str)], shards: usize) -> Done {
+    for (role, zone) in nodes {
+        trial.add(
+            role,
+            &["--cluster-enabled", "yes", "--availability-zone", zone],
+        )?;
+    }
+    trial.set_seeds(nodes.len());
+    trial.nodes.iter_mut().try_for_each(Host::start)?;
+    trial.wait("the nodes to join", |it| {
+        it.nodes
+            .iter()
+            .all(|node| node.text("CLUSTER NODES").lines().count() == nodes.len())
+    })?;
+    let ranges: &[&str] = if shards == 1 {
+        &["0 16383"]
+    } else {
+        &["0 16283", "16284 16383"]
+    };
+    for (shard, range) in ranges.iter().enumerate() {
+        // A request that has timed out may still be committed.
+        trial.wait("the slots to be assigned", |it| {
+            let added = it.nodes[2 * shard].call(&format!("CLUSTER ADDSLOTSRANGE {range}"));
+            added
+                .err()
+                .is_none_or(|error| error.contains("already busy"))
+        })?;
+        let primary = trial.nodes[2 * shard].text("CLUSTER MYID");
+        trial.insist(2 * shard + 1, &format!("CLUSTER REPLICATE {primary}"))?;
+    }
+    trial.wait("the replicas", |it| {
+        it.shards()
+            .is_some_and(|shards| shards.iter().all(|it| it.nodes.len() == 2))
+    })?;
+    trial.store_saved_keys()?;
+    trial.start_writer();
+    Ok(())
+}
+
+fn flatten(reply: Result<Value, String>) -> String {
+    reply.map(crate::golden::flatten).unwrap_or_default()
+}
+
+/// Waits until the slot has moved and the source has deleted its copies.
+fn await_move(trial: &mut Trial) -> Done {
+    let count = format!("CLUSTER COUNTKEYSINSLOT {}", moving_slot());
+    trial.wait("the slot to move", |it| {
+        let is_moved = it.shards().is_some_and(|shards| {
+            shards
+                .iter()
+                .any(|shard| shard.nodes.contains(&2) && shard.has_slot(moving_slot()))
+        });
+        is_moved
+            && it.nodes[..2]
+                .iter()
+                .all(|node| node.call(&count) == Ok(Value::Integer(0)))
+    })
+}
+
+/// Moves the slot as `redis-cli --cluster reshard` does, and completes a move that was interrupted.
+fn migrate_keys(trial: &mut Trial) -> Done {
+    let (slot, shards) = (moving_slot(), trial.settled_shards()?);
+    let shard_of = |node| {
+        shards
+            .iter()
+            .find(|it| it.nodes.contains(&node))
+            .ok_or("a shard is gone")
+    };
+    if shard_of(2)?.has_slot(slot) {
+        return Ok(());
+    }
+    let (source, target) = (
+        &trial.nodes[shard_of(0)?.nodes[0]],
+        &trial.nodes[shard_of(2)?.nodes[0]],
+    );
+    let (source_id, target_id) = (source.text("CLUSTER MYID"), target.text("CLUSTER MYID"));
+    target.call(&format!("CLUSTER SETSLOT {slot} IMPORTING {source_id}"))?;
+    source.call(&format!("CLUSTER SETSLOT {slot} MIGRATING {target_id}"))?;
+    loop {
+        let keys =
+            crate::golden::flatten(source.call(&format!("CLUSTER GETKEYSINSLOT {slot} 15"))?);
+        if keys.is_empty() {
+            break;
+        }
+        let port = target.port.to_string();
+        let words = [
+            "MIGRATE",
+            "127.0.0.1",
+            &port,
+            "",
+            "0",
+            "20000",
+            "REPLACE",
+            "KEYS",
+        ];
+        let request: Vec<&str> = words.into_iter().chain(keys.split(' ')).collect();
+        match source.client()?.call(&request) {
+            Ok(reply) if !reply.is_error() => {}
+            other => return Err(format!("MIGRATE: {other:?}")),
+        }
+    }
+    target.call(&format!("CLUSTER SETSLOT {slot} NODE {target_id}"))?;
+    source
+        .call(&format!("CLUSTER SETSLOT {slot} NODE {target_id}"))
+        .map(drop)
+}
+
+fn converge(trial: &mut Trial, layout: &str) -> Done {
+    trial.insist(0, &format!("CLUSTER LAYOUT SET {layout}"))?;
+    await_layout(trial, "state:converged")
+}
+
+fn await_layout(trial: &mut Trial, text: &str) -> Done {
+    let layout = |it: &Trial, node: usize| it.nodes[node].text("CLUSTER LAYOUT SHOW");
+    let done = trial.wait(text, |it| {
+        (0..it.nodes.len()).all(|node| layout(it, node).contains(text))
+    });
+    done.map_err(|error| format!("{error}: {:?}", layout(trial, 0)))
+}
+
+fn drain(trial: &mut Trial) -> Done {
+    let primary = trial.nodes[0].text("CLUSTER MYID");
+    trial.insist(1, &format!("CLUSTER LAYOUT DRAIN {primary}"))?;
+    trial.wait("the node to leave its shard", |it| {
+        it.shards()
+            .is_some_and(|shards| !shards[0].nodes.contains(&0))
+    })?;
+    await_layout(trial, "state:converged")
+}

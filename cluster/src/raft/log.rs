@@ -85,9 +85,21 @@ impl Log {
     }
 
     /// Appends entries, replacing any from their first index on.
+    ///
+    /// # Panics
+    /// If that would leave a gap, or replace a committed or compacted entry.
     pub(super) fn append(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first() else { return };
-        let keep = self.position(first.index).unwrap_or(0);
+        assert!(
+            first.index > self.commit().max(self.last_compacted.0),
+            "a committed Raft entry is never replaced"
+        );
+        assert!(
+            first.index <= self.last() + 1
+                && entries.windows(2).all(|it| it[1].index == it[0].index + 1),
+            "the Raft log has no gap"
+        );
+        let keep = (first.index - self.last_compacted.0 - 1) as usize;
         let replaced = self.entries.get(keep..).unwrap_or_default();
         self.bytes -= replaced.iter().map(entry_size).sum::<usize>();
         self.bytes += entries.iter().map(entry_size).sum::<usize>();
@@ -96,18 +108,26 @@ impl Log {
     }
 
     /// Replaces the log with a snapshot.
+    ///
+    /// # Panics
+    /// If the snapshot lacks a committed entry.
     pub(super) fn restore(&mut self, snapshot: &Snapshot, state: State) {
         let metadata = snapshot.get_metadata();
+        assert!(
+            metadata.index >= self.commit(),
+            "a Raft snapshot contains every committed entry"
+        );
         self.last_compacted = (metadata.index, metadata.term);
         self.entries.clear();
         self.bytes = 0;
         self.applied = metadata.index;
         self.conf = metadata.get_conf_state().clone();
-        self.hard.commit = self.hard.commit.max(metadata.index);
+        self.hard.commit = metadata.index;
         self.state = state;
     }
 
     pub(super) fn set_applied(&mut self, index: u64) {
+        assert!(index > self.applied, "a Raft entry is applied only once");
         self.applied = index;
     }
 
@@ -220,5 +240,57 @@ impl Storage for Log {
         metadata.term = term;
         metadata.set_conf_state(self.conf.clone());
         Ok(snapshot)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::failover::TwoNodePolicy;
+    use crate::failover::tests::plan::{ClusterShape, build_topology};
+
+    fn entry(index: u64) -> Entry {
+        Entry {
+            index,
+            term: 1,
+            ..Entry::default()
+        }
+    }
+
+    /// Returns a log that is compacted up to 3 and committed up to 5, and ends at 7.
+    fn log() -> Log {
+        let shape = ClusterShape {
+            shards: vec![1],
+            witnesses: 0,
+            policy: TwoNodePolicy::Consistent,
+        };
+        let state = State::new(build_topology(&shape).0);
+        let hard = HardState {
+            commit: 5,
+            ..HardState::default()
+        };
+        let entries = (4..=7).map(entry).collect();
+        Log::new(hard, (3, 1), entries, 5, ConfState::default(), state)
+    }
+
+    #[test]
+    fn append_extends_the_log_or_replaces_uncommitted_entries() {
+        for index in 6..=8 {
+            let mut log = log();
+            log.append(&[entry(index)]);
+            assert_eq!(log.last(), index);
+        }
+    }
+
+    #[test]
+    #[should_panic(expected = "a committed Raft entry is never replaced")]
+    fn append_does_not_replace_a_committed_entry() {
+        log().append(&[entry(5)]);
+    }
+
+    #[test]
+    #[should_panic(expected = "the Raft log has no gap")]
+    fn append_leaves_no_gap() {
+        log().append(&[entry(9)]);
     }
 }

@@ -359,11 +359,11 @@ impl Engine {
         let (early_messages, mut messages) = split_messages(&mut ready, changes.is_new_term);
         messages.extend(ready.take_persisted_messages());
         if ready.snapshot().get_metadata().index > 0 {
-            match State::from_bytes(ready.snapshot().get_data()) {
-                Ok(state) => log.restore(ready.snapshot(), state),
-                // `step` has already validated the snapshot.
-                Err(unreadable) => debug_assert!(false, "{unreadable:?}"),
-            }
+            let state = State::from_bytes(ready.snapshot().get_data());
+            log.restore(
+                ready.snapshot(),
+                state.expect("`step` has validated the snapshot"),
+            );
             changes.is_restored = true;
         }
         changes.entries = ready.take_entries();

@@ -65,6 +65,7 @@ impl Topology {
                 .map(|shard| shard.primary);
             if self.sole_owner(&migration.slots) != Ok(migration.source)
                 || target != Some(migration.target.primary)
+                || migration.source.shard == migration.target.shard
             {
                 return Err(format!(
                     "migration {} has an invalid source or target",

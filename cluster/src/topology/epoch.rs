@@ -42,6 +42,7 @@ impl Topology {
 
     pub(super) fn set_epoch(&mut self, shard: ShardId, epoch: u64) {
         if let Some(shard) = self.shards.get_mut(&shard) {
+            assert!(epoch >= shard.epoch, "a shard's epoch never decreases");
             shard.epoch = epoch;
         }
         self.current_epoch = self.current_epoch.max(epoch);

@@ -75,11 +75,23 @@ impl Topology {
             return Ok(());
         }
         let epoch = self.unique_epoch(own, self.shards[&own].epoch)?;
-        if let Some(shard) = self.shards.get_mut(&own) {
-            shard.add_slots(slots);
-        }
+        self.give_slots(own, slots);
         self.set_epoch(own, epoch);
         Ok(())
+    }
+
+    /// Adds slots to a shard.
+    ///
+    /// # Panics
+    /// If one of them has an owner.
+    fn give_slots(&mut self, to: ShardId, slots: &SlotSet) {
+        assert!(
+            self.shards.values().all(|it| it.slots.is_disjoint(slots)),
+            "a slot has one owner"
+        );
+        if let Some(shard) = self.shards.get_mut(&to) {
+            shard.add_slots(slots);
+        }
     }
 
     /// Assigns all slots to the node's shard. Does nothing unless the node is a primary.
@@ -89,9 +101,7 @@ impl Topology {
             for shard in self.shards.values_mut() {
                 shard.remove_slots(&all);
             }
-            if let Some(shard) = self.shards.get_mut(&own) {
-                shard.add_slots(&all);
-            }
+            self.give_slots(own, &all);
         }
     }
 
@@ -205,9 +215,7 @@ impl Topology {
                 left_empty.extend(shard.slots.is_empty().then_some(id));
             }
         }
-        if let Some(shard) = self.shards.get_mut(&target) {
-            shard.add_slots(&incoming);
-        }
+        self.give_slots(target, &incoming);
         self.set_epoch(target, epoch);
         if emptied == EmptyShardPolicy::Replicate {
             for shard in left_empty {
@@ -239,9 +247,7 @@ impl Topology {
             let epoch = self.unique_epoch(own, wanted)?;
             self.set_epoch(own, epoch);
         }
-        if let Some(shard) = self.shards.get_mut(&own) {
-            shard.add_slots(&free);
-        }
+        self.give_slots(own, &free);
         Ok(())
     }
 }

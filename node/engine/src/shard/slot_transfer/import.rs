@@ -87,7 +87,7 @@ impl Shard {
                 flushes: self.dbs[0].flushes(),
                 is_fully_confirmed: false,
             });
-        self.trim_slice(&mut import.leftovers);
+        self.trim_unowned(&mut import.leftovers);
         let is_ready = import.leftovers.is_done();
         import.written.offset = self.replicate_now();
         self.slot_transfers.imports.insert(attempt, import);

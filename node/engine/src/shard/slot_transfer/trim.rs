@@ -72,12 +72,25 @@ impl Shard {
     pub(in crate::shard) fn delete_unowned_keys(&mut self) {
         if !self.slot_transfers.trim.is_done() && self.may_write_migrated_keys() {
             let mut trim = std::mem::take(&mut self.slot_transfers.trim);
-            self.trim_slice(&mut trim);
+            self.trim_unowned(&mut trim);
             self.slot_transfers.trim = trim;
         }
     }
 
-    pub(super) fn trim_slice(&mut self, trim: &mut Trim) {
+    /// Deletes keys of `trim` for one time slice.
+    ///
+    /// # Panics
+    /// If this node's shard owns one of the slots.
+    pub(super) fn trim_unowned(&mut self, trim: &mut Trim) {
+        let shard = self.cluster.cluster_view().and_then(|it| it.own_shard());
+        assert!(
+            shard.is_none_or(|it| !trim.slots.iter().any(|&slot| it.slots.contains(slot))),
+            "a migration never deletes the keys of a slot that this shard owns"
+        );
+        self.trim_slice(trim);
+    }
+
+    fn trim_slice(&mut self, trim: &mut Trim) {
         let (deadline, db) = (self.stats.now() + SLICE, &mut self.dbs[0]);
         if std::mem::replace(&mut trim.flushes, db.flushes()) != db.flushes() {
             trim.cursor = 0;

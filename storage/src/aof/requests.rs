@@ -6,7 +6,7 @@ use std::fmt::Display;
 use std::io::Write;
 
 use crate::db::{EncodeCursor, KeyEncoder};
-use crate::rdb::{self, Compression};
+use crate::rdb::{self, Compression, Family};
 use crate::{StoredKey, StrRef, ValueRef};
 
 /// Encodes keys as RESP requests. A large collection is split into several requests; an element is never split.
@@ -69,15 +69,10 @@ impl RequestBuilder<'_> {
     /// Adds a RESTORE of the complete value.
     pub(crate) fn restore(&mut self, value: ValueRef<'_>) {
         let mut payload = Vec::new();
-        rdb::dump(value, Compression::Lzf, &mut payload);
+        rdb::dump_to_move(Family::Redis, value, Compression::Lzf, &mut payload);
         self.begin(&[b"RESTORE"]);
         self.add_display(0);
         self.add(StrRef::Bytes(&payload));
-    }
-
-    /// Returns the number of pending requests.
-    pub(crate) fn requests(&self) -> usize {
-        self.encoder.starts.len()
     }
 
     /// Scans table buckets until the request is full; `bucket` returns the next cursor. Returns `true` when the scan is
@@ -292,18 +287,14 @@ mod tests {
         group.release(id(3), 4);
         stream.add_group(b"g", group);
         let (expected_text, _) = encode(ValueRef::Stream(&stream), usize::MAX);
+        assert!(expected_text.starts_with("*4 $7 RESTORE $3 key $1 0 "));
         for expected in [
             "*5 $4 XADD $3 key $3 1-0 $1 n $1 1 *5 $4 XADD $3 key $3 3-0 ",
             "*7 $6 XSETID $3 key $5 300-0 $12 ENTRIESADDED $3 300 $12 MAXDELETEDID $3 2-0 ",
-            "*7 $6 XGROUP $6 CREATE $3 key $1 g $3 9-0 $11 ENTRIESREAD $1 9 ",
-            "*5 $6 XGROUP $14 CREATECONSUMER $3 key $1 g $1 c ",
-            "$5 200-0 $4 TIME $1 7 $10 RETRYCOUNT $1 1 $6 JUSTID $5 FORCE ",
-            "*10 $5 XNACK $3 key $1 g $4 FAIL $3 IDS $1 1 $3 3-0 $10 RETRYCOUNT $1 4 $5 FORCE ",
         ] {
             assert_eq!(expected_text.matches(expected).count(), 1, "{expected}");
         }
         assert_eq!(expected_text.matches(" XADD ").count(), 299);
-        assert_eq!(expected_text.matches(" XCLAIM ").count(), 199);
         let (text, parts) = encode(ValueRef::Stream(&stream), 1);
         assert!(parts > 5 && text == expected_text);
     }

@@ -12,13 +12,11 @@ use std::collections::{BTreeSet, VecDeque};
 use super::{Db, EncodeCursor, KeyEncoder, StoredKey};
 use crate::aof::RequestEncoder;
 use crate::entry::Entry;
-use crate::rdb::{self, Compression};
+use crate::rdb::{self, Compression, Family};
 use crate::{StrRef, Usage, ValueRef};
 
 /// A value that takes more memory is sent in parts.
 const WHOLE_VALUE_MAX: usize = 128 << 10;
-/// The same limit for streams. It is higher because commands cannot recreate the pending entries of deleted messages.
-const WHOLE_STREAM_MAX: usize = 16 << 20;
 /// Elements that are measured to estimate the size of a value.
 const SIZE_SAMPLES: usize = 16;
 
@@ -64,21 +62,16 @@ fn stored(entry: &Entry) -> StoredKey<'_> {
 
 /// Appends the commands that create a small value. Returns false, without output, for a large one.
 fn write_whole(entry: StoredKey<'_>, out: &mut Vec<u8>) -> bool {
-    let limit = if matches!(entry.value, ValueRef::Stream(_)) {
-        WHOLE_STREAM_MAX
-    } else {
-        WHOLE_VALUE_MAX
-    };
     match entry.value {
-        ValueRef::String(text) if text.len() > limit => return false,
+        ValueRef::String(text) if text.len() > WHOLE_VALUE_MAX => return false,
         ValueRef::String(text) => RequestEncoder::request(
             &[b"SET", entry.key, text.bytes(&mut itoa::Buffer::new())],
             out,
         ),
-        value if value.memory(SIZE_SAMPLES) > limit => return false,
+        value if value.memory(SIZE_SAMPLES) > WHOLE_VALUE_MAX => return false,
         value => {
             let mut payload = Vec::new();
-            rdb::dump(value, Compression::None, &mut payload);
+            rdb::dump_to_move(Family::Redis, value, Compression::None, &mut payload);
             RequestEncoder::request(&[b"RESTORE", entry.key, b"0", &payload], out);
         }
     }

@@ -3,6 +3,9 @@
 //! ```text
 //! | type u8 | value | version u16 | checksum u64 |        little endian; the checksum covers everything before it
 //! ```
+//!
+//! Redis and Valkey ignore bytes between the value and the version. [`dump_to_move`] puts the state there that the value's
+//! RDB type lacks.
 
 use super::crc64::checksum;
 use super::decoder::Decoder;
@@ -23,6 +26,21 @@ pub fn dump(value: ValueRef<'_>, compression: Compression, out: &mut Vec<u8>) {
 pub fn dump_for(family: Family, value: ValueRef<'_>, compression: Compression, out: &mut Vec<u8>) {
     let (start, version) = (out.len(), family.version_for(value.rdb_version()));
     Encoder::with_version(version, compression).typed_value(value, out);
+    write_footer(start, version, out);
+}
+
+/// Like [`dump_for`], for a value that is moved and must not change: includes the active times of a stream's consumers.
+pub fn dump_to_move(
+    family: Family,
+    value: ValueRef<'_>,
+    compression: Compression,
+    out: &mut Vec<u8>,
+) {
+    let (start, version) = (out.len(), family.version_for(value.rdb_version()));
+    Encoder::with_version(version, compression).typed_value(value, out);
+    if let ValueRef::Stream(stream) = value {
+        stream.write_active_times(out);
+    }
     write_footer(start, version, out);
 }
 
@@ -60,7 +78,7 @@ fn write_footer(start: usize, version: u32, out: &mut Vec<u8>) {
     out.extend_from_slice(&sum.to_le_bytes());
 }
 
-/// Checks a payload's footer and decodes its value. As in Redis, bytes between the value and the footer are ignored.
+/// Checks a payload's footer and decodes its value. As in Redis, unknown bytes after the value are ignored.
 pub fn restore(
     payload: &[u8],
     limits: &Thresholds,
@@ -69,14 +87,19 @@ pub fn restore(
 ) -> Result<Value, DumpError> {
     let (body, version) = check_footer(payload, verify).map_err(DumpError::Footer)?;
     let mut decoder = Decoder::new(Slice::new(body), version, limits, rng);
-    read(&mut decoder).map_err(|cause| {
+    let mut value = read(&mut decoder).map_err(|cause| {
         DumpError::Value(Error {
             offset: decoder.input.offset(),
             key: None,
             writer: None,
             cause,
         })
-    })
+    })?;
+    if let Value::Stream(stream) = &mut value {
+        let rest = body.get(decoder.input.offset() as usize..);
+        stream.read_active_times(rest.unwrap_or_default());
+    }
+    Ok(value)
 }
 
 /// Decodes the value, skipping any module metadata before it.

@@ -45,7 +45,8 @@ pub use crate::access::Usage;
 pub use batch::{Batch, Decoded};
 pub use builder::RdbBuilder;
 pub use dump::{
-    DumpError, dump, dump_for, dump_functions, payload_version, restore, restore_functions,
+    DumpError, dump, dump_for, dump_functions, dump_to_move, payload_version, restore,
+    restore_functions,
 };
 pub use encoder::{Compression, Encoder};
 pub use error::{DecodeError, Error};

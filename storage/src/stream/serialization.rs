@@ -10,8 +10,9 @@
 //!                                              | released (XNACK) IDs                                since type 27
 //!                                              | producers: limits, idempotency IDs, counters        since type 26
 //! ```
-//! We write type 19, which Redis 7.0+ and every Valkey can load. Only streams with released entries or producer state
-//! use type 27, which needs Redis 8.8. Type 19 has no consumer active time, so it loads as the seen time.
+//! We write type 19, which Redis 7.0+ and every Valkey can load. Only streams with producer state use type 26, which
+//! needs Redis 8.6, and those with released entries type 27, which needs 8.8. Type 19 has no consumer active time, so
+//! it loads as the seen time, unless the times follow the value in a DUMP payload.
 //!
 //! A "producer" is a client name given to an idempotent XADD (IDMP); the stream remembers its recent idempotency IDs
 //! (IIDs).
@@ -40,6 +41,9 @@ const WITH_COUNTS: u8 = 19;
 const WITH_ACTIVITY: u8 = 21;
 const WITH_PRODUCERS: u8 = 26;
 const WITH_RELEASED: u8 = 27;
+
+/// Precedes the consumers' active times after a value of type 19.
+const ACTIVE_TIMES: &[u8] = b"active-ms:";
 
 /// Encodes an unknown `entries_read`.
 const UNKNOWN: u64 = u64::MAX;
@@ -76,10 +80,12 @@ impl Collection for Stream {
 
     fn rdb_type(&self) -> u8 {
         let has_released = self.groups().any(|(_, group)| group.released_count() > 0);
-        let producers = self.producers();
-        match has_released || producers.is_some_and(Producers::needs_saving) {
-            true => WITH_RELEASED,
-            false => WITH_COUNTS,
+        if has_released {
+            WITH_RELEASED
+        } else if self.producers().is_some_and(Producers::needs_saving) {
+            WITH_PRODUCERS
+        } else {
+            WITH_COUNTS
         }
     }
 
@@ -116,6 +122,36 @@ impl Collection for Stream {
 }
 
 impl Stream {
+    /// Appends the active time of each consumer, unless loading the RDB value already yields them.
+    pub(crate) fn write_active_times(&self, out: &mut Vec<u8>) {
+        let consumers = || self.groups().flat_map(|(_, group)| group.consumers());
+        if self.rdb_type() < WITH_ACTIVITY && consumers().any(|it| it.active_ms != Some(it.seen_ms))
+        {
+            out.extend_from_slice(ACTIVE_TIMES);
+            out.extend(consumers().flat_map(|it| it.active_ms.unwrap_or(-1).to_le_bytes()));
+        }
+    }
+
+    /// Applies the output of [`Stream::write_active_times`], and ignores any other bytes.
+    pub(crate) fn read_active_times(&mut self, bytes: &[u8]) {
+        let count: usize = self.groups().map(|(_, it)| it.consumer_count()).sum();
+        let Some((times, [])) = bytes.strip_prefix(ACTIVE_TIMES).map(<[u8]>::as_chunks) else {
+            return;
+        };
+        if times.len() != count {
+            return;
+        }
+        let mut times = times.iter().copied().map(i64::from_le_bytes);
+        for group in self.0.groups.values_mut() {
+            let ids: Vec<_> = group.consumers_with_ids().map(|(id, _)| id).collect();
+            for (id, ms) in ids.into_iter().zip(&mut times) {
+                if let Some(consumer) = group.consumer_mut(id) {
+                    consumer.active_ms = Some(ms).filter(|ms| *ms >= 0);
+                }
+            }
+        }
+    }
+
     fn write_nodes(&self, part_writer: &mut PartWriter<'_>) -> bool {
         let first = usize::try_from(part_writer.at.position).unwrap_or(usize::MAX);
         for node in self.0.nodes.range(first..) {

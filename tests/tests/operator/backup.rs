@@ -244,6 +244,7 @@ fn values_above_the_bulk_limit_are_split_or_refused_in_advance() {
         end
         redis.call('XGROUP', 'CREATE', 'stream', 'g', 0)
         redis.call('XREADGROUP', 'GROUP', 'g', 'c', 'COUNT', 5, 'STREAMS', 'stream', '>')
+        redis.call('XDEL', 'stream', 1)
         redis.call('SETRANGE', 'zeros', 2e6, 'x')
         redis.call('EXPIREAT', 'list', 4e9)";
     let (source, target, dir) = (
@@ -267,8 +268,19 @@ fn values_above_the_bulk_limit_are_split_or_refused_in_advance() {
         assert_eq!(call(&target, &args), call(&source, &args), "{line}");
     }
 
+    let groups = |node| {
+        let mut fields = call(node, &["XINFO", "STREAM", "stream", "FULL"]).elements()?;
+        fields.pop()
+    };
+    assert_eq!(
+        groups(&target).expect("groups"),
+        groups(&source).expect("groups")
+    );
+
     let before = digest(&target);
-    call(&source, &["XDEL", "stream", "1"]);
+    let concatenate =
+        "redis.call('SET', 'string', table.concat(redis.call('LRANGE', 'list', 0, -1)))";
+    call(&source, &["EVAL", concatenate, "0"]);
     run(port(&source), &format!("backup {}", path(&dir, "b"))).success();
     assert_refused(port(&target), &restore("b"), "raise proto-max-bulk-len");
     call(&target, &["CONFIG", "SET", "maxmemory", "2mb"]);

@@ -2,8 +2,7 @@
 
 use almandine_storage::aof::{RequestEncoder, RequestReader};
 use almandine_storage::rdb::{self, Compression, Entry};
-use almandine_storage::stream::Id;
-use almandine_storage::{EncodeCursor, KeyEncoder, StoredKey, Usage, ValueRef};
+use almandine_storage::{EncodeCursor, KeyEncoder, StoredKey, Usage};
 use anyhow::Result;
 
 use crate::loader::{Job, Limits};
@@ -22,7 +21,7 @@ pub(super) fn job_for(entry: &Entry<'_>, limits: Limits) -> Result<Job> {
         .filter(|payload| payload.len() <= PAYLOAD_MAX.min(limits.argument_max));
     let job = match small {
         Some(payload) => as_restore(entry, &payload),
-        None => in_parts(entry)?
+        None => Some(in_parts(entry)?)
             .filter(|job| limits.check(job).is_ok())
             .unwrap_or_else(|| as_restore(entry, &dump(Compression::Lzf))),
     };
@@ -67,12 +66,9 @@ fn as_restore(entry: &Entry<'_>, payload: &[u8]) -> Job {
     job
 }
 
-/// Returns ordinary write commands, or `None` if they cannot recreate the value.
-fn in_parts(entry: &Entry<'_>) -> Result<Option<Job>> {
+/// Returns requests that build the value piece by piece.
+fn in_parts(entry: &Entry<'_>) -> Result<Job> {
     let (key, value) = (entry.key, entry.value.as_value_ref());
-    if has_pending_deleted_entries(value) {
-        return Ok(None);
-    }
     let stored = StoredKey {
         key,
         value,
@@ -98,17 +94,7 @@ fn in_parts(entry: &Entry<'_>) -> Result<Option<Job>> {
         }
     }
     push_attributes(entry, &mut job);
-    Ok(Some(job))
-}
-
-fn has_pending_deleted_entries(value: ValueRef<'_>) -> bool {
-    let ValueRef::Stream(stream) = value else {
-        return false;
-    };
-    stream
-        .groups()
-        .flat_map(|(_, group)| group.pending_in(Id::MIN..=Id::MAX, None))
-        .any(|(id, _)| stream.get(id).is_none())
+    Ok(job)
 }
 
 /// The TTL comes last, because BLESS fails once the key has expired.

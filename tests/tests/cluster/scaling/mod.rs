@@ -6,6 +6,7 @@
 //!   fixture.rs        two shards, and migrations that are held partway
 //!   interruptions.rs  cancellation, failover, FLUSHALL and a full target
 //!   layout.rs         CLUSTER LAYOUT
+//!   streams.rs        consumer groups in a migration and in an AOF without a preamble
 //!   tools.rs          redis-cli, valkey-cli, and short runs of `reshape` and `migration-faults`
 //!   traffic.rs        what clients see during a migration
 //! ```
@@ -15,5 +16,6 @@ mod data;
 mod fixture;
 mod interruptions;
 mod layout;
+mod streams;
 mod tools;
 mod traffic;

@@ -143,7 +143,7 @@ fn write_restore(call: &mut Call<'_>, key: &[u8], replaces: bool, requests: &mut
     };
     let (ttl, mut payload) = (ttl.to_string(), Vec::new());
     if let Some(value) = db.view(key) {
-        rdb::dump_for(
+        rdb::dump_to_move(
             call.params.rdb_target_family(),
             value,
             compression,

@@ -5,6 +5,7 @@
 //!   bad_bus.rs             invalid traffic on the cluster bus
 //!   bootstrap.rs           automatic cluster formation
 //!   clients.rs             redis-cli -c, redis-py, ioredis, redis-benchmark; pipelines and transactions
+//!   copies.rs              a second cluster or group on copies of the directories of a running one
 //!   durable.rs             ack-mode durable
 //!   fixture.rs             shared setups and assertions
 //!   kills.rs               nodes killed during topology changes
@@ -28,6 +29,7 @@ mod addresses;
 mod bad_bus;
 mod bootstrap;
 mod clients;
+mod copies;
 mod durable;
 mod fixture;
 mod kills;

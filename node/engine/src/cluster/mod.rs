@@ -25,6 +25,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use almandine_cluster::dataset::Contents;
+use almandine_cluster::duplicates::ProcessId;
 use almandine_cluster::failover::{Availability, FailoverRecord};
 use almandine_cluster::id::{NodeId, ShardId};
 use almandine_cluster::machine::Voters;
@@ -97,6 +98,10 @@ pub struct Observations {
     pub peers: BTreeMap<NodeId, Peer>,
     /// Cluster bus connections.
     pub links: Vec<Link>,
+    /// The ID by which this process is known on the bus.
+    pub process: Option<ProcessId>,
+    /// The process that the bus last admitted as each peer. It is remembered after the link has closed.
+    pub peer_processes: BTreeMap<NodeId, ProcessId>,
     /// Cluster bus traffic.
     pub traffic: Traffic,
     /// Lagging members of this primary's in-sync set. They are not removed if that would leave fewer than `min-insync`.

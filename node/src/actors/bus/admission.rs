@@ -147,6 +147,7 @@ impl Handler<Authenticated> for BusActor {
                 release: identity
                     .process
                     .map_or(Release::Earlier, |_| Release::Current(identity.version)),
+                process: identity.process,
             });
         }
         if let Some(target) = dialled {

@@ -3,6 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use actix::Message;
+use almandine_cluster::duplicates::ProcessId;
 use almandine_cluster::version::ClusterVersion;
 use bytes::Bytes;
 
@@ -107,6 +108,8 @@ pub enum BusReport {
         local: IpAddr,
         /// The release that the peer runs.
         release: Release,
+        /// The peer's process, unless it runs [`Release::Earlier`].
+        process: Option<ProcessId>,
     },
     /// [`Meet`] has reached a node, which may have had a link already.
     Met {

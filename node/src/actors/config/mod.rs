@@ -152,8 +152,12 @@ impl ConfigActor {
             MetaStoreActor::new(meta_store, reply_to, exit_guard)
         });
         self.meta_store_arbiter = Some(arbiter);
+        let settings = self.bus_settings(&machine);
+        if let Some(cluster) = &self.node.cluster {
+            cluster.observations().process = Some(settings.process);
+        }
         let bus = BusActor::new(
-            self.bus_settings(&machine),
+            settings,
             sockets,
             self.node
                 .cluster

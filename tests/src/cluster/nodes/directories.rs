@@ -68,6 +68,25 @@ impl Cluster {
         Ok(self.nodes.len() - 1)
     }
 
+    /// Returns a second deployment whose nodes have other ports and copies of these nodes' directories. They are not
+    /// started.
+    ///
+    /// # Errors
+    /// A directory cannot be copied.
+    pub fn copy(&mut self) -> io::Result<Cluster> {
+        let mut copy = self.plan.clone().start(self.count());
+        for number in 0..self.count() {
+            copy.kill(number);
+            copy.erase(number)?;
+            self.freeze(number);
+            let copied = copy_tree(&self.dir(number).path(""), &copy.dir(number).path(""));
+            self.thaw(number);
+            copied?;
+            fs::remove_file(copy.dir(number).path("log"))?;
+        }
+        Ok(copy)
+    }
+
     /// Kills the node that was added last and deletes its directory. Returns its log.
     pub fn remove_last(&mut self) -> String {
         let Some(mut node) = self.nodes.pop() else {

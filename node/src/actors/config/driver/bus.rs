@@ -5,6 +5,7 @@
 use std::sync::atomic::Ordering;
 
 use almandine_cluster::bootstrap::{Event as BootstrapEvent, Greeting};
+use almandine_cluster::duplicates::ProcessId;
 use almandine_cluster::frame::{Body, Frame};
 use almandine_cluster::id::NodeId;
 use almandine_cluster::machine::Event;
@@ -30,7 +31,9 @@ impl ClusterDriver {
                 is_outbound,
                 local,
                 release,
+                process,
             } => {
+                self.publish_process(NodeId::new(peer), process);
                 let remote = address.ip();
                 self.link_up(
                     NodeId::new(peer),
@@ -101,6 +104,20 @@ impl ClusterDriver {
         let source_ip = connection.remote;
         self.handle(Event::LinkUp { node, source_ip });
         self.announce(&[node]);
+    }
+
+    /// Publishes the process that the bus has admitted as `peer`. No other may replicate from this node under that ID.
+    fn publish_process(&self, peer: NodeId, process: Option<ProcessId>) {
+        let Some(cluster) = self.shared() else {
+            return;
+        };
+        let processes = &mut cluster.observations().peer_processes;
+        processes.retain(|&node, _| {
+            let is_known =
+                self.topology.member(node).is_some() || self.links.address_of(node).is_some();
+            is_known && node != peer
+        });
+        processes.extend(process.map(|process| (peer, process)));
     }
 
     /// Publishes a link's state for the CLUSTER commands. `is_outbound` is `None` if the link has closed.

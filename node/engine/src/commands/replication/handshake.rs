@@ -28,6 +28,9 @@ pub(super) fn replconf(call: &mut Call<'_>) -> CommandResult {
     if call.args.is(1, "primary-id") && call.services.cluster().is_some() {
         return confirm_identity(call);
     }
+    if call.args.is(1, "process-id") && call.services.cluster().is_some() {
+        return super::process::confirm_replica(call);
+    }
     for i in (1..call.args.len()).step_by(2) {
         // ACK and GETACK only have meaning on a replication link, and never get a reply.
         if call.args.is(i, "ack") || call.args.is(i, "getack") {

@@ -5,6 +5,7 @@ mod entries;
 mod failover;
 mod group;
 mod handshake;
+mod process;
 mod replicaof;
 mod role;
 

@@ -18,6 +18,7 @@ mod full_sync;
 mod full_volume;
 mod handshake;
 mod load;
+mod process;
 mod quarantine;
 mod retry;
 mod rewind;
@@ -298,6 +299,7 @@ impl Link {
         let mut connection = Connection::open(&self.node, &self.handshakes).await?;
         self.set_state(LinkState::Handshake);
         let primary = handshake::perform(&mut connection, &self.node).await?;
+        process::confirm(&mut connection, &self.node).await?;
         let compared = quarantine::preserve(self, &mut connection).await?;
         if let Some((preserved, Divergence::Suffix { from })) = compared
             && rewind::rewind(self, preserved, from).await?

@@ -9,6 +9,7 @@
 //!   durable.rs             ack-mode durable
 //!   fixture.rs             shared setups and assertions
 //!   kills.rs               nodes killed during topology changes
+//!   lost_slots.rs          keys of slots that change owner without a migration
 //!   manual_setup.rs        building a cluster with CLUSTER commands
 //!   operators.rs           SHUTDOWN, all forms of CLUSTER FAILOVER, and how they are reported
 //!   parameters.rs          parameters and options of cluster mode, compared with Redis
@@ -33,6 +34,7 @@ mod copies;
 mod durable;
 mod fixture;
 mod kills;
+mod lost_slots;
 mod manual_setup;
 mod operators;
 mod parameters;

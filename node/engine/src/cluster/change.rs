@@ -4,13 +4,18 @@
 
 use std::net::IpAddr;
 
+use almandine_catalog::CommandError;
+use almandine_cluster::id::NodeId;
 use almandine_cluster::machine;
-use almandine_cluster::topology::{Change, SettingKey};
+use almandine_cluster::slot::{Slot, SlotSet};
+use almandine_cluster::topology::{Change, EmptyShardPolicy, SettingKey, Topology};
 
 #[derive(Debug, Clone)]
 pub enum ClusterChange {
     /// Applied in order, stopping at the first rejection. Earlier proposals are not rolled back.
     Proposals(Vec<machine::Proposal>),
+    /// CLUSTER SETSLOT NODE on a node that is neither the slot's owner nor the named one. It changes nothing.
+    ConfirmOwner(ExpectedOwner),
     /// CLUSTER MEET.
     Meet { ip: IpAddr, bus_port: u16 },
     /// CLUSTER MEET with a hostname, which is resolved off the command thread.
@@ -48,6 +53,39 @@ impl ClusterChange {
         updates
             .flat_map(|update| update.entries.keys().cloned())
             .collect()
+    }
+}
+
+/// The arguments of CLUSTER SETSLOT NODE, run on the node `by`.
+#[derive(Debug, Clone, Copy)]
+pub struct ExpectedOwner {
+    pub by: NodeId,
+    pub slot: Slot,
+    pub to: NodeId,
+}
+
+impl ExpectedOwner {
+    /// Returns a proposal without effect. Once it has succeeded, the local topology has all earlier changes.
+    pub fn barrier(self) -> machine::Proposal {
+        machine::Proposal::Change(Change::AssignSlots {
+            by: self.by,
+            slots: SlotSet::default(),
+            to: self.to,
+            emptied: EmptyShardPolicy::Keep,
+        })
+    }
+
+    /// Succeeds if `to` owns the slot or is importing it. Tools send the command to all primaries, in any order.
+    pub(crate) fn check(self, topology: &Topology) -> Result<(), CommandError> {
+        let ExpectedOwner { slot, to, .. } = self;
+        let mut shards = topology.shards().values();
+        let target = shards.find(|it| it.primary == to);
+        if target.is_some_and(|it| it.slots.contains(slot) || it.importing.contains_key(&slot)) {
+            return Ok(());
+        }
+        Err(CommandError::text(format!(
+            "ERR Can't assign hashslot {slot} on a node that is neither its owner nor the new one. Send the command to one of them."
+        )))
     }
 }
 

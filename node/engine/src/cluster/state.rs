@@ -8,7 +8,6 @@ use std::sync::Arc;
 use almandine_cluster::id::NodeId;
 use almandine_cluster::machine::Proposal;
 use almandine_cluster::refusal::Refusal;
-use almandine_cluster::slot::SlotSet;
 use almandine_cluster::topology::{Applied, Change, ForgetAction, Topology};
 
 use super::change::ClusterChange;
@@ -29,8 +28,6 @@ pub struct ClusterState {
     pub(crate) rejects_writes: bool,
     /// See [`ClusterState::lacks_lease`].
     pub(crate) lacks_lease: bool,
-    /// Slots that have moved to another shard and whose keys are not deleted yet.
-    pub(crate) lost_slots: SlotSet,
 }
 
 impl ClusterState {

@@ -11,14 +11,14 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use almandine_catalog::OwnedRequest;
+use almandine_catalog::{CommandError, OwnedRequest};
 use almandine_cluster::refusal::Refusal;
 use almandine_cluster::topology::{Applied, SettingKey};
 use almandine_protocol::Reply;
 
 use super::Shard;
 use crate::clients::session::Session;
-use crate::cluster::change::ClusterChange;
+use crate::cluster::change::{ClusterChange, ExpectedOwner};
 use crate::cluster::errors::refusal_error;
 
 use crate::node::effects::{ClusterRequest, Effect, EffectSink};
@@ -45,6 +45,10 @@ impl ClusterWaiters {
                 ..
             }
         );
+        pending.expected_owner = match change {
+            ClusterChange::ConfirmOwner(expected) => Some(expected),
+            _ => None,
+        };
         self.last_ticket += 1;
         let ticket = self.last_ticket;
         let request = Effect::ChangeCluster(ClusterRequest { ticket, change });
@@ -65,6 +69,8 @@ struct ClusterWaiter {
     remaining: VecDeque<ClusterChange>,
     /// Whether to delete all keys once the request succeeds; see [`ClusterChange::Reset`].
     flush_keys: bool,
+    /// What to check once the request succeeds; see [`ClusterChange::ConfirmOwner`].
+    expected_owner: Option<ExpectedOwner>,
     /// The cluster-wide settings that must be in effect before the reply.
     settings: Vec<SettingKey>,
 }
@@ -111,6 +117,7 @@ impl Shard {
                 held,
                 remaining,
                 flush_keys: false,
+                expected_owner: None,
                 settings,
             },
         );
@@ -127,6 +134,12 @@ impl Shard {
         let Some(mut pending) = self.cluster_waiters.pending.remove(&ticket) else {
             return;
         };
+        let outcome = outcome.map_err(refusal_error).and_then(|applied| {
+            if let (Some(expected), Some(cluster)) = (pending.expected_owner, &self.node.cluster) {
+                expected.check(&cluster.cluster_view().topology)?;
+            }
+            Ok(applied)
+        });
         if outcome.is_ok() && std::mem::take(&mut pending.flush_keys) {
             self.flush_after_reset();
         }
@@ -140,11 +153,10 @@ impl Shard {
     fn reply_to_cluster_waiter(
         &mut self,
         pending: ClusterWaiter,
-        outcome: Result<Applied, Refusal>,
+        outcome: Result<Applied, CommandError>,
     ) {
-        let outcome = outcome
-            .map_err(refusal_error)
-            .and_then(|applied| self.confirm_settings(&pending.settings).map(|()| applied));
+        let outcome =
+            outcome.and_then(|applied| self.confirm_settings(&pending.settings).map(|()| applied));
         let Some(waiter) = self.registries.blocked.get(pending.client) else {
             return;
         };

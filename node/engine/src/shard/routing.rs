@@ -1,5 +1,5 @@
-//! Routes requests by the slots of their keys, and cleans up after lost slots: their keys, blocked clients and shard
-//! channel subscriptions.
+//! Routes requests by the slots of their keys, and cleans up after lost slots: their blocked clients and shard channel
+//! subscriptions.
 //!
 //! A `Shard` is the keyspace of one command thread. The lease is the Raft voters' time-limited permission to act as
 //! primary. A replication group is a primary and its replicas with automatic failover, outside cluster mode. A primary
@@ -8,7 +8,6 @@
 #[cfg(test)]
 mod tests;
 
-use std::sync::Arc;
 use std::time::Instant;
 
 use almandine_catalog::channels::Kind;
@@ -20,6 +19,7 @@ use almandine_cluster::slot::Slot;
 use almandine_cluster::view::{self, Down, Presence, Redirection};
 use almandine_protocol::Reply;
 use almandine_storage::Databases;
+use tracing::warn;
 
 use super::Shard;
 use crate::clients::pause::{PauseScope, Purpose};
@@ -287,8 +287,7 @@ impl Shard {
         may_change && (is_active(Purpose::Promotion) || is_active(Purpose::Startup))
     }
 
-    /// Applies a new cluster view: deletes the keys of lost slots, redirects their blocked clients and closes their
-    /// shard channels.
+    /// Applies a new cluster view: redirects the blocked clients of lost slots and closes their shard channels.
     #[cold]
     pub(super) fn refresh_cluster_view(&mut self) {
         let before = self
@@ -301,22 +300,9 @@ impl Shard {
         if let Some(view) = self.cluster.cluster_mode_view.clone() {
             self.refresh_slot_transfers(&view);
         }
-        if let (Some(before), Some(current)) = (before, &self.cluster.cluster_mode_view)
-            && !Arc::ptr_eq(&before.topology, &current.topology)
-            // CLUSTER FAILOVER TAKEOVER restarts the Raft log from one node's state, which may lack a completed
-            // migration. The count then drops and the slots return to the source, but only the target has their keys.
-            && before.topology.migrations().completed() <= current.topology.migrations().completed()
-        {
-            let mut lost = std::mem::take(&mut self.cluster.lost_slots);
-            lost.union_with(before.routing.owned_slots());
-            lost.subtract(current.routing.owned_slots());
-            // Slot migration hides the keys that it leaves behind, and deletes them itself.
-            lost.subtract(self.slot_transfers.hidden());
-            // Keep the keys of an unassigned slot: this node may have the only copy.
-            let is_owned = |slot: &Slot| current.routing.owner(*slot).is_some();
-            self.cluster.lost_slots = lost.iter().filter(is_owned).collect();
+        if let Some(before) = before {
+            self.report_kept_keys(&before);
         }
-        self.purge_lost_slots();
         self.redirect_blocked();
         self.close_channels();
         if let (Some(stats), Some(view)) = (&mut self.stats.slots, &self.cluster.cluster_mode_view)
@@ -336,26 +322,31 @@ impl Shard {
             .publish(kind, &publish.channel, &publish.message);
     }
 
-    /// Deletes the keys of slots that have moved to another shard. As in Redis, keys of slots that this node never
-    /// owned are kept for cluster repair tools.
-    pub fn purge_lost_slots(&mut self) {
-        if !self.is_serving() {
-            return;
-        }
-        let lost = std::mem::take(&mut self.cluster.lost_slots);
-        let Some(cluster_view) = self.cluster.cluster_mode_view.clone() else {
+    /// Warns of keys in slots that this node has lost other than by a completed migration. They may exist nowhere else,
+    /// so they stay for the operator or a repair tool.
+    fn report_kept_keys(&mut self, before: &ClusterView) {
+        let Some(view) = &self.cluster.cluster_mode_view else {
             return;
         };
-        if self.role.is_replica() || !cluster_view.topology.is_primary(cluster_view.myself) {
-            // A replica receives the deletions from its primary.
+        let mut lost = before.routing.owned_slots().clone();
+        lost.subtract(view.routing.owned_slots());
+        // The copies that a migration leaves behind are hidden, and not counted.
+        let keys: usize = (lost.iter())
+            .filter(|&slot| view.routing.owner(slot).is_some())
+            .map(|slot| self.dbs[0].count_in_slot(slot.into()))
+            .sum();
+        if keys == 0 || !view.topology.is_primary(view.myself) {
             return;
         }
-        for slot in lost.iter() {
-            match cluster_view.routing.is_migrating_or_importing(slot) {
-                true => drop(self.cluster.lost_slots.insert(slot)),
-                false => self.delete_slot_keys(slot),
-            }
-        }
+        warn!(
+            keys,
+            "Keeping the keys of slots that another shard now owns. Assign the slots back with CLUSTER SETSLOT, move the \
+             keys with redis-cli --cluster fix, or delete them with TRIMSLOTS"
+        );
+        // Writes on the new owner would never invalidate what clients have cached from this node.
+        self.registries
+            .tracking
+            .flushed(&self.node.clients, &mut self.registries.outgoing);
     }
 
     /// Deletes the keys of a slot, and journals the deletions.

@@ -33,9 +33,6 @@ impl Shard {
         if self.registries.blocked.acknowledgement_count() > 0 {
             self.serve_acknowledged();
         }
-        if !self.cluster.lost_slots.is_empty() {
-            self.purge_lost_slots();
-        }
         self.delete_unowned_keys();
         self.publish_has_keys();
         self.record_expired();
@@ -51,7 +48,6 @@ impl Shard {
         self.has_suspended_script()
             || !self.registries.blocked.is_empty()
             || !self.slot_transfers.is_idle()
-            || !self.cluster.lost_slots.is_empty()
             || (!self.role.is_replica() && self.dbs.iter().any(|db| db.has_ttls()))
     }
 

@@ -62,6 +62,9 @@ impl PendingRequests {
                     None => Err(done(request.ticket)),
                 }
             }
+            ClusterChange::ConfirmOwner(expected) => Ok(Route::machine(
+                self.proposal(expected.barrier(), Pending::single(ticket)),
+            )),
             ClusterChange::Meet { ip, bus_port } => {
                 let client = self.register(Pending::single(ticket));
                 Ok(Route::machine(Event::Meet {

@@ -9,6 +9,7 @@
 //! A `ShardActor` owns the keyspace of one command thread.
 
 mod source;
+mod strays;
 mod target;
 mod wire;
 
@@ -226,6 +227,7 @@ impl Actor for MigrationActor {
 
     fn started(&mut self, _: &mut Context<Self>) {
         actix_rt::spawn(self.transfers.clone().start_exports());
+        actix_rt::spawn(strays::quarantine_on_demand(self.transfers.clone()));
     }
 }
 

@@ -40,6 +40,18 @@ pub struct Import(pub Attempt, pub Arc<(Vec<u8>, Batch)>);
 #[rtype(result = "TransferStep<Confirmed>")]
 pub struct ConfirmImport(pub Attempt, pub Checkpoint);
 
+/// Returns the next commands for the quarantine file of a migration's target ([`Shard::export_strays`]).
+#[derive(Debug, Clone, Message)]
+#[rtype(result = "TransferStep<Chunk>")]
+pub struct ExportStrays {
+    pub is_first: bool,
+}
+
+/// Reports that the quarantine file is on disk ([`Shard::release_strays`]).
+#[derive(Debug, Clone, Message)]
+#[rtype(result = "TransferStep<()>")]
+pub struct ReleaseStrays;
+
 impl ShardActor {
     fn transfer_step<T>(
         &self,
@@ -105,5 +117,24 @@ impl Handler<ConfirmImport> for ShardActor {
         _: &mut Context<Self>,
     ) -> Self::Result {
         self.transfer_step(|shard, _| shard.confirm_import(attempt, checkpoint))
+    }
+}
+
+impl Handler<ExportStrays> for ShardActor {
+    type Result = TransferStep<Chunk>;
+
+    fn handle(&mut self, message: ExportStrays, _: &mut Context<Self>) -> Self::Result {
+        self.transfer_step(|shard, _| shard.export_strays(message.is_first))
+    }
+}
+
+impl Handler<ReleaseStrays> for ShardActor {
+    type Result = TransferStep<()>;
+
+    fn handle(&mut self, _: ReleaseStrays, _: &mut Context<Self>) -> Self::Result {
+        self.transfer_step(|shard, _| {
+            shard.release_strays();
+            Ok(Some(()))
+        })
     }
 }

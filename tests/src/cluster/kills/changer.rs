@@ -66,13 +66,11 @@ impl Changer {
     ) -> Result<(), String> {
         while stop.load(Ordering::Relaxed) == 0 {
             let primaries: Vec<&Target> = targets.iter().filter(|node| node.is_primary).collect();
-            let target = &targets[rng.below(targets.len())];
             let is_done = match rng.below(4) {
                 0 => self.bump(primaries[rng.below(primaries.len())])?,
                 _ => {
                     let slot = self.slots[rng.below(self.slots.len())];
-                    let owner = &primaries[rng.below(primaries.len())].id;
-                    self.assign(slot, owner, target)?
+                    self.assign(slot, primaries[rng.below(primaries.len())])?
                 }
             };
             acknowledged.fetch_add(u64::from(is_done), Ordering::Relaxed);
@@ -95,7 +93,9 @@ impl Changer {
         Ok(true)
     }
 
-    fn assign(&mut self, slot: usize, owner: &str, target: &Target) -> Result<bool, String> {
+    /// Makes `target` the owner of `slot`.
+    fn assign(&mut self, slot: usize, target: &Target) -> Result<bool, String> {
+        let owner = &target.id;
         let owners = self.owners.entry(slot).or_default();
         let reply = request(target, &format!("CLUSTER SETSLOT {slot} NODE {owner}"));
         let text = reply.and_then(|reply| reply.text());

@@ -9,6 +9,7 @@ use super::{
     parse_node_id, propose, refusal_error, require_cluster_mode, slot, slot_range, topology,
     unknown_node,
 };
+use crate::cluster::change::{ClusterChange, ExpectedOwner};
 use crate::commands::{Call, CommandResult};
 
 pub(super) fn addslots(call: &mut Call<'_>) -> CommandResult {
@@ -141,6 +142,13 @@ fn assign(call: &mut Call<'_>, by: NodeId, slot: Slot) -> CommandResult {
         owner.is_some_and(|(_, it)| it.primary == by && it.migrating.contains_key(&slot));
     if is_migrating && to == by && !has_keys {
         return propose(call, Change::MarkStable { node: by, slot });
+    }
+    // A third node cannot know whether the keys have moved, so it only confirms what the two shards do.
+    if is_primary && to != by && owner.is_some_and(|(_, it)| it.primary != by) {
+        let expected = ExpectedOwner { by, slot, to };
+        call.cluster.request(ClusterChange::ConfirmOwner(expected));
+        call.reply.ok();
+        return Ok(());
     }
     let emptied = match call.params.cluster_allow_replica_migration {
         true => EmptyShardPolicy::Replicate,

@@ -290,7 +290,7 @@ fn replica_serves_reads_after_readonly() {
 }
 
 #[test]
-fn lost_slot_drops_keys_waiters_and_subscribers() {
+fn lost_slot_keeps_its_keys_and_drops_waiters_and_subscribers() {
     let mut fixture = Fixture::new(1);
     fixture.run("SET bar v");
     fixture.run("SET {bar}1 v");
@@ -302,11 +302,7 @@ fn lost_slot_drops_keys_waiters_and_subscribers() {
     fixture.writes();
     fixture.publish(topology_with(&[assign_slot(LOCAL_KEY, 2)]));
     fixture.shard.start_batch(Moment::with_unix_ms(NOW_MS));
-    let writes = fixture.writes();
-    assert!(
-        writes.starts_with("DEL ") && writes.contains("{bar}1"),
-        "{writes}"
-    );
+    assert_eq!(fixture.writes(), "");
     let deliveries = fixture.deliveries();
     let expected = [
         (
@@ -322,7 +318,7 @@ fn lost_slot_drops_keys_waiters_and_subscribers() {
     ];
     assert_eq!(deliveries, expected);
     // The client has left subscriber mode.
-    fixture.expect(&[("DBSIZE", ":1"), ("GET {b}", "$1\r\nv")]);
+    fixture.expect(&[("DBSIZE", ":3"), ("GET {b}", "$1\r\nv")]);
     assert_eq!(fixture.shard.registries.blocked.count(), 1);
 }
 

@@ -68,7 +68,8 @@ impl Shard {
     /// Fails if the attempt has ended.
     pub fn prepare_import(&mut self, attempt: Attempt) -> TransferStep<()> {
         let slots = self.slots_of(attempt)?;
-        if !self.may_write_migrated_keys() || self.cluster.lacks_lease() {
+        let has_strays = !self.slot_transfers.strays.slots().is_disjoint(&slots);
+        if has_strays || !self.may_write_migrated_keys() || self.cluster.lacks_lease() {
             return Ok(None);
         }
         let mut import = self

@@ -6,6 +6,7 @@
 //! | `export` | the source: produces keys and changes, and pauses writes |
 //! | `import` | the target: applies them to hidden slots, and confirms that they are durable |
 //! | `holds` | the requests that wait meanwhile |
+//! | `strays` | the target: keeps the keys that it already had in those slots until they are quarantined |
 //! | `trim` | both: deletes the copies that an attempt leaves behind |
 //!
 //! A `Shard` is the keyspace of one command thread. Hidden slots hold copies of keys that this shard does not own.
@@ -14,6 +15,7 @@
 mod export;
 mod holds;
 mod import;
+mod strays;
 #[cfg(test)]
 mod tests;
 mod trim;
@@ -28,6 +30,7 @@ use self::export::Export;
 pub use self::export::{Chunk, ExportStage};
 pub use self::import::Checkpoint;
 use self::import::Import;
+use self::strays::Strays;
 use self::trim::Trim;
 use super::Shard;
 use crate::cluster::ClusterView;
@@ -64,6 +67,7 @@ pub(super) struct SlotTransfers {
     /// The slots of an attempt that this node ran before it restarted. They may already belong to the target.
     in_doubt: SlotSet,
     hidden: SlotSet,
+    strays: Strays,
     trim: Trim,
     /// The cluster and the shard for which `trim` was scheduled.
     home: Option<(ClusterId, ShardId)>,
@@ -91,15 +95,12 @@ impl SlotTransfers {
                 .saturating_sub(export.keys.remaining_slots()),
         ))
     }
-
-    pub(super) fn hidden(&self) -> &SlotSet {
-        &self.hidden
-    }
 }
 
 impl Shard {
     /// Applies a new cluster view. This is the only place where a migration's pause ends.
     pub(super) fn refresh_slot_transfers(&mut self, view: &ClusterView) {
+        self.find_strays(view);
         let (migrations, transfers) = (view.topology.migrations(), &mut self.slot_transfers);
         let own_shard = view.topology.member(view.myself).map(|member| member.shard);
         transfers
@@ -117,6 +118,7 @@ impl Shard {
             .cloned()
             .unwrap_or_default();
         let mut obsolete = hidden.clone();
+        obsolete.subtract(transfers.strays.slots());
         (transfers.is_running, transfers.in_doubt) = (false, SlotSet::default());
         for migration in migrations
             .active()

@@ -1,0 +1,118 @@
+//! Stray keys: those that a migration's target already has in the moving slots, for example because it lost them by
+//! CLUSTER SETSLOT. They are no copies of the source's keys, so they are quarantined before the slots are emptied.
+
+use almandine_cluster::id::ShardId;
+use almandine_cluster::slot::SlotSet;
+use almandine_cluster::topology::{MigrationPhase, Migrations};
+use almandine_storage::SlotExport;
+
+use super::{Chunk, TransferError, TransferStep};
+use crate::cluster::ClusterView;
+use crate::shard::Shard;
+
+/// Bytes of keys per step, which bounds how long a step delays clients.
+const STEP_BYTES: usize = 192 << 10;
+
+/// The hidden slots that must not be emptied yet.
+#[derive(Debug, Default)]
+pub(super) struct Strays {
+    slots: SlotSet,
+    /// The export of `slots`, and the database's count of flushes when it started.
+    export: Option<(SlotExport, u64)>,
+}
+
+impl Strays {
+    pub(super) fn slots(&self) -> &SlotSet {
+        &self.slots
+    }
+}
+
+/// Returns those of `slots` whose latest migration was to bring them to `shard`. If `is_restart`, an attempt that has
+/// started may have left its copies there, so only migrations without one count.
+fn incoming(
+    migrations: &Migrations,
+    shard: ShardId,
+    mut slots: SlotSet,
+    is_restart: bool,
+) -> SlotSet {
+    let mut found = SlotSet::default();
+    for migration in migrations.all().filter(|it| it.involves(shard)) {
+        if migration.target.shard == shard
+            && !matches!(migration.phase, MigrationPhase::Completed { .. })
+            && (!is_restart || migration.attempts == 0)
+        {
+            found.extend(slots.iter().filter(|&slot| migration.slots.contains(slot)));
+        }
+        slots.subtract(&migration.slots);
+    }
+    found
+}
+
+impl Shard {
+    /// Updates the slots with stray keys. Must be called before the slots that `view` marks as copies are hidden.
+    pub(super) fn find_strays(&mut self, view: &ClusterView) {
+        let (migrations, transfers) = (view.topology.migrations(), &self.slot_transfers);
+        let shard = view.topology.member(view.myself).map(|it| it.shard);
+        let shard = shard.filter(|_| view.topology.is_primary(view.myself));
+        let Some((shard, hidden)) = shard.and_then(|it| Some((it, migrations.copied_slots(it)?)))
+        else {
+            self.slot_transfers.strays = Strays::default();
+            return;
+        };
+        let mut new = hidden.clone();
+        new.subtract(&transfers.hidden);
+        let is_loaded = self.is_serving();
+        let new = new
+            .iter()
+            .filter(|&slot| !is_loaded || self.dbs[0].count_in_slot(slot.into()) > 0);
+        let is_restart = !is_loaded || transfers.home.is_none();
+        let mut slots = incoming(migrations, shard, new.collect(), is_restart);
+        slots.extend(
+            transfers
+                .strays
+                .slots
+                .iter()
+                .filter(|&it| hidden.contains(it)),
+        );
+        if slots != transfers.strays.slots {
+            self.slot_transfers.strays = Strays {
+                slots,
+                export: None,
+            };
+        }
+    }
+
+    /// Returns the next commands that recreate the stray keys, starting over if `is_first`. Without such keys the first
+    /// chunk is empty and complete.
+    ///
+    /// # Errors
+    /// Fails if the keys have changed since the first chunk.
+    pub fn export_strays(&mut self, is_first: bool) -> TransferStep<Chunk> {
+        if !self.slot_transfers.strays.slots.is_empty() && !self.may_transfer() {
+            return Ok(None);
+        }
+        let (db, strays) = (&self.dbs[0], &mut self.slot_transfers.strays);
+        if is_first {
+            let keys = SlotExport::new(strays.slots.iter().map(u16::from));
+            strays.export = Some((keys, db.flushes()));
+        }
+        let Some((keys, _)) = strays.export.as_mut().filter(|it| it.1 == db.flushes()) else {
+            return Err(TransferError::temporary("the keys have changed"));
+        };
+        let mut bytes = Vec::new();
+        keys.advance(db, STEP_BYTES, &mut bytes);
+        let is_complete = keys.is_complete();
+        Ok(Some(Chunk { bytes, is_complete }))
+    }
+
+    /// Allows the deletion of the stray keys, once everything that [`Shard::export_strays`] returned is on disk.
+    pub fn release_strays(&mut self) {
+        let strays = &mut self.slot_transfers.strays;
+        if strays.export.take().is_some_and(|it| it.0.is_complete())
+            && !std::mem::take(&mut strays.slots).is_empty()
+            && let Some(view) = self.cluster.cluster_mode_view.clone()
+        {
+            self.refresh_slot_transfers(&view);
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! Quarantines the keys that a migration's target already has in the moving slots. The import waits for that.
+
+use std::io;
+use std::rc::Rc;
+use std::time::Duration;
+
+use almandine_engine::cluster::ClusterView;
+use almandine_engine::process::moment::now_ms;
+use almandine_engine::quarantine::{DivergentRange, FileFormat, PendingFile, Quarantine};
+use almandine_engine::shard::slot_transfer::{Chunk, TransferError};
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+use tracing::{error, warn};
+
+use super::Transfers;
+use crate::actors::shard::slot_transfer::{ExportStrays, ReleaseStrays};
+
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Checks for such keys whenever the cluster view changes.
+pub(super) async fn quarantine_on_demand(transfers: Rc<Transfers>) {
+    let mut views = transfers.views.clone();
+    loop {
+        let view = views.borrow_and_update().clone();
+        let shard = view.topology.member(view.myself).map(|it| it.shard);
+        let hidden = shard.and_then(|it| view.topology.migrations().copied_slots(it));
+        if hidden.is_some()
+            && let Err(error) = quarantine(&transfers, &view).await
+        {
+            error!(%error, "Cannot quarantine the keys that this node has in the slots of a migration; the migration waits");
+            sleep(RETRY_INTERVAL).await;
+        } else if views.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+async fn quarantine(transfers: &Transfers, view: &ClusterView) -> io::Result<()> {
+    // `None` until the first key, so that no empty file is created.
+    let (mut file, mut is_first) = (None::<PendingFile>, true);
+    loop {
+        let Ok(Chunk { bytes, is_complete }) = transfers.step(ExportStrays { is_first }).await
+        else {
+            if is_first {
+                // The node is shutting down.
+                return Ok(());
+            }
+            (file, is_first) = (None, true);
+            continue;
+        };
+        is_first = false;
+        if !bytes.is_empty() {
+            let append = move || {
+                let mut file = file.map_or_else(|| Quarantine::default().create(), Ok)?;
+                file.write(&bytes).map(|()| file)
+            };
+            file = Some(spawn_blocking(append).await??);
+        }
+        if is_complete {
+            break;
+        }
+    }
+    if let Some(file) = file {
+        let (journal, params) = (&transfers.node.journal, transfers.node.params());
+        let offset = journal.offset();
+        let range = DivergentRange {
+            node: view.myself.to_hex(),
+            replid: journal.history().id(),
+            from: offset,
+            to: offset,
+        };
+        spawn_blocking(move || commit(file, range, params.quarantine_max_bytes)).await??;
+    }
+    // This fails only during a shutdown.
+    let _: Result<(), TransferError> = transfers.step(ReleaseStrays).await;
+    Ok(())
+}
+
+fn commit(file: PendingFile, range: DivergentRange, max_bytes: u64) -> io::Result<()> {
+    let (quarantine, format) = (Quarantine::default(), FileFormat::Commands);
+    let saved = quarantine.commit(file, range, format, now_ms().unsigned_abs())?;
+    warn!(
+        file = saved.name(),
+        bytes = saved.bytes,
+        "Quarantined keys that this node had in the slots of a migration"
+    );
+    for removed in quarantine.shrink(format, max_bytes)? {
+        warn!(
+            file = removed.name(),
+            bytes = removed.bytes,
+            "Removed a quarantine file to stay within quarantine-max-bytes"
+        );
+    }
+    Ok(())
+}

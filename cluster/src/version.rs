@@ -19,8 +19,10 @@ impl ClusterVersion {
     pub const MANAGED: ClusterVersion = ClusterVersion(2);
     /// Adds the console's bus connections. It has no log entries, so it never becomes the version of a cluster.
     pub const CONSOLE: ClusterVersion = ClusterVersion(3);
+    /// Adds the messages that make the nodes of a migration's target save its keys. It has no log entries either.
+    pub const SAVED_IMPORTS: ClusterVersion = ClusterVersion(4);
     /// The highest version that this release supports.
-    pub const SUPPORTED: ClusterVersion = ClusterVersion::CONSOLE;
+    pub const SUPPORTED: ClusterVersion = ClusterVersion::SAVED_IMPORTS;
 }
 
 impl Default for ClusterVersion {

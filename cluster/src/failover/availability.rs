@@ -80,7 +80,7 @@ impl Failover {
             return Status {
                 impairment: self.health.impairment,
                 is_spare: self.is_spare(),
-                has_unowned_keys: self.has_unowned_keys(),
+                has_keys_at_risk: self.has_keys_at_risk(),
             };
         }
         let known = self

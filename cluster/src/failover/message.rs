@@ -94,10 +94,11 @@ pub struct Status {
     pub impairment: Option<Impairment>,
     /// The sender is a primary without slots or replicas, and may replace a dead member.
     pub is_spare: bool,
-    /// The sender has keys but no slots. Set only while CLUSTER LAYOUT manages the cluster. Omitted when false, because
-    /// earlier releases cannot decode it.
+    /// A step of the planner could lose keys of the sender: it is a primary with keys but no slots, or a replica that has
+    /// yet to save its keys. Set only while CLUSTER LAYOUT manages the cluster. Omitted when false, because earlier
+    /// releases cannot decode it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub has_unowned_keys: bool,
+    pub has_keys_at_risk: bool,
 }
 
 /// A message of the failover protocol.

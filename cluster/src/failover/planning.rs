@@ -94,7 +94,8 @@ impl Failover {
             ),
             zone: self.planning.zones.get(&node).map_or("", String::as_str),
             is_voter: self.is_voter(node),
-            has_unowned_keys: self.status_of(node, now.ms).has_unowned_keys,
+            has_unowned_keys: topology.is_primary(node)
+                && self.status_of(node, now.ms).has_keys_at_risk,
             is_promotable: self
                 .reported_data(node)
                 .is_some_and(|data| data.is_promotable()),
@@ -132,16 +133,18 @@ impl Failover {
         }
     }
 
-    /// Whether this node has keys that the planner would destroy by giving it slots.
-    pub(super) fn has_unowned_keys(&self) -> bool {
-        self.health.holds_keys
+    /// Whether this node has keys that the planner would destroy by giving it slots, or by removing the node that has
+    /// them on disk.
+    pub(super) fn has_keys_at_risk(&self) -> bool {
+        let is_at_risk = match self.shard_of_primary(self.myself) {
+            Some(shard) => self.health.holds_keys && !self.holds_data(shard),
+            None => self.health.lacks_snapshot,
+        };
+        is_at_risk
             && self
                 .log_view
                 .as_ref()
                 .is_some_and(|view| view.topology.goal().is_some())
-            && self
-                .shard_of_primary(self.myself)
-                .is_some_and(|shard| !self.holds_data(shard))
     }
 
     fn health_of(&self, node: NodeId, now: u64) -> Health {
@@ -157,6 +160,7 @@ impl Failover {
             Some(&(Role::Primary(shard), _)) => self.is_served(shard, now),
             Some(&(Role::Replica(shard), _)) => {
                 self.is_healthy_replica(node)
+                    && !self.status_of(node, now).has_keys_at_risk
                     && self.shard(shard).is_some_and(|it| it.may_promote(node))
             }
             Some((Role::Witness, _)) | None => false,

@@ -60,6 +60,8 @@ pub struct HealthSample {
     pub writes: u64,
     /// Whether the node has keys that clients can list.
     pub holds_keys: bool,
+    /// Whether the node persists only by snapshots and has yet to save keys that it received from another node.
+    pub lacks_snapshot: bool,
 }
 
 /// An impaired primary asks a replica to take over.
@@ -76,6 +78,7 @@ pub struct StepDown {
 pub(super) struct Health {
     pub(super) impairment: Option<Impairment>,
     pub(super) holds_keys: bool,
+    pub(super) lacks_snapshot: bool,
     impaired_ms: u64,
     observed_at: u64,
     /// The write counter at the last contact with a replica.
@@ -117,6 +120,7 @@ impl Health {
 impl Failover {
     pub(super) fn observe(&mut self, sample: HealthSample, now: u64) {
         self.health.holds_keys = sample.holds_keys;
+        self.health.lacks_snapshot = sample.lacks_snapshot;
         if self.primary_state.is_none() {
             (self.health.attempt, self.health.writes_at_contact) = (None, None);
         } else if sample.has_replica_contact {

@@ -255,6 +255,7 @@ impl NodeRuntime {
         HealthSample {
             // This matters only for a node that has keys but no slots, which is not simulated.
             holds_keys: false,
+            lacks_snapshot: false,
             impairment: self.impairment.filter(|_| !self.is_isolated()),
             has_replica_contact: !self.is_isolated(),
             writes: self.data.log.len() as u64,

@@ -82,8 +82,10 @@ pub enum PersistenceRequest {
     Reload { client: u64 },
     /// The parameters have changed.
     Reconfigure,
-    /// Start the periodic fsync of the AOF now.
+    /// Fsync the AOF now, whatever `appendfsync` says.
     Fsync,
+    /// [A snapshot is required](super::persistence::State::require_snapshot): start it without waiting for the next check.
+    SaveIfRequired,
 }
 
 /// The snapshot of a keyspace that FLUSHALL has just emptied.

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use almandine_catalog::params::SavePoint;
+use almandine_catalog::params::{Params, SavePoint};
 
 pub use self::backup::{Backup, Stage};
 use crate::process::progress::Progress;
@@ -33,6 +33,10 @@ pub struct State {
     pub saved_ms: i64,
     /// The change count when the last snapshot started.
     pub saved_changes: u64,
+    /// When the last successful snapshot started. It has every write before that.
+    pub saved_until: Option<Instant>,
+    /// See [`State::require_snapshot`].
+    required_after: Option<Instant>,
     /// Keys loaded from the snapshot at startup, and keys skipped as expired.
     pub loaded: (u64, u64),
     /// `None` if the AOF is disabled.
@@ -111,6 +115,8 @@ impl PersistenceStatus {
                 rewrite: Job::default(),
                 saved_ms: now_ms,
                 saved_changes: 0,
+                saved_until: None,
+                required_after: None,
                 loaded: (0, 0),
                 aof: None,
                 loading: None,
@@ -168,6 +174,35 @@ impl State {
     /// Returns whether a snapshot or AOF rewrite is running.
     pub fn is_busy(&self) -> bool {
         self.snapshot.started.is_some() || self.rewrite.started.is_some()
+    }
+
+    /// Whether a restart would load a snapshot that the operator relies on: the node has no AOF, and it has save points
+    /// or has saved or loaded a snapshot.
+    pub fn relies_on_snapshots(&self, params: &Params) -> bool {
+        let has_snapshot = self.saved_until.is_some() || self.loaded.0 > 0;
+        !params.appendonly && (!params.save.is_empty() || has_snapshot)
+    }
+
+    /// Makes a snapshot of the current dataset due, because other copies of its keys are going away. Does nothing
+    /// unless the node relies on snapshots.
+    pub fn require_snapshot(&mut self, params: &Params) {
+        if self.relies_on_snapshots(params) {
+            self.required_after = Some(Instant::now());
+        }
+    }
+
+    /// Whether the snapshot of [`State::require_snapshot`] is not on disk yet.
+    pub fn lacks_required_snapshot(&self, params: &Params) -> bool {
+        self.required_after > self.saved_until && self.relies_on_snapshots(params)
+    }
+
+    /// Whether that snapshot should start now. After a failure it waits like any other.
+    pub fn is_required_snapshot_due(&self, params: &Params) -> bool {
+        let Job {
+            has_failed, ended, ..
+        } = self.snapshot;
+        let is_delayed = has_failed && ended.is_some_and(|it| it.elapsed() <= RETRY_DELAY);
+        self.lacks_required_snapshot(params) && !is_delayed
     }
 }
 

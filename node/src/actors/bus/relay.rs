@@ -33,6 +33,7 @@ pub struct Dialer(Arc<Shared>);
 pub struct Reader {
     frames: FrameReader,
     auth: PeerAuth,
+    version: ClusterVersion,
     shared: Arc<Shared>,
 }
 
@@ -98,13 +99,14 @@ fn io_error(error: LinkError) -> io::Error {
 fn halves(
     frames: FrameReader,
     writer: FrameWriter,
-    auth: PeerAuth,
+    peer: Authenticated,
     shared: Arc<Shared>,
 ) -> (Reader, Writer) {
     (
         Reader {
             frames,
-            auth,
+            auth: peer.auth,
+            version: peer.version,
             shared: shared.clone(),
         },
         Writer {
@@ -131,7 +133,7 @@ impl Dialer {
         self.connect(to, Purpose::Console).await
     }
 
-    /// Connects to the target of a slot migration.
+    /// Connects to a node of a slot migration's target.
     ///
     /// # Errors
     /// Fails if the node is unreachable or cannot authenticate.
@@ -156,7 +158,7 @@ impl Dialer {
             Ok(it) => Ok(Some(halves(
                 it.frame_reader,
                 it.frame_writer,
-                it.identity.auth,
+                it.identity,
                 self.0.clone(),
             ))),
             Err(LinkError::Rejected(DropReason::Version)) => Ok(None),
@@ -166,6 +168,11 @@ impl Dialer {
 }
 
 impl Reader {
+    /// Returns the highest cluster version that the peer supports.
+    pub fn peer_version(&self) -> ClusterVersion {
+        self.version
+    }
+
     /// Appends the body of the next frame. This method is cancel safe.
     ///
     /// # Errors
@@ -247,7 +254,7 @@ impl Incoming {
                 buf,
             },
             writer,
-            identity.auth,
+            identity,
             shared,
         ))
     }

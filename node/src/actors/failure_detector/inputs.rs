@@ -63,5 +63,6 @@ pub(super) fn health_sample(node: &Node) -> HealthSample {
             .cluster
             .as_ref()
             .is_some_and(|cluster| cluster.holds_keys()),
+        lacks_snapshot: (node.persistence.lock()).lacks_required_snapshot(&node.params()),
     }
 }

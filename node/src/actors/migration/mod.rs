@@ -8,17 +8,21 @@
 //!
 //! A `ShardActor` owns the keyspace of one command thread.
 
+mod saves;
 mod source;
 mod strays;
 mod target;
 mod wire;
 
 use std::collections::BTreeSet;
+use std::io;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{Actor, Addr, Context, Handler, Message};
+use almandine_cluster::id::NodeId;
 use almandine_cluster::machine::Proposal;
 use almandine_cluster::topology::{Attempt, Change, MigrationChange, MigrationPhase};
 use almandine_engine::cluster::ClusterView;
@@ -31,6 +35,8 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
+use self::wire::Connection;
+use super::bus::messages::DialOnce;
 use super::bus::relay::{Dialer, Incoming};
 use super::exit_guard::ExitGuard;
 use super::shard::ShardActor;
@@ -40,6 +46,8 @@ use super::shard::slot_transfer::AbandonExport;
 const POLL: Duration = Duration::from_micros(500);
 /// The interval at which an attempt's result is proposed to Raft again, until the log shows that the attempt has ended.
 const PROPOSAL_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval between `NotYet` messages while a node is busy.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs the transfers of this node.
 pub struct MigrationActor {
@@ -145,6 +153,18 @@ impl Transfers {
         self.log(attempt);
     }
 
+    /// Connects to a member at its address in the topology.
+    async fn dial(&self, node: NodeId) -> io::Result<Connection> {
+        let topology = self.views.borrow().topology.clone();
+        let address = topology.member(node).map(|it| &it.address);
+        let address = address.and_then(|it| Some(SocketAddr::new(it.ip?, it.bus_port)));
+        let to = DialOnce {
+            peer: node.bytes(),
+            address: address.ok_or(io::ErrorKind::AddrNotAvailable)?.to_string(),
+        };
+        self.dialer.dial_for_slots(to).await.map(Connection)
+    }
+
     async fn ended(&self, attempt: Attempt) {
         // The channel closes only when the process exits.
         let _ = self
@@ -227,6 +247,7 @@ impl Actor for MigrationActor {
 
     fn started(&mut self, _: &mut Context<Self>) {
         actix_rt::spawn(self.transfers.clone().start_exports());
+        actix_rt::spawn(saves::save_after_changes(self.transfers.clone()));
         actix_rt::spawn(strays::quarantine_on_demand(self.transfers.clone()));
     }
 }

@@ -1,7 +1,6 @@
 //! The source of a slot migration: sends the keys for one attempt at the migration.
 
 use std::io;
-use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use almandine_cluster::topology::{Attempt, Confirmed, MigrationChange};
@@ -10,7 +9,6 @@ use tokio::time::{sleep, timeout};
 
 use super::wire::{Connection, Message, unexpected};
 use super::{POLL, Transfers};
-use crate::actors::bus::messages::DialOnce;
 use crate::actors::shard::slot_transfer::Export;
 
 /// The most bytes in one message, which the target applies without serving clients in between.
@@ -20,8 +18,10 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Replaces `STALL_TIMEOUT` while writes are paused. It does not bound the pause: on timeout the node proposes to end
 /// the attempt, and writes resume only once Raft has committed that.
 const PAUSED_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long the target may take to replicate and fsync the keys.
-const CONFIRM_TIMEOUT: Duration = Duration::from_secs(300);
+/// How long the target may take to replicate and save the keys, which can take two snapshots of its dataset.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3600);
+/// How often the target saves again because the source has. The limit keeps frequent snapshots from stalling a migration.
+const SAVE_REPEATS_MAX: u32 = 2;
 /// Writes are paused after a round of catching up that took at most this long, or after this many slower ones.
 const QUICK_ROUND: Duration = Duration::from_millis(3);
 const ROUNDS_MAX: u32 = 8;
@@ -59,15 +59,11 @@ pub(super) async fn send(
     transfers: &Transfers,
     attempt: Attempt,
 ) -> Result<MigrationChange, TransferError> {
-    let address = target_address(transfers, attempt)
-        .ok_or_else(|| link_error(io::ErrorKind::AddrNotAvailable.into()))?;
-    let connection = Connection(
-        transfers
-            .dialer
-            .dial_for_slots(address)
-            .await
-            .map_err(link_error)?,
-    );
+    let topology = transfers.views.borrow().topology.clone();
+    let migration = topology.migrations().running(attempt);
+    let migration = migration.ok_or_else(|| link_error(io::ErrorKind::AddrNotAvailable.into()))?;
+    let connection = transfers.dial(migration.target.primary).await;
+    let connection = connection.map_err(link_error)?;
     let mut source = Source {
         transfers,
         attempt,
@@ -76,7 +72,7 @@ pub(super) async fn send(
     };
     source.begin().await?;
     while !source.send_chunk(ExportStage::Copying).await? {}
-    source.catch_up().await?;
+    source.await_saves().await?;
 
     let paused_at = Instant::now();
     source.time_limit = PAUSED_TIMEOUT;
@@ -94,16 +90,6 @@ pub(super) async fn send(
         attempt,
         confirmed,
         pause_ms: paused_at.elapsed().as_millis() as u64,
-    })
-}
-
-fn target_address(transfers: &Transfers, attempt: Attempt) -> Option<DialOnce> {
-    let topology = transfers.views.borrow().topology.clone();
-    let target = topology.migrations().running(attempt)?.target.primary;
-    let address = &topology.member(target)?.address;
-    Some(DialOnce {
-        peer: target.bytes(),
-        address: SocketAddr::new(address.ip?, address.bus_port).to_string(),
     })
 }
 
@@ -140,7 +126,25 @@ impl Source<'_> {
         Ok(chunk.is_complete)
     }
 
-    /// Sends changes until the keys are replicated and fsynced on the target and so few changes remain that the pause
+    /// Catches up until the target's files are at least as recent as this node's last snapshot.
+    async fn await_saves(&mut self) -> Result<(), TransferError> {
+        for _ in 0..SAVE_REPEATS_MAX {
+            let requested = Some(Instant::now());
+            self.catch_up().await?;
+            let latest = {
+                let state = self.transfers.node.persistence.lock();
+                state.snapshot.started.max(state.saved_until)
+            };
+            if latest < requested || !self.connection.supports_saves() {
+                return Ok(());
+            }
+            self.send_chunk(ExportStage::CatchingUp(0)).await?;
+            self.send(Message::SaveAgain).await?;
+        }
+        self.catch_up().await
+    }
+
+    /// Sends changes until the keys are replicated and saved on the target and so few changes remain that the pause
     /// will be short.
     async fn catch_up(&mut self) -> Result<(), TransferError> {
         let (deadline, mut slow_rounds) = (Instant::now() + CONFIRM_TIMEOUT, 0);
@@ -154,7 +158,7 @@ impl Source<'_> {
                 None if started < deadline => sleep(POLL).await,
                 None => {
                     return Err(TransferError::Temporary(
-                        "the target did not replicate and fsync the keys in time".to_owned(),
+                        "the target did not replicate and save the keys in time".to_owned(),
                     ));
                 }
             }

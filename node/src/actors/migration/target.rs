@@ -1,34 +1,36 @@
 //! The target of a slot migration: receives the keys for one attempt at the migration.
 
 use std::io;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use almandine_cluster::id::NodeId;
-use almandine_cluster::topology::{Attempt, MigrationPhase};
-use almandine_engine::node::effects::{Effect, PersistenceRequest};
+use almandine_cluster::topology::{Attempt, Confirmed};
 use almandine_engine::replication::STREAM_LIMITS;
 use almandine_engine::shard::slot_transfer::{Checkpoint, TransferError};
 use almandine_protocol::{Batch, Parser};
 use tokio::time::timeout;
 
-use super::Transfers;
+use super::saves::{self, ShardSave};
 use super::wire::{Connection, Message, unexpected};
+use super::{KEEPALIVE_INTERVAL, Transfers};
 use crate::actors::bus::relay::Incoming;
 use crate::actors::shard::slot_transfer::{ConfirmImport, Import, PrepareImport};
 
 /// How long a connection may take to name its attempt, and this node to see that attempt in the Raft log.
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(10);
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The target's side of one attempt.
 struct Target<'a> {
-    transfers: &'a Transfers,
+    transfers: &'a Rc<Transfers>,
     attempt: Attempt,
     connection: Connection,
     parser: Parser,
     /// The start of a request that continues in the next message.
     unparsed: Vec<u8>,
+    /// Starts when the source first asks for [`Checkpoint::Keys`].
+    save: Option<ShardSave>,
 }
 
 /// Why the target has stopped receiving.
@@ -54,20 +56,28 @@ fn malformed() -> Stopped {
     TransferError::Temporary("the target received a malformed message".to_owned()).into()
 }
 
-/// Serves a connection if it comes from the source of a running attempt whose target is this node.
-pub(super) async fn accept(transfers: &Transfers, incoming: Incoming) -> io::Result<()> {
+/// Serves a connection if it belongs to a running attempt whose target is this node's shard.
+pub(super) async fn accept(transfers: &Rc<Transfers>, incoming: Incoming) -> io::Result<()> {
     let (peer, mut connection) = (NodeId::new(incoming.peer()), Connection(incoming.open()?));
-    let Message::Begin(attempt) = timeout(BEGIN_TIMEOUT, connection.receive()).await?? else {
-        return Err(unexpected());
+    let (attempt, save_offset) = match timeout(BEGIN_TIMEOUT, connection.receive()).await?? {
+        Message::Begin(attempt) => (attempt, None),
+        Message::Save(attempt, offset) => (attempt, Some(offset)),
+        _ => return Err(unexpected()),
     };
     let mut views = transfers.views.clone();
     let known = views.wait_for(|view| {
         let migration = view.topology.migrations().running(attempt);
-        migration.is_some_and(|it| (it.source.primary, it.target.primary) == (peer, view.myself))
+        migration.is_some_and(|it| match save_offset {
+            None => (it.source.primary, it.target.primary) == (peer, view.myself),
+            Some(_) => it.target.primary == peer && view.primary() == Some(peer),
+        })
     });
     timeout(BEGIN_TIMEOUT, known)
         .await?
         .map_err(io::Error::other)?;
+    if let Some(offset) = save_offset {
+        return saves::serve_primary(transfers, connection, offset).await;
+    }
     // Keep the connection open until the attempt has ended. Otherwise the source would report a lost connection, hiding
     // the target's actual error.
     let mut target = Target {
@@ -76,6 +86,7 @@ pub(super) async fn accept(transfers: &Transfers, incoming: Incoming) -> io::Res
         connection,
         parser: Parser::default(),
         unparsed: Vec::new(),
+        save: None,
     };
     let work = async {
         match target.receive().await {
@@ -84,27 +95,7 @@ pub(super) async fn accept(transfers: &Transfers, incoming: Incoming) -> io::Res
         }
     };
     transfers.run(attempt, work).await;
-    save_imported_keys(transfers, attempt);
     Ok(())
-}
-
-/// Starts a snapshot after a completed import, if snapshots are this node's only persistence. Until then a crash would
-/// lose the imported keys, because the source no longer owns their slots.
-fn save_imported_keys(transfers: &Transfers, attempt: Attempt) {
-    let (params, topology) = (
-        transfers.node.params(),
-        transfers.views.borrow().topology.clone(),
-    );
-    let is_completed = topology
-        .migrations()
-        .get(attempt.id)
-        .is_some_and(|it| matches!(it.phase, MigrationPhase::Completed { .. }));
-    if is_completed && !params.appendonly && !params.save.is_empty() {
-        transfers
-            .node
-            .effects
-            .emit(Effect::Persistence(PersistenceRequest::SaveInBackground));
-    }
 }
 
 impl Target<'_> {
@@ -121,13 +112,12 @@ impl Target<'_> {
             match self.connection.receive().await? {
                 Message::Commands(bytes) => self.apply(bytes).await?,
                 Message::Confirm(Checkpoint::Keys) => {
-                    let confirmed = transfers
-                        .try_step(ConfirmImport(attempt, Checkpoint::Keys))
-                        .await?;
+                    let confirmed = self.confirm_keys().await?;
                     self.connection
                         .send(confirmed.map_or(Message::NotYet, Message::Confirmed))
                         .await?;
                 }
+                Message::SaveAgain => self.save = None,
                 Message::Confirm(Checkpoint::Final) if self.unparsed.is_empty() => {
                     let confirmed = transfers
                         .step(ConfirmImport(attempt, Checkpoint::Final))
@@ -137,6 +127,20 @@ impl Target<'_> {
                 _ => return Err(malformed()),
             }
         }
+    }
+
+    /// Confirms the keys once every reachable node of this shard would still have them after a crash.
+    async fn confirm_keys(&mut self) -> Result<Option<Confirmed>, TransferError> {
+        let (transfers, attempt) = (self.transfers, self.attempt);
+        // This step comes first, because it reports a target that cannot write.
+        let confirmed = transfers
+            .try_step(ConfirmImport(attempt, Checkpoint::Keys))
+            .await?;
+        let save = self
+            .save
+            .get_or_insert_with(|| ShardSave::start(transfers, attempt));
+        let is_saved = save.is_complete().await?;
+        Ok(confirmed.filter(|_| is_saved))
     }
 
     async fn apply(&mut self, bytes: Vec<u8>) -> Result<(), Stopped> {

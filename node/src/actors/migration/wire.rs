@@ -5,17 +5,23 @@
 //!   Begin(attempt) ──────────────▶ empties the slots
 //!                  ◀────────────── NotYet, every second; then Ready
 //!   Commands ... ────────────────▶
-//!   Confirm(Keys) ───────────────▶ repeated, with more Commands, until the target keeps up
+//!   Confirm(Keys) ───────────────▶ repeated, with more Commands, until the target has saved the keys and keeps up
 //!                  ◀────────────── NotYet or Confirmed
+//!   SaveAgain ───────────────────▶ only if the source has taken a snapshot meanwhile; then Confirm(Keys) again
 //!   pauses writes; Commands ─────▶
 //!   Confirm(Final) ──────────────▶
 //!   proposes Finish ◀───────────── Confirmed
+//!
+//!   target                         each of its replicas
+//!   Save(attempt, offset) ───────▶ saves the stream up to the offset
+//!                  ◀────────────── NotYet, every second; then Ready or SaveFailed
 //! ```
 
 use std::io;
 
 use almandine_cluster::id::MigrationId;
 use almandine_cluster::topology::{Attempt, Confirmed};
+use almandine_cluster::version::ClusterVersion;
 use almandine_engine::shard::slot_transfer::Checkpoint;
 
 use crate::actors::bus::relay::{Reader, Writer};
@@ -29,14 +35,27 @@ pub(super) enum Message {
     NotYet,
     Ready,
     Confirmed(Confirmed),
+    SaveAgain,
+    Save(Attempt, u64),
+    SaveFailed,
+}
+
+fn encode_attempt(Attempt { id, number }: Attempt) -> Vec<u8> {
+    [&id.bytes()[..], &number.to_be_bytes()].concat()
+}
+
+fn decode_attempt(bytes: &[u8]) -> Option<Attempt> {
+    let (id, number) = bytes.split_first_chunk()?;
+    Some(Attempt {
+        id: MigrationId::new(*id),
+        number: u32::from_be_bytes(number.try_into().ok()?),
+    })
 }
 
 impl Message {
     fn encode(self) -> Vec<u8> {
         let (mut body, tag) = match self {
-            Message::Begin(Attempt { id, number }) => {
-                ([&id.bytes()[..], &number.to_be_bytes()].concat(), b'B')
-            }
+            Message::Begin(attempt) => (encode_attempt(attempt), b'B'),
             Message::Commands(bytes) => (bytes, b'D'),
             Message::Confirm(Checkpoint::Keys) => (Vec::new(), b'K'),
             Message::Confirm(Checkpoint::Final) => (Vec::new(), b'F'),
@@ -44,6 +63,12 @@ impl Message {
             Message::Ready => (Vec::new(), b'R'),
             Message::Confirmed(Confirmed::AllReplicas) => (Vec::new(), b'A'),
             Message::Confirmed(Confirmed::ConnectedReplicas) => (Vec::new(), b'C'),
+            Message::SaveAgain => (Vec::new(), b'G'),
+            Message::Save(attempt, offset) => (
+                [&encode_attempt(attempt)[..], &offset.to_be_bytes()].concat(),
+                b'S',
+            ),
+            Message::SaveFailed => (Vec::new(), b'E'),
         };
         body.push(tag);
         body
@@ -51,13 +76,7 @@ impl Message {
 
     fn decode(mut body: Vec<u8>) -> Option<Message> {
         Some(match (body.pop()?, body.len()) {
-            (b'B', _) => {
-                let (id, number) = body.split_first_chunk()?;
-                Message::Begin(Attempt {
-                    id: MigrationId::new(*id),
-                    number: u32::from_be_bytes(number.try_into().ok()?),
-                })
-            }
+            (b'B', _) => Message::Begin(decode_attempt(&body)?),
             (b'D', _) => Message::Commands(body),
             (b'K', 0) => Message::Confirm(Checkpoint::Keys),
             (b'F', 0) => Message::Confirm(Checkpoint::Final),
@@ -65,6 +84,12 @@ impl Message {
             (b'R', 0) => Message::Ready,
             (b'A', 0) => Message::Confirmed(Confirmed::AllReplicas),
             (b'C', 0) => Message::Confirmed(Confirmed::ConnectedReplicas),
+            (b'G', 0) => Message::SaveAgain,
+            (b'S', _) => {
+                let (attempt, offset) = body.split_last_chunk()?;
+                Message::Save(decode_attempt(attempt)?, u64::from_be_bytes(*offset))
+            }
+            (b'E', 0) => Message::SaveFailed,
             _ => return None,
         })
     }
@@ -75,10 +100,16 @@ pub(super) fn unexpected() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "unexpected message")
 }
 
-/// An authenticated connection between the two primaries.
+/// An authenticated connection between two nodes of a migration.
 pub(super) struct Connection(pub(super) (Reader, Writer));
 
 impl Connection {
+    /// Whether the peer knows [`Message::Save`] and [`Message::SaveAgain`].
+    pub(super) fn supports_saves(&self) -> bool {
+        let Connection((reader, _)) = self;
+        reader.peer_version() >= ClusterVersion::SAVED_IMPORTS
+    }
+
     pub(super) async fn send(&mut self, message: Message) -> io::Result<()> {
         let Connection((_, writer)) = self;
         writer.write(message.encode()).await
@@ -103,13 +134,13 @@ mod tests {
     fn random_bodies_are_rejected_or_round_trip() {
         let (seed, mut tags) = (39, BTreeSet::new());
         let mut rng = Rng::new(seed);
-        for _ in 0..100_000 {
-            let body: Vec<u8> = (0..rng.below(28)).map(|_| rng.bits() as u8).collect();
+        for _ in 0..200_000 {
+            let body: Vec<u8> = (0..rng.below(36)).map(|_| rng.bits() as u8).collect();
             if let Some(message) = Message::decode(body.clone()) {
                 assert_eq!(message.encode(), body, "seed {seed}");
                 tags.extend(body.last().copied());
             }
         }
-        assert_eq!(Vec::from_iter(tags), b"ABCDFKNR");
+        assert_eq!(Vec::from_iter(tags), b"ABCDEFGKNRS");
     }
 }

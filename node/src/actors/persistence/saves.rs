@@ -89,12 +89,13 @@ impl Persistence {
             )
         };
         let params = self.node.params();
+        let is_save_required = (self.node.persistence.lock()).is_required_snapshot_due(&params);
         // Automatic snapshots wait for the dataset, because the command thread would refuse them.
         let has_data = !self.node.lacks_dataset();
         let is_rewrite_due = has_data && (self.needs_aof() || self.has_grown());
         if !backup_needs_aof && (is_rewrite_scheduled || is_rewrite_due) {
             self.start_snapshot(Reason::Rewrite(self.base_format()));
-        } else if has_data && is_save_scheduled {
+        } else if has_data && (is_save_scheduled || is_save_required) {
             self.start_snapshot(Reason::Background);
         } else if has_data && self.node.persistence.is_due(&params.save, now_ms()) {
             info!("Save point reached. Saving...");
@@ -191,8 +192,10 @@ impl Persistence {
         let succeeded = outcome.is_ok();
         {
             let mut state = self.node.persistence.lock();
+            let started = state.snapshot.started;
             state.snapshot.finish(succeeded);
             if succeeded {
+                state.saved_until = started;
                 (state.saved_ms, state.saved_changes) = (now_ms(), changes);
             }
         }
@@ -237,13 +240,15 @@ impl Handler<Execute> for PersistenceActor {
         let me = &mut *self.state();
         match request {
             PersistenceRequest::Reconfigure => me.reconfigure(),
-            PersistenceRequest::Fsync => me.start_fsync(),
+            PersistenceRequest::Fsync => me.force_fsync(),
             PersistenceRequest::Reload { client } => {
                 me.write_pending();
                 me.shard.do_send(ReloadAof { client });
             }
             PersistenceRequest::CancelBackgroundSave => me.cancel_background_save(),
-            PersistenceRequest::StartBackup => me.run_due_jobs(),
+            PersistenceRequest::StartBackup | PersistenceRequest::SaveIfRequired => {
+                me.run_due_jobs()
+            }
             PersistenceRequest::SealBackup { client } => me.start_sealing(client),
             PersistenceRequest::RemoveBackup { client } => me.remove_backup(client),
             PersistenceRequest::Save { client } if me.saves.running.is_some() => {

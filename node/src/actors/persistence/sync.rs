@@ -8,6 +8,7 @@ use std::fs::File;
 use actix::{Actor, Context, Handler, Message, Recipient};
 use almandine_storage::aof::Syncer;
 
+use super::Persistence;
 use super::messages::Synced;
 use crate::actors::exit_guard::ExitGuard;
 
@@ -20,6 +21,24 @@ pub(super) struct Sync {
     pub(super) offset: u64,
     /// Identifies the current set of files.
     pub(super) file_epoch: u64,
+}
+
+impl Persistence {
+    /// Starts an fsync of everything that is written, whatever `appendfsync` says, unless one is running.
+    pub(super) fn force_fsync(&mut self) {
+        let (written, synced) = self.node.journal.aof_written_and_synced();
+        if let (Some(aof), Some(actor)) = (&self.aof, &self.syncer)
+            && !self.is_syncing
+            && written != synced
+        {
+            self.is_syncing = true;
+            actor.do_send(Sync {
+                syncer: aof.syncer(),
+                offset: written,
+                file_epoch: self.file_epoch,
+            });
+        }
+    }
 }
 
 /// Runs background fsyncs.

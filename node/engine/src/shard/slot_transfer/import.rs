@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use almandine_catalog::Args;
-use almandine_catalog::params::{Fsync, Policy};
+use almandine_catalog::params::Policy;
 use almandine_cluster::id::NodeId;
 use almandine_cluster::slot::SlotSet;
 use almandine_cluster::topology::{Attempt, Confirmed};
@@ -40,7 +40,7 @@ const EVICTION_SLICE: Duration = Duration::from_micros(500);
 pub enum Checkpoint {
     /// The initial copy of the keys is fsynced and on the target's replicas. Later changes may not be.
     Keys,
-    /// The later changes are on the replicas too, and as durable as an acknowledged write.
+    /// The later changes are fsynced and on the replicas too.
     Final,
 }
 
@@ -262,8 +262,8 @@ impl Shard {
                 "the target has too few replicas to confirm writes",
             ));
         }
-        let is_synced =
-            !journal.has_aof() || params.appendfsync == Fsync::No || journal.is_synced(keys_end);
+        // The source may have fsynced these writes, whatever the policy of either node.
+        let is_synced = !journal.has_aof() || journal.is_synced(offset);
         if !is_synced {
             self.node
                 .effects

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   commands.rs       the commands of Redis, Valkey and Garnet, and their errors
+//!   crashes.rs        saved keys stay on disk while slots move and nodes are replaced
 //!   data.rs           what arrives on the target, and what stays hidden
 //!   fixture.rs        two shards, and migrations that are held partway
 //!   interruptions.rs  cancellation, failover, FLUSHALL and a full target
@@ -12,6 +13,7 @@
 //! ```
 
 mod commands;
+mod crashes;
 mod data;
 mod fixture;
 mod interruptions;

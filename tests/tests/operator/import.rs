@@ -145,6 +145,15 @@ fn copies_redis_with_and_without_dump() {
         ] {
             assert_eq!(call(&target, line), call(&source, line), "{line}");
         }
+        // The last field has the groups, with the times of their consumers.
+        let [copied, original] = [target.client(), source.client()].map(|mut client| {
+            let reply = client.line("XINFO STREAM jobs FULL").expect("a reply");
+            reply
+                .elements()
+                .and_then(|mut it| it.pop())
+                .expect("groups")
+        });
+        assert_eq!(copied, original);
     }
 }
 

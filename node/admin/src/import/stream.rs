@@ -1,9 +1,11 @@
 //! Reads and rebuilds a stream, with its consumer groups and pending entries.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use almandine_protocol::Value;
-use almandine_storage::stream::Id;
+use almandine_storage::ValueRef;
+use almandine_storage::rdb::{self, Compression, Family};
+use almandine_storage::stream::{self, Id};
 
 use super::content::PART;
 use super::reader::{Bytes, Request, push, string, strings};
@@ -11,7 +13,7 @@ use crate::client::field;
 use crate::loader::Job;
 
 /// State that is copied but not compared, because the target estimates or adjusts it: counters that Redis 6 lacks, and
-/// times that are ahead of its clock.
+/// times.
 #[derive(Default)]
 struct Uncompared<T>(T);
 
@@ -34,10 +36,16 @@ pub(super) struct Stream {
 struct Group {
     last_id: Id,
     entries_read: Uncompared<i64>,
-    consumers: BTreeSet<Bytes>,
+    consumers: BTreeMap<Bytes, Uncompared<Activity>>,
     /// Exceeds the length of `pending` if the reply was truncated.
     pending_count: usize,
     pending: BTreeMap<Id, Pending>,
+}
+
+/// When a consumer last tried to read, and when it last received an entry.
+struct Activity {
+    seen_ms: i64,
+    active_ms: Option<i64>,
 }
 
 #[derive(PartialEq)]
@@ -87,6 +95,16 @@ impl Group {
             };
             Some((parse_id(&id)?, pending))
         };
+        let consumer = |entry: &Value| {
+            let seen_ms = field(entry, "seen-time")?.integer()?;
+            // Redis has an active time since 7.2.
+            let active_ms = field(entry, "active-time").map_or(Some(seen_ms), Value::integer);
+            let active_ms = active_ms.filter(|ms| *ms >= 0);
+            Some((
+                parse_name(entry)?,
+                Uncompared(Activity { seen_ms, active_ms }),
+            ))
+        };
         let group = Group {
             last_id: parse_id(field(reply, "last-delivered-id")?)?,
             entries_read: Uncompared(
@@ -94,33 +112,32 @@ impl Group {
                     .and_then(Value::integer)
                     .unwrap_or(-1),
             ),
-            consumers: parse_list(reply, "consumers", parse_name)?,
+            consumers: parse_list(reply, "consumers", consumer)?,
             pending_count: field(reply, "pel-count")?.integer()?.try_into().ok()?,
             pending: parse_list(reply, "pending", pending)?,
         };
         Some((parse_name(reply)?, group))
     }
 
-    fn write(&self, name: &[u8], job: &mut Job) {
-        push(job, "XGROUP CREATE", &[name, b"0"]);
-        for consumer in &self.consumers {
-            push(job, "XGROUP CREATECONSUMER", &[name, consumer]);
+    /// Converts the group for a stream to which `added` entries were ever added.
+    fn to_stored(&self, added: u64) -> stream::Group {
+        let read = u64::try_from(self.entries_read.0).ok();
+        let mut group = stream::Group::new(self.last_id, read.map(|read| read.min(added)));
+        for (name, Uncompared(activity)) in &self.consumers {
+            let id = group.add_consumer(name, activity.seen_ms);
+            if let Some(consumer) = id.and_then(|id| group.consumer_mut(id)) {
+                consumer.active_ms = activity.active_ms;
+            }
         }
-        for (id, pending) in &self.pending {
-            let (time, count) = (pending.delivered_ms.0, pending.deliveries);
-            // An entry that XNACK has released has no consumer.
-            let (command, mut args, options) = match self.consumers.contains(&pending.consumer) {
-                true => (
-                    "XCLAIM",
-                    vec![name, &pending.consumer],
-                    format!("0 {id} TIME {time} JUSTID"),
-                ),
-                false => ("XNACK", vec![name], format!("FAIL IDS 1 {id}")),
-            };
-            let options = format!("{options} RETRYCOUNT {count} FORCE");
-            args.extend(options.split(' ').map(str::as_bytes));
-            push(job, command, &args);
+        for (&id, pending) in &self.pending {
+            let (time, count) = (pending.delivered_ms.0, pending.deliveries.unsigned_abs());
+            match group.find(&pending.consumer) {
+                // An entry that XNACK has released has no consumer.
+                None => group.release(id, count),
+                owner => group.deliver(id, stream::Pending::new(owner, time, count)),
+            }
         }
+        group
     }
 }
 
@@ -170,41 +187,35 @@ impl Stream {
         Some(())
     }
 
+    /// Returns a DUMP payload of the groups without the entries. No stream command can set a consumer's idle time, or
+    /// make a deleted entry pending.
+    fn dump_groups(&self) -> Bytes {
+        let added = self.counters.0.map_or(0, |(added, _)| added.unsigned_abs());
+        let mut stream = stream::Stream::default();
+        stream.set_metadata(Id::MIN, Some(added), None);
+        for (name, group) in &self.groups {
+            stream.add_group(name, group.to_stored(added));
+        }
+        let (value, mut payload) = (ValueRef::Stream(&stream), Vec::new());
+        rdb::dump_to_move(Family::Redis, value, Compression::Lzf, &mut payload);
+        payload
+    }
+
     pub(super) fn write(&self, job: &mut Job) {
-        // Only this creates an empty stream without using up an ID.
-        push(job, "XGROUP CREATE", &["import", "0", "MKSTREAM"]);
-        push(job, "XGROUP DESTROY", &["import"]);
-        // A deleted entry can still be pending. XCLAIM needs a placeholder for it.
-        let pending = self.groups.values().flat_map(|group| group.pending.keys());
-        let deleted: BTreeSet<&Id> = pending
-            .filter(|id| !self.entries.contains_key(id))
-            .collect();
-        let placeholder = vec![Vec::new(); 2];
-        for id in self
-            .entries
-            .keys()
-            .chain(deleted.iter().copied())
-            .collect::<BTreeSet<_>>()
-        {
-            let fields = self.entries.get(id).unwrap_or(&placeholder);
+        if self.groups.is_empty() {
+            // Only this creates an empty stream without using up an ID.
+            push(job, "XGROUP CREATE", &["import", "0", "MKSTREAM"]);
+            push(job, "XGROUP DESTROY", &["import"]);
+        } else {
+            push(job, "RESTORE", &[text(0), self.dump_groups()]);
+        }
+        for (id, fields) in &self.entries {
             push(
                 job,
                 "XADD",
                 &[&text(id)].into_iter().chain(fields).collect::<Vec<_>>(),
             );
         }
-        for (name, group) in &self.groups {
-            group.write(name, job);
-        }
-        // Leading placeholders are trimmed instead, because XDEL would raise the highest deleted ID.
-        let first = self.entries.keys().next();
-        for id in deleted
-            .into_iter()
-            .filter(|id| first.is_some_and(|first| *id > first))
-        {
-            push(job, "XDEL", &[text(id)]);
-        }
-        push(job, "XTRIM", &[text("MAXLEN"), text(self.entries.len())]);
         let mut args = vec![text(self.last_id)];
         if let Some((added, deleted)) = self.counters.0 {
             args.extend([
@@ -215,17 +226,5 @@ impl Stream {
             ]);
         }
         push(job, "XSETID", &args);
-        for (name, group) in &self.groups {
-            push(
-                job,
-                "XGROUP SETID",
-                &[
-                    name,
-                    &text(group.last_id),
-                    &text("ENTRIESREAD"),
-                    &text(group.entries_read.0),
-                ],
-            );
-        }
     }
 }

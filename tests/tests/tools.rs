@@ -6,7 +6,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use almandine_engine::commands::table;
-use almandine_tests::process::{Directory, Output, Server, ServerBuilder, TestNode, Tool};
+use almandine_tests::process::{
+    Directory, Output, Server, ServerBuilder, TestNode, Tool, wait_until,
+};
 use almandine_tests::resp::Value;
 
 /// Returns redis-cli configured for `node`. It runs without a terminal.
@@ -421,6 +423,44 @@ fn redis_py_works() {
     assert!(run.succeeded(), "{}\n{}", run.out, run.err);
     assert!(run.out.ends_with("all went well\n"), "{run:?}");
     eprint!("{}", run.out);
+}
+
+/// Returns the installed redis-cli, and those that come with the newer Redis servers.
+fn cli_versions() -> impl Iterator<Item = Tool> {
+    let newer = Server::newest_redis_if_installed().map(|it| Tool::next_to(&it, "redis-cli"));
+    Tool::if_installed("redis-cli").into_iter().chain(newer)
+}
+
+/// It requests an empty snapshot with `REPLCONF rdb-filter-only ""`, but not `rdb-only`.
+#[test]
+fn redis_cli_prints_the_replication_stream() {
+    for cli in cli_versions() {
+        let (mut node, dir) = (TestNode::start(), Directory::new());
+        node.allow_lost_links();
+        let (log, port) = (dir.path("output"), node.address().port().to_string());
+        let _cli = cli.args(["-p", &port, "--replica"]).start_with_log(&log);
+        let printed = || std::fs::read_to_string(&log).expect("the output");
+        let (mut client, value) = (node.client(), "v".repeat(1000));
+        let is_printed = wait_until(Duration::from_secs(60), || {
+            // The output is buffered, so it takes more than one write.
+            client.call(&["SET", "k", &value]).expect("a reply");
+            printed().contains(r#""SET","k","vvv"#)
+        });
+        assert!(is_printed, "{}", printed());
+    }
+}
+
+#[test]
+fn redis_cli_saves_a_snapshot() {
+    for cli in cli_versions() {
+        let (node, dir) = (TestNode::start(), Directory::new());
+        populate(&node, "key", 100);
+        let cli = cli.args(["-p", &node.address().port().to_string()]);
+        let saved = run(&cli, &["--rdb", &dir.path("dump.rdb").to_string_lossy()]);
+        assert!(saved.succeeded(), "{saved:?}");
+        let size = TestNode::start_in(&dir, &[]).client().line("DBSIZE");
+        assert_eq!(size.expect("a reply"), Value::Integer(100));
+    }
 }
 
 #[test]

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use actix::{Addr, Context, Handler};
 use almandine_engine::journal::Id;
-use almandine_engine::replication::{RdbContents, ReplicaState, SyncKind};
+use almandine_engine::replication::{ReplicaState, SyncKind};
 use almandine_engine::shard::snapshot::Purpose;
 use almandine_protocol::Parser;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -65,9 +65,8 @@ pub(super) async fn send(link: &mut Link) -> Result<(u64, StreamSource), LinkErr
         sync.push(link, line.as_bytes()).await?;
     }
     let options = &link.sync_request.replconf;
-    let supports_eof = options.capa_eof;
-    // The stream cannot be applied to a filtered snapshot.
-    let rdb_only = options.rdb_only || options.contents != RdbContents::All;
+    // The stream follows a filtered snapshot too: `redis-cli --replica` requests an empty one.
+    let (supports_eof, rdb_only) = (options.capa_eof, options.rdb_only);
     match supports_eof {
         true => sync.send_with_eof_marker(link).await?,
         false => sync.send_sized(link).await?,

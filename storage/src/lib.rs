@@ -25,6 +25,7 @@ pub mod bits;
 pub mod blob;
 mod collection;
 pub mod db;
+pub mod digest;
 pub mod disk;
 mod entry;
 pub mod glob;

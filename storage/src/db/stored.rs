@@ -20,15 +20,23 @@ pub struct StoredKey<'a> {
 impl Db {
     /// Like [`Db::scan`], but includes metadata and expired keys.
     pub fn scan_stored(&self, cursor: u64, visit: &mut dyn FnMut(StoredKey<'_>)) -> u64 {
-        self.tables.scan(cursor, &mut |entry| {
-            visit(StoredKey {
-                key: entry.key(),
-                value: entry.value(),
-                expire_at: entry.expire_at(),
-                usage: self.access.usage(entry.access()),
-                is_no_evict: entry.is_no_evict(),
-            });
-        })
+        self.tables
+            .scan(cursor, &mut |entry| visit(self.stored_key(entry)))
+    }
+
+    /// Returns a key with its metadata, even if it has expired.
+    pub fn stored(&self, key: &[u8]) -> Option<StoredKey<'_>> {
+        self.tables.get(key).map(|entry| self.stored_key(entry))
+    }
+
+    fn stored_key<'a>(&self, entry: &'a Entry) -> StoredKey<'a> {
+        StoredKey {
+            key: entry.key(),
+            value: entry.value(),
+            expire_at: entry.expire_at(),
+            usage: self.access.usage(entry.access()),
+            is_no_evict: entry.is_no_evict(),
+        }
     }
 
     /// Sizes the table for `count` keys.

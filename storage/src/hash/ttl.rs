@@ -95,6 +95,16 @@ impl Hash {
         }
     }
 
+    /// Returns a field's value and expiry, even if it has expired.
+    pub(crate) fn get_stored(&self, field: &[u8]) -> Option<(StrRef<'_>, Option<i64>)> {
+        match self.ttl_hash() {
+            Some(ttl_hash) => ttl_hash
+                .find(field)
+                .map(|((_, value, expiry), _)| (value, expiry)),
+            None => self.get(field).map(|value| (value, None)),
+        }
+    }
+
     /// Returns whether the hash is packed and has a field with a TTL.
     pub(crate) fn is_listpackex(&self) -> bool {
         self.ttl_hash()

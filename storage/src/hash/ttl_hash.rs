@@ -145,7 +145,7 @@ impl TtlHash {
     }
 
     /// Returns a field and whether it has expired.
-    fn find(&self, field: &[u8]) -> Option<(Entry<'_>, bool)> {
+    pub(super) fn find(&self, field: &[u8]) -> Option<(Entry<'_>, bool)> {
         match self.repr.get() {
             PackedRef::Pack(pack) => pack.get(field),
             PackedRef::Large(fields) => {

@@ -84,6 +84,12 @@ pub fn cache_cardinality(bytes: &mut [u8], cardinality: u64) {
     }
 }
 
+/// Returns the bytes before and after the cached cardinality, or `None` if the string has no HyperLogLog header.
+pub(crate) fn around_cache(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    let registers = bytes.get(HEADER..).filter(|_| bytes.starts_with(MAGIC))?;
+    Some((&bytes[..CARDINALITY], registers))
+}
+
 /// Marks the cached cardinality as stale. Call after changing registers.
 pub fn invalidate_cache(bytes: &mut [u8]) {
     if let Some(last) = bytes.get_mut(HEADER - 1) {

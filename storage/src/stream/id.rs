@@ -43,12 +43,12 @@ impl Id {
     }
 
     /// Encodes the ID as in RDB files: big endian, so byte order matches ID order.
-    pub(super) fn to_bytes(self) -> [u8; 16] {
+    pub(crate) fn to_bytes(self) -> [u8; 16] {
         (u128::from(self.ms) << 64 | u128::from(self.seq)).to_be_bytes()
     }
 
     /// See [`Id::to_bytes`].
-    pub(super) fn from_bytes(bytes: [u8; 16]) -> Id {
+    pub(crate) fn from_bytes(bytes: [u8; 16]) -> Id {
         let both = u128::from_be_bytes(bytes);
         Id {
             ms: (both >> 64) as u64,

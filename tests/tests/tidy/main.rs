@@ -216,6 +216,7 @@ const DEPENDENCIES: &[Dependency] = &[
         &[
             "node/engine/src/commands/string/condition.rs",
             "node/engine/src/shard/loader/fingerprint.rs",
+            "storage/src/digest.rs",
         ],
     ),
 ];

@@ -46,6 +46,8 @@ pub enum Contents {
     Partial,
     /// It flushed its keys for a full resync that has not finished.
     Flushed,
+    /// Its key counts differed from its primary's at the same offset.
+    Differing,
 }
 
 /// The node's replication activity.
@@ -115,16 +117,14 @@ impl Dataset {
         // replica. Reporting priority 0 keeps it from being promoted meanwhile.
         let is_in_active_shard =
             topology.members().len() > 1 && shard.is_some_and(|(id, _)| topology.holds_data(id));
+        // A node that differs is not even the last resort among members that all have incomplete data.
+        let is_candidate = is_in_active_shard && observed.contents != Contents::Differing;
         let state = DataState {
             position,
             is_linked: observed.activity == Activity::Replicating,
             is_complete: observed.contents == Contents::Complete
                 && (is_valid || test_disables(Rule::ReplicasSyncFirst)),
-            priority: if is_in_active_shard {
-                observed.priority
-            } else {
-                0
-            },
+            priority: if is_candidate { observed.priority } else { 0 },
         };
         (state, changed)
     }
@@ -242,6 +242,21 @@ mod tests {
             let state = report(&mut dataset, &topology, Activity::Idle, 1);
             assert!(state.position.epoch < topology.shards()[&shard(0)].epoch);
         }
+    }
+
+    #[test]
+    fn a_replica_that_differs_is_neither_complete_nor_promotable() {
+        let topology = topology();
+        let observed = Observation {
+            contents: Contents::Differing,
+            activity: Activity::Replicating,
+            history: &History::new(Id::new(1)),
+            offset: 500,
+            priority: 100,
+        };
+        let (state, lineage) = synced(&topology).observe(node(1), &topology, observed);
+        assert_eq!((state.is_complete, state.priority), (false, 0));
+        assert_eq!(lineage, None);
     }
 
     #[test]

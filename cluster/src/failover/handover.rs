@@ -212,7 +212,9 @@ impl Failover {
         if is_disconnected || self.detector.verdict(own_shard.primary) != Verdict::Reachable {
             return Err(Refusal::PrimaryDown);
         }
-        if !own_shard.may_promote(self.myself) {
+        // A linked replica is incomplete only if it differs from its primary, and then catching up does not help.
+        let differs = self.data.is_some_and(|it| it.is_linked && !it.is_complete);
+        if differs || !own_shard.may_promote(self.myself) {
             return Err(Refusal::NotInSync);
         }
         let (primary, epoch, revision) = (own_shard.primary, own_shard.epoch, own_shard.revision);

@@ -46,8 +46,17 @@ pub struct ReplicationProgress {
     pub replicas: BTreeMap<NodeId, u64>,
     /// Replicas that are shutting down or have exited. They leave the in-sync set without waiting for `isr-timeout`.
     pub leaving: BTreeSet<NodeId>,
+    /// Replicas whose key counts differ from the primary's. They leave at once too, and cannot join.
+    pub differing: BTreeSet<NodeId>,
     /// The primary itself was slow, so linked replicas may take longer than `isr-timeout`.
     pub is_isr_timeout_extended: bool,
+}
+
+impl ReplicationProgress {
+    /// Whether the replica must not be in the in-sync set, whatever its offset.
+    fn excludes(&self, replica: NodeId) -> bool {
+        self.leaving.contains(&replica) || self.differing.contains(&replica)
+    }
 }
 
 /// Maintains the in-sync set while this node is a primary.
@@ -281,7 +290,7 @@ impl ShardSyncState {
         };
         let joined = self.joining.filter(has_caught_up);
         replicas.extend(joined.map(|joining| joining.replica));
-        replicas.retain(|replica| !progress.leaving.contains(replica));
+        replicas.retain(|replica| !progress.excludes(*replica));
         replicas
     }
 }
@@ -428,7 +437,7 @@ impl Failover {
         let has_left = |node: &NodeId| topology.role(*node) != Some(Role::Replica(id));
         state
             .joining
-            .take_if(|it| has_left(&it.replica) || progress.leaving.contains(&it.replica));
+            .take_if(|it| has_left(&it.replica) || progress.excludes(it.replica));
         // The log refuses a set that names a removed replica, and writes wait for that replica until another set is committed.
         let is_refused =
             (state.proposed.iter()).any(|proposal| proposal.replicas.iter().any(has_left));
@@ -469,5 +478,5 @@ impl Failover {
 fn keeps_up(progress: &ReplicationProgress, replica: NodeId) -> bool {
     let acked = progress.replicas.get(&replica);
     acked.is_some_and(|acked| acked.saturating_add(JOIN_LAG_MAX) >= progress.offset)
-        && !progress.leaving.contains(&replica)
+        && !progress.excludes(replica)
 }

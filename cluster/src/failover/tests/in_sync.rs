@@ -18,6 +18,7 @@ struct Fixture {
     /// The replication offset of each node.
     offsets: [u64; 3],
     is_linked: [bool; 3],
+    differing: BTreeSet<NodeId>,
     /// The effects so far on the reply gate, which holds replies until writes are durable.
     gate_effects: Vec<GateEffect>,
     proposed: Vec<Change>,
@@ -73,6 +74,7 @@ impl Fixture {
             settings,
             offsets: [100; 3],
             is_linked: [true; 3],
+            differing: BTreeSet::new(),
             gate_effects: Vec::new(),
             proposed: Vec::new(),
         };
@@ -170,6 +172,7 @@ impl Fixture {
         self.handle(Event::ReplicationProgress(ReplicationProgress {
             offset: self.offsets[0],
             replicas: replicas.collect(),
+            differing: self.differing.clone(),
             ..ReplicationProgress::default()
         }));
     }
@@ -222,6 +225,20 @@ fn async_mode_awaits_no_replicas() {
         fixture.gate_effects,
         [GateEffect::Abandon, GateEffect::Await(vec![])]
     );
+}
+
+#[test]
+fn a_replica_that_differs_leaves_at_once_and_cannot_join() {
+    let mut fixture = Fixture::durable();
+    fixture.differing.insert(node(2));
+    fixture.tick();
+    fixture.commit();
+    assert_eq!(fixture.in_sync(), [1]);
+    fixture.settle();
+    assert_eq!(fixture.in_sync(), [1]);
+    fixture.differing.clear();
+    fixture.settle();
+    assert_eq!(fixture.in_sync(), [1, 2]);
 }
 
 #[test]

@@ -48,6 +48,8 @@ pub enum Effect {
     RoleChanged,
     /// Request acknowledgements from the replicas for a waiting client.
     RequestAcks,
+    /// An operator has requested a comparison or a resync, or the result of a comparison has changed.
+    VerificationChanged,
     /// Start or abort a planned failover in a replication group (Raft failover without cluster mode).
     Switchover(SwitchoverRequest),
     /// FAILOVER is waiting for a replica to catch up: drive its progress and deadline.

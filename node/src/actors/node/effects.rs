@@ -19,7 +19,9 @@ use crate::actors::persistence::messages::{Execute, SaveFlushed, WritePending};
 use crate::actors::pubsub::PubSubAddress;
 use crate::actors::pubsub::messages::Broadcast;
 use crate::actors::replication::ReplicationActor;
-use crate::actors::replication::messages::{FailOver, MoveKeys, RequestAcks, RoleChanged};
+use crate::actors::replication::messages::{
+    FailOver, MoveKeys, RequestAcks, RoleChanged, VerificationChanged,
+};
 use crate::actors::sentinel::SentinelActor;
 use crate::actors::sentinel::messages::GroupViewChanged;
 use crate::actors::shard::ShardActor;
@@ -79,6 +81,9 @@ impl Addresses {
             }),
             Effect::RoleChanged => send_to(&self.replication, |to| to.do_send(RoleChanged)),
             Effect::RequestAcks => send_to(&self.replication, |to| to.do_send(RequestAcks)),
+            Effect::VerificationChanged => {
+                send_to(&self.replication, |to| to.do_send(VerificationChanged))
+            }
             Effect::Switchover(request) => {
                 send_to(&self.config, |to| to.do_send(SwitchPrimary(request)))
             }

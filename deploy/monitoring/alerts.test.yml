@@ -184,3 +184,15 @@ tests:
             exp_annotations:
               summary: The nodes of db have different users, libraries or parameters.
               description: Compare them with CLUSTER SETTINGS.
+  - interval: 1m
+    input_series:
+      - { series: 'almandine_replica_mismatch{job="db",instance="a"}', values: 0+0x29 1+0x30 }
+    alert_rule_test:
+      - { alertname: AlmandineReplicaDiffers, eval_time: 29m, exp_alerts: [] }
+      - alertname: AlmandineReplicaDiffers
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: db, instance: "a" }
+            exp_annotations:
+              summary: The data of a differs from its primary's.
+              description: Run almandine verify to see which keys differ. Either node may be the wrong one.

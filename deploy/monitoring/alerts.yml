@@ -61,6 +61,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is not in sync with its primary."
           description: Check the progress of the resync in the console, and the log of the replica.
+      - alert: AlmandineReplicaDiffers
+        expr: almandine_replica_mismatch == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "The data of {{ $labels.instance }} differs from its primary's."
+          description: Run almandine verify to see which keys differ. Either node may be the wrong one.
       - alert: AlmandineReplicaLagging
         expr: max by (namespace, job, address) (almandine_replica_lag_bytes) > 64 * 1024 * 1024
         for: 5m

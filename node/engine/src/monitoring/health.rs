@@ -5,6 +5,7 @@ use almandine_cluster::failover::Impairment;
 use almandine_cluster::topology::Address;
 use serde::Serialize;
 
+use crate::replication::verification::{Cause, Mismatch};
 use crate::replication::{LinkState, Upstream};
 use crate::report::NodeReport;
 use crate::report::members::Members;
@@ -110,6 +111,10 @@ impl HealthCheck {
     }
 
     fn evaluate_role(self, report: &NodeReport) -> HealthResult {
+        let mismatch = report.replication.mismatch.as_ref();
+        if let Some(mismatch) = mismatch.filter(|it| it.cause == Cause::KeyCounts) {
+            return fail(describe_mismatch(mismatch));
+        }
         match (self, effective_role(report)) {
             (HealthCheck::Primary | HealthCheck::Ready, EffectiveRole::Primary) => pass("primary"),
             (HealthCheck::Ready, EffectiveRole::WithoutSlots) => pass("primary without slots"),
@@ -151,9 +156,13 @@ pub(super) fn problem(phase: Phase, report: &NodeReport) -> Option<String> {
             "writes are refused because fewer than min-insync nodes are in sync"
         }
         None if members.is_some_and(|it| it.is_out_of_sync) => OUT_OF_SYNC,
-        None => return None,
+        None => return report.replication.mismatch.as_ref().map(describe_mismatch),
     };
     Some(reason.to_owned())
+}
+
+fn describe_mismatch(mismatch: &Mismatch) -> String {
+    format!("this replica differs from its primary: {}", mismatch.reason)
 }
 
 impl HealthResult {

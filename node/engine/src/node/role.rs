@@ -76,6 +76,7 @@ impl RoleChange<'_> {
             return;
         }
         self.registries.local_ttls.clear();
+        self.node.replication.verification.clear();
         let (journal, id) = (&self.node.journal, Id::new(self.rng.bits()));
         let was_emptied = self.node.replication.set_flushed_for_resync(false);
         match was_emptied && self.node.cluster.is_some() {

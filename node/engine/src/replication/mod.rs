@@ -16,6 +16,7 @@ mod rdb_framing;
 mod replica;
 mod required_acks;
 mod upstream;
+pub mod verification;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -28,7 +29,9 @@ use almandine_protocol::Limits;
 pub use failover::{Failover, Plan, Step};
 pub use grace::{AckGracePeriod, Tick};
 pub use rdb_framing::RdbFraming;
-pub use replica::{RdbContents, ReplconfOptions, Replica, ReplicaState, SyncKind, SyncRequest};
+pub use replica::{
+    RdbContents, ReplconfOptions, Replica, ReplicaState, Standing, SyncKind, SyncRequest,
+};
 pub use upstream::{Incompatibility, LinkState, Upstream};
 
 /// Parser limits for the replication stream. A replica must accept whatever its primary sends.
@@ -67,6 +70,8 @@ pub struct Replication {
     last_disconnect: Mutex<Option<Instant>>,
     /// Extra time for replicas after a slow write.
     pub grace: AckGracePeriod,
+    /// How this replica compares with its primary.
+    pub verification: verification::Verification,
     /// INFO stats.
     pub counters: Counters,
 }

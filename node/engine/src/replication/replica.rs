@@ -18,6 +18,27 @@ pub enum ReplicaState {
     Online,
 }
 
+/// What a replica reports about the comparison of its key counts with the primary's.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Standing {
+    /// They are equal, or are not compared.
+    Accepted,
+    /// The first comparison on this link is still to come.
+    Unproven,
+    Differing,
+}
+
+impl Standing {
+    /// Returns the word that REPLCONF ACK carries.
+    pub fn word(self) -> Option<&'static str> {
+        match self {
+            Standing::Accepted => None,
+            Standing::Unproven => Some("unproven"),
+            Standing::Differing => Some("differing"),
+        }
+    }
+}
+
 /// An attached replica. Updated by its link; read by INFO, ROLE and WAIT.
 #[derive(Debug)]
 pub struct Replica {
@@ -29,6 +50,7 @@ pub struct Replica {
     /// The announced cluster node ID, if any.
     pub node: Option<NodeId>,
     state: AtomicU8,
+    standing: AtomicU8,
     /// The highest offset reported, by PSYNC or REPLCONF ACK.
     acknowledged: AtomicU64,
     /// The offset that the replica has fsynced to its AOF.
@@ -51,6 +73,8 @@ pub struct ReplconfOptions {
     pub capa_eof: bool,
     /// `capa psync2`: accepts a new replication ID with +CONTINUE.
     pub capa_psync2: bool,
+    /// `capa probes`: compares its data with this node's.
+    pub capa_probes: bool,
     /// `node-id`
     pub node: Option<NodeId>,
     /// `rdb-only`: wants the snapshot without the stream.
@@ -130,6 +154,7 @@ impl Replica {
             port,
             node,
             state: AtomicU8::new(ReplicaState::Waiting as u8),
+            standing: AtomicU8::new(Standing::Accepted as u8),
             acknowledged: AtomicU64::new(0),
             synced: AtomicU64::new(0),
             confirmed: AtomicU64::new(0),
@@ -172,6 +197,18 @@ impl Replica {
         self.state.store(state as u8, Ordering::Release);
     }
 
+    pub fn standing(&self) -> Standing {
+        match self.standing.load(Ordering::Acquire) {
+            0 => Standing::Accepted,
+            1 => Standing::Unproven,
+            _ => Standing::Differing,
+        }
+    }
+
+    pub fn set_standing(&self, standing: Standing) {
+        self.standing.store(standing as u8, Ordering::Release);
+    }
+
     /// Records that the replica has reached `offset` and has fsynced up to `synced`.
     pub fn acknowledge(&self, offset: u64, synced: Option<u64>, now_ms: i64) {
         self.acknowledged.fetch_max(offset, Ordering::AcqRel);
@@ -188,10 +225,10 @@ impl Replica {
         self.confirmed.fetch_max(offset, Ordering::AcqRel);
     }
 
-    /// Returns the explicitly acknowledged offset, or `None` until the replica is online.
+    /// Returns the explicitly acknowledged offset, or `None` unless the replica is online and its data is accepted.
     pub fn confirmed(&self) -> Option<u64> {
-        let is_online = self.state() == ReplicaState::Online;
-        is_online.then(|| self.confirmed.load(Ordering::Acquire))
+        let counts = self.state() == ReplicaState::Online && self.standing() == Standing::Accepted;
+        counts.then(|| self.confirmed.load(Ordering::Acquire))
     }
 
     /// Records that data was received from the replica.

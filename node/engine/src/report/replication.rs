@@ -9,7 +9,8 @@ use super::fields::{Fields, Value};
 use crate::cluster::{Cluster, ClusterView};
 use crate::journal::Journal;
 use crate::node::Node;
-use crate::replication::{LinkState, Replica, ReplicaState, Upstream};
+use crate::replication::verification::Mismatch;
+use crate::replication::{LinkState, Replica, ReplicaState, Standing, Upstream};
 
 #[derive(Debug, Clone)]
 pub struct Replication {
@@ -17,6 +18,8 @@ pub struct Replication {
     pub now_ms: i64,
     /// `None` on a primary.
     pub upstream: Option<Upstream>,
+    /// How this replica is known to differ from its primary.
+    pub mismatch: Option<Mismatch>,
     /// Attached replicas, oldest first.
     pub replicas: Vec<ReplicaInfo>,
     /// Number of replicas within `min-replicas-max-lag`, if `min-replicas-to-write` is in effect.
@@ -128,6 +131,7 @@ impl Replication {
         Replication {
             now_ms,
             upstream: replication.upstream().clone(),
+            mismatch: (replication.verification.mismatch()).filter(|_| replication.is_replica()),
             replicas: replicas.collect(),
             good_replicas: needs_replicas
                 .then(|| replication.count_good(params.min_replicas_max_lag, now_ms) as u64),
@@ -229,6 +233,10 @@ impl Replication {
                 Value::Integer(wait_s),
             );
         }
+        if let Some(mismatch) = &self.mismatch {
+            out.text("replica_mismatch", mismatch.cause.name());
+            out.text("replica_mismatch_reason", &mismatch.reason);
+        }
         if is_syncing {
             sync_fields(upstream, seconds(upstream.last_io_ms), out);
         }
@@ -316,9 +324,8 @@ impl Group {
 impl ReplicaInfo {
     fn new(replica: &Replica, view: Option<&ClusterView>, now_ms: i64) -> ReplicaInfo {
         let is_in_sync = |view: &ClusterView| {
-            replica
-                .node
-                .is_some_and(|node| view.in_sync.contains(&node))
+            let is_member = |node| view.in_sync.contains(&node);
+            replica.node.is_some_and(is_member) && replica.standing() == Standing::Accepted
         };
         ReplicaInfo {
             ip: replica.ip.clone(),

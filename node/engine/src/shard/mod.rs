@@ -33,6 +33,7 @@
 //! | | `loader` | loading the AOF or RDB file |
 //! | | `replay` | running commands from the AOF or a primary |
 //! | replication | `replica_stream` | applying the primary's stream and full resyncs |
+//! | | `comparison` | the dataset, for comparing a replica with its primary |
 //! | | `slot_transfer` | atomic slot migration |
 //! | | `role`, `role_state` | role changes, and the role during a batch |
 //! | | `role_notice` | signalling role changes to clients |
@@ -49,6 +50,7 @@ pub mod blocked_clients;
 mod busy_keys;
 mod client_eviction;
 mod cluster_wait;
+mod comparison;
 mod compound;
 mod consistency;
 mod cross_protocol;

@@ -302,6 +302,7 @@ impl Shard {
         self.reset_stream(db);
         self.node.journal.restart(history, offset);
         self.node.journal.enable();
+        self.node.replication.verification.clear();
         self.set_dataset_complete(true);
         self.node.replication.set_flushed_for_resync(false);
         self.phase = Phase::Serving;

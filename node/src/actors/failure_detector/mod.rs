@@ -19,6 +19,7 @@
 mod inputs;
 mod log;
 pub mod messages;
+mod mismatch;
 
 use std::collections::BTreeSet;
 use std::future::poll_fn;
@@ -252,6 +253,7 @@ impl FailureDetectorActor {
                 .filter_map(|link| link.node)
                 .chain(exited.copied());
             let progress = ReplicationProgress {
+                differing: mismatch::differing(&links),
                 offset,
                 leaving: leaving.collect(),
                 is_isr_timeout_extended: node.replication.grace.is_active(&node.journal),
@@ -359,7 +361,7 @@ impl FailureDetectorActor {
         else {
             return;
         };
-        let Some(contents) = cluster.contents(replication) else {
+        let Some(contents) = mismatch::contents(cluster, replication) else {
             return;
         };
         let is_linked = replication.upstream().as_ref().is_some_and(|upstream| {

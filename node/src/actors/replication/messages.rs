@@ -34,3 +34,9 @@ pub struct FailOver;
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct AnnounceShutdown;
+
+/// An operator has requested a comparison or a resync, or the known mismatch has changed. Sent by the command thread and
+/// by `PrimaryLinkActor`.
+#[derive(Debug, Clone, Copy, Message)]
+#[rtype(result = "()")]
+pub struct VerificationChanged;

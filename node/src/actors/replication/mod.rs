@@ -20,10 +20,12 @@
 mod disk;
 pub mod messages;
 mod migration;
+mod mismatch_file;
 mod primary;
 mod replica;
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,10 +35,12 @@ use almandine_engine::journal::Id;
 use almandine_engine::node::Node;
 use almandine_engine::process::moment::now_ms;
 use almandine_engine::replication::{Failover, Upstream};
+use tokio::sync::Notify;
 use tracing::{error, info};
 
 use self::messages::{
     AnnounceShutdown, FailOver, MoveKeys, ReplicationIdChanged, RequestAcks, RoleChanged,
+    VerificationChanged,
 };
 use self::migration::ConnectionPool;
 use self::primary::{PrimaryLinkActor, Stop};
@@ -76,6 +80,8 @@ pub struct ReplicationActor {
     /// The Unix time since which no replica has been connected.
     no_replicas_since_ms: i64,
     migrate_pool: ConnectionPool,
+    /// Wakes the task that updates the mismatch file.
+    mismatch_changed: Rc<Notify>,
     _exit_guard: ExitGuard,
 }
 
@@ -89,8 +95,12 @@ impl ReplicationActor {
         persistence: Addr<PersistenceActor>,
         exit_guard: ExitGuard,
     ) -> Self {
-        let now_ms = now_ms();
+        let (now_ms, mismatch_changed) = (now_ms(), Rc::<Notify>::default());
+        if node.cluster.is_some() {
+            mismatch_file::start(node.clone(), mismatch_changed.clone());
+        }
         ReplicationActor {
+            mismatch_changed,
             node,
             gates,
             handshakes,
@@ -167,6 +177,8 @@ impl ReplicationActor {
 
     fn heartbeat(&mut self) {
         self.migrate_pool.close_old();
+        // Retries a failed write, and covers a promotion.
+        self.mismatch_changed.notify_one();
         let (params, now_ms) = (self.node.params(), now_ms());
         self.node
             .replication
@@ -247,6 +259,17 @@ impl Handler<AnnounceShutdown> for ReplicationActor {
     type Result = ();
 
     fn handle(&mut self, message: AnnounceShutdown, _: &mut Context<Self>) {
+        if let Some(link) = &self.primary {
+            link.do_send(message);
+        }
+    }
+}
+
+impl Handler<VerificationChanged> for ReplicationActor {
+    type Result = ();
+
+    fn handle(&mut self, message: VerificationChanged, _: &mut Context<Self>) {
+        self.mismatch_changed.notify_one();
         if let Some(link) = &self.primary {
             link.do_send(message);
         }

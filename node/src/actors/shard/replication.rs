@@ -79,6 +79,7 @@ impl Handler<AcceptData> for ShardActor {
     type Result = ();
 
     fn handle(&mut self, _: AcceptData, _: &mut Context<Self>) {
+        self.node.replication.verification.clear();
         self.shard.with(|shard| shard.set_dataset_complete(true));
     }
 }

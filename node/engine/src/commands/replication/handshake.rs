@@ -25,6 +25,9 @@ pub(super) fn replconf(call: &mut Call<'_>) -> CommandResult {
         reply_stored_offset(call);
         return Ok(());
     }
+    if call.args.is(1, "verify") {
+        return super::verify::verify(call);
+    }
     if call.args.is(1, "primary-id") && call.services.cluster().is_some() {
         return confirm_identity(call);
     }
@@ -38,8 +41,17 @@ pub(super) fn replconf(call: &mut Call<'_>) -> CommandResult {
         }
         record_option(call, i)?;
     }
-    call.reply.ok();
+    // Other servers ignore an unknown capability and reply OK, so the replica needs a different reply.
+    if call.args.is(1, "capa") && call.args.from(2).any(is_probes) {
+        call.reply.simple("PROBES");
+    } else {
+        call.reply.ok();
+    }
     Ok(())
+}
+
+fn is_probes(capability: &[u8]) -> bool {
+    capability.eq_ignore_ascii_case(b"probes")
 }
 
 /// Handles `REPLCONF history`: replies with the last offset that both nodes' histories share. The prospective replica
@@ -111,6 +123,7 @@ fn record_option(call: &mut Call<'_>, i: usize) -> CommandResult {
         // Ignore unknown capabilities, which newer versions may send.
         options.capa_eof |= value.eq_ignore_ascii_case(b"eof");
         options.capa_psync2 |= value.eq_ignore_ascii_case(b"psync2");
+        options.capa_probes |= is_probes(value);
         options.reads_redis_rdb |= value.eq_ignore_ascii_case(b"rdb-redis");
     } else if args.is(i, "node-id") && call.services.cluster().is_some() {
         let name = std::str::from_utf8(value).ok();

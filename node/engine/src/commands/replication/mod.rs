@@ -8,5 +8,6 @@ mod handshake;
 mod process;
 mod replicaof;
 mod role;
+mod verify;
 
 pub use entries::COMMANDS;

@@ -31,6 +31,9 @@ pub(super) fn write(node: &NodeReport, age: Option<Duration>, out: &mut Expositi
         out.single(name, Kind::Gauge, help, age.as_secs_f64());
     }
     progress(&node.progress, out);
+    let differs = f64::from(u8::from(node.replication.mismatch.is_some()));
+    let help = "Whether this replica is known to differ from its primary.";
+    out.single("almandine_replica_mismatch", Kind::Gauge, help, differs);
     if let Some(shard) = node.replication.shard {
         let is_durable = f64::from(u8::from(shard.mode == "durable"));
         let help = "Whether writes are acknowledged only after all in-sync replicas have them.";

@@ -29,12 +29,19 @@ pub(super) enum PsyncReply {
     FullResync(Id, u64),
 }
 
-/// Authenticates and describes this replica. Returns the primary's replication IDs (its history) and offset if it is a
-/// cluster or group member that reports them.
+/// What the handshake has shown about the primary.
+#[derive(Debug)]
+pub(super) struct Primary {
+    /// Its replication IDs (its history) and offset, if it is a cluster or group member that reports them.
+    pub(super) position: Option<(History, u64)>,
+    pub(super) answers_probes: bool,
+}
+
+/// Authenticates and describes this replica.
 pub(super) async fn perform(
     connection: &mut Connection,
     node: &Arc<Node>,
-) -> Result<Option<(History, u64)>, LinkError> {
+) -> Result<Primary, LinkError> {
     let params = node.params();
     connection.request(&[b"PING"]).await?;
     let pong = connection.line().await?;
@@ -81,17 +88,24 @@ pub(super) async fn perform(
         b"psync2",
         b"capa",
         b"rdb-redis",
+        b"capa",
+        b"probes",
     ]);
     commands.push(vec![b"REPLCONF", b"version", VALKEY_VERSION]);
+    let mut answers_probes = false;
     for words in commands {
         connection.request(&words).await?;
         // The primary may not support these options, so errors are ignored.
-        connection.line().await?;
+        answers_probes |= connection.line().await? == "+PROBES";
     }
-    match &node.cluster {
-        Some(cluster) => identify(connection, &cluster.cluster_view()).await,
-        None => Ok(None),
-    }
+    let position = match &node.cluster {
+        Some(cluster) => identify(connection, &cluster.cluster_view()).await?,
+        None => None,
+    };
+    Ok(Primary {
+        position,
+        answers_probes,
+    })
 }
 
 /// Exchanges node IDs. A member replicates from a node, not from whichever server has that node's address.
@@ -156,17 +170,19 @@ pub(super) fn resumable_id(node: &Node, primary: Option<&History>) -> Id {
     }
 }
 
-/// Sends PSYNC with the journal's position, or requests a full resync if it has none. `is_failover` adds FAILOVER,
-/// which promotes the target first.
+/// Sends PSYNC with the journal's position, or requests a full resync if it has none or its data is to be replaced.
+/// `is_failover` adds FAILOVER, which promotes the target first.
 pub(super) async fn psync(
     connection: &mut Connection,
     node: &Arc<Node>,
     id: Id,
     is_failover: bool,
 ) -> Result<PsyncReply, LinkError> {
-    let (id, next) = match node.journal.is_enabled() {
-        true => (id.to_string(), (node.journal.offset() + 1).to_string()),
-        false => ("?".to_owned(), "-1".to_owned()),
+    let may_resume = node.journal.is_enabled() && !node.replication.verification.wants_resync();
+    let (id, next) = if may_resume {
+        (id.to_string(), (node.journal.offset() + 1).to_string())
+    } else {
+        ("?".to_owned(), "-1".to_owned())
     };
     let mut words: Vec<&[u8]> = vec![b"PSYNC", id.as_bytes(), next.as_bytes()];
     if is_failover {

@@ -1,8 +1,8 @@
 //! A replica's link to its primary.
 //!
 //! `ReplicationActor` starts a `PrimaryLinkActor` whenever the primary changes. It owns the connection, applies the
-//! stream to the keyspace, acknowledges offsets and reconnects after errors. It accepts `Stop` and `AnnounceShutdown`.
-//! It stops and closes the connection when the role changes, and is restarted after a panic.
+//! stream to the keyspace, acknowledges offsets and reconnects after errors. It accepts `Stop`, `AnnounceShutdown`
+//! and `VerificationChanged`. It stops and closes the connection when the role changes, and is restarted after a panic.
 //!
 //! ```text
 //!   connect ──▶ handshake.rs ─▶ quarantine.rs ▶ PSYNC ──+CONTINUE──▶ stream.rs
@@ -18,6 +18,7 @@ mod full_sync;
 mod full_volume;
 mod handshake;
 mod load;
+mod probes;
 mod process;
 mod quarantine;
 mod retry;
@@ -37,13 +38,16 @@ use actix::{
 use almandine_cluster::dataset::Divergence;
 use almandine_engine::journal::{History, Id};
 use almandine_engine::node::Node;
+use almandine_engine::node::effects::Effect;
 use almandine_engine::process::moment::now_ms;
+use almandine_engine::replication::verification::Malformed;
 use almandine_engine::replication::{Failover, Incompatibility, LinkState};
 use tokio::sync::Notify;
 use tracing::{error, info, warn};
 
 use self::connection::Connection;
 use self::handshake::PsyncReply;
+use self::probes::Checks;
 use self::retry::SlowBackoff;
 use crate::actors::backoff::Backoff;
 use crate::actors::exit_guard::ExitGuard;
@@ -52,7 +56,9 @@ use crate::actors::failure_detector::messages::DataChanged;
 use crate::actors::handshake::Handshakes;
 use crate::actors::persistence::PersistenceActor;
 use crate::actors::replication::ReplicationActor;
-use crate::actors::replication::messages::{AnnounceShutdown, ReplicationIdChanged};
+use crate::actors::replication::messages::{
+    AnnounceShutdown, ReplicationIdChanged, VerificationChanged,
+};
 use crate::actors::shard::ShardActor;
 use crate::actors::shard::handle::LocalShard;
 use crate::actors::shard::messages::{ContinueStream, EndFailover, ReplicaError};
@@ -82,7 +88,7 @@ pub(super) struct Link {
     shard: Addr<ShardActor>,
     /// Direct access to the same keyspace, to apply the stream without a message.
     local: LocalShard,
-    /// Wakes the link to send an acknowledgement.
+    /// Wakes the link to send an acknowledgement, and to act on an operator's request.
     ack_requested: Rc<Notify>,
     persistence: Addr<PersistenceActor>,
     handshakes: Handshakes,
@@ -132,6 +138,8 @@ pub(super) enum LinkError {
     Unpreserved,
     /// The node has rewound its stream and may still be reloading the AOF.
     Rewinding,
+    /// The data differs from the primary's, and must be quarantined before the full resync that is due.
+    Differs,
     /// Closed by CLIENT KILL.
     Killed,
     /// The role has changed.
@@ -164,6 +172,9 @@ impl fmt::Display for LinkError {
             ),
             LinkError::Unpreserved => write!(f, "the local data changed during the handshake"),
             LinkError::Rewinding => write!(f, "the node is rewinding its data"),
+            LinkError::Differs => {
+                write!(f, "the differing data is quarantined before a full resync")
+            }
             LinkError::Killed => write!(f, "the connection was killed"),
             LinkError::RoleChanged => write!(f, "the role has changed"),
             LinkError::ShuttingDown => write!(f, "the node is shutting down"),
@@ -174,6 +185,12 @@ impl fmt::Display for LinkError {
 impl From<io::Error> for LinkError {
     fn from(error: io::Error) -> Self {
         LinkError::Io(error)
+    }
+}
+
+impl From<Malformed> for LinkError {
+    fn from(error: Malformed) -> Self {
+        LinkError::Refused(error.to_string())
     }
 }
 
@@ -301,17 +318,29 @@ impl Link {
         let primary = handshake::perform(&mut connection, &self.node).await?;
         process::confirm(&mut connection, &self.node).await?;
         let compared = quarantine::preserve(self, &mut connection).await?;
-        if let Some((preserved, Divergence::Suffix { from })) = compared
+        let verification = &self.node.replication.verification;
+        // A rewind would replace the data in memory too.
+        if compared.is_some_and(|(_, divergence)| divergence != Divergence::None) {
+            verification.request_resync();
+        }
+        let is_quarantined = verification.wants_resync();
+        if is_quarantined {
+            quarantine::preserve_differing(self).await?;
+        } else if let Some((preserved, Divergence::Suffix { from })) = compared
             && rewind::rewind(self, preserved, from).await?
         {
             return Err(LinkError::Rewinding);
         }
-        let (history, primary_offset) = primary.unzip();
-        let target_offset = match self.psync(&mut connection, history.as_ref()).await? {
+        let (history, primary_offset) = primary.position.unzip();
+        let (target_offset, is_proven) = match self.psync(&mut connection, history.as_ref()).await?
+        {
             PsyncReply::Continue(id) => {
                 self.resume(id, history).await?;
                 self.set_state(LinkState::Sync);
-                primary_offset.unwrap_or(0)
+                (primary_offset.unwrap_or(0), false)
+            }
+            PsyncReply::FullResync(..) if !is_quarantined && verification.request_resync() => {
+                return Err(LinkError::Differs);
             }
             PsyncReply::FullResync(id, offset) => {
                 info!(%id, offset, "Full resync from master");
@@ -320,10 +349,16 @@ impl Link {
                 let preserved = compared.map(|(preserved, _)| preserved);
                 full_sync::receive(self, &mut connection, (history, offset), preserved).await?;
                 info!("MASTER <-> REPLICA sync: Finished with success");
-                offset
+                self.node.effects.emit(Effect::VerificationChanged);
+                (offset, true)
             }
         };
-        stream::replicate(self, &mut connection, target_offset).await
+        let checks = match (primary.answers_probes, primary_offset) {
+            (false, _) => Checks::Unsupported,
+            (true, None) => Checks::OnRequest,
+            (true, Some(_)) => Checks::KeyCounts { is_proven },
+        };
+        stream::replicate(self, &mut connection, target_offset, checks).await
     }
 
     /// Starts a partial resync.
@@ -452,6 +487,14 @@ impl Handler<AnnounceShutdown> for PrimaryLinkActor {
     type Result = ();
 
     fn handle(&mut self, _: AnnounceShutdown, _: &mut Context<Self>) {
+        self.ack_requested.notify_one();
+    }
+}
+
+impl Handler<VerificationChanged> for PrimaryLinkActor {
+    type Result = ();
+
+    fn handle(&mut self, _: VerificationChanged, _: &mut Context<Self>) {
         self.ack_requested.notify_one();
     }
 }

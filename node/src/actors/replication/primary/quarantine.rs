@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use actix::{Actor, ActorContext, Addr, Context, Handler};
 use almandine_cluster::dataset::Divergence;
+use almandine_cluster::id::NodeId;
 use almandine_engine::journal::{FileCursor, History};
 use almandine_engine::node::Node;
 use almandine_engine::process::moment::now_ms;
@@ -68,6 +69,22 @@ pub(super) async fn preserve(
         save_snapshot(link, suffix(common.unwrap_or(0))).await?;
     }
     Ok(Some((Preserved { offset: to }, divergence)))
+}
+
+/// Quarantines the entire dataset of a replica that differs from its primary, because either may be the wrong one.
+pub(super) async fn preserve_differing(link: &Link) -> Result<(), LinkError> {
+    let (node, journal) = (&link.node, &link.node.journal);
+    let myself = node.cluster.as_ref().map(|it| it.cluster_view().myself);
+    let all = DivergentRange {
+        node: myself.unwrap_or(NodeId::new([0; 20])).to_hex(),
+        replid: journal.history().id(),
+        from: 0,
+        to: journal.offset(),
+    };
+    if link.shard.send(HasData).await? {
+        save_snapshot(link, all).await?;
+    }
+    Ok(())
 }
 
 /// Returns the last offset that the primary's stream shares with `history`, which ends at `end`.

@@ -9,12 +9,14 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use almandine_engine::process::moment::Moment;
-use almandine_engine::replication::{Incompatibility, STREAM_LIMITS};
+use almandine_engine::replication::verification::Answer;
+use almandine_engine::replication::{Incompatibility, STREAM_LIMITS, Standing};
 use almandine_engine::shard::Requests;
 use almandine_protocol::{Batch, Parser};
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::connection::Connection;
+use super::probes::{Checks, Prober};
 use super::{Link, LinkError};
 use crate::actors::shard::messages::ReplicaError;
 
@@ -23,31 +25,39 @@ const ACK_INTERVAL: Duration = Duration::from_secs(1);
 /// After a read of this many bytes, clients get a turn before the next one.
 const YIELD_AFTER: usize = 64 << 10;
 
-/// Applies the stream until an error occurs. The sync is complete at `target_offset`.
+/// Applies the stream until an error occurs. The sync is complete at `target_offset`, once the key counts are compared.
 pub(super) async fn replicate(
     link: &Link,
     connection: &mut Connection,
     target_offset: u64,
+    checks: Checks,
 ) -> Result<Infallible, LinkError> {
+    let mut prober = Prober::new(link, checks);
     let mut target_offset = Some(target_offset);
     let (mut parser, mut batch) = (Parser::default(), Batch::default());
     let mut last_read = Instant::now();
     let mut clock = interval(ACK_INTERVAL);
     clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut acked = acknowledge(link, connection).await?;
+    let mut acked = acknowledge(link, connection, prober.standing()).await?;
     loop {
         let is_awaited = link.node.primary_awaits_acks();
         // Applying the stream aborts a busy script, which is justified only if the primary's clients would wait for it.
         let is_held = !is_awaited && link.local.has_suspended_script();
-        let wants_acknowledgement = !is_held && apply(link, connection, &mut parser, &mut batch)?;
+        let wants_acknowledgement =
+            !is_held && apply(link, connection, &mut parser, &mut batch, &mut prober)?;
         if target_offset
-            .take_if(|target_offset| link.node.journal.offset() >= *target_offset)
+            .take_if(|target_offset| {
+                link.node.journal.offset() >= *target_offset && !prober.is_unproven()
+            })
             .is_some()
         {
             link.complete_sync()?;
         }
         if wants_acknowledgement || (is_awaited && link.node.locally_durable_offset() > acked) {
-            acked = acknowledge(link, connection).await?;
+            acked = acknowledge(link, connection, prober.standing()).await?;
+        }
+        if let Some(probe) = prober.next_probe()? {
+            connection.send(&probe).await?;
         }
         let is_behind = is_awaited && acked < link.node.journal.offset();
         tokio::select! {
@@ -59,9 +69,12 @@ pub(super) async fn replicate(
                 last_read = Instant::now();
                 link.record_activity();
             }
-            () = link.ack_requested.notified() => acked = acknowledge(link, connection).await?,
+            () = link.ack_requested.notified() => {
+                prober.accept_requests()?;
+                acked = acknowledge(link, connection, prober.standing()).await?;
+            }
             () = wait_durable_past(link, acked), if is_behind => {
-                acked = acknowledge(link, connection).await?;
+                acked = acknowledge(link, connection, prober.standing()).await?;
             }
             due = clock.tick() => {
                 // A late tick means that this thread was blocked, and the primary's bytes may be waiting in the socket.
@@ -69,7 +82,8 @@ pub(super) async fn replicate(
                 if !is_held && last_read.elapsed() > link.timeout() {
                     return Err(LinkError::Timeout);
                 }
-                acked = acknowledge(link, connection).await?;
+                prober.schedule_key_counts();
+                acked = acknowledge(link, connection, prober.standing()).await?;
             }
         }
     }
@@ -88,12 +102,14 @@ async fn wait_durable_past(link: &Link, acked: u64) {
     .await;
 }
 
-/// Applies all complete requests. Returns whether the primary asked for an acknowledgement.
+/// Applies all complete requests, and compares the answer to a probe at its position among them. Returns whether an
+/// acknowledgement is due.
 fn apply(
     link: &Link,
     connection: &mut Connection,
     parser: &mut Parser,
     batch: &mut Batch,
+    prober: &mut Prober<'_>,
 ) -> Result<bool, LinkError> {
     let mut wants_acknowledgement = false;
     loop {
@@ -115,19 +131,46 @@ fn apply(
             }
             continue;
         };
-        let (buffer, used) = (&connection.unread, last.end as usize);
-        let applied = link.local.if_role_unchanged(link.role_epoch, |shard| {
-            let applied = shard.apply_stream(Moment::now(), Requests { buffer, batch });
-            applied.map_err(ReplicaError::Refused)
-        })?;
-        wants_acknowledgement |= applied.wants_ack;
+        let (buffer, mut used) = (&connection.unread, last.end as usize);
+        let answer = if prober.awaits_answer() {
+            find_answer(Requests { buffer, batch })
+        } else {
+            None
+        };
+        if let Some((index, _)) = answer {
+            // The requests after the answer are parsed again.
+            used = batch.requests[index].end as usize;
+            batch.requests.truncate(index);
+            *parser = Parser::default();
+        }
+        if !batch.requests.is_empty() {
+            let applied = link.local.if_role_unchanged(link.role_epoch, |shard| {
+                let applied = shard.apply_stream(Moment::now(), Requests { buffer, batch });
+                applied.map_err(ReplicaError::Refused)
+            })?;
+            wants_acknowledgement |= applied.wants_ack;
+        }
+        if let Some((_, payload)) = answer {
+            let before = prober.standing();
+            prober.receive(&payload)?;
+            wants_acknowledgement |= prober.standing() != before;
+        }
         connection.consume(used);
     }
 }
 
+/// Returns the index and the payload of the answer to a probe.
+fn find_answer(requests: Requests<'_>) -> Option<(usize, Vec<u8>)> {
+    (0..requests.len()).find_map(|i| Some((i, Answer::payload(requests.args(i))?.to_vec())))
+}
+
 /// Sends the replication and fsynced offsets, and returns the former. If the primary waits for this replica, only the
 /// durable offset is acknowledged.
-async fn acknowledge(link: &Link, connection: &mut Connection) -> Result<u64, LinkError> {
+async fn acknowledge(
+    link: &Link,
+    connection: &mut Connection,
+    standing: Standing,
+) -> Result<u64, LinkError> {
     let acked = match link.node.primary_awaits_acks() {
         true => link.node.locally_durable_offset(),
         false => link.node.journal.offset(),
@@ -138,6 +181,7 @@ async fn acknowledge(link: &Link, connection: &mut Connection) -> Result<u64, Li
     if link.node.params().appendonly {
         args.extend([b"FACK".as_slice(), synced.as_bytes()]);
     }
+    args.extend(standing.word().map(str::as_bytes));
     if link.node.is_shutting_down() && link.node.primary_awaits_acks() {
         // An extension of REPLCONF ACK: announces to the primary that this replica is shutting down.
         args.push(b"LEAVING");

@@ -61,6 +61,7 @@ pub(super) async fn send(link: &mut Link) -> Result<(u64, StreamSource), LinkErr
     link.replica.set_state(ReplicaState::SendingSnapshot);
     if link.sync_request.kind != SyncKind::Legacy {
         let id = link.node.journal.history().id();
+        link.stream_id = id;
         let line = format!("+FULLRESYNC {id} {}\r\n", sync.offset);
         sync.push(link, line.as_bytes()).await?;
     }

@@ -9,13 +9,14 @@
 //!     └──otherwise──▶ +FULLRESYNC ──▶ full_sync.rs ──first ACK──▶ stream.rs
 //! ```
 //!
-//! `lag.rs` handles replicas that fall behind in either phase.
+//! `lag.rs` handles replicas that fall behind in either phase, and `probes.rs` a replica's comparisons.
 //!
 //! A `ShardActor` owns the keyspace of one command thread. The journal is the stream of writes that feeds the AOF and
 //! the replicas. The reply gates (`gates`) hold replies until writes are durable.
 
 mod full_sync;
 mod lag;
+mod probes;
 mod spool;
 mod stream;
 
@@ -32,11 +33,12 @@ use actix::{
 use almandine_engine::clients::{Client, Peer};
 use almandine_engine::journal::{FileCursor, Id, OffsetUnavailable};
 use almandine_engine::node::Node;
-use almandine_engine::replication::{Replica, ReplicaState, SyncKind, SyncRequest};
+use almandine_engine::replication::{Replica, ReplicaState, Standing, SyncKind, SyncRequest};
 use almandine_engine::stats::bump;
 use tracing::{info, warn};
 
 use self::lag::StreamSource;
+use self::probes::PendingProbe;
 use crate::actors::connection::ActorMailbox;
 use crate::actors::connection::messages::{Attach, Deliver, Kill};
 use crate::actors::connection::workers::ConnectionPermit;
@@ -71,6 +73,9 @@ pub(super) struct Link {
     /// Bytes received but not yet parsed.
     unread: Vec<u8>,
     sync_request: SyncRequest,
+    /// The replication ID that the replica was given.
+    stream_id: Id,
+    probe: PendingProbe,
     parts: full_sync::Receiver,
     /// Where the command thread sends a snapshot.
     snapshots: Recipient<SnapshotPart>,
@@ -139,6 +144,9 @@ impl ReplicaLinkActor {
             announced.node,
         ));
         replica.record_io(almandine_engine::process::moment::now_ms());
+        if announced.capa_probes {
+            replica.set_standing(Standing::Unproven);
+        }
         node.replication.add(replica.clone());
         let (sender, parts) = full_sync::channel();
         Ok(ReplicaLinkActor::create(|ctx| {
@@ -149,6 +157,8 @@ impl ReplicaLinkActor {
             node.clients.add(client.clone());
             ReplicaLinkActor {
                 link: Some(Link {
+                    stream_id: node.journal.history().id(),
+                    probe: PendingProbe::None,
                     node,
                     gates,
                     shard,
@@ -189,6 +199,7 @@ impl Link {
         if let SyncKind::Partial(id, offset) = self.sync_request.kind {
             match self.resume(id, offset) {
                 Ok((id, cursor)) => {
+                    self.stream_id = id;
                     self.node
                         .replication
                         .counters

@@ -13,10 +13,12 @@ use almandine_catalog::Args;
 use almandine_engine::node::Node;
 use almandine_engine::process::buffers::{Account, MemoryCharge};
 use almandine_engine::process::moment::now_ms;
-use almandine_engine::replication::SyncKind;
+use almandine_engine::replication::verification::Probe;
+use almandine_engine::replication::{Replica, Standing, SyncKind};
 use almandine_engine::stats::bump;
 use almandine_protocol::{Batch, Limits, Parser, number};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
+use tracing::warn;
 
 use super::lag::StreamSource;
 use super::{Link, LinkError};
@@ -59,6 +61,7 @@ pub(super) async fn send(
     let mut end = link.node.journal.offset();
     loop {
         lag.spill(link, offset).await?;
+        link.probe.answer(&link.node, link.stream_id, offset)?;
         // Send more than was appended since the last turn, so that the replica catches up, but bound it so that clients
         // still run.
         let before = std::mem::replace(&mut end, link.node.journal.offset());
@@ -69,13 +72,15 @@ pub(super) async fn send(
                 break;
             }
             outgoing.clear();
-            if lag
-                .fill(link, offset, READ_SIZE, &mut outgoing.bytes)
-                .await?
-            {
-                link.gates.notify();
+            if let Some(answer) = link.probe.take_answer(offset) {
+                outgoing.bytes.extend_from_slice(&answer);
+            } else {
+                let max = link.probe.sendable(offset, READ_SIZE);
+                if lag.fill(link, offset, max, &mut outgoing.bytes).await? {
+                    link.gates.notify();
+                }
+                offset += outgoing.bytes.len() as u64;
             }
-            offset += outgoing.bytes.len() as u64;
             if outgoing.is_empty() {
                 break;
             }
@@ -96,6 +101,7 @@ pub(super) async fn send(
                 }
             }
             () = wait_for_journal(&link.node, awaited) => {}
+            () = link.probe.wait_for_retry() => {}
             () = wait_for_aof(&link.node, offset), if !writes && lag.reads_aof() => {}
             () = wait_for_stall(pending_since), if pending_since.is_some() => {
                 outgoing.pending_since = None;
@@ -194,7 +200,8 @@ pub(super) fn read(link: &mut Link) -> Result<(), LinkError> {
     }
 }
 
-/// Processes the acknowledgements in the input and returns whether there were any. Other commands are ignored.
+/// Processes the acknowledgements and probes in the input, and returns whether it had an acknowledgement.
+/// Other commands are ignored.
 pub(super) fn process_acks(link: &mut Link, parser: &mut Parser) -> Result<bool, LinkError> {
     let (mut batch, mut acknowledged) = (Batch::default(), false);
     loop {
@@ -202,7 +209,11 @@ pub(super) fn process_acks(link: &mut Link, parser: &mut Parser) -> Result<bool,
         let parsed = parser.parse(&link.unread, &Limits::default(), &mut batch);
         for i in 0..batch.requests.len() {
             let (buffer, spans) = batch.slices(&link.unread, i);
-            acknowledged |= handle_ack(link, Args::new(buffer, spans));
+            let args = Args::new(buffer, spans);
+            acknowledged |= handle_ack(link, args);
+            if let Some(payload) = Probe::payload(args) {
+                link.probe.receive(payload)?;
+            }
         }
         let used = match (batch.requests.last(), parsed) {
             (Some(last), _) => last.end as usize,
@@ -227,7 +238,7 @@ pub(super) fn process_acks(link: &mut Link, parser: &mut Parser) -> Result<bool,
     Ok(acknowledged)
 }
 
-/// Handles `REPLCONF ACK offset [FACK offset] [LEAVING]`. Returns `false` for any other command.
+/// Handles `REPLCONF ACK offset [FACK offset] [UNPROVEN|DIFFERING] [LEAVING]`. Returns `false` for any other command.
 fn handle_ack(link: &Link, args: Args<'_>) -> bool {
     if !args.is(0, "replconf") || !args.is(1, "ack") {
         return false;
@@ -242,8 +253,23 @@ fn handle_ack(link: &Link, args: Args<'_>) -> bool {
     let synced = offset(4).filter(|_| args.is(3, "fack"));
     link.replica
         .set_shutting_down(args.is(args.len() - 1, "leaving"));
+    record_standing(&link.replica, args);
     link.replica.confirm(acknowledged, synced, now_ms());
     true
+}
+
+fn record_standing(replica: &Replica, ack: Args<'_>) {
+    let is_named = |standing: &Standing| {
+        let word = standing.word();
+        word.is_some_and(|word| (3..ack.len()).any(|i| ack.is(i, word)))
+    };
+    let named = [Standing::Unproven, Standing::Differing]
+        .into_iter()
+        .find(is_named);
+    if named == Some(Standing::Differing) && replica.standing() != Standing::Differing {
+        warn!(replica = %replica.label(), "A replica differs from its primary in its key counts");
+    }
+    replica.set_standing(named.unwrap_or(Standing::Accepted));
 }
 
 /// Checks the replica's timeout and lag.

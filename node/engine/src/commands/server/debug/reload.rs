@@ -91,8 +91,10 @@ fn save(call: &Call<'_>) -> io::Result<()> {
 fn load(call: &mut Call<'_>, flushes: bool, replaces: bool) -> Result<(), String> {
     let file = RealDisk.read(Path::new(&call.params.dbfilename));
     let file = file.map_err(|error| error.to_string())?;
+    // A member keeps expired keys until their deletion is replicated, or its key counts would differ.
+    let expired_before = call.services.cluster().is_none().then_some(call.now_ms);
     let importer = |replaces| RdbImport {
-        expired_before: Some(call.now_ms),
+        expired_before,
         replaces,
         ..RdbImport::default()
     };

@@ -1,0 +1,38 @@
+//! The primary's side: answers a probe. It keeps no state between probes.
+
+use almandine_storage::digest;
+
+use super::scan::STEP_COST;
+use super::{Answer, Dataset, Probe, Summary};
+
+/// A value that costs more is compared in parts.
+pub(super) const VALUE_COST_MAX: usize = STEP_COST / 2;
+
+impl Probe {
+    pub fn answer(&self, dataset: &Dataset<'_>) -> Answer {
+        match self {
+            Probe::Summary => Answer::Summary(Summary::of(dataset)),
+            Probe::Scan(from) => {
+                let mut keys = Vec::new();
+                let step = dataset.scan(*from, |entry| {
+                    let complete = digest::complete(entry, VALUE_COST_MAX);
+                    keys.push((entry.key.to_vec(), complete));
+                    complete.map_or(VALUE_COST_MAX, |it| it.cost)
+                });
+                step.map_or(Answer::Nothing, |step| Answer::Keys { step, keys })
+            }
+            Probe::Part { db_id, key, at } => {
+                let db = dataset.db_from(*db_id).filter(|(_, id, _)| id == db_id);
+                let found = db.and_then(|(index, _, db)| Some((index, db.stored(key)?)));
+                found.map_or(Answer::Nothing, |(db, entry)| Answer::Part {
+                    db,
+                    part: digest::part(entry, at, STEP_COST),
+                })
+            }
+            Probe::Exist { db, keys } => {
+                let exists = |key: &Vec<u8>| dataset.find(*db, key).is_some();
+                Answer::Exist(keys.iter().map(exists).collect())
+            }
+        }
+    }
+}

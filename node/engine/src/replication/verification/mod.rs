@@ -1,0 +1,211 @@
+//! Compares a replica's data with its primary's, at equal replication offsets.
+//!
+//! ```text
+//!   replica ── REPLCONF PROBE ──▶ primary: answers from its data at its current offset (answer.rs)
+//!           ◀── the stream up to that offset, then REPLCONF PROBED ──
+//!   compares the answer with its own data before it applies more (run.rs, summary.rs)
+//! ```
+//!
+//! Both messages (`wire.rs`) bypass the journal, so offsets, the AOF and other replicas never see them. A link has one
+//! probe in flight, and each takes bounded time, so no snapshot is needed and no write waits for longer than one probe.
+
+mod answer;
+mod run;
+mod scan;
+mod summary;
+mod wire;
+
+use std::fmt;
+use std::sync::Mutex;
+
+use almandine_storage::Databases;
+
+pub use self::run::{Difference, Findings, Run};
+pub use self::summary::{Summary, may_change_replicated_keys};
+pub use self::wire::{Answer, Malformed, Probe};
+use super::lock;
+
+/// The data that is compared.
+#[derive(Debug)]
+pub struct Dataset<'a> {
+    pub dbs: &'a Databases,
+    /// The source code of each function library.
+    pub libraries: Vec<&'a [u8]>,
+    /// Unix time in milliseconds.
+    pub now_ms: i64,
+    /// See [`may_change_replicated_keys`].
+    pub is_exempt: bool,
+}
+
+/// How a mismatch was found.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Cause {
+    /// By the automatic comparison. The replica is neither in sync nor promotable.
+    KeyCounts,
+    /// By a [`Run`]. It is only reported, so that checking a deployment cannot make it unavailable.
+    Contents,
+}
+
+impl Cause {
+    pub fn name(self) -> &'static str {
+        match self {
+            Cause::KeyCounts => "key-counts",
+            Cause::Contents => "contents",
+        }
+    }
+}
+
+/// A known difference between this replica and its primary. It lasts until a full resync, a promotion or a [`Run`] that
+/// finds none, because writes can make the key counts equal again while values still differ.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Mismatch {
+    pub cause: Cause,
+    /// One line, without keys.
+    pub reason: String,
+}
+
+impl Mismatch {
+    /// Parses the output of `Display`.
+    pub fn parse(text: &str) -> Option<Mismatch> {
+        let (name, reason) = text.lines().next()?.split_once(": ")?;
+        let mut causes = [Cause::KeyCounts, Cause::Contents].into_iter();
+        Some(Mismatch {
+            cause: causes.find(|cause| cause.name() == name)?,
+            reason: reason.to_owned(),
+        })
+    }
+}
+
+impl fmt::Display for Mismatch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.cause.name(), self.reason)
+    }
+}
+
+/// The progress of the current [`Run`] and the result of the last one. Runs are numbered from 1.
+#[derive(Debug, Clone, Default)]
+pub struct Runs {
+    pub requested: u64,
+    pub started: u64,
+    pub finished: u64,
+    /// The keys that the current run has compared.
+    pub keys: u64,
+    /// The probes that all runs have completed.
+    pub probes: u64,
+    /// The result of run `finished`.
+    pub result: RunResult,
+}
+
+/// The end of a [`Run`].
+#[derive(Debug, Clone, Default)]
+pub enum RunResult {
+    /// The link closed before the run ended, or there has been no run.
+    #[default]
+    Interrupted,
+    Complete(Findings),
+}
+
+/// A replica's comparisons with its primary. Only the command thread changes it.
+#[derive(Debug, Default)]
+pub struct Verification(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    mismatch: Option<Mismatch>,
+    /// Whether the dataset is to be quarantined and replaced. Implies `mismatch`.
+    wants_resync: bool,
+    /// Whether a link is open to a primary that answers probes.
+    can_probe: bool,
+    runs: Runs,
+}
+
+impl Verification {
+    pub fn mismatch(&self) -> Option<Mismatch> {
+        lock(&self.0).mismatch.clone()
+    }
+
+    /// Whether the node must neither count as in sync nor be promoted.
+    pub fn key_counts_differ(&self) -> bool {
+        let state = lock(&self.0);
+        let cause = state.mismatch.as_ref().map(|mismatch| mismatch.cause);
+        cause == Some(Cause::KeyCounts)
+    }
+
+    /// Records a mismatch, unless the key counts are already known to differ. Returns whether it did.
+    pub fn record(&self, mismatch: Mismatch) -> bool {
+        let is_new = !self.key_counts_differ();
+        if is_new {
+            lock(&self.0).mismatch = Some(mismatch);
+        }
+        is_new
+    }
+
+    /// Ends the mismatch. Returns whether there was one.
+    pub fn clear(&self) -> bool {
+        let mut state = lock(&self.0);
+        state.wants_resync = false;
+        state.mismatch.take().is_some()
+    }
+
+    /// Makes the link quarantine the dataset and start a full resync. Returns `false` if there is no mismatch.
+    pub fn request_resync(&self) -> bool {
+        let mut state = lock(&self.0);
+        state.wants_resync = state.mismatch.is_some();
+        state.wants_resync
+    }
+
+    pub fn wants_resync(&self) -> bool {
+        lock(&self.0).wants_resync
+    }
+
+    /// Records that the link is open, and that its primary answers probes.
+    pub fn open_link(&self) {
+        lock(&self.0).can_probe = true;
+    }
+
+    /// Interrupts the current and the requested run.
+    pub fn close_link(&self) {
+        let mut state = lock(&self.0);
+        state.can_probe = false;
+        let runs = &mut state.runs;
+        if runs.finished < runs.requested {
+            (runs.started, runs.finished) = (runs.requested, runs.requested);
+            runs.result = RunResult::Interrupted;
+        }
+    }
+
+    /// Requests a run that starts after this call, and returns its number. Returns `None` if no link can carry it.
+    pub fn request_run(&self) -> Option<u64> {
+        let mut state = lock(&self.0);
+        state.can_probe.then(|| {
+            state.runs.requested = state.runs.started + 1;
+            state.runs.requested
+        })
+    }
+
+    /// Starts the requested run, if there is one. The previous run must have finished.
+    pub fn start_run(&self) -> Option<Run> {
+        let runs = &mut lock(&self.0).runs;
+        (runs.started < runs.requested).then(|| {
+            (runs.started, runs.keys) = (runs.requested, 0);
+            Run::default()
+        })
+    }
+
+    /// Records that the current run has completed a probe.
+    pub fn record_progress(&self, run: &Run) {
+        let runs = &mut lock(&self.0).runs;
+        runs.keys = run.findings().keys;
+        runs.probes += 1;
+    }
+
+    pub fn finish_run(&self, findings: Findings) {
+        let runs = &mut lock(&self.0).runs;
+        runs.finished = runs.started;
+        runs.result = RunResult::Complete(findings);
+    }
+
+    pub fn runs(&self) -> Runs {
+        lock(&self.0).runs.clone()
+    }
+}

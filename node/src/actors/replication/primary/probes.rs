@@ -1,0 +1,208 @@
+//! Sends a replica's probes and compares the answers with its data: the key counts when the link opens and then every
+//! second, and all keys on request.
+
+use almandine_engine::node::effects::Effect;
+use almandine_engine::process::moment::now_ms;
+use almandine_engine::replication::Standing;
+use almandine_engine::replication::verification::{
+    Answer, Cause, Dataset, Findings, Malformed, Mismatch, Probe, Run, Summary, Verification,
+    may_change_replicated_keys,
+};
+use almandine_engine::shard::Shard;
+use tracing::{error, info};
+
+use super::{Link, LinkError};
+
+/// What a link compares.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Checks {
+    /// The primary does not answer probes.
+    Unsupported,
+    /// Only what an operator requests, because the primary is not a member of this node's cluster or group.
+    OnRequest,
+    /// The key counts too. After a partial resync the data is unproven until the first comparison.
+    KeyCounts { is_proven: bool },
+}
+
+/// The reason for the probe in flight.
+#[derive(Debug)]
+enum Sent {
+    KeyCounts,
+    ForRun(Probe),
+}
+
+/// The comparisons of one connection.
+pub(super) struct Prober<'a> {
+    link: &'a Link,
+    checks: Checks,
+    are_counts_due: bool,
+    sent: Option<Sent>,
+    run: Option<Run>,
+    /// A copy of [`Verification::key_counts_differ`], which every acknowledgement needs.
+    key_counts_differ: bool,
+}
+
+impl<'a> Prober<'a> {
+    pub(super) fn new(link: &'a Link, checks: Checks) -> Prober<'a> {
+        let verification = &link.node.replication.verification;
+        if checks != Checks::Unsupported {
+            verification.open_link();
+        }
+        Prober {
+            link,
+            checks,
+            are_counts_due: checks == Checks::KeyCounts { is_proven: false },
+            sent: None,
+            run: None,
+            key_counts_differ: verification.key_counts_differ(),
+        }
+    }
+
+    fn verification(&self) -> &'a Verification {
+        &self.link.node.replication.verification
+    }
+
+    /// Whether the first comparison of the key counts is still to come.
+    pub(super) fn is_unproven(&self) -> bool {
+        self.checks == Checks::KeyCounts { is_proven: false }
+    }
+
+    /// Returns what acknowledgements report. Other servers must not be sent anything unknown.
+    pub(super) fn standing(&self) -> Standing {
+        if self.checks == Checks::Unsupported {
+            Standing::Accepted
+        } else if self.key_counts_differ {
+            Standing::Differing
+        } else if self.is_unproven() {
+            Standing::Unproven
+        } else {
+            Standing::Accepted
+        }
+    }
+
+    pub(super) fn awaits_answer(&self) -> bool {
+        self.sent.is_some()
+    }
+
+    /// Schedules a comparison of the key counts.
+    pub(super) fn schedule_key_counts(&mut self) {
+        self.are_counts_due = matches!(self.checks, Checks::KeyCounts { .. });
+    }
+
+    /// Acts on an operator's requests.
+    pub(super) fn accept_requests(&mut self) -> Result<(), LinkError> {
+        if self.verification().wants_resync() {
+            return Err(LinkError::Differs);
+        }
+        if self.run.is_none() {
+            self.run = self.verification().start_run();
+        }
+        Ok(())
+    }
+
+    /// Returns the encoded probe to send now, if any.
+    pub(super) fn next_probe(&mut self) -> Result<Option<Vec<u8>>, LinkError> {
+        if self.sent.is_some() {
+            return Ok(None);
+        }
+        if std::mem::take(&mut self.are_counts_due) {
+            self.sent = Some(Sent::KeyCounts);
+            return Ok(Some(Probe::Summary.encode()));
+        }
+        while let Some(run) = &mut self.run {
+            if let Some(probe) = with_dataset(self.link, |dataset| run.next_probe(dataset))? {
+                let encoded = probe.encode();
+                self.sent = Some(Sent::ForRun(probe));
+                return Ok(Some(encoded));
+            }
+            let findings = run.findings().clone();
+            self.finish_run(findings);
+            self.run = self.verification().start_run();
+        }
+        Ok(None)
+    }
+
+    /// Compares an answer with the dataset. The stream that precedes the answer must have been applied.
+    pub(super) fn receive(&mut self, payload: &[u8]) -> Result<(), LinkError> {
+        let (offset, answer) = Answer::decode(payload)?;
+        if offset != self.link.node.journal.offset() {
+            return Err(Malformed.into());
+        }
+        let (link, verification) = (self.link, self.verification());
+        match (self.sent.take(), answer, &mut self.run) {
+            (Some(Sent::KeyCounts), Answer::Summary(primary), _) => {
+                let own = with_dataset(link, Summary::of)?;
+                if let Some(difference) = own.count_difference(&primary) {
+                    self.report(
+                        Cause::KeyCounts,
+                        format!("{difference}, at offset {offset}"),
+                    );
+                }
+                self.checks = Checks::KeyCounts { is_proven: true };
+                if self.key_counts_differ && may_change_replicated_keys(&link.node.params()) {
+                    self.exempt();
+                }
+            }
+            (Some(Sent::ForRun(probe)), answer, Some(run)) => {
+                with_dataset(link, |dataset| run.compare(probe, answer, dataset))??;
+                verification.record_progress(run);
+            }
+            _ => return Err(Malformed.into()),
+        }
+        Ok(())
+    }
+
+    /// Makes a replica that has become exempt promotable again. The mismatch is still reported.
+    fn exempt(&mut self) {
+        if let Some(Mismatch { reason, .. }) = self.verification().mismatch() {
+            self.verification().clear();
+            self.report(Cause::Contents, reason);
+        }
+    }
+
+    fn finish_run(&mut self, findings: Findings) {
+        if let Some(reason) = findings.reason() {
+            self.report(Cause::Contents, reason);
+        } else {
+            info!(keys = findings.keys, "The data equals the primary's");
+            if (findings.has_same_counts || !self.key_counts_differ) && self.verification().clear()
+            {
+                self.announce();
+            }
+        }
+        self.verification().finish_run(findings);
+    }
+
+    fn report(&mut self, cause: Cause, reason: String) {
+        let mismatch = Mismatch {
+            cause,
+            reason: reason.clone(),
+        };
+        if self.verification().record(mismatch) {
+            error!(
+                primary = self.link.address(),
+                cause = cause.name(),
+                reason,
+                "This replica differs from its primary"
+            );
+            self.announce();
+        }
+    }
+
+    fn announce(&mut self) {
+        self.key_counts_differ = self.verification().key_counts_differ();
+        self.link.notify_detector();
+        self.link.node.effects.emit(Effect::VerificationChanged);
+    }
+}
+
+impl Drop for Prober<'_> {
+    fn drop(&mut self) {
+        self.verification().close_link();
+    }
+}
+
+fn with_dataset<T>(link: &Link, read: impl FnOnce(&Dataset<'_>) -> T) -> Result<T, LinkError> {
+    let read = |shard: &mut Shard| Ok(read(&shard.dataset(now_ms())));
+    Ok(link.local.if_role_unchanged(link.role_epoch, read)?)
+}

@@ -1,0 +1,88 @@
+//! Answers a replica's probes. An answer describes the data at the current end of the journal, so it is sent when the
+//! link has sent the stream up to that offset.
+
+use std::io;
+use std::time::Duration;
+
+use almandine_engine::journal::Id;
+use almandine_engine::node::Node;
+use almandine_engine::process::moment::now_ms;
+use almandine_engine::replication::verification::{Malformed, Probe};
+
+use super::LinkError;
+use crate::actors::shard::handle::LocalShard;
+
+/// How soon a probe is tried again if the dataset was between two offsets, as during a script.
+const RETRY: Duration = Duration::from_millis(5);
+
+/// The probe that a replica has in flight.
+#[derive(Debug, Default)]
+pub(super) enum PendingProbe {
+    #[default]
+    None,
+    Received(Probe),
+    Answered {
+        offset: u64,
+        frame: Vec<u8>,
+    },
+}
+
+impl PendingProbe {
+    pub(super) fn receive(&mut self, payload: &[u8]) -> Result<(), LinkError> {
+        let probe = match self {
+            PendingProbe::None => Probe::decode(payload),
+            _ => Err(Malformed),
+        };
+        let probe = probe.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+        *self = PendingProbe::Received(probe);
+        Ok(())
+    }
+
+    /// Answers a received probe, if that is possible now. The link has sent the stream of `id` up to `sent`.
+    pub(super) fn answer(&mut self, node: &Node, id: Id, sent: u64) -> Result<(), LinkError> {
+        let PendingProbe::Received(probe) = self else {
+            return Ok(());
+        };
+        // The offsets of another stream mean nothing to the replica.
+        if node.journal.history().id() != id || node.journal.offset() < sent {
+            return Err(LinkError::HistoryChanged);
+        }
+        let local = LocalShard::current().expect("replication runs on the shard's thread");
+        let (answered, _) = local.with(|shard| {
+            let offset = shard.dataset_offset()?;
+            let frame = probe.answer(&shard.dataset(now_ms())).encode(offset);
+            Some(PendingProbe::Answered { offset, frame })
+        });
+        if let Some(answered) = answered {
+            *self = answered;
+        }
+        Ok(())
+    }
+
+    /// Completes when [`PendingProbe::answer`] should be called again.
+    pub(super) async fn wait_for_retry(&self) {
+        match self {
+            PendingProbe::Received(_) => tokio::time::sleep(RETRY).await,
+            _ => std::future::pending().await,
+        }
+    }
+
+    /// Returns the answer if it must follow the stream up to `sent`.
+    pub(super) fn take_answer(&mut self, sent: u64) -> Option<Vec<u8>> {
+        match std::mem::take(self) {
+            PendingProbe::Answered { offset, frame } if offset == sent => Some(frame),
+            other => {
+                *self = other;
+                None
+            }
+        }
+    }
+
+    /// Returns how many bytes after `sent`, up to `max`, may be sent without passing the offset of the answer.
+    pub(super) fn sendable(&self, sent: u64, max: usize) -> usize {
+        match self {
+            PendingProbe::Answered { offset, .. } => (offset - sent).min(max as u64) as usize,
+            _ => max,
+        }
+    }
+}

@@ -10,6 +10,7 @@
 //!   restore/      loads a backup or RDB files
 //!   status/       health, nodes and warnings
 //!   top/          the same, live in the terminal
+//!   verify/       compares the replicas with their primaries
 //!   import/       copies another server with read commands
 //!   members/      failover, scale, rebalance, drain, remove and recover
 //! ```
@@ -28,6 +29,7 @@ mod members;
 mod restore;
 mod status;
 mod top;
+mod verify;
 
 use std::process::ExitCode;
 
@@ -42,6 +44,8 @@ pub enum Task {
     Status(status::Flags),
     /// Watch health, request rates, latency, slow commands and hot keys
     Top(top::Flags),
+    /// Compare all data of every replica with its primary
+    Verify(verify::Flags),
     /// Copy the keys of a running server or cluster that offers no replication
     Import(import::Flags),
     /// Promote a replica without losing writes
@@ -67,6 +71,7 @@ impl Task {
     pub fn run(self) -> ExitCode {
         let result = match self {
             Task::Status(flags) => return status::run(&flags),
+            Task::Verify(flags) => return verify::run(&flags),
             Task::Top(flags) => top::run(&flags),
             Task::Import(flags) => import::run(&flags),
             Task::Failover(flags) => failover::run(&flags),

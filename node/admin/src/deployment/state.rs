@@ -17,6 +17,8 @@ pub(crate) enum State {
     Syncing,
     /// A replica without a link to its primary.
     Disconnected,
+    /// A replica whose key counts differ from its primary's.
+    Differs,
     /// A primary without a lease.
     Waiting,
     /// A primary that refuses writes because it has too few replicas.
@@ -80,6 +82,7 @@ impl Deployment {
             Some("no-majority") => State::NoQuorum,
             Some("impaired") => State::Impaired,
             _ if node.get("aof_last_write_status") == Some("err") => State::Impaired,
+            _ if node.get("replica_mismatch") == Some("key-counts") => State::Differs,
             _ if node.role == Role::Replica => self.replica_state(node),
             _ if node.slots.is_empty() => State::Up,
             Some("following") => State::Up,

@@ -80,6 +80,12 @@ const NODE_RULES: &[NodeRule] = &[
         applies: |node| node.number("settings_unapplied") > Some(0),
     },
     NodeRule {
+        severity: Severity::Warning,
+        message: "the last verification found data that differs from the primary's",
+        remedy: "Run `almandine verify` to see which keys differ.",
+        applies: |node| node.get("replica_mismatch") == Some("contents"),
+    },
+    NodeRule {
         severity: Severity::Note,
         message: "a certificate expires within 14 days",
         remedy: "Replace the files; INFO tls shows which certificate it is.",
@@ -213,6 +219,10 @@ impl Checks<'_> {
             State::Disconnected => (
                 "has no link to its primary",
                 "If the primary is up, check masterauth and the replica's log.",
+            ),
+            State::Differs => (
+                "cannot be promoted, because its number of keys differs from the primary's",
+                "Run `almandine verify` to see which keys differ.",
             ),
             State::Waiting => (
                 "is waiting for other nodes",

@@ -1,0 +1,159 @@
+//! The result of `almandine verify`.
+
+use std::fmt;
+
+use serde::Serialize;
+
+use crate::client::Address;
+use crate::deployment::Deployment;
+use crate::output::{self, count, list};
+
+const REMEDY: &str = "\
+Either node may be the wrong one; nothing was changed. To keep the primary's data, run REPLCONF VERIFY RESYNC on the
+replica, which quarantines its dataset first. To keep the replica's, promote it and resync the other nodes.";
+
+/// The overall result, and the exit code.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Outcome {
+    Equal = 0,
+    Differs = 1,
+    /// 2 is the exit code of a usage error.
+    Incomplete = 3,
+}
+
+impl fmt::Display for Outcome {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(f)
+    }
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Report {
+    pub(super) result: Outcome,
+    summary: String,
+    /// Includes those with a primary that has been replaced since.
+    comparisons: Vec<Comparison>,
+    unverified: Vec<Unverified>,
+    primaries_without_replicas: Vec<Address>,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Comparison {
+    pub(super) replica: Address,
+    pub(super) primary: Address,
+    pub(super) keys: u64,
+    pub(super) differing_keys: u64,
+    pub(super) functions_differ: bool,
+    /// The first and last slot of each range that has differing keys.
+    pub(super) slots: Vec<[u16; 2]>,
+    pub(super) samples: Vec<Sample>,
+}
+
+/// A key that differs.
+#[derive(Debug, Serialize)]
+pub(super) struct Sample {
+    pub(super) db: i64,
+    /// With escapes for bytes that are not printable ASCII.
+    pub(super) key: String,
+    pub(super) difference: String,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Unverified {
+    pub(super) replica: Address,
+    pub(super) reason: String,
+}
+
+impl Report {
+    pub(super) fn new(
+        deployment: &Deployment,
+        mut comparisons: Vec<Comparison>,
+        unverified: Vec<Unverified>,
+    ) -> Report {
+        comparisons.sort_by_key(|it| (it.primary.clone(), it.replica.clone()));
+        let differing = comparisons.iter().filter(|it| it.differs()).count();
+        let (result, summary) = if differing > 0 {
+            let summary = format!("different data on {}", count(differing, "replica"));
+            (Outcome::Differs, summary)
+        } else if !unverified.is_empty() {
+            let summary = format!(
+                "{} could not be compared",
+                count(unverified.len(), "replica")
+            );
+            (Outcome::Incomplete, summary)
+        } else if comparisons.is_empty() {
+            (Outcome::Incomplete, "there is no replica".to_owned())
+        } else {
+            let summary = format!("no difference on {}", count(comparisons.len(), "replica"));
+            (Outcome::Equal, summary)
+        };
+        let primaries = deployment.primaries();
+        let alone = primaries.filter(|it| deployment.replicas_of(it).next().is_none());
+        Report {
+            result,
+            summary,
+            comparisons,
+            unverified,
+            primaries_without_replicas: alone.map(|it| it.address.clone()).collect(),
+        }
+    }
+
+    pub(super) fn print(&self) {
+        output::line(format_args!("{}: {}", self.result, self.summary));
+        if !self.comparisons.is_empty() {
+            let rows = self.comparisons.iter().map(|it| {
+                let cells: [&dyn fmt::Display; 4] =
+                    [&it.replica, &it.primary, &it.keys, &it.differing_keys];
+                cells.map(|cell| cell.to_string()).into()
+            });
+            let table = output::table(&["REPLICA", "PRIMARY", "KEYS", "DIFFERING"], rows);
+            output::line(format_args!("\n{table}"));
+        }
+        self.comparisons.iter().for_each(Comparison::print);
+        for Unverified { replica, reason } in &self.unverified {
+            output::line(format_args!("\n{replica} was not compared: {reason}"));
+        }
+        if !self.primaries_without_replicas.is_empty() {
+            let primaries = list(&self.primaries_without_replicas);
+            output::line(format_args!("\nNo replica to compare for {primaries}."));
+        }
+        if self.result == Outcome::Differs {
+            output::line(format_args!("\n{REMEDY}"));
+        }
+    }
+}
+
+impl Comparison {
+    fn differs(&self) -> bool {
+        self.differing_keys > 0 || self.functions_differ
+    }
+
+    fn print(&self) {
+        let replica = &self.replica;
+        if self.functions_differ {
+            output::line(format_args!(
+                "\n{replica} has different function libraries."
+            ));
+        }
+        if self.differing_keys == 0 {
+            return;
+        }
+        let ranges = list(self.slots.iter().map(|[first, last]| {
+            if first == last {
+                first.to_string()
+            } else {
+                format!("{first}-{last}")
+            }
+        }));
+        output::line(format_args!("\n{replica} differs in these slots: {ranges}"));
+        for Sample {
+            db,
+            key,
+            difference,
+        } in &self.samples
+        {
+            output::line(format_args!("  {difference:7}  db {db}  {key}"));
+        }
+    }
+}

@@ -15,6 +15,7 @@
 //!   failovers/       planned and unplanned failovers under load, checked for lost writes
 //!   maintenance/     restarts, adds and replaces nodes under load
 //!   scaling/         slot migrations, layout changes and upgrades under load
+//!   verification/    compares replicas with their primaries under load and faults
 //!   clients/         runs client libraries through failovers and slot migrations
 //!   crash_images/    the metadata store on a disk that loses unsynced writes
 //!   crash_points/    kills and power losses at each step of every long operation
@@ -57,3 +58,4 @@ pub mod scrapes;
 pub mod simulation;
 pub mod sys;
 pub mod transcript;
+pub mod verification;

@@ -19,6 +19,7 @@ mod scrapes;
 mod simulate;
 mod soak;
 mod transcripts;
+mod verification;
 
 use std::process::ExitCode;
 
@@ -48,6 +49,8 @@ pub(crate) fn run(args: &[String]) -> Result<ExitCode, Failure> {
         Some((tool, args)) if tool == "migration-faults" => scaling::run_faults(args),
         Some((tool, args)) if tool == "migration-speed" => scaling::run_speed(args),
         Some((tool, args)) if tool == "upgrade" => scaling::run_upgrade(args),
+        Some((tool, args)) if tool == "verify-churn" => verification::run_churn(args),
+        Some((tool, args)) if tool == "verify-scale" => verification::run_scale(args),
         Some((tool, args)) if tool == "pods" => pods::run(args),
         Some((tool, args)) if tool == "pressure" => pressure::run(args),
         Some((tool, args)) if tool == "cluster-kills" => cluster_kills::run(args),
@@ -80,6 +83,7 @@ fn help() -> String {
         maintenance::HELP,
         replacements::HELP,
         scaling::HELP,
+        verification::HELP,
         pods::HELP,
         pressure::HELP,
         cluster_kills::HELP,

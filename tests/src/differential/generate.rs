@@ -96,6 +96,12 @@ impl Generator {
         )
     }
 
+    /// Creates a generator for all data commands of Almandine.
+    pub(super) fn all_data(seed: u64) -> Generator {
+        let rules = RULES[..DATA_RULE_FILES].iter().flatten();
+        Generator::of(rules.filter(|rule| !rule.on_subscriber), seed)
+    }
+
     fn of(rules: impl Iterator<Item = &'static Rule>, seed: u64) -> Generator {
         let rules: Vec<&Rule> = rules.collect();
         let mut sum = 0;

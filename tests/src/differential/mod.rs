@@ -92,6 +92,13 @@ pub struct Finding {
     reproduces: bool,
 }
 
+/// Returns endless random commands that read and change keys.
+pub fn random_data_commands(seed: u64) -> impl Iterator<Item = Vec<Vec<u8>>> {
+    let mut generator = Generator::all_data(seed);
+    let steps = std::iter::repeat_with(move || generator.next()).flatten();
+    steps.map(|step| step.request)
+}
+
 /// Runs `plan` against Almandine and `peer`.
 pub fn run(plan: &Plan, peer: Server) -> Result<Report, StartError> {
     let listener = Protocol::BOTH[(plan.seed % 2) as usize];

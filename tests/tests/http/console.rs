@@ -137,6 +137,25 @@ fn group_members_report_their_latency_over_the_bus() {
 }
 
 #[test]
+fn console_metrics_and_probes_show_a_replica_that_differs() {
+    let port = free_port().expect("a free port");
+    let mut group = Plan::new().mode(ClusterMode::Group).start(1);
+    group.allow_warning("differs from its primary");
+    group.call_ok(0, "SET key value");
+    let (seeds, http) = (group.seeds(), localhost(port));
+    group.add(&["--http-port", &port.to_string(), "--cluster-seeds", &seeds]);
+    let has_metric = |line| get(http, "/metrics", "").body.contains(line);
+    group.wait("the replica", |_| get(http, "/replica", "").status == 200);
+    assert!(has_metric("almandine_replica_mismatch 0"));
+    group.write_on_replica(1, &["DEL key"]);
+    wait_for_deployment(http, |it| {
+        it["health"] == "degraded" && it.to_string().contains("0 keys here and 1 on the primary")
+    });
+    group.wait("the metric", |_| has_metric("almandine_replica_mismatch 1"));
+    assert_eq!(get(http, "/replica", "").status, 503);
+}
+
+#[test]
 fn standalone_replica_is_unavailable_without_its_primary() {
     let (primary, replica) = (HttpNode::start(&[]), HttpNode::start(&[]));
     let port = primary.node.address().port();

@@ -7,3 +7,4 @@ mod recover;
 mod roles;
 mod status;
 mod top;
+mod verify;

@@ -135,7 +135,8 @@ fn pair_of_nodes_cannot_spare_either() {
 
 #[test]
 fn reports_a_replica_that_lacks_keys() {
-    let group = start_group(2, &["--enable-debug-command", "yes"]);
+    let mut group = start_group(2, &["--enable-debug-command", "yes"]);
+    group.allow_warning("differs from its primary");
     // This command is not replicated.
     group.call_ok(with_role(&group, "master")[0], "DEBUG POPULATE 10");
     wait_for_status(group.port(0), |status| {

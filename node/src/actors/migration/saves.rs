@@ -89,9 +89,7 @@ async fn save(node: &Node, offset: u64) -> Result<(), SaveFailed> {
     loop {
         let (params, state) = (node.params(), node.persistence.lock().clone());
         if params.appendonly {
-            // An AOF that is being created has no base yet.
-            let has_base = state.rewrite.started.is_none() || state.rewrite.started > requested;
-            if has_base && node.journal.is_synced(offset) {
+            if node.journal.is_synced(offset) {
                 return Ok(());
             }
             (node.effects).emit(Effect::Persistence(PersistenceRequest::Fsync));

@@ -59,7 +59,7 @@ use self::messages::{Finish, Replace, Synced, WritePending};
 use self::saves::Saves;
 use self::snapshot_file::SnapshotFileActor;
 use self::space::Space;
-use self::sync::{Sync, SyncActor};
+use self::sync::SyncActor;
 use super::exit_guard::{Child, ExitGuard};
 use super::shard::ShardActor;
 use crate::actors::reply_gate::ReplyGates;
@@ -364,24 +364,12 @@ impl Persistence {
         self.gates.notify();
     }
 
-    fn start_fsync(&mut self) {
-        let (written, synced) = self.node.journal.aof_written_and_synced();
+    fn fsync_periodically(&mut self) {
         let params = self.node.params();
         let is_deferred = params.no_appendfsync_on_rewrite && self.saves.running.is_some();
-        let is_wanted = params.appendfsync == Fsync::EverySecond && !is_deferred;
-        if self.is_syncing || written == synced || !is_wanted {
-            return;
+        if params.appendfsync == Fsync::EverySecond && !is_deferred {
+            self.start_fsync();
         }
-        let (Some(aof), Some(actor)) = (&self.aof, &self.syncer) else {
-            return;
-        };
-        let syncer = aof.syncer();
-        self.is_syncing = true;
-        actor.do_send(Sync {
-            syncer,
-            offset: written,
-            file_epoch: self.file_epoch,
-        });
     }
 }
 
@@ -469,7 +457,7 @@ impl Actor for PersistenceActor {
         let files = move |_: &mut Context<_>| SnapshotFileActor::new(node, shard, reply_to, guard);
         me.snapshot_files = Some(SnapshotFileActor::start_in_arbiter(&thread, files));
         ctx.run_later(saves::CHECK_INTERVAL, Self::tick);
-        ctx.run_interval(SYNC_INTERVAL, |me, _| me.state().start_fsync());
+        ctx.run_interval(SYNC_INTERVAL, |me, _| me.state().fsync_periodically());
 
         // Writes may have been journalled before this actor could be notified.
         me.write_pending();

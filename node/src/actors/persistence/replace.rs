@@ -163,10 +163,11 @@ impl Persistence {
         if self.aof.is_some() {
             self.close_aof();
         }
-        // A resync counts no changes, so no save point would ever store the new dataset.
+        // A resync counts no changes, so no save point would store it. A member may also be replacing the only node whose
+        // snapshot has these keys.
         let params = self.node.params();
-        if !params.appendonly && !params.save.is_empty() {
-            self.node.persistence.lock().snapshot.is_scheduled = true;
+        if self.node.cluster.is_some() || !params.save.is_empty() {
+            self.node.persistence.lock().require_snapshot(&params);
         }
         self.is_suspended = false;
         self.write_pending();

@@ -240,7 +240,7 @@ impl Handler<Execute> for PersistenceActor {
         let me = &mut *self.state();
         match request {
             PersistenceRequest::Reconfigure => me.reconfigure(),
-            PersistenceRequest::Fsync => me.force_fsync(),
+            PersistenceRequest::Fsync => me.start_fsync(),
             PersistenceRequest::Reload { client } => {
                 me.write_pending();
                 me.shard.do_send(ReloadAof { client });

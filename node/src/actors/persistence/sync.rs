@@ -25,7 +25,7 @@ pub(super) struct Sync {
 
 impl Persistence {
     /// Starts an fsync of everything that is written, whatever `appendfsync` says, unless one is running.
-    pub(super) fn force_fsync(&mut self) {
+    pub(super) fn start_fsync(&mut self) {
         let (written, synced) = self.node.journal.aof_written_and_synced();
         if let (Some(aof), Some(actor)) = (&self.aof, &self.syncer)
             && !self.is_syncing

@@ -173,11 +173,6 @@ impl Replacement {
             let base = self.file.path.clone();
             let start = StartPosition { offset, db };
             self.persistence.send(Replace { base, start }).await?;
-            if self.node.cluster.is_some() {
-                // This member may be replacing one whose snapshot has these keys.
-                let params = self.node.params();
-                self.node.persistence.lock().require_snapshot(&params);
-            }
         } else {
             self.persistence.send(Resume).await?;
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tracing::debug;
 
 use super::connection::Connection;
-use super::{Link, LinkError, handshake};
+use super::{Link, LinkError, handshake, process};
 use crate::actors::persistence::messages::DiscardAof;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -43,6 +43,7 @@ async fn stored_on_primary(link: &Link) -> Result<Option<u64>, LinkError> {
     let Some((history, _)) = handshake::perform(&mut connection, &link.node).await? else {
         return Ok(None);
     };
+    process::confirm(&mut connection, &link.node).await?;
     connection
         .request(&[b"REPLCONF", b"aof-offset", b"*"])
         .await?;

@@ -18,7 +18,7 @@ use super::connection::Connection;
 const VALKEY_VERSION: &[u8] = b"9.2.0";
 
 /// The error for an unknown REPLCONF option.
-const UNKNOWN_OPTION: &str = "-ERR Unrecognized REPLCONF option";
+pub(super) const UNKNOWN_OPTION: &str = "-ERR Unrecognized REPLCONF option";
 
 /// The primary's reply to PSYNC.
 #[derive(Debug, PartialEq, Eq)]

@@ -8,9 +8,6 @@ use almandine_engine::node::Node;
 use super::connection::Connection;
 use super::{LinkError, handshake};
 
-/// The error of a release that does not know the option.
-const UNSUPPORTED: &str = "-ERR Unrecognized REPLCONF option";
-
 /// Fails unless the primary's bus has admitted this process as the member. Does nothing outside a cluster or group.
 pub(super) async fn confirm(connection: &mut Connection, node: &Node) -> Result<(), LinkError> {
     let cluster = node.cluster.as_ref();
@@ -25,7 +22,7 @@ pub(super) async fn confirm(connection: &mut Connection, node: &Node) -> Result<
         .request(&[b"REPLCONF", b"process-id", process.as_bytes()])
         .await?;
     let reply = connection.line().await?;
-    if reply.starts_with('+') || reply.starts_with(UNSUPPORTED) {
+    if reply.starts_with('+') || reply.starts_with(handshake::UNKNOWN_OPTION) {
         Ok(())
     } else {
         Err(handshake::refusal("REPLCONF", &reply))

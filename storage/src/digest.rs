@@ -16,7 +16,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::{StoredKey, StrRef, ValueRef};
 
 /// The cost of visiting a key or an element, which is usually a cache miss.
-pub const ELEMENT_COST: usize = 256;
+pub const ELEMENT_COST: usize = 1024;
 
 /// Where a part of a value starts. The default is the start of the value.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

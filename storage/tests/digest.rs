@@ -68,13 +68,13 @@ fn digests_are_those_of_earlier_releases() {
             digests,
             [
                 "3f334e3d3a42064b/3600",
-                "27309a70ca4bc7c8/97800",
-                "ebd8eb9c4dd1a51e/97808",
-                "41ffcaa6eb91675d/99308",
-                "a1513dd02fa047c4/103508",
-                "3b2add1f52cec426/100208",
-                "32df359d6ef260b7/99608",
-                "1d91541151de6241/309609",
+                "27309a70ca4bc7c8/328200",
+                "ebd8eb9c4dd1a51e/328208",
+                "41ffcaa6eb91675d/329708",
+                "a1513dd02fa047c4/333908",
+                "3b2add1f52cec426/330608",
+                "32df359d6ef260b7/330008",
+                "1d91541151de6241/1001577",
                 "1b2e7b74bfb3ce10/3301"
             ]
         );
@@ -90,7 +90,7 @@ fn a_large_value_is_digested_in_parts_that_end() {
             let part = digest::part(entry, &at, LIMIT);
             assert!(digest::has_part(entry, &at, LIMIT, &part));
             (next, parts) = (part.next, parts + 1);
-            assert!(parts < 300, "{:?}", entry.value.kind());
+            assert!(parts < 1000, "{:?}", entry.value.kind());
         }
         assert!(parts > 1, "{:?}", entry.value.kind());
     });

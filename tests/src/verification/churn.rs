@@ -192,7 +192,8 @@ fn inject(cluster: &mut Cluster, fault: Fault, shard: &[usize], rng: &mut Rng) -
     let is_promoted = |it: &Cluster| it.group_field(replica, "role") == "master";
     match fault {
         Fault::Switchover => cluster.wait("the switchover", |it| {
-            is_promoted(it) || it.call(replica, "CLUSTER FAILOVER").is_error() && is_promoted(it)
+            it.call(replica, "CLUSTER FAILOVER");
+            is_promoted(it)
         }),
         Fault::Migration => {
             // The first range of each shard stays, so that no shard loses all of its slots.

@@ -5,7 +5,7 @@ use almandine_storage::{Db, StoredKey};
 
 use super::Dataset;
 
-/// The cost of one step: at most 4,096 keys or elements, or about 1 MiB of values.
+/// The cost of one step: at most 1,024 keys or elements, or about 1 MiB of values.
 pub(super) const STEP_COST: usize = 1 << 20;
 
 /// Identifies a database on one node. Unlike its index, this follows the keys through SWAPDB.

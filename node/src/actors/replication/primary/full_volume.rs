@@ -40,7 +40,8 @@ pub(super) async fn watch(link: &Link) -> Infallible {
 /// Returns the offset of this node's stream up to which the primary has every acknowledged write on disk.
 async fn stored_on_primary(link: &Link) -> Result<Option<u64>, LinkError> {
     let mut connection = Connection::open(&link.node, &link.handshakes).await?;
-    let Some((history, _)) = handshake::perform(&mut connection, &link.node).await? else {
+    let primary = handshake::perform(&mut connection, &link.node).await?;
+    let Some((history, _)) = primary.position else {
         return Ok(None);
     };
     process::confirm(&mut connection, &link.node).await?;

@@ -3,7 +3,7 @@
 use super::host::Host;
 use super::keys::moving_slot;
 use super::operations::{Operation, is_replicated};
-use super::trial::{Done, Trial};
+use super::trial::{Done, Persistence, Trial};
 use crate::resp::Value;
 
 /// A primary and a replica for most slots, and the same for a small second shard.
@@ -173,16 +173,20 @@ fn migrate_keys(trial: &mut Trial) -> Done {
             .find(|it| it.nodes.contains(&node))
             .ok_or("a shard is gone")
     };
-    if shard_of(2)?.has_slot(slot) {
-        return Ok(());
-    }
     let (source, target) = (
         &trial.nodes[shard_of(0)?.nodes[0]],
         &trial.nodes[shard_of(2)?.nodes[0]],
     );
     let (source_id, target_id) = (source.text("CLUSTER MYID"), target.text("CLUSTER MYID"));
-    target.call(&format!("CLUSTER SETSLOT {slot} IMPORTING {source_id}"))?;
-    source.call(&format!("CLUSTER SETSLOT {slot} MIGRATING {target_id}"))?;
+    let is_assigned = shard_of(2)?.has_slot(slot);
+    if is_assigned {
+        // With snapshots only, the source may have restarted with keys that the target had not saved. It keeps them, and
+        // `redis-cli --cluster fix` moves them in this way.
+        source.call(&format!("CLUSTER SETSLOT {slot} IMPORTING {target_id}"))?;
+    } else {
+        target.call(&format!("CLUSTER SETSLOT {slot} IMPORTING {source_id}"))?;
+        source.call(&format!("CLUSTER SETSLOT {slot} MIGRATING {target_id}"))?;
+    }
     loop {
         let keys =
             crate::golden::flatten(source.call(&format!("CLUSTER GETKEYSINSLOT {slot} 15"))?);
@@ -205,6 +209,15 @@ fn migrate_keys(trial: &mut Trial) -> Done {
             Ok(reply) if !reply.is_error() => {}
             other => return Err(format!("MIGRATE: {other:?}")),
         }
+        // The periodic fsync may come at the worst moment.
+        if trial.setting.persistence == Persistence::Aof {
+            source.sync_aof().map_err(|error| error.to_string())?;
+        }
+    }
+    if is_assigned {
+        return source
+            .call(&format!("CLUSTER SETSLOT {slot} STABLE"))
+            .map(drop);
     }
     target.call(&format!("CLUSTER SETSLOT {slot} NODE {target_id}"))?;
     source

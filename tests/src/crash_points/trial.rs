@@ -18,7 +18,11 @@ const POLL: Duration = Duration::from_millis(50);
 /// Another process may take a port before its node does, or while the node is down.
 const ATTEMPTS: usize = 3;
 /// Log lines that fail a trial even if the nodes recover.
-const ALARMS: [&str; 3] = ["panicked", "The AOF lacks the writes", "key count"];
+const ALARMS: [&str; 3] = [
+    "panicked",
+    "The AOF lacks the writes",
+    "differs from its primary",
+];
 /// The database of half of the keys outside a cluster.
 pub(super) const OTHER_DB: usize = 3;
 

@@ -58,6 +58,7 @@ impl Persistence {
             && !is_busy
             && self.saved_id_changes == Some(self.node.journal.id_changes())
             && self.node.params().durability() != AofDurability::Synced
+            && !self.node.journal.awaits_forced_fsync()
             && self.slow_at.is_none()
     }
 

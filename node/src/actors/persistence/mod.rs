@@ -336,7 +336,8 @@ impl Persistence {
             "the AOF ends at {:?} after the stream was written up to {offset}",
             aof.end_offset()
         );
-        let is_synced = self.node.params().durability() == AofDurability::Synced;
+        let is_synced = self.node.params().durability() == AofDurability::Synced
+            || self.node.journal.awaits_forced_fsync();
         if is_synced && let Err(error) = aof.sync() {
             fatal(&error);
         }

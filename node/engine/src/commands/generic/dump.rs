@@ -107,6 +107,12 @@ pub(super) fn restore(call: &mut Call<'_>) -> CommandResult {
 }
 
 /// Maps a decoding error to Redis's error text, adding detail for value types that Almandine does not support.
+/// The sender deletes its key on this reply, and that deletion may reach its disk at any moment.
+fn restore_asking(call: &mut Call<'_>) -> CommandResult {
+    call.services.journal().force_fsync();
+    restore(call)
+}
+
 fn restore_error(error: rdb::DumpError, key: &[u8]) -> CommandError {
     match error {
         rdb::DumpError::Footer(_) => BAD_FOOTER,
@@ -195,6 +201,7 @@ pub(super) const RESTORE_ASKING: Command = Command {
     group: Group::Server,
     since: "3.0.0",
     summary: "Runs RESTORE in a slot that the node is importing.",
+    run: Run::Keyspace(restore_asking),
     ..RESTORE
 };
 

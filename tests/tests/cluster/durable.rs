@@ -76,6 +76,13 @@ fn writes_are_refused_while_too_few_are_in_sync() {
         assert_eq!(cluster.call(0, line), refused, "{line}");
     }
     assert_eq!(cluster.call(0, "GET k"), Value::bulk("1"));
+    // Reads also work after a heartbeat, which the dead replica never confirms.
+    let offset = replication(&cluster, 0, "master_repl_offset");
+    cluster.call_ok(0, "CONFIG SET repl-ping-replica-period 1");
+    cluster.wait("a heartbeat", |it| {
+        replication(it, 0, "master_repl_offset") != offset
+    });
+    assert_eq!(cluster.call(0, "GET k"), Value::bulk("1"));
     assert_eq!(cluster.call(0, "CONFIG SET min-insync 2"), Value::ok());
     assert_eq!(cluster.call(0, "SET k 2"), Value::ok());
     assert_eq!(cluster.call(0, "CONFIG SET min-insync 3"), Value::ok());

@@ -79,6 +79,19 @@ impl Journal {
         last.ack_epoch != Some(self.ack_epoch()) && last.offset > last.confirmed
     }
 
+    /// Whether the replicas have confirmed every write of a client, including those that this primary inherited.
+    pub fn are_writes_confirmed(&self) -> bool {
+        let promoted_at = self.promoted_at();
+        let last = &self.lock().last_write;
+        let confirmed = last.confirmed.max(self.confirmed().unwrap_or(0));
+        confirmed >= last.offset.max(promoted_at)
+    }
+
+    /// The offset at which the current replication ID starts.
+    fn promoted_at(&self) -> u64 {
+        self.history().previous().map_or(0, |(_, end)| end)
+    }
+
     /// Returns the current acknowledgement epoch.
     #[inline]
     pub fn ack_epoch(&self) -> u64 {
@@ -152,9 +165,9 @@ impl Journal {
         let (written, synced) = (self.written.load(Ordering::Acquire), self.synced_offset()?);
         let stored = if fsync == Fsync::No { written } else { synced };
         // Writes that this primary executed and could not append were not acknowledged. Those of an earlier one were.
-        let promoted_at = self.history().previous().map_or(0, |(_, end)| end);
-        let is_rest_unacknowledged =
-            self.is_disk_full.load(Ordering::Acquire) && stored == written && promoted_at <= stored;
+        let is_rest_unacknowledged = self.is_disk_full.load(Ordering::Acquire)
+            && stored == written
+            && self.promoted_at() <= stored;
         Some(if is_rest_unacknowledged {
             self.offset()
         } else {

@@ -246,7 +246,13 @@ impl Shard {
             // A shard that is becoming durable waits for its replicas even before that change is committed.
             false => output_depends_on_data && journal.awaits_replicas(),
         };
-        if !must_wait {
+        // A lagging replica confirms nothing any more, not even heartbeats, so a read cannot wait for the end of the journal.
+        let reads_confirmed_data = || {
+            self.consistency.lacks_replicas
+                && !journalled.is_some_and(|it| it.is_awaited)
+                && journal.are_writes_confirmed()
+        };
+        if !must_wait || reads_confirmed_data() {
             return None;
         }
         // While replicas are lacking, writes are refused, so new journal bytes come from PUBLISH, which changes no

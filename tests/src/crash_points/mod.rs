@@ -116,14 +116,17 @@ pub fn run(plan: &Plan, progress: impl Fn(&str) + Sync) -> Report {
     let recorded = in_parallel(plan.jobs, &cases, |&case| trial::record(case));
     let mut trials = Vec::new();
     for (&case, recorded) in cases.iter().zip(recorded) {
-        let steps = recorded.unwrap_or_else(|error| {
-            report
-                .failures
-                .push(format!("{case}, without a crash: {error}"));
-            Vec::new()
-        });
+        let steps = match recorded {
+            Ok(steps) => steps,
+            Err(error) => {
+                let failure = format!("{case}, without a crash: {error}");
+                progress(&failure);
+                report.failures.push(failure);
+                continue;
+            }
+        };
         let mut points = points_of(&steps);
-        points.retain(|it| !steps.is_empty() && it.to_string().contains(&plan.points));
+        points.retain(|it| it.to_string().contains(&plan.points));
         if let Sample::PerOperation(count) = plan.sample {
             while points.len() > count {
                 points.swap_remove(rng.below(points.len()));

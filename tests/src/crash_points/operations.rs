@@ -137,7 +137,8 @@ fn prepare_enable_aof(trial: &mut Trial) -> Done {
         let later = trial.keys("later", 6);
         trial.store(&later)?;
         trial.promise(later, Promise::Present);
-        trial.save(Persistence::Aof)?;
+        trial.settle()?;
+        (1..trial.nodes.len()).try_for_each(|node| trial.fsync_aof(node))?;
         trial.insist(0, "SAVE")?;
         trial.keeps_acknowledged &= is_replicated(trial.setting);
     }

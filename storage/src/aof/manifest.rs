@@ -7,6 +7,7 @@ use std::fmt;
 
 /// Maximum file name length in bytes, as on common file systems. Such a name fits in a line even when escaped.
 const NAME_MAX: usize = 255;
+const FROM_EMPTY: &str = "# from-empty";
 
 /// The role of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,6 +46,8 @@ pub struct Manifest {
     /// Replication IDs, oldest first; empty if unknown.
     pub id_spans: Vec<IdSpan>,
     pub coverage: Coverage,
+    /// `# from-empty`: there is no base because the dataset was empty, and not because the base is still missing.
+    pub starts_empty: bool,
 }
 
 /// Whether the files hold the node's latest writes.
@@ -96,6 +99,7 @@ impl Manifest {
             let at = at(number + 1);
             if line.starts_with('#') {
                 manifest.id_spans.extend(IdSpan::parse(line));
+                manifest.starts_empty |= line == FROM_EMPTY;
                 manifest.coverage = Coverage::parse(line).unwrap_or(manifest.coverage);
                 continue;
             }
@@ -118,7 +122,12 @@ impl Manifest {
             .chain(&self.increments);
         let id_spans = self.id_spans.iter().map(IdSpan::to_text);
         let lines = all.map(Segment::to_text).chain(id_spans);
-        lines.chain(self.coverage.to_text()).collect()
+        let from_empty =
+            (self.starts_empty && self.base.is_none()).then(|| format!("{FROM_EMPTY}\n"));
+        lines
+            .chain(self.coverage.to_text())
+            .chain(from_empty)
+            .collect()
     }
 
     /// Iterates over the base and the increments, in load order.

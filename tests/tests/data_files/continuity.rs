@@ -2,10 +2,12 @@
 
 use std::fs::{self, File};
 
-use almandine_tests::process::{Directory, Server, ServerBuilder, ServerProcess, StartError};
+use almandine_tests::process::{
+    Directory, Server, ServerBuilder, ServerProcess, StartError, wait_until,
+};
 use almandine_tests::resp::Value;
 
-use crate::{keys, ok, wait_for_aof, wait_for_field};
+use crate::{TIMEOUT, keys, ok, wait_for_aof, wait_for_field};
 
 const MANIFEST: &str = "appendonlydir/appendonly.aof.manifest";
 const STREAM: &str = "# stream 7c0f423d68d632cbeeac716e1eccd5119cd04c11\n";
@@ -104,6 +106,23 @@ fn unfinished_aof_of_an_earlier_release_yields_to_the_previous_aof() {
     let mut node = start(&dir, "yes").expect("the node starts");
     node.restart(&[]);
     assert_eq!(ok(&mut node.client(), "GET a"), Value::bulk("1"));
+}
+
+#[test]
+fn aof_that_started_empty_survives_an_interrupted_rewrite() {
+    let dir = Directory::new();
+    let mut node = start(&dir, "yes").expect("the node starts");
+    let mut client = node.client();
+    for line in ["SAVE", "SET a 1", "CONFIG SET appendonly no"] {
+        ok(&mut client, line);
+    }
+    let is_closed =
+        || fs::read_to_string(dir.path(MANIFEST)).is_ok_and(|it| it.contains("# behind"));
+    assert!(wait_until(TIMEOUT, is_closed));
+    node.kill();
+    File::create(dir.path("appendonlydir/temp-rewriteaof-bg-7-appendonly.aof")).expect("a file");
+    node.restart(&[]);
+    assert_eq!(keys(&node), 1);
 }
 
 #[test]

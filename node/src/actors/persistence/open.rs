@@ -27,6 +27,7 @@ pub(super) fn open(
         &manifest,
         Path::new(&params.dbfilename),
     )?;
+    manifest.starts_empty = manifest.base.is_none();
     let coverage = coverage(node, is_complete);
     if manifest.increments.is_empty() {
         // They reach the disk together with the first increment.

@@ -110,6 +110,7 @@ impl<D: Disk> Log<D> {
             increments: vec![increment],
             id_spans,
             coverage: self.manifest.coverage.clone(),
+            starts_empty: false,
         };
         let sealed_size = self.aof_dir.length(&segment);
         let written = sealed_size.and_then(|sealed_size| {

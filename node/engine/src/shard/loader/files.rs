@@ -125,7 +125,11 @@ fn has_snapshot(params: &Params) -> bool {
 /// Releases up to `f4e7d92f` listed the first increment of an AOF that was turned on at run time before its base
 /// existed. If `manifest` is what a crash during that rewrite left, returns the previous AOF's manifest, if any.
 fn without_unfinished_aof(manifest: Manifest, params: &Params) -> Option<Manifest> {
-    let (None, [increment]) = (&manifest.base, manifest.increments.as_slice()) else {
+    let (None, [increment], false) = (
+        &manifest.base,
+        manifest.increments.as_slice(),
+        manifest.starts_empty,
+    ) else {
         return Some(manifest);
     };
     let dir = Path::new(&params.appenddirname);
@@ -140,7 +144,8 @@ fn without_unfinished_aof(manifest: Manifest, params: &Params) -> Option<Manifes
     let was_served = manifest.id_spans.iter().any(|it| it.end > Some(start));
     let had_keys = !manifest.id_spans.is_empty()
         && is_saved_before(&format!("{}.manifest", params.appendfilename))
-        && (start > 0 || has_unfinished_base(dir, &params.appendfilename));
+        && (start > 0
+            || (manifest.id_spans.len() == 1 && has_unfinished_base(dir, &params.appendfilename)));
     if previous.is_none() && (was_served || !had_keys) {
         return Some(manifest);
     }

@@ -199,6 +199,11 @@ impl Journal {
         offset
     }
 
+    /// Returns whether the AOF writer has yet to reach the offset of [`Journal::rotate_aof`].
+    pub fn has_pending_rotation(&self) -> bool {
+        self.lock().rotation.is_some()
+    }
+
     /// Records that the AOF which [`Journal::rotate_aof`] enabled has its base.
     pub fn complete_aof(&self) {
         self.aof_has_base.store(true, Ordering::Release);

@@ -146,7 +146,7 @@ impl Persistence {
     }
 
     /// Completes or fails a rewrite once its snapshot has finished.
-    pub(super) fn on_base_written(&mut self, outcome: io::Result<u64>) {
+    pub(super) fn on_base_written(&mut self, outcome: io::Result<u64>, temporary: &Path) {
         match outcome {
             Ok(size) => self.space.calibrate(size),
             Err(error) => {
@@ -156,7 +156,14 @@ impl Persistence {
                 return self.rewrite_failed(&error);
             }
         }
-        let (Some(rewrite), Some(aof)) = (self.rewrite.take(), &mut self.aof) else {
+        // While a rotation is pending, the open increment belongs to an earlier attempt and overlaps with this base.
+        let rewrite = self
+            .rewrite
+            .take()
+            .filter(|_| !self.node.journal.has_pending_rotation());
+        let (Some(rewrite), Some(aof)) = (rewrite, &mut self.aof) else {
+            // Best effort: the next start removes it otherwise.
+            let _ = RealDisk.remove(temporary);
             return self.rewrite_failed(&io::Error::other("cannot open a new incremental file"));
         };
         if let Err(error) = aof.finish_rewrite(&rewrite) {

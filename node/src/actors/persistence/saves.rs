@@ -291,7 +291,7 @@ impl Handler<SnapshotWritten> for PersistenceActor {
             outcome,
             changes,
         } = message;
-        if outcome.is_ok() && me.rewrite.is_none() {
+        if outcome.is_ok() && me.node.journal.has_pending_rotation() {
             // `write_pending` opens a rewrite's new incremental file. It may not have run yet if no client has written
             // since the rewrite started.
             me.write_pending();
@@ -315,7 +315,7 @@ impl Handler<SnapshotWritten> for PersistenceActor {
                 me.node.persistence.lock().rewrite.started = None;
                 me.abandon_rewrite();
             }
-            Reason::Rewrite(_) => me.on_base_written(outcome),
+            Reason::Rewrite(_) => me.on_base_written(outcome, &running.temporary),
             reason => {
                 if outcome.is_ok() {
                     me.record_snapshot(id);

@@ -104,6 +104,8 @@ pub struct PartialAppend {
 
 /// Maximum bytes per write. Bounds the work wasted when the disk is full.
 const WRITE_CHUNK: usize = 1 << 20;
+/// The suffix of the increments of an AOF whose first base is missing. Without it they are useless.
+const UNLISTED: &str = ".tmp";
 const TEMPORARY_BASE: &str = "temp-rewriteaof-bg-";
 
 /// An error from an operation on the AOF directory.
@@ -272,6 +274,7 @@ impl<D: Disk> AofDir<D> {
         &self,
         manifest: &Manifest,
         start: StartPosition,
+        suffix: &str,
     ) -> Result<(Segment, D::File), LogError> {
         let mut preamble = Vec::new();
         if start.db > 0 {
@@ -281,7 +284,7 @@ impl<D: Disk> AofDir<D> {
         let first = manifest.next_seq(FileKind::Increment);
         let seq = self.free_seq(first, preamble.len() as u64, name);
         let segment = Segment {
-            file: name(seq),
+            file: name(seq) + suffix,
             seq,
             kind: FileKind::Increment,
             start_offset: Some(start.offset),
@@ -352,7 +355,7 @@ impl<D: Disk> Log<D> {
             aof_dir.sync_all(&manifest)?;
         }
         if manifest.increments.is_empty() {
-            let (segment, _) = aof_dir.create_increment(&manifest, end)?;
+            let (segment, _) = aof_dir.create_increment(&manifest, end, "")?;
             manifest.increments.push(segment);
             aof_dir.write_manifest(&manifest)?;
         }
@@ -454,7 +457,7 @@ impl<D: Disk> Log<D> {
         Log::finish_discard(disk, dir, name)?;
         let old = Log::find(disk, dir, name)?.unwrap_or_default();
         let aof_dir = AofDir::new(disk, dir, name);
-        let (segment, file) = aof_dir.create_increment(&old, start)?;
+        let (segment, file) = aof_dir.create_increment(&old, start, UNLISTED)?;
         let (first_increment, length) = (segment.seq, segment.preamble);
         let manifest = Manifest {
             increments: vec![segment],
@@ -496,6 +499,25 @@ impl<D: Disk> Log<D> {
         let last = self.manifest.increments.last();
         last.map_or_else(|| self.aof_dir.dir.clone(), |last| self.path_of(last))
     }
+}
+
+impl<D: Disk> Drop for Log<D> {
+    fn drop(&mut self) {
+        for segment in self.manifest.increments.iter().filter(|_| self.awaits_base) {
+            // Best effort: the next start removes them otherwise.
+            let _ = self.aof_dir.remove(segment);
+        }
+    }
+}
+
+/// Returns whether `file` is an increment of an AOF with this `name` that never got its base.
+pub fn is_unlisted_increment(file: &str, name: &str) -> bool {
+    let seq = file.strip_prefix(name).and_then(|it| {
+        it.strip_prefix('.')?
+            .strip_suffix(UNLISTED)?
+            .strip_suffix(".incr.aof")
+    });
+    seq.is_some_and(|seq| seq.parse::<u64>().is_ok())
 }
 
 /// Returns the temporary path for a new base in `dir`; only one may be written at a time. It includes `name`

@@ -20,7 +20,7 @@ mod requests;
 
 pub use log::{
     BaseFormat, Log, LogError, PartialAppend, Rewrite, StartPosition, Syncer, is_temporary_base,
-    temporary_base,
+    is_unlisted_increment, temporary_base,
 };
 pub use manifest::{Coverage, FileKind, IdSpan, Manifest, ManifestError, Segment};
 pub use read::{CommandOrTransaction, ReadError, RequestReader, Tail, contains_request};

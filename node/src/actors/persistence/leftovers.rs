@@ -6,25 +6,30 @@ use std::path::Path;
 
 use almandine_catalog::params::Params;
 use almandine_engine::quarantine::Quarantine;
-use almandine_storage::aof::is_temporary_base;
+use almandine_storage::aof::{is_temporary_base, is_unlisted_increment};
 use tracing::{info, warn};
 
 /// Removes the leftovers of the files whose locks the node took at startup.
 pub(super) fn remove(params: &Params) {
-    // `temp-copy-` files are snapshots being received from a primary.
-    let is_copy = |file: &str| file.starts_with("temp-copy-") && file.ends_with(".rdb");
+    // `temp-copy-` and `temp-base-` files are snapshots received from a primary.
+    let is_received = |file: &str, name: &str| {
+        let prefixes = ["temp-copy-", "temp-base-"];
+        prefixes
+            .iter()
+            .any(|prefix| is_named(file, prefix, &format!("{name}.rdb")))
+    };
     if params.appendonly {
         let name = &params.appendfilename;
-        let received = format!("{name}.rdb");
         remove_in(Path::new(&params.appenddirname), |file| {
             is_temporary_base(file, name)
-                || is_copy(file)
-                || is_named(file, "temp-base-", &received)
+                || is_unlisted_increment(file, name)
+                || is_received(file, name)
         });
     }
     if !params.save.is_empty() {
+        let name = &params.dbfilename;
         remove_in(Path::new("."), |file| {
-            is_named(file, "temp-", &params.dbfilename) || is_copy(file)
+            is_named(file, "temp-", name) || is_received(file, name)
         });
     }
     if params.runs_raft()
@@ -34,10 +39,12 @@ pub(super) fn remove(params: &Params) {
     }
 }
 
-/// Returns whether `file` is `prefix`, a process ID, a dash and `name`.
+/// Returns whether `file` is `prefix`, the numbers that identify a process, a dash and `name`.
 fn is_named(file: &str, prefix: &str, name: &str) -> bool {
     let rest = file.strip_prefix(prefix).and_then(|it| it.split_once('-'));
-    rest.is_some_and(|(process, rest)| process.parse::<u32>().is_ok() && rest == name)
+    rest.is_some_and(|(process, rest)| {
+        process.split('.').all(|it| it.parse::<u64>().is_ok()) && rest == name
+    })
 }
 
 fn remove_in(dir: &Path, is_leftover: impl Fn(&str) -> bool) {

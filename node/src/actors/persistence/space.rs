@@ -85,7 +85,10 @@ impl Space {
         let reservation = (usage.free > base).then_some(Reservation {
             base,
             aof: usage.aof,
-            spare: usage.free.saturating_sub(with_margin(base)),
+            spare: usage
+                .free
+                .saturating_sub(with_margin(base))
+                .max(usage.free.saturating_sub(base) / 2),
         });
         self.reservation = self
             .reservation

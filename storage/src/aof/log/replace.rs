@@ -98,7 +98,7 @@ impl<D: Disk> Log<D> {
         };
         let path = self.aof_dir.path(&segment.file);
         let dir = self.aof_dir.open_dir()?;
-        let (increment, file) = self.aof_dir.create_increment(&self.manifest, start)?;
+        let (increment, file) = self.aof_dir.create_increment(&self.manifest, start, "")?;
         let length = increment.preamble;
         let renamed = self.aof_dir.disk.rename(base, &path);
         renamed.map_err(|error| LogError::Io("rename", base.to_owned(), error))?;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::super::manifest::{FileKind, Segment};
-use super::{BaseFormat, Log, LogError, Rewrite, StartPosition};
+use super::{BaseFormat, Log, LogError, Rewrite, StartPosition, UNLISTED};
 use crate::disk::Disk;
 
 impl<D: Disk> Log<D> {
@@ -27,7 +27,10 @@ impl<D: Disk> Log<D> {
             start.offset
         );
         self.sync()?;
-        let (segment, file) = self.aof_dir.create_increment(&self.manifest, start)?;
+        let suffix = if self.awaits_base { UNLISTED } else { "" };
+        let (segment, file) = self
+            .aof_dir
+            .create_increment(&self.manifest, start, suffix)?;
         let (seq, length) = (segment.seq, segment.preamble);
         let mut manifest = self.manifest.clone();
         manifest.increments.push(segment);
@@ -68,7 +71,19 @@ impl<D: Disk> Log<D> {
         let dir = self.aof_dir.open_dir()?;
         let renamed = self.aof_dir.disk.rename(temporary, &path);
         renamed.map_err(|error| LogError::Io("rename", temporary.clone(), error))?;
-        // The rename must be durable before the manifest refers to the file.
+        for segment in &mut self.manifest.increments {
+            if let Some(name) = segment
+                .file
+                .strip_suffix(UNLISTED)
+                .filter(|_| self.awaits_base)
+            {
+                let from = self.aof_dir.path(&segment.file);
+                let renamed = self.aof_dir.disk.rename(&from, &self.aof_dir.path(name));
+                renamed.map_err(|error| LogError::Io("rename", from, error))?;
+                segment.file = name.to_owned();
+            }
+        }
+        // The renames must be durable before the manifest refers to the files.
         self.aof_dir.sync_dir(&dir)?;
         let mut manifest = self.manifest.clone();
         let old_base = manifest.base.replace(base);

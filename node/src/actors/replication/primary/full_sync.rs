@@ -308,11 +308,12 @@ impl TempFile {
     fn new(node: &Node) -> Self {
         let params = node.params();
         let (process, number) = (std::process::id(), node.next_snapshot_id());
-        let name = format!("temp-copy-{process}-{number}.rdb");
+        let name = |file: &str| format!("temp-copy-{process}.{number}-{file}.rdb");
         // The directory is missing until the first rewrite if `appendonly` was turned on at run time.
-        let path = match params.appendonly && Path::new(&params.appenddirname).is_dir() {
-            true => PathBuf::from(&params.appenddirname).join(name),
-            false => PathBuf::from(name),
+        let path = if params.appendonly && Path::new(&params.appenddirname).is_dir() {
+            PathBuf::from(&params.appenddirname).join(name(&params.appendfilename))
+        } else {
+            PathBuf::from(name(&params.dbfilename))
         };
         TempFile { path }
     }

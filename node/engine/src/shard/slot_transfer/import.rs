@@ -263,7 +263,7 @@ impl Shard {
             ));
         }
         // The source may have fsynced these writes, whatever the policy of either node.
-        let is_synced = !journal.has_aof() || journal.is_synced(offset);
+        let is_synced = journal.synced_offset().is_none_or(|it| it >= offset);
         if !is_synced {
             self.node
                 .effects

@@ -1,9 +1,11 @@
 //! Quarantines the keys that a migration's target already has in the moving slots. The import waits for that.
 
-use std::io;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
+use std::{fs, io};
 
+use almandine_cluster::id::MigrationId;
 use almandine_engine::cluster::ClusterView;
 use almandine_engine::process::moment::now_ms;
 use almandine_engine::quarantine::{DivergentRange, FileFormat, PendingFile, Quarantine};
@@ -16,6 +18,38 @@ use super::Transfers;
 use crate::actors::shard::slot_transfer::{ExportStrays, ReleaseStrays};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+
+/// How many migrations the file of [`record_start`] lists.
+const STARTED_MAX: usize = 128;
+
+fn started_path(transfers: &Transfers) -> PathBuf {
+    PathBuf::from(format!(
+        "{}.imports",
+        transfers.node.params().cluster_config_file
+    ))
+}
+
+fn read_started(path: &Path) -> Vec<MigrationId> {
+    let text = fs::read_to_string(path).unwrap_or_default();
+    text.lines()
+        .filter_map(|line| line.parse().ok())
+        .take(STARTED_MAX)
+        .collect()
+}
+
+/// Records that the slots of a migration hold only copies from now on. The file needs no fsync: without the entry, a
+/// restarted node merely quarantines those copies too.
+pub(super) async fn record_start(transfers: &Transfers, id: MigrationId) {
+    let path = started_path(transfers);
+    let write = move || {
+        let earlier = read_started(&path).into_iter().filter(|it| *it != id);
+        let lines = [id].into_iter().chain(earlier).map(|id| format!("{id}\n"));
+        fs::write(&path, lines.collect::<String>())
+    };
+    if let Ok(Err(error)) = spawn_blocking(write).await {
+        warn!(%error, "Cannot record the start of an import");
+    }
+}
 
 /// Checks for such keys whenever the cluster view changes.
 pub(super) async fn quarantine_on_demand(transfers: Rc<Transfers>) {
@@ -36,13 +70,17 @@ pub(super) async fn quarantine_on_demand(transfers: Rc<Transfers>) {
 }
 
 async fn quarantine(transfers: &Transfers, view: &ClusterView) -> io::Result<()> {
+    let path = started_path(transfers);
+    let started = spawn_blocking(move || read_started(&path)).await?;
     // `None` until the first key, so that no empty file is created.
     let (mut file, mut is_first) = (None::<PendingFile>, true);
     loop {
-        let Ok(Chunk { bytes, is_complete }) = transfers.step(ExportStrays { is_first }).await
+        let started = started.clone();
+        let Ok(Chunk { bytes, is_complete }) =
+            transfers.step(ExportStrays { is_first, started }).await
         else {
             if is_first {
-                // The node is shutting down.
+                // The node is a replica, or is shutting down.
                 return Ok(());
             }
             (file, is_first) = (None, true);

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use super::saves::{self, ShardSave};
 use super::wire::{Connection, Message, unexpected};
-use super::{KEEPALIVE_INTERVAL, Transfers};
+use super::{KEEPALIVE_INTERVAL, Transfers, strays};
 use crate::actors::bus::relay::Incoming;
 use crate::actors::shard::slot_transfer::{ConfirmImport, Import, PrepareImport};
 
@@ -107,6 +107,7 @@ impl Target<'_> {
                 Err(_) => self.connection.send(Message::NotYet).await?,
             }
         }
+        strays::record_start(transfers, attempt.id).await;
         self.connection.send(Message::Ready).await?;
         loop {
             match self.connection.receive().await? {

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use actix::{Context, Handler, Message};
+use almandine_cluster::id::MigrationId;
 use almandine_cluster::topology::{Attempt, Confirmed};
 use almandine_engine::process::moment::Moment;
 use almandine_engine::shard::slot_transfer::{Checkpoint, Chunk, ExportStage, TransferStep};
@@ -45,6 +46,8 @@ pub struct ConfirmImport(pub Attempt, pub Checkpoint);
 #[rtype(result = "TransferStep<Chunk>")]
 pub struct ExportStrays {
     pub is_first: bool,
+    /// The migrations that have put copies on this node.
+    pub started: Vec<MigrationId>,
 }
 
 /// Reports that the quarantine file is on disk ([`Shard::release_strays`]).
@@ -124,7 +127,10 @@ impl Handler<ExportStrays> for ShardActor {
     type Result = TransferStep<Chunk>;
 
     fn handle(&mut self, message: ExportStrays, _: &mut Context<Self>) -> Self::Result {
-        self.transfer_step(|shard, _| shard.export_strays(message.is_first))
+        self.transfer_step(|shard, _| {
+            shard.exclude_copies_from_strays(&message.started);
+            shard.export_strays(message.is_first)
+        })
     }
 }
 

@@ -1,7 +1,7 @@
 //! Stray keys: those that a migration's target already has in the moving slots, for example because it lost them by
 //! CLUSTER SETSLOT. They are no copies of the source's keys, so they are quarantined before the slots are emptied.
 
-use almandine_cluster::id::ShardId;
+use almandine_cluster::id::{MigrationId, ShardId};
 use almandine_cluster::slot::SlotSet;
 use almandine_cluster::topology::{MigrationPhase, Migrations};
 use almandine_storage::SlotExport;
@@ -27,19 +27,18 @@ impl Strays {
     }
 }
 
-/// Returns those of `slots` whose latest migration was to bring them to `shard`. If `is_restart`, an attempt that has
-/// started may have left its copies there, so only migrations without one count.
+/// Returns those of `slots` whose latest migration was to bring them to `shard`, and is not one of `started`.
 fn incoming(
     migrations: &Migrations,
     shard: ShardId,
     mut slots: SlotSet,
-    is_restart: bool,
+    started: &[MigrationId],
 ) -> SlotSet {
     let mut found = SlotSet::default();
     for migration in migrations.all().filter(|it| it.involves(shard)) {
         if migration.target.shard == shard
             && !matches!(migration.phase, MigrationPhase::Completed { .. })
-            && (!is_restart || migration.attempts == 0)
+            && !started.contains(&migration.id)
         {
             found.extend(slots.iter().filter(|&slot| migration.slots.contains(slot)));
         }
@@ -49,11 +48,11 @@ fn incoming(
 }
 
 impl Shard {
-    /// Updates the slots with stray keys. Must be called before the slots that `view` marks as copies are hidden.
+    /// Updates the slots with stray keys. Must be called before the slots that `view` marks as copies are hidden. A replica
+    /// tracks them too, because it may be promoted before its primary has quarantined them.
     pub(super) fn find_strays(&mut self, view: &ClusterView) {
         let (migrations, transfers) = (view.topology.migrations(), &self.slot_transfers);
         let shard = view.topology.member(view.myself).map(|it| it.shard);
-        let shard = shard.filter(|_| view.topology.is_primary(view.myself));
         let Some((shard, hidden)) = shard.and_then(|it| Some((it, migrations.copied_slots(it)?)))
         else {
             self.slot_transfers.strays = Strays::default();
@@ -65,8 +64,7 @@ impl Shard {
         let new = new
             .iter()
             .filter(|&slot| !is_loaded || self.dbs[0].count_in_slot(slot.into()) > 0);
-        let is_restart = !is_loaded || transfers.home.is_none();
-        let mut slots = incoming(migrations, shard, new.collect(), is_restart);
+        let mut slots = incoming(migrations, shard, new.collect(), &[]);
         slots.extend(
             transfers
                 .strays
@@ -82,12 +80,41 @@ impl Shard {
         }
     }
 
+    /// Stops counting as stray the keys in the slots of migrations whose import this node had `started` before it
+    /// restarted. Those keys are copies.
+    pub fn exclude_copies_from_strays(&mut self, started: &[MigrationId]) {
+        let Some(view) = self.cluster.cluster_mode_view.clone() else {
+            return;
+        };
+        let Some(member) = view.topology.member(view.myself) else {
+            return;
+        };
+        let strays = &mut self.slot_transfers.strays;
+        let slots = incoming(
+            view.topology.migrations(),
+            member.shard,
+            strays.slots.clone(),
+            started,
+        );
+        if slots != strays.slots {
+            *strays = Strays {
+                slots,
+                export: None,
+            };
+            self.refresh_slot_transfers(&view);
+        }
+    }
+
     /// Returns the next commands that recreate the stray keys, starting over if `is_first`. Without such keys the first
     /// chunk is empty and complete.
     ///
     /// # Errors
-    /// Fails if the keys have changed since the first chunk.
+    /// Fails if the keys have changed since the first chunk, or if this node is not a primary.
     pub fn export_strays(&mut self, is_first: bool) -> TransferStep<Chunk> {
+        let view = self.cluster.cluster_mode_view();
+        if !view.is_some_and(|view| view.topology.is_primary(view.myself)) {
+            return Err(TransferError::temporary("this node is a replica"));
+        }
         if !self.slot_transfers.strays.slots.is_empty() && !self.may_transfer() {
             return Ok(None);
         }

@@ -40,6 +40,8 @@ pub(super) struct Prober<'a> {
     run: Option<Run>,
     /// A copy of [`Verification::key_counts_differ`], which every acknowledgement needs.
     key_counts_differ: bool,
+    /// Whether a run has been requested since the key counts became equal again.
+    has_rechecked: bool,
 }
 
 impl<'a> Prober<'a> {
@@ -55,6 +57,7 @@ impl<'a> Prober<'a> {
             sent: None,
             run: None,
             key_counts_differ: verification.key_counts_differ(),
+            has_rechecked: false,
         }
     }
 
@@ -137,6 +140,13 @@ impl<'a> Prober<'a> {
                         Cause::KeyCounts,
                         format!("{difference}, at offset {offset}"),
                     );
+                    self.has_rechecked = false;
+                } else if self.key_counts_differ
+                    && !std::mem::replace(&mut self.has_rechecked, true)
+                {
+                    // The difference may be gone, as when a script's unreplicated key has expired.
+                    verification.request_run();
+                    self.run = self.run.take().or_else(|| verification.start_run());
                 }
                 self.checks = Checks::KeyCounts { is_proven: true };
                 if self.key_counts_differ && may_change_replicated_keys(&link.node.params()) {

@@ -54,6 +54,11 @@ fn crash_while_enabling_the_aof_keeps_the_saved_keys() {
 }
 
 #[test]
+fn acknowledged_flushall_outranks_the_older_snapshots_of_replicas() {
+    check(&["flushall/snapshots/durable"], "power loss", Sample::All);
+}
+
+#[test]
 fn quarantined_writes_replay_into_their_database() {
     check(
         &["quarantine/none/async", "quarantine/aof/durable"],

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use almandine_storage::rdb::RdbBuilder;
 use almandine_storage::rdb::{Batch, Dropped, Entry, Item};
 use almandine_storage::{Databases, Db};
 use tracing::{info, warn};
@@ -36,6 +37,16 @@ pub struct RdbImport {
     pub size_hints: BTreeMap<usize, usize>,
     /// Sum of the declared key counts.
     pub declared_keys: u64,
+}
+
+/// Writes the auxiliary fields from which [`RdbImport::stream`] reads a snapshot's position in the stream.
+pub(crate) fn write_position(file: &mut RdbBuilder, history: &History, offset: u64, db: usize) {
+    file.aux("repl-stream-db", &db.to_string());
+    file.aux("repl-id", &history.id().to_string());
+    if history.previous().is_some() {
+        file.aux("repl-history", &history.encode(offset));
+    }
+    file.aux("repl-offset", &offset.to_string());
 }
 
 impl RdbImport {

@@ -21,6 +21,7 @@ use almandine_storage::{Databases, KeyEncoder};
 use self::output::Output;
 use super::Shard;
 use super::eviction::snapshot_buffer_limit;
+use crate::journal::import::write_position;
 use crate::process::memory;
 use crate::replication::RdbContents;
 
@@ -150,13 +151,7 @@ impl Shard {
         let has_keys = purpose.contents() == RdbContents::All;
         // A file without the keys must not qualify for a partial resync.
         if has_keys && self.node.journal.is_enabled() {
-            file.aux("repl-stream-db", &self.stream_db().to_string());
-            let history = self.node.journal.history();
-            file.aux("repl-id", &history.id().to_string());
-            if history.previous().is_some() {
-                file.aux("repl-history", &history.encode(offset));
-            }
-            file.aux("repl-offset", &offset.to_string());
+            write_position(file, &self.node.journal.history(), offset, self.stream_db());
         }
         let is_base = matches!(purpose, Purpose::Base(_));
         file.aux("aof-base", if is_base { "1" } else { "0" });

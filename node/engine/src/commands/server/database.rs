@@ -7,6 +7,8 @@ use almandine_catalog::{Acl, ArgNote, CommandError, Flags, Group, REDIS_VERSION}
 use almandine_storage::rdb::RdbBuilder;
 
 use crate::commands::{Call, Command, CommandResult, Run};
+use crate::journal::Id;
+use crate::journal::import::write_position;
 use crate::node::effects::{Effect, EffectSink, EmptySnapshot, PersistenceRequest};
 use crate::registries::wait::Wait;
 use crate::registries::watch::KeyState;
@@ -141,13 +143,19 @@ fn needs_snapshot(call: &Call<'_>) -> bool {
 }
 
 /// Requests that the RDB file be replaced with an empty one before `reply` is sent.
-fn save_empty_snapshot(call: &Call<'_>, reply: Option<Arc<DeferredReply>>) {
+fn save_empty_snapshot(call: &mut Call<'_>, reply: Option<Arc<DeferredReply>>) {
     let target_family = call.params.rdb_target_family();
     let version = target_family.version_for(call.dbs.rdb_version());
     let mut file = RdbBuilder::new(version, call.params.rdb_checksum());
-    // Omit the `repl-offset` field. The FLUSHALL gets its offset only when the current batch of pipelined requests is
-    // appended to the replication stream.
     file.aux("redis-ver", REDIS_VERSION);
+    let journal = call.services.journal();
+    if journal.is_enabled() {
+        // The FLUSHALL gets its offset only at the end of the batch. One byte under a new replication ID stands for it:
+        // the file then outranks every earlier snapshot of the shard, and no node can resume from it.
+        let (mut history, offset) = (journal.history(), journal.offset());
+        history.switch_id(Id::new(call.rng.bits()), offset);
+        write_position(&mut file, &history, offset + 1, 0);
+    }
     for code in call.scripting.functions.codes() {
         file.function(code);
     }

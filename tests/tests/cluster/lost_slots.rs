@@ -122,3 +122,26 @@ fn a_migration_quarantines_the_keys_that_its_target_has_kept() {
         .expect("the node replies");
     assert_eq!(node.client().line("DEBUG DIGEST").expect("a reply"), digest);
 }
+
+#[test]
+fn kept_keys_are_quarantined_although_the_target_restarts() {
+    let mut cluster = start(2);
+    for text in ["Quarantined keys", "Cannot quarantine", "migration"] {
+        cluster.allow_warning(text);
+    }
+    assert_eq!(assign(&cluster, 1, 1), Value::ok());
+    cluster.wait_until_ok();
+    cluster.call_ok(0, "SAVE");
+    let quarantine = cluster.dir(0).path("quarantine");
+    std::fs::write(&quarantine, "in the way").expect("a file");
+    cluster.call_ok(0, &format!("CLUSTER MIGRATION IMPORT {SLOT} {SLOT}"));
+    cluster.wait("the quarantine to fail", |it| {
+        it.logs().contains("Cannot quarantine")
+    });
+    cluster.kill(0);
+    std::fs::remove_file(&quarantine).expect("the file exists");
+    cluster.restart(0).expect("the node starts");
+    cluster.wait("the quarantine", |it| {
+        it.logs().contains("Quarantined keys")
+    });
+}

@@ -435,6 +435,28 @@ fn a_replica_with_other_key_counts_is_not_promoted_and_keeps_its_data() {
 }
 
 #[test]
+fn replicas_return_when_an_unreplicated_key_is_gone() {
+    let (group, primary, replica) = group(3, &[]);
+    let unreplicated = |command: &str| {
+        let script = format!("redis.set_repl(redis.REPL_NONE); redis.call({command})");
+        assert!(
+            !group
+                .client(primary)
+                .call(&["EVAL", &script, "0"])
+                .expect("a reply")
+                .is_error()
+        );
+    };
+    write(&group, primary, &["SET k v"]);
+    unreplicated("'SET', 'local', '1'");
+    wait_for_mismatch(&group, replica, "key-counts");
+    unreplicated("'DEL', 'local'");
+    group.wait("the mismatch to end", |it| {
+        it.group_field(replica, "replica_mismatch") != "key-counts"
+    });
+}
+
+#[test]
 fn a_replica_that_resumes_without_its_keys_never_counts_as_in_sync() {
     let (mut group, primary, replica) = group(3, &["--ack-mode", "durable", "--appendonly", "no"]);
     write(&group, primary, &["MSET a 1 b 2 c 3"]);

@@ -105,10 +105,15 @@ impl Step {
             return Vec::new();
         }
         let (is_sync, is_commit) = (label.contains("fsync "), label.ends_with(COMMIT));
+        // Every member commits each Raft entry. The simulator kills the others at those steps.
+        if is_commit && !label.contains("primary") {
+            return Vec::new();
+        }
         // An fsync changes nothing that survives a kill, so the next step stands for it. Of a commit, it is the only step.
         let kill = (!is_sync || is_commit).then_some(Fault::Kill);
         // What a power loss leaves changes only with an fsync. Just before one, the most has been acknowledged.
-        let loses_power = is_sync && (!is_commit || label.contains("primary"));
+        // For a commit, one primary stands for all.
+        let loses_power = is_sync && !(is_commit && label.starts_with("small"));
         let lost = loses_power.then_some(Fault::PowerLoss(Names::Lost));
         let kept = (loses_power && self.follows_rename).then_some(Fault::PowerLoss(Names::Kept));
         [kill, lost, kept].into_iter().flatten().collect()

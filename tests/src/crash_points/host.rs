@@ -375,7 +375,7 @@ impl State {
         if verb != "write" {
             self.last_write = None;
         }
-        // The metadata store has tests of its own for the inside of a commit, and `nodes.conf` is only a view of it.
+        // The metadata store has separate tests for the inside of a commit, and `nodes.conf` is only a view of it.
         let is_detail =
             name.contains("nodes.db") && matches!(verb, "write" | "truncate" | "create" | "remove");
         let is_view = name.contains("nodes.conf") || (name.is_empty() && self.has_replaced_view);

@@ -276,7 +276,7 @@ fn diverged_key() -> Key {
 fn diverge(trial: &mut Trial) -> Done {
     trial.intercept(Some(Scope::FilesAndSockets));
     trial.start_shard()?;
-    // The stream selects the database here, so the diverging write has no SELECT of its own.
+    // The stream selects the database here, so the diverging write follows no further SELECT.
     let before = vec![Key::new("before", 0, OTHER_DB)];
     trial.store(&before)?;
     trial.promise(before, Promise::Nothing);

@@ -282,6 +282,11 @@ const LONG_FILES: &[(&str, usize)] = &[
 
 /// Where tests and benches may sleep, and why.
 const ALLOWED_SLEEPS: &[(&str, &str)] = &[
+    ("tests/src/crash_points/keys.rs", "paces the writer"),
+    (
+        "tests/src/crash_points/trial.rs",
+        "polls less often than `wait_until`, because each poll queries every node",
+    ),
     (
         "tests/tests/threads.rs",
         "a client pauses, so that a thread that does not poll sleeps",

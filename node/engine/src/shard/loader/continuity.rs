@@ -106,7 +106,7 @@ impl Continuity {
     }
 
     /// Removes from the loaded `manifest` every claim that the files do not support. After a gap the offsets are
-    /// renumbered under no known replication ID, so no peer takes the dataset for a prefix of its own.
+    /// renumbered under no known replication ID, so no peer takes the dataset for a prefix of the shared stream.
     pub(super) fn correct(&self, manifest: &mut Manifest) {
         let increments = manifest.increments.iter_mut().rev();
         for (increment, start) in increments.zip(self.starts.iter().rev()) {

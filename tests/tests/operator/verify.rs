@@ -62,6 +62,14 @@ fn wait_for_mismatch(group: &Cluster, replica: usize, cause: &str) {
     });
 }
 
+#[track_caller]
+fn wait_for_rewrite(group: &Cluster, node: usize) {
+    group.wait("an AOF rewrite", |it| {
+        let info = it.call(node, "INFO persistence").text();
+        info.is_some_and(|info| info.contains("aof_rewrites:1"))
+    });
+}
+
 /// Returns the number of keys in each quarantined snapshot.
 fn quarantined_keys(group: &Cluster, node: usize) -> Vec<i64> {
     let files = fs::read_dir(group.dir(node).path("quarantine"))
@@ -390,7 +398,7 @@ fn a_replica_with_other_key_counts_is_not_promoted_and_keeps_its_data() {
         group.add_args(replica, &["--replica-priority", "1"]);
         write(&group, primary, &["MSET a 1 b 2 c 3"]);
         assert!(group.call(replica, "REPLCONF VERIFY RESYNC").is_error());
-        group.write_on_replica(replica, &["SET only-here v"]);
+        group.write_on_replica(replica, &["MSET only-here v b changed"]);
         wait_for_mismatch(&group, replica, "key-counts");
         let reason = "database 0 has 4 keys here and 3 on the primary";
         assert!(
@@ -413,6 +421,7 @@ fn a_replica_with_other_key_counts_is_not_promoted_and_keeps_its_data() {
             it.dir(replica).path("nodes.conf.mismatch").exists()
         });
         group.call_ok(replica, "BGREWRITEAOF");
+        wait_for_rewrite(&group, replica);
         group.kill(replica);
         group.restart(replica).expect("the node restarts");
         group.wait("the link", |it| {

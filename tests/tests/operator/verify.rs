@@ -528,7 +528,7 @@ fn a_full_resync_quarantines_a_replica_that_differs() {
 
 #[test]
 fn an_operator_can_promote_a_replica_that_differs() {
-    let (group, primary, replica) = group(3, &["--ack-mode", "durable"]);
+    let (mut group, primary, replica) = group(3, &["--ack-mode", "durable", "--appendonly", "yes"]);
     group.write_on_replica(replica, &["SET only-here v"]);
     wait_for_mismatch(&group, replica, "key-counts");
     group.call_ok(replica, "CONFIG SET replica-read-only no");
@@ -544,6 +544,11 @@ fn an_operator_can_promote_a_replica_that_differs() {
     }
     wait_until_healthy(group.port(replica), 3);
     assert_eq!(group.call(primary, "GET only-here"), Value::bulk("v"));
+    wait_for_rewrite(&group, replica);
+    (0..3).for_each(|node| group.kill(node));
+    (0..3).for_each(|node| group.restart(node).expect("the node starts"));
+    wait_until_healthy(group.port(replica), 3);
+    assert_eq!(group.call(replica, "GET only-here"), Value::bulk("v"));
 }
 
 #[test]

@@ -10,7 +10,8 @@ use crate::output::{self, count, list};
 
 const REMEDY: &str = "\
 Either node may be the wrong one; nothing was changed. To keep the primary's data, run REPLCONF VERIFY RESYNC on the
-replica, which quarantines its dataset first. To keep the replica's, promote it and resync the other nodes.";
+replica, which quarantines its dataset first. To keep the replica's, set replica-read-only no on it, promote it
+and resync the other nodes.";
 
 /// The overall result, and the exit code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]

@@ -10,7 +10,7 @@ use almandine_storage::{Databases, Rng};
 use tracing::info;
 
 use super::Node;
-use super::effects::{ClusterRequest, Effect, NO_TICKET};
+use super::effects::{ClusterRequest, Effect, NO_TICKET, PersistenceRequest};
 use crate::clients::pause::{FOREVER_MS, PauseScope, Purpose};
 use crate::clients::session::ReplyMode;
 use crate::cluster::change::ClusterChange;
@@ -76,7 +76,16 @@ impl RoleChange<'_> {
             return;
         }
         self.registries.local_ttls.clear();
-        self.node.replication.verification.clear();
+        let (has_differed, params) = (
+            self.node.replication.verification.clear(),
+            self.node.params(),
+        );
+        // A replica's AOF holds only its primary's stream, so it lacks whatever was written here.
+        if params.appendonly && (has_differed || !params.replica_read_only) {
+            self.node
+                .effects
+                .emit(Effect::Persistence(PersistenceRequest::Rewrite));
+        }
         let (journal, id) = (&self.node.journal, Id::new(self.rng.bits()));
         let was_emptied = self.node.replication.set_flushed_for_resync(false);
         match was_emptied && self.node.cluster.is_some() {

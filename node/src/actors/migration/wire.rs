@@ -131,6 +131,28 @@ mod tests {
     use super::*;
 
     #[test]
+    fn messages_of_cluster_version_4_keep_their_bytes() {
+        let attempt = Attempt {
+            id: MigrationId::new([7; 20]),
+            number: 2,
+        };
+        let hex = |message: Message| {
+            let digits = message
+                .encode()
+                .into_iter()
+                .map(|byte| format!("{byte:02x}"));
+            digits.collect::<Vec<_>>().concat()
+        };
+        let messages = [
+            Message::SaveAgain,
+            Message::Save(attempt, 4096),
+            Message::SaveFailed,
+        ];
+        let golden = include_str!("../../../../tests/data/golden/migration-4.hex");
+        assert_eq!(Vec::from_iter(golden.lines()), messages.map(hex));
+    }
+
+    #[test]
     fn random_bodies_are_rejected_or_round_trip() {
         let (seed, mut tags) = (39, BTreeSet::new());
         let mut rng = Rng::new(seed);

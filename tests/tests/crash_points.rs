@@ -68,10 +68,10 @@ fn quarantined_writes_replay_into_their_database() {
 }
 
 #[test]
-fn power_loss_after_a_migration_keeps_the_saved_keys() {
+fn power_loss_during_a_migration_keeps_the_saved_keys() {
     check(
         &["migration/snapshots/async"],
-        "power loss after the last step",
+        "power loss before 'small primary: fsync temp-",
         Sample::All,
     );
 }

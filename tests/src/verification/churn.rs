@@ -133,6 +133,8 @@ fn start(plan: &Plan) -> Cluster {
         .args(&["--maxmemory-policy", "allkeys-random"])
         .start_shards(SHARDS, 1);
     cluster.allow_warning("The AOF ends with an incomplete command");
+    // Every node is at its maxmemory, so some ranges do not fit their target. `inject` counts only completed migrations.
+    cluster.allow_warning("Ran out of memory (OOM) during slot import");
     let used = (0..SHARDS).map(|node| statistic(&cluster, node, "used_memory"));
     let limit = (used.max().unwrap_or(0) + DATA_BYTES).to_string();
     for node in 0..cluster.count() {

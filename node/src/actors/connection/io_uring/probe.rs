@@ -9,6 +9,8 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use almandine_engine::stats::process::ThreadTimes;
+
 use super::outgoing::Outgoing;
 use super::queues::{Completion, Queues};
 
@@ -111,6 +113,14 @@ fn min_wakeup_latency(
             }
         }
     })?;
+    // On a busy host a woken thread waits for a CPU, which is not the ring's fault.
+    let times = ThreadTimes::of_this_thread();
+    let busy = || {
+        times
+            .as_ref()
+            .and_then(ThreadTimes::busy)
+            .unwrap_or_default()
+    };
     let mut best = WAKEUP_TIMEOUT;
     for _ in 0..ATTEMPTS {
         // Discard earlier signals.
@@ -118,10 +128,14 @@ fn min_wakeup_latency(
         if trigger.send(()).is_err() {
             break;
         }
+        let busy_before = busy();
         queues.wait(WAKEUP_TIMEOUT)?;
-        thread::sleep(delay);
+        let (woken, runnable) = (Instant::now(), busy().saturating_sub(busy_before));
         let Ok(written) = reports.recv() else { break };
-        let took = written.elapsed();
+        let took = woken
+            .saturating_duration_since(written)
+            .saturating_sub(runnable)
+            + delay;
         queues.enter()?;
         if has_received(queues, server)? {
             best = best.min(took);

@@ -358,11 +358,12 @@ fn redis_cli_imports_from_standalone_server() {
     }
 }
 
-/// A typical reshard moves forty times as many slots. Retries because other tests compete for the CPU.
+/// No step may wait for a timer. A slot takes about 6 ms in Raft commits, which other tests can slow tenfold for as
+/// long as they run. The fastest of many short reshards therefore counts.
 #[test]
 fn redis_cli_moves_empty_slots_quickly() {
-    const TIME_LIMIT: Duration = Duration::from_secs(4);
-    const ATTEMPTS: usize = 5;
+    const TIME_LIMIT: Duration = Duration::from_millis(800);
+    const ATTEMPTS: usize = 200;
     let Some((cluster, tool)) = create(3, 0) else {
         return;
     };
@@ -373,7 +374,7 @@ fn redis_cli_moves_empty_slots_quickly() {
     let is_fast = (0..ATTEMPTS).any(|attempt| {
         let (from, to) = (&ids[attempt % 2], &ids[(attempt + 1) % 2]);
         let ends = ["--cluster-from", from, "--cluster-to", to];
-        let count = ["--cluster-slots", "100", "--cluster-yes"];
+        let count = ["--cluster-slots", "20", "--cluster-yes"];
         let started = Instant::now();
         cli(
             &cluster,
@@ -381,7 +382,7 @@ fn redis_cli_moves_empty_slots_quickly() {
             &[&["reshard", &first], &ends[..], &count[..]].concat(),
         );
         let took = started.elapsed();
-        eprintln!("100 empty slots moved in {took:?}");
+        eprintln!("20 empty slots moved in {took:?}");
         took < TIME_LIMIT
     });
     assert!(is_fast, "{}", cluster.logs());

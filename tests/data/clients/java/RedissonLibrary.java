@@ -2,11 +2,15 @@ import static java.util.concurrent.TimeUnit.MILLISECONDS;
 import static java.util.concurrent.TimeUnit.SECONDS;
 
 import java.time.Duration;
+import java.util.Collection;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.concurrent.Callable;
 import java.util.concurrent.ConcurrentHashMap;
 import org.redisson.Redisson;
+import org.redisson.RedissonBaseLock;
+import org.redisson.RedissonLock;
 import org.redisson.api.*;
 import org.redisson.client.codec.StringCodec;
 import org.redisson.config.*;
@@ -43,7 +47,11 @@ class RedissonLibrary extends Library {
     @Override
     void check(String id) throws Exception {
         String prefix = TAG + id;
-        checkLock(client.getLock(prefix + ":lock"));
+        checkLock(client.getLock(prefix + ":lock"), () -> true);
+        // With any server, Redisson drops the unlock message of a read-write lock if it arrives before the reply to the
+        // waiter's last attempt has been processed.
+        RLock writeLock = client.getReadWriteLock(prefix + ":rw").writeLock();
+        checkLock(writeLock, () -> hasListener(writeLock));
 
         // The first map expires entries with scripts, and the second with HPEXPIRE.
         RMapCache<String, Integer> scripted = client.getMapCache(prefix + ":scripted");
@@ -67,11 +75,26 @@ class RedissonLibrary extends Library {
         });
     }
 
-    private static void checkLock(RLock lock) throws Exception {
+    private static Object field(Class<?> type, Object owner, String name) throws Exception {
+        var field = type.getDeclaredField(name);
+        field.setAccessible(true);
+        return field.get(owner);
+    }
+
+    /** Whether an asynchronous waiter listens for the unlock message. No public method shows that. */
+    private static boolean hasListener(RLock lock) throws Exception {
+        Object pubSub = field(RedissonLock.class, lock, "pubSub");
+        var entries = (Map<?, ?>) field(pubSub.getClass().getSuperclass(), pubSub, "entries");
+        Object entry = entries.get(field(RedissonBaseLock.class, lock, "entryName"));
+        return entry != null && !((Collection<?>) field(entry.getClass(), entry, "listeners")).isEmpty();
+    }
+
+    private static void checkLock(RLock lock, Callable<Boolean> mayUnlock) throws Exception {
         long otherThread = -1;
         expect(true, lock.tryLock());
         expect(false, lock.tryLockAsync(otherThread).get());
         var waiter = lock.tryLockAsync(10, 60, SECONDS, otherThread);
+        await(mayUnlock);
         lock.unlock();
         expect(true, waiter.get());
         lock.unlockAsync(otherThread).get();

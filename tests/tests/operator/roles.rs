@@ -109,3 +109,38 @@ fn spare_takes_the_place_of_a_removed_dead_replica() {
     wait_until_healthy(port, 3);
     assert!(with_role(&cluster, "slave").contains(&spare));
 }
+
+#[test]
+fn scale_in_counts_on_eviction_only_for_keys_that_the_policy_can_evict() {
+    let cluster = start_cluster(
+        2,
+        0,
+        &["--maxmemory", "64mb", "--maxmemory-policy", "volatile-lru"],
+    );
+    cluster.wait_until_ok();
+    let keys = [
+        ("b", cluster.owner_of(3300)),
+        ("a", cluster.owner_of(15495)),
+    ];
+    for (key, node) in keys {
+        cluster.call_ok(node, &format!("SETRANGE {key} 34000000 x"));
+    }
+    assert_refused(cluster.port(0), "scale --shards 1", "cannot be evicted");
+    assert!(cluster.layout("SHOW").contains("state:none"));
+    for (key, node) in keys {
+        cluster.call_ok(node, &format!("EXPIRE {key} 3600"));
+    }
+    assert!(
+        run(cluster.port(0), "scale --shards 1 --dry-run")
+            .success()
+            .contains("Evict keys")
+    );
+}
+
+/// `group_shrinks_to_one_node_and_keeps_its_data` checks that a removed node exits with 0.
+#[test]
+fn systemd_restarts_a_crashed_node_but_not_a_removed_one() {
+    let unit = include_str!("../../../deploy/almandine.service").lines();
+    let rules = unit.filter(|it| it.starts_with("Restart=") || it.contains("ExitStatus="));
+    assert_eq!(Vec::from_iter(rules), ["Restart=on-failure"]);
+}

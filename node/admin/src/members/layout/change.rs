@@ -93,16 +93,12 @@ impl LayoutChange {
                 count(missing, "more node")
             );
         }
-        let share = dataset_bytes(deployment) / self.shards as u64;
-        let is_too_small = |node: &&Node| {
-            node.get("maxmemory_policy") == Some("noeviction")
-                && !self.leaving.contains(node)
-                && !fits(node, share)
-        };
+        let share = |node: &Node| unevictable_bytes(deployment, node) / self.shards as u64;
+        let is_too_small = |node: &&Node| !self.leaving.contains(node) && !fits(node, share(node));
         match deployment.primaries().find(is_too_small) {
             Some(node) if self.shards < deployment.primaries().count() => bail!(
-                "each shard would hold about {}, which does not fit the maxmemory of {node}",
-                output::bytes(share)
+                "each shard would hold about {} that cannot be evicted, which does not fit the maxmemory of {node}",
+                output::bytes(share(node))
             ),
             _ => Ok(()),
         }
@@ -302,6 +298,23 @@ fn dataset_bytes(deployment: &Deployment) -> u64 {
         .primaries()
         .filter_map(|node| node.number("used_memory_dataset"))
         .sum()
+}
+
+/// Estimates how much of the dataset the policy of `target` cannot evict, taking keys with and without a TTL to be equally
+/// large.
+fn unevictable_bytes(deployment: &Deployment, target: &Node) -> u64 {
+    let without_ttl = |node: &Node| {
+        let (_, db) = node.info.as_ref().ok()?.numbered("db").next()?;
+        let (keys, expiring): (u64, u64) = (db.number("keys")?, db.number("expires")?);
+        Some(node.number("used_memory_dataset")?.checked_div(keys)? * keys.saturating_sub(expiring))
+    };
+    match target.get("maxmemory_policy") {
+        Some("noeviction") => dataset_bytes(deployment),
+        Some(policy) if policy.starts_with("volatile-") => {
+            deployment.primaries().filter_map(without_ttl).sum()
+        }
+        _ => 0,
+    }
 }
 
 /// A migration stops at 95% of `maxmemory`.

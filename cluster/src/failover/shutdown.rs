@@ -17,6 +17,9 @@ use crate::topology::Role;
 
 /// How long a replica has to respond to an offer.
 const OFFER_MS: u64 = 2000;
+/// How long a primary without a candidate waits for newer heartbeats. A replica reports itself ready to its probe before
+/// its next heartbeat does so to the primary.
+const HEARTBEAT_WAIT_MS: u64 = 1000;
 /// How long the demoted node waits for its replication link to the new primary.
 const RECONNECT_MS: u64 = 2000;
 
@@ -26,6 +29,7 @@ pub(super) struct ShutdownHandover {
     shard: ShardId,
     /// Distinguishes this offer from withdrawn ones.
     offer: SeqNo,
+    started_at: u64,
     deadline: u64,
     /// The replicas that have received the offer, in order.
     offered: Vec<NodeId>,
@@ -59,6 +63,7 @@ impl Failover {
                 self.shutdown = Some(ShutdownHandover {
                     shard,
                     offer,
+                    started_at: now,
                     deadline: now.saturating_add(timeout_ms),
                     offered: Vec::new(),
                     offered_at: 0,
@@ -131,7 +136,11 @@ impl Failover {
             Some(&last) if !is_expired => last,
             _ => match self.successor(shutdown, now) {
                 Some(successor) => successor,
-                None if self.has_pending_candidate(shutdown, now) => return None,
+                None if self.has_pending_candidate(shutdown, now)
+                    || self.awaits_heartbeat(shutdown, now) =>
+                {
+                    return None;
+                }
                 None => return Some(ShutdownOutcome::Failed(self.no_successor_reason(shutdown))),
             },
         };
@@ -169,6 +178,19 @@ impl Failover {
                 .iter()
                 .any(|(node, _)| !shard_state.may_promote(*node))
         })
+    }
+
+    /// Returns whether a connected replica may have become a candidate since its last heartbeat.
+    fn awaits_heartbeat(&self, shutdown: &ShutdownHandover, now: u64) -> bool {
+        let mut replicas = self
+            .log_view
+            .iter()
+            .flat_map(|it| it.topology.replicas(shutdown.shard));
+        now < shutdown.started_at + HEARTBEAT_WAIT_MS
+            && replicas.any(|(node, _)| {
+                self.detector.has_link(node)
+                    && self.reported_data(node).is_none_or(|it| it.priority > 0)
+            })
     }
 
     /// Returns the untried replicas that could be promoted, ignoring the in-sync set.

@@ -42,8 +42,6 @@ pub fn run(mode: ClusterMode, rounds: usize, seed: u64, log: fn(&str)) {
     };
     nodes.allow_warning("The AOF ends with an incomplete command");
     nodes.allow_warning("the server at the primary's address is not the primary");
-    // A primary may shut down without promoting a replica first. Recovery and lost writes are checked below.
-    nodes.allow_warning("the shard is left without a primary");
     let (mut rng, count) = (Rng::new(seed), nodes.count());
     let addresses = Arc::new(Mutex::new(
         (0..count).map(|it| nodes.address(it)).collect::<Vec<_>>(),

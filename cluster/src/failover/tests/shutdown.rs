@@ -167,3 +167,12 @@ fn withdrawn_offer_has_no_effect() {
     assert!(world.primary(0) == 0 && world.serves(0).is_some());
     assert_eq!(world.hosts[0].paused, None);
 }
+
+#[test]
+fn waits_for_the_heartbeat_of_a_replica_that_has_just_become_ready() {
+    let mut world = healthy_cluster(&[2], 1);
+    world.deliver(0, Event::LinkUp { node: node(1) });
+    world.deliver(0, Event::ProcessReplaced { node: node(1) });
+    let (_, outcome) = shut_down(&mut world, 0, TIMEOUT_MS);
+    assert_eq!(outcome, ShutdownOutcome::Replaced(node(1)));
+}

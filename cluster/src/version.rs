@@ -21,8 +21,10 @@ impl ClusterVersion {
     pub const CONSOLE: ClusterVersion = ClusterVersion(3);
     /// Adds the messages that make the nodes of a migration's target save its keys. It has no log entries either.
     pub const SAVED_IMPORTS: ClusterVersion = ClusterVersion(4);
+    /// Adds a message to the planner, and no log entries.
+    pub const WRITE_QUORUMS: ClusterVersion = ClusterVersion(5);
     /// The highest version that this release supports.
-    pub const SUPPORTED: ClusterVersion = ClusterVersion::SAVED_IMPORTS;
+    pub const SUPPORTED: ClusterVersion = ClusterVersion::WRITE_QUORUMS;
 }
 
 impl Default for ClusterVersion {

@@ -1,10 +1,13 @@
 //! Tracks which entries of `cluster-seeds`, the addresses that a new node contacts to join, are known to be members.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use crate::id::NodeId;
 use crate::topology::Topology;
+
+/// If every node of a large cluster dialled every other, forming it would be quadratic.
+const DIALS_MAX: usize = 8;
 
 /// The configured seeds, and what is known about each.
 #[derive(Debug, Default)]
@@ -13,6 +16,8 @@ pub struct Seeds {
     entries: Vec<(String, Vec<SocketAddr>)>,
     /// The node that last responded at an address. It may announce another address, for example behind a proxy.
     responders: BTreeMap<SocketAddr, NodeId>,
+    /// Counts the calls of [`Seeds::next_dials`].
+    turn: usize,
 }
 
 impl Seeds {
@@ -37,6 +42,20 @@ impl Seeds {
         if is_listed(&self.entries, address) {
             self.responders.insert(address, node);
         }
+    }
+
+    /// Selects the addresses to dial now: those of the first entry, which starts a new cluster, and the rest in turns.
+    pub fn next_dials(
+        &mut self,
+        resolved: BTreeSet<SocketAddr>,
+        myself: NodeId,
+    ) -> BTreeSet<SocketAddr> {
+        let (mut dials, rest): (BTreeSet<_>, BTreeSet<_>) =
+            resolved.into_iter().partition(|&it| self.is_first(it));
+        self.turn += 1;
+        let start = (usize::from(myself.bytes()[0]) + self.turn * DIALS_MAX) % rest.len().max(1);
+        dials.extend(rest.iter().cycle().skip(start).take(DIALS_MAX));
+        dials
     }
 
     pub(super) fn count(&self) -> usize {

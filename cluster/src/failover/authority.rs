@@ -13,6 +13,8 @@ use crate::switches::{Rule, test_disables};
 const ROUNDS_MAX: usize = 64;
 /// Shorter ping interval during a new primary's first [`EAGER_MS`], while the previous primary releases its lease.
 const EAGER_PING_MS: u64 = 20;
+/// With more members, the voters would spend much of a core on pings, so leases are renewed half as often.
+const FULL_RATE_MEMBERS_MAX: usize = 64;
 const EAGER_MS: u64 = 1000;
 /// How long a primary waits for its replicas before it logs a warning.
 const WARN_MS: u64 = 5000;
@@ -343,6 +345,19 @@ impl Failover {
 
     /// Returns the interval between ping rounds.
     pub(super) fn ping_interval_ms(&self, now: u64) -> u64 {
+        let members = self
+            .log_view
+            .as_ref()
+            .map_or(0, |it| it.topology.members().len());
+        if members > FULL_RATE_MEMBERS_MAX && self.detector.has_long_timeouts() {
+            // A replica that does not vote already pings less often.
+            let is_frequent = self.is_voter(self.myself)
+                || self
+                    .primary_state
+                    .as_ref()
+                    .is_some_and(|it| self.holds_data(it.shard));
+            return super::PING_MS * if is_frequent { 2 } else { 1 };
+        }
         let is_eager = |state: &PrimaryState| {
             let is_new = now < state.started_at + EAGER_MS;
             is_new && state.blocked_by.is_none() && !self.authority.is_valid(now)

@@ -304,6 +304,10 @@ impl Detector {
         }
     }
 
+    pub(super) fn suspects_one(&self) -> bool {
+        self.suspected.len() == 1
+    }
+
     pub(super) fn has_exited(&self, node: NodeId) -> bool {
         self.peer_states
             .get(&node)

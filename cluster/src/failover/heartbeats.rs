@@ -53,6 +53,7 @@ impl Failover {
             Message::Fenced(fenced) => self.on_fenced(from, fenced, now.ms),
             Message::Unfence(fence) => self.on_unfence(from, fence),
             Message::Status(status) => self.monitor.record_status(from, status, now.ms),
+            Message::WriteQuorum(nodes) => self.planning.set_write_quorum(from, nodes),
             Message::StepDown(request) => self.accept_step_down(from, request, now.ms),
             Message::Handover(handover) => self.on_handover_message(from, handover, now.ms),
         }

@@ -117,4 +117,17 @@ pub enum Message {
     Handover(HandoverMessage),
     Status(Status),
     StepDown(StepDown),
+    /// How many nodes the sender needs to accept writes. A primary that misses a replica sends it to the planner.
+    WriteQuorum(usize),
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_message_of_cluster_version_5_keeps_its_bytes() {
+        let golden = include_bytes!("../../../tests/data/golden/write-quorum-5.msgpack");
+        assert_eq!(rmp_serde::to_vec(&Message::WriteQuorum(2)).unwrap(), golden);
+    }
 }

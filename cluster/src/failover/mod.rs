@@ -98,7 +98,7 @@ pub const LEASE_MS: u64 = 500;
 /// drift.
 const VOTER_LEASE_MS: u64 = LEASE_MS + LEASE_MS / 10;
 /// With more members, the checks that visit every shard wait for the next tick instead of following each message.
-const EAGER_MEMBERS_MAX: usize = 100;
+const EAGER_MEMBERS_MAX: usize = 32;
 
 /// The current time: `ms` is monotonic and includes system suspend, `unix_ms` is the wall clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -125,6 +125,8 @@ pub struct LogView {
 pub enum Event {
     /// A timer tick, expected every 25 ms.
     Tick,
+    /// A tick of an idle node, whose next one may come [`PING_MS`] later.
+    LastTickOfRound,
     /// The topology, the voters, the leader or another part of the view has changed.
     LogChanged(LogView),
     /// A [`crate::frame::Body::Failover`] frame from the same cluster and generation has arrived. A generation is a
@@ -237,6 +239,8 @@ pub enum Effect {
         /// Whether this node has a complete dataset of its shard.
         is_in_sync: bool,
     },
+    /// Follows [`Effect::Force`] if this primary's process has exited and its stream has been applied to the end.
+    PrimaryDrained(NodeId),
     /// This primary's incomplete data is the best that exists, or an operator has chosen it: mark it as complete.
     AcceptData,
     /// Reply to a client's CLUSTER FAILOVER.
@@ -357,11 +361,21 @@ impl Failover {
             .log_view
             .as_ref()
             .map_or(0, |view| view.topology.members().len());
-        // In a large cluster, messages are too frequent to visit every shard after each one.
-        let checks_all_shards =
-            members <= EAGER_MEMBERS_MAX || !matches!(event, Event::Received { .. });
+        // In a large cluster, messages are too frequent to visit every shard after each one, except during a single
+        // node's failover.
+        let checks_all_shards = members <= EAGER_MEMBERS_MAX
+            || (self.detector.suspects_one() && members <= 4 * EAGER_MEMBERS_MAX)
+            || !matches!(event, Event::Received { .. });
         match event {
             Event::Tick => self.tick(now),
+            Event::LastTickOfRound => {
+                self.tick(now);
+                // Ping now if the next tick would be more than a tick too late for it.
+                let due_at = self.pinged_at + self.ping_interval_ms(now.ms);
+                if now.ms + PING_MS > due_at + crate::machine::TICK_MS {
+                    self.ping(Round::Periodic, now);
+                }
+            }
             Event::LogChanged(log_view) => self.on_log_changed(log_view, now),
             Event::Received { from, message } => self.receive(from, message, now),
             Event::LinkUp { node } => self.detector.link_up(node),
@@ -444,7 +458,7 @@ impl Failover {
 
     /// Re-evaluates derived state; runs after every event.
     fn reconcile(&mut self, now: Now, checks_all_shards: bool) {
-        let has_changed = self.detector.take_changed();
+        let has_changed = checks_all_shards && self.detector.take_changed();
         if checks_all_shards {
             self.retry_pending_claims(now.ms);
         }
@@ -473,6 +487,7 @@ impl Failover {
             }
         }
         self.check_handovers(now.ms);
+        self.report_drained_primary();
         self.check_shutdown(now.ms);
     }
 

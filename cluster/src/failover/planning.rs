@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use super::{Effect, Failover, HandoverMessage, LogView, Message, Now};
 use crate::id::NodeId;
 use crate::planner::{self, Health, NodeFacts};
-use crate::topology::{Change, GoalChange, PlanBasis, Role};
+use crate::topology::{Change, Goal, GoalChange, PlanBasis, Role, Topology};
 use crate::view::Verdict;
 
 /// The interval between runs.
@@ -27,6 +27,9 @@ pub(super) struct Planning {
     zones: BTreeMap<NodeId, String>,
     /// The role of each member, and since when this leader has seen it.
     roles: BTreeMap<NodeId, (Role, u64)>,
+    starting_since: BTreeMap<NodeId, u64>,
+    /// What primaries have reported in [`Message::WriteQuorum`].
+    write_quorums: BTreeMap<NodeId, usize>,
     leader_since: Option<u64>,
     next_run_at: u64,
     /// The version of the topology that the last proposal was computed from, and the time of that proposal.
@@ -38,9 +41,15 @@ impl Planning {
         self.zones.insert(node, zone);
     }
 
+    pub(super) fn set_write_quorum(&mut self, node: NodeId, nodes: usize) {
+        self.write_quorums.insert(node, nodes);
+    }
+
     fn stop(&mut self) {
         self.leader_since = None;
         self.roles.clear();
+        self.starting_since.clear();
+        self.write_quorums.clear();
     }
 
     /// Returns whether the planner should run now.
@@ -61,6 +70,8 @@ impl Planning {
         let roles: BTreeMap<_, _> = roles.collect();
         self.zones
             .retain(|node, _| roles.contains_key(node) || !self.roles.contains_key(node));
+        self.write_quorums
+            .retain(|node, _| roles.contains_key(node));
         self.roles = roles;
         let is_waiting = self
             .proposed
@@ -83,23 +94,19 @@ impl Failover {
             return self.planning.stop();
         };
         self.planning.next_run_at = now.ms + INTERVAL_MS;
+        if let Some(leader) = view.leader.filter(|&it| it != self.myself)
+            && self.misses_replica(&topology)
+        {
+            let message = Message::WriteQuorum(self.settings.write_quorum());
+            self.effects.push(Effect::Send {
+                to: leader,
+                message,
+            });
+        }
         if !self.planning.prepare(view, self.myself, now.ms) {
             return;
         }
-        let failed: BTreeMap<NodeId, u64> = self.detector.failed(now.ms).collect();
-        let mut plan = planner::plan(&topology, goal, now.unix_ms, |node| NodeFacts {
-            health: failed.get(&node).map_or_else(
-                || self.health_of(node, now.ms),
-                |&for_ms| Health::Down { for_ms },
-            ),
-            zone: self.planning.zones.get(&node).map_or("", String::as_str),
-            is_voter: self.is_voter(node),
-            has_unowned_keys: topology.is_primary(node)
-                && self.status_of(node, now.ms).has_keys_at_risk,
-            is_promotable: self
-                .reported_data(node)
-                .is_some_and(|data| data.is_promotable()),
-        });
+        let mut plan = self.plan(&topology, goal, now);
         if goal.is_paused {
             plan = planner::Plan {
                 report: plan.report,
@@ -131,6 +138,53 @@ impl Failover {
                 false => self.send(replica, Message::Handover(HandoverMessage::Drain)),
             }
         }
+    }
+
+    fn plan(&mut self, topology: &Topology, goal: &Goal, now: Now) -> planner::Plan {
+        let failed: BTreeMap<NodeId, u64> = self.detector.failed(now.ms).collect();
+        let since = |node| {
+            self.planning
+                .starting_since
+                .get(&node)
+                .map_or(now.ms, |&it| it)
+        };
+        let starting = topology
+            .members()
+            .keys()
+            .filter(|&&it| self.health_of(it, now.ms) == Health::Starting);
+        self.planning.starting_since = starting.map(|&node| (node, since(node))).collect();
+        planner::plan(topology, goal, now.unix_ms, |node| NodeFacts {
+            health: failed.get(&node).map_or_else(
+                || self.health_of(node, now.ms),
+                |&for_ms| Health::Down { for_ms },
+            ),
+            zone: self.planning.zones.get(&node).map_or("", String::as_str),
+            is_voter: self.is_voter(node),
+            has_unowned_keys: topology.is_primary(node)
+                && self.status_of(node, now.ms).has_keys_at_risk,
+            starting_ms: self
+                .planning
+                .starting_since
+                .get(&node)
+                .map_or(0, |since| now.ms - since),
+            // Earlier releases do not report theirs.
+            write_quorum: self
+                .planning
+                .write_quorums
+                .get(&node)
+                .map_or(self.settings.write_quorum(), |&it| it),
+            is_promotable: self
+                .reported_data(node)
+                .is_some_and(|data| data.is_promotable()),
+        })
+    }
+
+    fn misses_replica(&self, topology: &Topology) -> bool {
+        self.shard_of_primary(self.myself).is_some_and(|shard| {
+            topology
+                .replicas(shard)
+                .any(|(it, _)| self.detector.verdict(it) != Verdict::Reachable)
+        })
     }
 
     /// Whether this node has keys that the planner would destroy by giving it slots, or by removing the node that has

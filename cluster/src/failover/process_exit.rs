@@ -13,8 +13,9 @@
 //! writes that are later lost, though no more than a partitioned primary can lose anyway. `ack-mode durable` loses
 //! nothing, because replicas of the new primary acknowledge nothing to the old one.
 
-use super::Failover;
+use super::{Effect, Failover};
 use crate::id::{NodeId, ShardId};
+use crate::topology::Role;
 
 /// How long after the last contact with a primary its replicas may still receive buffered data.
 const DRAIN_MS: u64 = 300;
@@ -24,6 +25,19 @@ impl Failover {
         if node != self.myself {
             self.detector.mark_exited(node);
             self.grants.release(node, None);
+        }
+    }
+
+    /// Lets a forced failover proceed once this replica has all that its exited primary has sent.
+    pub(super) fn report_drained_primary(&mut self) {
+        if self.forced.is_some_and(|it| !it.is_drained)
+            && let Some(Role::Replica(shard)) = self.role(self.myself)
+            && let Some(primary) = self.shard(shard).map(|it| it.primary)
+            && self.detector.has_exited(primary)
+            && self.data.is_some_and(|data| !data.is_linked)
+        {
+            self.forced.iter_mut().for_each(|it| it.is_drained = true);
+            self.effects.push(Effect::PrimaryDrained(primary));
         }
     }
 

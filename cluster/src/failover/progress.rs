@@ -113,6 +113,8 @@ pub(super) struct PendingPromotion {
 /// The last FORCE or TAKEOVER that this node received.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Forced {
+    /// Whether [`Effect::PrimaryDrained`] has been emitted.
+    pub(super) is_drained: bool,
     pub(super) cause: Cause,
     pub(super) at: u64,
 }
@@ -124,7 +126,11 @@ impl Failover {
             true => Cause::Takeover,
             false => Cause::Forced,
         };
-        self.forced = Some(Forced { cause, at: now });
+        self.forced = Some(Forced {
+            cause,
+            at: now,
+            is_drained: false,
+        });
         let was_awaiting_replicas = is_takeover && self.accept_own_data();
         let is_current = self.log_view.as_ref().is_some_and(|view| view.is_current);
         self.effects.push(
@@ -232,7 +238,7 @@ impl Failover {
         let forced = self.forced.filter(|forced| now < forced.at + FORCED_MS);
         match (self.handovers.proposed(), forced) {
             (Some(planned), _) => planned,
-            (None, Some(Forced { cause, at })) => (cause, at),
+            (None, Some(Forced { cause, at, .. })) => (cause, at),
             (None, None) => {
                 let last_seen_at = self.detector.reported_at(from);
                 (

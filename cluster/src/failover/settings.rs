@@ -39,11 +39,24 @@ pub struct Settings {
     /// `min-insync`: with fewer in-sync nodes (those that have every acknowledged write), counting the primary, pending
     /// writes are not acknowledged.
     pub min_insync: usize,
+    /// `min-replicas-to-write`.
+    pub min_replicas: usize,
     /// `isr-timeout`: how long an in-sync replica may lag.
     pub isr_timeout_ms: u64,
     /// `cluster-migration-barrier`: how many working replicas a shard must keep when it donates one. `None` disables
     /// migration (`cluster-allow-replica-migration`). The Raft leader's setting applies.
     pub migration_barrier: Option<u32>,
+}
+
+impl Settings {
+    /// How many nodes a shard needs to accept writes.
+    pub(super) fn write_quorum(&self) -> usize {
+        let in_sync = match self.ack_mode {
+            AckMode::Durable => self.min_insync,
+            AckMode::Async => 1,
+        };
+        in_sync.max(1 + self.min_replicas)
+    }
 }
 
 impl Default for Settings {
@@ -57,6 +70,7 @@ impl Default for Settings {
             two_node_policy: TwoNodePolicy::PrimarySurvives,
             ack_mode: AckMode::Async,
             min_insync: 1,
+            min_replicas: 0,
             isr_timeout_ms: 1000,
             migration_barrier: Some(1),
         }

@@ -40,6 +40,8 @@ pub enum Event {
         is_takeover: bool,
         is_in_sync: bool,
     },
+    /// The process of this node's primary has exited, and its replication stream has been applied to the end.
+    PrimaryDrained(NodeId),
     /// The failure detector reports that `node` has become unreachable, or reachable again.
     Reachability { node: NodeId, is_silent: bool },
     /// A cluster bus link to `node` is up.

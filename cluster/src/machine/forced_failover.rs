@@ -8,6 +8,8 @@
 use super::leader_contact::QUORUM_TIMEOUT_TICKS;
 use super::proposals::Proposer;
 use super::{Machine, REQUEST_TIMEOUT_TICKS};
+use crate::failover::VoterSets;
+use crate::id::NodeId;
 use crate::raft::state::Proposal;
 use crate::raft::{LogGap, NewGeneration};
 use crate::record::{Generation, Identity, Takeover};
@@ -72,6 +74,17 @@ impl Machine {
     /// stale, and it accepts TAKEOVER to recover from a lost quorum.
     fn may_be_forced_as_primary(&self, request: ForceRequest) -> bool {
         !self.is_current() || (request.is_takeover && self.contact.has_lost_quorum())
+    }
+
+    /// Skips the wait for a Raft leader if the exited primary is the other of two voters, so that none can be elected.
+    pub(super) fn on_primary_drained(&mut self, primary: NodeId) {
+        let voters = VoterSets::settled([self.identity.node, primary]);
+        if let Some(failover) = &self.forced_failover
+            && failover.stage != Stage::GenerationStarted
+            && self.voter_sets() == voters
+        {
+            self.start_generation(failover.request);
+        }
     }
 
     pub(super) fn tick_forced_failover(&mut self) {

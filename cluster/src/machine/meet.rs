@@ -14,6 +14,7 @@
 //! history of the Raft log; a failover forced without a quorum starts a new one.
 
 use std::cmp::Ordering;
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use super::{Machine, REQUEST_TIMEOUT_TICKS, RETRY_TICKS, admission, group};
@@ -392,7 +393,7 @@ impl Machine {
 
     pub(super) fn tick_meets(&mut self) {
         self.tick_join();
-        let mut redial = Vec::new();
+        let mut redial = BTreeSet::new();
         let mut timed_out = Vec::new();
         let is_joining = self.identity.joining.is_some() || !self.has_log();
         for meet in &mut self.meets {
@@ -402,7 +403,7 @@ impl Machine {
                 // Do not redial once the join is under way: each attempt opens a new connection, and the target may be
                 // busy admitting many nodes.
                 _ if is_joining && meet.node.is_some() => {}
-                age if age % RETRY_TICKS == 0 => redial.push((meet.ip, meet.bus_port)),
+                age if is_retry_due(age) => drop(redial.insert((meet.ip, meet.bus_port))),
                 _ => {}
             }
         }
@@ -425,7 +426,8 @@ impl Machine {
         };
         let due = match self.join_attempt.age.is_multiple_of(RETRY_TICKS) {
             true if self.is_merging() => self.advance_merge(&joining),
-            is_due => is_due.then_some(joining),
+            true if self.is_superseded() || is_retry_due(self.join_attempt.age) => Some(joining),
+            _ => None,
         };
         if let Some(joining) = due {
             let attempt = self.join_attempt.age / RETRY_TICKS;
@@ -468,6 +470,12 @@ impl Machine {
             self.reply(client, Ok(Applied::Done));
         }
     }
+}
+
+/// Retries slow down to one a second, because many nodes may be waiting for the same few.
+fn is_retry_due(age: u32) -> bool {
+    let slow = 5 * RETRY_TICKS;
+    age.is_multiple_of(if age < slow { RETRY_TICKS } else { slow })
 }
 
 fn sponsor(via: NodeId, address: &Address, source_ip: Option<IpAddr>) -> Joining {

@@ -62,6 +62,16 @@ impl Machine {
         self.advance_membership();
     }
 
+    /// Whether a member can do without new entries until the queued nodes are admitted. Otherwise every node of a forming
+    /// cluster would fsync each admission separately, which is quadratic.
+    pub(super) fn defers_entries_to(&self, id: RaftId) -> bool {
+        let topology = self.topology();
+        self.membership.admissions.len() > 1
+            && topology
+                .member_by_raft_id(id)
+                .is_some_and(|(_, it)| !topology.holds_data(it.shard))
+    }
+
     pub(super) fn request_removal(&mut self, request: Request) {
         if !self.membership.removals.contains(&request) {
             self.membership.removals.push(request);

@@ -324,6 +324,7 @@ impl Machine {
                 is_takeover,
                 is_in_sync,
             }),
+            Event::PrimaryDrained(primary) => self.on_primary_drained(primary),
             Event::Reachability { node, is_silent } => self.peers.set_silent(node, is_silent),
             Event::LinkUp { node, source_ip } => self.on_link_up(node, source_ip),
             Event::LinkLost { node } => {

@@ -132,7 +132,8 @@ impl Machine {
 
     fn send_raft_messages(&mut self, messages: Vec<Message>) {
         for message in messages {
-            if self.engine.should_skip(&message) {
+            let is_deferred = self.defers_entries_to(message.to);
+            if self.engine.should_skip(&message, is_deferred) {
                 continue;
             }
             let to = message.to;

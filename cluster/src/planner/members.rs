@@ -19,24 +19,24 @@ impl<'a> Planner<'a> {
         let mut reserved = 0;
         let mut incomplete: Vec<_> = shards
             .iter_mut()
-            .filter(|it| it.staying().len() < self.shard_size())
+            .filter(|it| it.vacancies(self.shard_size()) > 0)
             .collect();
         incomplete.sort_by_key(|shard| {
             (
                 !shard.holds_data,
-                shard.nodes.iter().filter(|it| !it.is_dead).count(),
+                shard.nodes.iter().filter(|it| !it.is_down()).count(),
             )
         });
         for shard in incomplete {
-            let staying = shard.staying();
+            let (staying, missing) = (shard.staying(), shard.vacancies(self.shard_size()));
             let Some((_, spare)) = self.spares.take(&staying, |_| true) else {
-                let (missing, primary) = (self.shard_size() - staying.len(), shard.primary().label);
+                let primary = shard.primary().label;
                 self.report_spare_shortage(format!(
                     "the shard of {primary} needs {missing} more node(s), and there is no spare"
                 ));
                 continue;
             };
-            reserved += self.shard_size() - staying.len() - 1;
+            reserved += missing - 1;
             // A primary serves one full resync at a time. Meanwhile the spare is not used for anything else.
             let is_syncing = staying
                 .iter()
@@ -111,19 +111,16 @@ impl<'a> Planner<'a> {
             return self.release(unneeded);
         }
         // A syncing replica stays if it is better placed than one that is ready.
-        let worst = staying[1..].iter().max_by_key(|node| {
-            let is_down = matches!(node.facts.health, Health::Down { .. });
-            (
-                is_down,
-                Overlap::of(node, &staying),
-                !node.is_ready(),
-                node.raft_id,
-            )
-        });
+        let worst = staying[1..].iter().filter(|it| !it.is_down());
+        let worst =
+            worst.max_by_key(|node| (Overlap::of(node, &staying), !node.is_ready(), node.raft_id));
+        // A released node deletes its keys, so a former primary gets time to quarantine its writes first.
+        let may_leave = |node: &Node<'_>| match node.is_ready() {
+            true => ready.len() > self.shard_size(),
+            false => node.facts.starting_ms > self.goal.grace_ms,
+        };
         match worst {
-            Some(worst) if !worst.is_ready() || ready.len() > self.shard_size() => {
-                self.release(worst)
-            }
+            Some(worst) if may_leave(worst) => self.release(worst),
             Some(worst) if pending.is_empty() => self.spread(shard, worst),
             _ => pending.iter().for_each(|node| self.wait_for(node)),
         }

@@ -44,6 +44,8 @@ pub enum Health {
 #[derive(Debug, Clone, Copy)]
 pub struct NodeFacts<'a> {
     pub health: Health,
+    /// How long it has been [`Health::Starting`].
+    pub starting_ms: u64,
     /// Nodes without an `availability-zone` share the empty one.
     pub zone: &'a str,
     pub is_voter: bool,
@@ -51,6 +53,8 @@ pub struct NodeFacts<'a> {
     pub has_unowned_keys: bool,
     /// Whether `replica-priority` and `cluster-replica-no-failover` allow a promotion.
     pub is_promotable: bool,
+    /// How many nodes, counting itself, it needs as primary to accept writes.
+    pub write_quorum: usize,
 }
 
 /// The steps that can be taken now. They are independent of each other.
@@ -82,6 +86,10 @@ impl Node<'_> {
         self.facts.health == Health::Ready
     }
 
+    fn is_down(&self) -> bool {
+        matches!(self.facts.health, Health::Down { .. })
+    }
+
     /// Whether the node counts toward the size of its shard.
     fn stays(&self) -> bool {
         !self.is_draining && !self.is_dead
@@ -105,6 +113,20 @@ impl<'a> ShardNodes<'a> {
 
     fn staying(&self) -> Vec<Node<'a>> {
         self.nodes.iter().copied().filter(Node::stays).collect()
+    }
+
+    /// Returns how many nodes the shard lacks. A failed node counts as present during the grace period, unless the shard
+    /// refuses writes without it.
+    fn vacancies(&self, size: usize) -> usize {
+        let has_failed =
+            |node: &&Node<'_>| matches!(node.facts.health, Health::Down { for_ms: 1.. });
+        let running = self.nodes.len() - self.nodes.iter().filter(has_failed).count();
+        let needed = match self.holds_data && !self.primary().is_down() {
+            true => self.primary().facts.write_quorum.min(size),
+            false => 0,
+        };
+        size.saturating_sub(self.staying().len())
+            .max(needed.saturating_sub(running))
     }
 
     /// Returns a sort key; the shards with the highest are removed first. A shard that has begun to give away its
@@ -265,6 +287,7 @@ impl<'a> Planner<'a> {
         mut shards: Vec<ShardNodes<'a>>,
     ) -> (Vec<ShardNodes<'a>>, Vec<ShardNodes<'a>>) {
         let even_share = SLOTS / shards.iter().filter(|it| it.slots > 0).count().max(1);
+        let has_slots = shards.iter().any(|it| it.slots > 0);
         shards.sort_by_key(|shard| shard.removal_rank(even_share));
         let (mut kept, mut surplus) = (Vec::new(), Vec::new());
         for shard in shards {
@@ -274,10 +297,17 @@ impl<'a> Planner<'a> {
                 && primary.stays()
                 && !shard.holds_data
             {
-                self.report_blocker(format!(
-                    "{} has keys but no slots; run FLUSHALL on it to make it a spare",
-                    primary.label
-                ));
+                let label = primary.label;
+                if has_slots {
+                    self.report_step(format!(
+                        "wait for {label} to quarantine or drop its old keys"
+                    ));
+                } else {
+                    // These may be the keys that the new cluster is meant to serve.
+                    self.report_blocker(format!(
+                        "{label} has keys but no slots; run FLUSHALL on it to make it a spare"
+                    ));
+                }
                 continue;
             }
             let is_forming = shard.nodes.len() > 1 && primary.stays();

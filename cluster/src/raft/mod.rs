@@ -226,14 +226,23 @@ impl Engine {
 
     /// Returns whether `message` is a redundant heartbeat to an up-to-date learner in a large cluster. Besides the
     /// periodic ones, every ReadIndex request causes a heartbeat to every member.
-    pub(crate) fn should_skip(&mut self, message: &Message) -> bool {
-        message.get_msg_type() == MessageType::MsgHeartbeat
-            && self.state().topology.is_large()
-            && self.log().conf().learners.contains(&message.to)
-            && self
-                .progress_of(message.to)
-                .is_some_and(|(matched, _)| matched >= self.log().commit())
-            && !self.heartbeat_sent.insert(message.to)
+    /// A learner whose entries are deferred counts as up to date; Raft takes them for lost, and sends them again later.
+    pub(crate) fn should_skip(&mut self, message: &Message, is_deferred: bool) -> bool {
+        if !self.state().topology.is_large() || !self.log().conf().learners.contains(&message.to) {
+            return false;
+        }
+        let matched = self
+            .progress_of(message.to)
+            .map_or(0, |(matched, _)| matched);
+        let is_deferred = is_deferred && matched > 0;
+        match message.get_msg_type() {
+            MessageType::MsgAppend => is_deferred,
+            MessageType::MsgHeartbeat => {
+                (is_deferred || matched >= self.log().commit())
+                    && !self.heartbeat_sent.insert(message.to)
+            }
+            _ => false,
+        }
     }
 
     /// Handles the known exit of a member's process. If it was the leader, skips the election timeout: election

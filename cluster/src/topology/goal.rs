@@ -140,6 +140,15 @@ impl Topology {
         })
     }
 
+    /// Whether `node` is a primary that the planner wants to use, and whose keys all belong to the slots of other shards.
+    /// Pausing the planner, as a takeover does, keeps such keys in place.
+    pub fn must_be_empty(&self, node: NodeId) -> bool {
+        self.goal()
+            .is_some_and(|goal| !goal.is_paused && !goal.draining.contains(&node))
+            && matches!(self.role(node), Some(Role::Primary(shard)) if !self.may_have_keys(shard))
+            && self.has_all_slots()
+    }
+
     /// Whether an operator has asked `node` to give up its role.
     pub(crate) fn is_draining(&self, node: NodeId) -> bool {
         self.goal()

@@ -54,6 +54,7 @@ pub(super) fn run(seed: u64, mut rng: Rng) -> Result<World, String> {
     world.run_for(DRAIN_MS)?;
     settle(&mut world)?;
     if has_planner {
+        lose_needed_replica(&mut world)?;
         lose_node(&mut world, &mut rng)?;
     }
     world.stats.migrations = latest(&world).map_or(0, |it| it.migrations().completed());
@@ -263,6 +264,56 @@ fn wipe_unused(world: &mut World, host: usize, pause: u64) {
             runtime.data.wipe(id);
         }
     }
+}
+
+/// Stops a replica without which its shard refuses writes. A spare must replace it during the grace period, and it must
+/// become a spare when it returns with its keys after that.
+fn lose_needed_replica(world: &mut World) -> Result<(), String> {
+    const OUTAGE_MAX_MS: u64 = 8_000;
+    let topology = latest(world).ok_or("no node is running")?;
+    let goal = topology.goal().ok_or("the declared layout is gone")?;
+    let (layout, settings) = (goal.layout, world.service.settings);
+    let replica = topology
+        .shards()
+        .keys()
+        .find_map(|&id| Some((id, topology.replicas(id).next()?.0)));
+    let Some((shard, host)) = replica.and_then(|(id, node)| Some((id, world.host_of(node)?)))
+    else {
+        return Ok(());
+    };
+    if settings.ack_mode != AckMode::Durable || !goal.draining.is_empty() {
+        return Ok(());
+    }
+    let min_insync = 1 + usize::from(layout.replicas);
+    world.configure(Settings {
+        min_insync,
+        ..settings
+    });
+    let with_grace = |grace_ms| GoalChange::Declare {
+        layout,
+        grace_ms,
+        is_paused: false,
+    };
+    let other = (host + 1) % world.len();
+    change_goal(world, other, with_grace(SETTLE_MS));
+    world.run_for(STABLE_MS)?;
+    world.crash(host, OUTAGE_MAX_MS + GRACE_MS);
+    world.run_for(OUTAGE_MAX_MS)?;
+    let accepts_writes = (0..world.len())
+        .filter_map(|it| world.running_runtime(it))
+        .any(|it| {
+            it.served_shard(world.now()) == Some(shard)
+                && it.accepts_writes(shard, min_insync, world.now())
+        });
+    if !accepts_writes {
+        return Err(format!(
+            "no spare has replaced host {host}, and its shard refuses writes"
+        ));
+    }
+    world.configure(settings);
+    change_goal(world, other, with_grace(GRACE_MS));
+    world.run_for(GRACE_MS + STABLE_MS)?;
+    settle(world)
 }
 
 /// Stops a node for good if the layout can replace it, and waits for that.

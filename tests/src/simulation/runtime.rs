@@ -251,10 +251,9 @@ impl NodeRuntime {
     }
 
     /// Returns the health report that the failover state machine gets on every tick.
-    pub(super) fn health_sample(&self) -> HealthSample {
+    pub(super) fn health_sample(&self, holds_keys: bool) -> HealthSample {
         HealthSample {
-            // This matters only for a node that has keys but no slots, which is not simulated.
-            holds_keys: false,
+            holds_keys,
             lacks_snapshot: false,
             impairment: self.impairment.filter(|_| !self.is_isolated()),
             has_replica_contact: !self.is_isolated(),

@@ -299,6 +299,10 @@ impl World {
                     self.forward_force(host, client, is_takeover, is_in_sync);
                 }
             }
+            Effect::PrimaryDrained(node) => self.notify(
+                host,
+                almandine_cluster::machine::Event::PrimaryDrained(node),
+            ),
             Effect::AcceptData if runtime.primary_shard().is_some() => {
                 runtime.data.contents = Contents::Complete
             }
@@ -333,6 +337,7 @@ impl World {
 
     /// Runs a host's periodic work: failover tick, replication and clients.
     pub(super) fn tick_runtime(&mut self, host: usize) -> Result<(), String> {
+        let holds_keys = self.holds_keys(host);
         let now = self.now;
         let Some(runtime) = self.runtime(host) else {
             return Ok(());
@@ -341,7 +346,7 @@ impl World {
         runtime.inbox.push_back(Event::Tick);
         runtime
             .inbox
-            .push_back(Event::Observed(runtime.health_sample()));
+            .push_back(Event::Observed(runtime.health_sample(holds_keys)));
         if let Some(lineage) = runtime.lineage.take() {
             self.event(host, machine::Event::Synced(lineage))?;
         }

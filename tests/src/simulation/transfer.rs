@@ -68,7 +68,7 @@ enum Access {
 }
 
 impl World {
-    fn running_runtime(&self, host: usize) -> Option<&NodeRuntime> {
+    pub(super) fn running_runtime(&self, host: usize) -> Option<&NodeRuntime> {
         let state = &self.hosts[host];
         state.runtime.as_deref().filter(|_| state.machine.is_some())
     }
@@ -168,15 +168,20 @@ impl World {
         Some(entry)
     }
 
-    /// Deletes the keys that migrations have left in slots that `shard` neither owns nor is importing.
+    /// Whether the host has one of the keys that move between shards.
+    pub(super) fn holds_keys(&self, host: usize) -> bool {
+        self.service.keyspace.is_some() && self.values(host).iter().any(|&it| it > 0)
+    }
+
+    /// Deletes the keys that migrations have left in slots that `shard` neither owns nor is importing, and all keys of a
+    /// spare. The quarantine of the latter is not simulated, so deleting a key that is needed counts as a loss.
     fn delete_stale_copies(&mut self, host: usize, shard: ShardId) -> Option<u64> {
-        let migrations = self
-            .running_runtime(host)?
-            .log_view
-            .as_ref()
-            .filter(|view| view.is_current)?
-            .topology
-            .migrations();
+        let view = self.running_runtime(host)?.log_view.as_ref();
+        let topology = &view.filter(|view| view.is_current)?.topology;
+        if self.holds_keys(host) && topology.must_be_empty(self.node_id(host)) {
+            return self.append_internal_write(host, Values::default());
+        }
+        let migrations = topology.migrations();
         let is_imported = |key| {
             migrations.active().iter().any(|it| {
                 it.target.shard == shard

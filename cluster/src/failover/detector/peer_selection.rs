@@ -7,6 +7,15 @@ use crate::failover::{Effect, Failover, Now};
 use crate::id::NodeId;
 
 impl Detector {
+    /// Whether peers get at least [`LARGE_FLOOR_MS`] to respond.
+    pub(in crate::failover) fn has_long_timeouts(&self) -> bool {
+        let mut monitored = self
+            .monitored
+            .iter()
+            .filter_map(|it| self.peer_states.get(it));
+        monitored.next().is_some_and(|it| it.is_in_large_cluster)
+    }
+
     /// Sets the peers to track, which must be sorted. Returns whether an unreachable peer was removed.
     fn set_peers(&mut self, peers: &[NodeId], now: u64) -> bool {
         let (mut added, mut removed) = (Vec::new(), Vec::new());

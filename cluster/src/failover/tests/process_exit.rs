@@ -86,3 +86,28 @@ fn drain_wait_is_bounded() {
     let took = world.run_until(600, |world| world.primary(0) == 1);
     assert!(took > 150, "{took}");
 }
+
+#[test]
+fn forced_failover_is_released_when_the_exited_primarys_stream_has_ended() {
+    use crate::failover::{DataState, Effect, Event};
+
+    let mut world = healthy_cluster(&[2], 0);
+    let (primary, now) = (world.hosts[0].node, world.hosts[1].now(world.now));
+    let unlinked = DataState {
+        is_linked: false,
+        ..world.hosts[1].data
+    };
+    let events = [
+        Event::Forced {
+            client: 1,
+            is_takeover: false,
+        },
+        Event::ProcessExited { node: primary },
+        Event::DataChanged(unlinked),
+    ];
+    let effects = events.map(|it| world.hosts[1].failover.handle(now, it));
+    assert_eq!(
+        effects.map(|it| it.contains(&Effect::PrimaryDrained(primary))),
+        [false, false, true]
+    );
+}

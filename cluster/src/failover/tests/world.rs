@@ -336,6 +336,7 @@ impl World {
             | Effect::AwaitReplicas(_)
             | Effect::Lagging(_)
             | Effect::AcceptData
+            | Effect::PrimaryDrained(_)
             | Effect::Remove(_) => {}
             Effect::Propose(change) => self.propose(number, change),
             Effect::PauseWrites { round, .. } => self.hosts[number].paused = Some(round),

@@ -396,3 +396,30 @@ fn ignores_generation_of_removed_node() {
     assert_eq!(net.machine(1).identity().generation.counter, 1);
     assert!(net.is_primary(1));
 }
+
+#[test]
+fn force_skips_the_wait_for_a_leader_only_if_none_can_be_elected() {
+    for (count, starts_generation) in [(2, true), (3, false)] {
+        let mut net = Net::shard(count);
+        let (client, before) = (net.client(), net.machine(2).identity().generation);
+        net.kill(1);
+        net.event(
+            node(2),
+            Event::Force {
+                client,
+                is_takeover: false,
+                is_in_sync: true,
+            },
+        );
+        net.tick(2);
+        assert!(!net.is_primary(2), "the stream may not have ended");
+        net.event(node(2), Event::PrimaryDrained(node(1)));
+        net.tick(2);
+        assert_eq!(net.is_primary(2), starts_generation);
+        assert_eq!(net.outcome(client), Ok(Applied::Done));
+        assert_eq!(
+            net.machine(2).identity().generation > before,
+            starts_generation
+        );
+    }
+}

@@ -71,6 +71,8 @@ impl Fleet {
                 zone,
                 is_voter: false,
                 is_promotable: true,
+                write_quorum: 1,
+                starting_ms: 0,
             },
         );
         node(number)

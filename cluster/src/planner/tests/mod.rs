@@ -213,3 +213,49 @@ fn delayed_plan_keeps_the_last_in_sync_replica() {
     fleet.topology.apply(&Change::SetInSync(update)).unwrap();
     assert_eq!(fleet.advance(&plan), Err(Refusal::StalePlan));
 }
+
+#[test]
+fn grace_period_applies_only_while_the_shard_accepts_writes() {
+    for (write_quorum, members) in [(1, 2), (2, 3)] {
+        let mut fleet = Fleet::new(4, 1, 1);
+        fleet
+            .facts
+            .values_mut()
+            .for_each(|it| it.write_quorum = write_quorum);
+        fleet.set_health(node(1), Health::Down { for_ms: 1 });
+        assert!(fleet.settle()[0].contains("is down"));
+        assert_eq!(fleet.members_of(fleet.shard_of(node(0))).len(), members);
+        fleet.set_health(node(1), Health::Starting);
+        assert_eq!(fleet.plan().steps, [], "it may have writes to quarantine");
+        fleet
+            .facts
+            .values_mut()
+            .for_each(|it| it.starting_ms = 2000);
+        assert_eq!(fleet.plan().steps.len(), members - 2, "it may never sync");
+        fleet.converge();
+    }
+}
+
+#[test]
+fn spare_with_old_keys_delays_the_plan_without_blocking_it() {
+    let mut fleet = Fleet::new(2, 1, 0);
+    fleet
+        .facts
+        .entry(node(1))
+        .and_modify(|it| it.has_unowned_keys = true);
+    fleet.declare(2, 0);
+    let plan = fleet.plan();
+    assert_eq!(
+        (plan.report.state, plan.steps),
+        (PlanState::Working, Vec::new())
+    );
+    assert!(
+        plan.report
+            .blockers
+            .iter()
+            .all(|it| !it.contains("FLUSHALL"))
+    );
+    assert!(fleet.topology.must_be_empty(node(1)) && !fleet.topology.must_be_empty(node(0)));
+    fleet.change(crate::topology::GoalChange::Pause).unwrap();
+    assert!(!fleet.topology.must_be_empty(node(1)));
+}

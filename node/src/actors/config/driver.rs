@@ -15,6 +15,7 @@
 mod announcements;
 mod bootstrap;
 mod bus;
+mod clock;
 mod config_export;
 mod detector;
 mod discovery;
@@ -27,13 +28,13 @@ mod settings;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use actix::Addr;
 use almandine_cluster::bootstrap::{Bootstrap, Event as BootstrapEvent};
 use almandine_cluster::frame::{Body, Frame};
 use almandine_cluster::id::{ClusterId, NodeId};
-use almandine_cluster::machine::{Effect, Event, Machine, TICK_MS, Voters};
+use almandine_cluster::machine::{Effect, Event, Machine, Voters};
 use almandine_cluster::record::Generation;
 use almandine_cluster::slot::SlotSet;
 use almandine_cluster::switchover::Switchover;
@@ -48,6 +49,7 @@ use almandine_engine::process::moment::now_ms;
 use tokio::sync::watch;
 use tracing::{error, info, warn};
 
+use self::clock::Clock;
 use self::config_export::ConfigExport;
 use self::discovery::Discovery;
 use self::failover::Demotion;
@@ -70,13 +72,8 @@ use crate::actors::meta_store::messages::Commit;
 use crate::actors::shard::ShardActor;
 use crate::actors::shard::messages::ClusterReply;
 
-/// The duration of one [`Event::Tick`].
-pub(super) const TICK: Duration = Duration::from_millis(TICK_MS);
 /// The longest that writes are paused while a newly promoted primary waits for its lease.
 const PROMOTION_PAUSE_MS: i64 = 1000;
-/// Maximum number of missed ticks to replay. After a longer stall the rest are dropped, because the process could not
-/// observe its peers in that time.
-const CATCH_UP_TICKS_MAX: u32 = 4;
 /// Ticks without a Raft leader after which the node logs a warning (10 s).
 const QUORUM_WARNING_TICKS: u32 = 400;
 
@@ -119,7 +116,7 @@ pub(super) struct ClusterDriver {
     notices: Notices,
     /// The digest of this node's settings, as last announced.
     digest: Option<SettingsDigest>,
-    last_tick: Instant,
+    clock: Clock,
 }
 
 /// The Raft leader and voters, as last logged. `generation` changes when a failover is forced without a quorum.
@@ -170,7 +167,7 @@ impl ClusterDriver {
             import_wait: ImportWait::default(),
             notices: Notices::default(),
             digest: None,
-            last_tick: Instant::now(),
+            clock: Clock::new(Instant::now(), now_ms().unsigned_abs()),
         }
     }
 
@@ -195,18 +192,29 @@ impl ClusterDriver {
         self.update_role();
     }
 
-    pub(super) fn tick(&mut self) {
-        self.detector.do_send(Tick);
-        let due = self.last_tick.elapsed().as_millis() / TICK.as_millis();
-        let due = u32::try_from(due).unwrap_or(u32::MAX);
-        match due > CATCH_UP_TICKS_MAX {
-            true => self.last_tick = Instant::now(),
-            false => self.last_tick += TICK * due,
+    /// Runs the ticks that are due, and returns the wait for the next.
+    pub(super) fn tick(&mut self) -> impl Future<Output = ()> + use<> {
+        self.run_due_ticks();
+        // A Raft leader's heartbeats and an election need every tick on time.
+        let has_followers = self.machine.is_leader() && self.topology.members().len() > 1;
+        if has_followers || self.leaderless_ticks > 0 {
+            self.clock.wake();
         }
-        for _ in 0..due.min(CATCH_UP_TICKS_MAX) {
+        let wait = self.clock.schedule(self.node.journal.offset());
+        self.detector.do_send(match self.clock.is_dozing() {
+            true => Tick::LastOfRound,
+            false => Tick::Regular,
+        });
+        wait
+    }
+
+    fn run_due_ticks(&mut self) {
+        let due = self.clock.advance(Instant::now());
+        for _ in 0..due {
             self.handle(Event::Tick);
             self.step_bootstrap(BootstrapEvent::Tick);
             self.tick_restore();
+            self.links.close_idle();
             self.warn_of_lost_quorum();
         }
         if due > 0 {
@@ -214,7 +222,6 @@ impl ClusterDriver {
             if self.role == Some(DataRole::Standby) {
                 self.update_role();
             }
-            self.links.close_idle();
             self.tick_export(due);
             self.tick_discovery(due);
             self.tick_switchover();
@@ -226,6 +233,7 @@ impl ClusterDriver {
     }
 
     pub(super) fn request(&mut self, request: ClusterRequest) {
+        self.clock.wake();
         if matches!(request.change, ClusterChange::Save) {
             self.force_export();
         }
@@ -238,6 +246,7 @@ impl ClusterDriver {
     }
 
     pub(super) fn persisted(&mut self, number: u64) {
+        self.clock.wake();
         self.handle(Event::Persisted { number });
     }
 
@@ -427,6 +436,7 @@ impl ClusterDriver {
 
     /// Propagates a change of the topology, this node's identity or the Raft leader.
     fn on_cluster_change(&mut self) {
+        self.clock.wake();
         let identity = self.machine.identity();
         if self.myself != identity.node {
             self.myself = identity.node;

@@ -40,7 +40,9 @@ mod seeds;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use actix::{Actor, Addr, Arbiter, AsyncContext, Context, Handler, Recipient};
+use actix::{
+    Actor, ActorFutureExt, Addr, Arbiter, AsyncContext, Context, Handler, Recipient, WrapFuture,
+};
 use almandine_catalog::params::{Params, Support};
 use almandine_cluster::bootstrap;
 use almandine_cluster::machine::Machine;
@@ -49,7 +51,7 @@ use almandine_engine::cluster::change::ClusterChange;
 use almandine_engine::node::Node;
 use almandine_engine::node::effects::{Effect, PersistenceRequest};
 
-use self::driver::{ClusterDriver, TICK};
+use self::driver::ClusterDriver;
 use self::membership::Membership;
 use self::messages::{
     ChangeCluster, GetBus, KeyspaceLoaded, ParametersChanged, SeedsResolved, SwitchPrimary,
@@ -187,12 +189,18 @@ impl ConfigActor {
         driver.start(effects);
         self.driver = Some(driver);
         self.resolve_announced_name(false, ctx);
-        ctx.run_interval(TICK, |me, _| me.with_driver(ClusterDriver::tick));
+        self.tick(ctx);
         ctx.run_interval(seeds::RETRY_INTERVAL, |me, ctx| {
             me.resolve_seeds(ctx.address());
             me.with_driver(ClusterDriver::announce_to_all);
         });
         self.resolve_seeds(ctx.address());
+    }
+
+    fn tick(&mut self, ctx: &mut Context<Self>) {
+        if let Some(wait) = self.driver.as_mut().map(ClusterDriver::tick) {
+            ctx.spawn(wait.into_actor(self).map(|(), me, ctx| me.tick(ctx)));
+        }
     }
 
     /// Starts pub/sub on a dedicated thread, so that client traffic cannot delay the control plane.

@@ -39,6 +39,7 @@ pub(super) fn settings(params: &Params) -> Settings {
             _ => AckMode::Async,
         },
         min_insync: params.min_insync as usize,
+        min_replicas: params.min_replicas_to_write as usize,
         isr_timeout_ms: params.isr_timeout,
         migration_barrier: params
             .cluster_allow_replica_migration

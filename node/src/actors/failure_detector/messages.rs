@@ -155,6 +155,8 @@ pub enum DetectorReport {
     Synced(Lineage),
     /// Makes the command thread treat its dataset as complete.
     AcceptData,
+    /// This primary has exited, and a forced failover need not wait for more of its stream.
+    Drained(NodeId),
     /// Pauses writes on the command thread.
     PauseWrites(PauseWrites),
     /// Resumes writes on the command thread.
@@ -164,7 +166,11 @@ pub enum DetectorReport {
 /// A timer tick. Sent by `ConfigActor`, so that the thread wakes once for both actors.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
-pub struct Tick;
+pub enum Tick {
+    Regular,
+    /// The next one may come a whole ping interval later.
+    LastOfRound,
+}
 
 /// A node has announced its `availability-zone`. Sent by `ConfigActor`.
 #[derive(Debug, Clone, Message)]

@@ -83,6 +83,13 @@ impl Balancer {
         self.command_threads
     }
 
+    /// Whether there is no load, and nothing to undo after one.
+    pub(super) fn is_idle(&self) -> bool {
+        self.busy.iter().all(|&busy| busy == 0)
+            && self.command_threads == 1
+            && self.low_samples == 0
+    }
+
     /// Samples the load and moves connections if needed.
     pub(super) fn rebalance(&mut self, node: &Node) {
         if self.workers.len() < 2 {

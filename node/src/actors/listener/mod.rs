@@ -212,7 +212,7 @@ impl ListenerActor {
 impl ListenerActor {
     /// Periodically rebalances connections between workers, less often while there are none.
     fn rebalance(&self, mut balancer: Balancer, ctx: &mut Context<Self>) {
-        let delay = if self.node.clients.count() == 0 {
+        let delay = if self.node.clients.count() == 0 || balancer.is_idle() {
             SWEEP_INTERVAL
         } else {
             balance::INTERVAL

@@ -24,6 +24,17 @@ use crate::actors::pubsub::messages::Published;
 
 impl ClusterDriver {
     pub(in super::super) fn on_bus_report(&mut self, report: BusReport) {
+        if self.clock.is_dozing() {
+            // Ticks that ran after a Raft heartbeat, but were due before it, would shorten the election timeout.
+            self.run_due_ticks();
+        }
+        if !matches!(report, BusReport::Received { .. }) {
+            self.clock.wake();
+        }
+        self.apply_bus_report(report);
+    }
+
+    fn apply_bus_report(&mut self, report: BusReport) {
         match report {
             BusReport::LinkUp {
                 peer,
@@ -178,6 +189,7 @@ impl ClusterDriver {
                     }
                     Body::Failover(message) if same_cluster => {
                         let from = frame.from;
+                        self.clock.record_received(from, &message);
                         self.detector.do_send(PeerMessage { from, message });
                     }
                     Body::Publish(publish) if same_cluster => {

@@ -7,11 +7,12 @@
 
 use std::collections::BTreeSet;
 
-use almandine_cluster::failover::LogView;
+use almandine_cluster::failover::{LogView, Message};
 use almandine_cluster::frame::Body;
 use almandine_cluster::id::NodeId;
 use almandine_cluster::machine::{Effect, Event, Proposal};
 use almandine_cluster::topology::{Applied, Change};
+use almandine_cluster::version::ClusterVersion;
 use almandine_cluster::view::Verdict;
 use almandine_engine::cluster::change::Force;
 use almandine_engine::node::effects::Effect as EngineEffect;
@@ -27,7 +28,25 @@ use crate::actors::shard::messages::{AcceptData, PauseWrites, ResumeWrites};
 impl ClusterDriver {
     /// Handles a report from the failure detector.
     pub(in super::super) fn on_detector_report(&mut self, report: DetectorReport) {
+        // Only the suspicions of voters count. If all nodes woke for them, an overloaded host could not recover.
+        let is_voter = self
+            .voter_status
+            .as_ref()
+            .is_none_or(|it| it.voters.contains(&self.myself));
+        match &report {
+            DetectorReport::VerdictsChanged
+            | DetectorReport::SendToPeer {
+                message: Message::Ping(_),
+                ..
+            } if !is_voter => {}
+            DetectorReport::SendToPeer { to, message } => self.clock.record_sent(*to, message),
+            _ => self.clock.wake(),
+        }
         match report {
+            DetectorReport::SendToPeer {
+                to,
+                message: Message::WriteQuorum(_),
+            } if !self.links.supports(to, ClusterVersion::WRITE_QUORUMS) => {}
             DetectorReport::SendToPeer { to, message } => {
                 self.send_to(to, Body::Failover(Box::new(message)))
             }
@@ -51,6 +70,7 @@ impl ClusterDriver {
                 is_takeover,
                 is_in_sync,
             }),
+            DetectorReport::Drained(primary) => self.handle(Event::PrimaryDrained(primary)),
             DetectorReport::Synced(lineage) => self.handle(Event::Synced(lineage)),
             DetectorReport::AcceptData => self.accept_data(),
             DetectorReport::PauseWrites(pause) => self.pause_writes(pause),

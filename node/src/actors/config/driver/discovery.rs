@@ -60,7 +60,7 @@ impl ClusterDriver {
     /// Dials the seeds, to join them or to find moved members.
     pub(super) fn meet_seeds(&mut self, seeds: BTreeSet<SocketAddr>) {
         let is_alone = self.machine.is_unattached();
-        for seed in seeds {
+        for seed in self.bootstrap.seeds.next_dials(seeds, self.myself) {
             if is_alone && !self.bootstrap.may_greet(&self.machine, seed) {
                 continue;
             }
@@ -100,11 +100,10 @@ impl ClusterDriver {
                 .shards()
                 .values()
                 .all(|shard| shard.slots.is_empty())
-            && self.shared().is_some_and(|cluster| !cluster.holds_keys())
     }
 
     /// Resets this node if it is in such an accidental cluster and a member of another multi-node cluster has replied.
-    /// It can then join that cluster, because only a node without peers joins automatically.
+    /// It can then join that cluster, because only a node without peers joins automatically. The reset keeps its keys.
     pub(super) fn leave_forgotten_nodes(&mut self, cluster: ClusterId, hello: &Hello) {
         if cluster != self.cluster
             && hello.is_reply

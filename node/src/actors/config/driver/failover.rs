@@ -56,6 +56,7 @@ impl ClusterDriver {
     }
 
     pub(super) fn step_switchover(&mut self, event: Event) {
+        self.clock.wake();
         let now = Now {
             ms: self.node.uptime_ms(),
             unix_ms: u64::try_from(now_ms()).unwrap_or(0),

@@ -14,6 +14,7 @@ mod tests;
 use std::ops::RangeInclusive;
 
 use self::slices::{Slice, Slices};
+use crate::cow_box::CowBox;
 
 pub const MAX_INDEX: u64 = u64::MAX - 1;
 /// Indexes per slice.
@@ -170,7 +171,7 @@ impl Array {
         let (mut bytes, mut seen) = (0, 0);
         let overhead = match self.slices.len() {
             0 | 1 => 0,
-            _ => size_of::<(u64, Slice)>(),
+            _ => size_of::<(u64, CowBox<Slice>)>() + CowBox::<Slice>::MEMORY,
         };
         for (_, slice) in self.slices.range(0..=u64::MAX) {
             if seen >= limit {

@@ -10,6 +10,7 @@
 mod databases;
 mod export;
 mod field_expiry;
+mod frozen;
 mod hidden;
 mod iteration;
 mod loan;

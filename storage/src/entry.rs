@@ -176,6 +176,8 @@ unsafe impl Send for Entry {}
 
 // SAFETY: one non-null pointer; nothing changes the key of an entry.
 unsafe impl Record for Entry {
+    type Sharing = ();
+
     #[inline]
     fn key(&self) -> &[u8] {
         Entry::key(self)

@@ -106,6 +106,15 @@ impl Hash {
         }
     }
 
+    /// Returns a read-only copy that shares the fields; see [`Table::freeze`].
+    pub(crate) fn freeze(&mut self) -> Hash {
+        match self.repr_mut() {
+            ReprMut::Pack(_) => self.clone(),
+            ReprMut::Table(table) => Hash(Packed::pack(Packed::large(table.freeze()))),
+            ReprMut::WithTtl(ttl_hash) => Hash(Packed::large(ttl_hash.freeze())),
+        }
+    }
+
     /// Returns hash table statistics, or `None` for packed encodings.
     pub fn table_stats(&self, full: bool) -> Option<TableStats> {
         match self.repr() {

@@ -24,6 +24,7 @@ mod avx2;
 pub mod bits;
 pub mod blob;
 mod collection;
+mod cow_box;
 pub mod db;
 pub mod digest;
 pub mod disk;

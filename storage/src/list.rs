@@ -248,7 +248,14 @@ impl List {
             };
             let pack = match self {
                 List::Packed(pack) => pack,
-                List::Quicklist(quicklist) => &mut quicklist.nodes[node].pack,
+                List::Quicklist(quicklist) => {
+                    // Borrowing a shared node mutably copies it.
+                    let pack = &mut quicklist.nodes[node].pack;
+                    if removed == limit || pack.find(element, 1).is_none() {
+                        continue;
+                    }
+                    pack
+                }
             };
             removed += remove_from(pack, from, limit - removed, element);
         }
@@ -286,7 +293,7 @@ impl List {
     fn node(&self, node: usize) -> Option<&Listpack> {
         match self {
             List::Packed(pack) => (node == 0).then_some(pack),
-            List::Quicklist(quicklist) => quicklist.nodes.get(node).map(|node| &node.pack),
+            List::Quicklist(quicklist) => quicklist.nodes.get(node).map(|node| &*node.pack),
         }
     }
 
@@ -324,7 +331,7 @@ impl List {
         if bytes <= size_limit.bytes / 2 {
             let mut nodes = std::mem::take(&mut quicklist.nodes)
                 .into_iter()
-                .map(|node| node.pack);
+                .map(|node| node.pack.into_inner());
             let mut pack = nodes.next().unwrap_or_default();
             for element in
                 nodes.flat_map(|node| node.iter().map(StrRef::to_vec).collect::<Vec<_>>())

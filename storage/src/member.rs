@@ -78,6 +78,8 @@ impl Member {
 
 // SAFETY: one non-null pointer, and nothing changes the bytes.
 unsafe impl Record for Member {
+    type Sharing = crate::table::Shareable<Self>;
+
     #[inline]
     fn key(&self) -> &[u8] {
         self.bytes()

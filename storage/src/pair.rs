@@ -158,6 +158,8 @@ impl PairRef {
 
 // SAFETY: one non-null pointer, and nothing changes the key of a pair.
 unsafe impl Record for Pair {
+    type Sharing = crate::table::Shareable<Self>;
+
     #[inline]
     fn key(&self) -> &[u8] {
         Pair::key(self)

@@ -322,6 +322,15 @@ impl Set {
         }
     }
 
+    /// Returns a read-only copy that shares the members; see [`Table::freeze`].
+    pub(crate) fn freeze(&mut self) -> Set {
+        match &mut self.0 {
+            Repr::Ints(_) | Repr::Pack(_) => self.clone(),
+            Repr::Table(table) => Set(Repr::Table(Box::new(table.freeze()))),
+            Repr::WithTtl(members) => Set(Repr::WithTtl(members.freeze())),
+        }
+    }
+
     /// Removes a uniformly random member and passes it to `visit`. Returns `None` if the set is empty.
     pub fn pop<T>(&mut self, rng: &mut Rng, visit: impl FnOnce(StrRef<'_>) -> T) -> Option<T> {
         match &mut self.0 {

@@ -23,6 +23,7 @@
 )]
 
 mod bucket;
+mod frozen;
 mod growth;
 pub(crate) mod hashing;
 mod iter;
@@ -37,6 +38,7 @@ use std::mem::size_of;
 use std::ptr::NonNull;
 
 use self::bucket::{Bucket, CELLS, CHAINED, Location, TAGS, matches, tag};
+pub use self::frozen::{Shareable, Sharing};
 pub(crate) use self::hashing::hash;
 pub use self::hashing::seed_hashing;
 pub use self::iter::Iter;
@@ -47,6 +49,8 @@ use self::segments::{BLOCK_MAX, allocate, block_capacity, locate, release, size_
 /// # Safety
 /// The type must be exactly one non-null pointer wide, and its key must not change while it is in a table.
 pub unsafe trait Record: Sized {
+    type Sharing: Sharing<Self>;
+
     fn key(&self) -> &[u8];
 
     #[inline]
@@ -101,10 +105,11 @@ pub struct Table<R: Record> {
     /// Length of the longest bucket chain so far.
     depth: u32,
     seed: u64,
+    sharing: R::Sharing,
     owns: PhantomData<R>,
 }
 
-// SAFETY: a table owns its records and buckets; nothing in it is shared.
+// SAFETY: a table owns its buckets. It shares records only if they are `Sync`, and does not change those.
 unsafe impl<R: Record + Send> Send for Table<R> {}
 
 impl<R: Record> std::fmt::Debug for Table<R> {
@@ -135,6 +140,7 @@ impl<R: Record> Table<R> {
             chained: 0,
             depth: 1,
             seed,
+            sharing: R::Sharing::default(),
             owns: PhantomData,
         }
     }
@@ -207,9 +213,11 @@ impl<R: Record> Table<R> {
     /// Like [`Table::get_mut`], with a precomputed hash.
     #[inline]
     pub fn get_mut_hashed(&mut self, hash: u64, key: &[u8]) -> Option<&mut R> {
+        let mut found = self.find(hash, key)?;
         // SAFETY: as in `get_hashed`, and `self` is borrowed exclusively.
-        self.find(hash, key)
-            .map(|mut found| unsafe { found.record_mut() })
+        let record = unsafe { found.record_mut() };
+        self.sharing.unshare(record);
+        Some(record)
     }
 
     /// Inserts `record` and returns the one it replaces, if any. The mark is preserved.
@@ -231,6 +239,7 @@ impl<R: Record> Table<R> {
             self.split();
         }
         self.len += 1;
+        self.sharing.inserted(&record);
         let mut found = self.add(self.bucket(self.index(hash)), tag(hash), false, record);
         // SAFETY: the cell was just filled, and `self` is borrowed exclusively.
         unsafe { found.record_mut() }
@@ -353,7 +362,8 @@ impl<R: Record> Table<R> {
     fn take(&mut self, head: NonNull<Bucket<R>>, mut found: Location<R>) -> R {
         self.len -= 1;
         // SAFETY: the cell is occupied and belongs to the chain at `head`, which is borrowed exclusively.
-        let (record, was_marked) = unsafe { found.bucket.as_mut().clear(found.cell) };
+        let (mut record, was_marked) = unsafe { found.bucket.as_mut().clear(found.cell) };
+        self.sharing.removed(&mut record);
         self.marked -= usize::from(was_marked);
         self.trim(head);
         record
@@ -393,7 +403,12 @@ impl<R: Record + Clone> Clone for Table<R> {
 impl<R: Record> Drop for Table<R> {
     fn drop(&mut self) {
         for index in 0..self.buckets() {
-            drop(self.drain_bucket(index));
+            if self.sharing.is_frozen() {
+                self.free_children(self.bucket(index));
+            } else {
+                let chain = self.drain_bucket(index).into_iter();
+                self.sharing.release(chain.map(|(record, ..)| record));
+            }
         }
         // SAFETY: the block was allocated with this size and its buckets are empty now.
         unsafe { release(self.block, block_capacity(self.buckets())) };

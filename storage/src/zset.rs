@@ -281,6 +281,15 @@ impl Zset {
         }
     }
 
+    /// Returns a read-only copy that shares the members; see [`Table::freeze`].
+    pub(crate) fn freeze(&mut self) -> Zset {
+        let Zset::Indexed(index) = self else {
+            return self.clone();
+        };
+        let (scores, order) = (index.scores.freeze(), index.order.clone());
+        Zset::Indexed(Box::new(Indexed { scores, order }))
+    }
+
     /// Converts back to a listpack if the set fits, as after ZINTERSTORE.
     pub fn pack_if_small(&mut self, limits: &Thresholds) {
         let Zset::Indexed(index) = self else { return };
@@ -302,31 +311,30 @@ impl Zset {
 impl Indexed {
     fn set(&mut self, member: &[u8], score: f64) -> Option<f64> {
         let hash = self.scores.hash(member);
-        let Some(pair) = self.scores.get_mut_hashed(hash, member) else {
-            let pair = self
+        let old = self.scores.get_hashed(hash, member).map(score_of);
+        let bytes = score.to_le_bytes();
+        let handle = match old {
+            None => self
                 .scores
-                .insert_new(hash, Pair::new(member, &score.to_le_bytes()));
-            let item = Item {
-                score,
-                member: pair.handle(),
-            };
-            self.order
-                .insert(item, |other| other.compare(score, member).is_lt());
-            return None;
+                .insert_new(hash, Pair::new(member, &bytes))
+                .handle(),
+            Some(old) if old == score => return Some(old),
+            Some(old) => {
+                // The item goes first, because borrowing the pair mutably replaces it if a frozen copy shares it.
+                self.order
+                    .remove(|other| other.compare(old, member).is_lt());
+                let pair = self.scores.get_mut_hashed(hash, member)?;
+                pair.value_mut().copy_from_slice(&bytes);
+                pair.handle()
+            }
         };
-        let old = score_of(pair);
-        if old != score {
-            pair.value_mut().copy_from_slice(&score.to_le_bytes());
-            let item = Item {
-                score,
-                member: pair.handle(),
-            };
-            self.order
-                .remove(|other| other.compare(old, member).is_lt());
-            self.order
-                .insert(item, |other| other.compare(score, member).is_lt());
-        }
-        Some(old)
+        let item = Item {
+            score,
+            member: handle,
+        };
+        self.order
+            .insert(item, |other| other.compare(score, member).is_lt());
+        old
     }
 
     fn remove(&mut self, member: &[u8]) -> Option<f64> {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use crate::Member;
+use crate::cow_box::CowBox;
 
 /// Maximum length in bytes of an element stored inline.
 const INLINE_MAX: usize = 12;
@@ -18,7 +19,7 @@ pub(super) struct Slices {
         clippy::box_collection,
         reason = "boxing keeps the common single-slice array small"
     )]
-    many: Option<Box<BTreeMap<u64, Slice>>>,
+    many: Option<Box<BTreeMap<u64, CowBox<Slice>>>>,
 }
 
 /// Elements sorted by offset.
@@ -48,7 +49,7 @@ impl Slices {
 
     pub(super) fn get(&self, number: u64) -> Option<&Slice> {
         match &self.many {
-            Some(many) => many.get(&number),
+            Some(many) => many.get(&number).map(|slice| &**slice),
             None => {
                 let (only, slice) = self.one.as_ref()?;
                 (*only == number).then_some(slice)
@@ -60,7 +61,11 @@ impl Slices {
     pub(super) fn get_or_create(&mut self, number: u64) -> &mut Slice {
         if self.one.as_ref().is_some_and(|(only, _)| *only != number) {
             let many = self.many.get_or_insert_default();
-            many.extend(self.one.take());
+            many.extend(
+                self.one
+                    .take()
+                    .map(|(number, slice)| (number, CowBox::new(slice))),
+            );
         }
         match &mut self.many {
             Some(many) => many.entry(number).or_default(),
@@ -91,13 +96,14 @@ impl Slices {
         let is_range = !numbers.is_empty();
         let many = self.many.iter().filter(move |_| is_range);
         let many = many.flat_map(move |many| many.range(numbers.clone()));
+        let many = many.map(|(number, slice)| (number, &**slice));
         one.chain(many).map(|(number, slice)| (*number, slice))
     }
 
     /// Removes elements from a slice and returns their count.
     pub(super) fn remove(&mut self, number: u64, offsets: RangeInclusive<u16>) -> usize {
         let slice = match &mut self.many {
-            Some(many) => many.get_mut(&number),
+            Some(many) => many.get_mut(&number).map(|slice| &mut **slice),
             None => self.one.as_mut().map(|(_, slice)| slice),
         };
         let Some(Slice(elements)) = slice else {
@@ -139,6 +145,8 @@ impl Slice {
         let (found, element) = (self.find(offset), Element::new(offset, text));
         match found {
             Ok(index) => self.0[index] = element,
+            // The slices of a sparse array often keep a single element.
+            Err(_) if self.0.is_empty() => self.0 = vec![element],
             Err(index) => self.0.insert(index, element),
         }
         found.is_err()

@@ -69,7 +69,7 @@ impl Collection for List {
 
     fn write_rdb(&self, part_writer: &mut PartWriter<'_>) -> bool {
         let first = usize::try_from(part_writer.at.position).unwrap_or(usize::MAX);
-        for pack in self.nodes().skip(first) {
+        for pack in self.nodes_from(first) {
             if part_writer.is_out_of_budget() {
                 return false;
             }

@@ -5,20 +5,29 @@
 //! that involve only synced keys. The rest need nothing, because the scan will find their result. A write that mixes
 //! both kinds cannot be replayed, so its synced keys are sent again.
 //!
+//! Large values follow the scan, in parts. Those that change meanwhile, and the keys of further mixed writes, are sent
+//! last, from a [`Capture`] that no write can disturb. A slot is therefore finished whatever its clients do.
+//!
 //! The export needs no state in the entries, so it runs alongside a snapshot or a full resync.
+
+mod capture;
 
 use std::collections::{BTreeSet, VecDeque};
 
-use super::{Db, EncodeCursor, KeyEncoder, StoredKey};
+use self::capture::Capture;
+use super::frozen::SIZE_SAMPLES;
+use super::{Db, EncodeCursor, KeyEncoder, Removed, StoredKey};
 use crate::aof::RequestEncoder;
 use crate::entry::Entry;
 use crate::rdb::{self, Compression, Family};
-use crate::{StrRef, Usage, ValueRef};
+use crate::table::prefetch;
+use crate::{Kind, StrRef, Usage, ValueRef};
 
 /// A value that takes more memory is sent in parts.
 const WHOLE_VALUE_MAX: usize = 128 << 10;
-/// Elements that are measured to estimate the size of a value.
-const SIZE_SAMPLES: usize = 16;
+/// A capture takes one step, so more contested keys than this get further passes first, though not without end.
+const CAPTURED_KEYS_MAX: usize = 256;
+const PASSES_MAX: u32 = 8;
 
 /// How a write depends on the keys that it names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,8 +36,6 @@ pub enum KeyUse {
     Named,
     /// It may read other keys of the slot, as SORT does.
     ReadsSlot,
-    /// It only removes named fields or members, as their expiry does.
-    RemovesMembers,
 }
 
 /// The progress of an export. It is invalid once [`Db::flushes`] changes.
@@ -42,6 +49,12 @@ pub struct SlotExport {
     deferred: BTreeSet<Vec<u8>>,
     /// The deferred key whose value is being sent in parts.
     partial: Option<(Vec<u8>, EncodeCursor)>,
+    /// Keys that were written after the scan while they, or other keys of the write, were not synced.
+    contested: BTreeSet<Vec<u8>>,
+    passes: u32,
+    capture: Option<Capture>,
+    /// Frozen values that have been sent.
+    to_free: Vec<Entry>,
     encoder: RequestEncoder,
 }
 
@@ -79,6 +92,34 @@ fn write_whole(entry: StoredKey<'_>, out: &mut Vec<u8>) -> bool {
     true
 }
 
+/// Appends the commands that replace the target's `key`. Returns the entry if its value must follow in parts.
+fn write_again<'a>(db: &'a mut Db, key: &[u8], out: &mut Vec<u8>) -> Option<&'a mut Entry> {
+    RequestEncoder::request(&[b"UNLINK", key], out);
+    let entry = db.tables.get_mut(key);
+    entry.filter(|entry| !write_whole(stored(entry), out))
+}
+
+/// Appends the commands for the next part of a large value. Returns whether it was the last.
+fn write_part(
+    encoder: &mut RequestEncoder,
+    entry: &Entry,
+    at: &mut EncodeCursor,
+    out: &mut Vec<u8>,
+) -> bool {
+    let (entry, mut budget) = (stored(entry), WHOLE_VALUE_MAX);
+    let ValueRef::String(StrRef::Bytes(bytes)) = entry.value else {
+        return encoder.write(entry, at, &mut budget, out);
+    };
+    let rest = bytes.get(at.offset..).unwrap_or_default();
+    let part = &rest[..rest.len().min(budget)];
+    RequestEncoder::request(&[b"APPEND", entry.key, part], out);
+    at.offset += part.len();
+    if part.len() == rest.len() {
+        RequestEncoder::metadata(entry, out);
+    }
+    part.len() == rest.len()
+}
+
 impl SlotExport {
     /// Starts exporting `slots`, which must be in ascending order.
     pub fn new(slots: impl Iterator<Item = u16>) -> Self {
@@ -87,6 +128,10 @@ impl SlotExport {
             cursor: Some(0),
             deferred: BTreeSet::new(),
             partial: None,
+            contested: BTreeSet::new(),
+            passes: 0,
+            capture: None,
+            to_free: Vec::new(),
             encoder: RequestEncoder::default(),
         }
     }
@@ -102,33 +147,71 @@ impl SlotExport {
     }
 
     /// Appends about `budget` bytes of commands. All earlier writes must have been recorded.
-    pub fn advance(&mut self, db: &Db, budget: usize, out: &mut Vec<u8>) {
-        let end = out.len() + budget;
+    pub fn advance(&mut self, db: &mut Db, budget: usize, out: &mut Vec<u8>) {
+        // Sending twice as fast as writes are queued keeps the queue below half the size of the frozen values.
+        let queued = self.capture.as_mut().map_or(0, Capture::take_newly_queued);
+        let end = out.len() + budget.max(2 * queued);
         while out.len() < end
             && let Some(&slot) = self.slots.front()
         {
             if let Some(cursor) = self.cursor {
                 self.scan_bucket(db, slot, cursor, out);
-            } else if let Some((key, at)) = self.partial.take() {
-                self.write_part(db, key, at, out);
+            } else if let Some((key, at)) = &mut self.partial {
+                match db.tables.get(key) {
+                    Some(entry) if !write_part(&mut self.encoder, entry, at, out) => continue,
+                    Some(_) => {}
+                    None => RequestEncoder::request(&[b"UNLINK", key], out),
+                }
+                self.partial = None;
             } else if let Some(key) = self.deferred.pop_first() {
-                RequestEncoder::request(&[b"UNLINK", &key], out);
-                if db
-                    .tables
-                    .get(&key)
-                    .is_some_and(|entry| !write_whole(stored(entry), out))
-                {
-                    self.partial = Some((key, EncodeCursor::default()));
+                self.partial = write_again(db, &key, out).map(|_| (key, EncodeCursor::default()));
+            } else if self.contested.len() > CAPTURED_KEYS_MAX && self.passes < PASSES_MAX {
+                self.passes += 1;
+                self.deferred = std::mem::take(&mut self.contested);
+            } else if !self.contested.is_empty() {
+                let keys = std::mem::take(&mut self.contested).into_iter();
+                let frozen = keys.filter_map(|key| write_again(db, &key, out).map(Entry::freeze));
+                self.capture = Some(Capture::new(frozen.collect()));
+            } else if let Some(capture) = &mut self.capture {
+                self.to_free.extend(capture.advance(&mut self.encoder, out));
+                if capture.is_complete() {
+                    // A write between two calls must not find the slot open again.
+                    self.finish_slot();
                 }
             } else {
-                self.slots.pop_front();
-                self.cursor = Some(0);
+                self.finish_slot();
             }
         }
     }
 
+    fn finish_slot(&mut self) {
+        self.slots.pop_front();
+        (self.cursor, self.passes, self.capture) = (Some(0), 0, None);
+    }
+
+    /// Takes the frozen values that have been sent, which are slow to free.
+    pub fn take_sent(&mut self) -> Option<Removed> {
+        (!self.to_free.is_empty()).then(|| Removed {
+            entries: std::mem::take(&mut self.to_free),
+            ..Removed::default()
+        })
+    }
+
+    /// Returns the bytes of writes that were queued since the last [`SlotExport::advance`].
+    pub fn newly_queued(&self) -> usize {
+        self.capture.as_ref().map_or(0, Capture::newly_queued)
+    }
+
+    /// Returns the bytes that queued writes and copied values take.
+    pub fn memory(&self) -> usize {
+        self.capture.as_ref().map_or(0, Capture::memory)
+    }
+
     fn scan_bucket(&mut self, db: &Db, slot: u16, cursor: u64, out: &mut Vec<u8>) {
         let next = db.tables.slot(slot).map(|table| {
+            table.scan(cursor, &mut |entry| {
+                prefetch(std::ptr::without_provenance(entry.address()))
+            });
             table.scan(cursor, &mut |entry| {
                 // After the table has shrunk, a bucket also holds keys that were sent already.
                 if !has_passed(cursor, db.tables.hash(entry.key()))
@@ -139,29 +222,6 @@ impl SlotExport {
             })
         });
         self.cursor = next.filter(|&next| next != 0);
-    }
-
-    fn write_part(&mut self, db: &Db, key: Vec<u8>, mut at: EncodeCursor, out: &mut Vec<u8>) {
-        let Some(entry) = db.tables.get(&key).map(stored) else {
-            return RequestEncoder::request(&[b"UNLINK", &key], out);
-        };
-        let is_done = match entry.value {
-            ValueRef::String(StrRef::Bytes(bytes)) => {
-                let rest = bytes.get(at.offset..).unwrap_or_default();
-                let part = &rest[..rest.len().min(WHOLE_VALUE_MAX)];
-                RequestEncoder::request(&[b"APPEND", &key, part], out);
-                at.offset += part.len();
-                if part.len() == rest.len() {
-                    RequestEncoder::metadata(entry, out);
-                }
-                part.len() == rest.len()
-            }
-            _ => {
-                let mut budget = WHOLE_VALUE_MAX;
-                self.encoder.write(entry, &mut at, &mut budget, out)
-            }
-        };
-        self.partial = (!is_done).then_some((key, at));
     }
 
     fn is_partial(&self, key: &[u8]) -> bool {
@@ -175,41 +235,48 @@ impl SlotExport {
         self.slots.front().is_none_or(|&current| slot <= current)
     }
 
-    /// Whether a write to `key` should wait, because it would force keys to be sent again. `is_only_key` means that the
-    /// command names no other key. Correctness does not depend on this.
-    pub fn should_delay(&self, key: &[u8], is_only_key: bool) -> bool {
-        self.is_partial(key)
-            || (!is_only_key && self.cursor.is_none() && self.deferred.contains(key))
+    /// Whether a write to `key` should wait, because the value is partly sent and copying it could stop all clients for
+    /// long. Neither correctness nor progress depends on this.
+    pub fn should_delay(&self, db: &Db, key: &[u8]) -> bool {
+        let is_costly = |entry: &Entry| !entry.freezes_cheaply() && entry.kind() != Kind::String;
+        self.is_partial(key) && db.tables.get(key).is_some_and(is_costly)
     }
 
-    /// Records a write to `keys`, which are in the exported `slot`. Returns whether the caller must forward it.
-    pub fn record_write(&mut self, db: &Db, slot: u16, keys: &[&[u8]], key_use: KeyUse) -> bool {
+    /// Records a write to `keys`, which are in the exported `slot`. Returns whether the caller must forward `request`.
+    pub fn record_write(
+        &mut self,
+        db: &Db,
+        slot: u16,
+        keys: &[&[u8]],
+        key_use: KeyUse,
+        request: &[u8],
+    ) -> bool {
         if self.slots.front() != Some(&slot) {
             return self.has_reached(slot);
+        }
+        if let Some(capture) = &mut self.capture {
+            capture.queue(request);
+            return false;
         }
         let cursor = self.cursor;
         let is_passed =
             |key: &[u8]| cursor.is_none_or(|cursor| has_passed(cursor, db.tables.hash(key)));
-        // Removing members from a partly sent hash table does not invalidate its cursor, so the removal is forwarded.
-        // Sending the value again instead would never finish while its fields keep expiring.
-        let is_harmless = |key: &[u8]| {
-            key_use == KeyUse::RemovesMembers
-                && db
-                    .tables
-                    .get(key)
-                    .is_some_and(|it| it.value().encoding() == Some("hashtable"))
-        };
         let is_synced = |key: &&[u8]| {
             is_passed(key)
                 && !self.deferred.contains(*key)
-                && (!self.is_partial(key) || is_harmless(key))
+                && !self.contested.contains(*key)
+                && !self.is_partial(key)
         };
-        if key_use != KeyUse::ReadsSlot && keys.iter().all(is_synced) {
+        if key_use == KeyUse::Named && keys.iter().all(is_synced) {
             return true;
         }
-        for key in keys.iter().filter(|key| is_passed(key)) {
+        for &key in keys.iter().filter(|key| is_passed(key)) {
             self.partial.take_if(|(partial, _)| partial == key);
-            self.deferred.insert(key.to_vec());
+            if cursor.is_some() {
+                self.deferred.insert(key.to_vec());
+            } else if !self.deferred.contains(key) {
+                self.contested.insert(key.to_vec());
+            }
         }
         false
     }

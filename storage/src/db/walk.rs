@@ -7,7 +7,8 @@
 //! output.
 //!
 //! A large value is saved incrementally, with commands running in between. Writes to it wait until it is fully saved
-//! ([`Db::write_must_wait_for_snapshot`]). If it is deleted or the database is flushed, the walk takes ownership of it.
+//! ([`Db::write_must_wait_for_snapshot`]), unless that would take long: the walk then continues with a frozen copy. If
+//! the value is deleted or the database is flushed, the walk takes ownership of it.
 
 mod hooks;
 
@@ -15,6 +16,7 @@ use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::mem;
 
+use super::frozen::SIZE_SAMPLES;
 use super::{Db, Removed, StoredKey};
 use crate::access::Access;
 use crate::entry::{Entry, GENERATION};
@@ -58,6 +60,8 @@ pub struct EncodeCursor {
 const VALUE_BUDGET: usize = 64 << 10;
 /// Budget in bytes for saves triggered by writes between two steps of the walk.
 const WRITER_BUDGET: usize = 512 << 10;
+/// A larger collection is frozen instead of making its writers wait. A short wait is cheaper than a frozen copy.
+const AWAITED_VALUE_MAX: usize = 16 << 20;
 
 /// The state of a running snapshot of one database.
 #[derive(Debug)]
@@ -80,6 +84,8 @@ pub(super) struct SnapshotWalk {
     detached: Option<Tables<Entry>>,
     /// Removed large values that have been saved and can be freed.
     to_free: Vec<Entry>,
+    /// The estimated memory of the frozen copies that the walk holds.
+    frozen_memory: usize,
     /// Bytes processed on behalf of writers since the last step of the walk.
     writer_work: usize,
     /// Buffered output size in bytes above which writes to unsaved keys wait.
@@ -147,6 +153,7 @@ impl SnapshotWalk {
             removed: VecDeque::new(),
             detached: None,
             to_free: Vec::new(),
+            frozen_memory: 0,
             writer_work: 0,
             limit,
             db_index,
@@ -217,8 +224,25 @@ impl SnapshotWalk {
         }
     }
 
-    /// Saves an entry immediately, regardless of its size.
+    /// Lets the walk save a frozen copy in place of an unsaved entry, if that is worthwhile. Returns whether it does.
+    fn save_frozen(&mut self, entry: &mut Entry, context: WalkContext) -> bool {
+        let is_worthwhile = !self.is_discarding
+            && entry.generation() != context.generation
+            && entry.freezes_cheaply()
+            && entry.value().memory(SIZE_SAMPLES) > AWAITED_VALUE_MAX;
+        if is_worthwhile {
+            self.frozen_memory += entry.frozen_memory();
+            self.take_over(entry.freeze(), context);
+            entry.set_generation(context.generation);
+        }
+        is_worthwhile
+    }
+
+    /// Saves or freezes an unsaved entry immediately, regardless of its size.
     fn save_now(&mut self, entry: &mut Entry, context: WalkContext) {
+        if self.save_frozen(entry, context) {
+            return;
+        }
         let mut budget = usize::MAX;
         if !self.is_current(entry.key()) {
             self.visit(entry, context, &mut budget);
@@ -479,7 +503,7 @@ impl Db {
             return false;
         };
         let entry = self.tables.get_mut(key);
-        entry.is_some_and(|entry| walk.blocks_write(entry, context))
+        entry.is_some_and(|it| !walk.save_frozen(it, context) && walk.blocks_write(it, context))
     }
 
     /// Cancels the snapshot. The walk must still run to completion, but produces no output.

@@ -7,7 +7,7 @@ const FANOUT: usize = 8;
 pub(super) const NEVER: i64 = i64::MAX;
 
 /// An array of timestamps with fast minimum queries. Unset entries hold [`NEVER`].
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Clone)]
 pub(super) struct MinTree {
     /// Leaves first; the last level is the single root.
     levels: Vec<Vec<i64>>,

@@ -125,6 +125,16 @@ impl TtlHash {
         }
     }
 
+    pub(super) fn freeze(&mut self) -> TtlHash {
+        match self.repr.get_mut() {
+            PackedMut::Pack(_) => self.clone(),
+            PackedMut::Large(fields) => TtlHash {
+                repr: Packed::large(fields.freeze()),
+                indexed_expiry: NOT_INDEXED,
+            },
+        }
+    }
+
     pub(super) fn table_stats(&self, full: bool) -> Option<TableStats> {
         Some(self.table()?.stats(full))
     }

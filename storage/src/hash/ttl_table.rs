@@ -62,6 +62,14 @@ impl TtlTable {
         count
     }
 
+    pub(super) fn freeze(&mut self) -> TtlTable {
+        TtlTable {
+            table: self.table.freeze(),
+            min_expiry: self.min_expiry.clone(),
+            clock: self.clock,
+        }
+    }
+
     pub(super) fn iter(&self) -> Iter<'_> {
         Iter(self.table.iter())
     }

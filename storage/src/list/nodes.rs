@@ -9,8 +9,11 @@ use crate::listpack::Listpack;
 impl List {
     /// Iterates over the listpacks from head to tail.
     pub fn nodes(&self) -> impl ExactSizeIterator<Item = &Listpack> {
-        let count = self.node_count();
-        (0..count).map(|node| self.node(node).expect("node index is in range"))
+        self.nodes_from(0)
+    }
+
+    pub(crate) fn nodes_from(&self, first: usize) -> impl ExactSizeIterator<Item = &Listpack> {
+        (first..self.node_count()).map(|node| self.node(node).expect("node index is in range"))
     }
 
     /// Builds a list from listpacks, or returns `None` if all are empty. As in Redis, a single listpack within the

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use super::{End, Position, SizeLimit, pop_from, remove_end};
 use crate::StrRef;
+use crate::cow_box::CowBox;
 use crate::listpack::Listpack;
 
 /// The nodes of a long list; none of them is empty.
@@ -15,7 +16,7 @@ pub struct Quicklist {
 
 #[derive(Debug, Clone)]
 pub(super) struct Node {
-    pub(super) pack: Listpack,
+    pub(super) pack: CowBox<Listpack>,
     /// The number of the first element. Elements are numbered consecutively from an arbitrary origin, so a push or a pop
     /// changes only one node.
     start: i64,
@@ -25,7 +26,10 @@ impl Quicklist {
     pub(super) fn new(packs: impl IntoIterator<Item = Listpack>) -> Self {
         let nodes = packs
             .into_iter()
-            .map(|pack| Node { pack, start: 0 })
+            .map(|pack| Node {
+                pack: CowBox::new(pack),
+                start: 0,
+            })
             .collect();
         let mut quicklist = Quicklist { nodes, len: 0 };
         quicklist.renumber();
@@ -54,7 +58,10 @@ impl Quicklist {
 
     pub(super) fn memory(&self) -> usize {
         let packs: usize = self.nodes.iter().map(|node| node.pack.memory()).sum();
-        size_of::<Self>() + self.nodes.capacity() * size_of::<Node>() + packs
+        size_of::<Self>()
+            + self.nodes.capacity() * size_of::<Node>()
+            + self.nodes.len() * CowBox::<Listpack>::MEMORY
+            + packs
     }
 
     /// Returns the number of the element at `index`.
@@ -79,6 +86,7 @@ impl Quicklist {
             _ => {
                 let mut pack = Listpack::new();
                 pack.push_back(element);
+                let pack = CowBox::new(pack);
                 match end {
                     End::Left => self.nodes.push_front(Node {
                         pack,
@@ -163,6 +171,12 @@ impl Quicklist {
         }
         pack.remove(at, count - half);
         let start = *start + half as i64;
-        self.nodes.insert(node + 1, Node { pack: tail, start });
+        self.nodes.insert(
+            node + 1,
+            Node {
+                pack: CowBox::new(tail),
+                start,
+            },
+        );
     }
 }

@@ -33,6 +33,11 @@ impl RdbBuilder {
         self.encoder.aux(name, value, &mut self.out);
     }
 
+    /// Appends a cached script, as Redis 4 to 6 do. Later versions ignore it.
+    pub fn script(&mut self, source: &[u8]) {
+        self.encoder.aux(b"lua", source, &mut self.out);
+    }
+
     /// Appends a function library.
     pub fn function(&mut self, code: &[u8]) {
         self.encoder.function(code, &mut self.out);

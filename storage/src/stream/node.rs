@@ -14,6 +14,7 @@
 mod listpack;
 
 use super::Id;
+use crate::cow_box::CowBox;
 use crate::entry::canonical_int;
 use crate::{Blob, StrRef, varint};
 
@@ -33,7 +34,7 @@ const NAMES: usize = 12;
 pub(super) struct Node {
     /// The base for relative IDs: the ID of the first entry ever added to the node.
     pub(super) id: Id,
-    block: Blob,
+    block: CowBox<Blob>,
 }
 
 /// A borrowed stream entry.
@@ -76,7 +77,7 @@ impl Node {
         varint::write(&mut block, count as u64);
         let names = fields.map(|(name, _)| write_string(&mut block, string(name)));
         let listpack_bytes = listpack::head_size(count) + names.sum::<usize>();
-        let block = Blob::from_slice(&block);
+        let block = CowBox::new(Blob::from_slice(&block));
         let mut node = Node { id, block };
         node.block.set_count(LISTPACK_BYTES, listpack_bytes);
         node
@@ -104,26 +105,20 @@ impl Node {
             listpack_bytes += write_string(&mut entry, string(value));
         }
         write_trailer(&mut entry, 0);
-        let end = self.block.len();
-        self.block.splice(end..end, &entry);
-        self.block.set_count(LIVE_COUNT, self.live() + 1);
-        self.block.set_count(
-            LISTPACK_BYTES,
-            self.block.count(LISTPACK_BYTES) + listpack_bytes,
-        );
+        let block = &mut *self.block;
+        block.splice(block.len()..block.len(), &entry);
+        block.set_count(LIVE_COUNT, block.count(LIVE_COUNT) + 1);
+        block.set_count(LISTPACK_BYTES, block.count(LISTPACK_BYTES) + listpack_bytes);
     }
 
     /// Marks the live entries at `offsets` as deleted. Returns whether any live entry remains.
     pub(super) fn delete(&mut self, offsets: &[usize]) -> bool {
+        let block = &mut *self.block;
         for at in offsets {
-            self.block.as_mut_slice()[*at] |= DELETED;
+            block.as_mut_slice()[*at] |= DELETED;
         }
-        self.block
-            .set_count(LIVE_COUNT, self.live() - offsets.len());
-        self.block.set_count(
-            DELETED_COUNT,
-            self.block.count(DELETED_COUNT) + offsets.len(),
-        );
+        block.set_count(LIVE_COUNT, block.count(LIVE_COUNT) - offsets.len());
+        block.set_count(DELETED_COUNT, block.count(DELETED_COUNT) + offsets.len());
         self.live() > 0
     }
 
@@ -139,7 +134,7 @@ impl Node {
 
     /// Returns heap usage in bytes.
     pub(super) fn memory(&self) -> usize {
-        self.block.memory()
+        CowBox::<Blob>::MEMORY + self.block.memory()
     }
 
     /// Iterates over all entries, including deleted ones.

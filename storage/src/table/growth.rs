@@ -148,8 +148,8 @@ impl<R: Record> Table<R> {
         chain
     }
 
-    fn free_children(&mut self, mut head: NonNull<Bucket<R>>) {
-        // SAFETY: the children are empty and linked from nowhere else.
+    pub(super) fn free_children(&mut self, mut head: NonNull<Bucket<R>>) {
+        // SAFETY: the children own no records and are linked from nowhere else.
         unsafe {
             let mut child = head.as_ref().child();
             head.as_mut().meta &= !CHAINED;

@@ -4,7 +4,7 @@
 //! chains to an overflow (child) bucket. A mark is one bit per record that the table's owner sets; it flags keys or
 //! hash fields that have a TTL.
 
-use super::{CELLS, Record, Table};
+use super::{CELLS, Record, Sharing, Table};
 
 impl<R: Record> Table<R> {
     /// Visits one bucket and returns the next cursor, or 0 at the end. A record that exists throughout the scan is
@@ -38,7 +38,9 @@ impl<R: Record> Table<R> {
             let this = unsafe { this.as_mut() };
             for cell in 0..CELLS {
                 if this.tag(cell) != 0 {
-                    visit(unsafe { &mut this.cells[cell].record });
+                    let record: &mut R = unsafe { &mut this.cells[cell].record };
+                    self.sharing.unshare(record);
+                    visit(record);
                 }
             }
             bucket = this.child();

@@ -25,6 +25,8 @@ pub(super) type Totals = [usize; 3];
 #[repr(align(64))]
 struct Header<R: Record>(Option<Table<R>>);
 
+const _: () = assert!(size_of::<Header<crate::entry::Entry>>() == 64);
+
 #[derive(Debug)]
 #[repr(align(64))]
 pub(super) struct Group<R: Record> {
@@ -38,7 +40,6 @@ pub(super) struct Group<R: Record> {
 
 impl<R: Record> Group<R> {
     pub(super) fn new(layout: Layout) -> Self {
-        const { assert!(size_of::<Header<R>>() == 64) };
         match layout {
             Layout::ByHash => Group::with_tables(1),
             Layout::BySlot(_) => Group::with_tables(SLOTS_PER_GROUP),

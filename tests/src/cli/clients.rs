@@ -10,14 +10,15 @@ use super::Failure;
 
 pub(super) const HELP: &str = "\
 clients [--mode group|cluster|standalone] [--times 20] [--faults killed,switched,frozen,migrated]
-    [--programs go-redis,rueidis,asynq,jedis,lettuce,redisson,spring] [--peer /path/to/redis-server]...
+    [--programs go-redis,rueidis,asynq,jedis,lettuce,redisson,spring] [--peer /path/to/redis-server]... [--witness]
     Runs a writer for each client library, injects each fault --times times, and reports write gaps and lost writes.
     A group also takes the programs redis-py, redis-py-asyncio, ioredis, node-redis, redis-rs and celery, and is
     compared with three --peer servers with three Sentinels. Set CLIENT_DEFAULTS=1 for the libraries' default settings.
+    --witness adds a run in which clients try the Sentinel port of a witness first.
 ";
 
 pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {
-    let mut flags = Flags::parse(args, &[])?;
+    let mut flags = Flags::parse(args, &["witness"])?;
     let mode = flags.value("mode", Mode::Group)?;
     let times = flags.value("times", 20)?;
     let redis_servers: Vec<Server> = flags.all("peer").into_iter().map(Server::at).collect();
@@ -27,9 +28,15 @@ pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {
         "programs",
         &Library::GO_AND_JAVA.map(Library::name).join(","),
     )?;
+    let witness = flags
+        .switch("witness")
+        .then(|| Servers::OursWithWitness(mode.durable_args()));
     flags.finish()?;
     let references = redis_servers.into_iter().map(Servers::Sentinel);
-    for servers in references.chain([Servers::Ours(mode.durable_args())]) {
+    for servers in references
+        .chain([Servers::Ours(mode.durable_args())])
+        .chain(witness)
+    {
         eprintln!("{servers:?}");
         let plan = Plan {
             mode,
@@ -40,7 +47,7 @@ pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {
         };
         let report = run_plan(&plan, |line| eprintln!("{line}"))?;
         eprintln!("{report}");
-        if report.lost > 0 && matches!(plan.servers, Servers::Ours(_)) {
+        if report.lost > 0 && !matches!(plan.servers, Servers::Sentinel(_)) {
             return Ok(ExitCode::FAILURE);
         }
     }

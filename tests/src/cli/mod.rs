@@ -48,6 +48,8 @@ pub(crate) fn run(args: &[String]) -> Result<ExitCode, Failure> {
         Some((tool, args)) if tool == "reshape" => scaling::run_reshape(args),
         Some((tool, args)) if tool == "migration-faults" => scaling::run_faults(args),
         Some((tool, args)) if tool == "migration-speed" => scaling::run_speed(args),
+        Some((tool, args)) if tool == "large-value" => scaling::run_large_value(args),
+        Some((tool, args)) if tool == "formation" => scaling::run_formation(args),
         Some((tool, args)) if tool == "upgrade" => scaling::run_upgrade(args),
         Some((tool, args)) if tool == "verify-churn" => verification::run_churn(args),
         Some((tool, args)) if tool == "verify-scale" => verification::run_scale(args),

@@ -1,4 +1,4 @@
-//! `reshape`, `migration-faults`, `migration-speed` and `upgrade`: changes to a cluster under load.
+//! Tools that change a cluster under load.
 //!
 //! A 3+3 cluster has three primaries and three replicas. CLUSTER LAYOUT SET declares how many shards and replicas the
 //! cluster should have. In durable mode, a write is acknowledged only once the in-sync replicas have it.
@@ -8,7 +8,7 @@ use std::process::ExitCode;
 
 use almandine_tests::flags::Flags;
 use almandine_tests::process::Server;
-use almandine_tests::scaling::{faults, reshape, speed, upgrade};
+use almandine_tests::scaling::{faults, formation, large_value, reshape, speed, upgrade};
 
 use super::Failure;
 use super::failovers::{ack_mode, now};
@@ -20,8 +20,13 @@ reshape [--megabytes 2048] [--ack-mode async|durable] [--clients redis-py,ioredi
 migration-faults [--times 200] [--megabytes 16] [--seed N]
     Kills or partitions the source, the target or the Raft leader during each migration of a durable 3+3 cluster.
 migration-speed [--peer PATH] [--megabytes 1024] [--value-bytes 512] [--replicas 0] [--aof] [--moves 4] [--pauses 100]
-    Times --moves migrations of all data between two primaries, then the longest write during each of --pauses
-    migrations of 16 slots. --peer repeats this with the Redis server (8.4 or later) at that absolute path.
+    [--writers 0]
+    Times --moves migrations of all data between two primaries, the longest write during each of --pauses migrations of
+    16 slots, and a full resync. --peer repeats this with the Redis server (8.4 or later) at that absolute path.
+large-value [--megabytes 1024] [--type hash|set|zset|list|stream|array] [--node-arg ARG]...
+    Moves one collection of each type while a client adds to it. Fails if a write takes more than a second.
+formation [--shards 50]
+    Forms a cluster with one replica per shard from a seed, and kills a primary.
 upgrade OLD_BINARY [--megabytes 64] [--ack-mode durable|async]
     Upgrades a 3+3 cluster under load from a release without atomic migration, rolls it back, upgrades it again and
     migrates slots. New features must be refused while releases are mixed.
@@ -77,6 +82,7 @@ pub(super) fn run_speed(args: &[String]) -> Result<ExitCode, Failure> {
             .map_or(512, NonZeroUsize::get),
         replicas: flags.value("replicas", 0)?,
         has_aof: flags.switch("aof"),
+        writers: flags.value("writers", 0)?,
         moves: flags.value("moves", 4)?,
         pauses: flags.value("pauses", 100)?,
     };
@@ -85,5 +91,32 @@ pub(super) fn run_speed(args: &[String]) -> Result<ExitCode, Failure> {
     for server in [Server::Almandine].into_iter().chain(peer) {
         speed::run(server, &options, log);
     }
+    Ok(ExitCode::SUCCESS)
+}
+
+pub(super) fn run_large_value(args: &[String]) -> Result<ExitCode, Failure> {
+    let mut flags = Flags::parse(args, &[])?;
+    let (megabytes, args) = (flags.value("megabytes", 1024)?, flags.all("node-arg"));
+    let only: Option<String> = flags.optional("type")?;
+    flags.finish()?;
+    let args: Vec<&str> = args.iter().map(String::as_str).collect();
+    let types = large_value::TYPES
+        .into_iter()
+        .filter(|it| only.as_ref().is_none_or(|only| only == it.0));
+    match types
+        .map(|it| large_value::run(it, megabytes, &args).as_secs())
+        .max()
+    {
+        Some(0) => Ok(ExitCode::SUCCESS),
+        Some(_) => Err("a write took more than a second".to_owned()),
+        None => Err("unknown --type".to_owned()),
+    }
+}
+
+pub(super) fn run_formation(args: &[String]) -> Result<ExitCode, Failure> {
+    let mut flags = Flags::parse(args, &[])?;
+    let shards = flags.value("shards", 50)?;
+    flags.finish()?;
+    formation::run(shards);
     Ok(ExitCode::SUCCESS)
 }

@@ -31,7 +31,9 @@ pub(super) fn start(mode: Mode, servers: &Servers) -> Result<Box<dyn Deployment>
         (Mode::Group, _) => Box::new(Fixture::start(servers)?),
         (Mode::Standalone, Servers::Ours(args)) => Box::new(Standalone::start(args)?),
         (Mode::Cluster, Servers::Ours(args)) => Box::new(Shards::start(args)?),
-        (_, Servers::Sentinel(_)) => return Err("a peer can only run as a group".to_owned()),
+        (_, Servers::Sentinel(_) | Servers::OursWithWitness(_)) => {
+            return Err("a peer or a witness needs a group".to_owned());
+        }
     })
 }
 

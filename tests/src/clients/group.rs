@@ -13,6 +13,7 @@ use crate::process::{
 };
 use crate::resp::{Client, Value};
 
+const DATA_NODES: usize = 3;
 /// Short, because the port may belong to a frozen node.
 const REPLY_TIMEOUT: Duration = Duration::from_millis(500);
 /// Redis Sentinel's `down-after-milliseconds`. Lower values cause false alarms.
@@ -34,6 +35,8 @@ const EXPECTED_WARNINGS: [&str; 8] = [
 pub enum Servers {
     /// Three of our nodes with these arguments.
     Ours(Vec<String>),
+    /// The same and a witness, whose Sentinel port is the first that clients try.
+    OursWithWitness(Vec<String>),
     /// Three instances of this server, plus three in Sentinel mode.
     Sentinel(Server),
 }
@@ -69,7 +72,8 @@ impl Fixture {
     /// Fails if they do not start or the group does not form.
     pub fn start(servers: &Servers) -> Result<Fixture, String> {
         let fixture = match servers {
-            Servers::Ours(args) => Fixture::start_almandine(args)?,
+            Servers::Ours(args) => Fixture::start_almandine(args, DATA_NODES)?,
+            Servers::OursWithWitness(args) => Fixture::start_almandine(args, DATA_NODES + 1)?,
             Servers::Sentinel(server) => Fixture::start_reference(server)?,
         };
         fixture.wait_until_healthy()?;
@@ -108,10 +112,11 @@ impl Fixture {
         Ok(fixture)
     }
 
-    fn start_almandine(args: &[String]) -> Result<Fixture, String> {
+    /// Starts `count` nodes, of which those after the data nodes are witnesses.
+    fn start_almandine(args: &[String], count: usize) -> Result<Fixture, String> {
         let mut fixture = Fixture::empty(true);
         let mut seed = None;
-        for _ in 0..3 {
+        for number in 0..count {
             let [data_port, bus, sentinel] = [free_port(), free_port(), free_port()];
             let (data_port, bus, sentinel) = (
                 data_port.map_err(describe)?,
@@ -133,6 +138,7 @@ impl Fixture {
             let args: Vec<&str> = group_args
                 .into_iter()
                 .chain(args.iter().map(String::as_str))
+                .chain((number >= DATA_NODES).then_some("--witness"))
                 .collect();
             fixture.add(&Server::Almandine, data_port, &args)?;
             fixture.sentinel_ports.push(sentinel);
@@ -175,9 +181,10 @@ impl Fixture {
         process.unwrap_or_else(|| panic!("node {number} is not running"))
     }
 
-    /// Returns the Sentinel ports, in node order for Almandine.
+    /// Returns the Sentinel ports, in node order for Almandine, except that a witness's is first.
     pub fn sentinel_ports(&self) -> Vec<u16> {
-        self.sentinel_ports.clone()
+        let (data, witnesses) = self.sentinel_ports.split_at(DATA_NODES);
+        [witnesses, data].concat()
     }
 
     /// Returns the first successful reply from any Sentinel port.

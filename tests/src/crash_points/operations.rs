@@ -96,6 +96,7 @@ pub(super) const OPERATIONS: &[Operation] = &[
     reshapes::SCALE_IN,
     reshapes::DRAIN,
     reshapes::RELOCATION,
+    reshapes::EMPTY_SPARE,
 ];
 
 fn always(_: Setting) -> bool {

@@ -104,6 +104,41 @@ pub(super) const RELOCATION: Operation = Operation {
     finish: |it| converge(it, "SHARDS 1 REPLICAS 1"),
 };
 
+/// A spare quarantines the keys that it has saved, and then deletes them.
+pub(super) const EMPTY_SPARE: Operation = Operation {
+    name: "empty-spare",
+    // DEBUG POPULATE does not write to an AOF.
+    applies: |it| is_replicated(it) && it.persistence == Persistence::Snapshots,
+    prepare: |it| {
+        start(it, &[("primary", "a"), ("replica", "b"), ("spare", "b")], 1)?;
+        it.insist(2, "DEBUG POPULATE 50 old")?;
+        it.insist(2, "SAVE")
+    },
+    run: empty_spare,
+    finish: |it| {
+        empty_spare(it)?;
+        let files = std::fs::read_dir(it.nodes[2].path("quarantine"))
+            .into_iter()
+            .flatten()
+            .flatten();
+        let files = files
+            .map(|it| it.path())
+            .filter(|it| it.extension().is_some_and(|it| it == "resp"));
+        let mut texts = files.filter_map(|it| std::fs::read_to_string(it).ok());
+        match texts.any(|it| it.matches("old:").count() == 50) {
+            true => Ok(()),
+            false => Err("the spare's keys are not in its quarantine".to_owned()),
+        }
+    },
+};
+
+fn empty_spare(trial: &mut Trial) -> Done {
+    converge(trial, "SHARDS 1 REPLICAS 1")?;
+    trial.wait("an empty spare", |it| {
+        it.nodes[2].call("DBSIZE") == Ok(Value::Integer(0))
+    })
+}
+
 /// Forms a cluster of nodes with these roles and zones. The first `shards` pairs become shards.
 fn start(trial: &mut Trial, nodes: &[(&'static str, &str)], shards: usize) -> Done {
     for (role, zone) in nodes {

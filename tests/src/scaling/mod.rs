@@ -5,6 +5,8 @@
 //!   faults.rs     kills and partitions nodes during migrations
 //!   upgrade.rs    a rolling upgrade and its rollback
 //!   speed.rs      measures migrations and their write pauses
+//!   large_value.rs  moves a large collection under writes
+//!   formation.rs  forms a large cluster
 //!   shards.rs     starts shards, finds slot owners and waits for health
 //!   jobs.rs       starts and follows migrations and layout changes
 //!   holds.rs      holds a migration in its snapshot or its final pause
@@ -17,8 +19,10 @@
 
 mod dataset;
 pub mod faults;
+pub mod formation;
 mod holds;
 mod jobs;
+pub mod large_value;
 mod ledger;
 mod libraries;
 pub mod reshape;

@@ -1,7 +1,8 @@
-//! Measures the duration of an atomic migration and the write pause that clients see, on Almandine or Redis 8.4 and later.
+//! Measures the duration of an atomic migration and of a full resync, and the write pause that clients see, on
+//! Almandine or Redis 8.4 and later.
 
 use std::ops::RangeInclusive;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -10,7 +11,7 @@ use almandine_probe::Deployment;
 
 use super::{Dataset, Job, Router, TIMEOUT, pause};
 use crate::cluster::{Cluster, Plan};
-use crate::process::{Server, wait_for};
+use crate::process::{Server, wait_for, wait_until};
 use crate::resp::{Value, info_field};
 
 /// The slot that each primary always keeps.
@@ -32,6 +33,8 @@ pub struct Options {
     pub value_bytes: usize,
     pub replicas: usize,
     pub has_aof: bool,
+    /// Clients that write without a pause during the migrations of the whole dataset and the full resync.
+    pub writers: usize,
     /// Migrations of the whole dataset.
     pub moves: usize,
     /// Small migrations under writes.
@@ -44,11 +47,14 @@ pub struct Options {
 /// If a migration or a write fails, or data is lost.
 pub fn run(server: Server, options: &Options, log: fn(&str)) {
     let args = ["--appendonly", if options.has_aof { "yes" } else { "no" }];
-    let cluster = Plan::new()
+    let mut cluster = Plan::new()
         .server(server)
         .production_thread_placement()
         .args(&args)
+        .args(&["--repl-diskless-sync-delay", "0"])
         .assign_shards(2, options.replicas);
+    // Only Redis would wait before a full resync.
+    cluster.allow_warning("'repl-diskless-sync-delay' has no effect");
     cluster.wait("the replicas to sync", |it| {
         (2..it.count()).all(|number| it.is_replicating(number))
     });
@@ -62,9 +68,10 @@ pub fn run(server: Server, options: &Options, log: fn(&str)) {
 
     let (mut source, mut cpu_before) = (0, cpu_seconds_when_idle(&cluster));
     for _ in 0..options.moves {
-        let started = Instant::now();
-        migrate(&cluster, 1 - source, BULK);
-        let (wall, cpu) = (started.elapsed(), cpu_seconds_when_idle(&cluster));
+        let timing = under_load(&cluster, options.writers, || {
+            migrate(&cluster, 1 - source, BULK)
+        });
+        let cpu = cpu_seconds_when_idle(&cluster);
         let used = |shard: usize| {
             (shard..cpu.len())
                 .step_by(2)
@@ -72,7 +79,7 @@ pub fn run(server: Server, options: &Options, log: fn(&str)) {
                 .sum::<f64>()
         };
         log(&format!(
-            "  moved in {wall:.2?}; CPU until idle: source shard {:.2} s, target shard {:.2} s",
+            "  moved in {timing}; CPU until idle: source shard {:.2} s, target shard {:.2} s",
             used(source),
             used(1 - source)
         ));
@@ -80,10 +87,48 @@ pub fn run(server: Server, options: &Options, log: fn(&str)) {
     }
     measure_pauses(&cluster, source, options.pauses, log);
     dataset.verify(&cluster);
+    let replica = cluster.add(&[]);
+    cluster.meet(replica, source);
+    cluster.converged();
+    let timing = under_load(&cluster, options.writers, || {
+        cluster.call_ok(
+            replica,
+            &format!("CLUSTER REPLICATE {}", cluster.id(source)),
+        );
+        let is_synced = wait_until(10 * TIMEOUT, || {
+            pause(MARGIN);
+            cluster.is_replicating(replica)
+        });
+        assert!(is_synced, "{}", cluster.logs());
+    });
+    log(&format!("  added a replica in {timing}"));
+}
+
+/// Times `action` while `writers` clients send pipelines of 16 writes.
+fn under_load(cluster: &Cluster, writers: usize, action: impl FnOnce() + Send) -> String {
+    let (is_done, writes) = (&AtomicBool::new(false), &AtomicUsize::new(0));
+    thread::scope(|scope| {
+        for _ in 0..writers {
+            let mut router = Router::new(cluster);
+            scope.spawn(move || {
+                while !is_done.load(Ordering::Acquire) {
+                    let key =
+                        || format!("load:{}", writes.fetch_add(1, Ordering::Relaxed) % 100_000);
+                    router.pipeline(&[(); 16].map(|()| vec!["INCR".to_owned(), key()]));
+                }
+            });
+        }
+        let started = Instant::now();
+        let outcome = scope.spawn(action).join();
+        is_done.store(true, Ordering::Release);
+        outcome.expect("the action succeeds");
+        let rate = writes.load(Ordering::Relaxed) as f64 / started.elapsed().as_secs_f64();
+        format!("{:.2?} at {rate:.0} writes/s", started.elapsed())
+    })
 }
 
 /// Returns once both primaries report success. Unlike [`Cluster::migrate`], it polls quickly and works with Redis.
-fn migrate(cluster: &Cluster, target: usize, slots: RangeInclusive<usize>) {
+pub(super) fn migrate(cluster: &Cluster, target: usize, slots: RangeInclusive<usize>) {
     let line = format!(
         "CLUSTER MIGRATION STATUS ID {}",
         cluster.import(target, slots)

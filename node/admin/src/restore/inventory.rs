@@ -1,6 +1,6 @@
 //! Reads all files before the first write, to find whatever would stop a restore halfway.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::SystemTime;
 
 use almandine_cluster::slot::{SLOTS, Slot, SlotSet};
@@ -25,6 +25,7 @@ pub(super) struct Inventory {
     pub(super) slot_bytes: Vec<u64>,
     /// The code of each function library, by name.
     pub(super) libraries: BTreeMap<String, Vec<u8>>,
+    pub(super) scripts: BTreeSet<Vec<u8>>,
     pub(super) warnings: Vec<String>,
 }
 
@@ -55,6 +56,13 @@ impl Inventory {
                     "skipping the module metadata of {}",
                     output::count(dropped.metadata, "key")
                 )),
+                Item::Aux {
+                    name: b"lua",
+                    value,
+                } => {
+                    inventory.scripts.insert(value.to_vec());
+                    None
+                }
                 Item::Aux { .. } | Item::Sizes { .. } => None,
             };
             inventory.warnings.extend(

@@ -175,6 +175,13 @@ fn write(flags: &Flags, source: &Source, inventory: &Inventory, loader: &mut Loa
             .broadcast(&[b"FUNCTION", b"RESTORE", &payload, policy.as_bytes()])
             .context("cannot load the function libraries")?;
     }
+    // A user that may restore keys need not be allowed to load scripts.
+    let load = |source: &Vec<u8>| loader.broadcast(&[b"SCRIPT", b"LOAD", source]).map(drop);
+    if let Err(error) = inventory.scripts.iter().try_for_each(load) {
+        output::line(format!(
+            "warning: cannot load the cached scripts: {error:#}"
+        ));
+    }
     if flags.flush {
         flush(loader)?;
     }

@@ -164,6 +164,11 @@ impl Observations {
 }
 
 impl ClusterView {
+    /// Whether this node is a spare that must quarantine its keys.
+    pub fn must_be_empty(&self) -> bool {
+        self.is_current && self.topology.must_be_empty(self.myself)
+    }
+
     /// Returns this node's shard, or `None` for a witness (a voter without data).
     pub fn own_shard(&self) -> Option<&Shard> {
         let shard = self.topology.member(self.myself)?.shard;

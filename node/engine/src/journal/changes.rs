@@ -310,6 +310,14 @@ impl Changes {
         }
     }
 
+    /// Journals a command that changes no key, and that no reply waits for.
+    pub fn journal_unawaited(&mut self, command: &[&[u8]]) {
+        self.total += 1;
+        if let Some(writes) = &mut self.writes {
+            writes.append(writes.db().unwrap_or(0), command.iter().copied());
+        }
+    }
+
     fn removed_fields(&mut self, db: usize, expired: &ExpiredFields) {
         let (key, count) = (expired.key.as_slice(), expired.fields.len() as u64);
         self.expired_fields += count;
@@ -433,7 +441,11 @@ impl WriteBuffer {
         }
     }
 
-    fn append<'a>(&mut self, db: usize, command: impl ExactSizeIterator<Item = &'a [u8]>) {
+    pub(crate) fn append<'a>(
+        &mut self,
+        db: usize,
+        command: impl ExactSizeIterator<Item = &'a [u8]>,
+    ) {
         self.write_prelude(db);
         self.write(command);
     }

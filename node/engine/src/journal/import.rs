@@ -25,6 +25,7 @@ pub struct RdbImport {
     pub keys: (u64, u64),
     /// Source code of the function libraries.
     pub functions: Vec<Vec<u8>>,
+    pub scripts: Vec<Vec<u8>>,
     /// The database selected in the replication stream at the snapshot point.
     pub stream_db: usize,
     /// Replication ID at the snapshot point.
@@ -94,6 +95,10 @@ impl RdbImport {
     pub fn load_item(&mut self, item: Item<'_>, dbs: &mut Databases) -> Result<(), String> {
         match item {
             Item::Entry(entry) => return self.load_entry(entry, dbs),
+            Item::Aux {
+                name: b"lua",
+                value,
+            } => self.scripts.push(value.to_vec()),
             Item::Aux { name, value } => self.apply_aux_field(name, value),
             Item::Function(code) => self.functions.push(code.to_vec()),
             Item::SlotImport { job, .. } => warn!(

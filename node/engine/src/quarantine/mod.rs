@@ -181,6 +181,12 @@ impl Quarantine {
     pub fn shrink(&self, format: FileFormat, max_bytes: u64) -> io::Result<Vec<QuarantineFile>> {
         let mut files = self.list()?;
         files.retain(|file| file.format == format);
+        // Exported keys, whose range is empty, can be a whole dataset and must not displace unreplicated writes.
+        let has_keys = |it: &QuarantineFile| {
+            format == FileFormat::Commands && it.divergent_range.from == it.divergent_range.to
+        };
+        let newest = files.last().map(has_keys);
+        files.retain(|file| Some(has_keys(file)) == newest);
         let mut bytes: u64 = files.iter().map(|file| file.bytes).sum();
         let older = files.len().saturating_sub(1);
         let mut removed = Vec::new();

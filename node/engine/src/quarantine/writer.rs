@@ -170,7 +170,10 @@ impl PendingFile {
                 continue;
             }
             let result = splitter.add(&chunk, |args, raw| {
-                if !["ping", "replconf"].iter().any(|word| args.is(0, word)) {
+                if !["ping", "replconf", "script"]
+                    .iter()
+                    .any(|word| args.is(0, word))
+                {
                     let is_select = args.is(0, "select");
                     if !std::mem::replace(&mut has_database, true) && !is_select {
                         self.select(database_at(divergent_range.from, checkpoint, &mut read)?)?;

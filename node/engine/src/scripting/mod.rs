@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   scripts.rs     the script cache of EVAL and SCRIPT LOAD, keyed by SHA1
+//!   kept.rs        the scripts that are saved and replicated
 //!   functions.rs   libraries and their functions
 //!   flags.rs       shebang lines and script flags
 //!   vm.rs          the Lua VMs, created on first use
@@ -10,6 +11,7 @@
 
 pub mod flags;
 pub mod functions;
+pub mod kept;
 pub mod scripts;
 mod vm;
 

@@ -1,10 +1,14 @@
 //! The script cache, keyed by SHA1. Scripts added only by EVAL are evicted in LRU order.
 
+use std::sync::Arc;
+
 use almandine_lua::{Chunk, Dialect, LoadError};
 use foldhash::HashMap;
 use sha1_smol::Sha1;
+use tracing::warn;
 
 use super::flags::{self, ScriptFlags};
+use super::kept::{KeptScripts, Origin};
 use super::vm::Lua;
 use almandine_catalog::CommandError;
 use almandine_catalog::params::RedisVersion;
@@ -18,6 +22,7 @@ pub type Digest = [u8; 40];
 pub struct Scripts {
     pub(super) lua: Lua,
     scripts: HashMap<Digest, Script>,
+    pub kept: KeptScripts,
     /// Number of scripts added only by EVAL.
     evictable: usize,
     /// Number of scripts evicted.
@@ -28,13 +33,15 @@ pub struct Scripts {
 
 #[derive(Debug)]
 struct Script {
-    source: Box<[u8]>,
+    source: Arc<[u8]>,
     flags: ScriptFlags,
     /// Handle of the compiled code in the Lua VM.
     chunk: Chunk,
     /// Generation of the Lua VM that compiled `chunk`.
     generation: u64,
     is_pinned: bool,
+    /// Whether it has been offered to [`KeptScripts`].
+    is_kept: bool,
     last_used: u64,
 }
 
@@ -43,6 +50,7 @@ impl Scripts {
         Scripts {
             lua: Lua::new(Dialect::Scripts, version),
             scripts: HashMap::default(),
+            kept: KeptScripts::default(),
             evictable: 0,
             evicted: 0,
             clock: 0,
@@ -84,6 +92,7 @@ impl Scripts {
             chunk,
             generation: self.lua.generation(),
             is_pinned,
+            is_kept: false,
             last_used: self.clock,
         };
         self.scripts.insert(digest, script);
@@ -92,6 +101,33 @@ impl Scripts {
             self.evict_lru();
         }
         Ok(digest)
+    }
+
+    /// Makes a cached script accompany the dataset. Returns whether that is a change.
+    pub fn keep(&mut self, digest: &Digest, origin: Origin) -> bool {
+        self.scripts.get_mut(digest).is_some_and(|script| {
+            !std::mem::replace(&mut script.is_kept, true) && self.kept.add(&script.source, origin)
+        })
+    }
+
+    /// Keeps exactly the scripts of a full resync. The rest stay in the cache.
+    pub fn replace_kept(&mut self, sources: &[Vec<u8>]) {
+        self.kept.clear(Origin::Dataset);
+        self.scripts.values_mut().for_each(|it| it.is_kept = false);
+        for source in sources {
+            self.restore(source);
+        }
+    }
+
+    /// Adds a script from a snapshot or a migration. Returns whether it is newly kept.
+    pub fn restore(&mut self, source: &[u8]) -> bool {
+        match self.add(source, true) {
+            Ok(digest) => self.keep(&digest, Origin::Dataset),
+            Err(error) => {
+                warn!(reason = %error.text_bytes().escape_ascii(), "Skipping a saved script");
+                false
+            }
+        }
     }
 
     fn evict_lru(&mut self) {
@@ -147,7 +183,8 @@ impl Scripts {
     }
 
     /// Removes all scripts and frees the Lua VM.
-    pub fn clear(&mut self) {
+    pub fn clear(&mut self, origin: Origin) {
+        self.kept.clear(origin);
         self.scripts = HashMap::default();
         self.evictable = 0;
         self.lua.clear();

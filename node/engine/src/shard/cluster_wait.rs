@@ -141,7 +141,7 @@ impl Shard {
             Ok(applied)
         });
         if outcome.is_ok() && std::mem::take(&mut pending.flush_keys) {
-            self.flush_after_reset();
+            self.flush_all();
         }
         if outcome.is_ok() && !pending.remaining.is_empty() {
             self.cluster_waiters.send_next(&self.node.effects, pending);
@@ -174,7 +174,7 @@ impl Shard {
         self.unblock_with_status(pending.client, out, error_code.as_deref());
     }
 
-    fn flush_after_reset(&mut self) {
+    pub(super) fn flush_all(&mut self) {
         let words = [b"FLUSHALL".as_slice(), b"ASYNC"];
         let request = OwnedRequest::new(words.into_iter());
         // FLUSHALL ASYNC cannot fail.

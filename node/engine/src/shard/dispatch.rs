@@ -358,6 +358,7 @@ impl Shard {
             self.consistency.set_ack_epoch(ack_epoch);
             self.authorizer().refresh_auth(session);
         }
+        self.journal_scripts();
         let written = out.len() - start + session.spliced.len_from(start);
         let blocked = self
             .timer()

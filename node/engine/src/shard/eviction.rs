@@ -130,7 +130,11 @@ impl Shard {
             .writes
             .as_ref()
             .map_or(0, WriteBuffer::uncharged);
-        let exempt = exempt + buffered + clients.max(self.client_excess());
+        let frozen = match self.is_saving() {
+            true => self.dbs.iter().map(|db| db.frozen_memory()).sum(),
+            false => 0,
+        };
+        let exempt = exempt + buffered + frozen + clients.max(self.client_excess());
         used.saturating_sub(exempt)
     }
 
@@ -280,7 +284,7 @@ impl Shard {
             {
                 None => return Choice::NoCandidate,
                 Some((db, key))
-                    if self.is_saving() && self.dbs[db].write_must_wait_for_snapshot(&key) => {}
+                    if self.is_saving() && self.dbs[db].is_retained_by_snapshot(&key) => {}
                 Some((db, key)) => return Choice::Key(db, key),
             }
         }

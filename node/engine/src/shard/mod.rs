@@ -29,6 +29,7 @@
 //! | | `eviction`, `victim_pool` | `maxmemory` |
 //! | | `client_eviction` | `maxmemory-clients` |
 //! | persistence | `journal_writer` | appending writes to the journal |
+//! | | `script_journal` | appending loaded scripts to it |
 //! | | `snapshot` | incremental snapshots |
 //! | | `loader` | loading the AOF or RDB file |
 //! | | `replay` | running commands from the AOF or a primary |
@@ -73,6 +74,7 @@ pub mod role_notice;
 mod role_state;
 pub mod round;
 mod routing;
+mod script_journal;
 mod settings;
 pub mod slot_transfer;
 pub mod snapshot;

@@ -56,6 +56,7 @@ pub struct FullSync {
     pub db: usize,
     /// The source code of each function library.
     pub functions: Vec<Vec<u8>>,
+    pub scripts: Vec<Vec<u8>>,
 }
 
 impl Default for ReplicaStream {
@@ -296,9 +297,11 @@ impl Shard {
             offset,
             db,
             functions,
+            scripts,
         } = sync;
         self.replace_databases(dbs);
         self.replace_functions(&functions);
+        self.scripting.scripts.replace_kept(&scripts);
         self.reset_stream(db);
         self.node.journal.restart(history, offset);
         self.node.journal.enable();

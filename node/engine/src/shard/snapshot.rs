@@ -22,6 +22,7 @@ use self::output::Output;
 use super::Shard;
 use super::eviction::snapshot_buffer_limit;
 use crate::journal::import::write_position;
+use crate::process::buffers::{Account, MemoryCharge};
 use crate::process::memory;
 use crate::replication::RdbContents;
 
@@ -109,6 +110,12 @@ impl Shard {
                         &mut out,
                     );
                 }
+                for source in self.scripting.scripts.kept.all() {
+                    write_request(
+                        [b"SCRIPT".as_slice(), b"LOAD", source].into_iter(),
+                        &mut out,
+                    );
+                }
                 Output::Requests {
                     out,
                     selected: None,
@@ -155,6 +162,13 @@ impl Shard {
         }
         let is_base = matches!(purpose, Purpose::Base(_));
         file.aux("aof-base", if is_base { "1" } else { "0" });
+        if has_keys {
+            self.scripting
+                .scripts
+                .kept
+                .all()
+                .for_each(|it| file.script(it));
+        }
         if purpose.contents() != RdbContents::Nothing {
             let functions = &self.scripting.functions;
             functions.codes().for_each(|code| file.function(code));
@@ -208,6 +222,11 @@ impl Shard {
                 break false;
             }
         };
+        for (values, bytes) in self.dbs.iter_mut().filter_map(|db| db.take_saved_values()) {
+            self.node
+                .lazyfree
+                .discard((values, MemoryCharge::new(Account::Replication, bytes)), 0);
+        }
         if is_finished {
             return Some(self.finish_snapshot(snapshot));
         }

@@ -22,6 +22,7 @@ impl Shard {
             return self.resume_script(SCRIPT_SLICE);
         }
         self.tick_settings();
+        self.journal_scripts();
         for client in self.registries.blocked.due_retries(self.now_ms) {
             self.retry_blocked(client);
         }

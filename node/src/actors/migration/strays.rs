@@ -1,4 +1,5 @@
-//! Quarantines the keys that a migration's target already has in the moving slots. The import waits for that.
+//! Quarantines the keys that a migration's target already has in the moving slots, and those of a spare. The import, or
+//! the planner, waits for that.
 
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -58,10 +59,10 @@ pub(super) async fn quarantine_on_demand(transfers: Rc<Transfers>) {
         let view = views.borrow_and_update().clone();
         let shard = view.topology.member(view.myself).map(|it| it.shard);
         let hidden = shard.and_then(|it| view.topology.migrations().copied_slots(it));
-        if hidden.is_some()
+        if (hidden.is_some() || view.must_be_empty())
             && let Err(error) = quarantine(&transfers, &view).await
         {
-            error!(%error, "Cannot quarantine the keys that this node has in the slots of a migration; the migration waits");
+            error!(%error, "Cannot quarantine the keys that this node has in slots of other shards; it gets no slots until then");
             sleep(RETRY_INTERVAL).await;
         } else if views.changed().await.is_err() {
             return;
@@ -72,6 +73,7 @@ pub(super) async fn quarantine_on_demand(transfers: Rc<Transfers>) {
 async fn quarantine(transfers: &Transfers, view: &ClusterView) -> io::Result<()> {
     let path = started_path(transfers);
     let started = spawn_blocking(move || read_started(&path)).await?;
+    let discards = view.must_be_empty() && transfers.node.params().quarantine_max_bytes == 0;
     // `None` until the first key, so that no empty file is created.
     let (mut file, mut is_first) = (None::<PendingFile>, true);
     loop {
@@ -86,8 +88,10 @@ async fn quarantine(transfers: &Transfers, view: &ClusterView) -> io::Result<()>
             (file, is_first) = (None, true);
             continue;
         };
-        is_first = false;
-        if !bytes.is_empty() {
+        if std::mem::take(&mut is_first) && discards && !bytes.is_empty() {
+            warn!("Discarding the keys of this spare, because quarantine-max-bytes is 0");
+        }
+        if !bytes.is_empty() && !discards {
             let append = move || {
                 let mut file = file.map_or_else(|| Quarantine::default().create(), Ok)?;
                 file.write(&bytes).map(|()| file)
@@ -120,7 +124,7 @@ fn commit(file: PendingFile, range: DivergentRange, max_bytes: u64) -> io::Resul
     warn!(
         file = saved.name(),
         bytes = saved.bytes,
-        "Quarantined keys that this node had in the slots of a migration"
+        "Quarantined keys that this node had in slots of other shards"
     );
     for removed in quarantine.shrink(format, max_bytes)? {
         warn!(

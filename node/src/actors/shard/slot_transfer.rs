@@ -138,9 +138,6 @@ impl Handler<ReleaseStrays> for ShardActor {
     type Result = TransferStep<()>;
 
     fn handle(&mut self, _: ReleaseStrays, _: &mut Context<Self>) -> Self::Result {
-        self.transfer_step(|shard, _| {
-            shard.release_strays();
-            Ok(Some(()))
-        })
+        self.transfer_step(|shard, _| Ok(shard.release_strays()))
     }
 }

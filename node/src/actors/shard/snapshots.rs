@@ -12,7 +12,7 @@
 //! A `ShardActor` owns the keyspace of one command thread.
 
 use std::collections::VecDeque;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use actix::{AsyncContext, Context, Handler};
 use almandine_engine::process::buffers::{Account, MemoryCharge};
@@ -32,9 +32,9 @@ const WALK_SLICE: Duration = Duration::from_micros(20);
 const EVICTION_SLICE: Duration = Duration::from_micros(200);
 /// Slices after which the output is sent and, if clients were active, the walk sleeps.
 const SLICES_PER_TURN: u32 = 5;
-/// Slices between sleeps for a full resync. It is more urgent: redundancy is reduced and the stream accumulates until
-/// it ends.
-const SLICES_FOR_REPLICA: u32 = 60;
+/// The bounds of an urgent walk's slices. Within them, it takes as long as the thread has spent on other work.
+const URGENT_SLICE_MIN: Duration = Duration::from_micros(250);
+const URGENT_SLICE_MAX: Duration = Duration::from_millis(2);
 /// The length of a sleep; timer resolution makes it about 1 ms. A continuous walk would take an entire core from other
 /// threads, including the kernel's network threads, and delay one request in ten by more than 1 ms.
 const SLEEP: Duration = Duration::from_micros(300);
@@ -79,7 +79,8 @@ struct WalkRate {
     slices: u32,
     /// Whether any client batch has run since the last sleep.
     saw_clients: bool,
-    slices_per_sleep: u32,
+    /// When the last slice ended, if the walk is urgent: a full resync or a migration waits for it, so it never sleeps.
+    urgent_since: Option<Instant>,
     should_sleep: bool,
 }
 
@@ -90,9 +91,21 @@ impl WalkRate {
         let before = std::mem::replace(&mut self.batches, batches);
         self.saw_clients |= batches != before;
         self.slices = self.slices.saturating_add(1);
-        self.should_sleep = self.saw_clients && !is_awaited && self.slices >= self.slices_per_sleep;
+        self.should_sleep = self.saw_clients
+            && !is_awaited
+            && self.urgent_since.is_none()
+            && self.slices >= SLICES_PER_TURN;
+        self.urgent_since = self.urgent_since.map(|_| Instant::now());
         if self.should_sleep {
             (self.slices, self.saw_clients) = (0, false);
+        }
+    }
+
+    fn next_slice(&self, holds_eviction: bool) -> Duration {
+        match self.urgent_since {
+            Some(since) => since.elapsed().clamp(URGENT_SLICE_MIN, URGENT_SLICE_MAX),
+            None if holds_eviction => EVICTION_SLICE,
+            None => WALK_SLICE,
         }
     }
 
@@ -142,10 +155,12 @@ impl ShardActor {
             let has_started = matches!(first_piece, SnapshotPiece::Started { .. });
             let is_connected = request.send(first_piece);
             if has_started {
-                let slices_per_sleep = match request.purpose {
-                    Purpose::Replica(..) => SLICES_FOR_REPLICA,
-                    Purpose::File | Purpose::Base(_) => SLICES_PER_TURN,
-                };
+                let is_urgent = matches!(request.purpose, Purpose::Replica(..))
+                    || self
+                        .node
+                        .persistence
+                        .lock()
+                        .lacks_required_snapshot(&self.node.params());
                 self.snapshots.running = Some(Running {
                     request: Some(request),
                     in_flight: 0,
@@ -153,7 +168,7 @@ impl ShardActor {
                     is_walking: false,
                     unsent: Vec::new(),
                     walk_rate: WalkRate {
-                        slices_per_sleep,
+                        urgent_since: is_urgent.then(Instant::now),
                         ..WalkRate::default()
                     },
                 });
@@ -265,28 +280,32 @@ impl Handler<ContinueSnapshot> for ShardActor {
         };
         running.is_walking = false;
         let walk_rate = &mut running.walk_rate;
-        let (slice, _) = self.shard.with(|shard| {
+        let (is_last, _) = self.shard.with(|shard| {
             shard.start_batch(Moment::now());
             let holds_eviction = shard.eviction_waits();
-            let slice = shard.walk_snapshot(if holds_eviction {
-                EVICTION_SLICE
-            } else {
-                WALK_SLICE
-            });
+            let (started, length) = (Instant::now(), walk_rate.next_slice(holds_eviction));
+            let is_last = loop {
+                match shard.walk_snapshot(length.saturating_sub(started.elapsed())) {
+                    Some(Slice::Part(bytes)) => running.unsent.extend_from_slice(&bytes),
+                    Some(Slice::Last(bytes)) => {
+                        running.unsent.extend_from_slice(&bytes);
+                        break true;
+                    }
+                    Some(Slice::Discarded) | None => break true,
+                }
+                if started.elapsed() >= length || running.in_flight + running.unsent.len() >= limit
+                {
+                    break false;
+                }
+            };
             walk_rate.record(
                 shard.batch_count(),
                 holds_eviction || shard.snapshot_is_awaited(),
             );
-            slice
+            is_last
         });
-        let (bytes, is_last) = match slice {
-            Some(Slice::Part(bytes)) => (bytes, false),
-            Some(Slice::Last(bytes)) => (bytes, true),
-            Some(Slice::Discarded) | None => (Vec::new(), true),
-        };
         let mut is_connected = true;
         if let Some(request) = &running.request {
-            running.unsent.extend_from_slice(&bytes);
             let is_full = running.in_flight + running.unsent.len() >= limit;
             if (is_last || is_full || running.walk_rate.ends_turn()) && !running.unsent.is_empty() {
                 let unsent = std::mem::take(&mut running.unsent);
@@ -322,10 +341,7 @@ mod tests {
 
     #[test]
     fn sleeps_under_load_unless_clients_wait() {
-        let mut walk_rate = WalkRate {
-            slices_per_sleep: SLICES_PER_TURN,
-            ..WalkRate::default()
-        };
+        let mut walk_rate = WalkRate::default();
         let mut pauses = |batches, is_awaited| {
             walk_rate.record(batches, is_awaited);
             walk_rate.should_sleep

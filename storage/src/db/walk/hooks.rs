@@ -9,6 +9,37 @@ use crate::entry::Entry;
 use crate::tables::Tables;
 
 impl Db {
+    /// Returns whether deleting `key` would free nothing yet, because the snapshot cannot save it now.
+    pub fn is_retained_by_snapshot(&mut self, key: &[u8]) -> bool {
+        let (context, entry) = (self.context(), self.tables.get_mut(key));
+        let found = self.walk.as_mut().zip(entry);
+        found.is_some_and(|(walk, entry)| walk.blocks_write(entry, context))
+    }
+
+    /// Estimates the memory of the snapshot's frozen copies, without the elements that only they still have.
+    pub fn frozen_memory(&self) -> usize {
+        self.walk.as_ref().map_or(0, |walk| walk.frozen_memory)
+    }
+
+    /// Takes the large values that the snapshot no longer needs, and the part of [`Db::frozen_memory`] that goes with them.
+    pub fn take_saved_values(&mut self) -> Option<(Removed, usize)> {
+        let walk = self.walk.as_mut().filter(|it| !it.to_free.is_empty())?;
+        let entries = std::mem::take(&mut walk.to_free);
+        let frozen = entries
+            .iter()
+            .filter(|it| it.freezes_cheaply())
+            .map(Entry::frozen_memory);
+        let bytes = frozen.sum::<usize>().min(walk.frozen_memory);
+        walk.frozen_memory -= bytes;
+        Some((
+            Removed {
+                entries,
+                ..Removed::default()
+            },
+            bytes,
+        ))
+    }
+
     /// Saves `key`, which is about to change, if it is part of the snapshot and was not saved yet.
     #[cold]
     pub(in crate::db) fn save_before_write_hashed(&mut self, hash: u64, key: &[u8]) {

@@ -377,3 +377,51 @@ fn check_snapshot_survives_flush(layout: Layout) {
     assert!(saved(&db.take_saved()) == expected);
     drop(db.finish_snapshot());
 }
+
+/// Writes element `n` of the collection at `key`, whose name is the initial of its type.
+fn write_element(db: &mut Db, key: &[u8], n: usize, rng: &mut Rng) -> Result<(), crate::WrongType> {
+    let (limits, mut text) = (Thresholds::default(), n.to_string().into_bytes());
+    text.resize(AWAITED_VALUE_MAX / 400, b'x');
+    match key {
+        b"h" => drop(
+            db.hash_or_create(key)?
+                .set(&text, &rng.bits().to_le_bytes(), &limits, rng),
+        ),
+        b"s" => drop(db.set_or_create(key)?.add(&text, &limits, rng)),
+        b"z" => drop(
+            db.zset_or_create(key)?
+                .set(&text, rng.below(3) as f64, &limits, rng),
+        ),
+        _ => db.list_or_create(key)?.push(End::Left, &text, &limits),
+    }
+    Ok(())
+}
+
+#[test]
+fn very_large_collections_are_frozen_instead_of_delaying_writes() -> Result<(), crate::WrongType> {
+    let (mut dbs, mut rng) = (Databases::new(1, Layout::ByHash, 1), Rng::new(1));
+    let db = &mut dbs[0];
+    let uncompressed = || Box::new(RdbKeyEncoder::new(Compression::None, SaveUsage::No));
+    for key in [&b"h"[..], b"s", b"z", b"l"] {
+        (0..500).try_for_each(|n| write_element(db, key, n, &mut rng))?;
+        db.start_snapshot(0, uncompressed(), 1 << 20);
+        while !db.advance_snapshot(usize::MAX) {}
+        let expected = db.take_saved();
+        db.finish_snapshot();
+        // The first write comes when the value is partly saved.
+        db.start_snapshot(0, uncompressed(), 1 << 20);
+        let mut steps = 0;
+        while !db.advance_snapshot(100_000) {
+            assert!(!db.write_must_wait_for_snapshot(key));
+            write_element(db, key, rng.below(1000), &mut rng)?;
+            steps += 1;
+            if steps == 100 {
+                db.delete(key);
+            }
+        }
+        assert!(steps > 100 && db.take_saved() == expected);
+        db.finish_snapshot();
+        db.delete(key);
+    }
+    Ok(())
+}

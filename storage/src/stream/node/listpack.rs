@@ -12,6 +12,7 @@ use super::{
     DELETED, DELETED_COUNT, EntryHeader, LISTPACK_BYTES, LIVE_COUNT, NAMES, Node, SAME_NAMES,
     string_count, write_header, write_string, write_trailer,
 };
+use crate::cow_box::CowBox;
 use crate::listpack::{EMPTY_SIZE, Iter, element_size};
 use crate::stream::Id;
 use crate::{Blob, Listpack, StrRef, varint};
@@ -45,7 +46,7 @@ impl Node {
         if seen != counts || seen[0] == 0 || block.len() > BLOCK_MAX {
             return None;
         }
-        let block = Blob::from_slice(&block);
+        let block = CowBox::new(Blob::from_slice(&block));
         let mut node = Node { id, block };
         node.block.set_count(LIVE_COUNT, seen[0]);
         node.block.set_count(DELETED_COUNT, seen[1]);

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use almandine_tests::cluster::Plan;
+use almandine_tests::cluster::{Cluster, Plan};
 use almandine_tests::process::wait_until;
 use almandine_tests::scaling::{Dataset, Stage, Writers};
 
@@ -150,11 +150,61 @@ fn a_layout_neither_destroys_keys_nor_prevents_writes() {
     );
     cluster.call_ok(spare, "CONFIG SET min-replicas-to-write 0");
     cluster.call_ok(spare, "DEBUG POPULATE 100");
-    cluster.layout("SET SHARDS 3 REPLICAS 0");
-    cluster.wait_for_layout("has keys but no slots");
+    cluster.layout("SET SHARDS 3 REPLICAS 0 PAUSED");
+    cluster.wait_for_layout("its old keys");
     assert_eq!(cluster.call(spare, "DBSIZE").integer(), Some(100));
-    cluster.call_ok(spare, "FLUSHALL");
+    cluster.allow_warning("Quarantined keys");
+    cluster.layout("RESUME");
     cluster.wait_for_shape(3, 0);
+    assert_eq!(count(&cluster, spare, "DBSIZE"), 0);
+    assert_eq!(quarantined_strings(&cluster, spare), 100);
+}
+
+fn quarantined_strings(cluster: &Cluster, node: usize) -> usize {
+    let files = std::fs::read_dir(cluster.dir(node).path("quarantine")).expect("a quarantine");
+    let text = files
+        .flatten()
+        .filter_map(|it| std::fs::read_to_string(it.path()).ok());
+    text.map(|it| it.matches("\nSET\r").count()).sum()
+}
+
+#[test]
+fn a_shard_that_cannot_write_gets_a_spare_at_once_and_its_old_node_returns_as_a_spare() {
+    let mut cluster = Plan::new()
+        .args(&[
+            "--ack-mode",
+            "durable",
+            "--min-insync",
+            "2",
+            "--appendonly",
+            "yes",
+        ])
+        .start_shards(1, 1);
+    cluster.fill("key", 0..100);
+    cluster.join(&[]);
+    cluster.layout("SET SHARDS 1 REPLICAS 1 GRACE 3600");
+    let shard = cluster.shards_in(&cluster.wait_for_shape(1, 1)).remove(0);
+    let (primary, replica, id) = (shard[0], shard[1], cluster.id(shard[1]));
+    cluster.kill(replica);
+    cluster.wait("writes", |it| !it.call(primary, "SET key 1").is_error());
+
+    cluster.layout("SET GRACE 1");
+    cluster.wait_for_topology("the dead node is forgotten", |it| {
+        !it.nodes.contains_key(&id)
+    });
+    cluster.allow_warning("Quarantined keys");
+    let seed = format!(
+        "{}@{}",
+        cluster.host_port(primary),
+        cluster.bus(primary).port()
+    );
+    cluster.layout("SET REPLICAS 2 GRACE 3600");
+    cluster
+        .restart_with(replica, &["--cluster-seeds", &seed])
+        .expect("the node restarts");
+    cluster.wait_for_shape(1, 2);
+    assert_eq!(quarantined_strings(&cluster, replica), 100);
+    cluster.wait_until_replicas_match();
 }
 
 #[test]
@@ -165,7 +215,8 @@ fn forgotten_nodes_that_have_met_each_other_rejoin_through_their_seeds() {
         cluster.host_port(SOURCE),
         cluster.bus(SOURCE).port()
     );
-    let spares = [cluster.join(&[]), cluster.join(&[])];
+    let spares = [(); 2].map(|()| cluster.join(&["--enable-debug-command", "yes"]));
+    cluster.allow_warning("Quarantined keys");
     for spare in spares {
         assert!(
             cluster
@@ -177,6 +228,7 @@ fn forgotten_nodes_that_have_met_each_other_rejoin_through_their_seeds() {
     }
     cluster.meet(spares[0], spares[1]);
     for spare in spares {
+        cluster.call_ok(spare, "DEBUG POPULATE 10");
         cluster.call_ok(spare, &format!("CONFIG SET cluster-seeds {seed}"));
     }
     cluster.layout("SET SHARDS 2 REPLICAS 1");

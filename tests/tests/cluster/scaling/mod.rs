@@ -1,6 +1,7 @@
 //! Atomic slot migration and CLUSTER LAYOUT. Issue numbers refer to the trackers of the named servers.
 //!
 //! ```text
+//!   code.rs           function libraries and scripts on nodes that take over
 //!   commands.rs       the commands of Redis, Valkey and Garnet, and their errors
 //!   crashes.rs        saved keys stay on disk while slots move and nodes are replaced
 //!   data.rs           what arrives on the target, and what stays hidden
@@ -12,6 +13,7 @@
 //!   traffic.rs        what clients see during a migration
 //! ```
 
+mod code;
 mod commands;
 mod crashes;
 mod data;

@@ -100,3 +100,10 @@ fn migrations_survive_faults_of_the_source_the_target_and_the_raft_leader() {
         .map_or(0, |it| it.as_secs());
     faults::run(3, 4, seed, |line| eprintln!("{line}"));
 }
+
+/// The hash is large enough for the target's snapshots to freeze it.
+#[test]
+fn a_large_hash_moves_and_is_saved_while_it_grows() {
+    use almandine_tests::scaling::large_value;
+    large_value::run(large_value::TYPES[0], 24, &[]);
+}

@@ -6,6 +6,7 @@ use almandine_catalog::{
 use almandine_cluster::slot::Slot;
 use almandine_lua::Dialect;
 
+use super::script::origin;
 use crate::commands::{Call, Command, CommandResult, Run};
 use crate::scripting::scripts::{self, Digest};
 use crate::scripting::{Compound, Script};
@@ -38,6 +39,7 @@ fn evaluate(call: &mut Call<'_>, is_read_only: bool) -> CommandResult {
 fn evaluate_digest(call: &mut Call<'_>, is_read_only: bool) -> CommandResult {
     let digest = scripts::parse_digest(call.args.at(1)).ok_or(NO_SCRIPT)?;
     let keys = key_count(call, CommandError::NOT_INTEGER)?;
+    call.scripting.scripts.keep(&digest, origin(call));
     run_script(call, &digest, keys, is_read_only)
 }
 

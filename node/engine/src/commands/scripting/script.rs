@@ -5,7 +5,15 @@ use almandine_lua::Dialect;
 
 use crate::commands::help::help;
 use crate::commands::{Call, Command, CommandResult, Run};
+use crate::scripting::kept::Origin;
 use crate::scripting::scripts;
+
+pub(super) fn origin(call: &Call<'_>) -> Origin {
+    match call.is_replayed() {
+        true => Origin::Dataset,
+        false => Origin::Client,
+    }
+}
 
 fn debug(call: &mut Call<'_>) -> CommandResult {
     match ["no", "yes", "sync"]
@@ -44,7 +52,7 @@ fn flush(call: &mut Call<'_>) -> CommandResult {
             "ERR SCRIPT FLUSH only support SYNC|ASYNC option",
         ));
     }
-    call.scripting.scripts.clear();
+    call.scripting.scripts.clear(origin(call));
     call.reply.ok();
     Ok(())
 }
@@ -58,6 +66,7 @@ fn kill(call: &mut Call<'_>) -> CommandResult {
 fn load(call: &mut Call<'_>) -> CommandResult {
     // `true` pins the script: it stays cached until SCRIPT FLUSH.
     let digest = call.scripting.scripts.add(call.args.at(2), true)?;
+    call.scripting.scripts.keep(&digest, origin(call));
     call.reply.bulk(&digest);
     Ok(())
 }

@@ -156,6 +156,11 @@ fn save_empty_snapshot(call: &mut Call<'_>, reply: Option<Arc<DeferredReply>>) {
         history.switch_id(Id::new(call.rng.bits()), offset);
         write_position(&mut file, &history, offset + 1, 0);
     }
+    call.scripting
+        .scripts
+        .kept
+        .all()
+        .for_each(|it| file.script(it));
     for code in call.scripting.functions.codes() {
         file.function(code);
     }

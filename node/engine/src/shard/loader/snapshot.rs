@@ -77,6 +77,9 @@ impl Loader {
         }
         self.keys.0 += import.keys.0;
         self.keys.1 += import.keys.1;
+        for source in &import.scripts {
+            shard.scripting.scripts.restore(source);
+        }
         let functions = &mut shard.scripting.functions;
         let restored = functions.restore(&import.functions, RestorePolicy::Append);
         restored.map_err(|error| {

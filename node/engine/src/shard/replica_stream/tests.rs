@@ -255,6 +255,7 @@ fn full_sync_replaces_dataset() {
     let id = Id::new(9);
     fixture.shard.install_full_sync(FullSync {
         functions: Vec::new(),
+        scripts: Vec::new(),
         dbs,
         history: History::new(id),
         offset: 1000,

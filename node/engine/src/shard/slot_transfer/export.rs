@@ -13,6 +13,8 @@ use super::{TransferError, TransferStep};
 use crate::commands::table;
 use crate::process::buffers::{Account, MemoryCharge};
 use crate::replication::STREAM_LIMITS;
+use crate::scripting::Scripting;
+use crate::scripting::kept::ScriptCursor;
 use crate::shard::{Requests, Shard};
 
 /// Bytes of keys per step, which bounds how long a step delays clients.
@@ -54,11 +56,14 @@ pub(super) struct Export {
     pub(super) keys: SlotExport,
     /// Writes that the target has yet to receive.
     backlog: Vec<u8>,
-    /// Exempts `backlog` from `maxmemory`.
+    /// Exempts the unsent writes from `maxmemory`.
     charge: MemoryCharge,
     /// The database's count of flushes ([`Db::flushes`]) when the attempt started.
     flushes: u64,
     has_missed_writes: bool,
+    /// The version of the function libraries that the target has received.
+    sent_libraries: Option<u64>,
+    sent_scripts: ScriptCursor,
 }
 
 impl Export {
@@ -67,7 +72,8 @@ impl Export {
             ExportStage::CatchingUp(rounds) => rounds,
             _ => 0,
         };
-        self.backlog.len() > BACKLOG_MAX.unbounded_shr(rounds).max(BACKLOG_MIN)
+        self.backlog.len() + self.keys.newly_queued()
+            > BACKLOG_MAX.unbounded_shr(rounds).max(BACKLOG_MIN)
     }
 
     /// Adds the relevant ones of the journalled `writes` to the backlog. Returns `None` if they cannot be decoded.
@@ -84,19 +90,37 @@ impl Export {
                 buffer: writes,
                 batch: &batch,
             };
-            for args in (0..requests.len()).map(|i| requests.args(i)) {
-                if self.record(db, args)? {
-                    write_request(args.from(0), &mut self.backlog);
+            batch.requests.first()?;
+            for i in 0..requests.len() {
+                let encoded = writes.split_off(..requests.size(i))?;
+                if self.record(db, requests.args(i), encoded)? {
+                    self.backlog.extend_from_slice(encoded);
                 }
             }
-            writes = &writes[batch.requests.last()?.end as usize..];
         }
-        self.charge.set(self.backlog.capacity());
+        self.charge
+            .set(self.backlog.capacity() + self.keys.memory());
         Some(())
     }
 
+    /// Appends the function libraries if they have changed, and the new scripts. The target thus compiles nearly all of
+    /// them before the pause.
+    fn write_code(&mut self, scripting: &Scripting, out: &mut Vec<u8>) {
+        let version = scripting.functions.version();
+        if self.sent_libraries.replace(version) != Some(version) {
+            // A target that owns slots ignores the flush, as do earlier releases.
+            write_request([b"FUNCTION".as_slice(), b"FLUSH"].into_iter(), out);
+            for code in scripting.functions.codes() {
+                write_request([b"FUNCTION".as_slice(), b"LOAD", code].into_iter(), out);
+            }
+        }
+        for source in scripting.scripts.kept.since(&mut self.sent_scripts) {
+            write_request([b"SCRIPT".as_slice(), b"LOAD", source].into_iter(), out);
+        }
+    }
+
     /// Returns whether the target needs this write.
-    fn record(&mut self, db: &Db, args: Args<'_>) -> Option<bool> {
+    fn record(&mut self, db: &Db, args: Args<'_>, encoded: &[u8]) -> Option<bool> {
         let command = table::entry(table::index().resolve_with_original_names(args).ok()?);
         let mut names = Vec::new();
         keys::for_each(command, args, |key| names.extend(args.get(key.at))).ok()?;
@@ -114,12 +138,13 @@ impl Export {
         {
             // A command such as SORT with patterns may read any key of the slot.
             KeyUse::ReadsSlot
-        } else if args.is(0, "hdel") || args.is(0, "srem") {
-            KeyUse::RemovesMembers
         } else {
             KeyUse::Named
         };
-        Some(self.keys.record_write(db, slot.into(), &names, key_use))
+        Some(
+            self.keys
+                .record_write(db, slot.into(), &names, key_use, encoded),
+        )
     }
 }
 
@@ -136,7 +161,7 @@ impl Shard {
         if !self.may_transfer() || (stage == ExportStage::Paused && has_pending_writes) {
             return Ok(None);
         }
-        let db = &self.dbs[0];
+        let db = &mut self.dbs[0];
         let export = self.slot_transfers.export.get_or_insert_with(|| {
             self.node.journal.enable();
             self.writer
@@ -151,6 +176,8 @@ impl Shard {
                 charge: MemoryCharge::new(Account::Replication, 0),
                 flushes: db.flushes(),
                 has_missed_writes: false,
+                sent_libraries: None,
+                sent_scripts: ScriptCursor::default(),
             }
         });
         if export.attempt != attempt {
@@ -160,23 +187,20 @@ impl Shard {
         } else if export.has_missed_writes {
             return Err(TransferError::temporary("a write could not be forwarded"));
         }
-        let is_new_stage = std::mem::replace(&mut export.stage, stage) != stage;
+        export.stage = stage;
         let mut bytes = std::mem::take(&mut export.backlog);
-        export.charge.set(0);
         if !export.keys.is_complete() {
             // The budget for keys grows with the volume of changes, so that heavy writing cannot starve the copy.
             let budget = (bytes.len() / 2).clamp(STEP_BYTES, BACKLOG_MAX / 2);
             bytes.reserve(budget + budget / 4);
             export.keys.advance(db, budget, &mut bytes);
         }
-        // Libraries are sent early so that the target compiles them before the pause, and again in case one is new.
-        if is_new_stage && matches!(stage, ExportStage::CatchingUp(0) | ExportStage::Paused) {
-            for code in self.scripting.functions.codes() {
-                write_request(
-                    [b"FUNCTION".as_slice(), b"LOAD", code].into_iter(),
-                    &mut bytes,
-                );
-            }
+        export.charge.set(export.keys.memory());
+        if let Some(sent) = export.keys.take_sent() {
+            self.node.lazyfree.discard(sent, 0);
+        }
+        if stage != ExportStage::Copying {
+            export.write_code(&self.scripting, &mut bytes);
         }
         Ok(Some(Chunk {
             bytes,
@@ -187,13 +211,13 @@ impl Shard {
     /// Stops forwarding and throttling writes for a failed attempt, without waiting for Raft to commit the failure,
     /// which takes indefinitely long without a quorum.
     pub fn abandon_export(&mut self, attempt: Attempt) {
-        if self
-            .slot_transfers
-            .export
-            .take_if(|it| it.attempt == attempt && it.stage < ExportStage::Paused)
-            .is_some()
-        {
+        self.end_export_if(|it| it.attempt == attempt && it.stage < ExportStage::Paused);
+    }
+
+    pub(super) fn end_export_if(&mut self, has_ended: impl FnOnce(&mut Export) -> bool) {
+        if let Some(export) = self.slot_transfers.export.take_if(has_ended) {
             self.writer.stop_recording();
+            self.node.lazyfree.discard(export, 0);
         }
     }
 

@@ -109,7 +109,7 @@ impl Shard {
         let is_forwarded =
             |slot: Slot| export.slots.contains(slot) && export.keys.has_reached(slot.into());
         any_key(command, args, |key| {
-            export.keys.should_delay(key, command.has_one_key())
+            export.keys.should_delay(&self.dbs[0], key)
                 || (export.is_backlog_full() && is_forwarded(Slot::of(key)))
         })
         .unwrap_or_else(|| export.is_backlog_full())

@@ -12,11 +12,12 @@ use almandine_cluster::slot::SlotSet;
 use almandine_cluster::topology::{Attempt, Confirmed};
 use almandine_cluster::view::Verdict;
 
-use tracing::warn;
+use tracing::{info, warn};
 
 use super::trim::Trim;
 use super::{TransferError, TransferStep};
 use crate::clients::session::Session;
+use crate::journal::changes::WriteBuffer;
 use crate::journal::{ReplyStatus, WriteBarrier};
 use crate::node::effects::{Effect, PersistenceRequest};
 use crate::process::moment::Moment;
@@ -55,6 +56,8 @@ pub(super) struct Import {
     /// The journal offset after the last key.
     keys_end: Option<u64>,
     bytes: u64,
+    /// The code of the source's function libraries.
+    libraries: Vec<Vec<u8>>,
     /// The database's count of flushes when the attempt started.
     flushes: u64,
     /// Whether [`Checkpoint::Final`] was confirmed, so that this node may become the owner at any moment.
@@ -85,6 +88,7 @@ impl Shard {
                 },
                 keys_end: None,
                 bytes: 0,
+                libraries: Vec::new(),
                 flushes: self.dbs[0].flushes(),
                 is_fully_confirmed: false,
             });
@@ -145,9 +149,16 @@ impl Shard {
                 requests.args(i),
                 unread.split_off(..requests.size(i)).unwrap_or_default(),
             );
-            let has_changed = match args.is(0, "function") {
-                true => self.import_library(args),
-                false => self.replay(args, &mut session, &mut reply).map(|()| true)?,
+            let has_changed = if args.is(0, "function") && args.is(1, "flush") {
+                self.drop_outdated_libraries(attempt, writes.as_mut());
+                false
+            } else if args.is(0, "function") {
+                self.import_library(attempt, args)
+            } else if args.is(0, "script") {
+                args.get(2)
+                    .is_some_and(|it| self.scripting.scripts.restore(it))
+            } else {
+                self.replay(args, &mut session, &mut reply).map(|()| true)?
             };
             writes
                 .iter_mut()
@@ -167,9 +178,38 @@ impl Shard {
         Ok(Some(()))
     }
 
+    /// Prepares for all libraries of a source. Applications update only the shards that have slots, so one without keeps
+    /// only the libraries of its other sources.
+    fn drop_outdated_libraries(&mut self, attempt: Attempt, mut writes: Option<&mut WriteBuffer>) {
+        let (imports, functions) = (
+            &mut self.slot_transfers.imports,
+            &mut self.scripting.functions,
+        );
+        imports.entry(attempt).and_modify(|it| it.libraries.clear());
+        if self
+            .cluster
+            .cluster_mode_view()
+            .is_none_or(|it| it.routing.owns_slots())
+        {
+            return;
+        }
+        let libraries = functions.libraries().iter();
+        let outdated = libraries
+            .filter(|(_, own)| !imports.values().any(|it| it.libraries.contains(&own.code)));
+        for name in Vec::from_iter(outdated.map(|(name, _)| name.clone())) {
+            info!(library = %name.escape_ascii(), "Dropping a function library in favour of those of the migration's source");
+            if let (Ok(()), Some(writes)) = (functions.delete(&name), &mut writes) {
+                writes.append(0, [b"FUNCTION".as_slice(), b"DELETE", &name].into_iter());
+            }
+        }
+    }
+
     /// Adds the library of a FUNCTION LOAD, unless the target has it or a conflicting one. Returns whether it was
     /// added.
-    fn import_library(&mut self, args: Args<'_>) -> bool {
+    fn import_library(&mut self, attempt: Attempt, args: Args<'_>) -> bool {
+        if let Some(import) = self.slot_transfers.imports.get_mut(&attempt) {
+            import.libraries.extend(args.get(2).map(<[u8]>::to_vec));
+        }
         let functions = &mut self.scripting.functions;
         let Some(code) = args
             .get(2)

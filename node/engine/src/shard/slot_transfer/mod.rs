@@ -101,18 +101,12 @@ impl Shard {
     /// Applies a new cluster view. This is the only place where a migration's pause ends.
     pub(super) fn refresh_slot_transfers(&mut self, view: &ClusterView) {
         self.find_strays(view);
+        self.end_export_if(|it| view.topology.migrations().running(it.attempt).is_none());
         let (migrations, transfers) = (view.topology.migrations(), &mut self.slot_transfers);
         let own_shard = view.topology.member(view.myself).map(|member| member.shard);
         transfers
             .imports
             .retain(|&attempt, _| migrations.running(attempt).is_some());
-        if transfers
-            .export
-            .take_if(|export| migrations.running(export.attempt).is_none())
-            .is_some()
-        {
-            self.writer.stop_recording();
-        }
         let hidden = own_shard
             .and_then(|shard| migrations.copied_slots(shard))
             .cloned()

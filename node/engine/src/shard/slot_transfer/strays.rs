@@ -1,5 +1,6 @@
 //! Stray keys: those that a migration's target already has in the moving slots, for example because it lost them by
 //! CLUSTER SETSLOT. They are no copies of the source's keys, so they are quarantined before the slots are emptied.
+//! The keys of a spare under a declared layout are strays too, such as those of a node that returns after its replacement.
 
 use almandine_cluster::id::{MigrationId, ShardId};
 use almandine_cluster::slot::SlotSet;
@@ -17,8 +18,16 @@ const STEP_BYTES: usize = 192 << 10;
 #[derive(Debug, Default)]
 pub(super) struct Strays {
     slots: SlotSet,
-    /// The export of `slots`, and the database's count of flushes when it started.
-    export: Option<(SlotExport, u64)>,
+    export: Option<StrayExport>,
+}
+
+#[derive(Debug)]
+struct StrayExport {
+    keys: SlotExport,
+    /// The database's count of flushes when the export started.
+    flushes: u64,
+    /// Whether it includes all visible keys, because this node is a spare.
+    empties_spare: bool,
 }
 
 impl Strays {
@@ -53,11 +62,11 @@ impl Shard {
     pub(super) fn find_strays(&mut self, view: &ClusterView) {
         let (migrations, transfers) = (view.topology.migrations(), &self.slot_transfers);
         let shard = view.topology.member(view.myself).map(|it| it.shard);
-        let Some((shard, hidden)) = shard.and_then(|it| Some((it, migrations.copied_slots(it)?)))
-        else {
+        let Some(shard) = shard else {
             self.slot_transfers.strays = Strays::default();
             return;
         };
+        let hidden = migrations.copied_slots(shard).cloned().unwrap_or_default();
         let mut new = hidden.clone();
         new.subtract(&transfers.hidden);
         let is_loaded = self.is_serving();
@@ -72,7 +81,10 @@ impl Shard {
                 .iter()
                 .filter(|&it| hidden.contains(it)),
         );
-        if slots != transfers.strays.slots {
+        // A spare that gets a role may receive writes that its export lacks.
+        let export = transfers.strays.export.as_ref();
+        let is_outdated = export.is_some_and(|it| it.empties_spare) && !view.must_be_empty();
+        if slots != transfers.strays.slots || is_outdated {
             self.slot_transfers.strays = Strays {
                 slots,
                 export: None,
@@ -115,15 +127,29 @@ impl Shard {
         if !view.is_some_and(|view| view.topology.is_primary(view.myself)) {
             return Err(TransferError::temporary("this node is a replica"));
         }
-        if !self.slot_transfers.strays.slots.is_empty() && !self.may_transfer() {
+        let empties_spare =
+            view.is_some_and(|view| view.must_be_empty()) && self.dbs[0].visible_len() > 0;
+        if (empties_spare || !self.slot_transfers.strays.slots.is_empty()) && !self.may_transfer() {
             return Ok(None);
         }
-        let (db, strays) = (&self.dbs[0], &mut self.slot_transfers.strays);
+        let (db, strays) = (&mut self.dbs[0], &mut self.slot_transfers.strays);
         if is_first {
-            let keys = SlotExport::new(strays.slots.iter().map(u16::from));
-            strays.export = Some((keys, db.flushes()));
+            let mut slots = strays.slots.clone();
+            if empties_spare {
+                slots.extend(
+                    SlotSet::full()
+                        .iter()
+                        .filter(|&slot| db.count_in_slot(slot.into()) > 0),
+                );
+            }
+            strays.export = Some(StrayExport {
+                keys: SlotExport::new(slots.iter().map(u16::from)),
+                flushes: db.flushes(),
+                empties_spare,
+            });
         }
-        let Some((keys, _)) = strays.export.as_mut().filter(|it| it.1 == db.flushes()) else {
+        let export = strays.export.as_mut();
+        let Some(StrayExport { keys, .. }) = export.filter(|it| it.flushes == db.flushes()) else {
             return Err(TransferError::temporary("the keys have changed"));
         };
         let mut bytes = Vec::new();
@@ -133,13 +159,22 @@ impl Shard {
     }
 
     /// Allows the deletion of the stray keys, once everything that [`Shard::export_strays`] returned is on disk.
-    pub fn release_strays(&mut self) {
-        let strays = &mut self.slot_transfers.strays;
-        if strays.export.take().is_some_and(|it| it.0.is_complete())
-            && !std::mem::take(&mut strays.slots).is_empty()
+    /// Returns `None` if the call must be repeated later.
+    pub fn release_strays(&mut self) -> Option<()> {
+        let export = self.slot_transfers.strays.export.as_ref();
+        let Some(export) = export.filter(|it| it.keys.is_complete()) else {
+            return Some(());
+        };
+        if export.empties_spare {
+            self.may_write_migrated_keys().then(|| self.flush_all())?;
+        }
+        if !std::mem::take(&mut self.slot_transfers.strays)
+            .slots
+            .is_empty()
             && let Some(view) = self.cluster.cluster_mode_view.clone()
         {
             self.refresh_slot_transfers(&view);
         }
+        Some(())
     }
 }

@@ -311,3 +311,66 @@ fn imported_keys_expire_only_on_the_source() {
     assert_eq!(pair.run(TARGET, "EXISTS bar {bar}h").as_deref(), Some(":2"));
     assert_eq!(pair.shards[SOURCE].key_count(), 0);
 }
+
+#[test]
+fn large_values_move_without_delaying_or_waiting_for_their_writers() {
+    const GROW: [&str; 8] = [
+        "HSET {bar}h # $",
+        "SADD {bar}s $",
+        "ZADD {bar}z # $",
+        "LPUSH {bar}l $",
+        "RPUSH {bar}m $",
+        "XADD {bar}x * f $",
+        "ARSET {bar}a #00 $",
+        "APPEND {bar}t $",
+    ];
+    const CHANGE: [&str; 14] = [
+        "HDEL {bar}h #",
+        "HPEXPIRE {bar}h 5 FIELDS 1 #",
+        "SPOP {bar}s",
+        "SMOVE {bar}s {bar}small $",
+        "ZINCRBY {bar}z 7 $",
+        "ZPOPMIN {bar}z",
+        "LMOVE {bar}l {bar}m RIGHT LEFT",
+        "LREM {bar}m -1 $",
+        "XTRIM {bar}x MAXLEN 900",
+        "XREADGROUP GROUP g c COUNT 2 STREAMS {bar}x >",
+        "ARDEL {bar}a #00",
+        "SETRANGE {bar}t #00 y",
+        "COPY {bar}l {bar}copy REPLACE",
+        "EVAL \"return redis.call('zadd', ARGV[1], 1, ARGV[2])\" 1 bar {bar}z job#",
+    ];
+    let write = |pair: &mut Pair, line: &str, n: usize| {
+        let request = line
+            .replace('#', &n.to_string())
+            .replace('$', &format!("{n:x<700}"));
+        let reply = pair.run(SOURCE, &request);
+        assert!(
+            reply.as_ref().is_some_and(|it| !it.starts_with('-')),
+            "{line}: {reply:?}"
+        );
+    };
+    for seed in 0..3 {
+        eprintln!("seed {seed}");
+        let (mut pair, mut rng) = (Pair::new(1), Rng::new(seed));
+        write(&mut pair, "XGROUP CREATE {bar}x g 0 MKSTREAM", 0);
+        for line in GROW {
+            (1..1000).for_each(|n| write(&mut pair, line, n));
+        }
+        let mut steps = 0;
+        while !pair.step(ExportStage::Copying) {
+            steps += 1;
+            assert!(steps < 80, "values are sent more than twice");
+            for line in GROW.into_iter().chain(CHANGE) {
+                write(&mut pair, line, 1 + rng.below(1200));
+            }
+            pair.now_ms += 2;
+            pair.tick();
+        }
+        pair.pause_and_confirm();
+        let checks = ["DEBUG DIGEST", "XPENDING {bar}x g"];
+        let expected = checks.map(|line| pair.run(SOURCE, line));
+        pair.commit(FINISH);
+        assert_eq!(checks.map(|line| pair.run(TARGET, line)), expected);
+    }
+}

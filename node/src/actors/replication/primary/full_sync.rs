@@ -158,6 +158,7 @@ impl Replacement {
             offset,
             db,
             functions: loaded.functions,
+            scripts: loaded.scripts,
         });
         // With `appendonly no` too: a backup or BGREWRITEAOF may have an append-only file open.
         self.persistence.send(Suspend).await?;

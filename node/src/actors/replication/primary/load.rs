@@ -35,6 +35,7 @@ pub(super) struct Loaded {
     pub(super) stream_db: usize,
     /// The source code of each function library.
     pub(super) functions: Vec<Vec<u8>>,
+    pub(super) scripts: Vec<Vec<u8>>,
 }
 
 /// Reads a snapshot from a channel of chunks, optionally copying it to a file.
@@ -166,6 +167,7 @@ fn load(source: impl Read, node: &Node, is_validated: bool) -> Result<Loaded, Li
         dbs,
         stream_db: import.stream_db,
         functions: import.functions,
+        scripts: import.scripts,
     })
 }
 

@@ -71,7 +71,7 @@ pub(super) async fn send(
         time_limit: STALL_TIMEOUT,
     };
     source.begin().await?;
-    source.copy_keys().await?;
+    while !source.send_chunk(ExportStage::Copying).await? {}
     source.await_saves().await?;
 
     let paused_at = Instant::now();
@@ -113,30 +113,17 @@ impl Source<'_> {
         }
     }
 
-    /// Sends all keys. The command thread produces each chunk while the previous one is being sent.
-    async fn copy_keys(&mut self) -> Result<(), TransferError> {
-        let (transfers, step) = (self.transfers, Export(self.attempt, ExportStage::Copying));
-        let mut chunk = transfers.step(step.clone()).await?;
-        while !chunk.is_complete {
-            (chunk, ()) = tokio::try_join!(biased; transfers.step(step.clone()), self.send_commands(chunk.bytes))?;
-        }
-        self.send_commands(chunk.bytes).await
-    }
-
-    /// Sends the pending changes.
-    async fn send_chunk(&mut self, stage: ExportStage) -> Result<(), TransferError> {
+    /// Sends the pending changes and the next keys. Returns whether all keys have been sent.
+    async fn send_chunk(&mut self, stage: ExportStage) -> Result<bool, TransferError> {
         let chunk = self.transfers.step(Export(self.attempt, stage)).await?;
-        self.send_commands(chunk.bytes).await
-    }
-
-    async fn send_commands(&mut self, bytes: Vec<u8>) -> Result<(), TransferError> {
-        if (1..=MESSAGE_MAX).contains(&bytes.len()) {
-            return self.send(Message::Commands(bytes)).await;
+        if (1..=MESSAGE_MAX).contains(&chunk.bytes.len()) {
+            self.send(Message::Commands(chunk.bytes)).await?;
+        } else {
+            for part in chunk.bytes.chunks(MESSAGE_MAX) {
+                self.send(Message::Commands(part.to_vec())).await?;
+            }
         }
-        for part in bytes.chunks(MESSAGE_MAX) {
-            self.send(Message::Commands(part.to_vec())).await?;
-        }
-        Ok(())
+        Ok(chunk.is_complete)
     }
 
     /// Catches up until the target's files are at least as recent as this node's last snapshot.

@@ -31,8 +31,6 @@ struct Target<'a> {
     unparsed: Vec<u8>,
     /// Starts when the source first asks for [`Checkpoint::Keys`].
     save: Option<ShardSave>,
-    /// A message that arrived while the previous one was being applied.
-    next: Option<Message>,
 }
 
 /// Why the target has stopped receiving.
@@ -89,7 +87,6 @@ pub(super) async fn accept(transfers: &Rc<Transfers>, incoming: Incoming) -> io:
         parser: Parser::default(),
         unparsed: Vec::new(),
         save: None,
-        next: None,
     };
     let work = async {
         match target.receive().await {
@@ -113,11 +110,7 @@ impl Target<'_> {
         strays::record_start(transfers, attempt.id).await;
         self.connection.send(Message::Ready).await?;
         loop {
-            let message = match self.next.take() {
-                Some(message) => message,
-                None => self.connection.receive().await?,
-            };
-            match message {
+            match self.connection.receive().await? {
                 Message::Commands(bytes) => self.apply(bytes).await?,
                 Message::Confirm(Checkpoint::Keys) => {
                     let confirmed = self.confirm_keys().await?;
@@ -170,17 +163,9 @@ impl Target<'_> {
             };
             let rest = self.unparsed.split_off(last.end as usize);
             let buffer = std::mem::replace(&mut self.unparsed, rest);
-            let import = self
-                .transfers
-                .step(Import(self.attempt, Arc::new((buffer, batch))));
-            // Commands are never the source's last message.
-            let receive = async {
-                if self.next.is_none() && self.unparsed.is_empty() {
-                    self.next = Some(self.connection.receive().await?);
-                }
-                Ok::<(), Stopped>(())
-            };
-            tokio::try_join!(biased; async { Ok(import.await?) }, receive)?;
+            self.transfers
+                .step(Import(self.attempt, Arc::new((buffer, batch))))
+                .await?;
         }
     }
 }

@@ -160,6 +160,21 @@ fn a_layout_neither_destroys_keys_nor_prevents_writes() {
     assert_eq!(quarantined_strings(&cluster, spare), 100);
 }
 
+#[test]
+fn a_released_replica_rejoins_its_shard_without_quarantining_its_own_cleanup() {
+    let cluster = Plan::new().start_shards(1, 1);
+    cluster.fill("key", 0..100);
+    cluster.wait_until_replicas_match();
+    let replica = 1 - cluster.owner_of(SLOT);
+    cluster.layout("SET SHARDS 1 REPLICAS 0");
+    cluster.wait_for_shape(1, 0);
+    cluster.layout("SET REPLICAS 1");
+    cluster.wait_for_shape(1, 1);
+    cluster.wait_until_replicas_match();
+    let files = std::fs::read_dir(cluster.dir(replica).path("quarantine"));
+    assert_eq!(files.into_iter().flatten().count(), 0);
+}
+
 fn quarantined_strings(cluster: &Cluster, node: usize) -> usize {
     let files = std::fs::read_dir(cluster.dir(node).path("quarantine")).expect("a quarantine");
     let text = files

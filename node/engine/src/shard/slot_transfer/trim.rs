@@ -9,6 +9,7 @@
 
 use std::time::Duration;
 
+use almandine_cluster::history::Id;
 use almandine_cluster::slot::{Slot, SlotSet};
 use almandine_storage::Removed;
 
@@ -71,9 +72,28 @@ impl Shard {
     /// Continues deleting obsolete copies. Called on every tick.
     pub(in crate::shard) fn delete_unowned_keys(&mut self) {
         if !self.slot_transfers.trim.is_done() && self.may_write_migrated_keys() {
+            self.forget_history_of_old_shard();
             let mut trim = std::mem::take(&mut self.slot_transfers.trim);
             self.trim_unowned(&mut trim);
             self.slot_transfers.trim = trim;
+        }
+    }
+
+    /// A replica that became a spare deletes all its keys. If it rejoined its old shard with a shared history, it would
+    /// quarantine those deletions as lost writes, and replaying them would empty the shard.
+    fn forget_history_of_old_shard(&mut self) {
+        let is_alone = |view: &ClusterView| {
+            let member = view.topology.member(view.myself);
+            member.is_some_and(|it| view.topology.replicas(it.shard).next().is_none())
+        };
+        if self.slot_transfers.hidden == SlotSet::full()
+            && self
+                .cluster
+                .cluster_mode_view()
+                .is_some_and(|view| is_alone(view))
+            && self.node.journal.history().previous().is_some()
+        {
+            self.node.journal.reset_id(Id::new(self.rng.bits()));
         }
     }
 

@@ -401,7 +401,12 @@ impl Failover {
         };
         // Do not start serving while a lease from a previous voter set may be valid.
         let is_settled = self.grants.is_settled(now) || self.authority.is_valid(now);
-        let until = until.max(state.implicit_lease_until);
+        // A lease outlives a change of voters, as it does on a primary that has not heard of the change yet.
+        let held_until = match self.authority {
+            Authority::Until(until) if state.has_served && until != u64::MAX => until,
+            _ => 0,
+        };
+        let until = until.max(held_until).max(state.implicit_lease_until);
         match now < until && is_settled {
             true => Authority::Until(until),
             false => Authority::Denied(Reason::Unconfirmed),

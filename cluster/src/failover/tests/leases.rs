@@ -45,6 +45,21 @@ fn keeps_serving_while_voters_are_added() {
 }
 
 #[test]
+fn keeps_serving_while_a_voter_is_added_in_place_of_a_dead_one() {
+    let mut world = healthy_cluster(&[4], 0);
+    world.set_voters(&[0, 1, 2]);
+    world.leader = Some(1);
+    world.kill(2);
+    world.run(world.now + 1500);
+    world.toggle_voter(3, 3);
+    for _ in 0..1500 {
+        world.run(world.now + 1);
+        assert_eq!(world.serves(0), Some(shard(0)));
+    }
+    assert_eq!(world.voter_sets.voters.len(), 4);
+}
+
+#[test]
 fn a_primary_without_a_majority_stops_when_its_lease_ends() {
     let mut world = healthy_cluster(&[3], 0);
     world.partition(0, 1);

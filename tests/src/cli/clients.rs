@@ -14,7 +14,7 @@ clients [--mode group|cluster|standalone] [--times 20] [--faults killed,switched
     Runs a writer for each client library, injects each fault --times times, and reports write gaps and lost writes.
     A group also takes the programs redis-py, redis-py-asyncio, ioredis, node-redis, redis-rs and celery, and is
     compared with three --peer servers with three Sentinels. Set CLIENT_DEFAULTS=1 for the libraries' default settings.
-    --witness adds a run in which clients try the Sentinel port of a witness first.
+    --witness adds a run in which clients know only the Sentinel port of a witness.
 ";
 
 pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {

@@ -35,7 +35,7 @@ const EXPECTED_WARNINGS: [&str; 8] = [
 pub enum Servers {
     /// Three of our nodes with these arguments.
     Ours(Vec<String>),
-    /// The same and a witness, whose Sentinel port is the first that clients try.
+    /// The same and a witness, whose Sentinel port is the only one that clients know.
     OursWithWitness(Vec<String>),
     /// Three instances of this server, plus three in Sentinel mode.
     Sentinel(Server),
@@ -181,10 +181,11 @@ impl Fixture {
         process.unwrap_or_else(|| panic!("node {number} is not running"))
     }
 
-    /// Returns the Sentinel ports, in node order for Almandine, except that a witness's is first.
+    /// Returns the Sentinel ports for clients: the witness's if there is one, or else all in node order.
     pub fn sentinel_ports(&self) -> Vec<u16> {
-        let (data, witnesses) = self.sentinel_ports.split_at(DATA_NODES);
-        [witnesses, data].concat()
+        match self.sentinel_ports.split_at(DATA_NODES) {
+            (ports, []) | (_, ports) => ports.to_vec(),
+        }
     }
 
     /// Returns the first successful reply from any Sentinel port.

@@ -13,8 +13,6 @@ use crate::switches::{Rule, test_disables};
 const ROUNDS_MAX: usize = 64;
 /// Shorter ping interval during a new primary's first [`EAGER_MS`], while the previous primary releases its lease.
 const EAGER_PING_MS: u64 = 20;
-/// With more members, the voters would spend much of a core on pings, so leases are renewed half as often.
-const FULL_RATE_MEMBERS_MAX: usize = 64;
 const EAGER_MS: u64 = 1000;
 /// How long a primary waits for its replicas before it logs a warning.
 const WARN_MS: u64 = 5000;
@@ -343,13 +341,15 @@ impl Failover {
         self.primary_state.as_ref().is_some_and(is_unable_to_claim)
     }
 
+    /// Whether leases are renewed half as often, and pings wait for their pongs.
+    pub(super) fn spares_voters(&self) -> bool {
+        let view = self.log_view.as_ref();
+        view.is_some_and(|it| it.topology.is_very_large()) && self.detector.has_long_timeouts()
+    }
+
     /// Returns the interval between ping rounds.
     pub(super) fn ping_interval_ms(&self, now: u64) -> u64 {
-        let members = self
-            .log_view
-            .as_ref()
-            .map_or(0, |it| it.topology.members().len());
-        if members > FULL_RATE_MEMBERS_MAX && self.detector.has_long_timeouts() {
+        if self.spares_voters() {
             // A replica that does not vote already pings less often.
             let is_frequent = self.is_voter(self.myself)
                 || self

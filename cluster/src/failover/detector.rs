@@ -27,6 +27,8 @@ const LARGE_FLOOR_MS: u64 = 1000;
 /// In a large cluster, the interval of those pings that renew no lease. It stays below [`FLOOR_MS`], after which peers
 /// that run an earlier release suspect a node.
 const SLOW_PING_MS: u64 = 280;
+/// How long a ping to a lagging peer waits for the previous pong. Stays below [`LARGE_FLOOR_MS`].
+const BACKOFF_MS: u64 = 550;
 /// Lower bound on the effective `cluster-node-timeout`.
 const CAP_MIN_MS: u64 = 250;
 /// A gap this long between ticks means that this node stalled and may have missed heartbeats.
@@ -84,6 +86,8 @@ struct PeerState {
     has_exited: bool,
     report: Option<Report>,
     reported_at: u64,
+    /// The round and time of the last ping that [`Detector::try_ping`] allowed.
+    last_ping: Option<(u64, u64)>,
     /// The latest ping round that it replied to, and its dataset state in that reply.
     last_pong: Option<(u64, Option<DataState>)>,
     /// When its replication link was last up; initially the start of monitoring.
@@ -348,6 +352,21 @@ impl Detector {
             Some(*node)
         };
         due.filter_map(mark_sent).collect()
+    }
+
+    /// Returns false if the previous ping is recent and unanswered. More would only queue up on an overloaded peer.
+    pub(super) fn try_ping(&mut self, node: NodeId, round: u64, now: u64) -> bool {
+        let Some(peer) = self.peer_states.get_mut(&node) else {
+            return false;
+        };
+        let answered = peer.last_pong.map_or(0, |(round, _)| round);
+        let is_due = peer
+            .last_ping
+            .is_none_or(|(last, at)| answered >= last || now >= at + BACKOFF_MS);
+        if is_due {
+            peer.last_ping = Some((round, now));
+        }
+        is_due
     }
 
     /// Records a ping. Returns whether it carries the node's most recent report.

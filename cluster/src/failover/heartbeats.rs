@@ -25,7 +25,12 @@ impl Failover {
             report: self.report(),
             claim,
         };
+        let backs_off =
+            round == Round::Periodic && self.spares_voters() && !self.is_voter(self.myself);
         for to in self.detector.ping_targets(round, now) {
+            if backs_off && !self.detector.try_ping(to, self.seq.number, now.ms) {
+                continue;
+            }
             self.send_heartbeat(to, Message::Ping(ping.clone()));
         }
     }

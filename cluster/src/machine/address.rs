@@ -143,7 +143,8 @@ impl Machine {
             }
         }
         self.own_address.outdated_ticks += 1;
-        if self.has_log() && self.proposals.is_idle() {
+        // A join request carries the address.
+        if self.has_log() && self.proposals.is_idle() && self.identity.joining.is_none() {
             let change = Change::SetAddress { node, address };
             self.propose(Proposer::Internal, Proposal::Change(change));
         }

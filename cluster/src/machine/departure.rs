@@ -43,6 +43,8 @@ struct PendingReset {
 
 /// Interval at which a node that receives no Raft messages checks whether it is still a member (1 s).
 const MEMBERSHIP_QUERY_TICKS: u32 = 40;
+/// In a large cluster, only one query in this many goes to a node that may not be a voter.
+const VOTER_QUERIES: u32 = 16;
 /// How long a removed Raft leader remains leader (1 s).
 const STEP_DOWN_TICKS: u32 = 40;
 /// How long an admitted node waits for Raft messages before it reverts to a single-node cluster (10 s).
@@ -77,7 +79,20 @@ impl Machine {
             return self.leave();
         }
         let raft_id = self.engine.id();
-        if let Some((node, address)) = self.pick_peer(silence / MEMBERSHIP_QUERY_TICKS) {
+        let mut attempt = silence / MEMBERSHIP_QUERY_TICKS;
+        if self.has_log() && self.topology().is_large() {
+            // A silent leader must not make every learner open a link to every other.
+            let voters = self.voters().voters;
+            if !attempt.is_multiple_of(VOTER_QUERIES) && !voters.is_empty() {
+                let voter = voters[attempt as usize % voters.len()];
+                if voter != self.identity.node {
+                    self.send(voter, Body::MembershipQuery { raft_id });
+                }
+                return;
+            }
+            attempt /= VOTER_QUERIES;
+        }
+        if let Some((node, address)) = self.pick_peer(attempt) {
             self.send_to(node, address, Body::MembershipQuery { raft_id });
         }
     }

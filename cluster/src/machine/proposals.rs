@@ -194,6 +194,8 @@ impl Machine {
         };
         match to_remove.filter(|&node| self.topology().member(node).is_some()) {
             Some(_) => self.request_removal(request),
+            // Every entry goes to every member, so appending retries would slow a busy leader further.
+            None if self.engine.has_logged(&request) => {}
             // If Raft drops the proposal, its sender retries.
             None => {
                 self.engine.propose(&request);

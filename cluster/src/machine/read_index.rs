@@ -48,15 +48,19 @@ impl Machine {
     }
 
     pub(super) fn tick_read_index(&mut self) {
-        if self.read_index.is_current || !self.has_log() {
+        // Each request makes the leader send heartbeats, so a node that is only catching up sends no more.
+        if self.read_index.is_current || self.read_index.commit_index.is_some() || !self.has_log() {
             return;
         }
-        let age = self
-            .read_index
-            .age
-            .map_or(READ_INDEX_RETRY_TICKS, |age| age + 1);
-        self.read_index.age = Some(age % READ_INDEX_RETRY_TICKS);
-        if age >= READ_INDEX_RETRY_TICKS {
+        let interval = READ_INDEX_RETRY_TICKS
+            * if self.topology().is_very_large() {
+                4
+            } else {
+                1
+            };
+        let age = self.read_index.age.map_or(interval, |age| age + 1);
+        self.read_index.age = Some(age % interval);
+        if age >= interval {
             self.request_read_index();
         }
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use raft::eraftpb::{ConfChangeType, ConfState, Entry, EntryType, HardState};
 
-use super::state::{Membership, Proposal, Request, RequestResult, State, decode};
+use super::state::{Membership, Proposal, Request, RequestResult, State, decode, encode};
 use super::{Engine, Log, read_membership};
 use crate::id::{NodeId, ShardId};
 use crate::refusal::Refusal;
@@ -94,6 +94,14 @@ impl Engine {
                 _ => None,
             });
         versions.fold(self.state().topology.version(), Ord::max)
+    }
+
+    /// Whether `request` has been applied, or is in the log and waits for that.
+    pub(crate) fn has_logged(&self, request: &Request) -> bool {
+        let (data, unstable) = (encode(request), self.node.raft.raft_log.unstable_entries());
+        let mut tail = self.log().unapplied_entries().iter().chain(unstable);
+        self.state().has_processed(request.origin, request.seq)
+            || (tail.any(|entry| entry.data == data) && !test_disables(Rule::RequestsApplyOnce))
     }
 
     /// Returns the shard and candidate of each unapplied promotion. Any of them may be committed.

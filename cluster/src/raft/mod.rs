@@ -16,7 +16,7 @@ mod rank;
 pub(crate) mod state;
 mod validation;
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use protobuf::Message as _;
 pub(crate) use raft::eraftpb::Message;
@@ -42,13 +42,16 @@ const MESSAGE_MAX: u64 = 64 << 10;
 const UNCOMMITTED_MAX: u64 = 1 << 20;
 /// In a large cluster, learners that have the whole log get one heartbeat in this many ticks (500 ms).
 const LEARNER_HEARTBEAT_TICKS: u64 = 20;
+/// Election timeouts are this many times longer in a very large cluster. The first still ends before the failure
+/// detector's timeout.
+const ELECTION_STRETCH: u64 = 3;
 
 /// A Raft node with its in-memory log and applied state.
 pub(crate) struct Engine {
     node: RawNode<Log>,
     id: RaftId,
-    /// Learners that were sent a heartbeat in this period of [`LEARNER_HEARTBEAT_TICKS`].
-    heartbeat_sent: BTreeSet<RaftId>,
+    /// The learners that were recently sent a heartbeat, and at which tick.
+    heartbeat_sent: BTreeMap<RaftId, u64>,
     ticks: u64,
 }
 
@@ -135,7 +138,7 @@ impl Engine {
         Ok(Engine {
             node,
             id,
-            heartbeat_sent: BTreeSet::new(),
+            heartbeat_sent: BTreeMap::new(),
             ticks: 0,
         })
     }
@@ -217,14 +220,17 @@ impl Engine {
         let (raft, conf) = (&self.node.raft, self.node.store().conf());
         let timeout = rank::timeout(&conf.voters, self.id, raft.leader_id, raft.term);
         self.node.raft.set_randomized_election_timeout(timeout);
+        if self.state().topology.is_very_large() && !self.ticks.is_multiple_of(ELECTION_STRETCH) {
+            let elapsed = &mut self.node.raft.election_elapsed;
+            *elapsed = elapsed.saturating_sub(1);
+        }
         self.node.tick();
         self.ticks += 1;
-        if self.ticks.is_multiple_of(LEARNER_HEARTBEAT_TICKS) {
-            self.heartbeat_sent.clear();
-        }
+        self.heartbeat_sent
+            .retain(|_, at| self.ticks < *at + LEARNER_HEARTBEAT_TICKS);
     }
 
-    /// Returns whether `message` is a redundant heartbeat to an up-to-date learner in a large cluster. Besides the
+    /// Returns whether `message` is a redundant heartbeat to a learner in a large cluster. Besides the
     /// periodic ones, every ReadIndex request causes a heartbeat to every member.
     /// A learner whose entries are deferred counts as up to date; Raft takes them for lost, and sends them again later.
     pub(crate) fn should_skip(&mut self, message: &Message, is_deferred: bool) -> bool {
@@ -238,8 +244,15 @@ impl Engine {
         match message.get_msg_type() {
             MessageType::MsgAppend => is_deferred,
             MessageType::MsgHeartbeat => {
-                (is_deferred || matched >= self.log().commit())
-                    && !self.heartbeat_sent.insert(message.to)
+                let is_current = is_deferred || matched >= self.log().commit();
+                let is_redundant = self
+                    .heartbeat_sent
+                    .get(&message.to)
+                    .is_some_and(|at| is_current || self.ticks < at + rank::HEARTBEAT_TICKS as u64);
+                if !is_redundant {
+                    self.heartbeat_sent.insert(message.to, self.ticks);
+                }
+                is_redundant
             }
             _ => false,
         }

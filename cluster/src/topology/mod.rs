@@ -209,6 +209,11 @@ impl Topology {
         self.members.len() > 16
     }
 
+    /// Whether the heartbeats of all members take a noticeable part of a voter's core, so that it may lag behind them.
+    pub(crate) fn is_very_large(&self) -> bool {
+        self.members.len() > 64
+    }
+
     /// Returns the shard that owns the slot.
     pub fn owner(&self, slot: Slot) -> Option<(ShardId, &Shard)> {
         let mut shards = self.shards.iter().map(|(&id, shard)| (id, shard));

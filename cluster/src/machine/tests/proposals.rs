@@ -147,3 +147,20 @@ fn stale_node_does_not_confirm_no_op() {
         "the slot is reassigned"
     );
 }
+
+#[test]
+fn a_retried_proposal_is_appended_once() {
+    let (mut net, [leader, follower, _]) = three_primaries();
+    let before = net.machine(leader).applied();
+    net.write_ticks = RETRY_TICKS - 2;
+    let ticks = ticks_to_commit(
+        &mut net,
+        vec![
+            (leader, add_slots(leader, 0..1)),
+            (follower, add_slots(follower, 1..2)),
+        ],
+    );
+    assert!(ticks > RETRY_TICKS, "the proposal was not retried");
+    net.tick(80);
+    assert_eq!(net.machine(leader).applied(), before + 2);
+}

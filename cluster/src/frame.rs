@@ -3,8 +3,6 @@
 //! Every frame carries a cluster ID and a [generation](crate::record::Generation), which increases when a failover
 //! forced without a quorum restarts the Raft log. A frame from another cluster or generation may get a reply, but never
 //! affects the Raft log.
-//!
-//! A *replication group* is a single shard that clients use like a standalone server.
 
 use std::net::{IpAddr, SocketAddr};
 

@@ -23,8 +23,6 @@
 //!
 //! Architecture invariant: `cluster` uses no clock, RNG, file, socket or actor. Events carry time and randomness as
 //! numbers, so the same events always produce the same effects.
-//!
-//! A *replication group* is a single shard that clients use like a standalone server.
 
 pub mod adoption;
 pub mod bootstrap;

@@ -1,8 +1,6 @@
 //! Reasons why a cluster command fails. The command layer maps each to an error reply.
 //!
-//! A *witness* is a member that votes but holds no data. The *in-sync set* holds the replicas that must confirm each
-//! write under `ack-mode durable`. A shard's *revision* counts the changes of its primary, acknowledgement mode and
-//! in-sync set. A *generation* is one history of the Raft log; a failover forced without a quorum starts a new one.
+//! A shard's *revision* counts the changes of its primary, acknowledgement mode and in-sync set.
 
 use std::fmt;
 

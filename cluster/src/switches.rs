@@ -1,9 +1,6 @@
 //! Mutation switches for the simulator. Each disables one safety rule, and the simulator must detect the result.
 //!
 //! Only the test crate enables the `switches` feature. Without it, every rule is on and the checks compile away.
-//!
-//! The *in-sync set* holds the replicas that must confirm each write under `ack-mode durable`. A *replication group* is
-//! a single shard that clients use like a standalone server.
 
 /// A safety rule that the simulator can disable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -9,8 +9,6 @@
 //! ```
 //!
 //! The extra round trip keeps a replica that was paused from acting on an offer that has since been withdrawn.
-//!
-//! A *replication group* is a single shard that clients use like a standalone server.
 
 use crate::failover::{HANDOVER_TIMEOUT_MS, Now};
 use crate::frame::{Body, SwitchoverStep};

@@ -1,7 +1,5 @@
 //! ACLs end to end: file compatibility with Redis, changes across threads, replica authentication and password
 //! redaction.
-//!
-//! A peer here is an installed Redis or Valkey server.
 
 use std::collections::BTreeSet;
 use std::fs::{self, Permissions};

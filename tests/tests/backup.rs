@@ -1,7 +1,5 @@
 //! BACKUP: any server started from the backup directory has the data as of BACKUP SEAL.
 //!
-//! A peer here is an installed Redis or Valkey server.
-//!
 //! BACKUP START writes a snapshot (state `snapshotting`) and then appends later writes (`incrementing`) until BACKUP
 //! SEAL.
 

@@ -1,8 +1,6 @@
 //! COMMAND reports the same arity, flags, key positions and ACL categories as Redis or Valkey.
 //!
 //! `UPDATE_EXPECT=1` with `ALMANDINE_PEER_REDIS810` and `ALMANDINE_PEER_VALKEY` regenerates `data/commands.jsonl`.
-//!
-//! A peer here is an installed Redis or Valkey server.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -1,7 +1,6 @@
 //! A durable primary shows neither unconfirmed nor stale data, in a cluster or in a replication group.
 //!
-//! A (replication) group is a primary and its replicas with Raft-based failover, outside cluster mode. In durable mode
-//! a write is acknowledged only once all in-sync replicas have it. Until then it is unconfirmed.
+//! Until then it is unconfirmed.
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -2,8 +2,6 @@
 //!
 //! A failure prints the seed and a minimal command sequence. Reproduce it with `cargo run -p almandine-tests --
 //! differential --seed N --commands M [--peer PATH]`.
-//!
-//! A peer here is an installed Redis or Valkey server.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

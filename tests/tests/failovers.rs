@@ -1,7 +1,4 @@
 //! A few failovers under load. `cargo run -p almandine-tests -- failovers` runs any number.
-//!
-//! A (replication) group is a primary and its replicas with Raft-based failover, outside cluster mode. A witness is a
-//! Raft voter that holds no data. In durable mode a write is acknowledged only once all in-sync replicas have it.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

@@ -1,7 +1,5 @@
 //! Files written by Redis and Valkey: either every value loads unchanged, or the node refuses to start, names the key
 //! and changes no file. Also covers reloading files that were damaged at runtime.
-//!
-//! A peer here is an installed Redis or Valkey server.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,7 +1,4 @@
 //! Short linearizability checks. `cargo run -p almandine-tests -- history` runs longer ones.
-//!
-//! A (replication) group is a primary and its replicas with Raft-based failover, outside cluster mode. In durable mode
-//! a write is acknowledged only once all in-sync replicas have it.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

@@ -1,8 +1,6 @@
 //! RDB files and DUMP payloads are compatible with Redis and Valkey in both directions.
 //!
 //! `UPDATE_EXPECT=1` stores the files written by the installed servers as golden files.
-//!
-//! A peer here is an installed Redis or Valkey server.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,6 +1,4 @@
 //! The Sentinel port: replies and events during group changes, and compatibility with Sentinel client libraries.
-//!
-//! A (replication) group is a primary and its replicas with Raft-based failover, outside cluster mode.
 
 use std::net::SocketAddr;
 use std::time::Duration;

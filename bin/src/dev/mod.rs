@@ -1,6 +1,4 @@
 //! `almandine dev`: runs a local replication group or cluster for development until Ctrl-C, and prints its failovers.
-//!
-//! A *replication group* is a single shard that clients use like a standalone server.
 
 mod flags;
 mod node;

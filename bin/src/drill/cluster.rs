@@ -1,6 +1,4 @@
 //! Sets up and inspects the cluster of a failover drill through ordinary client commands.
-//!
-//! A *witness* is a member that votes but holds no data.
 
 use std::path::Path;
 

@@ -1,7 +1,5 @@
 //! Drill scenarios: kill primaries while clients write, then verify that the writes confirmed by WAIT survived.
 //!
-//! A *witness* is a member that votes but holds no data.
-//!
 //! The drill's cluster has one shard: the `0` passed to `Writer` and `WriteProgress` is its index.
 
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! Forms one replication group or cluster from new nodes, without losing keys or creating a second one. A group is a
-//! single shard that clients use like a standalone server. The *seeds* are the nodes listed in `cluster-seeds`.
+//! Forms one replication group or cluster from new nodes, without losing keys or creating a second one. The *seeds* are
+//! the nodes listed in `cluster-seeds`.
 //!
 //! - **First write.** A new group accepts writes only when all of its seeds are members: an absent seed may hold the
 //!   data.

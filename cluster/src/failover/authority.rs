@@ -17,7 +17,8 @@ const EAGER_MS: u64 = 1000;
 /// How long a primary waits for its replicas before it logs a warning.
 const WARN_MS: u64 = 5000;
 
-/// Whether a node may acknowledge writes and serve reads as a primary.
+/// Whether a node may acknowledge writes and serve reads as a primary. Its *lease* is the voters' time-limited
+/// permission to do so.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Authority {
     /// It may serve until this monotonic time. `u64::MAX` means that no quorum can demote it without its vote.

@@ -1,6 +1,6 @@
 //! Availability of a node's shard and quorum, for health checks, INFO and the log.
 //!
-//! A *spare* is a primary without slots or replicas. An *impaired* node is running but unable to serve.
+//! An *impaired* node is running but unable to serve.
 
 use std::collections::{BTreeMap, BTreeSet};
 

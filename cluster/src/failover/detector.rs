@@ -9,8 +9,7 @@
 //! `cluster-node-timeout`, or [`FLOOR_MS`] from the loss of its link. A node whose process is known to have exited is
 //! suspected immediately; see `process_exit.rs`.
 //!
-//! A *verdict* is the failure detector's state for a node: reachable, suspected (PFAIL) or failed (FAIL). A node's
-//! *incarnation* counts its starts. A primary *claims* (requests) its lease in each ping.
+//! A primary *claims* (requests) its lease in each ping.
 
 mod peer_selection;
 

@@ -17,8 +17,6 @@
 //! - A new primary inherits the in-sync set, and waits for its members until their removal is committed.
 //! - A restarted primary has forgotten its proposals. It waits for all replicas until its log is known to be current
 //!   and a new proposal has been committed, which invalidates the earlier ones.
-//!
-//! A shard's *revision* counts the changes of its primary, acknowledgement mode and in-sync set.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,7 +1,6 @@
 //! Heartbeats and other messages of the failover protocol.
 //!
-//! A *lease* is a quorum's time-limited permission for a primary to serve. An *impaired* node is running but unable to
-//! serve.
+//! An *impaired* node is running but unable to serve.
 
 use serde::{Deserialize, Serialize};
 

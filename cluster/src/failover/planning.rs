@@ -1,7 +1,5 @@
 //! Runs [`crate::planner`] on the Raft leader, with the failure detector's view of the nodes. The planner moves the
 //! cluster toward the numbers of shards and replicas set with CLUSTER LAYOUT.
-//!
-//! A *draining* node is one that the operator has marked for removal.
 
 use std::collections::BTreeMap;
 

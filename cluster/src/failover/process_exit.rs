@@ -1,5 +1,4 @@
-//! Fast failover when a process is known to have exited: neither the timeout nor the lease is waited for. The lease is
-//! the primary's time-limited permission to serve, made up of *grants* from a quorum.
+//! Fast failover when a process is known to have exited: neither the timeout nor the lease is waited for.
 //!
 //! ```text
 //!   its host closed the link and refuses a new one ──▶ ProcessExited ──▶ suspected at once; this voter's grant is dropped

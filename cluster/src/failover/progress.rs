@@ -2,9 +2,6 @@
 //!
 //! Each step is logged once, by the node that performs it. A new primary includes the record of its promotion in its
 //! pings, so the voters and the shard's members learn it too.
-//!
-//! A *lease* is a quorum's time-limited permission for a primary to serve. A *verdict* is the failure detector's state
-//! for a node: reachable, suspected (PFAIL) or failed (FAIL).
 
 use super::{Effect, Failover};
 use crate::id::{NodeId, ShardId};

@@ -2,8 +2,6 @@
 //! members that have been replaced.
 //!
 //! A member is removed only while its shard's primary serves without it, so its data is not needed.
-//!
-//! A *replication group* is a single shard that clients use like a standalone server.
 
 use super::{Effect, Failover, Stage};
 use crate::id::{NodeId, ShardId};

@@ -3,8 +3,6 @@
 //!
 //! A primary requests no lease (permission to serve) until then, and proposes the promotion of a replica that has more.
 //! In durable mode a replica is not eligible for promotion until then, or until it has synced again.
-//!
-//! The *in-sync set* holds the replicas that must confirm each write under `ack-mode durable`.
 
 use super::{DataState, Effect, Failover, Stage};
 use crate::id::{NodeId, ShardId};

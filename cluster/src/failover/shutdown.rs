@@ -8,8 +8,6 @@
 //!   a replica has the data but is not in the in-sync set yet: wait for it
 //!   demoted and replicating from the new primary ──▶ ShutdownReady
 //! ```
-//!
-//! The *in-sync set* holds the replicas that must confirm each write under `ack-mode durable`.
 
 use super::{DataState, Effect, Failover, HandoverMessage, Message, RETRY_MS, SeqNo};
 use crate::id::{NodeId, ShardId};

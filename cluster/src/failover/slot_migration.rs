@@ -1,7 +1,5 @@
 //! Starts the attempts of slot migrations, and ends those that no process can finish. Sending the keys and proposing
 //! the result happen outside this crate; see [`crate::topology::Migration`].
-//!
-//! A node's *incarnation* counts its starts.
 
 use std::collections::BTreeMap;
 

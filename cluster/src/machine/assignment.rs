@@ -1,7 +1,4 @@
 //! Derives this node's replication role from the topology.
-//!
-//! A *lease* is a quorum's time-limited permission for a primary to serve. A *replication group* is a single shard that
-//! clients use like a standalone server.
 
 use super::Machine;
 use crate::topology::{Address, ExternalPrimary, Role};

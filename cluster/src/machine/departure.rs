@@ -1,6 +1,4 @@
 //! Leaving a cluster after CLUSTER FORGET or CLUSTER RESET. The node becomes a single-node cluster again.
-//!
-//! A *replication group* is a single shard that clients use like a standalone server.
 
 use super::proposals::Proposer;
 use super::{Machine, REQUEST_TIMEOUT_TICKS, admission, group};

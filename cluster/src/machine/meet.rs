@@ -9,9 +9,6 @@
 //!
 //! A single node joins the other side; `merge.rs` handles two clusters of several nodes. A joining node admits no other
 //! node, so none is left behind in a discarded log.
-//!
-//! A node's *join number* counts its attempts to join, so that stale requests can be recognized. A *generation* is one
-//! history of the Raft log; a failover forced without a quorum starts a new one.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;

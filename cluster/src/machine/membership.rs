@@ -1,7 +1,4 @@
 //! Membership changes on the Raft leader: removing members, admitting nodes and choosing voters, one change at a time.
-//!
-//! A node's *join number* counts its attempts to join, so that stale requests can be recognized. A *generation* is one
-//! history of the Raft log; a failover forced without a quorum starts a new one.
 
 use std::collections::BTreeMap;
 

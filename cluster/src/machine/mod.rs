@@ -33,8 +33,6 @@
 //! | `takeover` | repeating a takeover that another generation undid |
 //! | `tick_rate` | slowing the Raft clock on a slow disk |
 //! | `version_gate` | refusing entries that a member cannot decode |
-//!
-//! A *generation* is one history of the Raft log; a failover forced without a quorum starts a new one.
 
 mod address;
 mod adoption;

@@ -1,7 +1,4 @@
 //! Read-only views of the Raft and membership state.
-//!
-//! A *generation* is one history of the Raft log; a failover forced without a quorum starts a new one. A *replication
-//! group* is a single shard that clients use like a standalone server.
 
 use std::collections::BTreeSet;
 

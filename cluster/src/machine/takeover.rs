@@ -3,8 +3,6 @@
 //! Without a quorum, each replica that receives TAKEOVER may start a separate generation, and only the highest one
 //! survives. The winning generation lacks the other takeovers, so each of those nodes proposes its takeover again after
 //! rejoining.
-//!
-//! A *generation* is one history of the Raft log, restarted from a single node's log.
 
 use super::Machine;
 use super::proposals::Proposer;

@@ -1,7 +1,6 @@
 //! State machine tests on an in-memory network. By default no frame is lost and writes complete immediately.
 //!
-//! A node is *current* once it has caught up with the Raft commit index since it started. A *witness* is a member that
-//! votes but holds no data.
+//! A node is *current* once it has caught up with the Raft commit index since it started.
 
 mod addresses;
 mod adoption;

@@ -1,6 +1,4 @@
 //! Plans which nodes belong to each shard.
-//!
-//! A *spare* is a primary without slots or replicas. A *draining* node is one that the operator has marked for removal.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,8 +1,4 @@
 //! The replicated state: the topology and the tables that deduplicate requests.
-//!
-//! A *generation* is one history of the Raft log; a failover forced without a quorum starts a new one. A node's
-//! *incarnation* counts its starts. A node's *join number* counts its attempts to join, so that stale requests can be
-//! recognized.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,4 @@
 //! Topology changes, as stored in Raft log entries.
-//!
-//! The *in-sync set* holds the replicas that must confirm each write under `ack-mode durable`. A *witness* is a member
-//! that votes but holds no data. A *replication group* is a single shard that clients use like a standalone server.
 
 use std::borrow::Cow;
 use std::fmt;

@@ -1,6 +1,4 @@
 //! Topology invariants.
-//!
-//! The *in-sync set* holds the replicas that must confirm each write under `ack-mode durable`.
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,5 @@
 //! The layout (numbers of shards and replicas) that the operator has declared with CLUSTER LAYOUT, and the steps that
 //! [`crate::planner`] (the *planner*, which runs on the Raft leader) takes toward it.
-//!
-//! A *spare* is a primary without slots or replicas.
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,5 @@
 //! A shard's acknowledgement mode and in-sync set: the replicas that have every acknowledged write. In durable mode
 //! only in-sync replicas may be promoted.
-//!
-//! A shard's *revision* counts the changes of its primary, acknowledgement mode and in-sync set.
 
 use std::collections::BTreeSet;
 

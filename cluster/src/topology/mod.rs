@@ -1,9 +1,5 @@
 //! Membership, shards and slot ownership. The topology changes only by applying Raft log entries in order, so it is
 //! identical on all nodes at the same index.
-//!
-//! A *witness* is a member that votes but holds no data. The *in-sync set* holds the replicas that must confirm each
-//! write under `ack-mode durable`. A *generation* is one history of the Raft log; a failover forced without a quorum
-//! starts a new one.
 
 mod change;
 mod check;

@@ -1,6 +1,4 @@
 //! One primary with its replicas and slots.
-//!
-//! A *replication group* is a single shard that clients use like a standalone server.
 
 use std::collections::{BTreeMap, BTreeSet};
 

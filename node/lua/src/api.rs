@@ -1,7 +1,6 @@
 //! The `redis` table (alias `server`): `redis.call` and related functions.
 //!
-//! The exchange (`Exchange`) is the state that the server shares with the running script. An upvalue is a value that a
-//! Lua closure captures. Lua raises errors with `longjmp`, which skips Rust destructors.
+//! Lua raises errors with `longjmp`, which skips Rust destructors.
 
 use std::ffi::c_int;
 use std::io::{Cursor, Write};

@@ -1,7 +1,4 @@
 //! `redis.register_function`, which libraries call during FUNCTION LOAD.
-//!
-//! The exchange (`Exchange`) is the state that the server shares with the running script. Lua raises errors with
-//! `longjmp`, which skips Rust destructors.
 
 use std::ffi::c_int;
 

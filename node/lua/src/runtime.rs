@@ -2,8 +2,6 @@
 //!
 //! When a script needs the server, it is suspended and [`LuaVm::resume`] returns a [`Step`]. The script borrows nothing
 //! from the server, which may do other work before resuming it.
-//!
-//! The exchange (`Exchange`) is the state that the server shares with the running script.
 
 use std::ffi::c_int;
 use std::mem::ManuallyDrop;

@@ -3,9 +3,6 @@
 //! Lua 5.1 has no read-only tables, so scripts get an empty proxy for each shared table. `__index` forwards reads and
 //! `__newindex` rejects writes. Functions that bypass metatables (`rawset`, `next`, `table.insert`, ...) recognize a
 //! proxy by a marker that scripts cannot forge. For a script's own tables, the only overhead is one metatable check.
-//!
-//! The exchange (`Exchange`) is the state that the server shares with the running script. An upvalue is a value that a
-//! Lua closure captures.
 
 use std::ffi::{c_int, c_void};
 

@@ -1,6 +1,4 @@
 //! A workload client that writes to its shard's current primary and later verifies its writes.
-//!
-//! A replication group is a primary and its replicas with automatic failover, outside cluster mode.
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -25,8 +25,6 @@
 //! | `SentinelActor` | sentinel | the Sentinel port | the process exits |
 //! | `MigrationActor` | pubsub | the connections of atomic slot migrations | the process exits |
 //! | `PubSubActor` | pubsub | queues and connections for pub/sub between cluster nodes | the process exits |
-//!
-//! The lease is the Raft voters' time-limited permission to act as primary.
 
 mod backoff;
 pub mod bus;

@@ -5,9 +5,6 @@
 //! index, tag, value ...                           tags: 0 and 3 string, 1 i64, 2 f64
 //! ```
 //! We write only strings; Redis detects numbers when it loads them.
-//!
-//! `write_rdb` and `aof_request` encode a part of the value per call and return `true` when it is complete. The cursor
-//! `at` records where to continue.
 
 use std::borrow::Cow;
 

@@ -1,8 +1,5 @@
 //! Hash serialization: a listpack of alternating fields and values (a ziplist before RDB 10, originally a zipmap), or a
 //! plain sequence of pairs. See `rdb/field_ttl.rs` for fields with TTLs.
-//!
-//! `write_rdb` and `aof_request` encode a part of the value per call and return `true` when it is complete. The cursor
-//! `at` records where to continue.
 
 use std::borrow::Cow;
 use std::ops::Range;

@@ -1,8 +1,5 @@
 //! List serialization. Since RDB 10, quicklist nodes are listpacks or single large elements; older versions use
 //! ziplists or plain elements.
-//!
-//! `write_rdb` and `aof_request` encode a part of the value per call and return `true` when it is complete. The cursor
-//! `at` records where to continue.
 
 use std::borrow::Cow;
 

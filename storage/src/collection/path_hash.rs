@@ -1,10 +1,5 @@
 //! Path hash serialization, compatible with Valkey 9.2 and later: each path, its field count, then its fields and
 //! values.
-//!
-//! A path hash is a Valkey data type: an ordered map from paths (byte strings) to hashes.
-//!
-//! `write_rdb` and `aof_request` encode a part of the value per call and return `true` when it is complete. The cursor
-//! `at` records where to continue.
 
 use std::borrow::Cow;
 use std::ops::Bound::Included;

@@ -7,9 +7,6 @@
 //! Parts marked `[1: ...]` and `[2: ...]` are present if that flag is set. Each string and integer is preceded by its
 //! module opcode. Links are the edges of the HNSW (nearest neighbour) graph, and all are bidirectional. The matrix is
 //! the projection of VADD REDUCE; the norm and the quantization range scale a stored vector back to its original.
-//!
-//! `write_rdb` and `aof_request` encode a part of the value per call and return `true` when it is complete. The cursor
-//! `at` records where to continue.
 
 use std::borrow::Cow;
 

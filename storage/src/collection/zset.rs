@@ -1,8 +1,5 @@
 //! Sorted set serialization: a listpack of alternating members and scores (a ziplist before RDB 10), or plain pairs
 //! with the score as a binary double or, in old versions, a string.
-//!
-//! `write_rdb` and `aof_request` encode a part of the value per call and return `true` when it is complete. The cursor
-//! `at` records where to continue.
 
 use std::borrow::Cow;
 

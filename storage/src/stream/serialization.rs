@@ -16,9 +16,6 @@
 //!
 //! A "producer" is a client name given to an idempotent XADD (IDMP); the stream remembers its recent idempotency IDs
 //! (IIDs).
-//!
-//! `write_rdb` and `aof_request` encode a part of the value per call and return `true` when it is complete. The cursor
-//! `at` records where to continue.
 
 use std::borrow::Cow;
 

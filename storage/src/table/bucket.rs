@@ -1,8 +1,4 @@
 //! A hash table bucket: one cache line of tags, marks, records and an optional child pointer.
-//!
-//! A bucket has seven cells, each with a tag: one byte of its record's hash, or 0 if the cell is empty. A full bucket
-//! chains to an overflow (child) bucket. A mark is one bit per record that the table's owner sets; it flags keys or
-//! hash fields that have a TTL.
 
 use std::mem::ManuallyDrop;
 use std::ptr::NonNull;

@@ -1,9 +1,6 @@
 //! Incremental resizing: splitting and merging single buckets.
 //!
-//! A bucket has seven cells, each with a tag: one byte of its record's hash, or 0 if the cell is empty. A full bucket
-//! chains to an overflow (child) bucket. A mark is one bit per record that the table's owner sets; it flags keys or
-//! hash fields that have a TTL. The first buckets are in one allocation (the block), and later ones in fixed-size
-//! allocations (segments).
+//! The first buckets are in one allocation (the block), and later ones in fixed-size allocations (segments).
 //!
 //! The `_QUARTERS` constants are load factors in quarters of a record per bucket.
 

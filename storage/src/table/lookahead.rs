@@ -1,7 +1,4 @@
 //! Prefetching for upcoming lookups.
-//!
-//! A bucket has seven cells, each with a tag: one byte of its record's hash, or 0 if the cell is empty. A full bucket
-//! chains to an overflow (child) bucket.
 
 use std::ptr::NonNull;
 

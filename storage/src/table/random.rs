@@ -1,7 +1,5 @@
 //! Random sampling of records.
 //!
-//! A mark is one bit per record that the table's owner sets; it flags keys or hash fields that have a TTL.
-//!
 //! A bucket holds up to `CELLS` records and may chain to overflow buckets. A cell is empty if its tag byte is 0.
 
 use std::ptr::NonNull;

@@ -1,8 +1,4 @@
 //! Cursor-based scans that tolerate resizing.
-//!
-//! A bucket has seven cells, each with a tag: one byte of its record's hash, or 0 if the cell is empty. A full bucket
-//! chains to an overflow (child) bucket. A mark is one bit per record that the table's owner sets; it flags keys or
-//! hash fields that have a TTL.
 
 use super::{CELLS, Record, Sharing, Table};
 

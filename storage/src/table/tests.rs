@@ -1,5 +1,4 @@
-//! Tests the hash table. A mark is one bit per record that the table's owner sets; it flags keys or hash fields that
-//! have a TTL.
+//! Tests the hash table.
 //!
 //! The first `BLOCK_MAX` buckets share one allocation. Later ones are in further allocations, called segments.
 

@@ -1,5 +1,4 @@
-//! Tests the layouts with and without slots. A mark is one bit per record that the table's owner sets; it flags keys
-//! or hash fields that have a TTL.
+//! Tests the layouts with and without slots.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,8 +1,7 @@
 //! SET on a primary with two replicas and an AOF on all three. The servers and the load generator are not pinned to
 //! CPUs.
 //!
-//! In durable mode, a write is acknowledged only once the in-sync replicas have it. Redis and Valkey then get
-//! `WAIT 2 0` after each pipeline, which is their closest equivalent.
+//! Redis and Valkey then get `WAIT 2 0` after each pipeline, which is their closest equivalent.
 
 use std::time::Duration;
 

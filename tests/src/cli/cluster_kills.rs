@@ -1,6 +1,4 @@
 //! `cluster-kills`: repeatedly kills nodes with `kill -9` while the topology changes.
-//!
-//! The metadata store holds a node's Raft log and cluster state on disk.
 
 use std::process::ExitCode;
 use std::time::{SystemTime, UNIX_EPOCH};

@@ -1,6 +1,4 @@
 //! `crash-images` and `meta-store-kills`: test the metadata store against power loss and `kill -9`.
-//!
-//! The metadata store holds a node's Raft log and cluster state on disk.
 
 use std::path::PathBuf;
 use std::process::ExitCode;

@@ -1,6 +1,4 @@
 //! `differential`: compares Almandine with a Redis or Valkey server (the "peer") on random commands.
-//!
-//! A replication group is one primary and its replicas with automatic failover, outside cluster mode.
 
 use std::process::ExitCode;
 use std::time::{SystemTime, UNIX_EPOCH};

@@ -1,8 +1,4 @@
 //! `failovers`: repeated failovers and switchovers (planned failovers) under load.
-//!
-//! A replication group is one primary and its replicas with automatic failover, outside cluster mode. A witness is a
-//! node that votes in Raft but holds no data. In durable mode, a write is acknowledged only once the in-sync replicas
-//! have it.
 
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

@@ -1,8 +1,6 @@
 //! `history`: client histories under faults and operator actions, checked for linearizability.
 //!
-//! A history lists the start, end and result of every client operation; Porcupine is an external checker for them. A
-//! replication group is one primary and its replicas with automatic failover, outside cluster mode. In durable mode, a
-//! write is acknowledged only once the in-sync replicas have it.
+//! A history lists the start, end and result of every client operation; Porcupine is an external checker for them.
 
 use std::process::ExitCode;
 use std::time::Duration;

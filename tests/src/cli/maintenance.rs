@@ -1,7 +1,4 @@
 //! `maintenance`: restarts, a failover and a new replica with a production-sized dataset.
-//!
-//! A replication group is one primary and its replicas with automatic failover, outside cluster mode. In durable mode,
-//! a write is acknowledged only once the in-sync replicas have it.
 
 use std::process::ExitCode;
 

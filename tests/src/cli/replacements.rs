@@ -1,8 +1,6 @@
 //! `replacements`: every node is replaced many times under load.
 //!
-//! A replication group is one primary and its replicas with automatic failover, outside cluster mode. In durable mode,
-//! a write is acknowledged only once the in-sync replicas have it. A 3+3 cluster has three primaries and three
-//! replicas.
+//! A 3+3 cluster has three primaries and three replicas.
 
 use std::process::ExitCode;
 

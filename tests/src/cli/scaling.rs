@@ -1,7 +1,7 @@
 //! Tools that change a cluster under load.
 //!
 //! A 3+3 cluster has three primaries and three replicas. CLUSTER LAYOUT SET declares how many shards and replicas the
-//! cluster should have. In durable mode, a write is acknowledged only once the in-sync replicas have it.
+//! cluster should have.
 
 use std::num::NonZeroUsize;
 use std::process::ExitCode;

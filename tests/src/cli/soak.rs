@@ -1,7 +1,4 @@
 //! `soak`: a fault every few seconds for a long time.
-//!
-//! A witness is a node that votes in Raft but holds no data. In durable mode, a write is acknowledged only once the
-//! in-sync replicas have it.
 
 use std::process::ExitCode;
 use std::time::Duration;

@@ -9,8 +9,6 @@
 //!   kills.rs        kills nodes during topology changes and checks that acknowledged ones survive
 //!   keys.rs         writes and verifies keys across all slots
 //! ```
-//!
-//! A replication group is one primary and its replicas with automatic failover, outside cluster mode.
 
 mod barrier;
 mod convergence;

@@ -1,6 +1,6 @@
 //! Converts between `Contents` and RDB files.
 //!
-//! `Contents` is a comparable dump of a keyspace. A path hash is a Valkey type: an ordered map from strings to hashes.
+//! `Contents` is a comparable dump of a keyspace.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::Unbounded;

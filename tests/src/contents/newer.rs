@@ -1,8 +1,7 @@
 //! Samples that only newer servers support: arrays, vector sets, compact hashes and hashes whose fields had a TTL.
 //! Almandine loads the last two as ordinary hashes.
 //!
-//! Compact hashes (Redis 8.10) share their field names with other hashes. A path hash is a Valkey data type: an ordered
-//! map from paths (byte strings) to hashes.
+//! Compact hashes (Redis 8.10) share their field names with other hashes.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! Loads `Contents` into a server and reads them back.
 //!
-//! `Contents` is a comparable dump of a keyspace. A path hash is a Valkey type: an ordered map from strings to hashes.
-//! An array (Redis 8.8) is a sparse sequence of strings that also stores the index of its next insert.
+//! `Contents` is a comparable dump of a keyspace. An array (Redis 8.8) is a sparse sequence of strings that also stores
+//! the index of its next insert.
 
 use std::collections::BTreeMap;
 

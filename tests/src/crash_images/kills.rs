@@ -1,7 +1,5 @@
 //! Repeatedly kills a committing process with `kill -9`. It must reopen its metadata store and find every acknowledged
 //! commit.
-//!
-//! The metadata store holds a node's Raft log and cluster state on disk.
 
 use std::fmt;
 use std::io::{BufRead, BufReader};

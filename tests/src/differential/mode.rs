@@ -1,6 +1,4 @@
 //! Deployment modes under test. To its clients, a replication group must look like a standalone server.
-//!
-//! A (replication) group is a primary and its replicas with Raft-based failover, outside cluster mode.
 
 use std::time::Duration;
 

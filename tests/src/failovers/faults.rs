@@ -1,6 +1,4 @@
-//! Kills, pauses, partitions and planned failovers. Each fault returns the nodes whose acknowledged writes may be lost.
-//!
-//! `progress.mark` starts measuring the time for which a shard acknowledges no write.
+//! Kills, pauses, partitions and planned failovers.
 
 use std::time::Instant;
 

@@ -1,7 +1,4 @@
 //! The cluster for a failover scenario: setup, role queries and health checks.
-//!
-//! A (replication) group is a primary and its replicas with Raft-based failover, outside cluster mode. In durable mode
-//! a write is acknowledged only once all in-sync replicas have it.
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -1,7 +1,4 @@
 //! Kills primaries during a full resync, a snapshot or an AOF rewrite.
-//!
-//! `progress.mark` starts measuring the time for which a shard acknowledges no write. Each fault returns the nodes
-//! whose acknowledged writes may be lost.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;

@@ -1,6 +1,4 @@
 //! Routine maintenance of a large replication group under continuous writes: restarts, a failover and a new replica.
-//!
-//! A (replication) group is a primary and its replicas with Raft-based failover, outside cluster mode.
 
 pub mod replacement;
 mod writers;

@@ -1,7 +1,5 @@
 //! Replaces every node of a three-node replication group, or of a cluster of three primaries and three replicas, again
 //! and again under load, waiting only for `/readyz`.
-//!
-//! A replication group is one primary and its replicas with automatic failover, outside cluster mode.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, Weak};

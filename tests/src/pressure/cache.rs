@@ -1,6 +1,4 @@
 //! Writes evictable values of all sizes and monitors memory use.
-//!
-//! UNCERTAIN is the error for a write that was executed but may be lost.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,6 +1,4 @@
 //! A connection whose writes must not be lost. It increments a counter and appends numbers to a capped list.
-//!
-//! UNCERTAIN is the error for a write that was executed but may be lost.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;

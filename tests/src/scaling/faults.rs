@@ -1,9 +1,8 @@
 //! Kills or partitions the source, the target or the Raft leader during slot migrations between three primaries with a
 //! replica each.
 //!
-//! In durable mode a write is acknowledged only once all in-sync replicas have it. A job is one migration. In the final
-//! pause, the source holds back writes to the moving slots until the target has confirmed all data and the new owner is
-//! committed.
+//! A job is one migration. In the final pause, the source holds back writes to the moving slots until the target has
+//! confirmed all data and the new owner is committed.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

@@ -1,7 +1,7 @@
 //! Grows a cluster of 3 primaries and 3 replicas (3+3) to 5+5 and shrinks it to 2+2, while client libraries write.
 //!
 //! CLUSTER LAYOUT declares the numbers of shards and replicas. The planner, which runs on the Raft leader, moves slots
-//! and assigns roles until the cluster matches that declaration. A spare is a member that no shard needs.
+//! and assigns roles until the cluster matches that declaration.
 
 use std::sync::Arc;
 use std::time::Instant;

@@ -1,7 +1,4 @@
 //! Checks that acknowledged writes are visible to later reads, except where their loss is permitted.
-//!
-//! In durable mode a write is acknowledged only once all in-sync replicas have it. A generation is one Raft history; a
-//! failover forced without a quorum starts another.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,5 @@
 //! Schedules in which shards serve clients while nodes crash, freeze, lose their files and are partitioned. Operators
 //! also run planned and forced failovers and change durability settings.
-//!
-//! A schedule is one simulated run, determined by its seed. A witness is a Raft voter that holds no data.
 
 use almandine_cluster::failover::{Event, Settings, TwoNodePolicy};
 use almandine_cluster::machine::Proposal;

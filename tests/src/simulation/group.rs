@@ -1,8 +1,5 @@
 //! Replication groups in the simulator: the server's [`Bootstrap`] (joins a group) and [`Duplicates`] (detects cloned
 //! nodes) on each host, and the invariants of a group.
-//!
-//! A (replication) group is a primary and its replicas with Raft-based failover, outside cluster mode. Seeds are the
-//! addresses that a node contacts to find its peers (`cluster-seeds`).
 
 use std::net::SocketAddr;
 

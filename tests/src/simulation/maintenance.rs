@@ -1,6 +1,6 @@
 //! Maintenance and partial failures from which a deployment must recover without an operator.
 //!
-//! A schedule is one simulated run, determined by its seed. An impaired node is running but unable to serve.
+//! An impaired node is running but unable to serve.
 
 use almandine_cluster::failover::{Impairment, Settings, ShardSize, Timeout};
 use almandine_cluster::machine::{Event, Proposal};

@@ -1,9 +1,7 @@
 //! A replication group that is restored from a backup, and whose nodes operators add, replace, wipe, clone and remove while hosts
 //! crash, lose power and are partitioned.
 //!
-//! A (replication) group is a primary and its replicas with Raft-based failover, outside cluster mode. Seeds are the
-//! addresses that a node contacts to find its peers (`cluster-seeds`). A schedule is one simulated run, determined by
-//! its RNG seed.
+//! A schedule is one simulated run, determined by its RNG seed.
 
 use almandine_cluster::failover::Event;
 use almandine_cluster::id::NodeId;

@@ -1,7 +1,4 @@
 //! Checks that in durable mode only members of the committed in-sync set are promoted, except by TAKEOVER.
-//!
-//! In durable mode a write is acknowledged only once all in-sync replicas have it. A generation is one Raft history; a
-//! failover forced without a quorum starts another.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,5 @@
 //! Uses a few slots as registers. Each has a client that alternately assigns and unassigns it through any host. An
 //! acknowledged state must hold until the next request; otherwise a Raft entry was lost or applied twice.
-//!
-//! A generation is one Raft history; a failover forced without a quorum starts another.
 
 use std::collections::BTreeMap;
 

@@ -1,9 +1,7 @@
 //! Schedules in which slots move and the planner changes roles while nodes crash, freeze and are partitioned. An
 //! operator either starts migrations or changes the declared layout.
 //!
-//! A schedule is one simulated run. CLUSTER LAYOUT declares the numbers of shards and replicas. The planner, which runs
-//! on the Raft leader, moves slots and assigns roles until the cluster matches that declaration. The topology stores
-//! the declaration as its goal.
+//! A schedule is one simulated run. The topology stores the declaration as its goal.
 
 mod outcome;
 

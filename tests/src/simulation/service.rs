@@ -1,8 +1,7 @@
 //! The simulated data plane: applies the failover state machine's effects, replicates writes, runs clients and checks
 //! their reads.
 //!
-//! A host's runtime is its failover state machine, clock and dataset. A generation is one Raft history; a failover
-//! forced without a quorum starts another.
+//! A host's runtime is its failover state machine, clock and dataset.
 
 mod replication;
 

@@ -1,6 +1,4 @@
 //! The simulator's event loop, hosts, disks and network. Faults are injected by `faults.rs`.
-//!
-//! A generation is one Raft history; a failover forced without a quorum starts another.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};

@@ -1,6 +1,4 @@
 //! How clients learn that roles have changed.
-//!
-//! A (replication) group is a primary and its replicas with Raft-based failover, outside cluster mode.
 
 use almandine_tests::cluster::{Cluster, Plan};
 use almandine_tests::process::LinkFault;

@@ -1,6 +1,4 @@
 //! When a primary is replaced, and when it is not.
-//!
-//! A (replication) group is a primary and its replicas with Raft-based failover, outside cluster mode.
 
 use std::time::{Duration, Instant};
 

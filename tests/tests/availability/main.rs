@@ -1,6 +1,4 @@
 //! Groups and clusters of real processes stay available through maintenance and partial failures.
-//!
-//! A (replication) group is a primary and its replicas with Raft-based failover, outside cluster mode.
 
 mod addresses;
 mod clients;

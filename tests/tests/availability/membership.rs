@@ -1,6 +1,4 @@
 //! Dead members, the placement of voters, readiness and merges.
-//!
-//! A (replication) group is a primary and its replicas with Raft-based failover, outside cluster mode.
 
 use std::time::Duration;
 

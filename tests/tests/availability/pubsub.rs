@@ -1,6 +1,4 @@
 //! Pub/sub between nodes: complete, in order, and bounded.
-//!
-//! A (replication) group is a primary and its replicas with Raft-based failover, outside cluster mode.
 
 use std::thread;
 use std::time::Duration;

@@ -1,7 +1,4 @@
 //! Causes each emergency of `docs/troubleshooting.md` and runs the commands of its runbook as written.
-//!
-//! A (replication) group is a primary and its replicas with Raft-based failover, outside cluster mode. To quarantine
-//! writes is to save them to a file before a resync discards them.
 
 use almandine_tests::cluster::Cluster;
 use almandine_tests::resp::Value;

@@ -9,8 +9,6 @@
 //!   client_limits.rs  single clients that use excessive memory
 //!   requests.rs       extreme numbers, overflowing IDs and runaway scripts, run concurrently
 //! ```
-//!
-//! A peer here is an installed Redis or Valkey server.
 
 mod client_limits;
 mod collisions;

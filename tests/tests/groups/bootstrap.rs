@@ -1,7 +1,4 @@
 //! Forming a group through `cluster-seeds`.
-//!
-//! A (replication) group is a primary and its replicas with Raft-based failover, outside cluster mode. Seeds are the
-//! addresses that a node contacts to find its peers (`cluster-seeds`).
 
 use almandine_tests::cluster::{Cluster, ClusterMode, Plan};
 use almandine_tests::process::{Server, ServerBuilder, ServerProcess, wait_until};

@@ -1,6 +1,4 @@
 //! A replication group as seen by clients that are unaware of it.
-//!
-//! A (replication) group is a primary and its replicas with Raft-based failover, outside cluster mode.
 
 use std::time::Duration;
 

@@ -1,9 +1,5 @@
 //! Migration into and out of a group: it replicates from an external server, takes over as primary, and hands the role
 //! back.
-//!
-//! A (replication) group is a primary and its replicas with Raft-based failover, outside cluster mode.
-//!
-//! A peer here is an installed Redis or Valkey server.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

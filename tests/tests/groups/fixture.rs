@@ -1,6 +1,4 @@
 //! Group setups and waits shared by these tests.
-//!
-//! A (replication) group is a primary and its replicas with Raft-based failover, outside cluster mode.
 
 use std::time::Duration;
 

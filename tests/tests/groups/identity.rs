@@ -1,6 +1,4 @@
 //! A member is a node ID, not an address, and only one process may use that ID.
-//!
-//! A (replication) group is a primary and its replicas with Raft-based failover, outside cluster mode.
 
 use std::process::Command;
 

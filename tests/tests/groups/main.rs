@@ -1,7 +1,5 @@
 //! Replication groups with real processes, as seen by operators and by clients that are unaware of the group.
 //!
-//! A (replication) group is a primary and its replicas with Raft-based failover, outside cluster mode.
-//!
 //! ```text
 //!   bootstrap.rs         forming a group, and refusing incompatible nodes
 //!   clients.rs           databases, replica reads, redirects and disconnects

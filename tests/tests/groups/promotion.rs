@@ -1,7 +1,4 @@
 //! Only a node that has the shard's data is promoted, or resumes as the primary after a restart.
-//!
-//! A (replication) group is a primary and its replicas with Raft-based failover, outside cluster mode. A witness is a
-//! Raft voter that holds no data. In durable mode a write is acknowledged only once all in-sync replicas have it.
 
 use std::fs;
 use std::path::PathBuf;

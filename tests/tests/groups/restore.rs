@@ -1,8 +1,6 @@
 //! New nodes that start from a backup or with an empty disk form one group, and that group has the data.
 //!
-//! A (replication) group is a primary and its replicas with Raft-based failover, outside cluster mode. Seeds are the
-//! addresses that a node contacts to find its peers (`cluster-seeds`). To quarantine writes is to save them to a file
-//! before a resync discards them.
+//! To quarantine writes is to save them to a file before a resync discards them.
 
 use std::fs;
 use std::time::Duration;

@@ -1,7 +1,4 @@
 //! Restarts and failovers need no full resync, and healthy replicas stay in sync.
-//!
-//! A (replication) group is a primary and its replicas with Raft-based failover, outside cluster mode. To quarantine
-//! writes is to save them to a file before a resync discards them.
 
 use almandine_tests::cluster::{Cluster, ClusterMode, Plan};
 use almandine_tests::maintenance::{self, Options};

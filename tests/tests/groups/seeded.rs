@@ -1,7 +1,6 @@
 //! Group nodes that are started with `cluster-seeds`.
 //!
-//! A (replication) group is a primary and its replicas with Raft-based failover, outside cluster mode. Seeds are the
-//! addresses that a node contacts to find its peers (`cluster-seeds`).
+//! Seeds are the addresses that a node contacts to find its peers (`cluster-seeds`).
 
 use almandine_probe::free_port;
 use almandine_tests::process::{Directory, Server, ServerBuilder, ServerProcess, wait_until};

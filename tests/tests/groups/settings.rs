@@ -1,7 +1,5 @@
 //! CLUSTER SETTINGS in a replication group, and the reported Redis version.
 //!
-//! A (replication) group is a primary and its replicas with Raft-based failover, outside cluster mode.
-//!
 //! CLUSTER SETTINGS stores ACL users, function libraries and parameters in the Raft log, so that they apply to all
 //! nodes.
 

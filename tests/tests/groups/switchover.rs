@@ -1,6 +1,4 @@
 //! FAILOVER, and REPLICAOF NO ONE on a replica.
-//!
-//! A (replication) group is a primary and its replicas with Raft-based failover, outside cluster mode.
 
 use almandine_tests::process::wait_until;
 use almandine_tests::resp::Value;

@@ -1,6 +1,4 @@
 //! FAILOVER either switches roles without losing an acknowledged write, or leaves the roles unchanged.
-//!
-//! A peer here is an installed Redis or Valkey server.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

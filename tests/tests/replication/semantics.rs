@@ -1,6 +1,4 @@
 //! Client-visible replication behaviour: `min-replicas-to-write`, WAIT, status reporting, pub/sub and stream errors.
-//!
-//! A peer here is an installed Redis or Valkey server.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;

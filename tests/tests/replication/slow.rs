@@ -1,7 +1,5 @@
 //! Lagging replicas catch up from the primary's AOF once the backlog no longer covers them. Without an AOF, a full
 //! resync spills to disk, and a replica that is too slow for that is disconnected.
-//!
-//! A peer here is an installed Redis or Valkey server.
 
 use almandine_tests::contents::{fill, samples};
 use almandine_tests::process::{Proxy, Server, ServerBuilder, ServerProcess, TestNode, wait_until};

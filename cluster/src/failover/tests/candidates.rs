@@ -1,6 +1,4 @@
 //! Tests candidate selection and fencing, in which voters stop renewing a failed primary's lease.
-//!
-//! `healthy_cluster` takes the size of each shard, then the number of witnesses (voters without data).
 
 use super::super::*;
 use super::healthy_cluster;

@@ -1,8 +1,4 @@
 //! Tests failure detection.
-//!
-//! A *verdict* is the failure detector's state for a node: reachable, suspected (PFAIL) or failed (FAIL).
-//!
-//! `healthy_cluster` takes the size of each shard, then the number of witnesses (voters without data).
 
 use super::super::*;
 use super::healthy_cluster;

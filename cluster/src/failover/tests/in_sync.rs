@@ -1,6 +1,4 @@
 //! Tests which replicas a primary waits for and which in-sync sets it proposes.
-//!
-//! The *in-sync set* holds the replicas that must confirm each write under `ack-mode durable`.
 
 mod lost_data;
 mod mode_changes;

@@ -1,6 +1,4 @@
 //! Tests the handover (CLUSTER FAILOVER without FORCE): the primary pauses writes until the replica has caught up.
-//!
-//! `healthy_cluster` takes the size of each shard, then the number of witnesses (voters without data).
 
 use super::super::*;
 use super::healthy_cluster;

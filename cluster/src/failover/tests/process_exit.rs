@@ -1,7 +1,6 @@
 //! Tests fast failover after a process has exited.
 //!
-//! Normally a failover waits for the primary's *lease*, its time-limited permission to serve, to expire. A *witness* is
-//! a voter without data.
+//! Normally a failover waits for the primary's *lease*, its time-limited permission to serve, to expire.
 
 use super::super::*;
 use super::healthy_cluster;

@@ -1,6 +1,4 @@
 //! Tests the logging and recording of failovers.
-//!
-//! Voters *fence* a failed primary by promising not to renew its lease.
 
 use super::super::*;
 use super::healthy_cluster;

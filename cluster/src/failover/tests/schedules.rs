@@ -1,6 +1,4 @@
 //! Randomized fault schedules. Each ends by healing the cluster and killing a primary once more.
-//!
-//! Voters *fence* a failed primary by promising not to renew its lease.
 
 use super::plan::{ClusterShape, shard};
 use super::world::*;

@@ -1,8 +1,4 @@
 //! Tests the handover before shutdown: the primary offers its role to a replica, which runs a planned failover.
-//!
-//! The *in-sync set* holds the replicas that must confirm each write under `ack-mode durable`.
-//!
-//! `healthy_cluster` takes the size of each shard, then the number of witnesses (voters without data).
 
 use std::sync::Arc;
 

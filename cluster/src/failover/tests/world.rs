@@ -1,8 +1,5 @@
 //! A deterministic simulation with drifting clocks, an unreliable network and an idealized Raft log. The seed
 //! determines the schedule. At most one node may serve a shard after any event.
-//!
-//! A *handover* is a failover in which the primary pauses writes until the replica has caught up. A node's
-//! *incarnation* counts its starts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,7 +1,5 @@
 //! Replication groups: a single shard that only nodes without keys can join. A node's *sponsor* is the member that it
 //! joins through.
-//!
-//! A *witness* is a member that votes but holds no data.
 
 use super::*;
 use crate::topology::Role;

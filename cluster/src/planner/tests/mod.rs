@@ -1,5 +1,4 @@
-//! Tests the planner, which moves a cluster toward the numbers of shards and replicas set with CLUSTER LAYOUT. A
-//! *spare* is a primary without slots or replicas; a *draining* node is marked for removal.
+//! Tests the planner, which moves a cluster toward the numbers of shards and replicas set with CLUSTER LAYOUT.
 //!
 //! `Fleet::new(nodes, primaries, replicas)` builds a model cluster, numbering each primary just before its replicas.
 //! `declare(primaries, replicas)` changes the layout.

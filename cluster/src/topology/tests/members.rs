@@ -1,7 +1,4 @@
 //! Tests changes of membership, roles and epochs.
-//!
-//! The *in-sync set* holds the replicas that must confirm each write under `ack-mode durable`. A *witness* is a member
-//! that votes but holds no data.
 
 use super::*;
 

@@ -1,7 +1,6 @@
 //! The `replication-group` parameter.
 //!
-//! A *replication group* is a primary and its replicas with Raft-based failover. Clients use it like a standalone
-//! server.
+//! Clients use it like a standalone server.
 
 use crate::params::kind::Kind;
 use crate::params::{ParamError, Params};

@@ -13,8 +13,7 @@
 //!
 //! Every source uses the same parser for a parameter, so CONFIG SET accepts whatever CONFIG GET prints.
 //!
-//! A *replication group* is a primary and its replicas with Raft-based failover, outside cluster mode. The `shards`
-//! parameter limits the threads that execute commands on this node, not a number of cluster shards.
+//! The `shards` parameter limits the threads that execute commands on this node, not a number of cluster shards.
 
 pub mod compound;
 pub mod conf;

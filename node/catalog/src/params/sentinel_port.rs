@@ -1,7 +1,6 @@
 //! Validation of the Sentinel port parameters.
 //!
-//! A *replication group* is a primary and its replicas with Raft-based failover, outside cluster mode. Its nodes serve
-//! the Sentinel protocol themselves, on `sentinel-port`.
+//! A group's nodes serve the Sentinel protocol themselves, on `sentinel-port`.
 
 use crate::params::{ParamError, Params};
 

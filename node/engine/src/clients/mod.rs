@@ -2,8 +2,6 @@
 //!
 //! Each connection updates its entry with relaxed stores once per batch of pipelined requests, so readers see values at
 //! most one batch old.
-//!
-//! The *journal* is the stream of writes that feeds the AOF and the replicas.
 
 pub mod pause;
 mod payload;

@@ -1,6 +1,4 @@
 //! Cluster changes that commands can request.
-//!
-//! A *replication group* is a single shard that clients use like a standalone server.
 
 use std::net::IpAddr;
 

@@ -1,9 +1,8 @@
 //! Error replies for cluster redirections and rejected changes. The text matches Redis wherever Redis has the same
 //! error.
 //!
-//! A *witness* is a member that votes but holds no data. The *in-sync set* holds the replicas that must confirm each
-//! write under `ack-mode durable`; a shard's *revision* versions that set. The *layout* is the number of shards and of
-//! replicas set with CLUSTER LAYOUT, and the *plan* is the steps toward it. *Adoption* imports a Redis `nodes.conf`.
+//! The *layout* is the number of shards and of replicas set with CLUSTER LAYOUT, and the *plan* is the steps toward it.
+//! *Adoption* imports a Redis `nodes.conf`.
 
 use almandine_catalog::CommandError;
 use almandine_cluster::refusal::Refusal;

@@ -8,9 +8,6 @@
 //!
 //! `ConfigActor` is the task that runs Raft. Views are immutable and replaced atomically. A batch of pipelined requests
 //! uses one view from start to finish.
-//!
-//! A *lease* is a quorum's time-limited permission for a primary to serve. A *replication group* is a single shard that
-//! clients use like a standalone server.
 
 pub mod announced;
 pub mod bus_counters;

@@ -1,7 +1,4 @@
 //! A command thread's cluster state: the view used for routing, and the changes requested by the current command.
-//!
-//! A *lease* is a quorum's time-limited permission for a primary to serve. A *replication group* is a single shard that
-//! clients use like a standalone server.
 
 use std::sync::Arc;
 

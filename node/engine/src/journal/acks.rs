@@ -5,8 +5,8 @@
 //! Raft terms; an epoch ends when the node stops being primary or has too few replicas. Writes still unconfirmed at
 //! that point are never confirmed, whatever arrives later.
 //!
-//! The journal is the stream of writes that feeds the AOF and the replicas. A durable primary is one with `ack-mode
-//! durable`, which holds replies in this way. A write is confirmed once all required replicas have acknowledged it.
+//! A durable primary is one with `ack-mode durable`, which holds replies in this way. A write is confirmed once all
+//! required replicas have acknowledged it.
 
 use std::sync::atomic::Ordering;
 

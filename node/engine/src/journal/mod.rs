@@ -40,6 +40,7 @@ use readers::Readers;
 pub use self::changes::Changes;
 use crate::process::buffers::Account;
 
+/// The stream of writes that feeds the AOF and the replicas.
 #[derive(Debug)]
 pub struct Journal {
     inner: Mutex<Inner>,

@@ -4,8 +4,6 @@
 //! A reader requests more bytes only after writing the previous ones to its socket, and the kernel delivers those even
 //! if the process is killed. The reply to a write is held until all caught-up readers have written it to their sockets.
 //! The write then survives a crash of this process, and reads on replicas stay fresh.
-//!
-//! The journal is the stream of writes that feeds the AOF and the replicas.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{Ordering, fence};

@@ -1,6 +1,4 @@
 //! Role changes: promotion, demotion and switchover. Triggered by REPLICAOF, FAILOVER and cluster decisions.
-//!
-//! A replication group is a primary and its replicas that fail over through Raft, without cluster mode.
 
 use almandine_catalog::params::Params;
 use almandine_cluster::machine;

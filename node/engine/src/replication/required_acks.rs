@@ -1,6 +1,6 @@
 //! The replicas whose acknowledgements a primary requires before it replies.
 //!
-//! The journal is the stream of writes. Its confirmed offset is the lowest that all these replicas have acknowledged.
+//! The journal's confirmed offset is the lowest that all these replicas have acknowledged.
 
 use std::collections::{BTreeMap, BTreeSet};
 

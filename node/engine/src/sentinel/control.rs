@@ -1,7 +1,5 @@
 //! SENTINEL subcommands that change state. Membership and failure detection are handled by the group itself, so
 //! Sentinel settings are accepted and ignored, and commands whose success would be misleading are rejected.
-//!
-//! The group is a primary and its replicas that fail over through Raft, without cluster mode.
 
 use almandine_catalog::CommandError;
 use almandine_storage::glob;

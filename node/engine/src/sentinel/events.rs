@@ -3,8 +3,6 @@
 //! Every node publishes every event, because clients subscribe to only one node and a primary's Sentinel port dies with
 //! it. Some clients react only to `+switch-master`, some to `+slave`, `+sdown` or `+elected-leader`, so none may be
 //! omitted.
-//!
-//! The group is a primary and its replicas that fail over through Raft, without cluster mode.
 
 use almandine_cluster::view::Verdict;
 

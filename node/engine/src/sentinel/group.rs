@@ -1,6 +1,4 @@
 //! SENTINEL subcommands that query the group.
-//!
-//! The group is a primary and its replicas that fail over through Raft, without cluster mode.
 
 use std::net::IpAddr;
 

@@ -1,6 +1,4 @@
 //! The replication group as Sentinel clients see it: a primary, its replicas and the other Sentinel ports.
-//!
-//! The group is a primary and its replicas that fail over through Raft, without cluster mode.
 
 use almandine_cluster::id::{NodeId, ShardId};
 use almandine_cluster::topology::{Kind, Member, Shard, Topology};

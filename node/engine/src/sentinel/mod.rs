@@ -8,8 +8,6 @@
 //!
 //! The port acts as a separate server, with separate connections, password and counters. Its commands are not available
 //! on the data port.
-//!
-//! The group is a primary and its replicas that fail over through Raft, without cluster mode.
 
 mod auth;
 mod control;

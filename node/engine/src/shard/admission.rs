@@ -9,8 +9,6 @@
 //! ACL rules are checked again for each command that EXEC or a script runs, and when a blocked command resumes; see
 //! `authorizer.rs`. EXEC is checked against the flags of all queued commands. Commands from a primary, the AOF or the
 //! node itself are not checked: they were admitted where they first ran.
-//!
-//! A `Shard` is the keyspace and state of one command thread.
 
 use almandine_catalog::{Args, CommandError, CommandId, Flags, Traits, index};
 

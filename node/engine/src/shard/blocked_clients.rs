@@ -1,6 +1,4 @@
 //! Blocks clients, and serves them when their keys are ready or their timeout expires.
-//!
-//! A `Shard` is the keyspace and state of one command thread.
 
 use almandine_catalog::CommandError;
 use almandine_protocol::Reply;

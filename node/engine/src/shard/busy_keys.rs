@@ -1,6 +1,4 @@
 //! Delays writes to keys that a snapshot has not saved yet or that MIGRATE is transferring.
-//!
-//! A `Shard` is the keyspace and state of one command thread.
 
 use almandine_catalog::databases::DatabaseSpec;
 use almandine_catalog::{Args, Flags, keys};

@@ -1,6 +1,4 @@
 //! Enforces `maxmemory-clients` by closing the connections that use the most memory.
-//!
-//! A `Shard` is the keyspace and state of one command thread.
 
 use super::Shard;
 use crate::clients::Peer;

@@ -6,8 +6,7 @@
 //!   result ──▶ the next request, the held reply, or an error
 //! ```
 //!
-//! A `Shard` is the keyspace and state of one command thread. The draft is a local copy of the topology with the
-//! uncommitted changes applied. `ConfigActor` proposes them to Raft.
+//! The draft is a local copy of the topology with the uncommitted changes applied. `ConfigActor` proposes them to Raft.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -3,8 +3,6 @@
 //! A handler sets a [`Compound`], and the command thread runs each of its commands through the normal handler. All
 //! their writes form one transaction in the AOF and the replication stream. A slow script is suspended between time
 //! slices. Until it finishes, other clients get `-BUSY` and nothing else changes the data.
-//!
-//! A `Shard` is the keyspace and state of one command thread.
 
 mod script_calls;
 #[cfg(test)]

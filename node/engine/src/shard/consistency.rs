@@ -4,10 +4,6 @@
 //! which the primary's lease, a time-limited grant from the Raft voters, guarantees ([`ReadBarrier`]). And whatever it
 //! produces (its reply, the reply to a blocked client, pub/sub messages) is held until the journal is confirmed up to
 //! the state that it saw.
-//!
-//! A `Shard` is the keyspace of one command thread. The journal is the stream of writes that feeds the AOF and the
-//! replicas. A replication group is a primary and its replicas with automatic failover, outside cluster mode. A durable
-//! shard (`ack-mode durable`) confirms a write only once its in-sync replicas have it.
 
 use almandine_catalog::{Args, CommandError, Flags, Traits};
 use almandine_cluster::view::{Down, Redirection};

@@ -1,7 +1,6 @@
 //! The request loop: checks each request of a batch, runs or queues it, and propagates its changes.
 //!
-//! A `Shard` is the keyspace of one command thread. The journal is the stream of writes that feeds the AOF and the
-//! replicas. A compound is a transaction or script. A run is a series of fast commands that are timed together.
+//! A compound is a transaction or script. A run is a series of fast commands that are timed together.
 
 use std::time::Instant;
 

@@ -7,8 +7,6 @@
 //!
 //! Evicted memory is not always freed immediately: the lazy-free thread may still hold it, and a snapshot retains keys
 //! that it has not saved. Eviction then pauses, and commands that would add to the excess wait for a limited time.
-//!
-//! A `Shard` is the keyspace of one command thread.
 
 use std::time::Duration;
 

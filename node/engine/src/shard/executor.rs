@@ -8,8 +8,7 @@
 //!
 //! Permissions have already been checked by `admission.rs`. The caller propagates the command's changes.
 //!
-//! A `Shard` is the keyspace of one command thread. A compound is a transaction or script: a request that runs several
-//! commands.
+//! A compound is a transaction or script: a request that runs several commands.
 
 use almandine_catalog::{Args, CommandError};
 use almandine_protocol::Reply;

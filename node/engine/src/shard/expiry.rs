@@ -2,8 +2,6 @@
 //!
 //! Each tick starts a cycle through the databases. A cycle runs in short time slices between requests, so millions of
 //! keys that expire together are removed quickly with little added latency.
-//!
-//! A `Shard` is the keyspace of one command thread.
 
 use std::time::{Duration, Instant};
 

@@ -1,6 +1,4 @@
 //! Appends the writes of a batch to the journal, and tracks the offset that its replies must wait for.
-//!
-//! The journal is the stream of writes that feeds the AOF and the replicas.
 
 use crate::journal::changes::WriteBuffer;
 use crate::journal::{Changes, Journal};

@@ -1,6 +1,4 @@
 //! The command thread's side of MIGRATE: watches the keys during the transfer and deletes them afterwards.
-//!
-//! A `Shard` is the keyspace of one command thread.
 
 use almandine_catalog::OwnedRequest;
 use almandine_protocol::Reply;

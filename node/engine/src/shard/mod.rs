@@ -41,9 +41,6 @@
 //! | monitoring | `observers` | MONITOR and client tracking |
 //! | | `timing` | command durations |
 //! | | `report` | metrics |
-//!
-//! The journal is the stream of writes that feeds the AOF and the replicas. The lease is the Raft voters' time-limited
-//! permission to act as primary.
 
 mod admission;
 mod authorizer;

@@ -2,8 +2,6 @@
 //!
 //! A replayed command has already changed the data where it first ran. If it fails here, the datasets have diverged, so
 //! the caller must not apply any later command.
-//!
-//! A `Shard` is the keyspace of one command thread.
 
 use std::fmt;
 use std::sync::atomic::Ordering;

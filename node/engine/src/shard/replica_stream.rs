@@ -3,9 +3,6 @@
 //!
 //! No key expires while the stream is applied; the primary sends the deletions. A transaction is applied only when it
 //! is complete. Until then it does not advance the offset, so it is sent again if the link breaks.
-//!
-//! A `Shard` is the keyspace of one command thread. The journal is the stream of writes that feeds the AOF and the
-//! replicas. A replication group is a primary and its replicas with automatic failover, outside cluster mode.
 
 use std::mem;
 

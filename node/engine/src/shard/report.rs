@@ -1,6 +1,4 @@
 //! Collects the command thread's metrics outside of a command.
-//!
-//! A `Shard` is the keyspace of one command thread.
 
 use super::Shard;
 use crate::report::{CommandThreadReport, Detail, Shared, Source};

@@ -1,6 +1,4 @@
 //! Role changes that happen outside a command: those that the cluster commits, and the later steps of FAILOVER.
-//!
-//! A `Shard` is the keyspace of one command thread.
 
 use super::Shard;
 use crate::clients::pause::{PauseScope, Purpose};

@@ -1,7 +1,4 @@
 //! Gives each kind of client the signal that makes it look for the primary again.
-//!
-//! A `Shard` is the keyspace of one command thread. The lease is the Raft voters' time-limited permission to act as
-//! primary.
 
 use std::sync::atomic::Ordering;
 

@@ -1,7 +1,4 @@
 //! The node's replication role as of the start of a batch, and the limits on writes that follow from it.
-//!
-//! The lease is the Raft voters' time-limited permission to act as primary. A replication group is a primary and its
-//! replicas with automatic failover, outside cluster mode.
 
 use almandine_catalog::params::Params;
 

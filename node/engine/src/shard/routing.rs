@@ -1,9 +1,7 @@
 //! Routes requests by the slots of their keys, and cleans up after lost slots: their blocked clients and shard channel
 //! subscriptions.
 //!
-//! A `Shard` is the keyspace of one command thread. The lease is the Raft voters' time-limited permission to act as
-//! primary. A replication group is a primary and its replicas with automatic failover, outside cluster mode. A primary
-//! that owns slots but has no lease is fenced: it refuses requests for keys.
+//! A primary that owns slots but has no lease is fenced: it refuses requests for keys.
 
 #[cfg(test)]
 mod tests;

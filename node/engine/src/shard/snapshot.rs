@@ -3,9 +3,6 @@
 //! The databases are walked in order. Entries of another database that must be saved early, before a write changes
 //! them, are interleaved, after a database selector. A large value is written in parts with nothing in between.
 //! Databases that are flushed or swapped meanwhile appear as they were when the snapshot started.
-//!
-//! A `Shard` is the keyspace of one command thread. The journal is the stream of writes that feeds the AOF and the
-//! replicas.
 
 mod output;
 

@@ -1,8 +1,5 @@
 //! The command thread's periodic work: timeouts, suspended scripts and searches, active expiry, client eviction and
 //! statistics.
-//!
-//! A `Shard` is the keyspace of one command thread. The journal is the stream of writes that feeds the AOF and the
-//! replicas. A replication group is a primary and its replicas with automatic failover, outside cluster mode.
 
 use std::time::Duration;
 

@@ -1,7 +1,5 @@
 //! Times commands for `stats/`. Consecutive fast commands form a *run* that shares one measurement; all other commands
 //! are timed individually.
-//!
-//! A `Shard` is the keyspace of one command thread.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -1,6 +1,4 @@
 //! The `bit` library: 32-bit bitwise operations.
-//!
-//! Lua raises errors with `longjmp`, which skips Rust destructors.
 
 use std::ffi::c_int;
 

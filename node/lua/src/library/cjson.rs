@@ -1,7 +1,4 @@
 //! The `cjson` library, compatible with lua-cjson 2.1 in options, output and errors.
-//!
-//! The exchange (`Exchange`) is the state that the server shares with the running script. An upvalue is a value that a
-//! Lua closure captures.
 
 mod decode;
 mod encode;

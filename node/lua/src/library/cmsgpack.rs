@@ -1,6 +1,4 @@
 //! The `cmsgpack` library, compatible with lua-cmsgpack 0.4.
-//!
-//! The exchange (`Exchange`) is the state that the server shares with the running script.
 
 mod pack;
 mod unpack;

@@ -1,6 +1,4 @@
 //! Restricted versions of the Lua 5.1 functions that a malicious script could use to compromise the process.
-//!
-//! The exchange (`Exchange`) is the state that the server shares with the running script.
 
 use std::ffi::c_int;
 use std::mem::MaybeUninit;

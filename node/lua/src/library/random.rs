@@ -1,7 +1,4 @@
 //! `math.random`, which yields the same sequence for a seed on every platform.
-//!
-//! The exchange (`Exchange`) is the state that the server shares with the running script. Lua raises errors with
-//! `longjmp`, which skips Rust destructors.
 
 use std::ffi::c_int;
 

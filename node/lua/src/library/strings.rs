@@ -1,8 +1,5 @@
 //! Interruptible versions of the slow `string` functions: `find`, `match`, `gmatch`, `gsub` and `rep`. They behave as
 //! in Lua 5.1 but periodically yield to the server.
-//!
-//! The exchange (`Exchange`) is the state that the server shares with the running script. An upvalue is a value that a
-//! Lua closure captures. Lua raises errors with `longjmp`, which skips Rust destructors.
 
 use std::ffi::c_int;
 use std::mem::MaybeUninit;

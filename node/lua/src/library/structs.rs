@@ -1,7 +1,4 @@
 //! The `struct` library, which packs values in the layout of C structs.
-//!
-//! The exchange (`Exchange`) is the state that the server shares with the running script. Lua raises errors with
-//! `longjmp`, which skips Rust destructors.
 
 use std::ffi::c_int;
 

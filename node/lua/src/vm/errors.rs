@@ -1,7 +1,4 @@
 //! Script errors (tables with `err`, `source` and `line` fields) and their conversion to error replies.
-//!
-//! The exchange (`Exchange`) is the state that the server shares with the running script. Lua raises errors with
-//! `longjmp`, which skips Rust destructors.
 
 use std::ffi::{CStr, c_int};
 

@@ -1,6 +1,4 @@
 //! State shared between the server and the script coroutine. Only one of them runs at a time.
-//!
-//! An upvalue is a value that a Lua closure captures.
 
 use std::ffi::c_void;
 use std::time::Instant;

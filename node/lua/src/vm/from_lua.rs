@@ -1,6 +1,4 @@
 //! Converts a script's return value to a RESP reply.
-//!
-//! Lua raises errors with `longjmp`, which skips Rust destructors.
 
 use std::ffi::c_int;
 

@@ -1,6 +1,4 @@
 //! Suspends long-running scripts and aborts killed ones.
-//!
-//! The exchange (`Exchange`) is the state that the server shares with the running script.
 
 use std::time::Instant;
 

@@ -1,9 +1,7 @@
 //! Thin wrappers around the Lua C API.
 //!
-//! Lua raises errors with `longjmp`, which skips Rust destructors. No function in this crate may own a value that needs
-//! dropping across a call that can raise. The VM owns all buffers instead.
-//!
-//! An upvalue is a value that a Lua closure captures.
+//! No function in this crate may own a value that needs dropping across a call that can raise. The VM owns all buffers
+//! instead.
 
 use std::ffi::{CStr, c_int};
 

@@ -1,7 +1,4 @@
 //! The buffer in which `cjson`, `cmsgpack` and `struct` build strings. Its capacity counts against the script memory limit.
-//!
-//! The exchange (`Exchange`) is the state that the server shares with the running script. An upvalue is a value that a
-//! Lua closure captures.
 
 use super::exchange::Exchange;
 use super::heap::Heap;

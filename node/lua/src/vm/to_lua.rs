@@ -1,7 +1,5 @@
 //! Converts RESP replies to Lua values. Errors and status replies become single-field tables; null becomes `false` in
 //! RESP2 and `nil` in RESP3.
-//!
-//! Lua raises errors with `longjmp`, which skips Rust destructors.
 
 use std::ffi::c_int;
 

@@ -8,9 +8,6 @@
 //!                                           Changed ──▶ view, links, BecomePrimary / FollowPrimary
 //!                                           Reply ──▶ ClusterReply
 //! ```
-//!
-//! A `ShardActor` owns the keyspace of one command thread. The lease is the Raft voters' time-limited permission to act
-//! as primary.
 
 mod announcements;
 mod bootstrap;

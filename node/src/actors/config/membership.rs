@@ -1,7 +1,4 @@
 //! Cluster startup: opens the metadata store, recovers the state machine and binds the bus sockets.
-//!
-//! A replication group is a primary and its replicas with automatic failover, outside cluster mode. A witness is a node
-//! that votes in Raft but stores no keys.
 
 use std::collections::VecDeque;
 use std::net::TcpListener;

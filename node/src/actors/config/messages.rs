@@ -1,7 +1,4 @@
 //! Messages that `ConfigActor` accepts.
-//!
-//! A `ShardActor` owns the keyspace of one command thread. A replication group is a primary and its replicas with
-//! automatic failover, outside cluster mode.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

@@ -23,9 +23,6 @@
 //!
 //! Architecture invariant: the role of the node changes only by the messages that driver.rs sends to the command
 //! thread.
-//!
-//! A `ShardActor` owns the keyspace of one command thread. The reply gates (`gates`) hold replies until writes are
-//! durable. A replication group is a primary and its replicas with automatic failover, outside cluster mode.
 
 mod cluster_view;
 mod driver;

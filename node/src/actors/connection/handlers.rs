@@ -1,6 +1,4 @@
 //! The message handlers of `ConnectionActor`.
-//!
-//! A write barrier is the replication offset that must be durable before output is sent.
 
 use std::mem;
 use std::sync::atomic::Ordering;

@@ -1,7 +1,4 @@
 //! Replies that are held until the writes they depend on are persisted or replicated.
-//!
-//! A write barrier is the replication offset that must be durable before output is sent. The journal is the stream of
-//! writes that feeds the AOF and the replicas.
 
 use std::collections::VecDeque;
 

@@ -1,6 +1,4 @@
 //! The engine's handle to the actor that owns a connection.
-//!
-//! A write barrier is the replication offset that must be durable before output is sent.
 
 use actix::dev::ToEnvelope;
 use actix::{Actor, Addr, Handler, Recipient};

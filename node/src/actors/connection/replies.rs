@@ -1,9 +1,6 @@
 //! The reply path: holds replies until their writes are confirmed, sends them, and enforces output buffer limits.
 //!
-//! A write barrier is the replication offset that must be durable before output is sent. It is stale once `ack_epoch`
-//! has changed, which happens when the node gives up on its unconfirmed writes. The journal is the stream of writes
-//! that feeds the AOF and the replicas. A replication group is a primary and its replicas with automatic failover,
-//! outside cluster mode.
+//! A barrier is stale once `ack_epoch` has changed, which happens when the node gives up on its unconfirmed writes.
 
 use std::io;
 use std::sync::atomic::Ordering;

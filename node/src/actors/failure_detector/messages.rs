@@ -1,6 +1,4 @@
 //! Messages to and from `FailureDetectorActor`.
-//!
-//! The lease is the Raft voters' time-limited permission to act as primary.
 
 use actix::{Message, Recipient};
 use almandine_cluster::dataset::{Lineage, Provenance};

@@ -11,10 +11,6 @@
 //!                                                                          └── lease ──▶ Cluster, read by the command thread
 //!   NodeActor ── PrepareShutdown ──▶ ConfigActor ──▶ Failover ── ShutdownReady ──▶ NodeActor
 //! ```
-//!
-//! The journal is the stream of writes that feeds the AOF and the replicas. The reply gates (`gates`) hold replies
-//! until writes are durable. The lease is the Raft voters' time-limited permission to act as primary. A replication
-//! group is a primary and its replicas with automatic failover, outside cluster mode. A handover is a planned failover.
 
 mod handlers;
 mod inputs;

@@ -9,8 +9,6 @@
 //!                 ▲                                              │
 //!   connection_table.rs: enforces the connection limit           └── reports.rs ── Report, once a second ──▶ ShardActor
 //! ```
-//!
-//! A `ShardActor` owns the keyspace of one command thread.
 
 mod connection;
 mod connection_table;

@@ -1,7 +1,5 @@
 //! Caches the command thread's report. The command thread is queried at most once a second regardless of the request
 //! rate, and a stale report is used while it is busy.
-//!
-//! A `ShardActor` owns the keyspace of one command thread.
 
 use std::cell::Cell;
 use std::rc::Rc;

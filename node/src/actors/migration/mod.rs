@@ -5,8 +5,6 @@
 //! accepts `Incoming` and watches the cluster view. If it stops, the process exits.
 //!
 //! The bus authenticates the peer, so a migration needs no ACL user.
-//!
-//! A `ShardActor` owns the keyspace of one command thread.
 
 mod saves;
 mod source;

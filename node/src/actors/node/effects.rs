@@ -1,6 +1,4 @@
 //! Routes the engine's effects (requests for I/O or background work) to actors, from any thread.
-//!
-//! A `ShardActor` owns the keyspace of one command thread.
 
 use std::sync::OnceLock;
 use std::thread;

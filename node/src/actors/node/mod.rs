@@ -4,9 +4,6 @@
 //! them in order and coordinates the shutdown. It accepts `ShutdownRequest`, `RebindRequest`, `Recovered`,
 //! `ShutdownReady`, `FinalSaveDone` and `ChildExited`. It restarts the listener and the HTTP server; if any other
 //! top-level actor exits, it stops the actor system and the process exits.
-//!
-//! A `ShardActor` owns the keyspace of one command thread. The journal is the stream of writes that feeds the AOF and
-//! the replicas. The reply gates (`gates`) hold replies until writes are durable.
 
 mod effects;
 pub mod messages;

@@ -5,9 +5,6 @@
 //!   request ──▶ hand over ──▶ catch up ──▶ save ──▶ stop
 //!                 └────────────┴── bounded by shutdown-timeout; skipped with NOW or FORCE
 //! ```
-//!
-//! The journal is the stream of writes that feeds the AOF and the
-//! replicas.
 
 use std::time::{Duration, Instant};
 

@@ -7,8 +7,6 @@
 //!
 //! With `appendonly no`, a temporary AOF exists for the duration of the backup. It has a different name so that it is
 //! never loaded at startup, even after a crash.
-//!
-//! `self.shard` is the actor of the command thread.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};

@@ -1,6 +1,4 @@
 //! Messages to and from `PersistenceActor`.
-//!
-//! The journal is the stream of writes that feeds the AOF and the replicas.
 
 use std::io;
 use std::path::PathBuf;

@@ -1,7 +1,4 @@
 //! Schedules snapshots and handles their results.
-//!
-//! `self.shard` is the actor of the command thread. The journal is the stream of writes that feeds the AOF and
-//! the replicas.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;

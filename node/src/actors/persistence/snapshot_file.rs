@@ -3,8 +3,6 @@
 //! `PersistenceActor` starts `SnapshotFileActor` on a dedicated thread, so that the AOF never waits for a snapshot. It
 //! owns the file being written and removes it on failure. It accepts `WriteSnapshot`, `WriteEmptySnapshot`,
 //! `CancelSnapshotFile` and the command thread's `SnapshotPart`s. If it stops, the process exits.
-//!
-//! A `ShardActor` owns the keyspace of one command thread.
 
 use std::fs::File;
 use std::io;

@@ -13,9 +13,6 @@
 //!
 //! The links share the command thread so that a write crosses no thread between a client's socket and a replica's keys.
 //! They leave all disk I/O to other threads.
-//!
-//! A `ShardActor` owns the keyspace of one command thread. The journal is the stream of writes that feeds the AOF and
-//! the replicas. The reply gates (`gates`) hold replies until writes are durable.
 
 mod disk;
 pub mod messages;

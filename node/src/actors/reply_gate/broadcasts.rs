@@ -1,7 +1,7 @@
 //! Pub/sub messages for other nodes, held until the writes before them are confirmed.
 //!
-//! A write barrier is the replication offset that must be durable before output is sent. Its `ack_epoch` counts how
-//! often the node has given up waiting for replicas, as on demotion; writes unconfirmed by then are `Uncertain`.
+//! A barrier's `ack_epoch` counts how often the node has given up waiting for replicas, as on demotion; writes unconfirmed by
+//! then are `Uncertain`.
 
 use std::collections::VecDeque;
 

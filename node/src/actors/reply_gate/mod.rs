@@ -4,9 +4,7 @@
 //! and, on a primary with `ack-mode durable`, the held pub/sub messages for other nodes. It accepts `Advanced`, and
 //! also wakes connections that have waited past `ack-timeout`. If it stops, the process exits.
 //!
-//! A write barrier is the replication offset that must be durable before output is sent. A replication group is a
-//! primary and its replicas with automatic failover, outside cluster mode. A watermark is the offset up to which writes
-//! have been written to the AOF, fsynced or replicated.
+//! A watermark is the offset up to which writes have been written to the AOF, fsynced or replicated.
 
 mod broadcasts;
 pub mod messages;

@@ -1,6 +1,4 @@
 //! Messages that `SentinelActor` accepts.
-//!
-//! A replication group is a primary and its replicas with automatic failover, outside cluster mode.
 
 use actix::Message;
 

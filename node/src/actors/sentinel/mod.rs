@@ -9,8 +9,6 @@
 //! ```text
 //!   ConfigActor ── GroupViewChanged ──▶ mod.rs ──▶ Port ──▶ events ──▶ inbox.rs ──▶ connection.rs ──▶ clients
 //! ```
-//!
-//! A replication group is a primary and its replicas with automatic failover, outside cluster mode.
 
 mod accept;
 mod connection;

@@ -1,6 +1,4 @@
 //! Runs posted batches: in rounds as far as they can, and the rest one after another.
-//!
-//! A write barrier is the replication offset that must be durable before output is sent.
 
 use actix::{Context, Handler};
 use almandine_engine::clients::session::TrackingMode;

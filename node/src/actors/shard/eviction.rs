@@ -5,7 +5,7 @@
 //!   Shard ── memory exceeds the limit ───────────────────────────┘
 //! ```
 //!
-//! A `Shard` is the keyspace of one command thread, owned by a `ShardActor`. Eviction runs in short time slices.
+//! Eviction runs in short time slices.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,7 +1,4 @@
 //! Lets the actors on the command thread borrow the `Shard`, and passes on what their work produces.
-//!
-//! The journal is the stream of writes that feeds the AOF and the replicas. A write barrier is the replication offset
-//! that must be durable before output is sent.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;

@@ -1,7 +1,4 @@
 //! Messages to and from `ShardActor`, which owns the keyspace of this node (not a cluster shard).
-//!
-//! The journal is the stream of writes that feeds the AOF and the replicas. A replication group is a primary and its
-//! replicas with automatic failover, outside cluster mode.
 
 use std::sync::Arc;
 

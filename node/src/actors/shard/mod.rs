@@ -4,8 +4,6 @@
 //! borrow and other connections reach by message, and runs its periodic maintenance. Under load it executes commands on a
 //! thread pool (`batches.rs`). It accepts the messages in `messages.rs` and `slot_transfer.rs`, `Evict` and `Published`.
 //! If it stops or panics, the process exits.
-//!
-//! The journal is the stream of writes that feeds the AOF and the replicas.
 
 mod batches;
 pub mod eviction;

@@ -1,6 +1,4 @@
 //! DEBUG LOADAOF: reloads the AOF while the command thread is blocked.
-//!
-//! A `ShardActor` owns the keyspace of one command thread. The journal is the stream of writes that feeds the AOF.
 
 use std::thread;
 use std::time::{Duration, Instant};

@@ -1,7 +1,5 @@
 //! The command thread's handlers for replication and role changes. Requests from the link to the primary are rejected
 //! after a role change. The check runs on the command thread, so that it is atomic with the operation.
-//!
-//! A `ShardActor` owns the keyspace of one command thread.
 
 use std::time::Duration;
 

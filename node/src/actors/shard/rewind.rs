@@ -1,7 +1,5 @@
 //! A rewind undoes writes that the primary never received. The command thread drops its keys and reloads them from the
 //! truncated AOF.
-//!
-//! A `ShardActor` owns the keyspace of one command thread.
 
 use actix::{Context, Handler};
 use almandine_engine::node::role::RoleMessage;

@@ -1,7 +1,5 @@
 //! The messages by which `MigrationActor` reads and writes the keyspace. Each is one short step between clients' batches.
 //!
-//! A `ShardActor` owns the keyspace of one command thread.
-//!
 //! An `Attempt` identifies one try of a slot migration. A `TransferStep` of `Ok(None)` means "repeat this step later".
 
 use std::sync::Arc;

@@ -8,8 +8,6 @@
 //!
 //! The keyspace is walked in slices, one per event loop iteration. The walk pauses while too many bytes are
 //! unacknowledged.
-//!
-//! A `ShardActor` owns the keyspace of one command thread.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};

@@ -1,6 +1,4 @@
 //! RDB round-trip tests for path hashes.
-//!
-//! A path hash is a Valkey data type: an ordered map from paths (byte strings) to hashes.
 
 use std::ops::Bound::Unbounded;
 

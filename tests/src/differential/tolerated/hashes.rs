@@ -1,7 +1,4 @@
 //! Accepted differences in hash commands.
-//!
-//! `ours` is Almandine's reply to the request in `step`, and `theirs` is Redis's. `ends_round` means that the two
-//! datasets may differ afterwards, so the test starts again with empty servers.
 
 use super::{ANY_REDIS, Tolerated, is_encoding};
 

@@ -1,7 +1,4 @@
 //! Differences that only Redis 8.8 has.
-//!
-//! `ours` is Almandine's reply to the request in `step`, and `theirs` is Redis's. `ends_round` means that the two
-//! datasets may differ afterwards, so the test starts again with empty servers.
 
 use super::{Tolerated, Value, is_error_text};
 

@@ -1,7 +1,4 @@
 //! The nodes of a linearizability test, and waiting for their recovery.
-//!
-//! A (replication) group is a primary and its replicas with Raft-based failover, outside cluster mode. In durable mode
-//! a write is acknowledged only once all in-sync replicas have it.
 
 use std::fs;
 use std::io;

@@ -1,7 +1,5 @@
 //! The requests of the linearizability test, and what their replies show.
 //!
-//! UNCERTAIN is the error for a write that was executed but may be lost.
-//!
 //! Every request works on a pair of string keys and at most appends a unique token to them. A value therefore lists all writes
 //! that took effect, in order, and no lost write can be hidden by a later one. `tests/data/porcupine/model.go` is the specification.
 

@@ -1,6 +1,4 @@
 //! The counts and findings of a linearizability test.
-//!
-//! UNCERTAIN is the error for a write that was executed but may be lost.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,8 +1,6 @@
 //! What must hold once migrations and the planner have had time to finish.
 //!
-//! CLUSTER LAYOUT declares the numbers of shards and replicas. The planner, which runs on the Raft leader, moves slots
-//! and assigns roles until the cluster matches that declaration. `Goal` holds the declaration and its progress. A spare
-//! is a member that no shard needs.
+//! `Goal` holds the declaration and its progress.
 
 use almandine_cluster::slot::SLOTS;
 use almandine_cluster::topology::{Goal, MigrationPhase, PlanState, Topology};

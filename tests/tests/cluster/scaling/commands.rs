@@ -1,7 +1,7 @@
 //! The migration commands of Redis, Valkey and Garnet.
 //!
-//! A held migration is stalled by a proxy until the test releases it. The hash tags `{b}` (slot 3300) and `{f}` are in
-//! the moving slots, `{c}` stays on the source, and `{a}` is on the target.
+//! The hash tags `{b}` (slot 3300) and `{f}` are in the moving slots, `{c}` stays on the source, and `{a}` is on the
+//! target.
 
 use almandine_tests::cluster::Cluster;
 use almandine_tests::resp::{Protocol, Value};

@@ -1,8 +1,7 @@
 //! Migrations that are cancelled, interrupted or impossible.
 //!
-//! A held migration is stalled by a proxy until the test releases it. In the final pause, the source holds back writes
-//! to the moving slots until the target has confirmed all data and the new owner is committed. The hash tags `{b}`
-//! (slot 3300) and `{f}` are in the moving slots, `{c}` stays on the source, and `{a}` is on the target.
+//! The hash tags `{b}` (slot 3300) and `{f}` are in the moving slots, `{c}` stays on the source, and `{a}` is on the
+//! target.
 
 use almandine_tests::cluster::Cluster;
 use almandine_tests::resp::{Value, info_field};

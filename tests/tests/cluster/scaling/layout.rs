@@ -1,8 +1,6 @@
 //! Changing the shape of a cluster.
 //!
-//! CLUSTER LAYOUT declares the numbers of shards and replicas. The planner, which runs on the Raft leader, moves slots
-//! and assigns roles until the cluster matches that declaration. A spare is a member that no shard needs. DRAIN takes a
-//! node out of its shard.
+//! DRAIN takes a node out of its shard.
 
 use std::time::Duration;
 

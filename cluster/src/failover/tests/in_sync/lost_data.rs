@@ -1,7 +1,5 @@
 //! A primary that has restarted without its data.
 //!
-//! The *in-sync set* holds the replicas that must confirm each write under `ack-mode durable`.
-//!
 //! `finish_loading(false)` reports incomplete data; `publish_as(false)` delivers a topology that may be stale.
 
 use super::*;

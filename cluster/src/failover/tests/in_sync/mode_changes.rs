@@ -1,7 +1,5 @@
 //! The replicas that a primary waits for across restarts and changes of `ack-mode`.
 //!
-//! The *in-sync set* holds the replicas that must confirm each write under `ack-mode durable`.
-//!
 //! `gate_effects` records which replicas the primary's replies wait for, and when pending replies are abandoned.
 
 use super::*;

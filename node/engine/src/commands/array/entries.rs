@@ -1,6 +1,4 @@
 //! Command table entries for arrays.
-//!
-//! `Run::Keyspace` runs a command on the command thread that owns its keys.
 
 use almandine_catalog::{Acl, Flags, Group, KeyFlags, KeySpec};
 

@@ -1,6 +1,4 @@
 //! Command table entries for bitmaps.
-//!
-//! `Run::Keyspace` runs a command on the command thread that owns its keys.
 
 use almandine_catalog::keys::KeyParser;
 use almandine_catalog::{Acl, ArgNote, Flags, Group, KeyFlags, KeySpec};

@@ -1,7 +1,5 @@
 //! Tests of propagation and notifications for bitmap commands, and comparisons with a naive model. Tests against
 //! recorded sessions cover the replies.
-//!
-//! Side effects are written as `number of changes | keyspace events | commands propagated instead of the request`.
 
 use std::borrow::Cow;
 

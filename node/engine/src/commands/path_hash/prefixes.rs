@@ -1,6 +1,4 @@
 //! PHPREFIXES: finds the paths that are prefixes of a string, longest first.
-//!
-//! A path hash is a Valkey type that maps paths (byte strings) to hashes.
 
 use std::ops::Range;
 

@@ -1,6 +1,4 @@
 //! Read-only path hash commands.
-//!
-//! A path hash is a Valkey type that maps paths (byte strings) to hashes.
 
 use almandine_catalog::CommandError;
 use almandine_protocol::Reply;

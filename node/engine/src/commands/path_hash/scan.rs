@@ -1,6 +1,4 @@
 //! PHPATHSCAN, which iterates over paths in order, and PHSCAN, which iterates over the fields at one path.
-//!
-//! A path hash is a Valkey type that maps paths (byte strings) to hashes.
 
 use std::ops::Bound::{Excluded, Included};
 

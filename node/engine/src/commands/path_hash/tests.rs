@@ -1,9 +1,5 @@
 //! Tests of propagation, notifications and hostile input for path hashes. Tests against recorded sessions cover the
 //! replies.
-//!
-//! Side effects are written as `number of changes | keyspace events | commands propagated instead of the request`.
-//!
-//! A path hash is a Valkey type that maps paths (byte strings) to hashes.
 
 use crate::commands::testing::{Fixture, words};
 

@@ -1,6 +1,4 @@
 //! Commands that set and delete the fields and paths of a path hash.
-//!
-//! A path hash is a Valkey type that maps paths (byte strings) to hashes.
 
 use std::ops::Range;
 

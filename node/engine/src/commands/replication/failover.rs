@@ -1,6 +1,4 @@
 //! FAILOVER: a switchover (planned failover) from this primary to one of its replicas.
-//!
-//! A replication group is a primary and its replicas that fail over through Raft, without cluster mode.
 
 use almandine_catalog::CommandError;
 

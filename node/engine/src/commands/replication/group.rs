@@ -7,8 +7,7 @@
 //! | primary | `FAILOVER` | a replica, which may be outside the group, is promoted |
 //! | replica | `REPLICAOF NO ONE` | that replica is promoted |
 //!
-//! A replication group is a primary and its replicas that fail over through Raft, without cluster mode. A switchover is
-//! a planned failover.
+//! A switchover is a planned failover.
 
 use std::net::IpAddr;
 

@@ -1,6 +1,4 @@
 //! Tests of behaviour that recorded requests and replies cannot show: propagation and timing.
-//!
-//! Side effects are written as `number of changes | keyspace events | commands propagated instead of the request`.
 
 use super::super::testing::Fixture;
 

@@ -1,5 +1,4 @@
-//! Tests of vector set commands. Side effects are written as `number of changes | keyspace events | commands propagated
-//! instead of the request`.
+//! Tests of vector set commands.
 
 use crate::commands::testing::Fixture;
 

@@ -1,6 +1,4 @@
 //! Checks and runs the commands that a script calls.
-//!
-//! A `Shard` is the keyspace and state of one command thread.
 
 use almandine_catalog::{Args, CommandError, CommandId, Flags, index};
 use almandine_lua::LuaVm;

@@ -1,7 +1,4 @@
 //! Tests of transaction and script execution.
-//!
-//! A `Shard` is the keyspace of one command thread. The journal is the stream of writes that feeds the AOF and the
-//! replicas.
 
 use std::cell::RefCell;
 use std::rc::Rc;

@@ -1,6 +1,4 @@
 //! Tests of the replication stream and full resyncs on a replica.
-//!
-//! A `Shard` is the keyspace of one command thread.
 
 use std::cell::RefCell;
 use std::rc::Rc;

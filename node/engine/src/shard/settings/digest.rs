@@ -1,6 +1,6 @@
 //! Hashes the users, libraries and parameters in effect on this node. Each part is hashed only after it has changed.
 //!
-//! Nodes compare the hashes to detect differing settings. A `Shard` is the state of one command thread.
+//! Nodes compare the hashes to detect differing settings.
 
 use std::sync::Arc;
 

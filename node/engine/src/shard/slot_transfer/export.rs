@@ -1,7 +1,4 @@
 //! The source of a slot migration.
-//!
-//! A `Shard` is the keyspace of one command thread. The journal is the stream of writes that feeds the AOF and the
-//! replicas.
 
 use almandine_catalog::{Args, BeginSearch, keys};
 use almandine_cluster::slot::{Slot, SlotSet};

@@ -1,7 +1,6 @@
 //! Decides which requests wait for a slot migration.
 //!
-//! A `Shard` is the keyspace of one command thread. `in_doubt` slots were being exported when this node restarted, so
-//! they may already belong to the target.
+//! `in_doubt` slots were being exported when this node restarted, so they may already belong to the target.
 
 use almandine_catalog::{Args, CommandError, Flags, conditions, keys};
 use almandine_cluster::slot::Slot;

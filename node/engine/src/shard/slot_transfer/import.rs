@@ -1,7 +1,4 @@
 //! The target of a slot migration. Imported commands enter its journal, so they reach its replicas and its AOF.
-//!
-//! A `Shard` is the keyspace of one command thread. The journal is the stream of writes that feeds the AOF and the
-//! replicas.
 
 use std::time::Duration;
 

@@ -9,8 +9,7 @@
 //! | `strays` | the target: keeps the keys that it already had in those slots until they are quarantined |
 //! | `trim` | both: deletes the copies that an attempt leaves behind |
 //!
-//! A `Shard` is the keyspace of one command thread. Hidden slots hold copies of keys that this shard does not own.
-//! Clients cannot see those keys.
+//! Hidden slots hold copies of keys that this shard does not own. Clients cannot see those keys.
 
 mod export;
 mod holds;

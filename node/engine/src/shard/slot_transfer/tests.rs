@@ -1,6 +1,4 @@
 //! Runs migrations between two keyspaces, without actors or sockets.
-//!
-//! A `Shard` is the keyspace of one command thread.
 
 use std::rc::Rc;
 use std::sync::Arc;

@@ -3,9 +3,6 @@
 //!
 //! The deletions are journalled as UNLINK, which any replica or AOF reader understands. Clients are not notified,
 //! because the keys still exist on their owner.
-//!
-//! A `Shard` is the keyspace of one command thread. The journal is the stream of writes that feeds the AOF and the
-//! replicas.
 
 use std::time::Duration;
 

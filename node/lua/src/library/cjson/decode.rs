@@ -1,6 +1,4 @@
 //! `cjson.decode`
-//!
-//! Lua raises errors with `longjmp`, which skips Rust destructors.
 
 use std::ffi::c_int;
 

@@ -1,6 +1,4 @@
 //! `cmsgpack.unpack`, `unpack_one` and `unpack_limit`.
-//!
-//! Lua raises errors with `longjmp`, which skips Rust destructors.
 
 use std::ffi::c_int;
 

@@ -1,8 +1,5 @@
 //! Connects [`Bootstrap`], the state machine that joins a new node to its `cluster-seeds`, to the node: supplies the
 //! state of the data and carries out its effects.
-//!
-//! `self.shard` is the actor of the command thread. A replication group is a primary and its replicas with
-//! automatic failover, outside cluster mode.
 
 use std::net::SocketAddr;
 

@@ -1,6 +1,4 @@
 //! Handles what the bus reports: links that open and close, and frames from peers.
-//!
-//! `self.shard` is the actor of the command thread.
 
 use std::sync::atomic::Ordering;
 

@@ -1,9 +1,5 @@
 //! Relays reachability, failover proposals and client requests between the cluster state machine and the failure
 //! detector.
-//!
-//! `self.shard` is the actor of the command thread. The lease is the Raft voters' time-limited permission to act
-//! as primary. A handover is a planned failover. A verdict is the failure detector's assessment of a peer: reachable,
-//! suspected or failed.
 
 use std::collections::BTreeSet;
 

@@ -4,8 +4,6 @@
 //! - If one node has moved, it dials its peers. They report the address they see, which is then committed.
 //! - If all nodes have moved, they dial `cluster-seeds`. Each node gossips the new addresses of the peers it has
 //!   reached.
-//!
-//! A replication group is a primary and its replicas with automatic failover, outside cluster mode.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};

@@ -2,9 +2,6 @@
 //!
 //! Clients that are unaware of the group stay connected to their node, whatever errors it returns. Their connections
 //! are closed once the new primary accepts writes, so that they find it when they reconnect.
-//!
-//! A replication group is a primary and its replicas with automatic failover, outside cluster mode. A handover is the
-//! planned failover that the chosen replica requests, as with CLUSTER FAILOVER.
 
 use almandine_cluster::failover::Now;
 use almandine_cluster::id::NodeId;

@@ -1,7 +1,4 @@
 //! Schedules the notifications of role changes that the command thread sends to clients.
-//!
-//! `self.shard` is the actor of the command thread. The lease is the Raft voters' time-limited permission to act
-//! as primary.
 
 use std::time::{Duration, Instant};
 

@@ -1,7 +1,4 @@
 //! Sends the command thread the replication role that the Raft log assigns to this node.
-//!
-//! A `ShardActor` owns the keyspace of one command thread. The lease is the Raft voters' time-limited permission to act
-//! as primary. A replication group is a primary and its replicas with automatic failover, outside cluster mode.
 
 use actix::Addr;
 use almandine_cluster::machine::Assignment;

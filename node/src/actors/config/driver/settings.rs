@@ -1,5 +1,5 @@
 //! Exchanges digests of ACL users, function libraries and parameters with the connected members, so that differences
-//! between nodes can be reported. A group is a primary and its replicas with automatic failover, outside cluster mode.
+//! between nodes can be reported.
 
 use almandine_cluster::frame::Body;
 use almandine_cluster::id::NodeId;

@@ -13,8 +13,7 @@
 //! snapshot is known to be valid. A completely received snapshot is installed even if the link breaks. With an AOF, the
 //! snapshot becomes the new base atomically; until then the AOF holds the old data.
 //!
-//! A `ShardActor` owns the keyspace of one command thread. `Preserved` proves that the data to be replaced is on the
-//! primary or has been saved to a file.
+//! `Preserved` proves that the data to be replaced is on the primary or has been saved to a file.
 
 use std::fs::File;
 use std::future::Future;

@@ -1,7 +1,4 @@
 //! The replica's side of the replication handshake.
-//!
-//! The journal is the stream of writes that feeds the AOF and the replicas. A replication group is a primary and its
-//! replicas with automatic failover, outside cluster mode.
 
 use std::sync::Arc;
 

@@ -10,8 +10,8 @@
 //!      └───────────────────────────── any error ─────────────────────────────────────────┘
 //! ```
 //!
-//! A `ShardActor` owns the keyspace of one command thread. Before a resync, writes that the primary lacks are saved to
-//! a file (quarantined) and, if possible, undone by truncating and reloading the AOF (a rewind).
+//! Before a resync, writes that the primary lacks are saved to a file (quarantined) and, if possible, undone by
+//! truncating and reloading the AOF (a rewind).
 
 mod connection;
 mod full_sync;

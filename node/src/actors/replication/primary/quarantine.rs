@@ -2,9 +2,6 @@
 //!
 //! The decision depends only on the two replication histories (replication IDs with their end offsets), not on why the
 //! node became a replica.
-//!
-//! A `ShardActor` owns the keyspace of one command thread. The journal is the stream of writes that feeds the AOF and
-//! the replicas. A replication group is a primary and its replicas with automatic failover, outside cluster mode.
 
 use std::io;
 use std::sync::Arc;

@@ -1,7 +1,5 @@
 //! A replica's side of the link: reads the replication stream and applies it on the command thread. The offset is
 //! acknowledged once a second, or as soon as it is durable if the primary's replies wait for this replica.
-//!
-//! The journal is this node's copy of the stream, which also feeds its AOF.
 
 use std::convert::Infallible;
 use std::future::poll_fn;

@@ -4,8 +4,6 @@
 //! wait for it (`SnapshotPiece::Urgent`); from then on the parts are spilled to disk instead. Writes made after the
 //! snapshot started are buffered (`lag.rs`) and sent only once the replica has acknowledged the snapshot, because the
 //! replica looks for the EOF marker in the last bytes that it has received.
-//!
-//! A `ShardActor` owns the keyspace of one command thread.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

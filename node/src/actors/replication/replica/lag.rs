@@ -3,9 +3,6 @@
 //! With an AOF, the replica is served from that file. Without one, the stream is spilled to disk from the start of a
 //! full resync until the replica has caught up. In all other cases the link is closed when it exceeds
 //! `client-output-buffer-limit`.
-//!
-//! The journal is the stream of writes that feeds the AOF and the replicas. The reply gates (`gates`) hold replies
-//! until writes are durable.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

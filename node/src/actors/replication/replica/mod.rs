@@ -10,9 +10,6 @@
 //! ```
 //!
 //! `lag.rs` handles replicas that fall behind in either phase, and `probes.rs` a replica's comparisons.
-//!
-//! A `ShardActor` owns the keyspace of one command thread. The journal is the stream of writes that feeds the AOF and
-//! the replicas. The reply gates (`gates`) hold replies until writes are durable.
 
 mod full_sync;
 mod lag;

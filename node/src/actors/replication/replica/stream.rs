@@ -1,7 +1,4 @@
 //! Streams the journal to a replica as fast as its socket accepts it, and reads its acknowledgements.
-//!
-//! The journal is the stream of writes that feeds the AOF and the replicas. The reply gates (`gates`) hold replies
-//! until writes are durable.
 
 use std::convert::Infallible;
 use std::future::poll_fn;

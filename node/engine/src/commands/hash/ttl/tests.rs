@@ -1,6 +1,4 @@
 //! Tests of propagation and notifications for hash field TTLs. Tests against recorded sessions cover the replies.
-//!
-//! Side effects are written as `number of changes | keyspace events | commands propagated instead of the request`.
 
 use crate::commands::testing::Fixture;
 

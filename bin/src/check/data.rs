@@ -9,8 +9,8 @@ use std::{env, fs, io};
 use almandine_catalog::params::Params;
 use almandine_engine::acl::AclSnapshot;
 use almandine_engine::commands::table;
+use almandine_engine::execution::loader;
 use almandine_engine::node::Node;
-use almandine_engine::shard::loader;
 use almandine_node::actors::config::membership::Membership;
 use almandine_storage::disk;
 

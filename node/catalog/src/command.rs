@@ -10,7 +10,7 @@ use crate::{CommandError, Module};
 
 /// One command or subcommand. COMMAND, ACL, routing, arity errors, docs and statistics all read this entry.
 #[derive(Debug)]
-pub struct Command<H: 'static> {
+pub struct Command<H: Handlers> {
     /// Lowercase name. Subcommands include their container: `config|get`.
     pub name: &'static str,
     /// Number of arguments, including the name. `-n` means at least `n`.
@@ -51,27 +51,34 @@ pub struct Command<H: 'static> {
     pub run: Run<H>,
 }
 
-/// What a command works on.
+/// The handler types of a command table.
+pub trait Handlers: Copy + 'static {
+    type Key: Copy + std::fmt::Debug;
+    type Node: Copy + std::fmt::Debug;
+}
+
+impl Handlers for () {
+    type Key = ();
+    type Node = ();
+}
+
+/// A command's handler, whose type determines what it can touch.
 #[derive(Debug, Clone, Copy)]
-pub enum Run<H: 'static> {
-    /// Its declared keys.
-    Keyspace(H),
-    /// The connection's session; needs no key.
-    Session(H),
-    /// The node's shared state; needs no key.
-    Node(H),
-    /// Any key.
-    AllKeys(H),
+pub enum Run<H: Handlers> {
+    /// Gets only the selected database, and may run in parallel with commands on other keys.
+    Keyspace(H::Key),
+    /// Also gets all databases, the session and the node-wide state.
+    Node(H::Node),
     /// Dispatches to the subcommand named by the second argument.
     Container(&'static [Command<H>]),
-    /// Like `Container`, with a handler (run as `Node`) for calls without a subcommand. Used by COMMAND.
-    ContainerOr(H, &'static [Command<H>]),
+    /// Like `Container`, with a handler for calls without a subcommand.
+    ContainerOr(H::Node, &'static [Command<H>]),
 }
 
 /// A table entry without its handler.
 pub type Description = Command<()>;
 
-impl<H: Copy> Command<H> {
+impl<H: Handlers> Command<H> {
     /// Default field values, for use as `..Command::DEFAULTS`.
     pub const DEFAULTS: Self = Command {
         name: "",
@@ -168,20 +175,13 @@ impl<H: Copy> Command<H> {
     pub fn subcommands(&self) -> &'static [Command<H>] {
         match self.run {
             Run::Container(subcommands) | Run::ContainerOr(_, subcommands) => subcommands,
-            Run::Keyspace(_) | Run::Session(_) | Run::Node(_) | Run::AllKeys(_) => &[],
+            Run::Keyspace(_) | Run::Node(_) => &[],
         }
     }
 
-    /// Returns the handler, or `None` for a container that requires a subcommand.
-    pub fn handler(&self) -> Option<H> {
-        match self.run {
-            Run::Container(_) => None,
-            Run::Keyspace(handler)
-            | Run::Session(handler)
-            | Run::Node(handler)
-            | Run::AllKeys(handler)
-            | Run::ContainerOr(handler, _) => Some(handler),
-        }
+    /// Returns false for a container that requires a subcommand.
+    pub fn has_handler(&self) -> bool {
+        !matches!(self.run, Run::Container(_))
     }
 }
 
@@ -220,8 +220,6 @@ bitflags::bitflags! {
     pub struct Traits: u16 {
         /// Replies with the string of each key, as MGET does, so different threads can read the keys.
         const GETS_STRINGS = 1 << 0;
-        /// Has keys, but also needs the session or node-wide state, so it never runs in parallel with others.
-        const HAS_NON_KEY_EFFECTS = 1 << 1;
         /// Runs immediately inside MULTI instead of being queued.
         const NEVER_QUEUED = 1 << 2;
         /// Allowed in RESP2 subscriber mode, where messages and replies are indistinguishable.

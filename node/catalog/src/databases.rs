@@ -4,7 +4,7 @@
 
 use almandine_protocol::number;
 
-use crate::{Acl, Args, Command, Flags, keys};
+use crate::{Acl, Args, Command, Flags, Handlers, keys};
 
 /// How a command specifies the databases it accesses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,7 +41,11 @@ pub enum Database {
 
 /// Calls `visit` for each database accessed. The arity must be valid. Unparsable numbers are skipped, for the handler
 /// to reject.
-pub fn for_each<H: Copy>(command: &Command<H>, args: Args<'_>, mut visit: impl FnMut(Database)) {
+pub fn for_each<H: Handlers>(
+    command: &Command<H>,
+    args: Args<'_>,
+    mut visit: impl FnMut(Database),
+) {
     let named = |at: usize| {
         let number = args.get(at).and_then(number::parse_i64);
         let number = number.and_then(|number| u32::try_from(number).ok());
@@ -66,7 +70,7 @@ pub fn for_each<H: Copy>(command: &Command<H>, args: Args<'_>, mut visit: impl F
 }
 
 /// Returns whether the command accesses the keyspace.
-fn accesses_keyspace<H: Copy>(command: &Command<H>) -> bool {
+fn accesses_keyspace<H: Handlers>(command: &Command<H>) -> bool {
     const DATA_ACCESS: Flags = Flags::READONLY.union(Flags::WRITE);
     command.flags.intersects(DATA_ACCESS)
         || command.categories().contains(Acl::KEYSPACE)

@@ -13,7 +13,7 @@
 
 use almandine_protocol::Reply;
 
-use crate::{ArgNote, Command, KeyFlags, Traits};
+use crate::{ArgNote, Command, Handlers, KeyFlags, Traits};
 
 /// One argument of a synopsis.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -109,7 +109,7 @@ pub fn arguments(synopsis: &'static str) -> Result<Vec<Argument>, SynopsisError>
 }
 
 /// Writes the entry of `command` in COMMAND DOCS, subcommands included.
-pub fn write<H: Copy>(reply: &mut Reply<'_>, command: &Command<H>) {
+pub fn write<H: Handlers>(reply: &mut Reply<'_>, command: &Command<H>) {
     let arguments = arguments(command.args).expect("every synopsis is validated by a test");
     let deprecated = command.deprecated;
     let subcommands = command.subcommands();
@@ -159,7 +159,11 @@ pub fn write<H: Copy>(reply: &mut Reply<'_>, command: &Command<H>) {
 }
 
 /// Writes arguments as COMMAND DOCS does.
-fn write_arguments<H: Copy>(reply: &mut Reply<'_>, command: &Command<H>, arguments: &[Argument]) {
+fn write_arguments<H: Handlers>(
+    reply: &mut Reply<'_>,
+    command: &Command<H>,
+    arguments: &[Argument],
+) {
     let mut writer = Writer {
         command,
         path: String::new(),
@@ -168,7 +172,7 @@ fn write_arguments<H: Copy>(reply: &mut Reply<'_>, command: &Command<H>, argumen
     writer.write_list(reply, arguments);
 }
 
-struct Writer<'a, H: 'static> {
+struct Writer<'a, H: Handlers> {
     command: &'a Command<H>,
     /// Slash-separated path of the current argument.
     path: String,
@@ -176,7 +180,7 @@ struct Writer<'a, H: 'static> {
     keys: usize,
 }
 
-impl<H: Copy> Writer<'_, H> {
+impl<H: Handlers> Writer<'_, H> {
     fn write_list(&mut self, reply: &mut Reply<'_>, arguments: &[Argument]) {
         reply.array(arguments.len());
         for argument in arguments {

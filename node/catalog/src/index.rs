@@ -13,7 +13,7 @@ pub use self::errors::{
     check_arity, not_for_subscribers, unknown_command, unknown_subcommand, wrong_subcommand_syntax,
 };
 use self::names::NameTable;
-use crate::{Args, Command, CommandError, Description, Renames};
+use crate::{Args, Command, CommandError, Description, Handlers, Renames};
 
 /// Identifies a command or subcommand. IDs are dense in `0..`[`CommandIndex::count`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -47,7 +47,7 @@ struct Entry {
 
 impl CommandIndex {
     /// Assigns IDs, and returns the index and all commands and subcommands in ID order. Leaks the descriptions.
-    pub fn build<H: Copy>(
+    pub fn build<H: Handlers>(
         commands: impl Iterator<Item = &'static Command<H>>,
         renames: &Renames,
     ) -> (CommandIndex, Vec<&'static Command<H>>) {

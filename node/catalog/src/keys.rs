@@ -5,7 +5,7 @@
 
 use almandine_protocol::number;
 
-use crate::{Args, BeginSearch, Command, FindKeys, Flags, KeyFlags, KeySpec};
+use crate::{Args, BeginSearch, Command, FindKeys, Flags, Handlers, KeyFlags, KeySpec};
 
 /// A key of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,12 +58,12 @@ impl KeyParser {
 }
 
 /// Returns whether the command takes keys. Channels do not count.
-pub fn has_keys<H>(command: &Command<H>) -> bool {
+pub fn has_keys<H: Handlers>(command: &Command<H>) -> bool {
     command.keys.iter().any(is_key)
 }
 
 /// Returns the key's flags if the first argument is always the only key and its flags are fixed.
-pub fn single_key_flags<H>(command: &Command<H>) -> Option<KeyFlags> {
+pub fn single_key_flags<H: Handlers>(command: &Command<H>) -> Option<KeyFlags> {
     match command.keys {
         [
             KeySpec {
@@ -78,7 +78,7 @@ pub fn single_key_flags<H>(command: &Command<H>) -> Option<KeyFlags> {
 
 /// Calls `visit` for each key. The arity must be valid. On `Err`, no key has been visited.
 #[inline]
-pub fn for_each<H>(
+pub fn for_each<H: Handlers>(
     command: &Command<H>,
     args: Args<'_>,
     mut visit: impl FnMut(Key),
@@ -110,7 +110,7 @@ fn is_key(spec: &KeySpec) -> bool {
     !spec.flags.contains(KeyFlags::NOT_KEY)
 }
 
-fn for_each_slow<H>(
+fn for_each_slow<H: Handlers>(
     command: &Command<H>,
     args: Args<'_>,
     visit: &mut impl FnMut(Key),
@@ -147,7 +147,7 @@ fn is_empty_trailing_range(spec: &KeySpec, args: Args<'_>) -> bool {
 
 /// Fallback for an invalid key count. Redis reparses it with `atoi`, ignoring leading whitespace and trailing garbage.
 /// It then reports the destination key last and all keys without flags.
-fn for_each_lenient<H>(
+fn for_each_lenient<H: Handlers>(
     command: &Command<H>,
     args: Args<'_>,
     visit: &mut impl FnMut(Key),
@@ -192,7 +192,7 @@ fn parse_count_lenient(text: &[u8]) -> Option<usize> {
 }
 
 /// Succeeds only if keys are optional, as they are for scripts.
-fn check_keys_optional<H>(command: &Command<H>) -> Result<(), InvalidKeyArgs> {
+fn check_keys_optional<H: Handlers>(command: &Command<H>) -> Result<(), InvalidKeyArgs> {
     if command.flags.contains(Flags::NO_MANDATORY_KEYS) {
         Ok(())
     } else {

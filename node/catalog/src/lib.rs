@@ -30,7 +30,7 @@ mod renames;
 pub use args::{Args, OwnedRequest};
 pub use command::{
     Acl, ArgNote, BeginSearch, Channels, Command, Deprecated, Description, FindKeys, Flags, Group,
-    KeyFlags, KeySpec, Run, Secrets, Traits,
+    Handlers, KeyFlags, KeySpec, Run, Secrets, Traits,
 };
 pub use error::CommandError;
 pub use index::{CommandId, CommandIndex};

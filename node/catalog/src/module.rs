@@ -1,6 +1,6 @@
 //! The Redis modules whose commands and types are built in.
 
-use crate::{Acl, Command, Group};
+use crate::{Acl, Command, Group, Handlers};
 
 /// A built-in equivalent of a Redis module. Clients detect features by its name and version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,7 +46,7 @@ impl Module {
     }
 }
 
-impl<H> Command<H> {
+impl<H: Handlers> Command<H> {
     /// Returns the module that provides the command in Redis.
     pub fn module(&self) -> Option<Module> {
         let probabilistic = Acl::BLOOM | Acl::CUCKOO | Acl::CMS | Acl::TOPK | Acl::TDIGEST;

@@ -2,7 +2,7 @@
 //! role and statistics.
 //!
 //! ```text
-//!   requests ──▶ shard/ ──▶ commands/ ──▶ replies
+//!   requests ──▶ execution/ ──▶ commands/ ──▶ replies
 //!                  │ changes
 //!                  └──▶ journal/ ──▶ AOF and replicas
 //!
@@ -18,13 +18,12 @@
 //! Architecture invariant: the engine has no socket, no thread and no actor (background task). Its callers drive it,
 //! and it returns replies, messages for other connections, and [effects](node::effects::Effect), which are requests for
 //! the actors to do I/O.
-//!
-//! `shard/` holds the keyspace and request loop of one command thread.
 
 pub mod acl;
 pub mod clients;
 pub mod cluster;
 pub mod commands;
+pub mod execution;
 pub mod journal;
 pub mod monitoring;
 pub mod node;
@@ -35,5 +34,4 @@ pub mod replication;
 pub mod report;
 pub mod scripting;
 pub mod sentinel;
-pub mod shard;
 pub mod stats;

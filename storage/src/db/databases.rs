@@ -167,6 +167,13 @@ impl Databases {
     }
 }
 
+impl Db {
+    /// Overrides [`Databases::set_updates_lru_lfu`] for this borrow.
+    pub fn force_lru_lfu_updates(&mut self) {
+        self.touches = true;
+    }
+}
+
 impl std::ops::Index<usize> for Databases {
     type Output = Db;
     fn index(&self, db: usize) -> &Db {

@@ -38,14 +38,14 @@ impl Db {
         self.tables.hash(key)
     }
 
-    /// See [`Databases::cache_hash`].
+    /// See [`Databases::cache_hash`](super::Databases::cache_hash).
     #[inline]
-    pub(super) fn cache_hash(&mut self, key: &[u8], hash: u64) {
+    pub fn cache_hash(&mut self, key: &[u8], hash: u64) {
         self.tables.cache_hash(key, hash);
     }
 
     #[inline]
-    pub(super) fn clear_cached_hash(&mut self) {
+    pub fn clear_cached_hash(&mut self) {
         self.tables.clear_cached_hash();
     }
 

@@ -8,10 +8,10 @@ use std::time::Instant;
 
 use almandine_catalog::params::Params;
 use almandine_engine::commands::table;
+use almandine_engine::execution::{Engine, Requests};
 use almandine_engine::node::Node;
 use almandine_engine::process::moment::Moment;
 use almandine_engine::replication::{RdbFraming, STREAM_LIMITS};
-use almandine_engine::shard::{Requests, Shard};
 use almandine_protocol::{Batch, Parser, write_request};
 
 use crate::allocations::allocated;
@@ -22,7 +22,7 @@ const NOW_MS: i64 = 1_000_000_000_000;
 /// The parts of a replica that touch no socket.
 struct Replica {
     /// The keyspace of one command thread; not a shard of a cluster.
-    shard: Shard,
+    shard: Engine,
     node: Arc<Node>,
     unread: Vec<u8>,
     parser: Parser,
@@ -34,7 +34,7 @@ impl Replica {
         node.replication.become_replica("127.0.0.1", 1, 0);
         node.journal.enable();
         Replica {
-            shard: Shard::new(node.clone(), Rc::new(RefCell::default()), seed),
+            shard: Engine::new(node.clone(), Rc::new(RefCell::default()), seed),
             node,
             unread: Vec::new(),
             parser: Parser::default(),

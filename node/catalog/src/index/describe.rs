@@ -1,8 +1,8 @@
 //! Conversion of a table entry to a handler-free description.
 
-use crate::{Command, Description, Run};
+use crate::{Command, Description, Handlers, Run};
 
-impl<H: Copy> Command<H> {
+impl<H: Handlers> Command<H> {
     /// Returns a copy without handlers. Leaks the subcommand descriptions.
     pub(super) fn description(&self) -> Description {
         let subcommands =
@@ -28,9 +28,7 @@ impl<H: Copy> Command<H> {
             notes: self.notes,
             run: match self.run {
                 Run::Keyspace(_) => Run::Keyspace(()),
-                Run::Session(_) => Run::Session(()),
                 Run::Node(_) => Run::Node(()),
-                Run::AllKeys(_) => Run::AllKeys(()),
                 Run::Container(_) => Run::Container(subcommands()),
                 Run::ContainerOr(..) => Run::ContainerOr((), subcommands()),
             },

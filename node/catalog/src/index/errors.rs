@@ -2,11 +2,14 @@
 
 use almandine_protocol::before_nul;
 
-use crate::{Args, Command, CommandError};
+use crate::{Args, Command, CommandError, Handlers};
 
 /// Checks the argument count, which includes the command name.
 #[inline]
-pub fn check_arity<H: Copy>(command: &Command<H>, arguments: usize) -> Result<(), CommandError> {
+pub fn check_arity<H: Handlers>(
+    command: &Command<H>,
+    arguments: usize,
+) -> Result<(), CommandError> {
     let expected = command.arity.unsigned_abs() as usize;
     let fits = match command.arity < 0 {
         true => arguments >= expected,

@@ -3,8 +3,8 @@
 use almandine_catalog::channels::Kind;
 use almandine_catalog::databases::{self, Database};
 use almandine_catalog::{
-    Args, Channels as ChannelArgs, Command, CommandError, CommandId, Description, OwnedRequest,
-    conditions, keys,
+    Args, Channels as ChannelArgs, Command, CommandError, CommandId, Description, Handlers,
+    OwnedRequest, conditions, keys,
 };
 
 use super::databases::Databases;
@@ -96,7 +96,7 @@ impl User {
     }
 
     /// Builds the NOPERM reply for `denial`.
-    pub fn denial_error<H>(&self, denial: Denial, command: &Command<H>) -> CommandError {
+    pub fn denial_error<H: Handlers>(&self, denial: Denial, command: &Command<H>) -> CommandError {
         match denial.reason {
             Reason::Command => {
                 let end = format!(" has no permissions to run the '{}' command", command.name);

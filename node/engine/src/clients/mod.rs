@@ -9,7 +9,9 @@ pub mod session;
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::atomic::{AtomicI32, AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{
+    AtomicBool, AtomicI32, AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering,
+};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use almandine_catalog::CommandId;
@@ -55,6 +57,7 @@ pub struct Client {
     pub over_soft_limit_since_ms: AtomicI64,
     /// For a TLS connection, the candidate usernames from its certificate, according to `tls-auth-clients-user`.
     pub tls: Option<Vec<String>>,
+    is_evicted: AtomicBool,
     pub profile: Mutex<Profile>,
     /// Handle for sending to the connection; `None` for internal and test clients.
     mailbox: Mutex<Option<Box<dyn Mailbox>>>,
@@ -145,6 +148,8 @@ pub struct Clients {
     by_id: Mutex<BTreeMap<u64, Arc<Client>>>,
     last_id: AtomicU64,
     unevictable_memory: AtomicU64,
+    /// Evictions that the statistics do not include yet.
+    evictions: AtomicU64,
 }
 
 /// The fields of a [`Client`] that are known at accept time.
@@ -195,6 +200,7 @@ impl Client {
             buffer_memory: AtomicU64::default(),
             over_soft_limit_since_ms: AtomicI64::default(),
             tls: None,
+            is_evicted: AtomicBool::default(),
             profile: Mutex::new(Profile::initial()),
             mailbox: Mutex::new(mailbox),
         }
@@ -270,6 +276,12 @@ impl Client {
         }
     }
 
+    /// Whether `maxmemory-clients` has closed the connection. Its remaining requests do not run.
+    #[inline]
+    pub fn is_evicted(&self) -> bool {
+        self.is_evicted.load(Ordering::Relaxed)
+    }
+
     /// Requests a move to thread `worker`.
     pub fn relocate(&self, worker: usize) {
         if let Some(mailbox) = &*self.mailbox() {
@@ -329,6 +341,22 @@ impl Clients {
     /// Sets [`Clients::unevictable_memory`]. Only one thread calls this, so updates do not race.
     pub fn set_unevictable_memory(&self, bytes: u64) {
         self.unevictable_memory.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Closes a connection because of `maxmemory-clients`.
+    pub fn evict(&self, client: &Client) {
+        if !client.is_evicted.swap(true, Ordering::Relaxed) {
+            self.evictions.fetch_add(1, Ordering::Relaxed);
+            client.kill();
+        }
+    }
+
+    #[inline]
+    pub(crate) fn take_evictions(&self) -> u64 {
+        match self.evictions.load(Ordering::Relaxed) {
+            0 => 0,
+            _ => self.evictions.swap(0, Ordering::Relaxed),
+        }
     }
 
     pub fn add(&self, client: Arc<Client>) {

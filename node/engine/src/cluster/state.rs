@@ -19,12 +19,6 @@ pub struct ClusterState {
     /// The topology with the current command's changes applied, or `None` if it has requested none.
     draft: Option<Topology>,
     changes: Vec<ClusterChange>,
-    /// The node is its shard's primary but may not act as one, because another node may have been promoted.
-    pub(crate) is_fenced: bool,
-    /// The equivalent of `is_fenced` in a replication group, where only writes are rejected.
-    pub(crate) rejects_writes: bool,
-    /// See [`ClusterState::lacks_lease`].
-    pub(crate) lacks_lease: bool,
 }
 
 impl ClusterState {
@@ -50,11 +44,6 @@ impl ClusterState {
     #[inline]
     pub(crate) fn is_cluster(&self) -> bool {
         self.cluster_mode_view.is_some()
-    }
-
-    /// Returns whether the node lacks the lease that it would need to act as primary.
-    pub fn lacks_lease(&self) -> bool {
-        self.lacks_lease
     }
 
     /// Returns the view for this batch, or `None` on a standalone node.

@@ -1,73 +1,95 @@
-//! The context passed to a command handler.
+//! What a command handler gets. The fields are separate borrows, so a handler may hold a value while it writes its reply.
 
 use almandine_catalog::params::Params;
 use almandine_catalog::{Args, CommandError};
 use almandine_protocol::Reply;
 use almandine_storage::{Databases, Db, Rng, Thresholds};
 
-use crate::clients::session::Session;
+use crate::clients::session::{LargeRequest, Session, SplicedValues};
 use crate::cluster::ClusterState;
-use crate::commands::{Command, Services};
+use crate::commands::{Command, Memory, Services};
+use crate::execution::{Origin, RoleState};
 use crate::journal::Changes;
-use crate::registries::ClientRegistries;
 use crate::registries::wait::{NullReply, Wait};
+use crate::registries::{ClientRegistries, KeyChange};
 use crate::scripting::{Compound, Scripting};
 use crate::stats::Stats;
 
-/// The result of a handler. `Ok` means that the reply was written or the client is blocked (see [`Call::wait`]). `Err`
-/// discards any partial reply.
+/// The result of a handler. `Ok` means that the reply was written or the client is blocked (see [`NodeCall::wait`]).
+/// `Err` discards any partial reply.
 pub type CommandResult = Result<(), CommandError>;
 
-/// One command being executed. The fields are separate borrows, so a handler may hold a value of `dbs` while it writes
-/// into `reply`.
+/// A key command being executed, on the command thread or in a partition of a round.
+///
+/// ```
+/// # use almandine_engine::commands::Run;
+/// Run::Keyspace(|call| Ok(call.reply.length(call.keys.len())));
+/// Run::Node(|call| Ok(call.reply.length(call.session.watched)));
+/// ```
+///
+/// It cannot reach node-wide state:
+///
+/// ```compile_fail,E0609
+/// # use almandine_engine::commands::Run;
+/// Run::Keyspace(|call| Ok(call.reply.length(call.session.watched)));
+/// ```
 pub struct Call<'a> {
     /// The table entry of the command or subcommand.
     pub command: &'static Command,
     /// The arguments, starting with the command name.
     pub args: Args<'a>,
-    /// The reply writer.
+    /// The buffer of an argument that can be stored without a copy.
+    pub large_request: Option<&'a LargeRequest>,
     pub reply: Reply<'a>,
-    /// All databases of this command thread.
-    pub dbs: &'a mut Databases,
-    /// The session's database index at the start of the command.
+    /// Large values that the reply references instead of copying.
+    pub spliced: &'a mut SplicedValues,
+    /// The selected database.
+    pub keys: &'a mut Db,
+    /// Its index, for `changes`.
     pub db: usize,
-    /// Records changes for the AOF, replicas, WATCH and keyspace notifications.
     pub changes: &'a mut Changes,
     /// Size limits of the compact collection encodings.
     pub thresholds: &'a Thresholds,
-    /// Unix time in milliseconds, the same for the whole batch of pipelined requests.
+    /// Unix time in milliseconds, the same for the whole batch. It is 0 during a replay, so that nothing expires.
     pub now_ms: i64,
-    /// The command thread's random number generator.
+    pub origin: Origin,
     pub rng: &'a mut Rng,
-    /// Set by [`Call::wait`].
+    /// The configuration at the start of the batch.
+    pub params: &'a Params,
+    pub memory: Memory<'a>,
+}
+
+/// A node command being executed, always on the command thread. [`Call`] describes the fields that both have.
+pub struct NodeCall<'a> {
+    pub command: &'static Command,
+    pub args: Args<'a>,
+    pub reply: Reply<'a>,
+    pub dbs: &'a mut Databases,
+    /// The session's database index at the start of the command.
+    pub db: usize,
+    pub changes: &'a mut Changes,
+    pub thresholds: &'a Thresholds,
+    pub now_ms: i64,
+    pub origin: Origin,
+    pub rng: &'a mut Rng,
+    pub params: &'a Params,
+    /// Set by [`NodeCall::wait`].
     pub waiting: &'a mut Option<Wait>,
     /// A script or transaction for the command thread to run after the handler returns.
     pub compound: &'a mut Option<Compound>,
     /// Whether EXEC or a script runs this command.
     pub in_exec: bool,
-    /// The connection's state.
     pub session: &'a mut Session,
-    /// Scripts and functions.
     pub scripting: &'a mut Scripting,
-    /// Node-wide services.
     pub services: Services<'a>,
-    /// The configuration at the start of the batch.
-    pub params: &'a Params,
-    /// Blocked clients, watched keys, subscriptions and pending messages to other clients.
     pub registries: &'a mut ClientRegistries,
     /// The cluster view and the changes requested by this command.
     pub cluster: &'a mut ClusterState,
-    /// The command thread's statistics.
+    pub(crate) role: &'a RoleState,
     pub stats: &'a mut Stats,
 }
 
 impl<'a> Call<'a> {
-    /// Returns the session's database. Borrows all of `self`; use `&mut self.dbs[self.db]` to keep access to the other
-    /// fields.
-    pub fn db(&mut self) -> &mut Db {
-        &mut self.dbs[self.db]
-    }
-
     /// Calls `each` for the keys at arguments `first`, `first + step`, and so on. Keys are prefetched in groups so that
     /// their cache misses overlap.
     pub fn for_keys(
@@ -76,7 +98,7 @@ impl<'a> Call<'a> {
         step: usize,
         mut each: impl FnMut(&mut Self, &'a [u8], usize),
     ) {
-        let (args, db) = (self.args, self.db);
+        let args = self.args;
         if args.len() <= first + step {
             return each(self, args.at(first), first);
         }
@@ -84,26 +106,59 @@ impl<'a> Call<'a> {
         for (nth, i) in (first..args.len()).step_by(step).enumerate() {
             let at = nth % Db::PREFETCH_BATCH;
             if at == 0 {
-                hashes = self.dbs[db].prefetch(args.from(i).step_by(step));
+                hashes = self.keys.prefetch(args.from(i).step_by(step));
             }
             let key = args.at(i);
-            self.dbs.cache_hash(db, key, hashes[at]);
+            self.keys.cache_hash(key, hashes[at]);
             each(self, key, i);
         }
-        self.dbs.clear_cached_hash(db);
+        self.keys.clear_cached_hash();
+    }
+}
+
+impl NodeCall<'_> {
+    /// Narrows the call to the selected database, for code that key commands share.
+    pub(crate) fn keys(&mut self) -> Call<'_> {
+        Call {
+            command: self.command,
+            args: self.args,
+            large_request: self.session.large_request.as_ref(),
+            reply: self.reply.reborrow(self.reply.version()),
+            spliced: &mut self.session.spliced,
+            keys: &mut self.dbs[self.db],
+            db: self.db,
+            changes: self.changes,
+            thresholds: self.thresholds,
+            now_ms: self.now_ms,
+            origin: self.origin,
+            rng: self.rng,
+            params: self.params,
+            memory: Memory::new(self.services, self.stats),
+        }
     }
 
-    /// Reports the changes so far to WATCH and client tracking, instead of after the command or transaction.
+    /// Reports the changes so far to the observers, instead of after the command or transaction.
     pub(crate) fn signal_touched_keys(&mut self) {
         self.changes.record_expired(self.dbs);
-        self.registries
-            .signal_touched_keys(self.changes, self.dbs, self.services.clients());
+        self.registries.signal_touched_keys(
+            self.changes,
+            self.origin,
+            self.dbs,
+            self.services.clients(),
+        );
     }
 
-    /// Returns whether the request comes from a primary or the AOF. Its `now_ms` is then 0, and its nondeterministic
-    /// parts are already resolved.
-    pub fn is_replayed(&self) -> bool {
-        self.now_ms == 0
+    /// Changes whole databases with `apply`, and reports that to the observers as `change`.
+    pub(crate) fn change_databases<T>(
+        &mut self,
+        change: &KeyChange<'_>,
+        apply: impl FnOnce(&mut Self) -> T,
+    ) -> T {
+        self.signal_touched_keys();
+        let result = apply(self);
+        self.registries
+            .observe(change, self.dbs, self.services.clients());
+        result
     }
 
     /// Parses argument `i` as a database index.
@@ -121,7 +176,7 @@ impl<'a> Call<'a> {
     /// Inside a transaction or script, replies with null instead of blocking.
     pub fn wait(&mut self, wait: Wait) -> CommandResult {
         if self.in_exec {
-            match wait.in_exec {
+            match wait.null_in_exec() {
                 NullReply::Array => self.reply.null_array(),
                 NullReply::Bulk => self.reply.null(),
             }

@@ -8,14 +8,14 @@ use almandine_storage::glob::Glob;
 use almandine_tls::Credentials;
 
 use super::help::help;
-use super::{Call, CommandResult, settings};
+use super::{CommandResult, NodeCall, settings};
 use crate::acl::file;
 use crate::commands::table;
 use crate::node::effects::{Effect, Rebind};
 use crate::process::open_files;
 
 /// Handles CONFIG GET. As in Redis, a name without wildcards is echoed as the client spelled it.
-pub fn get(call: &mut Call<'_>) -> CommandResult {
+pub fn get(call: &mut NodeCall<'_>) -> CommandResult {
     let params = call.services.latest_params();
     let mut found: Vec<(&str, &[u8], &Param)> = Vec::new();
     for pattern in call.args.from(2) {
@@ -44,7 +44,7 @@ pub fn get(call: &mut Call<'_>) -> CommandResult {
 pub(super) type Assignment<'a> = (&'static Param, &'static str, &'a [u8]);
 
 /// Handles CONFIG SET atomically.
-pub fn set(call: &mut Call<'_>) -> CommandResult {
+pub fn set(call: &mut NodeCall<'_>) -> CommandResult {
     let chosen = parse_assignments(call, call.args)?;
     if settings::changes_all_nodes(call)
         && chosen
@@ -60,7 +60,7 @@ pub fn set(call: &mut Call<'_>) -> CommandResult {
 
 /// Resolves the names in a CONFIG SET request. Errors use the client's spelling of the name.
 pub(super) fn parse_assignments<'a>(
-    call: &Call<'_>,
+    call: &NodeCall<'_>,
     args: Args<'a>,
 ) -> Result<Vec<Assignment<'a>>, CommandError> {
     if !args.len().is_multiple_of(2) {
@@ -107,7 +107,7 @@ pub(super) fn with_assignments(
 }
 
 /// Changes the parameters of this node atomically.
-pub(super) fn assign(call: &Call<'_>, chosen: &[Assignment<'_>]) -> CommandResult {
+pub(super) fn assign(call: &NodeCall<'_>, chosen: &[Assignment<'_>]) -> CommandResult {
     let before = call.services.latest_params();
     let after = with_assignments(&before, chosen)?;
     if after.ack_mode == "durable" && call.services.cluster().is_none() {
@@ -151,7 +151,12 @@ pub(super) fn assign(call: &Call<'_>, chosen: &[Assignment<'_>]) -> CommandResul
 }
 
 /// Moves the client ports, if any of the `changed` parameters affects them.
-fn rebind(call: &Call<'_>, before: &Params, after: &Params, changed: &[String]) -> CommandResult {
+fn rebind(
+    call: &NodeCall<'_>,
+    before: &Params,
+    after: &Params,
+    changed: &[String],
+) -> CommandResult {
     let is_address = |name: &&String| matches!(name.as_str(), "port" | "tls-port" | "bind");
     let Some(name) = changed.iter().find(is_address) else {
         return Ok(());
@@ -180,7 +185,7 @@ fn rebind(call: &Call<'_>, before: &Params, after: &Params, changed: &[String]) 
 
 /// Locks the RDB and AOF paths of the new configuration `after` against other processes. `changed` lists the modified
 /// parameters.
-fn switch_file_locks(call: &Call<'_>, after: &Params, changed: &[String]) -> CommandResult {
+fn switch_file_locks(call: &NodeCall<'_>, after: &Params, changed: &[String]) -> CommandResult {
     let first_of = |names: &[&str]| changed.iter().find(|name| names.contains(&name.as_str()));
     if let Some(name) = first_of(&["dir", "dbfilename"])
         && call.services.persistence().is_loading()
@@ -201,7 +206,7 @@ fn switch_file_locks(call: &Call<'_>, after: &Params, changed: &[String]) -> Com
 }
 
 /// Handles CONFIG REWRITE. Blocks until the file is on disk, as in Redis, so that OK means it survives a power loss.
-pub fn rewrite(call: &mut Call<'_>) -> CommandResult {
+pub fn rewrite(call: &mut NodeCall<'_>) -> CommandResult {
     let Some(path) = &call.services.process().config_file else {
         return Err(CommandError::new(
             "ERR The server is running without a config file",
@@ -233,7 +238,7 @@ pub fn rewrite(call: &mut Call<'_>) -> CommandResult {
 }
 
 /// CONFIG RESETSTAT.
-pub fn resetstat(call: &mut Call<'_>) -> CommandResult {
+pub fn resetstat(call: &mut NodeCall<'_>) -> CommandResult {
     let baseline = call.services.counter_baseline();
     call.services.accounts().reset_stats();
     call.stats.reset(baseline, call.dbs);
@@ -242,7 +247,7 @@ pub fn resetstat(call: &mut Call<'_>) -> CommandResult {
 }
 
 /// CONFIG HELP.
-pub fn help_text(call: &mut Call<'_>) -> CommandResult {
+pub fn help_text(call: &mut NodeCall<'_>) -> CommandResult {
     help(
         &mut call.reply,
         "CONFIG",
@@ -266,7 +271,7 @@ pub fn help_text(call: &mut Call<'_>) -> CommandResult {
 }
 
 /// Rejects a parameter that is immutable, or protected from this client.
-fn check_settable(call: &Call<'_>, param: &Param, name: &str) -> CommandResult {
+fn check_settable(call: &NodeCall<'_>, param: &Param, name: &str) -> CommandResult {
     let permission = call.params.enable_protected_configs;
     match param.change {
         Change::Startup => Err(failed(name, "can't set immutable config")),

@@ -4,12 +4,12 @@ use almandine_catalog::databases::DatabaseSpec;
 use almandine_catalog::{Acl, ArgNote, CommandError, Deprecated, Flags, Group, Secrets, Traits};
 use almandine_protocol::{Version, number};
 
-use super::{Call, Command, CommandResult, Run, client, table};
+use super::{Command, CommandResult, NodeCall, Run, client, table};
 use crate::acl::{Context, DEFAULT_USER, Event, Login};
 use crate::clients::Profile;
 use crate::clients::session::{ReplyMode, TrackingMode};
 
-fn auth(call: &mut Call<'_>) -> CommandResult {
+fn auth(call: &mut NodeCall<'_>) -> CommandResult {
     let (user, password) = match call.args.len() {
         2 if call.services.accounts().acl().is_nopass(DEFAULT_USER) => {
             return Err(CommandError::new(
@@ -27,7 +27,7 @@ fn auth(call: &mut Call<'_>) -> CommandResult {
 }
 
 /// Authenticates the session, for AUTH and HELLO AUTH.
-fn authenticate(call: &mut Call<'_>, name: &[u8], password: &[u8]) -> Result<(), CommandError> {
+fn authenticate(call: &mut NodeCall<'_>, name: &[u8], password: &[u8]) -> Result<(), CommandError> {
     let acl = call.services.accounts().acl();
     let Some(user) = acl.authenticate(name, password) else {
         record_auth_failure(call, name);
@@ -42,7 +42,7 @@ fn authenticate(call: &mut Call<'_>, name: &[u8], password: &[u8]) -> Result<(),
 
 /// Counts a failed authentication and adds it to the ACL log, without the password.
 #[cold]
-fn record_auth_failure(call: &Call<'_>, name: &[u8]) {
+fn record_auth_failure(call: &NodeCall<'_>, name: &[u8]) {
     let bytes = call.args.from(0).map(<[u8]>::len).sum();
     let client = &call.session.client;
     if let Some(id) = table::index().find_canonical(call.command.name.as_bytes()) {
@@ -65,7 +65,7 @@ fn record_auth_failure(call: &Call<'_>, name: &[u8]) {
 }
 
 /// Handles HELLO. Changes nothing unless all options are valid.
-fn hello(call: &mut Call<'_>) -> CommandResult {
+fn hello(call: &mut NodeCall<'_>) -> CommandResult {
     let args = call.args;
     let version = match args.get(1) {
         None => call.session.version,
@@ -118,7 +118,7 @@ fn hello(call: &mut Call<'_>) -> CommandResult {
 }
 
 /// Switches the protocol version, starting with the current reply.
-fn set_protocol(call: &mut Call<'_>, version: Version) {
+fn set_protocol(call: &mut NodeCall<'_>, version: Version) {
     call.session.version = version;
     call.session.client.profile().resp = version.number();
     call.registries
@@ -129,7 +129,7 @@ fn set_protocol(call: &mut Call<'_>, version: Version) {
 }
 
 /// Writes the HELLO reply. It identifies the server as Redis because clients select features by these fields.
-fn write_hello(call: &mut Call<'_>) {
+fn write_hello(call: &mut NodeCall<'_>) {
     let (id, version) = (call.session.id() as i64, call.session.version);
     // As in Redis, the reply has no `role` field in Sentinel mode.
     let has_role = call.services.mode().has_role();
@@ -162,7 +162,7 @@ fn write_hello(call: &mut Call<'_>) {
     }
 }
 
-fn ping(call: &mut Call<'_>) -> CommandResult {
+fn ping(call: &mut NodeCall<'_>) -> CommandResult {
     if call.args.len() > 2 {
         return Err(CommandError::arity("ping"));
     }
@@ -180,19 +180,19 @@ fn ping(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-fn echo(call: &mut Call<'_>) -> CommandResult {
+fn echo(call: &mut NodeCall<'_>) -> CommandResult {
     call.reply.bulk(call.args.at(1));
     Ok(())
 }
 
-fn quit(call: &mut Call<'_>) -> CommandResult {
+fn quit(call: &mut NodeCall<'_>) -> CommandResult {
     call.session.closing = true;
     call.reply.ok();
     Ok(())
 }
 
 /// Restores the state of a new connection, keeping only the client ID and the library name and version.
-fn reset(call: &mut Call<'_>) -> CommandResult {
+fn reset(call: &mut NodeCall<'_>) -> CommandResult {
     call.session.transaction = None;
     super::transactions::unwatch_all(call);
     let id = call.session.id();
@@ -224,7 +224,7 @@ fn reset(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-fn select(call: &mut Call<'_>) -> CommandResult {
+fn select(call: &mut NodeCall<'_>) -> CommandResult {
     let index = call.args.integer(1)?;
     if i32::try_from(index).is_err() {
         return Err(CommandError::new(
@@ -263,7 +263,7 @@ pub static COMMANDS: &[Command] = &[
         args: "[username] password",
         secrets: Secrets::All,
         notes: &[ArgNote::on("username").since("6.0.0")],
-        run: Run::Session(auth),
+        run: Run::Node(auth),
         ..Command::DEFAULTS
     },
     client::CLIENT,
@@ -277,7 +277,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns its argument.",
         complexity: "O(1)",
         args: "message",
-        run: Run::Session(echo),
+        run: Run::Node(echo),
         ..Command::DEFAULTS
     },
     Command {
@@ -296,7 +296,7 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(1)",
         args: "[arguments=(protover:integer [AUTH auth=(username password)] [SETNAME clientname])]",
         secrets: Secrets::AfterAuth,
-        run: Run::Session(hello),
+        run: Run::Node(hello),
         ..Command::DEFAULTS
     },
     Command {
@@ -311,7 +311,7 @@ pub static COMMANDS: &[Command] = &[
         args: "[message]",
         traits: Traits::FOR_SUBSCRIBERS.union(Traits::HEALTH_CHECK),
         tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
-        run: Run::Session(ping),
+        run: Run::Node(ping),
         ..Command::DEFAULTS
     },
     Command {
@@ -330,7 +330,7 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(1)",
         traits: Traits::NEVER_QUEUED.union(Traits::FOR_SUBSCRIBERS),
         deprecated: Deprecated::since("7.2.0", "just closing the connection"),
-        run: Run::Session(quit),
+        run: Run::Node(quit),
         ..Command::DEFAULTS
     },
     Command {
@@ -348,7 +348,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Resets the connection to its initial state.",
         complexity: "O(1)",
         traits: Traits::NEVER_QUEUED.union(Traits::FOR_SUBSCRIBERS),
-        run: Run::Session(reset),
+        run: Run::Node(reset),
         ..Command::DEFAULTS
     },
     Command {
@@ -362,7 +362,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Selects the database for the connection.",
         complexity: "O(1)",
         args: "index:integer",
-        run: Run::Session(select),
+        run: Run::Node(select),
         ..Command::DEFAULTS
     },
 ];

@@ -225,9 +225,9 @@ pub(crate) struct Target {
 }
 
 pub(crate) fn targets() -> Vec<Target> {
-    let commands = table::index().ids().map(|id| table::entry(id));
+    let commands = table::index().ids().map(table::entry);
     let fuzzed =
-        commands.filter(|command| command.handler().is_some() && !EXCLUDED.contains(&command.name));
+        commands.filter(|command| command.has_handler() && !EXCLUDED.contains(&command.name));
     fuzzed
         .map(|command| {
             let arguments = docs::arguments(command.args).expect("synopsis should parse");

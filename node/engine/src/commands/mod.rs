@@ -57,12 +57,23 @@ pub mod transactions;
 pub mod vector;
 mod wait;
 
-pub use call::{Call, CommandResult};
-pub use services::Services;
+pub use call::{Call, CommandResult, NodeCall};
+pub use services::{Memory, Services};
 
-/// A command handler. Writes its reply to `call.reply` or returns an error.
-pub type Handler = fn(&mut Call<'_>) -> CommandResult;
+/// The handler of a key command. Like every handler, it writes to `call.reply` or returns an error.
+pub type KeyHandler = fn(&mut Call<'_>) -> CommandResult;
+/// The handler of a command that needs more than the selected database.
+pub type NodeHandler = fn(&mut NodeCall<'_>) -> CommandResult;
 /// One command or subcommand.
-pub type Command = almandine_catalog::Command<Handler>;
-/// A command's handler and where it runs.
-pub type Run = almandine_catalog::Run<Handler>;
+pub type Command = almandine_catalog::Command<DataPort>;
+/// A command's handler.
+pub type Run = almandine_catalog::Run<DataPort>;
+
+/// Selects the handler types of the command table.
+#[derive(Debug, Clone, Copy)]
+pub struct DataPort;
+
+impl almandine_catalog::Handlers for DataPort {
+    type Key = KeyHandler;
+    type Node = NodeHandler;
+}

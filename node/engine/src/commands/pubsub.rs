@@ -8,21 +8,21 @@ use almandine_protocol::Reply;
 use almandine_storage::glob::Glob;
 
 use super::help::help;
-use super::{Call, Command, CommandResult, Run};
+use super::{Command, CommandResult, NodeCall, Run};
 use crate::clients::session::ReplyMode;
 
-fn subscribe(call: &mut Call<'_>) -> CommandResult {
+fn subscribe(call: &mut NodeCall<'_>) -> CommandResult {
     add_subscriptions(call, Kind::Channel);
     Ok(())
 }
 
-fn psubscribe(call: &mut Call<'_>) -> CommandResult {
+fn psubscribe(call: &mut NodeCall<'_>) -> CommandResult {
     add_subscriptions(call, Kind::Pattern);
     Ok(())
 }
 
 /// Rejected in a transaction. Redis allows plain SUBSCRIBE there only for backward compatibility.
-fn ssubscribe(call: &mut Call<'_>) -> CommandResult {
+fn ssubscribe(call: &mut NodeCall<'_>) -> CommandResult {
     if call.in_exec {
         return Err(CommandError::new(
             "ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client",
@@ -32,30 +32,30 @@ fn ssubscribe(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-fn unsubscribe(call: &mut Call<'_>) -> CommandResult {
+fn unsubscribe(call: &mut NodeCall<'_>) -> CommandResult {
     remove_subscriptions(call, Kind::Channel);
     Ok(())
 }
 
-fn punsubscribe(call: &mut Call<'_>) -> CommandResult {
+fn punsubscribe(call: &mut NodeCall<'_>) -> CommandResult {
     remove_subscriptions(call, Kind::Pattern);
     Ok(())
 }
 
-fn sunsubscribe(call: &mut Call<'_>) -> CommandResult {
+fn sunsubscribe(call: &mut NodeCall<'_>) -> CommandResult {
     remove_subscriptions(call, Kind::Shard);
     Ok(())
 }
 
-fn publish(call: &mut Call<'_>) -> CommandResult {
+fn publish(call: &mut NodeCall<'_>) -> CommandResult {
     send(call, Kind::Channel)
 }
 
-fn spublish(call: &mut Call<'_>) -> CommandResult {
+fn spublish(call: &mut NodeCall<'_>) -> CommandResult {
     send(call, Kind::Shard)
 }
 
-fn send(call: &mut Call<'_>, kind: Kind) -> CommandResult {
+fn send(call: &mut NodeCall<'_>, kind: Kind) -> CommandResult {
     let (channel, message) = (call.args.at(1), call.args.at(2));
     if call.cluster.cluster_view().is_some() && !call.cluster.is_cluster() {
         refuse_if_demoted(call)?;
@@ -88,7 +88,7 @@ fn send(call: &mut Call<'_>, kind: Kind) -> CommandResult {
 
 /// Disconnects a client that published while this node was the primary of a replication group (Raft failover without
 /// cluster mode), if the node is now a replica. Messages published on a replica reach only its local subscribers.
-fn refuse_if_demoted(call: &mut Call<'_>) -> CommandResult {
+fn refuse_if_demoted(call: &mut NodeCall<'_>) -> CommandResult {
     if !call.services.replication().is_replica() {
         call.session.has_published = call.session.id() != 0;
     } else if call.session.has_published {
@@ -101,7 +101,7 @@ fn refuse_if_demoted(call: &mut Call<'_>) -> CommandResult {
 }
 
 /// Subscribes to each name and confirms it with the updated subscription count.
-fn add_subscriptions(call: &mut Call<'_>, kind: Kind) {
+fn add_subscriptions(call: &mut NodeCall<'_>, kind: Kind) {
     for name in call.args.from(1) {
         let session = &mut *call.session;
         let (client, user) = (&session.client, session.login.user());
@@ -114,7 +114,7 @@ fn add_subscriptions(call: &mut Call<'_>, kind: Kind) {
 
 /// Unsubscribes from the given names, or from all of this kind if none are given. Always sends at least one
 /// confirmation.
-fn remove_subscriptions(call: &mut Call<'_>, kind: Kind) {
+fn remove_subscriptions(call: &mut NodeCall<'_>, kind: Kind) {
     let id = call.session.id();
     if call.args.len() > 1 {
         for name in call.args.from(1) {
@@ -139,7 +139,7 @@ fn remove_subscriptions(call: &mut Call<'_>, kind: Kind) {
     }
 }
 
-fn confirm(call: &mut Call<'_>, kind: Kind, is_added: bool, name: Option<&[u8]>) {
+fn confirm(call: &mut NodeCall<'_>, kind: Kind, is_added: bool, name: Option<&[u8]>) {
     let counts = call.registries.pubsub.borrow().counts(call.session.id());
     let [channels, patterns, shard_channels] = counts;
     call.session.subscriptions = counts.iter().sum();
@@ -178,15 +178,15 @@ fn confirm(call: &mut Call<'_>, kind: Kind, is_added: bool, name: Option<&[u8]>)
     }
 }
 
-fn pubsub_channels(call: &mut Call<'_>) -> CommandResult {
+fn pubsub_channels(call: &mut NodeCall<'_>) -> CommandResult {
     list_active(call, Kind::Channel)
 }
 
-fn pubsub_shardchannels(call: &mut Call<'_>) -> CommandResult {
+fn pubsub_shardchannels(call: &mut NodeCall<'_>) -> CommandResult {
     list_active(call, Kind::Shard)
 }
 
-fn list_active(call: &mut Call<'_>, kind: Kind) -> CommandResult {
+fn list_active(call: &mut NodeCall<'_>, kind: Kind) -> CommandResult {
     if call.args.len() > 3 {
         return Err(wrong_subcommand_syntax(call.args));
     }
@@ -201,17 +201,17 @@ fn list_active(call: &mut Call<'_>, kind: Kind) -> CommandResult {
     Ok(())
 }
 
-fn pubsub_numsub(call: &mut Call<'_>) -> CommandResult {
+fn pubsub_numsub(call: &mut NodeCall<'_>) -> CommandResult {
     count_subscribers(call, Kind::Channel);
     Ok(())
 }
 
-fn pubsub_shardnumsub(call: &mut Call<'_>) -> CommandResult {
+fn pubsub_shardnumsub(call: &mut NodeCall<'_>) -> CommandResult {
     count_subscribers(call, Kind::Shard);
     Ok(())
 }
 
-fn count_subscribers(call: &mut Call<'_>, kind: Kind) {
+fn count_subscribers(call: &mut NodeCall<'_>, kind: Kind) {
     let names = call.args.from(2);
     call.reply.array(names.len() * 2);
     for name in names {
@@ -221,13 +221,13 @@ fn count_subscribers(call: &mut Call<'_>, kind: Kind) {
     }
 }
 
-fn pubsub_numpat(call: &mut Call<'_>) -> CommandResult {
+fn pubsub_numpat(call: &mut NodeCall<'_>) -> CommandResult {
     call.reply
         .length(call.registries.pubsub.borrow().pattern_count());
     Ok(())
 }
 
-fn pubsub_help(call: &mut Call<'_>) -> CommandResult {
+fn pubsub_help(call: &mut NodeCall<'_>) -> CommandResult {
     help(&mut call.reply, "PUBSUB", HELP);
     Ok(())
 }
@@ -271,7 +271,7 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of patterns",
         args: "pattern:pattern...",
         traits: Traits::FOR_SUBSCRIBERS,
-        run: Run::Keyspace(psubscribe),
+        run: Run::Node(psubscribe),
         ..Command::DEFAULTS
     },
     Command {
@@ -288,7 +288,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Sends a message to a channel.",
         complexity: "O(N+M) where N is the number of subscribers and M the number of patterns",
         args: "channel message",
-        run: Run::Keyspace(publish),
+        run: Run::Node(publish),
         ..Command::DEFAULTS
     },
     Command {
@@ -309,7 +309,7 @@ pub static COMMANDS: &[Command] = &[
                 summary: "Lists the channels with subscribers.",
                 complexity: "O(N) where N is the number of channels",
                 args: "[pattern:pattern]",
-                run: Run::Keyspace(pubsub_channels),
+                run: Run::Node(pubsub_channels),
                 ..Command::DEFAULTS
             },
             Command {
@@ -320,7 +320,7 @@ pub static COMMANDS: &[Command] = &[
                 since: "6.2.0",
                 summary: "Describes the subcommands.",
                 complexity: "O(1)",
-                run: Run::Keyspace(pubsub_help),
+                run: Run::Node(pubsub_help),
                 ..Command::DEFAULTS
             },
             Command {
@@ -331,7 +331,7 @@ pub static COMMANDS: &[Command] = &[
                 since: "2.8.0",
                 summary: "Counts the subscribed patterns.",
                 complexity: "O(1)",
-                run: Run::Keyspace(pubsub_numpat),
+                run: Run::Node(pubsub_numpat),
                 ..Command::DEFAULTS
             },
             Command {
@@ -343,7 +343,7 @@ pub static COMMANDS: &[Command] = &[
                 summary: "Counts the subscribers of channels.",
                 complexity: "O(N) for N channels",
                 args: "[channel...]",
-                run: Run::Keyspace(pubsub_numsub),
+                run: Run::Node(pubsub_numsub),
                 ..Command::DEFAULTS
             },
             Command {
@@ -355,7 +355,7 @@ pub static COMMANDS: &[Command] = &[
                 summary: "Lists the shard channels with subscribers.",
                 complexity: "O(N) where N is the number of shard channels",
                 args: "[pattern:pattern]",
-                run: Run::Keyspace(pubsub_shardchannels),
+                run: Run::Node(pubsub_shardchannels),
                 ..Command::DEFAULTS
             },
             Command {
@@ -367,7 +367,7 @@ pub static COMMANDS: &[Command] = &[
                 summary: "Counts the subscribers of shard channels.",
                 complexity: "O(N) for N shard channels",
                 args: "[shardchannel...]",
-                run: Run::Keyspace(pubsub_shardnumsub),
+                run: Run::Node(pubsub_shardnumsub),
                 ..Command::DEFAULTS
             },
         ]),
@@ -386,7 +386,7 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of patterns",
         args: "[pattern:pattern...]",
         traits: Traits::FOR_SUBSCRIBERS,
-        run: Run::Keyspace(punsubscribe),
+        run: Run::Node(punsubscribe),
         ..Command::DEFAULTS
     },
     Command {
@@ -404,7 +404,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Sends a message to a shard channel.",
         complexity: "O(N) where N is the number of subscribers",
         args: "shardchannel message",
-        run: Run::Keyspace(spublish),
+        run: Run::Node(spublish),
         ..Command::DEFAULTS
     },
     Command {
@@ -423,7 +423,7 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of channels",
         args: "shardchannel...",
         traits: Traits::FOR_SUBSCRIBERS,
-        run: Run::Keyspace(ssubscribe),
+        run: Run::Node(ssubscribe),
         ..Command::DEFAULTS
     },
     Command {
@@ -441,7 +441,7 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of channels",
         args: "channel...",
         traits: Traits::FOR_SUBSCRIBERS,
-        run: Run::Keyspace(subscribe),
+        run: Run::Node(subscribe),
         ..Command::DEFAULTS
     },
     Command {
@@ -458,7 +458,7 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of channels",
         args: "[shardchannel...]",
         traits: Traits::FOR_SUBSCRIBERS,
-        run: Run::Keyspace(sunsubscribe),
+        run: Run::Node(sunsubscribe),
         ..Command::DEFAULTS
     },
     Command {
@@ -474,7 +474,7 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of channels",
         args: "[channel...]",
         traits: Traits::FOR_SUBSCRIBERS,
-        run: Run::Keyspace(unsubscribe),
+        run: Run::Node(unsubscribe),
         ..Command::DEFAULTS
     },
 ];

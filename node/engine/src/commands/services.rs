@@ -8,7 +8,7 @@ use std::sync::Arc;
 use almandine_catalog::params::Params;
 use almandine_tls::Credentials;
 
-use super::Call;
+use super::NodeCall;
 use crate::acl::Accounts;
 use crate::clients::Clients;
 use crate::clients::pause::Pause;
@@ -22,7 +22,33 @@ use crate::node::role::RoleChange;
 use crate::node::{DebugFlags, Mode, Node, ProcessContext};
 use crate::replication::Replication;
 use crate::report::{Shared, Source};
-use crate::stats::Baseline;
+use crate::stats::{Baseline, Stats};
+
+/// What a key command may know about the process's memory. Any thread can use it.
+#[derive(Clone, Copy)]
+pub struct Memory<'a> {
+    node: &'a Node,
+    /// The bytes in use before any key was stored.
+    pub(crate) at_startup: usize,
+}
+
+impl<'a> Memory<'a> {
+    #[inline]
+    pub(crate) fn new(Services(node): Services<'a>, stats: &Stats) -> Self {
+        let at_startup = stats.startup_memory;
+        Memory { node, at_startup }
+    }
+
+    /// Returns the bytes in use, without replication buffers.
+    pub(crate) fn used(self) -> usize {
+        let (used, exempt) = self.node.journal.used_and_exempt();
+        used.saturating_sub(exempt)
+    }
+
+    pub(crate) fn lazyfree(self) -> &'a Lazyfree {
+        &self.node.lazyfree
+    }
+}
 
 /// A restricted view of the node for command handlers.
 #[derive(Clone, Copy)]
@@ -64,7 +90,7 @@ impl<'a> Services<'a> {
         &self.0.replication
     }
 
-    /// The ID and offsets of the replication stream. Writes must go through [`Call::changes`].
+    /// The ID and offsets of the replication stream. Writes must go through [`NodeCall::changes`].
     pub(crate) fn journal(self) -> &'a Journal {
         &self.0.journal
     }
@@ -109,7 +135,7 @@ impl<'a> Services<'a> {
         self.0.is_shutting_down()
     }
 
-    /// Returns the current configuration. Unlike [`Call::params`], it includes changes made since the current batch of
+    /// Returns the current configuration. Unlike [`NodeCall::params`], it includes changes made since the current batch of
     /// pipelined requests started.
     pub(crate) fn latest_params(self) -> Arc<Params> {
         self.0.params()
@@ -135,7 +161,7 @@ impl<'a> Services<'a> {
     }
 }
 
-impl Call<'_> {
+impl NodeCall<'_> {
     /// Returns the data source for INFO and MEMORY.
     pub(crate) fn report(&mut self) -> Source<'_> {
         Source {

@@ -263,7 +263,7 @@ mod tests {
     #[test]
     fn entries_set_required_fields() {
         for command in index().ids().map(entry) {
-            let is_runnable = command.handler().is_some() || !command.subcommands().is_empty();
+            let is_runnable = command.has_handler() || !command.subcommands().is_empty();
             assert!(is_runnable && command.arity != 0, "{}", command.name);
             let texts = [command.since, command.summary, command.complexity];
             assert!(

@@ -1,4 +1,4 @@
-//! A test fixture for handlers. It owns everything that a [`Call`] borrows, without sockets or actors.
+//! A test fixture for handlers. It owns everything that a [`NodeCall`] borrows, without sockets or actors.
 
 use std::sync::Arc;
 
@@ -10,13 +10,14 @@ use almandine_protocol::reply::Version;
 use almandine_protocol::{Reply, Span};
 use almandine_storage::{Access, Databases, Rng, SLOTS, Thresholds};
 
-use super::call::Call;
+use super::call::NodeCall;
 use super::table;
 use crate::acl::Login;
 use crate::clients::session::Session;
 use crate::clients::{Client, Identity};
 use crate::cluster::{ClusterState, ClusterView};
-use crate::commands::Services;
+use crate::commands::{Run, Services};
+use crate::execution::{Origin, RoleState};
 use crate::journal::Changes;
 use crate::node::Node;
 use crate::registries::ClientRegistries;
@@ -33,6 +34,7 @@ pub(crate) struct Fixture {
     pub thresholds: Thresholds,
     /// Unix time in milliseconds.
     pub now_ms: i64,
+    pub origin: Origin,
     pub rng: Rng,
     /// The selected database.
     pub db: usize,
@@ -103,6 +105,7 @@ impl Fixture {
             changes: Changes::default(),
             thresholds: Thresholds::default(),
             now_ms: 1_000_000_000_000,
+            origin: Origin::Local,
             rng: Rng::new(1),
             db: 0,
             version: Version::Resp2,
@@ -190,10 +193,9 @@ impl Fixture {
         let args = Args::new(&buffer, &spans);
         let result = table::index().resolve(args).and_then(|id| {
             index::check_arity(table::entry(id), args.len())?;
-            let handler = table::entry(id)
-                .handler()
-                .expect("command should have a handler");
-            handler(&mut Call {
+            let mut call = NodeCall {
+                origin: self.origin,
+                role: &RoleState::default(),
                 command: table::entry(id),
                 args,
                 reply: Reply::new(&mut out, self.version),
@@ -213,7 +215,12 @@ impl Fixture {
                 registries: &mut self.registries,
                 cluster: &mut self.cluster,
                 stats: &mut self.stats,
-            })
+            };
+            match call.command.run {
+                Run::Keyspace(handler) => handler(&mut call.keys()),
+                Run::Node(handler) | Run::ContainerOr(handler, _) => handler(&mut call),
+                Run::Container(_) => panic!("command should have a handler"),
+            }
         });
         (self.db, self.version) = (self.session.db, self.session.version);
         if let Err(error) = result {

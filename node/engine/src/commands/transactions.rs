@@ -2,12 +2,12 @@
 
 use almandine_catalog::{Acl, CommandError, Flags, Group, KeyFlags, KeySpec, Traits, conditions};
 
-use super::{Call, Command, CommandResult, Run};
+use super::{Command, CommandResult, NodeCall, Run};
 use crate::clients::session::Transaction;
 use crate::registries::watch::KeyState;
 use crate::scripting::Compound;
 
-fn multi(call: &mut Call<'_>) -> CommandResult {
+fn multi(call: &mut NodeCall<'_>) -> CommandResult {
     if call.session.transaction.is_some() {
         return Err(CommandError::new("ERR MULTI calls can not be nested"));
     }
@@ -16,7 +16,7 @@ fn multi(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-fn discard(call: &mut Call<'_>) -> CommandResult {
+fn discard(call: &mut NodeCall<'_>) -> CommandResult {
     if call.session.transaction.take().is_none() {
         return Err(CommandError::new("ERR DISCARD without MULTI"));
     }
@@ -27,7 +27,7 @@ fn discard(call: &mut Call<'_>) -> CommandResult {
 
 /// Hands the queued commands to the command thread, which runs them atomically and propagates their writes as one
 /// transaction.
-fn exec(call: &mut Call<'_>) -> CommandResult {
+fn exec(call: &mut NodeCall<'_>) -> CommandResult {
     let is_valid = conditions::are_valid(call.args);
     if is_valid && call.session.transaction.is_none() {
         return Err(CommandError::new("ERR EXEC without MULTI"));
@@ -58,7 +58,7 @@ fn exec(call: &mut Call<'_>) -> CommandResult {
 
 /// Returns whether all of EXEC's conditions hold (Valkey 9.2): `IFEQ key value`, `IFNE key value`, `NX key` and `XX
 /// key`.
-fn conditions_hold(call: &mut Call<'_>) -> Result<bool, CommandError> {
+fn conditions_hold(call: &mut NodeCall<'_>) -> Result<bool, CommandError> {
     const NOT_STRING: CommandError = CommandError::new(
         "EXECABORT Transaction discarded because of: a condition compares a key that is not a string",
     );
@@ -79,7 +79,7 @@ fn conditions_hold(call: &mut Call<'_>) -> Result<bool, CommandError> {
     Ok(hold)
 }
 
-fn watch(call: &mut Call<'_>) -> CommandResult {
+fn watch(call: &mut NodeCall<'_>) -> CommandResult {
     if call.session.transaction.is_some() {
         return Err(CommandError::new("ERR WATCH inside MULTI is not allowed"));
     }
@@ -98,14 +98,14 @@ fn watch(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-fn unwatch(call: &mut Call<'_>) -> CommandResult {
+fn unwatch(call: &mut NodeCall<'_>) -> CommandResult {
     unwatch_all(call);
     call.reply.ok();
     Ok(())
 }
 
 /// Removes all of the client's watches. Returns whether a watched key was modified.
-pub(super) fn unwatch_all(call: &mut Call<'_>) -> bool {
+pub(super) fn unwatch_all(call: &mut NodeCall<'_>) -> bool {
     if call.session.watched == 0 {
         return false;
     }
@@ -128,7 +128,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Cancels a transaction and discards its queued commands.",
         complexity: "O(N) where N is the number of queued commands",
         traits: Traits::NEVER_QUEUED.union(Traits::ENDS_TRANSACTION),
-        run: Run::Session(discard),
+        run: Run::Node(discard),
         ..Command::DEFAULTS
     },
     Command {
@@ -147,7 +147,7 @@ pub static COMMANDS: &[Command] = &[
         traits: Traits::NEVER_QUEUED
             .union(Traits::ENDS_TRANSACTION)
             .union(Traits::RUNS_TRANSACTION),
-        run: Run::Session(exec),
+        run: Run::Node(exec),
         ..Command::DEFAULTS
     },
     Command {
@@ -164,7 +164,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Starts a transaction; later commands are queued until EXEC.",
         complexity: "O(1)",
         traits: Traits::NEVER_QUEUED.union(Traits::BEGINS_TRANSACTION),
-        run: Run::Session(multi),
+        run: Run::Node(multi),
         ..Command::DEFAULTS
     },
     Command {
@@ -180,7 +180,7 @@ pub static COMMANDS: &[Command] = &[
         since: "2.2.0",
         summary: "Stops watching all keys.",
         complexity: "O(1)",
-        run: Run::Session(unwatch),
+        run: Run::Node(unwatch),
         ..Command::DEFAULTS
     },
     Command {
@@ -198,8 +198,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Watches keys so that the next transaction aborts if any of them changes.",
         complexity: "O(1) for each key",
         args: "key:key...",
-        traits: Traits::HAS_NON_KEY_EFFECTS.union(Traits::NEVER_QUEUED),
-        run: Run::Keyspace(watch),
+        traits: Traits::NEVER_QUEUED,
+        run: Run::Node(watch),
         ..Command::DEFAULTS
     },
 ];

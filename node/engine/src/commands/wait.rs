@@ -4,26 +4,25 @@ use almandine_catalog::{Args, CommandError};
 use almandine_protocol::number::{self, LongDouble};
 use almandine_storage::Kind;
 
-use super::{Call, CommandResult};
-use crate::registries::wait::{NullReply, Wait};
+use super::{CommandResult, NodeCall};
+use crate::registries::wait::{Deadline, Fsync, NullReply, Wait};
 
-/// Converts the timeout at argument `i`, in fractional seconds, to a deadline. Returns `None` for 0, which blocks
-/// indefinitely.
-pub(super) fn deadline(args: Args<'_>, i: usize, now_ms: i64) -> Result<Option<i64>, CommandError> {
+/// Converts the timeout at argument `i`, in fractional seconds, to a deadline. 0 means no timeout.
+pub(super) fn deadline(args: Args<'_>, i: usize, now_ms: i64) -> Result<Deadline, CommandError> {
     let millis = millis(args.at(i)).ok_or(CommandError::new(
         "ERR timeout is not a float or out of range",
     ))?;
     deadline_after(millis, now_ms)
 }
 
-/// Returns the deadline `millis` from now, or `None` for 0.
-pub(super) fn deadline_after(millis: i64, now_ms: i64) -> Result<Option<i64>, CommandError> {
+/// Returns the deadline `millis` from now; 0 means never.
+pub(super) fn deadline_after(millis: i64, now_ms: i64) -> Result<Deadline, CommandError> {
     match millis {
-        0 => Ok(None),
+        0 => Ok(Deadline::Never),
         ..0 => Err(CommandError::new("ERR timeout is negative")),
         1.. => now_ms
             .checked_add(millis)
-            .map(Some)
+            .map(Deadline::At)
             .ok_or(CommandError::new("ERR timeout is out of range")),
     }
 }
@@ -43,22 +42,20 @@ fn millis(seconds: &[u8]) -> Option<i64> {
 /// Blocks the client until one of `keys` holds a value of `kind`. `in_exec` is the null reply sent instead inside a
 /// transaction or script, which cannot block.
 pub(super) fn wait_for<'a>(
-    call: &mut Call<'_>,
+    call: &mut NodeCall<'_>,
     kind: Kind,
     keys: impl Iterator<Item = &'a [u8]>,
-    deadline_ms: Option<i64>,
+    deadline: Deadline,
     in_exec: NullReply,
 ) -> CommandResult {
     let mut keys: Vec<Vec<u8>> = keys.map(<[u8]>::to_vec).collect();
     let mut seen = std::collections::HashSet::new();
     keys.retain(|key| seen.insert(key.clone()));
-    call.wait(Wait {
+    call.wait(Wait::Keys {
         keys,
         kind,
-        deadline_ms,
+        deadline,
         in_exec,
-        acknowledgements: None,
-        stream: None,
     })
 }
 

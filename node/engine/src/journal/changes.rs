@@ -279,9 +279,9 @@ impl Changes {
     /// Queues the overwrite events for `key`. Call it before storing a value of type `new` and before any other
     /// notification.
     #[inline]
-    pub fn before_overwrite(&mut self, dbs: &mut Databases, db: usize, key: &[u8], new: Kind) {
+    pub fn before_overwrite(&mut self, keys: &mut Db, db: usize, key: &[u8], new: Kind) {
         if self.notifies_overwrites() {
-            let old = dbs[db].kind(key);
+            let old = keys.kind(key);
             self.overwritten(db, key, old, new);
         }
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use almandine_catalog::{CommandId, OwnedRequest};
 use almandine_storage::Databases;
 
-use super::wait::Wait;
+use super::wait::{Deadline, Wait};
 use crate::clients::session::Session;
 use crate::stats::{ExecutedCommand, Stats};
 
@@ -43,6 +43,8 @@ pub struct Waiter {
     pub command: BlockedCommand,
     /// A copy of the session, which cannot change while the client is blocked.
     pub session: Session,
+    /// When to retry the command even if no key has changed.
+    pub retry_ms: Option<i64>,
 }
 
 impl Waiter {
@@ -78,13 +80,13 @@ impl Waiter {
     /// Returns whether CLIENT UNBLOCK applies. A MIGRATE in progress, for example, cannot be cancelled.
     pub fn is_cancellable(&self) -> bool {
         let wait = &self.command.wait;
-        !wait.keys.is_empty() || wait.acknowledgements.is_some()
+        !wait.keys().is_empty() || wait.acknowledgements().is_some()
     }
 
     /// Unregisters the waiter from its keys and clears the client's blocked flag.
     pub fn stop_waiting(&self, dbs: &mut Databases) {
         let db = &mut dbs[self.session.db];
-        for key in &self.command.wait.keys {
+        for key in self.command.wait.keys() {
             if self.command.wait.wakes_on_delete() {
                 db.remove_delete_waiter(key);
             }
@@ -110,19 +112,19 @@ impl Blocked {
 
     /// Blocks a client, at the back of the queue for each of its keys.
     pub fn add(&mut self, client: u64, waiter: Waiter) {
-        for key in &waiter.command.wait.keys {
+        for key in waiter.command.wait.keys() {
             self.queues
                 .entry((waiter.session.db, key.clone()))
                 .or_default()
                 .push_back(client);
         }
-        if let Some(deadline) = waiter.command.wait.deadline_ms {
+        if let Deadline::At(deadline) = waiter.command.wait.deadline() {
             self.deadlines.insert((deadline, client));
         }
-        if let Some(retry_at) = waiter.command.wait.retry_ms() {
+        if let Some(retry_at) = waiter.retry_ms {
             self.retries.insert((retry_at, client));
         }
-        if waiter.command.wait.acknowledgements.is_some() {
+        if waiter.command.wait.acknowledgements().is_some() {
             self.acknowledgements.insert(client);
         }
         self.clients.insert(client, waiter);
@@ -131,7 +133,7 @@ impl Blocked {
     /// Removes a client from all queues and timers.
     pub fn remove(&mut self, client: u64) -> Option<Waiter> {
         let waiter = self.clients.remove(&client)?;
-        for key in &waiter.command.wait.keys {
+        for key in waiter.command.wait.keys() {
             let key = (waiter.session.db, key.clone());
             if let Some(queue) = self.queues.get_mut(&key) {
                 queue.retain(|waiting| *waiting != client);
@@ -140,10 +142,10 @@ impl Blocked {
                 }
             }
         }
-        if let Some(deadline) = waiter.command.wait.deadline_ms {
+        if let Deadline::At(deadline) = waiter.command.wait.deadline() {
             self.deadlines.remove(&(deadline, client));
         }
-        if let Some(retry_at) = waiter.command.wait.retry_ms() {
+        if let Some(retry_at) = waiter.retry_ms {
             self.retries.remove(&(retry_at, client));
         }
         self.acknowledgements.remove(&client);
@@ -175,15 +177,6 @@ impl Blocked {
         self.acknowledgements.len()
     }
 
-    /// Returns the keys of `db` that have blocked clients.
-    pub fn keys_of(&self, db: usize) -> Vec<Vec<u8>> {
-        self.queues
-            .keys()
-            .filter(|key| key.0 == db)
-            .map(|key| key.1.clone())
-            .collect()
-    }
-
     pub fn get(&self, client: u64) -> Option<&Waiter> {
         self.clients.get(&client)
     }
@@ -202,25 +195,15 @@ impl Blocked {
         self.deadlines.len()
     }
 
-    /// The earliest deadline, Unix time in milliseconds.
-    pub fn next_deadline(&self) -> Option<i64> {
-        self.deadlines.first().map(|(deadline, _)| *deadline)
-    }
-
-    /// Reschedules the retry of a stream reader that is still blocked.
+    /// Reschedules the retry of a client that is still blocked.
     pub fn set_retry(&mut self, client: u64, retry_ms: Option<i64>) {
-        let waiter = self.clients.get_mut(&client);
-        let stream_wait = waiter.and_then(|waiter| waiter.command.wait.stream.as_mut());
-        let Some(stream_wait) = stream_wait else {
+        let Some(waiter) = self.clients.get_mut(&client) else {
             return;
         };
-        let before = std::mem::replace(&mut stream_wait.retry_ms, retry_ms);
-        if let Some(before) = before {
+        if let Some(before) = std::mem::replace(&mut waiter.retry_ms, retry_ms) {
             self.retries.remove(&(before, client));
         }
-        if let Some(retry_at) = retry_ms {
-            self.retries.insert((retry_at, client));
-        }
+        self.retries.extend(retry_ms.map(|at| (at, client)));
     }
 
     /// Returns the clients whose retry is due, earliest first.

@@ -2,7 +2,7 @@
 //! so the replica expires them itself. A key is the primary's again once the replication stream changes it.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::rc::Rc;
+use std::sync::Arc;
 
 use almandine_storage::Databases;
 
@@ -17,8 +17,8 @@ pub struct LocalTtls {
 /// The keys of one database and their expiry times, in Unix milliseconds.
 #[derive(Debug, Default)]
 struct Schedule {
-    by_key: HashMap<Rc<[u8]>, i64>,
-    by_time: BTreeSet<(i64, Rc<[u8]>)>,
+    by_key: HashMap<Arc<[u8]>, i64>,
+    by_time: BTreeSet<(i64, Arc<[u8]>)>,
 }
 
 impl LocalTtls {
@@ -33,14 +33,14 @@ impl LocalTtls {
         if self.is_recording
             && let Some(Some(at)) = dbs[db].stored_expire_at(key)
         {
-            let (schedule, key) = (self.by_db.entry(db).or_default(), Rc::<[u8]>::from(key));
+            let (schedule, key) = (self.by_db.entry(db).or_default(), Arc::<[u8]>::from(key));
             schedule.by_key.insert(key.clone(), at);
             schedule.by_time.insert((at, key));
         }
     }
 
     /// Unschedules and returns a key of `db` that has expired.
-    pub fn pop_expired(&mut self, db: usize, now_ms: i64) -> Option<Rc<[u8]>> {
+    pub fn pop_expired(&mut self, db: usize, now_ms: i64) -> Option<Arc<[u8]>> {
         let first = self.by_db.get(&db)?.by_time.first();
         let (_, key) = first.filter(|(at, _)| *at <= now_ms)?.clone();
         self.remove(db, &key);

@@ -5,6 +5,7 @@ pub mod blocking;
 pub mod local_ttls;
 pub mod migrations;
 pub mod monitors;
+mod observers;
 pub mod outgoing;
 pub mod pubsub;
 pub mod searches;
@@ -24,6 +25,7 @@ pub use self::blocking::{Blocked, Waiter};
 use self::local_ttls::LocalTtls;
 pub use self::migrations::Migrations;
 pub use self::monitors::Monitors;
+pub(crate) use self::observers::{KeyChange, KeyObserver};
 pub use self::outgoing::{Delivery, Outgoing};
 use self::pubsub::Subscriptions;
 use self::searches::Searches;
@@ -61,36 +63,6 @@ impl ClientRegistries {
         ClientRegistries {
             pubsub,
             ..ClientRegistries::default()
-        }
-    }
-
-    /// Whether changed keys must be collected for [`ClientRegistries::signal_touched_keys`].
-    #[inline]
-    pub(crate) fn needs_touched_keys(&self) -> bool {
-        !self.watches.is_empty()
-            || !self.tracking.is_empty()
-            || self.local_ttls.is_recording
-            || !self.local_ttls.is_empty()
-    }
-
-    /// Drains the changed keys into the registries that depend on them.
-    pub(crate) fn signal_touched_keys(
-        &mut self,
-        changes: &mut Changes,
-        dbs: &Databases,
-        clients: &Clients,
-    ) {
-        let mut unrequested = changes.unrequested.drain(..).peekable();
-        for (i, (db, key)) in changes.touched.drain(..).enumerate() {
-            let writer = match unrequested.next_if_eq(&i) {
-                Some(_) => None,
-                None => self.outgoing.current_client(),
-            };
-            self.tracking
-                .changed(&key, writer, clients, &mut self.outgoing);
-            self.local_ttls.changed(dbs, db, &key);
-            self.watches
-                .touch(db, key, |key| dbs[db].stored_expire_at(key).is_none());
         }
     }
 

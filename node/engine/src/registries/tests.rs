@@ -9,6 +9,7 @@ use super::ClientRegistries;
 use super::tracking::Options;
 use super::watch::KeyState;
 use crate::clients::{Client, Clients};
+use crate::execution::Origin;
 use crate::journal::Changes;
 
 /// Returns two databases. The first has the key `k`, which expires at 100.
@@ -49,7 +50,7 @@ fn noloop_does_not_hide_an_eviction() {
     changes.start_batch(Class::empty(), true);
     changes.touch(0, b"written");
     changes.removed(0, b"evicted", Class::EVICTED, "evicted");
-    registries.signal_touched_keys(&mut changes, &dbs, &Clients::default());
+    registries.signal_touched_keys(&mut changes, Origin::Local, &dbs, &Clients::default());
     assert_eq!(
         registries.outgoing.current_messages(),
         b">2\r\n$10\r\ninvalidate\r\n*1\r\n$7\r\nevicted\r\n"

@@ -144,7 +144,7 @@ impl Tracking {
     }
 
     /// Whether a change to `key` concerns any client.
-    pub fn covers(&self, key: &[u8]) -> bool {
+    pub fn tracks(&self, key: &[u8]) -> bool {
         self.readers.contains_key(key) || self.prefixes.keys().any(|prefix| key.starts_with(prefix))
     }
 

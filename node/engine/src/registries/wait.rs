@@ -3,65 +3,87 @@
 use almandine_storage::Kind;
 use almandine_storage::stream::Id;
 
+/// What a blocked client waits for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Wait {
-    /// Keys of the session's database; the first that becomes ready wins.
-    pub keys: Vec<Vec<u8>>,
-    /// The type that the key must have.
-    pub kind: Kind,
-    /// Unix time in milliseconds, or `None` to block forever.
-    pub deadline_ms: Option<i64>,
-    /// The reply inside a transaction, where commands do not block. A timeout always replies `*-1`.
-    pub in_exec: NullReply,
-    /// Set for WAIT and WAITAOF, which have no keys.
-    pub acknowledgements: Option<Acknowledgements>,
-    /// Set for XREAD and XREADGROUP.
-    pub stream: Option<StreamWait>,
+pub enum Wait {
+    /// One of `keys`, in the session's database, holds a value of `kind`.
+    Keys {
+        keys: Vec<Vec<u8>>,
+        kind: Kind,
+        deadline: Deadline,
+        /// The reply inside a transaction, where commands do not block. A timeout always replies `*-1`.
+        in_exec: NullReply,
+    },
+    /// One of the streams has entries for the reader.
+    Entries(Vec<Vec<u8>>, StreamWait, Deadline),
+    Acknowledgements(Acknowledgements, Deadline),
+    /// A background operation unblocks the client by ID.
+    Completion,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Deadline {
+    Never,
+    /// Unix time in milliseconds.
+    At(i64),
 }
 
 impl Wait {
-    /// Blocks until a background operation completes and unblocks the client by ID.
-    pub fn for_completion() -> Wait {
-        Wait {
-            keys: Vec::new(),
-            kind: Kind::String,
-            deadline_ms: None,
-            in_exec: NullReply::Bulk,
-            acknowledgements: None,
-            stream: None,
+    pub fn keys(&self) -> &[Vec<u8>] {
+        match self {
+            Wait::Keys { keys, .. } | Wait::Entries(keys, ..) => keys,
+            Wait::Acknowledgements(..) | Wait::Completion => &[],
         }
     }
 
-    /// Blocks until one of the streams has entries for the reader.
-    pub(crate) fn for_entries(
-        keys: Vec<Vec<u8>>,
-        deadline_ms: Option<i64>,
-        stream: StreamWait,
-    ) -> Wait {
-        Wait {
-            keys,
-            kind: Kind::Stream,
-            deadline_ms,
-            in_exec: NullReply::Array,
-            acknowledgements: None,
-            stream: Some(stream),
+    pub fn deadline(&self) -> Deadline {
+        match *self {
+            Wait::Keys { deadline: it, .. }
+            | Wait::Entries(.., it)
+            | Wait::Acknowledgements(_, it) => it,
+            Wait::Completion => Deadline::Never,
         }
     }
 
-    /// Returns whether to retry the command now that a key has type `kind`, or was deleted (`None`).
-    pub fn should_retry(&self, kind: Option<Kind>) -> bool {
-        kind == Some(self.kind) || self.wakes_on_delete()
+    pub fn acknowledgements(&self) -> Option<Acknowledgements> {
+        match *self {
+            Wait::Acknowledgements(wanted, _) => Some(wanted),
+            _ => None,
+        }
+    }
+
+    pub fn stream(&self) -> Option<&StreamWait> {
+        match self {
+            Wait::Entries(_, stream, _) => Some(stream),
+            _ => None,
+        }
+    }
+
+    pub fn null_in_exec(&self) -> NullReply {
+        match *self {
+            Wait::Keys { in_exec, .. } => in_exec,
+            Wait::Entries(..) => NullReply::Array,
+            Wait::Acknowledgements(..) | Wait::Completion => NullReply::Bulk,
+        }
+    }
+
+    /// Returns whether to retry the command now that a key has type `found`, or was deleted (`None`).
+    pub fn should_retry(&self, found: Option<Kind>) -> bool {
+        match *self {
+            Wait::Keys { kind, .. } => found == Some(kind),
+            Wait::Entries(..) => found == Some(Kind::Stream) || self.wakes_on_delete(),
+            Wait::Acknowledgements(..) | Wait::Completion => false,
+        }
     }
 
     /// Whether deleting a key wakes the client, as it does for XREADGROUP.
     pub fn wakes_on_delete(&self) -> bool {
-        let stream = self.stream.as_ref();
-        stream.is_some_and(|stream| stream.wakes_on_delete)
+        self.stream().is_some_and(|stream| stream.wakes_on_delete)
     }
 
     /// Returns the time at which to retry the command even if no key has changed.
     pub fn retry_ms(&self) -> Option<i64> {
-        self.stream.as_ref()?.retry_ms
+        self.stream()?.retry_ms
     }
 }
 
@@ -79,12 +101,20 @@ pub struct StreamWait {
 /// The condition of WAIT or WAITAOF.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Acknowledgements {
-    /// `Some` for WAITAOF, which counts replicas only after an fsync. The flag requires a local fsync too.
-    pub on_disk: Option<bool>,
+    pub fsync: Fsync,
     /// Number of replicas required.
     pub replicas: usize,
     /// The replication offset to wait for, or `None` for the end of the current batch.
     pub offset: Option<u64>,
+}
+
+/// Where a write must be fsynced before it counts as acknowledged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Fsync {
+    /// WAIT.
+    Nowhere,
+    Replicas,
+    ReplicasAndLocal,
 }
 
 /// The two null replies of RESP2; both are `_` in RESP3.

@@ -89,10 +89,9 @@ impl Watches {
     }
 
     /// Marks the watchers of a changed key as dirty. Removing a key that had expired before WATCH is not a change.
-    pub fn touch(&mut self, db: usize, key: Vec<u8>, is_removed: impl Fn(&[u8]) -> bool) {
-        let key = (db, key);
-        for (client, seen) in self.by_key.get_mut(&key).into_iter().flatten() {
-            if *seen == KeyState::Expired && is_removed(&key.1) {
+    pub fn touch(&mut self, key: &Key, is_removed: impl Fn() -> bool) {
+        for (client, seen) in self.by_key.get_mut(key).into_iter().flatten() {
+            if *seen == KeyState::Expired && is_removed() {
                 *seen = KeyState::Missing;
             } else if let Some(watcher) = self.by_client.get_mut(client) {
                 watcher.is_dirty = true;

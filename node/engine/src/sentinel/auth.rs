@@ -10,7 +10,7 @@ use almandine_protocol::{Batch, Limits, Parser, write_request};
 
 use super::{Port, PortClient};
 use crate::acl::{DEFAULT_USER, User};
-use crate::shard::Requests;
+use crate::execution::Requests;
 
 /// Derives the port's parameters from those of the data node.
 pub(super) fn port_params(data: &Params) -> Params {

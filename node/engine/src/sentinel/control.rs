@@ -6,11 +6,11 @@ use almandine_storage::glob;
 use tracing::warn;
 
 use super::group::{PortContext, parse_at_least};
-use crate::commands::{Call, CommandResult};
+use crate::commands::{CommandResult, NodeCall};
 use crate::node::effects::{Effect, SwitchoverRequest};
 
 /// Starts a planned failover and replies immediately. Callers poll the primary's address until it changes.
-pub(super) fn failover(context: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
+pub(super) fn failover(context: &PortContext<'_>, call: &mut NodeCall<'_>) -> CommandResult {
     // COORDINATED is Valkey's lossless mode, which is the only mode here.
     if call.args.len() > 4 || (call.args.len() == 4 && !call.args.is(3, "coordinated")) {
         return Err(CommandError::arity("sentinel|failover"));
@@ -40,19 +40,19 @@ pub(super) fn failover(context: &PortContext<'_>, call: &mut Call<'_>) -> Comman
 }
 
 /// Changes nothing. Sentinel would rediscover its peers, but here membership comes from the Raft log.
-pub(super) fn reset(context: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
+pub(super) fn reset(context: &PortContext<'_>, call: &mut NodeCall<'_>) -> CommandResult {
     let name = context.records.group_view.name.as_bytes();
     let matches = glob::matches(call.args.at(2), name);
     call.reply.integer(matches.into());
     Ok(())
 }
 
-pub(super) fn flushconfig(_: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
+pub(super) fn flushconfig(_: &PortContext<'_>, call: &mut NodeCall<'_>) -> CommandResult {
     call.reply.ok();
     Ok(())
 }
 
-pub(super) fn monitor(context: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
+pub(super) fn monitor(context: &PortContext<'_>, call: &mut NodeCall<'_>) -> CommandResult {
     let args = call.args;
     let quorum =
         parse_at_least(args.at(5), i64::MIN).ok_or(CommandError::new("ERR Invalid quorum"))?;
@@ -68,14 +68,14 @@ pub(super) fn monitor(context: &PortContext<'_>, call: &mut Call<'_>) -> Command
     ))
 }
 
-pub(super) fn remove(context: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
+pub(super) fn remove(context: &PortContext<'_>, call: &mut NodeCall<'_>) -> CommandResult {
     context.expect_name(call.args, 2)?;
     Err(CommandError::new(
         "ERR This node belongs to the group and can't stop monitoring it; restart it without sentinel-port",
     ))
 }
 
-pub(super) fn simulate_failure(_: &PortContext<'_>, _: &mut Call<'_>) -> CommandResult {
+pub(super) fn simulate_failure(_: &PortContext<'_>, _: &mut NodeCall<'_>) -> CommandResult {
     Err(CommandError::new(
         "ERR Simulating failures is not supported; use 'almandine drill' to test failover on separate nodes",
     ))
@@ -103,7 +103,7 @@ fn setting(option: &[u8]) -> Option<Setting> {
     })
 }
 
-pub(super) fn set(context: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
+pub(super) fn set(context: &PortContext<'_>, call: &mut NodeCall<'_>) -> CommandResult {
     let args = call.args;
     context.expect_name(args, 2)?;
     let (mut i, mut options) = (3, Vec::new());
@@ -147,7 +147,7 @@ pub(super) fn set(context: &PortContext<'_>, call: &mut Call<'_>) -> CommandResu
 }
 
 /// Accepts and ignores hello messages from Redis Sentinels.
-pub(super) fn publish(_: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
+pub(super) fn publish(_: &PortContext<'_>, call: &mut NodeCall<'_>) -> CommandResult {
     if call.args.at(1) != b"__sentinel__:hello" {
         return Err(CommandError::new(
             "ERR Only HELLO messages are accepted by Sentinel instances.",
@@ -158,7 +158,7 @@ pub(super) fn publish(_: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult
 }
 
 /// Rejects SHUTDOWN because, unlike a Sentinel, this node holds data.
-pub(super) fn shutdown(_: &PortContext<'_>, _: &mut Call<'_>) -> CommandResult {
+pub(super) fn shutdown(_: &PortContext<'_>, _: &mut NodeCall<'_>) -> CommandResult {
     Err(CommandError::new(
         "ERR This Sentinel port belongs to a data node: send SHUTDOWN to the node's data port",
     ))

@@ -1,19 +1,19 @@
 //! The Sentinel port's versions of INFO and COMMAND.
 
-use almandine_catalog::{Command, docs};
+use almandine_catalog::{Command, Handlers, docs};
 use almandine_cluster::view::Verdict;
 use almandine_protocol::Reply;
 
 use super::group::PortContext;
 use super::table;
 use crate::commands::server::{CommandFilter, describe, info_sections};
-use crate::commands::{Call, CommandResult};
+use crate::commands::{CommandResult, NodeCall};
 use crate::report::fields::{Fields, Value};
 
 /// The sections that Redis's Sentinel has in common with its server.
 const SECTIONS: [&str; 4] = ["server", "clients", "stats", "cpu"];
 
-pub(super) fn info(context: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
+pub(super) fn info(context: &PortContext<'_>, call: &mut NodeCall<'_>) -> CommandResult {
     let (mut text, wants_sentinel) = info_sections(call, &SECTIONS, "sentinel");
     if wants_sentinel {
         let group_view = context.records.group_view;
@@ -52,7 +52,7 @@ pub(super) trait Listed {
     fn passes(&self, filter: &CommandFilter) -> bool;
 }
 
-impl<H: Copy> Listed for Command<H> {
+impl<H: Handlers> Listed for Command<H> {
     fn name(&self) -> &'static str {
         self.name
     }
@@ -71,7 +71,7 @@ impl<H: Copy> Listed for Command<H> {
 }
 
 /// COMMAND and COMMAND INFO.
-pub(super) fn command_info(_: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
+pub(super) fn command_info(_: &PortContext<'_>, call: &mut NodeCall<'_>) -> CommandResult {
     if call.args.len() <= 2 {
         let all = table::listed();
         call.reply.array(all.len());
@@ -88,12 +88,12 @@ pub(super) fn command_info(_: &PortContext<'_>, call: &mut Call<'_>) -> CommandR
     Ok(())
 }
 
-pub(super) fn command_count(_: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
+pub(super) fn command_count(_: &PortContext<'_>, call: &mut NodeCall<'_>) -> CommandResult {
     call.reply.length(table::listed().len());
     Ok(())
 }
 
-pub(super) fn command_list(_: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
+pub(super) fn command_list(_: &PortContext<'_>, call: &mut NodeCall<'_>) -> CommandResult {
     let filter = CommandFilter::parse(call.args)?;
     let all = table::listed();
     let passing: Vec<_> = all.iter().filter(|entry| entry.passes(&filter)).collect();
@@ -104,7 +104,7 @@ pub(super) fn command_list(_: &PortContext<'_>, call: &mut Call<'_>) -> CommandR
     Ok(())
 }
 
-pub(super) fn command_docs(_: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
+pub(super) fn command_docs(_: &PortContext<'_>, call: &mut NodeCall<'_>) -> CommandResult {
     let requested = match call.args.len() {
         2 => table::listed(),
         _ => call.args.from(2).filter_map(table::named).collect(),

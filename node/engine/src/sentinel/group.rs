@@ -9,7 +9,7 @@ use almandine_storage::glob;
 
 use super::records::RecordBuilder;
 use crate::commands::help::help;
-use crate::commands::{Call, CommandResult};
+use crate::commands::{CommandResult, NodeCall};
 use crate::node::Node;
 
 /// The state available to a Sentinel command handler.
@@ -22,7 +22,7 @@ pub(super) struct PortContext<'a> {
 }
 
 /// The handler of a Sentinel-only command.
-pub(super) type Handler = fn(&PortContext<'_>, &mut Call<'_>) -> CommandResult;
+pub(super) type Handler = fn(&PortContext<'_>, &mut NodeCall<'_>) -> CommandResult;
 
 const UNKNOWN_NAME: CommandError = CommandError::new("ERR No such master with that name");
 
@@ -40,19 +40,19 @@ impl PortContext<'_> {
     }
 }
 
-pub(super) fn masters(context: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
+pub(super) fn masters(context: &PortContext<'_>, call: &mut NodeCall<'_>) -> CommandResult {
     call.reply.array(1);
     context.records.primary().write(&mut call.reply);
     Ok(())
 }
 
-pub(super) fn master(context: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
+pub(super) fn master(context: &PortContext<'_>, call: &mut NodeCall<'_>) -> CommandResult {
     context.expect_name(call.args, 2)?;
     context.records.primary().write(&mut call.reply);
     Ok(())
 }
 
-pub(super) fn replicas(context: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
+pub(super) fn replicas(context: &PortContext<'_>, call: &mut NodeCall<'_>) -> CommandResult {
     context.expect_name(call.args, 2)?;
     let replicas = &context.records.group_view.replicas;
     call.reply.array(replicas.len());
@@ -62,7 +62,7 @@ pub(super) fn replicas(context: &PortContext<'_>, call: &mut Call<'_>) -> Comman
     Ok(())
 }
 
-pub(super) fn sentinels(context: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
+pub(super) fn sentinels(context: &PortContext<'_>, call: &mut NodeCall<'_>) -> CommandResult {
     context.expect_name(call.args, 2)?;
     let sentinels = &context.records.group_view.sentinels;
     call.reply.array(sentinels.len());
@@ -73,7 +73,7 @@ pub(super) fn sentinels(context: &PortContext<'_>, call: &mut Call<'_>) -> Comma
 }
 
 /// Replies with the primary's address. An unknown name gets a null reply, so that clients try their next Sentinel.
-pub(super) fn address(context: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
+pub(super) fn address(context: &PortContext<'_>, call: &mut NodeCall<'_>) -> CommandResult {
     if !context.is_group_name(call.args.at(2)) {
         call.reply.null_array();
         return Ok(());
@@ -86,7 +86,7 @@ pub(super) fn address(context: &PortContext<'_>, call: &mut Call<'_>) -> Command
     Ok(())
 }
 
-pub(super) fn ckquorum(context: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
+pub(super) fn ckquorum(context: &PortContext<'_>, call: &mut NodeCall<'_>) -> CommandResult {
     context.expect_name(call.args, 2)?;
     let group_view = context.records.group_view;
     let usable = group_view.reachable_voters;
@@ -102,14 +102,14 @@ pub(super) fn ckquorum(context: &PortContext<'_>, call: &mut Call<'_>) -> Comman
     Ok(())
 }
 
-pub(super) fn myid(context: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
+pub(super) fn myid(context: &PortContext<'_>, call: &mut NodeCall<'_>) -> CommandResult {
     let myself = context.records.group_view.myself.to_hex();
     call.reply.bulk(myself.as_bytes());
     Ok(())
 }
 
 /// Replies to a Redis Sentinel's down query. Never grants a vote, because failovers are decided by Raft.
-pub(super) fn is_down(context: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
+pub(super) fn is_down(context: &PortContext<'_>, call: &mut NodeCall<'_>) -> CommandResult {
     let (port, _epoch) = (call.args.integer(3)?, call.args.integer(4)?);
     let primary = &context.records.group_view.primary;
     let host = primary.host(context.records.local_ip).as_bytes();
@@ -122,7 +122,7 @@ pub(super) fn is_down(context: &PortContext<'_>, call: &mut Call<'_>) -> Command
 }
 
 /// Replies like a freshly started Sentinel, since nodes do not cache their peers' INFO.
-pub(super) fn info_cache(context: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
+pub(super) fn info_cache(context: &PortContext<'_>, call: &mut NodeCall<'_>) -> CommandResult {
     let group_view = context.records.group_view;
     if !call.args.from(2).any(|name| context.is_group_name(name)) {
         call.reply.array(0);
@@ -139,13 +139,13 @@ pub(super) fn info_cache(context: &PortContext<'_>, call: &mut Call<'_>) -> Comm
     Ok(())
 }
 
-pub(super) fn pending_scripts(_: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
+pub(super) fn pending_scripts(_: &PortContext<'_>, call: &mut NodeCall<'_>) -> CommandResult {
     call.reply.array(0);
     Ok(())
 }
 
 /// ROLE.
-pub(super) fn role(context: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
+pub(super) fn role(context: &PortContext<'_>, call: &mut NodeCall<'_>) -> CommandResult {
     call.reply.array(2);
     call.reply.bulk(b"sentinel");
     call.reply.array(1);
@@ -154,7 +154,7 @@ pub(super) fn role(context: &PortContext<'_>, call: &mut Call<'_>) -> CommandRes
 }
 
 /// SENTINEL CONFIG GET: reports the node's equivalent parameters.
-pub(super) fn config(context: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
+pub(super) fn config(context: &PortContext<'_>, call: &mut NodeCall<'_>) -> CommandResult {
     if call.args.is(2, "set") {
         return Err(CommandError::new(
             "ERR SENTINEL CONFIG SET is not supported: use CONFIG SET on the node's data port",
@@ -201,7 +201,7 @@ fn write_pairs(reply: &mut Reply<'_>, pairs: &[&(&str, &[u8])]) {
 }
 
 /// SENTINEL DEBUG: reports the Sentinel timing parameters that have an equivalent here.
-pub(super) fn debug(context: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
+pub(super) fn debug(context: &PortContext<'_>, call: &mut NodeCall<'_>) -> CommandResult {
     if let Some(option) = call.args.get(2) {
         return Err(CommandError::quoting(
             "ERR Unknown option or number of arguments for SENTINEL DEBUG '",
@@ -230,7 +230,7 @@ pub(super) fn parse_at_least(text: &[u8], min: i64) -> Option<i64> {
     number::parse_i64(text).filter(|number| *number >= min)
 }
 
-pub(super) fn sentinel_help(_: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
+pub(super) fn sentinel_help(_: &PortContext<'_>, call: &mut NodeCall<'_>) -> CommandResult {
     help(&mut call.reply, "SENTINEL", HELP);
     Ok(())
 }

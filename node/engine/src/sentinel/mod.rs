@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   requests ──▶ mod.rs ──▶ table.rs ─┬─▶ group.rs, control.rs, general.rs ──▶ replies, records.rs
-//!                                     └─▶ an empty keyspace (`Shard`): AUTH, HELLO, CLIENT, PING, subscriptions
+//!                                     └─▶ an empty keyspace (`Engine`): AUTH, HELLO, CLIENT, PING, subscriptions
 //!   ClusterView ──▶ group_view.rs ── old and new ──▶ events.rs ──▶ subscribers
 //! ```
 //!
@@ -24,7 +24,7 @@ use std::sync::Arc;
 
 use almandine_catalog::channels::Kind;
 use almandine_catalog::params::Params;
-use almandine_catalog::{Args, CommandError, Flags, Traits, index};
+use almandine_catalog::{Args, CommandError, Flags, Run, Traits, index};
 use almandine_protocol::Reply;
 
 use self::group::{PortContext, ip_of};
@@ -35,12 +35,13 @@ use crate::acl::Login;
 use crate::clients::Client;
 use crate::clients::session::Session;
 use crate::cluster::{Cluster, ClusterView};
-use crate::commands::{self, Call};
+use crate::commands::{self, NodeCall};
+use crate::execution::dispatch::apply_reply_mode;
+use crate::execution::{Engine, Requests, Stop};
 use crate::node::Node;
 use crate::process::moment::{Moment, now_ms};
 use crate::registries::Delivery;
 use crate::replication::LinkState;
-use crate::shard::{Requests, Shard, Stop};
 
 /// With at least this many voters, the port closes when the node cannot reach a quorum. A smaller group loses its
 /// quorum with any failure, so its ports stay open.
@@ -56,7 +57,7 @@ pub struct Port {
     params: Arc<Params>,
     /// The keyless node that serves the port.
     node: Arc<Node>,
-    shard: Shard,
+    engine: Engine,
     /// The view last published to subscribers; `None` before the first refresh or without a group.
     group_view: Option<GroupView>,
     /// Whether clients use TLS and are therefore given TLS ports.
@@ -70,7 +71,7 @@ pub struct PortClient {
     is_trusted: bool,
 }
 
-/// Placeholder entry that represents Sentinel-only commands in a [`Call`].
+/// Placeholder entry that represents Sentinel-only commands in a [`NodeCall`].
 static SENTINEL_COMMAND: commands::Command = commands::Command {
     name: "sentinel",
     ..commands::Command::DEFAULTS
@@ -93,7 +94,7 @@ impl Port {
             id,
         ));
         Port {
-            shard: Shard::new(node.clone(), Default::default(), seed),
+            engine: Engine::new(node.clone(), Default::default(), seed),
             data_node,
             params,
             node,
@@ -133,10 +134,11 @@ impl Port {
             cluster_view.is_some_and(|cluster_view| self.is_authoritative(&cluster_view));
         let before = std::mem::replace(&mut self.group_view, group_view);
         if let (Some(before), Some(after)) = (&before, &self.group_view) {
-            self.shard.start_batch(Moment::now());
+            self.engine.start_batch(Moment::now());
             for event in events::between(before, after) {
                 let (channel, message) = (event.channel.as_bytes(), event.message.as_bytes());
-                self.shard
+                self.engine
+                    .core
                     .registries
                     .publish(Kind::Channel, channel, message);
             }
@@ -200,13 +202,13 @@ impl Port {
     /// Unregisters a closed connection.
     pub fn remove_client(&mut self, client: &PortClient) {
         let id = client.session.id();
-        self.shard.remove_client(id);
+        self.engine.core.remove_client(id);
         self.node.clients.remove(id);
     }
 
     /// Takes the queued push messages.
     pub fn take_deliveries(&mut self) -> Vec<Delivery> {
-        self.shard.take_deliveries()
+        self.engine.core.take_deliveries()
     }
 
     /// Runs the single request in `requests`. Returns `false` if the connection must be closed.
@@ -241,8 +243,8 @@ impl Port {
         out: &mut Vec<u8>,
     ) -> bool {
         let now = Moment::now();
-        self.shard.start_batch(now);
-        let progress = self.shard.run(now.at, requests, 0, session, out);
+        self.engine.start_batch(now);
+        let progress = self.engine.run(now.at, requests, 0, session, out);
         progress.stop != Stop::Closing
     }
 
@@ -256,11 +258,13 @@ impl Port {
         if let Err(error) = check_allowed(entry, args, client) {
             return self.reply_error(&error, client, out);
         }
-        let (Some((group_view, _)), Some(handler)) = (self.current_view(), entry.handler()) else {
+        let (Some((group_view, _)), Run::Node(handler) | Run::ContainerOr(handler, _)) =
+            (self.current_view(), entry.run)
+        else {
             return self.reply_error(&NO_GROUP, client, out);
         };
         let now = Moment::now();
-        self.shard.start_batch(now);
+        self.engine.start_batch(now);
         let local_ip = ip_of(&client.session.client.local);
         let local_ip = local_ip.map_or_else(String::new, |ip| ip.to_string());
         let context = PortContext {
@@ -274,23 +278,24 @@ impl Port {
             params: &self.params,
         };
         let start = out.len();
-        let mut call: Call<'_> = self
-            .shard
-            .call(&SENTINEL_COMMAND, args, &mut client.session, out);
+        let mut call: NodeCall<'_> =
+            self.engine
+                .core
+                .call(&SENTINEL_COMMAND, args, &mut client.session, out);
         if let Err(error) = handler(&context, &mut call) {
             call.reply.rewind(start);
             call.reply.error(error.text_bytes());
             call.stats.errors.count(error.code());
         }
-        self.shard.stats.commands.count_other();
-        self.shard.apply_reply_mode(&mut client.session, out, start);
+        self.engine.core.stats.commands.count_other();
+        apply_reply_mode(&mut client.session, out, start);
     }
 
     fn reply_error(&mut self, error: &CommandError, client: &mut PortClient, out: &mut Vec<u8>) {
         let start = out.len();
         Reply::new(out, client.session.version).error(error.text_bytes());
-        self.shard.stats.errors.count(error.code());
-        self.shard.apply_reply_mode(&mut client.session, out, start);
+        self.engine.core.stats.errors.count(error.code());
+        apply_reply_mode(&mut client.session, out, start);
     }
 }
 

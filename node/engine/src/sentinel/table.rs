@@ -1,14 +1,23 @@
 //! The command table of the Sentinel port: commands shared with the data port, and Sentinel-only commands.
 
-use almandine_catalog::{Acl, Args, Command, CommandError, Flags, Group, Run, index};
+use almandine_catalog::{Acl, Args, Command, CommandError, Flags, Group, index};
 
 use super::control;
 use super::general::{self, Listed};
 use super::group::{self, Handler, PortContext};
-use crate::commands::{Call, CommandResult, table};
+use crate::commands::{CommandResult, NodeCall, table};
 
 /// A Sentinel-only command. With [`Flags::ADMIN`] it requires authentication if the node has a password.
-pub(super) type Entry = Command<Handler>;
+pub(super) type Entry = Command<SentinelPort>;
+type Run = almandine_catalog::Run<SentinelPort>;
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct SentinelPort;
+
+impl almandine_catalog::Handlers for SentinelPort {
+    type Key = std::convert::Infallible;
+    type Node = Handler;
+}
 
 /// Commands that behave as on the data port. Redis Sentinel lacks ECHO, QUIT and SELECT, but older health checks send
 /// them.
@@ -105,7 +114,7 @@ fn shared(name: &[u8]) -> Option<&'static dyn Listed> {
 }
 
 /// Handles SENTINEL without a subcommand.
-fn container(_: &PortContext<'_>, _: &mut Call<'_>) -> CommandResult {
+fn container(_: &PortContext<'_>, _: &mut NodeCall<'_>) -> CommandResult {
     Err(CommandError::arity("sentinel"))
 }
 

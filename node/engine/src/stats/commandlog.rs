@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use almandine_catalog::params::Params;
-use almandine_catalog::{Args, Command, Description, Flags, Secrets};
+use almandine_catalog::{Args, Command, Description, Flags, Handlers, Secrets};
 
 use super::ExecutedCommand;
 
@@ -170,7 +170,7 @@ fn micros(time: Duration) -> u64 {
 }
 
 /// Returns the arguments with secrets redacted.
-pub fn without_secrets<'a, H>(
+pub fn without_secrets<'a, H: Handlers>(
     command: &'a Command<H>,
     args: Args<'a>,
 ) -> impl Iterator<Item = &'a [u8]> {
@@ -207,7 +207,7 @@ impl EntryLimits {
 }
 
 /// Returns whether argument `i` is a credential.
-fn is_secret<H>(command: &Command<H>, args: Args<'_>, i: usize) -> bool {
+fn is_secret<H: Handlers>(command: &Command<H>, args: Args<'_>, i: usize) -> bool {
     let follows = |word: &str, by: usize| args.is(i.wrapping_sub(by), word);
     match command.secrets {
         Secrets::None => false,

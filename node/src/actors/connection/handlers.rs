@@ -36,6 +36,7 @@ impl Handler<Deliver> for ConnectionActor {
                 self.reply(&message.bytes, message.barrier)
             }
         }
+        self.publish_buffer_sizes();
         if let (Some(barrier), Some(session)) = (message.barrier, &mut self.session)
             && message.next != AfterDelivery::Nothing
         {

@@ -3,6 +3,7 @@
 
 use std::sync::atomic::Ordering;
 
+use almandine_engine::execution::client_eviction::client_memory_limit;
 use almandine_engine::process::buffers::{Account, MemoryCharge};
 use almandine_protocol::Limits;
 use tracing::debug;
@@ -48,7 +49,17 @@ impl ConnectionActor {
             );
             self.traffic().query_too_long();
         }
-        bytes >= limit
+        bytes >= limit || self.evict_if_above_limit(bytes)
+    }
+
+    /// A request that cannot fit `maxmemory-clients` is not read to its end.
+    fn evict_if_above_limit(&self, bytes: u64) -> bool {
+        let limit = client_memory_limit(&self.node.params());
+        let evicts = limit.is_some_and(|it| bytes > it as u64) && !self.client.profile().no_evict;
+        if evicts {
+            self.node.clients.evict(&self.client);
+        }
+        evicts
     }
 
     /// Publishes the current sizes. Writes to shared memory only where a size has changed.

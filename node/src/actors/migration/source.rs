@@ -4,7 +4,7 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use almandine_cluster::topology::{Attempt, Confirmed, MigrationChange};
-use almandine_engine::shard::slot_transfer::{Checkpoint, ExportStage, TransferError};
+use almandine_engine::execution::slot_transfer::{Checkpoint, ExportStage, TransferError};
 use tokio::time::{sleep, timeout};
 
 use super::wire::{Connection, Message, unexpected};

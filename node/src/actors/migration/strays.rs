@@ -8,9 +8,9 @@ use std::{fs, io};
 
 use almandine_cluster::id::MigrationId;
 use almandine_engine::cluster::ClusterView;
+use almandine_engine::execution::slot_transfer::{Chunk, TransferError};
 use almandine_engine::process::moment::now_ms;
 use almandine_engine::quarantine::{DivergentRange, FileFormat, PendingFile, Quarantine};
-use almandine_engine::shard::slot_transfer::{Chunk, TransferError};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tracing::{error, warn};

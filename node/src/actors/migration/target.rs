@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use almandine_cluster::id::NodeId;
 use almandine_cluster::topology::{Attempt, Confirmed};
+use almandine_engine::execution::slot_transfer::{Checkpoint, TransferError};
 use almandine_engine::replication::STREAM_LIMITS;
-use almandine_engine::shard::slot_transfer::{Checkpoint, TransferError};
 use almandine_protocol::{Batch, Parser};
 use tokio::time::timeout;
 

@@ -22,7 +22,7 @@ use std::io;
 use almandine_cluster::id::MigrationId;
 use almandine_cluster::topology::{Attempt, Confirmed};
 use almandine_cluster::version::ClusterVersion;
-use almandine_engine::shard::slot_transfer::Checkpoint;
+use almandine_engine::execution::slot_transfer::Checkpoint;
 
 use crate::actors::bus::relay::{Reader, Writer};
 

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
+use almandine_engine::execution::loader::Recovered;
 use almandine_engine::node::Node;
-use almandine_engine::shard::loader::Recovered;
 use almandine_storage::aof::{Coverage, Log, LogError, StartPosition};
 use almandine_storage::disk::RealDisk;
 

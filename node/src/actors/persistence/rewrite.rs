@@ -10,10 +10,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use almandine_engine::execution::snapshot::Purpose;
 use almandine_engine::node::PersistenceFailure;
 use almandine_engine::node::file_locks::{BACKUP_AOF_NAME, DataFile};
 use almandine_engine::node::persistence::{AofState, Job};
-use almandine_engine::shard::snapshot::Purpose;
 use almandine_storage::aof::{BaseFormat, Log, LogError, Rewrite, StartPosition, temporary_base};
 use almandine_storage::disk::{Disk, RealDisk};
 use tracing::{error, info, warn};

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use actix::{Context, Handler, Recipient};
 use almandine_catalog::params::Params;
+use almandine_engine::execution::snapshot::Purpose;
 use almandine_engine::node::PersistenceFailure;
 use almandine_engine::node::effects::PersistenceRequest;
 use almandine_engine::process::moment::now_ms;
-use almandine_engine::shard::snapshot::Purpose;
 use almandine_storage::aof::BaseFormat;
 use almandine_storage::disk::{Disk, RealDisk};
 use tracing::{error, info};

@@ -10,10 +10,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use actix::{Actor, Addr, AsyncContext, Context, Handler, Message, Recipient};
+use almandine_engine::execution::snapshot::Purpose;
 use almandine_engine::node::Node;
 use almandine_engine::node::effects::EmptySnapshot;
 use almandine_engine::node::file_locks::DataFile;
-use almandine_engine::shard::snapshot::Purpose;
 use almandine_storage::disk::{Disk, DiskDir, DiskFile, RealDisk, parent};
 use tracing::warn;
 

@@ -7,8 +7,8 @@ use std::io;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use almandine_engine::execution::migrate_command::MigrationResult;
 use almandine_engine::node::effects::Migrate;
-use almandine_engine::shard::migrations::MigrationResult;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;

@@ -2,12 +2,12 @@
 
 use actix::{Context, Handler};
 use almandine_engine::clients::session::TrackingMode;
+use almandine_engine::execution::round::{RoundBatch, RoundOutcome};
+use almandine_engine::execution::{Requests, Stop};
 use almandine_engine::journal::WriteBarrier;
 use almandine_engine::process::moment::Moment;
-use almandine_engine::shard::round::{RoundBatch, RoundOutcome};
-use almandine_engine::shard::{Requests, Stop};
 
-use super::handle::LocalShard;
+use super::handle::LocalEngine;
 use super::messages::{
     BatchBuffers, BatchReply, BatchesDone, ExecuteBatches, PostedBatch, RemoteBatch,
 };
@@ -20,21 +20,21 @@ impl Handler<ExecuteBatches> for ShardActor {
     type Result = ();
 
     fn handle(&mut self, message: ExecuteBatches, _: &mut Context<Self>) {
-        let mut queue = self.shard.0.queue.borrow_mut();
+        let mut queue = self.engine.0.queue.borrow_mut();
         if queue.is_empty() {
-            let shard = self.shard.clone();
+            let engine = self.engine.clone();
             // Actix handles messages until the mailbox is empty, which it never is under load if batches run here.
             // Deferring them gives sockets and timers a turn, and lets the waiting messages share a round.
             actix_rt::spawn(async move {
                 tokio::task::yield_now().await;
-                shard.run_queued();
+                engine.run_queued();
             });
         }
         queue.push(message);
     }
 }
 
-impl LocalShard {
+impl LocalEngine {
     /// Runs the batches that have been posted.
     pub(super) fn run_queued(&self) {
         let mut messages = self.0.queue.take();
@@ -74,9 +74,9 @@ impl LocalShard {
                 RoundBatch::new(Requests { buffer, batch }, &mut remote.session, out)
             })
             .collect();
-        let ((), barriers) = self.with_barriers(|shard| {
-            shard.start_batch(Moment::now());
-            shard.run_round(db, &mut round, threads, parallelism::join);
+        let ((), barriers) = self.with_barriers(|engine| {
+            engine.start_batch(Moment::now());
+            engine.run_round(db, &mut round, threads, parallelism::join);
         });
         let outcomes: Vec<RoundOutcome> = round.iter().map(RoundBatch::outcome).collect();
         for (batch, outcome) in batches
@@ -122,7 +122,7 @@ impl LocalShard {
         batch.progress.stop != Stop::Finished
             || batch.session.subscriptions > 0
             || batch.session.tracking != TrackingMode::Off
-            || self.0.shard.borrow().has_monitors()
+            || self.0.engine.borrow().core.has_monitors()
     }
 
     /// If this stops early because of a large output, the connection checks its output limit and posts the rest again.

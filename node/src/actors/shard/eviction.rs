@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   ConnectionActor ── needs memory for a large argument ──▶ Reservations ──▶ evict in slices ──▶ Reservation: reading resumes
-//!   Shard ── memory exceeds the limit ───────────────────────────┘
+//!   Engine ── memory exceeds the limit ───────────────────────────┘
 //! ```
 //!
 //! Eviction runs in short time slices.
@@ -14,13 +14,13 @@ use std::time::{Duration, Instant};
 
 use actix::{Context, Handler, Message, Recipient};
 use almandine_catalog::params::{Params, Policy};
+use almandine_engine::execution::eviction::EvictionProgress;
 use almandine_engine::process::memory;
 use almandine_engine::process::moment::Moment;
-use almandine_engine::shard::eviction::EvictionProgress;
 use tokio::sync::oneshot;
 
 use super::ShardActor;
-use super::handle::LocalShard;
+use super::handle::LocalEngine;
 
 /// The minimum and maximum duration of an eviction slice.
 const SLICE: (Duration, Duration) = (Duration::from_micros(500), Duration::from_millis(10));
@@ -121,7 +121,7 @@ impl Reservations {
     }
 }
 
-impl LocalShard {
+impl LocalEngine {
     /// Evicts until memory is within the limit and all requests are granted, or nothing more can be evicted.
     fn evict(&self) {
         if self.0.is_evicting.replace(true) {
@@ -146,9 +146,9 @@ impl LocalShard {
     fn evict_slice(&self, budget: Duration) -> Option<Duration> {
         let reservations = &self.0.shared.reservations;
         let needed = reservations.needed();
-        let (progress, _) = self.with(|shard| {
-            shard.start_batch(Moment::now());
-            shard.evict_for(budget, needed)
+        let (progress, _) = self.with(|engine| {
+            engine.start_batch(Moment::now());
+            engine.eviction.evict_for(&mut engine.core, budget, needed)
         });
         match progress {
             EvictionProgress::InProgress => Some(Duration::ZERO),
@@ -168,7 +168,7 @@ impl Handler<Evict> for ShardActor {
     type Result = ();
 
     fn handle(&mut self, _: Evict, _: &mut Context<Self>) {
-        self.shard.evict();
+        self.engine.evict();
     }
 }
 

@@ -2,22 +2,22 @@
 
 use almandine_engine::process::moment::Moment;
 
-use super::handle::LocalShard;
+use super::handle::LocalEngine;
 
-impl LocalShard {
+impl LocalEngine {
     /// Runs one time slice in each iteration of the event loop, if the cycle needs more.
     pub(super) fn continue_expiry(&self) {
-        if !self.0.shard.borrow().is_expiring() || self.0.is_expiring.replace(true) {
+        if !self.0.engine.borrow().expiry.is_expiring() || self.0.is_expiring.replace(true) {
             return;
         }
         let local = self.clone();
         actix_rt::spawn(async move {
             while local.0.is_expiring.get() {
                 tokio::task::yield_now().await;
-                local.with(|shard| {
-                    shard.start_batch(Moment::now());
-                    shard.expire_slice();
-                    local.0.is_expiring.set(shard.is_expiring());
+                local.with(|engine| {
+                    engine.start_batch(Moment::now());
+                    engine.expiry.expire_slice(&mut engine.core);
+                    local.0.is_expiring.set(engine.expiry.is_expiring());
                 });
             }
         });

@@ -1,4 +1,4 @@
-//! Lets the actors on the command thread borrow the `Shard`, and passes on what their work produces.
+//! Lets the actors on the command thread borrow the `Engine`, and passes on what their work produces.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use almandine_engine::clients::session::Session;
+use almandine_engine::execution::{Engine, Journalled, Progress, Requests};
 use almandine_engine::journal::WriteBarrier;
 use almandine_engine::node::Node;
 use almandine_engine::process::moment::Moment;
 use almandine_engine::registries::Delivery;
-use almandine_engine::shard::{Journalled, Progress, Requests, Shard};
 use tokio::sync::Notify;
 
 use super::messages::ExecuteBatches;
@@ -18,17 +18,17 @@ use super::parallelism::Parallelism;
 use crate::actors::reply_gate;
 use crate::actors::shard::Shared;
 
-/// The `Shard` of this thread.
+/// The `Engine` of this thread.
 #[derive(Clone)]
-pub struct LocalShard(pub(super) Rc<Local>);
+pub struct LocalEngine(pub(super) Rc<Local>);
 
 pub(super) struct Local {
-    pub(super) shard: RefCell<Shard>,
+    pub(super) engine: RefCell<Engine>,
     pub(super) node: Arc<Node>,
     pub(super) shared: Arc<Shared>,
     /// Whether a journal flush is scheduled.
     is_flush_scheduled: Cell<bool>,
-    /// Whether the `Shard` was borrowed since its last tick; notifying `used` wakes the tick timer of an idle thread.
+    /// Whether the `Engine` was borrowed since its last tick; notifying `used` wakes the tick timer of an idle thread.
     pub(super) was_used: Cell<bool>,
     pub(super) used: Notify,
     /// Notified after each tick that leaves no script suspended.
@@ -59,7 +59,7 @@ const QUIET_TURNS: u32 = 2;
 
 thread_local! {
     /// Set on the command thread.
-    static LOCAL: RefCell<Option<LocalShard>> = const { RefCell::new(None) };
+    static LOCAL: RefCell<Option<LocalEngine>> = const { RefCell::new(None) };
 }
 
 /// Prefetches into the CPU cache the key of each connection's first request. `bytes` yields the unparsed input of at
@@ -67,27 +67,33 @@ thread_local! {
 pub fn prefetch_first_keys<'b>(bytes: impl Iterator<Item = &'b [u8]>) {
     LOCAL.with_borrow(|local| {
         if let Some(local) = local {
-            local.0.shard.borrow().prefetch_first_keys(bytes);
+            local
+                .0
+                .engine
+                .borrow()
+                .core
+                .keyspace
+                .prefetch_first_keys(bytes);
         }
     });
 }
 
-impl LocalShard {
+impl LocalEngine {
     /// Makes the current thread the command thread.
     pub(super) fn register(self) {
         self.0.node.add_executing_thread();
         LOCAL.set(Some(self));
     }
 
-    /// Returns the current thread's `Shard`, if any.
+    /// Returns the current thread's `Engine`, if any.
     pub fn current() -> Option<Self> {
         LOCAL.with_borrow(Clone::clone)
     }
 
     /// Wraps `shard` for shared use on the current thread.
-    pub fn new(node: Arc<Node>, shared: Arc<Shared>, shard: Shard) -> Self {
-        LocalShard(Rc::new(Local {
-            shard: RefCell::new(shard),
+    pub fn new(node: Arc<Node>, shared: Arc<Shared>, engine: Engine) -> Self {
+        LocalEngine(Rc::new(Local {
+            engine: RefCell::new(engine),
             node,
             shared,
             is_flush_scheduled: Cell::new(false),
@@ -110,12 +116,12 @@ impl LocalShard {
         session: &mut Session,
         out: &mut Vec<u8>,
     ) -> (Progress, Option<WriteBarrier>, Moment) {
-        let ((progress, now), Barriers { written, observed }) = self.with_barriers(|shard| {
-            shard.prefetch(requests, first, session);
+        let ((progress, now), Barriers { written, observed }) = self.with_barriers(|engine| {
+            engine.prefetch(requests, first, session);
             let now = Moment::now();
-            shard.prefetch_more(session);
-            shard.start_batch(now);
-            let progress = shard.run(now.at, requests, first, session, out);
+            engine.prefetch_more(session);
+            engine.start_batch(now);
+            let progress = engine.run(now.at, requests, first, session, out);
             (progress, now)
         });
         if let Some(written) = written {
@@ -126,28 +132,32 @@ impl LocalShard {
 
     /// Removes the state of a closed connection.
     pub fn client_closed(&self, client: u64) {
-        self.with(|shard| shard.remove_client(client));
+        self.with(|engine| engine.core.remove_client(client));
     }
 
-    /// Runs `work` on the `Shard` and journals the changes. Also returns their barrier, if any.
+    /// Runs `work` on the `Engine` and journals the changes. Also returns their barrier, if any.
     /// A panic exits the process, because the data may be inconsistent.
-    pub fn with<T>(&self, work: impl FnOnce(&mut Shard) -> T) -> (T, Option<WriteBarrier>) {
+    pub fn with<T>(&self, work: impl FnOnce(&mut Engine) -> T) -> (T, Option<WriteBarrier>) {
         let (outcome, barriers) = self.with_barriers(work);
         (outcome, barriers.written)
     }
 
-    pub(super) fn with_barriers<T>(&self, work: impl FnOnce(&mut Shard) -> T) -> (T, Barriers) {
+    pub(super) fn with_barriers<T>(&self, work: impl FnOnce(&mut Engine) -> T) -> (T, Barriers) {
         if !self.0.was_used.replace(true) {
             self.0.used.notify_waiters();
         }
         let guard = AbortOnPanic;
-        let mut shard = self.0.shard.borrow_mut();
-        let outcome = work(&mut shard);
-        let (deliveries, broadcasts) = (shard.take_deliveries(), shard.take_broadcasts());
-        let (evicts, ack_epoch) = (shard.take_eviction_request(), shard.ack_epoch());
-        let journalled = shard.flush_journal();
-        let observed = shard.take_output_barrier(journalled);
-        drop(shard);
+        let mut engine = self.0.engine.borrow_mut();
+        let outcome = work(&mut engine);
+        let (deliveries, broadcasts) =
+            (engine.core.take_deliveries(), engine.core.take_broadcasts());
+        let (evicts, ack_epoch) = (
+            engine.eviction.take_eviction_request(),
+            engine.core.ack_epoch(),
+        );
+        let journalled = engine.flush_journal();
+        let observed = engine.core.take_output_barrier(journalled);
+        drop(engine);
         std::mem::forget(guard);
         if evicts && !self.0.is_evicting.get() {
             self.0.shared.reservations.start_eviction();
@@ -228,7 +238,7 @@ struct AbortOnPanic;
 
 impl Drop for AbortOnPanic {
     fn drop(&mut self) {
-        tracing::error!("Shard panicked and its data may be inconsistent; exiting");
+        tracing::error!("Engine panicked and its data may be inconsistent; exiting");
         std::process::exit(1);
     }
 }

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use actix::{Actor, Addr, Context, Handler, Recipient};
 
 use super::ShardActor;
-use super::handle::LocalShard;
+use super::handle::LocalEngine;
 use super::messages::{
     BatchBuffers, BatchReply, BatchesDone, ClientClosed, ExecuteBatches, PostedBatch,
 };
@@ -22,19 +22,19 @@ const SPARE_BYTES: usize = 1 << 18;
 pub struct ShardLink(Rc<Link>);
 
 struct Link {
-    shard: Addr<ShardActor>,
+    engine: Addr<ShardActor>,
     /// Set on the shard's own thread.
-    local: Option<LocalShard>,
+    local: Option<LocalEngine>,
     reply_to: Recipient<BatchesDone>,
     posted: RefCell<Vec<PostedBatch>>,
     spare: RefCell<Vec<BatchBuffers>>,
 }
 
 impl ShardLink {
-    pub fn for_this_thread(shard: Addr<ShardActor>) -> Self {
+    pub fn for_this_thread(engine: Addr<ShardActor>) -> Self {
         ShardLink(Rc::new(Link {
-            shard,
-            local: LocalShard::current(),
+            engine,
+            local: LocalEngine::current(),
             reply_to: BatchReturnActor.start().recipient(),
             posted: RefCell::default(),
             spare: RefCell::default(),
@@ -44,7 +44,7 @@ impl ShardLink {
     /// Returns the shard if a connection should borrow it. While it uses several threads, all batches are posted, so that
     /// they can share a round.
     #[inline]
-    pub fn direct(&self) -> Option<&LocalShard> {
+    pub fn direct(&self) -> Option<&LocalEngine> {
         self.0
             .local
             .as_ref()
@@ -81,7 +81,7 @@ impl ShardLink {
     fn flush(&self) {
         let batches = self.0.posted.take();
         if !batches.is_empty() {
-            self.0.shard.do_send(ExecuteBatches {
+            self.0.engine.do_send(ExecuteBatches {
                 batches,
                 reply_to: self.0.reply_to.clone(),
             });
@@ -91,7 +91,7 @@ impl ShardLink {
     /// Removes the state of a closed connection that has no batch in flight.
     pub fn client_closed(&self, client: u64) {
         match &self.0.local {
-            Some(shard) => shard.client_closed(client),
+            Some(engine) => engine.client_closed(client),
             None => self.client_closed_in_flight(client),
         }
     }
@@ -99,7 +99,7 @@ impl ShardLink {
     /// Removes the state of a closed connection after its posted batch, which may still block or subscribe it.
     pub fn client_closed_in_flight(&self, client: u64) {
         self.flush();
-        self.0.shard.do_send(ClientClosed(client));
+        self.0.engine.do_send(ClientClosed(client));
     }
 }
 

@@ -8,15 +8,15 @@ use almandine_cluster::refusal::Refusal;
 use almandine_cluster::slot::SlotSet;
 use almandine_cluster::topology::Applied;
 use almandine_engine::clients::session::Session;
+use almandine_engine::execution::migrate_command::MigrationResult;
+use almandine_engine::execution::replica_stream::FullSync;
+use almandine_engine::execution::role_notice::RoleNotice;
+use almandine_engine::execution::snapshot::Purpose;
+use almandine_engine::execution::{Progress, Stop, loader};
 use almandine_engine::journal::{History, Id, WriteBarrier};
 use almandine_engine::node::role::RoleMessage;
 use almandine_engine::replication::Incompatibility;
 use almandine_engine::report::{CommandThreadReport, Detail};
-use almandine_engine::shard::migrations::MigrationResult;
-use almandine_engine::shard::replica_stream::FullSync;
-use almandine_engine::shard::role_notice::RoleNotice;
-use almandine_engine::shard::snapshot::Purpose;
-use almandine_engine::shard::{Progress, Stop, loader};
 use almandine_protocol::Batch;
 
 /// The batches that one worker's connections have posted during an event loop iteration.

@@ -1,6 +1,6 @@
 //! The actor that owns the node's keyspace.
 //!
-//! `NodeActor` starts `ShardActor` on worker 0, the command thread. It owns a [`Shard`], which connections on that thread
+//! `NodeActor` starts `ShardActor` on worker 0, the command thread. It owns a [`Engine`], which connections on that thread
 //! borrow and other connections reach by message, and runs its periodic maintenance. Under load it executes commands on a
 //! thread pool (`batches.rs`). It accepts the messages in `messages.rs` and `slot_transfer.rs`, `Evict` and `Published`.
 //! If it stops or panics, the process exits.
@@ -26,15 +26,15 @@ use std::time::Duration;
 use actix::{Actor, ActorFutureExt, AsyncContext, Context, Handler, Recipient, WrapFuture};
 use almandine_engine::clients::pause::{PauseScope, Purpose};
 use almandine_engine::clients::session::Session;
+use almandine_engine::execution::Engine;
+use almandine_engine::execution::loader::{self, Loader};
 use almandine_engine::node::Node;
 use almandine_engine::process::moment::Moment;
 use almandine_engine::replication::Tick;
 use almandine_engine::report::CommandThreadReport;
-use almandine_engine::shard::Shard;
-use almandine_engine::shard::loader::{self, Loader};
 use tracing::error;
 
-use self::handle::LocalShard;
+use self::handle::LocalEngine;
 use self::messages::{
     ClientClosed, ClusterReply, Drain, Flushed, Load, Migrated, Recovered, Report, Serve,
     UnblockClient,
@@ -67,7 +67,7 @@ pub struct Shared {
 /// Owns the keyspace.
 pub struct ShardActor {
     node: Arc<Node>,
-    shard: LocalShard,
+    engine: LocalEngine,
     /// Set while data is being loaded.
     loader: Option<Loader>,
     snapshots: Snapshots,
@@ -89,15 +89,15 @@ impl ShardActor {
         root: Recipient<Recovered>,
         exit_guard: ExitGuard,
     ) -> Self {
-        let mut shard = Shard::new(node.clone(), Rc::default(), seed);
+        let mut engine = Engine::new(node.clone(), Rc::default(), seed);
         // Clients wait until all actors are running, because a command may send a message to any of them.
-        shard.start_loading();
+        engine.core.start_loading();
         node.persistence
             .set_loading(loader::has_files(&node.params()));
-        let shard = LocalShard::new(node.clone(), shared, shard);
-        shard.clone().register();
+        let engine = LocalEngine::new(node.clone(), shared, engine);
+        engine.clone().register();
         ShardActor {
-            shard,
+            engine,
             last_tick: Tick::now(&node.journal),
             node,
             loader: None,
@@ -115,7 +115,7 @@ impl ShardActor {
         let tick = Tick::now(journal);
         grace.record_tick(std::mem::replace(&mut self.last_tick, tick), tick, journal);
         grace.record_progress(tick);
-        if self.shard.has_suspended_script() {
+        if self.engine.has_suspended_script() {
             self.node.record_script();
         } else {
             self.node.record_progress();
@@ -123,39 +123,41 @@ impl ShardActor {
     }
 
     fn maintain(&self) {
-        self.shard.with(|shard| {
-            if shard.is_serving() {
-                shard.start_batch(Moment::now());
-                shard.tick();
+        self.engine.with(|engine| {
+            if engine.core.is_serving() {
+                engine.start_batch(Moment::now());
+                engine.tick();
             }
         });
-        self.shard.continue_expiry();
+        self.engine.continue_expiry();
         self.update_parallelism();
     }
 
     fn update_parallelism(&self) {
-        let local = &self.shard.0;
+        let local = &self.engine.0;
         let available = local.shared.available_threads.load(Ordering::Relaxed);
-        local
-            .parallelism
-            .update(&self.node, available, local.shard.borrow().command_time());
+        local.parallelism.update(
+            &self.node,
+            available,
+            local.engine.borrow().core.command_time(),
+        );
     }
 
     /// Runs the housekeeping and schedules the next tick.
     fn tick(&mut self, ctx: &mut Context<Self>) {
-        let local = self.shard.0.clone();
+        let local = self.engine.0.clone();
         let was_used = local.was_used.replace(true);
         let started = tokio::time::Instant::now();
         self.record_tick();
         self.maintain();
-        if !self.shard.has_suspended_script() {
+        if !self.engine.has_suspended_script() {
             local.no_script.notify_waiters();
         }
         self.signal_backpressure();
         // A snapshot may have waited for the end of a script.
         self.start_next_snapshot(ctx);
         let is_idle =
-            !was_used && !local.shard.borrow().has_timed_work() && !self.snapshots.is_running();
+            !was_used && !local.engine.borrow().has_timed_work() && !self.snapshots.is_running();
         local.was_used.set(false);
         let pause = async move {
             if is_idle && !local.was_used.get() {
@@ -190,14 +192,14 @@ impl Handler<Load> for ShardActor {
             None => Loader::new(&self.node.params(), Session::internal(), self.node.seed),
         };
         let outcome = loader.and_then(|mut loader| {
-            let (outcome, _) = self.shard.with(|shard| loader.step(shard, LOAD_SLICE));
+            let (outcome, _) = self.engine.with(|engine| loader.step(engine, LOAD_SLICE));
             outcome.map(|loaded| (loader, loaded))
         });
         match outcome {
             Ok((_, Some(loaded))) => {
-                self.shard.with(|shard| {
-                    shard.reset_stream(loaded.db);
-                    shard.publish_has_keys();
+                self.engine.with(|engine| {
+                    engine.reset_stream(loaded.db);
+                    engine.core.publish_has_keys();
                 });
                 match self.rewinding.take() {
                     Some(rewinding) => self.end_rewind(rewinding, loaded.offset),
@@ -239,21 +241,23 @@ impl Handler<Serve> for ShardActor {
                 now_ms,
             );
         }
-        let (changes, _) = self.shard.with(|shard| {
-            shard.set_dataset_complete(serve.is_complete);
-            shard.serve_clients();
+        let (changes, _) = self.engine.with(|engine| {
+            engine.core.set_dataset_complete(serve.is_complete);
+            engine.core.serve_clients();
             if let Some(copies) = serve.copies {
                 // Only writes in a batch are journalled.
-                shard.start_batch(Moment::now());
-                copies.iter().for_each(|slot| shard.delete_slot_keys(slot));
+                engine.start_batch(Moment::now());
+                copies
+                    .iter()
+                    .for_each(|slot| engine.core.delete_slot_keys(slot));
             }
-            shard.change_count()
+            engine.core.keyspace.change_count()
         });
         // Loaded keys do not count as unsaved changes.
         self.node.persistence.lock().saved_changes = changes;
         self.node.persistence.set_changes(changes);
         self.node.persistence.set_loading(false);
-        self.shard.0.shared.is_served.get_or_init(|| ());
+        self.engine.0.shared.is_served.get_or_init(|| ());
     }
 }
 
@@ -261,9 +265,9 @@ impl Handler<Migrated> for ShardActor {
     type Result = ();
 
     fn handle(&mut self, Migrated { ticket, result }: Migrated, _: &mut Context<Self>) {
-        self.shard.with(|shard| {
-            shard.start_batch(Moment::now());
-            shard.finish_migration(ticket, result);
+        self.engine.with(|engine| {
+            engine.start_batch(Moment::now());
+            engine.core.finish_migration(ticket, result);
         });
     }
 }
@@ -272,8 +276,8 @@ impl Handler<ClientClosed> for ShardActor {
     type Result = ();
 
     fn handle(&mut self, ClientClosed(client): ClientClosed, _: &mut Context<Self>) {
-        self.shard.run_queued();
-        self.shard.client_closed(client);
+        self.engine.run_queued();
+        self.engine.client_closed(client);
     }
 }
 
@@ -281,9 +285,9 @@ impl Handler<UnblockClient> for ShardActor {
     type Result = ();
 
     fn handle(&mut self, UnblockClient { client, reply }: UnblockClient, _: &mut Context<Self>) {
-        self.shard.with(|shard| {
-            shard.start_batch(Moment::now());
-            shard.unblock(client, reply.to_vec());
+        self.engine.with(|engine| {
+            engine.start_batch(Moment::now());
+            engine.core.unblock(client, reply.to_vec());
         });
     }
 }
@@ -292,9 +296,9 @@ impl Handler<Flushed> for ShardActor {
     type Result = ();
 
     fn handle(&mut self, Flushed { client }: Flushed, _: &mut Context<Self>) {
-        self.shard.with(|shard| {
-            shard.start_batch(Moment::now());
-            shard.finish_flush(client);
+        self.engine.with(|engine| {
+            engine.start_batch(Moment::now());
+            engine.core.finish_flush(client);
         });
     }
 }
@@ -303,9 +307,9 @@ impl Handler<ClusterReply> for ShardActor {
     type Result = ();
 
     fn handle(&mut self, ClusterReply { ticket, outcome }: ClusterReply, _: &mut Context<Self>) {
-        self.shard.with(|shard| {
-            shard.start_batch(Moment::now());
-            shard.finish_cluster_request(ticket, outcome);
+        self.engine.with(|engine| {
+            engine.start_batch(Moment::now());
+            engine.finish_cluster_request(ticket, outcome);
         });
     }
 }
@@ -318,9 +322,9 @@ impl Handler<Report> for ShardActor {
         Report(detail): Report,
         _: &mut Context<Self>,
     ) -> Arc<CommandThreadReport> {
-        let (report, _) = self.shard.with(|shard| {
-            shard.start_batch(Moment::now());
-            shard.report(detail)
+        let (report, _) = self.engine.with(|engine| {
+            engine.start_batch(Moment::now());
+            engine.report(detail)
         });
         Arc::new(report)
     }
@@ -330,6 +334,6 @@ impl Handler<Drain> for ShardActor {
     type Result = ();
 
     fn handle(&mut self, _: Drain, _: &mut Context<Self>) {
-        self.shard.run_queued();
+        self.engine.run_queued();
     }
 }

@@ -7,8 +7,8 @@ use std::cell::{Cell, OnceCell};
 use std::sync::Arc;
 use std::time::Duration;
 
+use almandine_engine::execution::round::Task;
 use almandine_engine::node::Node;
-use almandine_engine::shard::round::Task;
 use rayon_core::{ThreadPool, ThreadPoolBuilder};
 use tracing::warn;
 

@@ -38,9 +38,9 @@ impl Handler<ReloadAof> for ShardActor {
 
     fn handle(&mut self, ReloadAof { client }: ReloadAof, _: &mut Context<Self>) {
         let is_written = self.wait_for_writer();
-        self.shard.with(|shard| {
+        self.engine.with(|engine| {
             let loaded = match is_written {
-                true => shard.reload_aof().map_err(|error| error.to_string()),
+                true => engine.reload_aof().map_err(|error| error.to_string()),
                 false => Err("the AOF does not contain all writes".to_owned()),
             };
             let reply: &[u8] = match &loaded {
@@ -53,8 +53,8 @@ impl Handler<ReloadAof> for ShardActor {
                     FAILED
                 }
             };
-            shard.start_batch(Moment::now());
-            shard.unblock(client, reply.to_vec());
+            engine.start_batch(Moment::now());
+            engine.core.unblock(client, reply.to_vec());
         });
     }
 }

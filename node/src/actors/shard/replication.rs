@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use actix::{AsyncContext, Context, Handler};
 use almandine_engine::clients::pause::Purpose;
+use almandine_engine::execution::Engine;
 use almandine_engine::node::role::RoleMessage;
 use almandine_engine::process::moment::Moment;
-use almandine_engine::shard::Shard;
 
 use super::ShardActor;
-use super::handle::LocalShard;
+use super::handle::LocalEngine;
 use super::messages::{
     AcceptData, Acknowledged, AdvanceFailover, CancelFullSync, ChangeRole, ContinueStream,
     DiscardDataset, DiscardMode, EndFailover, EndStartup, HasData, InstallDataset, NotifyClients,
@@ -18,9 +18,9 @@ use super::messages::{
 };
 use crate::actors::pubsub::messages::Published;
 
-impl LocalShard {
+impl LocalEngine {
     pub fn has_suspended_script(&self) -> bool {
-        self.0.shard.borrow().has_suspended_script()
+        self.0.engine.borrow().core.has_suspended_script()
     }
 
     /// Waits until the suspended script has finished.
@@ -32,7 +32,7 @@ impl LocalShard {
     pub fn if_role_unchanged<T>(
         &self,
         role_epoch: u64,
-        work: impl FnOnce(&mut Shard) -> Result<T, ReplicaError>,
+        work: impl FnOnce(&mut Engine) -> Result<T, ReplicaError>,
     ) -> Result<T, ReplicaError> {
         if self.0.node.replication.role_epoch() != role_epoch {
             return Err(ReplicaError::RoleChanged);
@@ -43,9 +43,9 @@ impl LocalShard {
 
 impl ShardActor {
     pub(super) fn change_role(&self, message: &RoleMessage) {
-        self.shard.with(|shard| {
-            shard.start_batch(Moment::now());
-            shard.change_role(message);
+        self.engine.with(|engine| {
+            engine.start_batch(Moment::now());
+            engine.change_role(message);
         });
         // Writes paused during a failover resume once the new primary is known. `StandBy` makes this node a replica
         // whose primary is not known yet.
@@ -69,7 +69,7 @@ impl Handler<HasData> for ShardActor {
     type Result = bool;
 
     fn handle(&mut self, _: HasData, _: &mut Context<Self>) -> bool {
-        self.shard.with(|shard| shard.has_data()).0
+        self.engine.with(|engine| engine.core.has_data()).0
     }
 }
 
@@ -78,7 +78,8 @@ impl Handler<AcceptData> for ShardActor {
 
     fn handle(&mut self, _: AcceptData, _: &mut Context<Self>) {
         self.node.replication.verification.clear();
-        self.shard.with(|shard| shard.set_dataset_complete(true));
+        self.engine
+            .with(|engine| engine.core.set_dataset_complete(true));
     }
 }
 
@@ -94,8 +95,8 @@ impl Handler<ContinueStream> for ShardActor {
         }: ContinueStream,
         _: &mut Context<Self>,
     ) -> Self::Result {
-        self.shard.if_role_unchanged(role_epoch, |shard| {
-            shard.continue_stream(id, history);
+        self.engine.if_role_unchanged(role_epoch, |engine| {
+            engine.continue_stream(id, history);
             Ok(())
         })
     }
@@ -113,11 +114,11 @@ impl Handler<DiscardDataset> for ShardActor {
         }: DiscardDataset,
         _: &mut Context<Self>,
     ) -> Self::Result {
-        self.shard.if_role_unchanged(role_epoch, |shard| {
+        self.engine.if_role_unchanged(role_epoch, |engine| {
             self.check_preserved(preserved)?;
-            let may_discard = mode == DiscardMode::Always || shard.key_count() == 0;
+            let may_discard = mode == DiscardMode::Always || engine.core.keyspace.key_count() == 0;
             if may_discard {
-                shard.clear_for_full_sync();
+                engine.clear_for_full_sync();
             }
             Ok(may_discard)
         })
@@ -136,10 +137,10 @@ impl Handler<InstallDataset> for ShardActor {
         }: InstallDataset,
         _: &mut Context<Self>,
     ) -> Self::Result {
-        self.shard.if_role_unchanged(role_epoch, |shard| {
+        self.engine.if_role_unchanged(role_epoch, |engine| {
             self.check_preserved(preserved)?;
-            shard.start_batch(Moment::now());
-            shard.install_full_sync(*dataset);
+            engine.start_batch(Moment::now());
+            engine.install_full_sync(*dataset);
             Ok(())
         })
     }
@@ -153,9 +154,9 @@ impl Handler<CancelFullSync> for ShardActor {
         CancelFullSync { role_epoch }: CancelFullSync,
         _: &mut Context<Self>,
     ) -> Self::Result {
-        self.shard.if_role_unchanged(role_epoch, |shard| {
-            shard.start_batch(Moment::now());
-            shard.abort_full_sync();
+        self.engine.if_role_unchanged(role_epoch, |engine| {
+            engine.start_batch(Moment::now());
+            engine.abort_full_sync();
             Ok(())
         })
     }
@@ -172,9 +173,9 @@ impl Handler<EndFailover> for ShardActor {
         }: EndFailover,
         _: &mut Context<Self>,
     ) -> Self::Result {
-        self.shard.if_role_unchanged(role_epoch, |shard| {
-            shard.start_batch(Moment::now());
-            shard.finish_failover(is_promoted);
+        self.engine.if_role_unchanged(role_epoch, |engine| {
+            engine.start_batch(Moment::now());
+            engine.core.finish_failover(is_promoted);
             Ok(())
         })
     }
@@ -184,9 +185,9 @@ impl Handler<AdvanceFailover> for ShardActor {
     type Result = ();
 
     fn handle(&mut self, _: AdvanceFailover, _: &mut Context<Self>) {
-        self.shard.with(|shard| {
-            shard.start_batch(Moment::now());
-            shard.advance_failover();
+        self.engine.with(|engine| {
+            engine.start_batch(Moment::now());
+            engine.core.advance_failover();
         });
     }
 }
@@ -195,9 +196,9 @@ impl Handler<Acknowledged> for ShardActor {
     type Result = ();
 
     fn handle(&mut self, _: Acknowledged, _: &mut Context<Self>) {
-        self.shard.with(|shard| {
-            shard.start_batch(Moment::now());
-            shard.serve_acknowledged();
+        self.engine.with(|engine| {
+            engine.start_batch(Moment::now());
+            engine.core.serve_acknowledged();
         });
     }
 }
@@ -230,9 +231,9 @@ impl Handler<PauseWrites> for ShardActor {
 
     /// No command runs concurrently with this handler, so the offset covers every executed write.
     fn handle(&mut self, pause: PauseWrites, ctx: &mut Context<Self>) {
-        let is_paused = self.shard.with(|shard| {
-            shard.start_batch(Moment::now());
-            shard.pause_writes(pause.until_ms)
+        let is_paused = self.engine.with(|engine| {
+            engine.start_batch(Moment::now());
+            engine.core.pause_writes(pause.until_ms)
         });
         if !is_paused.0 {
             // A script or a MIGRATE can still change the data, so try again.
@@ -258,10 +259,10 @@ impl Handler<Published> for ShardActor {
     type Result = ();
 
     fn handle(&mut self, Published(messages): Published, _: &mut Context<Self>) {
-        self.shard.with(|shard| {
+        self.engine.with(|engine| {
             messages
                 .iter()
-                .for_each(|it| shard.deliver_remote_publish(it))
+                .for_each(|it| engine.core.deliver_remote_publish(it))
         });
     }
 }
@@ -270,9 +271,9 @@ impl Handler<NotifyClients> for ShardActor {
     type Result = ();
 
     fn handle(&mut self, NotifyClients(notice): NotifyClients, _: &mut Context<Self>) {
-        self.shard.with(|shard| {
-            shard.start_batch(Moment::now());
-            shard.notify_clients(notice);
+        self.engine.with(|engine| {
+            engine.start_batch(Moment::now());
+            engine.core.notify_clients(notice);
         });
     }
 }

@@ -24,15 +24,15 @@ impl Handler<Rewind> for ShardActor {
     fn handle(&mut self, rewind: Rewind, _: &mut Context<Self>) -> Self::Result {
         let cluster = self.node.cluster.as_ref();
         let was_complete = cluster.and_then(|cluster| cluster.has_complete_dataset()) == Some(true);
-        self.shard.if_role_unchanged(rewind.role_epoch, |shard| {
+        self.engine.if_role_unchanged(rewind.role_epoch, |engine| {
             // The undone writes must have been copied to the `quarantine/` directory.
             self.check_preserved(Some(rewind.preserved))?;
-            shard.start_batch(Moment::now());
+            engine.start_batch(Moment::now());
             // If only heartbeats are undone, the keys stay.
             if rewind.undone == Undone::Writes {
-                shard.unload();
+                engine.unload();
             }
-            shard.rewind_stream(rewind.offset);
+            engine.core.rewind_stream(rewind.offset);
             Ok(())
         })?;
         self.rewinding = (rewind.undone == Undone::Writes).then_some(Rewinding {
@@ -54,8 +54,8 @@ impl ShardActor {
             );
             std::process::exit(1);
         }
-        self.shard
-            .with(|shard| shard.finish_reload(rewinding.was_complete));
+        self.engine
+            .with(|engine| engine.core.finish_reload(rewinding.was_complete));
         info!(
             offset,
             "Rewound the dataset to the offset that the primary shares"

@@ -7,39 +7,39 @@ use std::sync::Arc;
 use actix::{Context, Handler, Message};
 use almandine_cluster::id::MigrationId;
 use almandine_cluster::topology::{Attempt, Confirmed};
+use almandine_engine::execution::slot_transfer::{Checkpoint, Chunk, ExportStage, TransferStep};
+use almandine_engine::execution::{Engine, Requests};
 use almandine_engine::process::moment::Moment;
-use almandine_engine::shard::slot_transfer::{Checkpoint, Chunk, ExportStage, TransferStep};
-use almandine_engine::shard::{Requests, Shard};
 use almandine_protocol::Batch;
 
 use super::ShardActor;
 
-/// Returns the next commands for the target of a slot migration ([`Shard::export_step`]).
+/// Returns the next commands for the target of a slot migration ([`SlotTransfers::export_step`]).
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "TransferStep<Chunk>")]
 pub struct Export(pub Attempt, pub ExportStage);
 
-/// Stops forwarding and throttling writes on the source after a failed attempt ([`Shard::abandon_export`]).
+/// Stops forwarding and throttling writes on the source after a failed attempt ([`SlotTransfers::abandon_export`]).
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "()")]
 pub struct AbandonExport(pub Attempt);
 
-/// Empties the migrating slots on the target before their keys arrive ([`Shard::prepare_import`]).
+/// Empties the migrating slots on the target before their keys arrive ([`SlotTransfers::prepare_import`]).
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "TransferStep<()>")]
 pub struct PrepareImport(pub Attempt);
 
-/// Applies commands from the source ([`Shard::import_requests`]).
+/// Applies commands from the source ([`Engine::import_requests`]).
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "TransferStep<()>")]
 pub struct Import(pub Attempt, pub Arc<(Vec<u8>, Batch)>);
 
-/// Checks that the imported keys are durable ([`Shard::confirm_import`]).
+/// Checks that the imported keys are durable ([`SlotTransfers::confirm_import`]).
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "TransferStep<Confirmed>")]
 pub struct ConfirmImport(pub Attempt, pub Checkpoint);
 
-/// Returns the next commands for the quarantine file of a migration's target ([`Shard::export_strays`]).
+/// Returns the next commands for the quarantine file of a migration's target ([`SlotTransfers::export_strays`]).
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "TransferStep<Chunk>")]
 pub struct ExportStrays {
@@ -48,7 +48,7 @@ pub struct ExportStrays {
     pub started: Vec<MigrationId>,
 }
 
-/// Reports that the quarantine file is on disk ([`Shard::release_strays`]).
+/// Reports that the quarantine file is on disk ([`SlotTransfers::release_strays`]).
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "TransferStep<()>")]
 pub struct ReleaseStrays;
@@ -56,15 +56,15 @@ pub struct ReleaseStrays;
 impl ShardActor {
     fn transfer_step<T>(
         &self,
-        step: impl FnOnce(&mut Shard, Moment) -> TransferStep<T>,
+        step: impl FnOnce(&mut Engine, Moment) -> TransferStep<T>,
     ) -> TransferStep<T> {
-        let (result, _) = self.shard.with(|shard| {
-            if !shard.is_serving() {
+        let (result, _) = self.engine.with(|engine| {
+            if !engine.core.is_serving() {
                 return Ok(None);
             }
             let now = Moment::now();
-            shard.start_batch(now);
-            step(shard, now)
+            engine.start_batch(now);
+            step(engine, now)
         });
         result
     }
@@ -74,7 +74,11 @@ impl Handler<Export> for ShardActor {
     type Result = TransferStep<Chunk>;
 
     fn handle(&mut self, Export(attempt, stage): Export, _: &mut Context<Self>) -> Self::Result {
-        self.transfer_step(|shard, _| shard.export_step(attempt, stage))
+        self.transfer_step(|engine, _| {
+            engine
+                .slot_transfers
+                .export_step(&mut engine.core, attempt, stage)
+        })
     }
 }
 
@@ -82,7 +86,11 @@ impl Handler<AbandonExport> for ShardActor {
     type Result = ();
 
     fn handle(&mut self, AbandonExport(attempt): AbandonExport, _: &mut Context<Self>) {
-        self.shard.with(|shard| shard.abandon_export(attempt));
+        self.engine.with(|engine| {
+            engine
+                .slot_transfers
+                .abandon_export(&mut engine.core, attempt)
+        });
     }
 }
 
@@ -94,7 +102,11 @@ impl Handler<PrepareImport> for ShardActor {
         PrepareImport(attempt): PrepareImport,
         _: &mut Context<Self>,
     ) -> Self::Result {
-        self.transfer_step(|shard, _| shard.prepare_import(attempt))
+        self.transfer_step(|engine, _| {
+            engine
+                .slot_transfers
+                .prepare_import(&mut engine.core, attempt)
+        })
     }
 }
 
@@ -103,8 +115,8 @@ impl Handler<Import> for ShardActor {
 
     fn handle(&mut self, Import(attempt, parsed): Import, _: &mut Context<Self>) -> Self::Result {
         let (buffer, batch) = &*parsed;
-        self.transfer_step(|shard, now| {
-            shard.import_requests(attempt, now, Requests { buffer, batch })
+        self.transfer_step(|engine, now| {
+            engine.import_requests(attempt, now, Requests { buffer, batch })
         })
     }
 }
@@ -117,7 +129,11 @@ impl Handler<ConfirmImport> for ShardActor {
         ConfirmImport(attempt, checkpoint): ConfirmImport,
         _: &mut Context<Self>,
     ) -> Self::Result {
-        self.transfer_step(|shard, _| shard.confirm_import(attempt, checkpoint))
+        self.transfer_step(|engine, _| {
+            engine
+                .slot_transfers
+                .confirm_import(&mut engine.core, attempt, checkpoint)
+        })
     }
 }
 
@@ -125,9 +141,13 @@ impl Handler<ExportStrays> for ShardActor {
     type Result = TransferStep<Chunk>;
 
     fn handle(&mut self, message: ExportStrays, _: &mut Context<Self>) -> Self::Result {
-        self.transfer_step(|shard, _| {
-            shard.exclude_copies_from_strays(&message.started);
-            shard.export_strays(message.is_first)
+        self.transfer_step(|engine, _| {
+            engine
+                .slot_transfers
+                .exclude_copies_from_strays(&mut engine.core, &message.started);
+            engine
+                .slot_transfers
+                .export_strays(&mut engine.core, message.is_first)
         })
     }
 }
@@ -136,6 +156,6 @@ impl Handler<ReleaseStrays> for ShardActor {
     type Result = TransferStep<()>;
 
     fn handle(&mut self, _: ReleaseStrays, _: &mut Context<Self>) -> Self::Result {
-        self.transfer_step(|shard, _| Ok(shard.release_strays()))
+        self.transfer_step(|engine, _| Ok(engine.slot_transfers.release_strays(&mut engine.core)))
     }
 }

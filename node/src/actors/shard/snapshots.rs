@@ -13,10 +13,10 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use actix::{AsyncContext, Context, Handler};
+use almandine_engine::execution::eviction::snapshot_buffer_limit;
+use almandine_engine::execution::snapshot::{Purpose, Slice};
 use almandine_engine::process::buffers::{Account, MemoryCharge};
 use almandine_engine::process::moment::Moment;
-use almandine_engine::shard::eviction::snapshot_buffer_limit;
-use almandine_engine::shard::snapshot::{Purpose, Slice};
 
 use super::ShardActor;
 use super::messages::{
@@ -134,20 +134,23 @@ impl ShardActor {
     pub(super) fn start_next_snapshot(&mut self, ctx: &mut Context<Self>) {
         while self.snapshots.running.is_none()
             && !self.snapshots.waiting.is_empty()
-            && !self.shard.with(|shard| shard.has_suspended_script()).0
+            && !self
+                .engine
+                .with(|engine| engine.core.has_suspended_script())
+                .0
             && let Some(request) = self.snapshots.waiting.pop_front()
         {
-            let (first_piece, _) = self.shard.with(|shard| {
-                if !shard.has_valid_dataset() {
+            let (first_piece, _) = self.engine.with(|engine| {
+                if !engine.core.has_valid_dataset() {
                     return SnapshotPiece::Refused;
                 }
                 let now = Moment::now();
-                shard.start_batch(now);
-                let offset = shard.start_snapshot(request.purpose, now.ms);
+                engine.start_batch(now);
+                let offset = engine.start_snapshot(request.purpose, now.ms);
                 SnapshotPiece::Started {
                     offset,
-                    keys: shard.key_count(),
-                    change_count: shard.change_count(),
+                    keys: engine.core.keyspace.key_count(),
+                    change_count: engine.core.keyspace.change_count(),
                 }
             });
             let has_started = matches!(first_piece, SnapshotPiece::Started { .. });
@@ -184,7 +187,10 @@ impl ShardActor {
         let stalled = running.filter(|running| running.in_flight >= self.in_flight_max());
         if let Some(request) = stalled.and_then(|running| running.request.as_ref())
             && matches!(request.purpose, Purpose::Replica(..))
-            && self.shard.with(|shard| shard.snapshot_delays_writers()).0
+            && self
+                .engine
+                .with(|engine| engine.snapshot_delays_writers())
+                .0
         {
             request.send(SnapshotPiece::Urgent);
         }
@@ -224,7 +230,7 @@ impl ShardActor {
             }
             running.in_flight = 0;
             running.unsent = Vec::new();
-            self.shard.with(|shard| shard.discard_snapshot());
+            self.engine.with(|engine| engine.core.discard_snapshot());
         }
     }
 }
@@ -278,12 +284,12 @@ impl Handler<ContinueSnapshot> for ShardActor {
         };
         running.is_walking = false;
         let walk_rate = &mut running.walk_rate;
-        let (is_last, _) = self.shard.with(|shard| {
-            shard.start_batch(Moment::now());
-            let holds_eviction = shard.eviction_waits();
+        let (is_last, _) = self.engine.with(|engine| {
+            engine.start_batch(Moment::now());
+            let holds_eviction = engine.eviction.eviction_waits();
             let (started, length) = (Instant::now(), walk_rate.next_slice(holds_eviction));
             let is_last = loop {
-                match shard.walk_snapshot(length.saturating_sub(started.elapsed())) {
+                match engine.walk_snapshot(length.saturating_sub(started.elapsed())) {
                     Some(Slice::Part(bytes)) => running.unsent.extend_from_slice(&bytes),
                     Some(Slice::Last(bytes)) => {
                         running.unsent.extend_from_slice(&bytes);
@@ -297,8 +303,8 @@ impl Handler<ContinueSnapshot> for ShardActor {
                 }
             };
             walk_rate.record(
-                shard.batch_count(),
-                holds_eviction || shard.snapshot_is_awaited(),
+                engine.core.batch_count(),
+                holds_eviction || engine.core.keyspace.snapshot_is_awaited(),
             );
             is_last
         });
@@ -329,7 +335,7 @@ impl Handler<RotateAof> for ShardActor {
     type Result = ();
 
     fn handle(&mut self, _: RotateAof, _: &mut Context<Self>) {
-        self.shard.with(|shard| shard.rotate_aof());
+        self.engine.with(|engine| engine.rotate_aof());
     }
 }
 

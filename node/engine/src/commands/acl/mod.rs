@@ -11,7 +11,7 @@ use almandine_catalog::CommandError;
 pub use self::entries::COMMANDS;
 pub(super) use self::roles::remove_roles;
 pub(super) use self::users::remove_users;
-use super::{Call, client};
+use super::{NodeCall, client};
 use crate::acl::{AclSnapshot, ChangeError, User};
 use crate::clients::Peer;
 
@@ -33,7 +33,7 @@ pub(super) fn change_error(command: &str, error: ChangeError) -> CommandError {
 }
 
 /// Disconnects clients whose user was deleted or no longer permits their subscriptions or MONITOR.
-pub(super) fn disconnect_unauthorized(call: &mut Call<'_>, acl: &AclSnapshot) {
+pub(super) fn disconnect_unauthorized(call: &mut NodeCall<'_>, acl: &AclSnapshot) {
     for client in call.services.clients().all() {
         let profile = client.profile().clone();
         // The link to the primary is exempt from ACL checks.

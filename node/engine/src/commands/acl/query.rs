@@ -5,13 +5,13 @@ use almandine_catalog::{Acl, CommandError, index};
 
 use crate::acl::{Reason, Request};
 use crate::commands::help::help;
-use crate::commands::{Call, CommandResult, table};
+use crate::commands::{CommandResult, NodeCall, table};
 
 /// Default length of a generated password, in bits.
 const PASSWORD_BITS: usize = 256;
 const PASSWORD_BITS_MAX: i64 = 4096;
 
-pub(super) fn cat(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn cat(call: &mut NodeCall<'_>) -> CommandResult {
     if call.args.len() > 3 {
         return Err(wrong_subcommand_syntax(call.args));
     }
@@ -27,7 +27,7 @@ pub(super) fn cat(call: &mut Call<'_>) -> CommandResult {
     let category = Acl::by_name(name);
     let category =
         category.ok_or_else(|| CommandError::quoting("ERR Unknown category '", name, "'"))?;
-    let commands = table::index().ids().map(|id| table::entry(id));
+    let commands = table::index().ids().map(table::entry);
     let names: Vec<&str> = commands
         .filter(|command| command.categories().contains(category))
         .map(|command| command.name)
@@ -40,7 +40,7 @@ pub(super) fn cat(call: &mut Call<'_>) -> CommandResult {
 }
 
 /// Checks whether a user may run a command, without running it.
-pub(super) fn dryrun(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn dryrun(call: &mut NodeCall<'_>) -> CommandResult {
     let (acl, request) = (call.services.accounts().acl(), call.args.tail(3));
     let name = call.args.at(2);
     let user = acl.user(name);
@@ -79,7 +79,7 @@ pub(super) fn dryrun(call: &mut Call<'_>) -> CommandResult {
 }
 
 /// Generates a cryptographically random password in hex.
-pub(super) fn genpass(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn genpass(call: &mut NodeCall<'_>) -> CommandResult {
     let bits = match call.args.len() {
         2 => PASSWORD_BITS,
         3 => match call.args.integer(2)? {
@@ -105,7 +105,7 @@ pub(super) fn genpass(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-pub(super) fn help_text(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn help_text(call: &mut NodeCall<'_>) -> CommandResult {
     help(&mut call.reply, "ACL", HELP);
     Ok(())
 }

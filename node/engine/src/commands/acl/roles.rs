@@ -5,9 +5,9 @@ use almandine_catalog::{Args, CommandError};
 use super::users::{write_fields, write_selectors};
 use super::{change_error, disconnect_unauthorized};
 use crate::acl::{AclSnapshot, Defaults};
-use crate::commands::{Call, CommandResult, settings, table};
+use crate::commands::{CommandResult, NodeCall, settings, table};
 
-pub(super) fn setrole(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn setrole(call: &mut NodeCall<'_>) -> CommandResult {
     if settings::changes_all_nodes(call) {
         return settings::change(call, call.command.name, call.args);
     }
@@ -26,7 +26,7 @@ pub(super) fn setrole(call: &mut Call<'_>) -> CommandResult {
 }
 
 /// Deletes the roles atomically: on error, none is deleted.
-pub(super) fn delrole(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn delrole(call: &mut NodeCall<'_>) -> CommandResult {
     if settings::changes_all_nodes(call) {
         return settings::change(call, call.command.name, call.args);
     }
@@ -57,7 +57,7 @@ pub(in crate::commands) fn remove_roles(
     Ok(removed)
 }
 
-pub(super) fn getrole(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn getrole(call: &mut NodeCall<'_>) -> CommandResult {
     let acl = call.services.accounts().acl();
     let role = acl.role(call.args.at(2));
     let Some((role, (root, additional))) =
@@ -80,14 +80,14 @@ pub(super) fn getrole(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-pub(super) fn roles(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn roles(call: &mut NodeCall<'_>) -> CommandResult {
     let acl = call.services.accounts().acl();
     call.reply.array(acl.roles().count());
     acl.roles().for_each(|role| call.reply.bulk(&role.name));
     Ok(())
 }
 
-pub(super) fn digest(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn digest(call: &mut NodeCall<'_>) -> CommandResult {
     let digest = call.services.accounts().acl().digest();
     call.reply.bulk(digest.as_bytes());
     Ok(())

@@ -5,7 +5,7 @@ use almandine_catalog::index::wrong_subcommand_syntax;
 
 use super::disconnect_unauthorized;
 use crate::acl::file;
-use crate::commands::{Call, CommandResult, settings, table};
+use crate::commands::{CommandResult, NodeCall, settings, table};
 
 /// Default number of entries that ACL LOG returns.
 const DEFAULT_COUNT: usize = 10;
@@ -18,7 +18,7 @@ const NO_FILE: CommandError = CommandError::new(
 
 /// Replaces all users with those in the ACL file plus those replicated through Raft (CLUSTER SETTINGS). Changes nothing
 /// on an error.
-pub(super) fn load(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn load(call: &mut NodeCall<'_>) -> CommandResult {
     if call.params.aclfile.is_empty() {
         return Err(NO_FILE);
     }
@@ -36,7 +36,7 @@ pub(super) fn load(call: &mut Call<'_>) -> CommandResult {
 }
 
 /// Writes the ACL file. Blocks on disk I/O, like CONFIG REWRITE.
-pub(super) fn save(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn save(call: &mut NodeCall<'_>) -> CommandResult {
     if call.params.aclfile.is_empty() {
         return Err(NO_FILE);
     }
@@ -49,7 +49,7 @@ pub(super) fn save(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-pub(super) fn log(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn log(call: &mut NodeCall<'_>) -> CommandResult {
     let count = match call.args.len() {
         2 => DEFAULT_COUNT,
         3 if call.args.is(2, "reset") => {

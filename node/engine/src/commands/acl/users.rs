@@ -5,9 +5,9 @@ use almandine_protocol::Reply;
 
 use super::{change_error, disconnect_unauthorized};
 use crate::acl::{AclSnapshot, DEFAULT_USER, Defaults, RuleFormat, Selector};
-use crate::commands::{Call, CommandResult, settings, table};
+use crate::commands::{CommandResult, NodeCall, settings, table};
 
-pub(super) fn setuser(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn setuser(call: &mut NodeCall<'_>) -> CommandResult {
     if settings::changes_all_nodes(call) {
         return settings::change(call, call.command.name, call.args);
     }
@@ -25,7 +25,7 @@ pub(super) fn setuser(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-pub(super) fn deluser(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn deluser(call: &mut NodeCall<'_>) -> CommandResult {
     if settings::changes_all_nodes(call) {
         return settings::change(call, call.command.name, call.args);
     }
@@ -52,7 +52,7 @@ pub(in crate::commands) fn remove_users(
     Ok(args.from(2).filter(|name| acl.remove_user(name)).count())
 }
 
-pub(super) fn getuser(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn getuser(call: &mut NodeCall<'_>) -> CommandResult {
     let acl = call.services.accounts().acl();
     let Some(user) = acl.user(call.args.at(2)) else {
         call.reply.null();
@@ -116,7 +116,7 @@ pub(super) fn write_selectors(reply: &mut Reply<'_>, selectors: &[std::sync::Arc
     }
 }
 
-pub(super) fn list(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn list(call: &mut NodeCall<'_>) -> CommandResult {
     let acl = call.services.accounts().acl();
     let lines: Vec<Vec<u8>> = acl.lines(RuleFormat::Display).collect();
     call.reply.array(lines.len());
@@ -124,14 +124,14 @@ pub(super) fn list(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-pub(super) fn users(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn users(call: &mut NodeCall<'_>) -> CommandResult {
     let acl = call.services.accounts().acl();
     call.reply.array(acl.users().count());
     acl.users().for_each(|user| call.reply.bulk(&user.name));
     Ok(())
 }
 
-pub(super) fn whoami(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn whoami(call: &mut NodeCall<'_>) -> CommandResult {
     call.reply.bulk(&call.session.login.user().name);
     Ok(())
 }

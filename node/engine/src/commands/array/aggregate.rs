@@ -50,7 +50,7 @@ pub(super) fn arop(call: &mut Call<'_>) -> CommandResult {
     if args.len() != 5 {
         return Err(call.command.wrong_arity());
     }
-    let array = call.dbs[call.db].array(args.at(1))?;
+    let array = call.keys.array(args.at(1))?;
     let mut elements = array.into_iter().flat_map(|array| {
         let elements = array.range(range.indexes.clone());
         elements.map(|(_, text)| text)
@@ -103,7 +103,7 @@ fn count(
     range: &IndexRange,
     predicate: impl Fn(&[u8]) -> bool,
 ) -> CommandResult {
-    let array = call.dbs[call.db].array(call.args.at(1))?;
+    let array = call.keys.array(call.args.at(1))?;
     let count = array.map_or(0, |array| {
         let elements = array.range(range.indexes.clone());
         elements.filter(|(_, text)| predicate(text)).count()

@@ -35,7 +35,7 @@ pub(super) fn argrep(call: &mut Call<'_>) -> CommandResult {
     let args = call.args;
     let range = IndexRange::new(parse_bound(args, 2)?, parse_bound(args, 3)?);
     let options = Options::parse(args, 4)?;
-    let array = call.dbs[call.db].array(args.at(1))?;
+    let array = call.keys.array(args.at(1))?;
     let (reply, mut count) = (&mut call.reply, 0);
     let header = reply.reserve();
     if let Some(array) = array {

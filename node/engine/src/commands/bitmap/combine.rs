@@ -38,7 +38,7 @@ pub(super) fn bitop(call: &mut Call<'_>) -> CommandResult {
             "ERR BITOP {name} must be called with at least two source keys."
         )));
     }
-    let db = &mut call.dbs[call.db];
+    let db = &mut *call.keys;
     for key in args.from(3) {
         db.string(key)?;
     }
@@ -59,9 +59,9 @@ pub(super) fn bitop(call: &mut Call<'_>) -> CommandResult {
             call.changes.journal(&[b"SET", target, &result]);
         }
         call.changes
-            .before_overwrite(call.dbs, call.db, target, Kind::String);
+            .before_overwrite(call.keys, call.db, target, Kind::String);
         // `Edited` is a string with the `raw` encoding; `None` means no TTL.
-        call.dbs[call.db].insert(target, Value::Edited(result), None);
+        call.keys.insert(target, Value::Edited(result), None);
         call.changes.modified(call.db, target, Class::STRING, "set");
     } else if db.delete(target) {
         if !portable {

@@ -22,7 +22,7 @@ pub(super) fn bitcount(call: &mut Call<'_>) -> CommandResult {
     // A reversed range is empty even if both indexes lie before the start and would be clamped to 0.
     let is_reversed = range.end < range.start && range.start < 0;
     let mut digits = itoa::Buffer::new();
-    let count = match call.dbs[call.db].string(args.at(1))? {
+    let count = match call.keys.string(args.at(1))? {
         Some(value) if !is_reversed => {
             let bytes = value.bytes(&mut digits);
             ones_within(bytes, range.bits(bytes.len()))

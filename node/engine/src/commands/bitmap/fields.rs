@@ -115,7 +115,7 @@ const BAD_TYPE: CommandError = CommandError::new(
 
 fn read(call: &mut Call<'_>, steps: &[Step]) -> CommandResult {
     let mut digits = itoa::Buffer::new();
-    let value = call.dbs[call.db].string(call.args.at(1))?;
+    let value = call.keys.string(call.args.at(1))?;
     let bytes = value.map_or(b"".as_slice(), |value| value.bytes(&mut digits));
     call.reply.array(steps.len());
     for step in steps {
@@ -126,7 +126,7 @@ fn read(call: &mut Call<'_>, steps: &[Step]) -> CommandResult {
 
 fn write(call: &mut Call<'_>, steps: &[Step], len: usize) -> CommandResult {
     let (key, reply) = (call.args.at(1), &mut call.reply);
-    let (changes, is_longer) = call.dbs[call.db].edit_string(key, |bytes| {
+    let (changes, is_longer) = call.keys.edit_string(key, |bytes| {
         let (mut changes, is_longer) = (0, zero_extend(bytes, len));
         reply.array(steps.len());
         for step in steps {

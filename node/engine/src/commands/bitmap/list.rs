@@ -37,7 +37,7 @@ pub(super) fn bitrangeintarray(call: &mut Call<'_>) -> CommandResult {
         i += 1;
     }
     let mut digits = itoa::Buffer::new();
-    let value = call.dbs[call.db].string(args.at(1))?;
+    let value = call.keys.string(args.at(1))?;
     let bytes = value.map_or(&[][..], |value| value.bytes(&mut digits));
     let mut remaining = range.bits(bytes.len());
     let ones = ones_within(bytes, remaining.clone());

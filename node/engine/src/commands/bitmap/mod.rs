@@ -42,7 +42,7 @@ fn setbit(call: &mut Call<'_>) -> CommandResult {
         _ => return Err(BAD_BIT),
     };
     let (at, mask) = byte_and_mask(offset);
-    let (old, is_changed) = call.dbs[call.db].edit_string(key, |bytes| {
+    let (old, is_changed) = call.keys.edit_string(key, |bytes| {
         let is_longer = zero_extend(bytes, at + 1);
         let old = bytes[at] & mask != 0;
         if old != bit {
@@ -60,7 +60,7 @@ fn setbit(call: &mut Call<'_>) -> CommandResult {
 fn getbit(call: &mut Call<'_>) -> CommandResult {
     let (at, mask) = byte_and_mask(offset(call.args.at(2), call.params)?);
     let mut digits = itoa::Buffer::new();
-    let value = call.dbs[call.db].string(call.args.at(1))?;
+    let value = call.keys.string(call.args.at(1))?;
     let byte = value.and_then(|value| value.bytes(&mut digits).get(at));
     let bit = byte.is_some_and(|byte| byte & mask != 0);
     call.reply.integer(i64::from(bit));

@@ -25,7 +25,7 @@ pub(super) fn bitpos(call: &mut Call<'_>) -> CommandResult {
         _ => return Err(CommandError::SYNTAX),
     };
     let mut digits = itoa::Buffer::new();
-    let position = match call.dbs[call.db].string(args.at(1))? {
+    let position = match call.keys.string(args.at(1))? {
         None => (!bit).then_some(0),
         Some(value) => {
             let bytes = value.bytes(&mut digits);

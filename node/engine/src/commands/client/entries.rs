@@ -27,7 +27,7 @@ pub(in crate::commands) const CLIENT: Command = Command {
             complexity: "O(1)",
             args: "mode=<YES|NO>",
             traits: Traits::KEEPS_CLIENT_CACHING,
-            run: Run::Session(tracking::caching),
+            run: Run::Node(tracking::caching),
             ..Command::DEFAULTS
         },
         Command {
@@ -44,7 +44,7 @@ pub(in crate::commands) const CLIENT: Command = Command {
             complexity: "O(1)",
             args: "capability...",
             traits: Traits::KEEPS_CLIENT_CACHING,
-            run: Run::Session(super::capa),
+            run: Run::Node(super::capa),
             ..Command::DEFAULTS
         },
         Command {
@@ -57,7 +57,7 @@ pub(in crate::commands) const CLIENT: Command = Command {
             summary: "Returns the name of the connection.",
             complexity: "O(1)",
             traits: Traits::KEEPS_CLIENT_CACHING,
-            run: Run::Session(super::getname),
+            run: Run::Node(super::getname),
             ..Command::DEFAULTS
         },
         Command {
@@ -70,7 +70,7 @@ pub(in crate::commands) const CLIENT: Command = Command {
             summary: "Returns the ID of the client that receives this connection's invalidation messages.",
             complexity: "O(1)",
             traits: Traits::KEEPS_CLIENT_CACHING,
-            run: Run::Session(tracking::getredir),
+            run: Run::Node(tracking::getredir),
             ..Command::DEFAULTS
         },
         Command {
@@ -83,7 +83,7 @@ pub(in crate::commands) const CLIENT: Command = Command {
             summary: "Describes the subcommands.",
             complexity: "O(1)",
             traits: Traits::KEEPS_CLIENT_CACHING,
-            run: Run::Session(super::client_help),
+            run: Run::Node(super::client_help),
             ..Command::DEFAULTS
         },
         Command {
@@ -96,7 +96,7 @@ pub(in crate::commands) const CLIENT: Command = Command {
             summary: "Returns the ID of the connection.",
             complexity: "O(1)",
             traits: Traits::KEEPS_CLIENT_CACHING,
-            run: Run::Session(super::id),
+            run: Run::Node(super::id),
             ..Command::DEFAULTS
         },
         Command {
@@ -110,7 +110,7 @@ pub(in crate::commands) const CLIENT: Command = Command {
             complexity: "O(1)",
             args: "enabled=<ON|OFF>",
             traits: Traits::KEEPS_CLIENT_CACHING,
-            run: Run::Session(super::import_source),
+            run: Run::Node(super::import_source),
             ..Command::DEFAULTS
         },
         Command {
@@ -124,7 +124,7 @@ pub(in crate::commands) const CLIENT: Command = Command {
             complexity: "O(1)",
             traits: Traits::KEEPS_CLIENT_CACHING,
             tips: &["nondeterministic_output"],
-            run: Run::Session(list::info),
+            run: Run::Node(list::info),
             ..Command::DEFAULTS
         },
         Command {
@@ -155,7 +155,7 @@ pub(in crate::commands) const CLIENT: Command = Command {
                 ArgNote::on("filter/new-format/maxage").since("7.4.0"),
             ],
             traits: Traits::KEEPS_CLIENT_CACHING,
-            run: Run::Session(kill::kill),
+            run: Run::Node(kill::kill),
             ..Command::DEFAULTS
         },
         Command {
@@ -177,7 +177,7 @@ pub(in crate::commands) const CLIENT: Command = Command {
                 ArgNote::on("client-type").since("5.0.0"),
                 ArgNote::on("client-id").since("6.2.0"),
             ],
-            run: Run::Session(list::list),
+            run: Run::Node(list::list),
             ..Command::DEFAULTS
         },
         Command {
@@ -194,7 +194,7 @@ pub(in crate::commands) const CLIENT: Command = Command {
             complexity: "O(1)",
             args: "enabled=<ON|OFF>",
             traits: Traits::KEEPS_CLIENT_CACHING,
-            run: Run::Session(super::no_evict),
+            run: Run::Node(super::no_evict),
             ..Command::DEFAULTS
         },
         Command {
@@ -208,7 +208,7 @@ pub(in crate::commands) const CLIENT: Command = Command {
             complexity: "O(1)",
             args: "enabled=<ON|OFF>",
             traits: Traits::KEEPS_CLIENT_CACHING,
-            run: Run::Session(super::no_touch),
+            run: Run::Node(super::no_touch),
             ..Command::DEFAULTS
         },
         Command {
@@ -226,7 +226,7 @@ pub(in crate::commands) const CLIENT: Command = Command {
             args: "timeout:integer [mode=<WRITE|ALL>]",
             notes: &[ArgNote::on("mode").since("6.2.0")],
             traits: Traits::KEEPS_CLIENT_CACHING,
-            run: Run::Session(super::pause),
+            run: Run::Node(super::pause),
             ..Command::DEFAULTS
         },
         Command {
@@ -240,7 +240,7 @@ pub(in crate::commands) const CLIENT: Command = Command {
             complexity: "O(1)",
             args: "action=<ON|OFF|SKIP>",
             traits: Traits::KEEPS_CLIENT_CACHING,
-            run: Run::Session(super::reply),
+            run: Run::Node(super::reply),
             ..Command::DEFAULTS
         },
         Command {
@@ -255,7 +255,7 @@ pub(in crate::commands) const CLIENT: Command = Command {
             args: "attr=<LIB-NAME libname|LIB-VER libver>",
             traits: Traits::KEEPS_CLIENT_CACHING,
             tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
-            run: Run::Session(super::setinfo),
+            run: Run::Node(super::setinfo),
             ..Command::DEFAULTS
         },
         Command {
@@ -270,7 +270,7 @@ pub(in crate::commands) const CLIENT: Command = Command {
             args: "connection-name",
             traits: Traits::KEEPS_CLIENT_CACHING,
             tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
-            run: Run::Session(super::setname),
+            run: Run::Node(super::setname),
             ..Command::DEFAULTS
         },
         Command {
@@ -284,7 +284,7 @@ pub(in crate::commands) const CLIENT: Command = Command {
             complexity: "O(1), or O(N) for N prefixes",
             args: "status=<ON|OFF> [REDIRECT client-id:integer] [{PREFIX prefix}...] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]",
             traits: Traits::KEEPS_CLIENT_CACHING,
-            run: Run::Session(tracking::tracking),
+            run: Run::Node(tracking::tracking),
             ..Command::DEFAULTS
         },
         Command {
@@ -297,7 +297,7 @@ pub(in crate::commands) const CLIENT: Command = Command {
             summary: "Returns the key tracking settings of the connection.",
             complexity: "O(1)",
             traits: Traits::KEEPS_CLIENT_CACHING,
-            run: Run::Session(tracking::trackinginfo),
+            run: Run::Node(tracking::trackinginfo),
             ..Command::DEFAULTS
         },
         Command {
@@ -314,7 +314,7 @@ pub(in crate::commands) const CLIENT: Command = Command {
             complexity: "O(log N) where N is the number of blocked clients",
             args: "client-id:integer [unblock-type=<TIMEOUT|ERROR>]",
             traits: Traits::KEEPS_CLIENT_CACHING,
-            run: Run::Session(super::unblock),
+            run: Run::Node(super::unblock),
             ..Command::DEFAULTS
         },
         Command {
@@ -330,7 +330,7 @@ pub(in crate::commands) const CLIENT: Command = Command {
             summary: "Resumes clients paused by CLIENT PAUSE.",
             complexity: "O(N) where N is the number of paused connections",
             traits: Traits::KEEPS_CLIENT_CACHING,
-            run: Run::Session(super::unpause),
+            run: Run::Node(super::unpause),
             ..Command::DEFAULTS
         },
     ]),

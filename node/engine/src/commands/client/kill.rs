@@ -7,10 +7,10 @@ use almandine_storage::Databases;
 use super::filter::{Filter, parse_kind};
 use crate::acl::AclSnapshot;
 use crate::clients::{Client, Clients};
-use crate::commands::{Call, CommandResult};
+use crate::commands::{CommandResult, NodeCall};
 use crate::registries::ClientRegistries;
 
-pub(in crate::commands) fn kill(call: &mut Call<'_>) -> CommandResult {
+pub(in crate::commands) fn kill(call: &mut NodeCall<'_>) -> CommandResult {
     if call.args.len() == 3 {
         let filter = Filter {
             addr: Some(call.args.at(2).to_vec()),
@@ -71,7 +71,7 @@ fn parse_kill(args: Args<'_>, acl: &AclSnapshot) -> Result<(Filter, bool), Comma
     Ok((filter, skip_me))
 }
 
-fn kill_matching(call: &mut Call<'_>, filter: &Filter, skip_me: bool) -> usize {
+fn kill_matching(call: &mut NodeCall<'_>, filter: &Filter, skip_me: bool) -> usize {
     let mut killed = 0;
     for client in call.services.clients().all() {
         let is_me = client.id == call.session.id();
@@ -85,7 +85,7 @@ fn kill_matching(call: &mut Call<'_>, filter: &Filter, skip_me: bool) -> usize {
 }
 
 /// Closes a connection. The calling client receives its reply first.
-pub(in crate::commands) fn disconnect(call: &mut Call<'_>, client: &Client) {
+pub(in crate::commands) fn disconnect(call: &mut NodeCall<'_>, client: &Client) {
     if client.id == call.session.id() {
         call.session.closing = true;
     } else {

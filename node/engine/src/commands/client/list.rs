@@ -7,9 +7,9 @@ use almandine_protocol::number;
 
 use super::filter::{Filter, parse_kind};
 use crate::clients::{Client, Peer, Profile};
-use crate::commands::{Call, CommandResult, table};
+use crate::commands::{CommandResult, NodeCall, table};
 
-pub(in crate::commands) fn info(call: &mut Call<'_>) -> CommandResult {
+pub(in crate::commands) fn info(call: &mut NodeCall<'_>) -> CommandResult {
     let client = &call.session.client;
     let argv_bytes = call.args.from(0).map(<[u8]>::len).sum();
     let line = describe(client, &client.profile(), call.now_ms, argv_bytes) + "\n";
@@ -17,7 +17,7 @@ pub(in crate::commands) fn info(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-pub(in crate::commands) fn list(call: &mut Call<'_>) -> CommandResult {
+pub(in crate::commands) fn list(call: &mut NodeCall<'_>) -> CommandResult {
     let filter = match call.args.len() {
         2 => Filter::default(),
         4 if call.args.is(2, "type") => Filter {

@@ -15,17 +15,17 @@ pub(super) use self::kill::disconnect;
 pub(crate) use self::kill::unregister;
 pub(crate) use self::list::describe;
 use super::help::help;
-use super::{Call, CommandResult};
+use super::{CommandResult, NodeCall};
 use crate::clients::pause::{PauseScope, Purpose};
 use crate::clients::session::ReplyMode;
 use crate::registries::Waiter;
 
-pub(in crate::commands) fn id(call: &mut Call<'_>) -> CommandResult {
+pub(in crate::commands) fn id(call: &mut NodeCall<'_>) -> CommandResult {
     call.reply.integer(call.session.id() as i64);
     Ok(())
 }
 
-pub(in crate::commands) fn getname(call: &mut Call<'_>) -> CommandResult {
+pub(in crate::commands) fn getname(call: &mut NodeCall<'_>) -> CommandResult {
     match call.session.client.profile().name.as_slice() {
         [] => call.reply.null(),
         name => call.reply.bulk(name),
@@ -33,14 +33,14 @@ pub(in crate::commands) fn getname(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-pub(in crate::commands) fn setname(call: &mut Call<'_>) -> CommandResult {
+pub(in crate::commands) fn setname(call: &mut NodeCall<'_>) -> CommandResult {
     rename(call, call.args.at(2))?;
     call.reply.ok();
     Ok(())
 }
 
 /// Sets the client name, for CLIENT SETNAME and HELLO SETNAME.
-pub(in crate::commands) fn rename(call: &Call<'_>, name: &[u8]) -> Result<(), CommandError> {
+pub(in crate::commands) fn rename(call: &NodeCall<'_>, name: &[u8]) -> Result<(), CommandError> {
     check_name(name)?;
     call.session.client.profile().name = name.to_vec();
     Ok(())
@@ -56,7 +56,7 @@ pub(in crate::commands) fn check_name(name: &[u8]) -> Result<(), CommandError> {
     ))
 }
 
-pub(in crate::commands) fn setinfo(call: &mut Call<'_>) -> CommandResult {
+pub(in crate::commands) fn setinfo(call: &mut NodeCall<'_>) -> CommandResult {
     let (option, value) = (call.args.at(2), call.args.at(3));
     let is_name = call.args.is(2, "lib-name");
     if !is_name && !call.args.is(2, "lib-ver") {
@@ -83,7 +83,7 @@ pub(in crate::commands) fn setinfo(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-pub(in crate::commands) fn pause(call: &mut Call<'_>) -> CommandResult {
+pub(in crate::commands) fn pause(call: &mut NodeCall<'_>) -> CommandResult {
     if call.args.len() > 4 {
         return Err(wrong_subcommand_syntax(call.args));
     }
@@ -112,13 +112,13 @@ pub(in crate::commands) fn pause(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-pub(in crate::commands) fn unpause(call: &mut Call<'_>) -> CommandResult {
+pub(in crate::commands) fn unpause(call: &mut NodeCall<'_>) -> CommandResult {
     call.services.pause().end(Purpose::Client);
     call.reply.ok();
     Ok(())
 }
 
-pub(in crate::commands) fn reply(call: &mut Call<'_>) -> CommandResult {
+pub(in crate::commands) fn reply(call: &mut NodeCall<'_>) -> CommandResult {
     if call.args.is(2, "on") {
         call.session.replies = ReplyMode::On;
         call.reply.ok();
@@ -134,14 +134,14 @@ pub(in crate::commands) fn reply(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-pub(in crate::commands) fn no_evict(call: &mut Call<'_>) -> CommandResult {
+pub(in crate::commands) fn no_evict(call: &mut NodeCall<'_>) -> CommandResult {
     call.session.no_evict = on_or_off(call.args)?;
     call.session.client.profile().no_evict = call.session.no_evict;
     call.reply.ok();
     Ok(())
 }
 
-pub(in crate::commands) fn no_touch(call: &mut Call<'_>) -> CommandResult {
+pub(in crate::commands) fn no_touch(call: &mut NodeCall<'_>) -> CommandResult {
     call.session.no_touch = on_or_off(call.args)?;
     call.session.client.profile().no_touch = call.session.no_touch;
     call.dbs.set_updates_lru_lfu(!call.session.no_touch);
@@ -150,7 +150,7 @@ pub(in crate::commands) fn no_touch(call: &mut Call<'_>) -> CommandResult {
 }
 
 /// Accepts only OFF. Valkey's import mode, which suspends expiry and eviction during a bulk load, is not implemented.
-pub(in crate::commands) fn import_source(call: &mut Call<'_>) -> CommandResult {
+pub(in crate::commands) fn import_source(call: &mut NodeCall<'_>) -> CommandResult {
     if !call.args.is(2, "off") {
         return Err(CommandError::new("ERR Server is not in import mode"));
     }
@@ -159,7 +159,7 @@ pub(in crate::commands) fn import_source(call: &mut Call<'_>) -> CommandResult {
 }
 
 /// Records the capabilities that a client announces. Unknown ones are ignored.
-pub(in crate::commands) fn capa(call: &mut Call<'_>) -> CommandResult {
+pub(in crate::commands) fn capa(call: &mut NodeCall<'_>) -> CommandResult {
     call.session.follows_redirects |= call
         .args
         .from(2)
@@ -168,7 +168,7 @@ pub(in crate::commands) fn capa(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-pub(in crate::commands) fn unblock(call: &mut Call<'_>) -> CommandResult {
+pub(in crate::commands) fn unblock(call: &mut NodeCall<'_>) -> CommandResult {
     if call.args.len() > 4 {
         return Err(wrong_subcommand_syntax(call.args));
     }
@@ -201,7 +201,7 @@ pub(in crate::commands) fn unblock(call: &mut Call<'_>) -> CommandResult {
             reply.error(b"UNBLOCKED client unblocked via CLIENT UNBLOCK");
             Some("UNBLOCKED")
         } else {
-            match waiter.command.wait.acknowledgements {
+            match waiter.command.wait.acknowledgements() {
                 None => reply.null_array(),
                 Some(acks) => acks.write_reply(call.services, &mut reply),
             }
@@ -215,7 +215,7 @@ pub(in crate::commands) fn unblock(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-pub(in crate::commands) fn client_help(call: &mut Call<'_>) -> CommandResult {
+pub(in crate::commands) fn client_help(call: &mut NodeCall<'_>) -> CommandResult {
     help(&mut call.reply, "CLIENT", HELP);
     Ok(())
 }

@@ -4,7 +4,7 @@ use almandine_catalog::{Args, CommandError};
 use almandine_protocol::Reply;
 
 use crate::clients::session::TrackingMode;
-use crate::commands::{Call, CommandResult};
+use crate::commands::{CommandResult, NodeCall};
 use crate::registries::tracking::{Options, Tracker};
 
 /// The modes of CLIENT TRACKING.
@@ -18,7 +18,7 @@ struct Modes<'a> {
     prefixes: Vec<&'a [u8]>,
 }
 
-pub(in crate::commands) fn tracking(call: &mut Call<'_>) -> CommandResult {
+pub(in crate::commands) fn tracking(call: &mut NodeCall<'_>) -> CommandResult {
     let modes = parse(call)?;
     let id = call.session.id();
     if call.args.is(2, "on") {
@@ -50,7 +50,7 @@ pub(in crate::commands) fn tracking(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-fn parse<'a>(call: &Call<'a>) -> Result<Modes<'a>, CommandError> {
+fn parse<'a>(call: &NodeCall<'a>) -> Result<Modes<'a>, CommandError> {
     let (args, mut modes, mut i): (Args<'a>, _, _) = (call.args, Modes::default(), 3);
     while i < args.len() {
         match args.get(i + 1) {
@@ -156,7 +156,7 @@ impl Modes<'_> {
     }
 }
 
-pub(in crate::commands) fn caching(call: &mut Call<'_>) -> CommandResult {
+pub(in crate::commands) fn caching(call: &mut NodeCall<'_>) -> CommandResult {
     let (yes, no) = (call.args.is(2, "yes"), call.args.is(2, "no"));
     match &mut call.session.tracking {
         TrackingMode::Off => Err(CommandError::new(
@@ -182,18 +182,18 @@ pub(in crate::commands) fn caching(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-pub(in crate::commands) fn getredir(call: &mut Call<'_>) -> CommandResult {
+pub(in crate::commands) fn getredir(call: &mut NodeCall<'_>) -> CommandResult {
     call.reply.integer(redirection(call));
     Ok(())
 }
 
 /// Returns the redirect target's ID, 0 if there is no redirect, or -1 if tracking is off.
-fn redirection(call: &Call<'_>) -> i64 {
+fn redirection(call: &NodeCall<'_>) -> i64 {
     let tracker = call.registries.tracking.get(call.session.id());
     tracker.map_or(-1, |tracker| tracker.redirect.unwrap_or(0) as i64)
 }
 
-pub(in crate::commands) fn trackinginfo(call: &mut Call<'_>) -> CommandResult {
+pub(in crate::commands) fn trackinginfo(call: &mut NodeCall<'_>) -> CommandResult {
     let redirect = redirection(call);
     let tracker = call.registries.tracking.get(call.session.id());
     let mode = call.session.tracking;

@@ -1,17 +1,17 @@
 //! READONLY, READWRITE and ASKING, which affect how a connection's commands are routed.
 
 use super::require_cluster_mode;
-use crate::commands::{Call, CommandResult};
+use crate::commands::{CommandResult, NodeCall};
 
-pub(super) fn readonly(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn readonly(call: &mut NodeCall<'_>) -> CommandResult {
     allow_replica(call, true)
 }
 
-pub(super) fn readwrite(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn readwrite(call: &mut NodeCall<'_>) -> CommandResult {
     allow_replica(call, false)
 }
 
-fn allow_replica(call: &mut Call<'_>, is_readonly: bool) -> CommandResult {
+fn allow_replica(call: &mut NodeCall<'_>, is_readonly: bool) -> CommandResult {
     // As in Valkey, clients with the `redirect` capability may use this outside cluster mode.
     if !call.session.follows_redirects {
         require_cluster_mode(call)?;
@@ -22,7 +22,7 @@ fn allow_replica(call: &mut Call<'_>, is_readonly: bool) -> CommandResult {
     Ok(())
 }
 
-pub(super) fn asking(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn asking(call: &mut NodeCall<'_>) -> CommandResult {
     require_cluster_mode(call)?;
     call.session.is_asking = true;
     call.reply.ok();

@@ -3,7 +3,7 @@
 use almandine_catalog::{Acl, ArgNote, Deprecated, Flags, Group, Traits};
 
 use super::{client, layout, members, migration, quarantine, scan, show, slots, usage};
-use crate::commands::{Command, Handler, Run, settings};
+use crate::commands::{Command, NodeHandler, Run, settings};
 
 /// Flags of the subcommands that change the cluster.
 pub(super) const MUTATION: Flags = Flags::ADMIN
@@ -16,7 +16,12 @@ pub(super) const ADMIN: Flags = Flags::ADMIN.union(Flags::STALE);
 const ADMIN_LOADING: Flags = ADMIN.union(Flags::LOADING);
 
 /// Builds an entry with no keys and no explicit ACL categories.
-pub(super) const fn entry(name: &'static str, arity: i32, flags: Flags, run: Handler) -> Command {
+pub(super) const fn entry(
+    name: &'static str,
+    arity: i32,
+    flags: Flags,
+    run: NodeHandler,
+) -> Command {
     Command {
         name,
         arity,

@@ -12,7 +12,7 @@ use almandine_cluster::topology::{AckMode, Change, Goal, GoalChange, Layout, Rol
 
 use super::entries::{MUTATION, entry};
 use super::{parse_node_id, propose, require_cluster_mode, topology, unknown_node};
-use crate::commands::{Call, Command, CommandResult};
+use crate::commands::{Command, CommandResult, NodeCall};
 
 pub(super) const LAYOUT: Command = Command {
     since: "8.4.0",
@@ -24,7 +24,7 @@ pub(super) const LAYOUT: Command = Command {
     ..entry("cluster|layout", -3, MUTATION, layout)
 };
 
-fn layout(call: &mut Call<'_>) -> CommandResult {
+fn layout(call: &mut NodeCall<'_>) -> CommandResult {
     require_cluster_mode(call)?;
     let args = call.args;
     let nodes = || {
@@ -51,7 +51,7 @@ fn layout(call: &mut Call<'_>) -> CommandResult {
 
 /// Refuses a layout with too few replicas for a shard to accept writes. With `ack-mode durable`, a write needs
 /// `min-insync` up-to-date nodes, including the primary.
-fn check_writable(call: &Call<'_>, layout: Layout) -> CommandResult {
+fn check_writable(call: &NodeCall<'_>, layout: Layout) -> CommandResult {
     let is_durable = call.params.ack_mode == "durable"
         || topology(call)?
             .shards()
@@ -122,7 +122,7 @@ fn parse_declaration(args: Args<'_>, current: Option<&Goal>) -> Result<GoalChang
     })
 }
 
-fn show(call: &mut Call<'_>) -> CommandResult {
+fn show(call: &mut NodeCall<'_>) -> CommandResult {
     let topology = topology(call)?;
     let voters = call
         .cluster

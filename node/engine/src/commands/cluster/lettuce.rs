@@ -8,7 +8,7 @@ use almandine_cluster::id::NodeId;
 use almandine_cluster::view::{Verdict, View};
 
 use crate::cluster::Observations;
-use crate::commands::Call;
+use crate::commands::NodeCall;
 
 const REFRESH_CONNECTION: &[u8] = b"lettuce#ClusterTopologyRefresh";
 /// Earlier versions refuse a redirect to a node that they do not know, which would break a later switchover to it.
@@ -17,7 +17,7 @@ const MAJOR_VERSION_MIN: u32 = 7;
 const HIDDEN_MS: i64 = 60_000;
 
 /// Whether the caller is the topology refresh of a suitable version.
-pub(super) fn is_topology_refresh(call: &Call<'_>) -> bool {
+pub(super) fn is_topology_refresh(call: &NodeCall<'_>) -> bool {
     let profile = call.session.client.profile();
     let version = String::from_utf8_lossy(&profile.lib_ver);
     let major = version.split('.').next().and_then(|it| it.parse().ok());

@@ -13,11 +13,11 @@ use super::{
     topology, unknown_node,
 };
 use crate::cluster::change::{ClusterChange, Force};
-use crate::commands::{Call, CommandResult};
+use crate::commands::{CommandResult, NodeCall};
 
 /// Requests a join. It needs both nodes' agreement, so later commands in the same transaction do not see the other
 /// node.
-pub(super) fn meet(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn meet(call: &mut NodeCall<'_>) -> CommandResult {
     require_raft_member(call)?;
     let args = call.args;
     if args.len() > 5 {
@@ -57,7 +57,7 @@ pub(super) fn meet(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-pub(super) fn forget(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn forget(call: &mut NodeCall<'_>) -> CommandResult {
     let by = require_raft_member(call)?;
     let node = parse_node_id(call.args, 2).ok_or_else(|| unknown_node(call.args, 2))?;
     call.cluster.forget(by, node).map_err(refusal_error)?;
@@ -65,7 +65,7 @@ pub(super) fn forget(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-pub(super) fn replicate(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn replicate(call: &mut NodeCall<'_>) -> CommandResult {
     let node = require_cluster_mode(call)?;
     let primary = parse_node_id(call.args, 2).ok_or_else(|| unknown_node(call.args, 2))?;
     let topology = topology(call)?;
@@ -79,7 +79,7 @@ pub(super) fn replicate(call: &mut Call<'_>) -> CommandResult {
 }
 
 /// Resets the node. Rejected in a transaction, which could not continue after the node has left its cluster.
-pub(super) fn reset(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn reset(call: &mut NodeCall<'_>) -> CommandResult {
     let node = require_raft_member(call)?;
     let args = call.args;
     let is_hard = match args.len() {
@@ -116,7 +116,7 @@ pub(super) fn reset(call: &mut Call<'_>) -> CommandResult {
 }
 
 /// Replies only after completion: `+OK` means that this node is now the primary.
-pub(super) fn failover(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn failover(call: &mut NodeCall<'_>) -> CommandResult {
     let node = require_raft_member(call)?;
     let args = call.args;
     let force = match args.len() {
@@ -147,7 +147,7 @@ pub(super) fn failover(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-pub(super) fn set_config_epoch(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn set_config_epoch(call: &mut NodeCall<'_>) -> CommandResult {
     let node = require_cluster_mode(call)?;
     let epoch = call.args.integer(2)?;
     let Ok(epoch) = u64::try_from(epoch) else {
@@ -158,12 +158,12 @@ pub(super) fn set_config_epoch(call: &mut Call<'_>) -> CommandResult {
     propose(call, Change::SetConfigEpoch { node, epoch })
 }
 
-pub(super) fn bumpepoch(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn bumpepoch(call: &mut NodeCall<'_>) -> CommandResult {
     let node = require_cluster_mode(call)?;
     propose(call, Change::BumpEpoch { node })
 }
 
-pub(super) fn saveconfig(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn saveconfig(call: &mut NodeCall<'_>) -> CommandResult {
     require_raft_member(call)?;
     call.cluster.request(ClusterChange::Save);
     call.reply.ok();

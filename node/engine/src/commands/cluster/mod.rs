@@ -40,7 +40,7 @@ use almandine_cluster::topology::{Change, Topology};
 use almandine_protocol::number;
 
 pub use self::entries::COMMANDS;
-use super::{Call, CommandResult};
+use super::{CommandResult, NodeCall};
 use crate::cluster::errors::refusal_error;
 
 pub(super) const DISABLED: CommandError =
@@ -48,25 +48,25 @@ pub(super) const DISABLED: CommandError =
 const NOT_A_SLOT: CommandError = CommandError::new("ERR Invalid or out of range slot");
 
 /// Returns this node's ID, or an error outside cluster mode.
-fn require_cluster_mode(call: &Call<'_>) -> Result<NodeId, CommandError> {
+fn require_cluster_mode(call: &NodeCall<'_>) -> Result<NodeId, CommandError> {
     let cluster_view = call.cluster.cluster_mode_view().ok_or(DISABLED)?;
     Ok(cluster_view.myself)
 }
 
 /// Returns this node's ID, for the administrative subcommands that work in both a cluster and a replication group (a
 /// primary and its replicas that fail over through Raft, without cluster mode).
-fn require_raft_member(call: &Call<'_>) -> Result<NodeId, CommandError> {
+fn require_raft_member(call: &NodeCall<'_>) -> Result<NodeId, CommandError> {
     Ok(call.cluster.cluster_view().ok_or(DISABLED)?.myself)
 }
 
 /// Returns the topology, including the current transaction's uncommitted changes.
-fn topology<'a>(call: &'a Call<'_>) -> Result<&'a Topology, CommandError> {
+fn topology<'a>(call: &'a NodeCall<'_>) -> Result<&'a Topology, CommandError> {
     require_cluster_mode(call)?;
     call.cluster.topology().ok_or(DISABLED)
 }
 
 /// Proposes a change and writes its result as the reply.
-fn propose(call: &mut Call<'_>, change: Change) -> CommandResult {
+fn propose(call: &mut NodeCall<'_>, change: Change) -> CommandResult {
     let applied = call.cluster.propose(change).map_err(refusal_error)?;
     call.reply.simple(&applied.to_string());
     Ok(())

@@ -9,13 +9,13 @@ use almandine_cluster::view::ReplyValue;
 
 use super::require_raft_member;
 use super::show::write;
-use crate::commands::{Call, CommandResult};
+use crate::commands::{CommandResult, NodeCall};
 use crate::quarantine::{FileFormat, Quarantine, QuarantineFile};
 
 /// Default number of requests that SHOW returns.
 const DEFAULT_COUNT: usize = 100;
 
-pub(super) fn quarantine(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn quarantine(call: &mut NodeCall<'_>) -> CommandResult {
     require_raft_member(call)?;
     let args = call.args;
     match args.len() {
@@ -26,7 +26,7 @@ pub(super) fn quarantine(call: &mut Call<'_>) -> CommandResult {
     }
 }
 
-fn list(call: &mut Call<'_>) -> CommandResult {
+fn list(call: &mut NodeCall<'_>) -> CommandResult {
     let files = Quarantine::default()
         .list()
         .map_err(|error| io_error(&error))?;
@@ -49,7 +49,7 @@ fn describe(file: &QuarantineFile) -> ReplyValue {
     ])
 }
 
-fn show(call: &mut Call<'_>) -> CommandResult {
+fn show(call: &mut NodeCall<'_>) -> CommandResult {
     let (quarantine, file) = find_file(call.args)?;
     if file.format == FileFormat::Snapshot {
         return Err(CommandError::new(
@@ -89,7 +89,7 @@ fn parse_page(args: Args<'_>) -> Result<(usize, usize), CommandError> {
     Ok((skipped, count))
 }
 
-fn drop_file(call: &mut Call<'_>) -> CommandResult {
+fn drop_file(call: &mut NodeCall<'_>) -> CommandResult {
     let (quarantine, file) = find_file(call.args)?;
     quarantine.remove(&file).map_err(|error| io_error(&error))?;
     call.reply.ok();

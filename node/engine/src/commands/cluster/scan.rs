@@ -14,7 +14,7 @@ use sha1_smol::Sha1;
 
 use super::DISABLED;
 use crate::commands::scan::{Options, ScanKind};
-use crate::commands::{Call, Command, CommandResult, Run};
+use crate::commands::{Command, CommandResult, NodeCall, Run};
 
 const INVALID_CURSOR: CommandError = CommandError::new("ERR Invalid cursor");
 
@@ -106,7 +106,7 @@ fn skip_to(slot: Option<Slot>, db: &Db, reply: &mut Reply<'_>) -> CommandResult 
     Ok(())
 }
 
-fn clusterscan(call: &mut Call<'_>) -> CommandResult {
+fn clusterscan(call: &mut NodeCall<'_>) -> CommandResult {
     let routing = &call.cluster.cluster_mode_view().ok_or(DISABLED)?.routing;
     let (options, explicit_slot) = options(call.args)?;
     let pattern_slot = options.pattern().and_then(slot_of_pattern);
@@ -171,6 +171,6 @@ pub(super) const CLUSTERSCAN: Command = Command {
         "request_policy:special",
         "response_policy:special",
     ],
-    run: Run::AllKeys(clusterscan),
+    run: Run::Node(clusterscan),
     ..Command::DEFAULTS
 };

@@ -12,12 +12,12 @@ use almandine_protocol::Reply;
 use super::{DISABLED, lettuce, parse_node_id, refusal_error, require_cluster_mode, unknown_node};
 use crate::cluster::{ClusterView, Observations, announced};
 use crate::commands::help::help;
-use crate::commands::{Call, CommandResult};
+use crate::commands::{CommandResult, NodeCall};
 use crate::replication::LinkState;
 
 /// Calls `show` with the node's current view, including the current transaction's uncommitted changes.
 pub(super) fn with_view<T>(
-    call: &Call<'_>,
+    call: &NodeCall<'_>,
     show: impl FnOnce(&View<'_>, &Observations) -> T,
 ) -> Result<T, CommandError> {
     let (cluster, cluster_view) = (call.services.cluster(), call.cluster.cluster_mode_view());
@@ -67,7 +67,7 @@ pub(super) fn write(reply: &mut Reply<'_>, value: &ReplyValue) {
     }
 }
 
-pub(super) fn nodes(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn nodes(call: &mut NodeCall<'_>) -> CommandResult {
     let is_lettuce = lettuce::is_topology_refresh(call);
     let text = with_view(call, |view, observations| match is_lettuce {
         true => view.nodes_except(&lettuce::hidden_nodes(view, observations, call.now_ms)),
@@ -77,19 +77,19 @@ pub(super) fn nodes(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-pub(super) fn slots(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn slots(call: &mut NodeCall<'_>) -> CommandResult {
     let value = with_view(call, |view, _| view.slots())?;
     write(&mut call.reply, &value);
     Ok(())
 }
 
-pub(super) fn shards(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn shards(call: &mut NodeCall<'_>) -> CommandResult {
     let value = with_view(call, |view, _| view.shards())?;
     write(&mut call.reply, &value);
     Ok(())
 }
 
-pub(super) fn links(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn links(call: &mut NodeCall<'_>) -> CommandResult {
     let value = with_view(call, |view, observations| {
         view.links(observations.links.iter().copied())
     })?;
@@ -97,12 +97,12 @@ pub(super) fn links(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-pub(super) fn info(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn info(call: &mut NodeCall<'_>) -> CommandResult {
     let cluster_view = call.cluster.cluster_mode_view().ok_or(DISABLED)?;
     // Clients and tools start sending requests once they see "ok", but a primary without a lease (the Raft voters'
     // time-limited permission to serve) would reject them.
     let is_primary = cluster_view.topology.is_primary(cluster_view.myself);
-    let state = match is_primary && call.cluster.lacks_lease() {
+    let state = match is_primary && call.role.lacks_lease() {
         true => State::Fail,
         false => cluster_view.routing.state(),
     };
@@ -113,7 +113,7 @@ pub(super) fn info(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-pub(super) fn replicas(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn replicas(call: &mut NodeCall<'_>) -> CommandResult {
     require_cluster_mode(call)?;
     let primary = parse_node_id(call.args, 2).ok_or_else(|| unknown_node(call.args, 2))?;
     let lines = with_view(call, |view, _| view.replicas(primary))?.map_err(refusal_error)?;
@@ -124,21 +124,21 @@ pub(super) fn replicas(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-pub(super) fn myid(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn myid(call: &mut NodeCall<'_>) -> CommandResult {
     let name = require_cluster_mode(call)?.to_hex();
     call.reply.bulk(name.as_bytes());
     Ok(())
 }
 
 /// Replies with an empty string on a witness, a node that only votes and belongs to no shard.
-pub(super) fn myshardid(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn myshardid(call: &mut NodeCall<'_>) -> CommandResult {
     let shard = with_view(call, |view, _| view.my_shard())?;
     let name = shard.map_or_else(String::new, |shard| shard.to_hex());
     call.reply.bulk(name.as_bytes());
     Ok(())
 }
 
-pub(super) fn keyslot(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn keyslot(call: &mut NodeCall<'_>) -> CommandResult {
     require_cluster_mode(call)?;
     let slot = u16::from(Slot::of(call.args.at(2)));
     call.reply.integer(slot.into());
@@ -146,7 +146,7 @@ pub(super) fn keyslot(call: &mut Call<'_>) -> CommandResult {
 }
 
 /// Nodes do not exchange failure reports, so the count is 1 if this node cannot reach the given node and 0 otherwise.
-pub(super) fn count_failure_reports(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn count_failure_reports(call: &mut NodeCall<'_>) -> CommandResult {
     require_cluster_mode(call)?;
     let node = parse_node_id(call.args, 2).ok_or_else(|| unknown_node(call.args, 2))?;
     let count = with_view(call, |view, observations| {
@@ -160,7 +160,7 @@ pub(super) fn count_failure_reports(call: &mut Call<'_>) -> CommandResult {
 }
 
 /// Reports Raft membership and log progress, unreachable nodes, and the latest failover of each shard.
-pub(super) fn voters(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn voters(call: &mut NodeCall<'_>) -> CommandResult {
     let cluster_view = call.cluster.cluster_view().ok_or(DISABLED)?;
     let observations = call
         .services
@@ -236,7 +236,7 @@ fn failover(shard: ShardId, last: &FailoverRecord) -> ReplyValue {
     ])
 }
 
-pub(super) fn show_help(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn show_help(call: &mut NodeCall<'_>) -> CommandResult {
     require_cluster_mode(call)?;
     help(&mut call.reply, "CLUSTER", HELP);
     Ok(())

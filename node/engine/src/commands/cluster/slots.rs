@@ -10,48 +10,48 @@ use super::{
     unknown_node,
 };
 use crate::cluster::change::{ClusterChange, ExpectedOwner};
-use crate::commands::{Call, CommandResult};
+use crate::commands::{CommandResult, NodeCall};
 
-pub(super) fn addslots(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn addslots(call: &mut NodeCall<'_>) -> CommandResult {
     let requested = parse_slots(call)?;
     add(call, requested)
 }
 
-pub(super) fn addslotsrange(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn addslotsrange(call: &mut NodeCall<'_>) -> CommandResult {
     let requested = parse_ranges(call)?;
     add(call, requested)
 }
 
-pub(super) fn delslots(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn delslots(call: &mut NodeCall<'_>) -> CommandResult {
     let requested = parse_slots(call)?;
     delete(call, requested)
 }
 
-pub(super) fn delslotsrange(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn delslotsrange(call: &mut NodeCall<'_>) -> CommandResult {
     let requested = parse_ranges(call)?;
     delete(call, requested)
 }
 
-fn add(call: &mut Call<'_>, requested: Vec<Slot>) -> CommandResult {
+fn add(call: &mut NodeCall<'_>, requested: Vec<Slot>) -> CommandResult {
     let node = require_cluster_mode(call)?;
     let slots = topology(call)?.collect_slots(SlotOperation::Add, requested);
     let slots = slots.map_err(refusal_error)?;
     propose(call, Change::AddSlots { node, slots })
 }
 
-fn delete(call: &mut Call<'_>, requested: Vec<Slot>) -> CommandResult {
+fn delete(call: &mut NodeCall<'_>, requested: Vec<Slot>) -> CommandResult {
     let slots = topology(call)?.collect_slots(SlotOperation::Delete, requested);
     let slots = slots.map_err(refusal_error)?;
     propose(call, Change::DelSlots { slots })
 }
 
-fn parse_slots(call: &Call<'_>) -> Result<Vec<Slot>, CommandError> {
+fn parse_slots(call: &NodeCall<'_>) -> Result<Vec<Slot>, CommandError> {
     require_cluster_mode(call)?;
     (2..call.args.len()).map(|i| slot(call.args, i)).collect()
 }
 
 /// Expands the range arguments in order. Duplicates are kept so that the caller can report them.
-fn parse_ranges(call: &Call<'_>) -> Result<Vec<Slot>, CommandError> {
+fn parse_ranges(call: &NodeCall<'_>) -> Result<Vec<Slot>, CommandError> {
     require_cluster_mode(call)?;
     if call.args.len() % 2 == 1 {
         return Err(call.command.wrong_arity());
@@ -68,7 +68,7 @@ fn parse_ranges(call: &Call<'_>) -> Result<Vec<Slot>, CommandError> {
         .collect())
 }
 
-pub(super) fn flushslots(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn flushslots(call: &mut NodeCall<'_>) -> CommandResult {
     let node = require_cluster_mode(call)?;
     if call.dbs[0].visible_len() > 0 {
         let text = "ERR DB must be empty to perform CLUSTER FLUSHSLOTS.";
@@ -77,7 +77,7 @@ pub(super) fn flushslots(call: &mut Call<'_>) -> CommandResult {
     propose(call, Change::FlushSlots { node })
 }
 
-pub(super) fn setslot(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn setslot(call: &mut NodeCall<'_>) -> CommandResult {
     let node = require_cluster_mode(call)?;
     if !topology(call)?.is_primary(node) {
         return Err(CommandError::new(
@@ -96,17 +96,17 @@ pub(super) fn setslot(call: &mut Call<'_>) -> CommandResult {
     }
 }
 
-fn unknown_peer(call: &Call<'_>) -> CommandError {
+fn unknown_peer(call: &NodeCall<'_>) -> CommandError {
     CommandError::quoting("ERR I don't know about node ", call.args.at(4), "")
 }
 
 /// Returns whether `node` is the primary of the shard that owns `slot`.
-fn owns(call: &Call<'_>, node: NodeId, slot: Slot) -> Result<bool, CommandError> {
+fn owns(call: &NodeCall<'_>, node: NodeId, slot: Slot) -> Result<bool, CommandError> {
     let owner = topology(call)?.owner(slot);
     Ok(owner.is_some_and(|(_, shard)| shard.primary == node))
 }
 
-fn migrating(call: &mut Call<'_>, node: NodeId, slot: Slot) -> CommandResult {
+fn migrating(call: &mut NodeCall<'_>, node: NodeId, slot: Slot) -> CommandResult {
     match (parse_node_id(call.args, 4), owns(call, node, slot)?) {
         (Some(to), _) => propose(call, Change::MarkMigrating { node, slot, to }),
         (None, true) => Err(unknown_peer(call)),
@@ -116,7 +116,7 @@ fn migrating(call: &mut Call<'_>, node: NodeId, slot: Slot) -> CommandResult {
     }
 }
 
-fn importing(call: &mut Call<'_>, node: NodeId, slot: Slot) -> CommandResult {
+fn importing(call: &mut NodeCall<'_>, node: NodeId, slot: Slot) -> CommandResult {
     match (parse_node_id(call.args, 4), owns(call, node, slot)?) {
         (Some(from), _) => propose(call, Change::MarkImporting { node, slot, from }),
         (None, false) => Err(unknown_peer(call)),
@@ -127,7 +127,7 @@ fn importing(call: &mut Call<'_>, node: NodeId, slot: Slot) -> CommandResult {
 }
 
 /// Handles SETSLOT NODE. The check for remaining keys is made here, because only this node knows about them.
-fn assign(call: &mut Call<'_>, by: NodeId, slot: Slot) -> CommandResult {
+fn assign(call: &mut NodeCall<'_>, by: NodeId, slot: Slot) -> CommandResult {
     let to = parse_node_id(call.args, 4).ok_or_else(|| unknown_node(call.args, 4))?;
     let is_primary = topology(call)?.is_primary(to);
     let has_keys = call.dbs[0].count_in_slot(slot.into()) > 0;

@@ -7,20 +7,20 @@ use almandine_cluster::view::{Metric, SlotUsage, SortOrder};
 
 use super::show::{with_view, write};
 use super::{require_cluster_mode, slot};
-use crate::commands::{Call, CommandResult};
+use crate::commands::{CommandResult, NodeCall};
 
 fn valid_slot(number: i64) -> Option<Slot> {
     Slot::try_from(u16::try_from(number).ok()?).ok()
 }
 
-pub(super) fn countkeysinslot(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn countkeysinslot(call: &mut NodeCall<'_>) -> CommandResult {
     require_cluster_mode(call)?;
     let slot = valid_slot(call.args.integer(2)?).ok_or(CommandError::new("ERR Invalid slot"))?;
     call.reply.length(call.dbs[0].count_in_slot(slot.into()));
     Ok(())
 }
 
-pub(super) fn getkeysinslot(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn getkeysinslot(call: &mut NodeCall<'_>) -> CommandResult {
     require_cluster_mode(call)?;
     let (number, count) = (call.args.integer(2)?, call.args.integer(3)?);
     let slot = valid_slot(number).filter(|_| count >= 0);
@@ -34,7 +34,7 @@ pub(super) fn getkeysinslot(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-pub(super) fn slot_stats(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn slot_stats(call: &mut NodeCall<'_>) -> CommandResult {
     require_cluster_mode(call)?;
     let args = call.args;
     let stats = call.stats.slots.as_ref();
@@ -72,7 +72,7 @@ pub(super) fn slot_stats(call: &mut Call<'_>) -> CommandResult {
 }
 
 /// Parses `[LIMIT limit] [ASC|DESC]`; each may appear once.
-fn ordering(call: &Call<'_>) -> Result<(SortOrder, usize), CommandError> {
+fn ordering(call: &NodeCall<'_>) -> Result<(SortOrder, usize), CommandError> {
     const LIMIT_MAX: i64 = almandine_cluster::slot::SLOTS as i64;
     let args = call.args;
     let (mut order, mut limit, mut i) = (None, None, 4);

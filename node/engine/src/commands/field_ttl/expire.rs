@@ -13,11 +13,11 @@ pub(in crate::commands) fn expire(
     unit: ExpiryUnit,
 ) -> CommandResult {
     let (args, key) = (call.args, call.args.at(1));
-    kind.collection_mut(&mut call.dbs[call.db], key)?;
+    kind.collection_mut(call.keys, key)?;
     let at = parse_expiry(call, 2, unit)?;
     let (condition, arg_range) = kind.parse_expire_options(args)?;
     let (has_passed, mut changed) = (at <= call.now_ms, Vec::new());
-    let mut collection = kind.collection_mut(&mut call.dbs[call.db], key)?;
+    let mut collection = kind.collection_mut(call.keys, key)?;
     call.reply.array(arg_range.len());
     for element in args.from(arg_range.start).take(arg_range.len()) {
         let collection = collection.as_mut();
@@ -50,12 +50,9 @@ pub(in crate::commands) fn expire(
 /// Removes TTLs. Replies per element with -2 (missing), -1 (no TTL) or 1 (removed).
 pub(in crate::commands) fn persist(call: &mut Call<'_>, kind: ElementKind) -> CommandResult {
     let (args, key) = (call.args, call.args.at(1));
-    kind.collection_mut(&mut call.dbs[call.db], key)?;
+    kind.collection_mut(call.keys, key)?;
     let first = kind.parse_list(args)?;
-    let (mut collection, mut changed) = (
-        kind.collection_mut(&mut call.dbs[call.db], key)?,
-        Vec::new(),
-    );
+    let (mut collection, mut changed) = (kind.collection_mut(call.keys, key)?, Vec::new());
     call.reply.array(args.len() - first);
     for element in args.from(first) {
         let collection = collection.as_mut();
@@ -126,7 +123,7 @@ fn record_change(
         return;
     }
     let (key, mut digits) = (call.args.at(1), itoa::Buffer::new());
-    call.dbs[call.db].update_field_expiry(key);
+    call.keys.update_field_expiry(key);
     call.changes
         .modified_by(elements.len(), call.db, key, kind.names().class, event);
     if kind == ElementKind::Fields {

@@ -142,7 +142,7 @@ pub(super) fn record_removed(
         if kind == ElementKind::Fields {
             call.changes.set_subkeys(elements.iter().copied());
         }
-        let db = &mut call.dbs[call.db];
+        let db = &mut *call.keys;
         if db.remove_if_empty(key) {
             call.changes.notify(call.db, key, Class::GENERIC, "del");
         } else if db.keys_with_field_ttls() > 0 {

@@ -36,7 +36,7 @@ fn reply_expiry(
     kind: ElementKind,
     convert: impl Fn(i64) -> i64,
 ) -> CommandResult {
-    let (db, key) = (&mut call.dbs[call.db], call.args.at(1));
+    let (db, key) = (&mut *call.keys, call.args.at(1));
     // Avoid `collection_mut`: a lookup for writing makes a running snapshot serialize the key first.
     let (hash, set) = match kind {
         ElementKind::Fields => (db.hash(key)?, None),

@@ -23,7 +23,7 @@ fn set_no_evict(call: &mut Call<'_>, no_evict: bool, event: &'static str) -> Com
     if !call.args.is(3, FLAG) {
         return Err(CommandError::SYNTAX);
     }
-    let (key, db) = (call.args.at(2), &mut call.dbs[call.db]);
+    let (key, db) = (call.args.at(2), &mut *call.keys);
     if !db.contains(key) {
         return Err(CommandError::NO_SUCH_KEY);
     }
@@ -36,7 +36,7 @@ fn set_no_evict(call: &mut Call<'_>, no_evict: bool, event: &'static str) -> Com
 }
 
 fn get(call: &mut Call<'_>) -> CommandResult {
-    let no_evict = call.dbs[call.db].is_no_evict(call.args.at(2));
+    let no_evict = call.keys.is_no_evict(call.args.at(2));
     if no_evict.ok_or(CommandError::NO_SUCH_KEY)? {
         call.reply.array(1);
         call.reply.bulk(FLAG.as_bytes());
@@ -61,7 +61,7 @@ fn scan(call: &mut Call<'_>) -> CommandResult {
         }
         _ => return Err(CommandError::SYNTAX),
     };
-    let db = &call.dbs[call.db];
+    let db = &call.keys;
     if db.no_evict_count() == 0 {
         scan::empty_page(&mut call.reply);
         return Ok(());

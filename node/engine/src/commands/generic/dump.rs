@@ -5,7 +5,7 @@ use almandine_catalog::{Acl, ArgNote, Args, CommandError, Flags, Group, KeyFlags
 use almandine_storage::rdb::{self, Verify};
 use almandine_storage::{Usage, Value};
 
-use crate::commands::{Call, Command, CommandResult, Run};
+use crate::commands::{Call, Command, CommandResult, NodeCall, Run};
 
 const BUSY: CommandError = CommandError::new("BUSYKEY Target key name already exists.");
 const NEGATIVE_TTL: CommandError = CommandError::new("ERR Invalid TTL value, must be >= 0");
@@ -21,7 +21,7 @@ const SMALL_PAYLOAD_BYTES: usize = 512;
 
 pub(super) fn dump(call: &mut Call<'_>) -> CommandResult {
     let compression = call.params.rdb_compression();
-    let Some(value) = call.dbs[call.db].get(call.args.at(1)) else {
+    let Some(value) = call.keys.get(call.args.at(1)) else {
         call.reply.null();
         return Ok(());
     };
@@ -75,7 +75,7 @@ impl Options {
 
 pub(super) fn restore(call: &mut Call<'_>) -> CommandResult {
     let (key, options) = (call.args.at(1), Options::parse(call.args)?);
-    let existed = call.dbs[call.db].contains(key);
+    let existed = call.keys.contains(key);
     if existed && !options.replaces {
         return Err(BUSY);
     }
@@ -95,7 +95,7 @@ pub(super) fn restore(call: &mut Call<'_>) -> CommandResult {
     match expire_at {
         Some(at) if at <= call.now_ms => {
             if existed {
-                call.dbs[call.db].delete(key);
+                call.keys.delete(key);
                 call.changes.modified(call.db, key, Class::GENERIC, "del");
                 call.changes.journal(&[b"DEL", key]);
             }
@@ -108,9 +108,9 @@ pub(super) fn restore(call: &mut Call<'_>) -> CommandResult {
 
 /// Maps a decoding error to Redis's error text, adding detail for value types that Almandine does not support.
 /// The sender deletes its key on this reply, and that deletion may reach its disk at any moment.
-fn restore_asking(call: &mut Call<'_>) -> CommandResult {
+fn restore_asking(call: &mut NodeCall<'_>) -> CommandResult {
     call.services.journal().force_fsync();
-    restore(call)
+    restore(&mut call.keys())
 }
 
 fn restore_error(error: rdb::DumpError, key: &[u8]) -> CommandError {
@@ -129,7 +129,7 @@ fn restore_error(error: rdb::DumpError, key: &[u8]) -> CommandError {
 fn put(call: &mut Call<'_>, value: Value, expire_at: Option<i64>, options: Options) {
     let (key, payload) = (call.args.at(1), call.args.at(3));
     let compression = call.params.rdb_compression();
-    let db = &mut call.dbs[call.db];
+    let db = &mut *call.keys;
     // Delete the old key so that its LRU/LFU data is discarded too.
     let no_evict = db.is_no_evict(key) == Some(true);
     let (old, new) = (call.changes.kind_before_overwrite(db, key), value.kind());
@@ -201,7 +201,7 @@ pub(super) const RESTORE_ASKING: Command = Command {
     group: Group::Server,
     since: "3.0.0",
     summary: "Runs RESTORE in a slot that the node is importing.",
-    run: Run::Keyspace(restore_asking),
+    run: Run::Node(restore_asking),
     ..RESTORE
 };
 

@@ -24,7 +24,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Copies a value to another key.",
         complexity: "O(N) where N is the size of the value",
         args: "source:key destination:key [DB destination-db:integer] [REPLACE]",
-        run: Run::Keyspace(super::copy),
+        run: Run::Node(super::copy),
         ..Command::DEFAULTS
     },
     Command {
@@ -146,7 +146,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Moves a key to another database.",
         complexity: "O(1)",
         args: "key:key db:integer [REPLACE]",
-        run: Run::Keyspace(super::move_),
+        run: Run::Node(super::move_),
         ..Command::DEFAULTS
     },
     Command {
@@ -416,7 +416,7 @@ pub static COMMANDS: &[Command] = &[
             ArgNote::on("get-pattern").display("pattern").key_spec(1),
             ArgNote::on("destination").key_spec(2),
         ],
-        run: Run::Keyspace(sort::sort),
+        run: Run::Node(sort::sort),
         ..Command::DEFAULTS
     },
     Command {
@@ -445,7 +445,7 @@ pub static COMMANDS: &[Command] = &[
             ArgNote::on("by-pattern").display("pattern").key_spec(1),
             ArgNote::on("get-pattern").display("pattern").key_spec(1),
         ],
-        run: Run::Keyspace(sort::sort_ro),
+        run: Run::Node(sort::sort_ro),
         ..Command::DEFAULTS
     },
     Command {

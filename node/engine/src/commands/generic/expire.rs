@@ -38,7 +38,7 @@ fn set(call: &mut Call<'_>, unit: ExpiryUnit) -> CommandResult {
     let at = unit
         .unix_ms(time, call.now_ms)
         .ok_or_else(|| CommandError::invalid_expire(call.command.name))?;
-    let db = &mut call.dbs[call.db];
+    let db = &mut *call.keys;
     let applies = db
         .expire_at_for_write(key)
         .is_some_and(|old| conditions.allow(old, at));
@@ -110,7 +110,7 @@ impl Conditions {
 
 pub(super) fn persist(call: &mut Call<'_>) -> CommandResult {
     let key = call.args.at(1);
-    let db = &mut call.dbs[call.db];
+    let db = &mut *call.keys;
     let had_expiry = db.expire_at_for_write(key).flatten().is_some();
     if had_expiry {
         db.set_expire_at(key, None);
@@ -141,7 +141,7 @@ pub(super) fn pexpiretime(call: &mut Call<'_>) -> CommandResult {
 
 /// Replies with the converted expiry time, -2 if the key is missing, or -1 if it has no TTL.
 fn reply_expiry(call: &mut Call<'_>, convert: impl Fn(i64) -> i64) -> CommandResult {
-    let time = match call.dbs[call.db].expire_at(call.args.at(1)) {
+    let time = match call.keys.expire_at(call.args.at(1)) {
         None => -2,
         Some(None) => -1,
         Some(Some(at)) => convert(at),

@@ -12,7 +12,7 @@ use almandine_protocol::write_request;
 use almandine_storage::rdb;
 
 use crate::commands::cluster::migration::garnet;
-use crate::commands::{Call, Command, CommandResult, Run};
+use crate::commands::{Command, CommandResult, NodeCall, Run};
 use crate::node::effects::{Effect, Migrate};
 use crate::registries::migrations::Migration;
 use crate::registries::wait::Wait;
@@ -66,7 +66,7 @@ impl<'a> Options<'a> {
     }
 }
 
-fn migrate(call: &mut Call<'_>) -> CommandResult {
+fn migrate(call: &mut NodeCall<'_>) -> CommandResult {
     let options = Options::parse(call.args)?;
     let timeout = call.args.integer(5)?;
     let target_db = call.args.integer(4)?;
@@ -127,11 +127,11 @@ fn migrate(call: &mut Call<'_>) -> CommandResult {
             "IOERR error or timeout connecting to the client",
         ));
     }
-    call.wait(Wait::for_completion())
+    call.wait(Wait::Completion)
 }
 
 /// Appends a RESTORE request for an existing key.
-fn write_restore(call: &mut Call<'_>, key: &[u8], replaces: bool, requests: &mut Vec<u8>) {
+fn write_restore(call: &mut NodeCall<'_>, key: &[u8], replaces: bool, requests: &mut Vec<u8>) {
     let (compression, now_ms, db) = (
         call.params.rdb_compression(),
         call.now_ms,
@@ -191,8 +191,8 @@ pub(super) const MIGRATE: Command = Command {
     args: "host port:integer key-selector=<key:key|empty-string=\"\"> destination-db:integer timeout:integer [COPY] [REPLACE] \
            [authentication=<AUTH auth|AUTH2 auth2=(username password)>] [KEYS keys:key...]",
     tips: &["nondeterministic_output"],
-    traits: Traits::HAS_NON_KEY_EFFECTS.union(Traits::MIGRATES_KEYS),
+    traits: Traits::MIGRATES_KEYS,
     secrets: Secrets::MigrateAuth,
-    run: Run::Keyspace(migrate),
+    run: Run::Node(migrate),
     ..Command::DEFAULTS
 };

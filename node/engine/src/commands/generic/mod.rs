@@ -17,9 +17,9 @@ use almandine_storage::{Db, Kind, StringEncoding, ValueRef};
 pub use self::entries::COMMANDS;
 use super::help::help;
 use super::scan::{Options, ScanKind};
-use super::{Call, CommandResult};
+use super::{Call, CommandResult, NodeCall};
 
-fn copy(call: &mut Call<'_>) -> CommandResult {
+fn copy(call: &mut NodeCall<'_>) -> CommandResult {
     let (args, mut target_db, mut replaces, mut i) = (call.args, call.db, false, 3);
     while i < args.len() {
         if args.is(i, "replace") {
@@ -66,7 +66,7 @@ const COPY_UNSUPPORTED: CommandError = CommandError::new("ERR not supported for 
 const SAME_OBJECT: CommandError =
     CommandError::new("ERR source and destination objects are the same");
 
-fn move_(call: &mut Call<'_>) -> CommandResult {
+fn move_(call: &mut NodeCall<'_>) -> CommandResult {
     // REPLACE comes from Valkey 9.2.
     let replaces = match call.args.len() {
         3 => false,
@@ -96,7 +96,7 @@ fn move_(call: &mut Call<'_>) -> CommandResult {
 fn del(call: &mut Call<'_>) -> CommandResult {
     let mut count = 0;
     call.for_keys(1, 1, |call, key, _| {
-        if call.dbs[call.db].delete(key) {
+        if call.keys.delete(key) {
             count += 1;
             call.changes.modified(call.db, key, Class::GENERIC, "del");
         }
@@ -111,12 +111,12 @@ const LAZYFREE_THRESHOLD: usize = 64;
 fn unlink(call: &mut Call<'_>) -> CommandResult {
     let mut count = 0;
     call.for_keys(1, 1, |call, key, _| {
-        let Some(value) = call.dbs[call.db].remove(key) else {
+        let Some(value) = call.keys.remove(key) else {
             return;
         };
         count += 1;
         if value.len() > LAZYFREE_THRESHOLD {
-            call.services.lazyfree().discard(value, 1);
+            call.memory.lazyfree().discard(value, 1);
         }
         call.changes.modified(call.db, key, Class::GENERIC, "del");
     });
@@ -127,7 +127,7 @@ fn unlink(call: &mut Call<'_>) -> CommandResult {
 fn exists(call: &mut Call<'_>) -> CommandResult {
     let mut count = 0;
     call.for_keys(1, 1, |call, key, _| {
-        count += usize::from(call.dbs[call.db].exists(key));
+        count += usize::from(call.keys.exists(key));
     });
     call.reply.length(count);
     Ok(())
@@ -135,18 +135,17 @@ fn exists(call: &mut Call<'_>) -> CommandResult {
 
 fn touch(call: &mut Call<'_>) -> CommandResult {
     // TOUCH updates the access time even under CLIENT NO-TOUCH.
-    call.dbs.set_updates_lru_lfu(true);
+    call.keys.force_lru_lfu_updates();
     let mut count = 0;
     call.for_keys(1, 1, |call, key, _| {
-        count += usize::from(call.dbs[call.db].get(key).is_some());
+        count += usize::from(call.keys.get(key).is_some());
     });
-    call.dbs.set_updates_lru_lfu(!call.session.no_touch);
     call.reply.length(count);
     Ok(())
 }
 
 fn type_(call: &mut Call<'_>) -> CommandResult {
-    let kind = call.dbs[call.db].kind(call.args.at(1));
+    let kind = call.keys.kind(call.args.at(1));
     call.reply.simple(kind.map_or("none", |kind| kind.name()));
     Ok(())
 }
@@ -155,7 +154,7 @@ fn keys(call: &mut Call<'_>) -> CommandResult {
     let (pattern, header) = (call.args.at(1), call.reply.reserve());
     let (reply, mut count, matches_all) = (&mut call.reply, 0, pattern == b"*");
     let pattern = Glob::new(pattern);
-    call.dbs[call.db].for_each(&mut |key, _| {
+    call.keys.for_each(&mut |key, _| {
         if matches_all || pattern.matches(key) {
             reply.bulk(key);
             count += 1;
@@ -166,7 +165,7 @@ fn keys(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn randomkey(call: &mut Call<'_>) -> CommandResult {
-    match call.dbs[call.db].random_key(call.rng) {
+    match call.keys.random_key(call.rng) {
         Some(key) => call.reply.bulk(&key),
         None => call.reply.null(),
     }
@@ -188,7 +187,7 @@ fn renamenx(call: &mut Call<'_>) -> CommandResult {
 /// Moves the value and TTL to the new key. Returns `false` if that key exists and `replaces` is not set.
 fn rename_key(call: &mut Call<'_>, replaces: bool) -> Result<bool, CommandError> {
     let (source, target) = (call.args.at(1), call.args.at(2));
-    let db = &mut call.dbs[call.db];
+    let db = &mut *call.keys;
     if !db.touch(source) {
         return Err(CommandError::NO_SUCH_KEY);
     }
@@ -219,7 +218,7 @@ fn rename_key(call: &mut Call<'_>, replaces: bool) -> Result<bool, CommandError>
 fn scan(call: &mut Call<'_>) -> CommandResult {
     let cursor = super::scan::cursor(call.args.at(1))?;
     let options = Options::parse(call.args, 2, ScanKind::Keys)?;
-    let db = &mut call.dbs[call.db];
+    let db = &mut *call.keys;
     options.page(&mut call.reply, cursor, |cursor, page| {
         db.scan(cursor, &mut |key, value| page.key(key, value.kind()))
     });
@@ -227,7 +226,7 @@ fn scan(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn object_encoding(call: &mut Call<'_>) -> CommandResult {
-    match encoding(&mut call.dbs[call.db], call.args.at(2)) {
+    match encoding(call.keys, call.args.at(2)) {
         Some(encoding) => call.reply.bulk(encoding.as_bytes()),
         None => call.reply.null(),
     }
@@ -248,7 +247,7 @@ pub(crate) fn encoding(db: &mut Db, key: &[u8]) -> Option<&'static str> {
 }
 
 fn object_refcount(call: &mut Call<'_>) -> CommandResult {
-    if call.dbs[call.db].contains(call.args.at(2)) {
+    if call.keys.contains(call.args.at(2)) {
         call.reply.integer(1);
     } else {
         call.reply.null();
@@ -257,7 +256,7 @@ fn object_refcount(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn object_idletime(call: &mut Call<'_>) -> CommandResult {
-    let Some(idle) = call.dbs[call.db].idle_seconds(call.args.at(2)) else {
+    let Some(idle) = call.keys.idle_seconds(call.args.at(2)) else {
         call.reply.null();
         return Ok(());
     };
@@ -272,7 +271,7 @@ fn object_idletime(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn object_freq(call: &mut Call<'_>) -> CommandResult {
-    let Some(frequency) = call.dbs[call.db].frequency(call.args.at(2)) else {
+    let Some(frequency) = call.keys.frequency(call.args.at(2)) else {
         call.reply.null();
         return Ok(());
     };

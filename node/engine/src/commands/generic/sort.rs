@@ -9,7 +9,7 @@ use almandine_protocol::number;
 use almandine_storage::{Db, Kind, List, Set, StrRef, Value, ValueRef};
 
 use crate::acl::{Access, Request};
-use crate::commands::{Call, CommandResult, table};
+use crate::commands::{CommandResult, NodeCall, table};
 
 const BAD_SCORE: CommandError =
     CommandError::new("ERR One or more scores can't be converted into double");
@@ -57,17 +57,17 @@ impl Elements {
     }
 }
 
-pub(super) fn sort(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn sort(call: &mut NodeCall<'_>) -> CommandResult {
     let query = Query::parse(call, true)?;
     run(call, &query)
 }
 
-pub(super) fn sort_ro(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn sort_ro(call: &mut NodeCall<'_>) -> CommandResult {
     let query = Query::parse(call, false)?;
     run(call, &query)
 }
 
-fn run(call: &mut Call<'_>, query: &Query<'_>) -> CommandResult {
+fn run(call: &mut NodeCall<'_>, query: &Query<'_>) -> CommandResult {
     let db = &mut call.dbs[call.db];
     // Redis permanently converts a sorted set out of its compact encoding to sort it.
     if let Ok(Some(zset)) = db.zset_mut(call.args.at(1)) {
@@ -105,7 +105,7 @@ fn run(call: &mut Call<'_>, query: &Query<'_>) -> CommandResult {
 
 /// Replies with the results, or stores them.
 fn output<'a>(
-    call: &mut Call<'_>,
+    call: &mut NodeCall<'_>,
     query: &Query<'_>,
     results: impl ExactSizeIterator<Item = Option<&'a [u8]>>,
 ) {
@@ -122,7 +122,7 @@ fn output<'a>(
     }
 }
 
-fn store(call: &mut Call<'_>, target: &[u8], results: &[&[u8]]) {
+fn store(call: &mut NodeCall<'_>, target: &[u8], results: &[&[u8]]) {
     let (count, limits) = (results.len(), call.thresholds);
     if count > 0 {
         let mut list = List::default();
@@ -132,7 +132,7 @@ fn store(call: &mut Call<'_>, target: &[u8], results: &[&[u8]]) {
             list.push(almandine_storage::list::End::Right, element, limits);
         }
         call.changes
-            .before_overwrite(call.dbs, call.db, target, Kind::List);
+            .before_overwrite(&mut call.dbs[call.db], call.db, target, Kind::List);
         call.dbs[call.db].insert(target, Value::List(list), None);
         call.changes
             .modified_by(count, call.db, target, Class::LIST, "sortstore");
@@ -144,7 +144,7 @@ fn store(call: &mut Call<'_>, target: &[u8], results: &[&[u8]]) {
 }
 
 impl<'a> Query<'a> {
-    fn parse(call: &Call<'a>, may_store: bool) -> Result<Self, CommandError> {
+    fn parse(call: &NodeCall<'a>, may_store: bool) -> Result<Self, CommandError> {
         let args = call.args;
         let is_in_cluster = call.services.mode().is_cluster();
         let slot = is_in_cluster.then(|| Slot::of(args.at(1)));
@@ -196,7 +196,7 @@ impl<'a> Query<'a> {
 }
 
 /// Requires read access to all keys, because the keys that a pattern expands to are not known in advance.
-fn check_acl(option: &str, call: &Call<'_>) -> CommandResult {
+fn check_acl(option: &str, call: &NodeCall<'_>) -> CommandResult {
     let login = &call.session.login;
     if login.access() == Access::Full {
         return Ok(());

@@ -56,7 +56,7 @@ pub(super) fn georadiusbymember_ro(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn run(call: &mut Call<'_>, syntax: Syntax) -> CommandResult {
-    let zset = call.dbs[call.db].zset(call.args.at(syntax.source()))?;
+    let zset = call.keys.zset(call.args.at(syntax.source()))?;
     let mut query = Query::parse(call.args, syntax, zset)?;
     let area = query.area.take();
     let unit_m = area.as_ref().map_or(1.0, |area| area.unit_m);

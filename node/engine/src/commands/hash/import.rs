@@ -7,9 +7,9 @@ use almandine_catalog::events::Class;
 use almandine_catalog::{Acl, CommandError, Flags, Group, KeyFlags, KeySpec, Traits};
 use almandine_storage::{Hash, Kind, Value};
 
-use crate::commands::{Call, Command, CommandResult, Run};
+use crate::commands::{Command, CommandResult, NodeCall, Run};
 
-fn prepare(call: &mut Call<'_>) -> CommandResult {
+fn prepare(call: &mut NodeCall<'_>) -> CommandResult {
     let fields: Arc<[Vec<u8>]> = call.args.from(3).map(<[u8]>::to_vec).collect();
     let mut seen = HashSet::new();
     if !fields.iter().all(|field| seen.insert(field)) {
@@ -24,7 +24,7 @@ fn prepare(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-fn set(call: &mut Call<'_>) -> CommandResult {
+fn set(call: &mut NodeCall<'_>) -> CommandResult {
     let (key, values) = (call.args.at(2), call.args.from(4));
     let existed = call.dbs[call.db].hash_mut(key)?.is_some();
     let sets = call.session.field_sets.as_ref();
@@ -47,7 +47,7 @@ fn set(call: &mut Call<'_>) -> CommandResult {
         hash.set(field, value, limits, call.rng);
     }
     call.changes
-        .before_overwrite(call.dbs, call.db, key, Kind::Hash);
+        .before_overwrite(&mut call.dbs[call.db], call.db, key, Kind::Hash);
     call.dbs[call.db].insert(key, Value::Hash(hash), None);
     call.changes.modified(call.db, key, Class::HASH, "hset");
     call.changes.set_subkeys(names.clone());
@@ -62,14 +62,14 @@ fn set(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-fn discard(call: &mut Call<'_>) -> CommandResult {
+fn discard(call: &mut NodeCall<'_>) -> CommandResult {
     let sets = call.session.field_sets.as_mut();
     let removed = sets.and_then(|sets| sets.remove(call.args.at(2)));
     call.reply.integer(i64::from(removed.is_some()));
     Ok(())
 }
 
-fn discardall(call: &mut Call<'_>) -> CommandResult {
+fn discardall(call: &mut NodeCall<'_>) -> CommandResult {
     let sets = call.session.field_sets.take();
     call.reply.length(sets.map_or(0, |sets| sets.len()));
     Ok(())
@@ -95,7 +95,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
             complexity: "O(N) where N is the number of names",
             args: "fieldset-name",
             tips: &["request_policy:all_shards"],
-            run: Run::Session(discard),
+            run: Run::Node(discard),
             ..IMPORT
         },
         Command {
@@ -104,7 +104,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
             summary: "Discards all of the connection's prepared fieldsets.",
             complexity: "O(N) where N is the number of names",
             tips: &["request_policy:all_shards"],
-            run: Run::Session(discardall),
+            run: Run::Node(discardall),
             ..IMPORT
         },
         Command {
@@ -115,7 +115,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
             complexity: "O(N) where N is the number of fields",
             args: "fieldset-name field...",
             tips: &["request_policy:all_shards"],
-            run: Run::Session(prepare),
+            run: Run::Node(prepare),
             ..IMPORT
         },
         Command {
@@ -126,8 +126,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
             summary: "Creates or replaces a hash from a prepared fieldset and its values.",
             complexity: "O(N) where N is the number of fields",
             args: "key:key fieldset-name value...",
-            traits: Traits::HAS_NON_KEY_EFFECTS,
-            run: Run::Keyspace(set),
+            run: Run::Node(set),
             ..IMPORT
         },
     ]),

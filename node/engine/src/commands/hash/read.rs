@@ -3,7 +3,7 @@
 use almandine_catalog::{Args, CommandError};
 use almandine_protocol::number::Itoa;
 use almandine_protocol::{Reply, Version};
-use almandine_storage::{Databases, Hash, StrRef};
+use almandine_storage::{Db, Hash, StrRef};
 
 use super::super::random::{Count, repeat};
 use super::super::scan::{self, Options, ScanKind};
@@ -11,25 +11,21 @@ use super::super::{Call, CommandResult, element};
 
 /// Looks up the hash at argument 1, after lazily expiring the fields listed from argument 2.
 #[inline]
-fn lookup<'a>(
-    dbs: &'a mut Databases,
-    db: usize,
-    args: Args<'_>,
-) -> Result<Option<&'a Hash>, CommandError> {
-    let (db, key) = (&mut dbs[db], args.at(1));
+fn lookup<'a>(db: &'a mut Db, args: Args<'_>) -> Result<Option<&'a Hash>, CommandError> {
+    let key = args.at(1);
     db.expire_named_fields(key, args.from(2));
     Ok(db.hash(key)?)
 }
 
 pub(super) fn hget(call: &mut Call<'_>) -> CommandResult {
-    let hash = lookup(call.dbs, call.db, call.args)?;
+    let hash = lookup(call.keys, call.args)?;
     let value = hash.and_then(|hash| hash.get(call.args.at(2)));
     element::bulk_or_null(&mut call.reply, value);
     Ok(())
 }
 
 pub(super) fn hmget(call: &mut Call<'_>) -> CommandResult {
-    let hash = lookup(call.dbs, call.db, call.args)?;
+    let hash = lookup(call.keys, call.args)?;
     call.reply.array(call.args.len() - 2);
     for field in call.args.from(2) {
         let value = hash.and_then(|hash| hash.get(field));
@@ -39,27 +35,27 @@ pub(super) fn hmget(call: &mut Call<'_>) -> CommandResult {
 }
 
 pub(super) fn hexists(call: &mut Call<'_>) -> CommandResult {
-    let hash = lookup(call.dbs, call.db, call.args)?;
+    let hash = lookup(call.keys, call.args)?;
     let exists = hash.is_some_and(|hash| hash.contains(call.args.at(2)));
     call.reply.length(usize::from(exists));
     Ok(())
 }
 
 pub(super) fn hlen(call: &mut Call<'_>) -> CommandResult {
-    let hash = call.dbs[call.db].hash(call.args.at(1))?;
+    let hash = call.keys.hash(call.args.at(1))?;
     call.reply.length(hash.map_or(0, Hash::len));
     Ok(())
 }
 
 pub(super) fn hstrlen(call: &mut Call<'_>) -> CommandResult {
-    let hash = lookup(call.dbs, call.db, call.args)?;
+    let hash = lookup(call.keys, call.args)?;
     let value = hash.and_then(|hash| hash.get(call.args.at(2)));
     call.reply.length(value.map_or(0, StrRef::len));
     Ok(())
 }
 
 pub(super) fn hgetall(call: &mut Call<'_>) -> CommandResult {
-    let Some(hash) = call.dbs[call.db].hash(call.args.at(1))? else {
+    let Some(hash) = call.keys.hash(call.args.at(1))? else {
         call.reply.map(0);
         return Ok(());
     };
@@ -72,7 +68,7 @@ pub(super) fn hgetall(call: &mut Call<'_>) -> CommandResult {
 }
 
 pub(super) fn hkeys(call: &mut Call<'_>) -> CommandResult {
-    let Some(hash) = call.dbs[call.db].hash(call.args.at(1))? else {
+    let Some(hash) = call.keys.hash(call.args.at(1))? else {
         call.reply.array(0);
         return Ok(());
     };
@@ -83,7 +79,7 @@ pub(super) fn hkeys(call: &mut Call<'_>) -> CommandResult {
 }
 
 pub(super) fn hvals(call: &mut Call<'_>) -> CommandResult {
-    let Some(hash) = call.dbs[call.db].hash(call.args.at(1))? else {
+    let Some(hash) = call.keys.hash(call.args.at(1))? else {
         call.reply.array(0);
         return Ok(());
     };
@@ -95,7 +91,7 @@ pub(super) fn hvals(call: &mut Call<'_>) -> CommandResult {
 
 pub(super) fn hscan(call: &mut Call<'_>) -> CommandResult {
     let cursor = scan::cursor(call.args.at(2))?;
-    let Some(hash) = call.dbs[call.db].hash(call.args.at(1))? else {
+    let Some(hash) = call.keys.hash(call.args.at(1))? else {
         scan::empty_page(&mut call.reply);
         return Ok(());
     };
@@ -113,7 +109,7 @@ pub(super) fn hscan(call: &mut Call<'_>) -> CommandResult {
 
 pub(super) fn hrandfield(call: &mut Call<'_>) -> CommandResult {
     if call.args.len() == 2 {
-        let db = &mut call.dbs[call.db];
+        let db = &mut *call.keys;
         db.expire_due_fields(call.args.at(1));
         let hash = db.hash(call.args.at(1))?;
         let field = hash.and_then(|hash| hash.random(call.rng));
@@ -128,7 +124,7 @@ pub(super) fn hrandfield(call: &mut Call<'_>) -> CommandResult {
     if with_values && count.size() > i64::MAX as usize / 2 {
         return Err(CommandError::OUT_OF_RANGE);
     }
-    let db = &mut call.dbs[call.db];
+    let db = &mut *call.keys;
     db.expire_due_fields(call.args.at(1));
     let hash = db.hash(call.args.at(1))?;
     let Some(hash) = hash.filter(|hash| hash.live_len() > 0) else {

@@ -11,8 +11,8 @@ pub(super) fn pfdebug(call: &mut Call<'_>) -> CommandResult {
     if args.is(1, "simd") {
         return simd(call);
     }
-    let bytes = read(&mut call.dbs[call.db], key)?
-        .ok_or(CommandError::new("ERR The specified key does not exist"))?;
+    let bytes =
+        read(call.keys, key)?.ok_or(CommandError::new("ERR The specified key does not exist"))?;
     if args.is(1, "getreg") {
         let mut registers = Registers::default();
         registers.merge(bytes).map_err(corrupt)?;
@@ -57,7 +57,8 @@ fn simd(call: &mut Call<'_>) -> CommandResult {
 /// Converts to the dense encoding. The change is propagated, but triggers no notifications because the contents are the
 /// same.
 fn make_dense(call: &mut Call<'_>, key: &[u8]) -> Result<bool, CommandError> {
-    let was_sparse = call.dbs[call.db]
+    let was_sparse = call
+        .keys
         .edit_string(key, hyperloglog::make_dense)?
         .map_err(corrupt)?;
     call.changes.dirty += u64::from(was_sparse);

@@ -34,7 +34,7 @@ fn read<'d>(db: &'d mut Db, key: &[u8]) -> Result<Option<&'d [u8]>, CommandError
 fn pfadd(call: &mut Call<'_>) -> CommandResult {
     let (key, elements) = (call.args.at(1), call.args.from(2));
     let sparse_max = call.params.hll_sparse_max_bytes;
-    let db = &mut call.dbs[call.db];
+    let db = &mut *call.keys;
     let is_new = read(db, key)?.is_none();
     let added = db.edit_string(key, |bytes| -> Result<usize, Corrupt> {
         if is_new {
@@ -68,7 +68,7 @@ fn pfcount(call: &mut Call<'_>) -> CommandResult {
 /// Returns the cardinality of a single key and caches it in the value, which counts as a modification.
 fn count_one(call: &mut Call<'_>) -> Result<u64, CommandError> {
     let key = call.args.at(1);
-    let db = &mut call.dbs[call.db];
+    let db = &mut *call.keys;
     let Some(bytes) = read(db, key)? else {
         return Ok(0);
     };
@@ -90,7 +90,7 @@ fn count_one(call: &mut Call<'_>) -> Result<u64, CommandError> {
 fn merge_keys(call: &mut Call<'_>) -> Result<Registers, CommandError> {
     let mut union = Registers::default();
     for key in call.args.from(1) {
-        if let Some(bytes) = read(&mut call.dbs[call.db], key)? {
+        if let Some(bytes) = read(call.keys, key)? {
             union.merge(bytes).map_err(corrupt)?;
         }
     }
@@ -100,7 +100,7 @@ fn merge_keys(call: &mut Call<'_>) -> Result<Registers, CommandError> {
 fn pfmerge(call: &mut Call<'_>) -> CommandResult {
     let (key, union) = (call.args.at(1), merge_keys(call)?);
     let sparse_max = call.params.hll_sparse_max_bytes;
-    let written = call.dbs[call.db].edit_string(key, |bytes| -> Result<(), Corrupt> {
+    let written = call.keys.edit_string(key, |bytes| -> Result<(), Corrupt> {
         union.write(bytes, sparse_max)?;
         hyperloglog::invalidate_cache(bytes);
         Ok(())

@@ -282,7 +282,7 @@ const DEBUG: &[Command] = &[
         arity: 2,
         summary: "Lists the subcommands of JSON.DEBUG.",
         complexity: "O(1)",
-        run: Run::Node(read::debug_help),
+        run: Run::Keyspace(read::debug_help),
         ..JSON
     },
     Command {

@@ -87,7 +87,7 @@ fn print_matches(output: &mut Output<'_>, matches: &[Match<'_>], is_legacy: bool
 
 pub(super) fn get(call: &mut Call<'_>) -> CommandResult {
     let get = Get::parse(call)?;
-    let Some(document) = document(&mut call.dbs[call.db], call.args.at(1))? else {
+    let Some(document) = document(call.keys, call.args.at(1))? else {
         call.reply.null();
         return Ok(());
     };
@@ -114,7 +114,7 @@ pub(super) fn mget(call: &mut Call<'_>) -> CommandResult {
     let mut output = Output::new(&mut call.reply);
     output.reply.array(count);
     for key in call.args.from(1).take(count) {
-        let document = call.dbs[call.db].json(key).ok().flatten();
+        let document = call.keys.json(key).ok().flatten();
         let matches = document
             .map(|document| path.select(document, &mut budget))
             .transpose()?;
@@ -181,7 +181,7 @@ pub(super) fn objlen(call: &mut Call<'_>) -> CommandResult {
 }
 
 pub(super) fn debug_memory(call: &mut Call<'_>) -> CommandResult {
-    if call.dbs[call.db].kind(call.args.at(2)).is_none() {
+    if call.keys.kind(call.args.at(2)).is_none() {
         match path(call.args, 3)?.is_legacy() {
             true => call.reply.integer(0),
             false => call.reply.array(0),

@@ -116,7 +116,7 @@ fn arithmetic(
         (left, right) => Number::float(on_floats(left.to_f64(), right.to_f64()))
             .ok_or(CommandError::new("ERR result is not a number")),
     };
-    let document = document_mut(call.db(), key)?.ok_or(NO_KEY)?;
+    let document = document_mut(call.keys, key)?.ok_or(NO_KEY)?;
     let mut results = Vec::new();
     let count = edit(document, &mut Budget::default(), |document, budget| {
         let mut plan = Vec::new();

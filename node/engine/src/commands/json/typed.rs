@@ -47,7 +47,7 @@ impl Read {
     ) -> CommandResult {
         let (path, mut budget) = (path(call.args, self.key_index + 1)?, Budget::default());
         let mut output = Output::new(&mut call.reply);
-        let Some(document) = document(&mut call.dbs[call.db], call.args.at(self.key_index))? else {
+        let Some(document) = document(call.keys, call.args.at(self.key_index))? else {
             output.reply.null();
             let error = if path.is_legacy() {
                 self.legacy_no_key
@@ -85,7 +85,7 @@ pub(super) fn write(
     change: impl Fn(&mut Match<'_>, &mut Output<'_>, &mut Budget) -> Result<Option<Edit>, CommandError>,
 ) -> CommandResult {
     let (key, start) = (call.args.at(1), call.reply.position());
-    let document = document_mut(&mut call.dbs[call.db], key)?.ok_or(NO_KEY)?;
+    let document = document_mut(call.keys, key)?.ok_or(NO_KEY)?;
     let mut output = Output::new(&mut call.reply);
     let count = edit(document, &mut Budget::default(), |document, budget| {
         let (mut matches, mut plan) = (path.select(document, budget)?, Vec::new());

@@ -64,7 +64,7 @@ impl<'a> Store<'a> {
 
     /// Returns the error with which [`Store::run`] would fail.
     fn check(self, call: &mut Call<'_>, budget: &mut Budget) -> CommandResult {
-        match document_mut(call.db(), self.key)? {
+        match document_mut(call.keys, self.key)? {
             Some(document) => drop(Edits::new(document, self.plan(document, budget)?, budget)?),
             None if self.path.is_root() => {}
             None => return Err(NOT_AT_ROOT),
@@ -75,7 +75,7 @@ impl<'a> Store<'a> {
     /// Returns whether the value was stored.
     fn run(self, call: &mut Call<'_>, budget: &mut Budget) -> Result<bool, CommandError> {
         let key = self.key;
-        let is_stored = match document_mut(call.db(), key)? {
+        let is_stored = match document_mut(call.keys, key)? {
             Some(document) => {
                 edit(document, budget, |document, budget| {
                     self.plan(document, budget)
@@ -83,7 +83,7 @@ impl<'a> Store<'a> {
             }
             None if self.mode == Mode::Replace => false,
             None if self.path.is_root() => {
-                call.db()
+                call.keys
                     .insert(key, Value::Json(Rc::unwrap_or_clone(self.value)), None);
                 true
             }
@@ -171,7 +171,7 @@ pub(super) fn mset(call: &mut Call<'_>) -> CommandResult {
 
 pub(super) fn del(call: &mut Call<'_>) -> CommandResult {
     let (key, path) = (call.args.at(1), path(call.args, 2)?);
-    let (count, deletes_key) = match document_mut(call.db(), key)? {
+    let (count, deletes_key) = match document_mut(call.keys, key)? {
         None => (0, false),
         Some(_) if path.is_root() => (1, true),
         // Only a filter can select a scalar root, and a scalar has nothing else to delete.
@@ -188,7 +188,7 @@ pub(super) fn del(call: &mut Call<'_>) -> CommandResult {
         }
     };
     if deletes_key {
-        call.db().delete(key);
+        call.keys.delete(key);
     }
     if count > 0 {
         call.changes
@@ -200,7 +200,7 @@ pub(super) fn del(call: &mut Call<'_>) -> CommandResult {
 
 pub(super) fn clear(call: &mut Call<'_>) -> CommandResult {
     let (key, path) = (call.args.at(1), path(call.args, 2)?);
-    let document = document_mut(call.db(), key)?.ok_or(NO_KEY)?;
+    let document = document_mut(call.keys, key)?.ok_or(NO_KEY)?;
     let count = edit(document, &mut Budget::default(), |document, budget| {
         let mut matches = path.select(document, budget)?;
         matches.retain(|found| match found.value.number() {

@@ -8,22 +8,22 @@ use super::ends::{move_element, pop_many};
 use super::{parse_end, pop_name, record_pop};
 use crate::commands::element::bulk;
 use crate::commands::wait::{PopQuery, deadline, wait_for};
-use crate::commands::{Call, Command, CommandResult, Run};
+use crate::commands::{Call, Command, CommandResult, NodeCall, Run};
 use crate::registries::wait::NullReply;
 
-fn blpop(call: &mut Call<'_>) -> CommandResult {
+fn blpop(call: &mut NodeCall<'_>) -> CommandResult {
     pop_first(call, End::Left)
 }
 
-fn brpop(call: &mut Call<'_>) -> CommandResult {
+fn brpop(call: &mut NodeCall<'_>) -> CommandResult {
     pop_first(call, End::Right)
 }
 
-fn pop_first(call: &mut Call<'_>, end: End) -> CommandResult {
+fn pop_first(call: &mut NodeCall<'_>, end: End) -> CommandResult {
     let (args, last) = (call.args, call.args.len() - 1);
     let deadline = deadline(args, last, call.now_ms)?;
     for key in args.from(1).take(last - 1) {
-        if call.db().list(key)?.is_none() {
+        if call.dbs[call.db].list(key)?.is_none() {
             continue;
         }
         call.reply.array(2);
@@ -32,7 +32,7 @@ fn pop_first(call: &mut Call<'_>, end: End) -> CommandResult {
         if let Some(list) = call.dbs[call.db].list_mut(key)? {
             list.pop(end, limits, |element| bulk(reply, element));
         }
-        record_pop(call, key, end);
+        record_pop(&mut call.keys(), key, end);
         call.changes.journal(&[pop_name(end), key]);
         return Ok(());
     }
@@ -45,10 +45,10 @@ fn pop_first(call: &mut Call<'_>, end: End) -> CommandResult {
     )
 }
 
-fn blmove(call: &mut Call<'_>) -> CommandResult {
+fn blmove(call: &mut NodeCall<'_>) -> CommandResult {
     let (from, to) = (parse_end(call.args, 3)?, parse_end(call.args, 4)?);
     let deadline = deadline(call.args, 5, call.now_ms)?;
-    if move_element(call, from, to)? {
+    if move_element(&mut call.keys(), from, to)? {
         let side = |end| {
             if end == End::Left {
                 b"LEFT".as_slice()
@@ -74,9 +74,9 @@ fn blmove(call: &mut Call<'_>) -> CommandResult {
     )
 }
 
-fn brpoplpush(call: &mut Call<'_>) -> CommandResult {
+fn brpoplpush(call: &mut NodeCall<'_>) -> CommandResult {
     let deadline = deadline(call.args, 3, call.now_ms)?;
-    if move_element(call, End::Right, End::Left)? {
+    if move_element(&mut call.keys(), End::Right, End::Left)? {
         call.changes
             .journal(&[b"RPOPLPUSH", call.args.at(1), call.args.at(2)]);
         return Ok(());
@@ -98,10 +98,10 @@ fn lmpop(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-fn blmpop(call: &mut Call<'_>) -> CommandResult {
+fn blmpop(call: &mut NodeCall<'_>) -> CommandResult {
     let query = PopQuery::parse(call.args, 2, parse_end)?;
     let deadline = deadline(call.args, 1, call.now_ms)?;
-    if pop_from_first(call, query)? {
+    if pop_from_first(&mut call.keys(), query)? {
         return Ok(());
     }
     let keys = query.keys(call.args);
@@ -112,7 +112,7 @@ fn blmpop(call: &mut Call<'_>) -> CommandResult {
 fn pop_from_first(call: &mut Call<'_>, query: PopQuery<End>) -> Result<bool, CommandError> {
     let end = query.end;
     for key in query.keys(call.args) {
-        if call.db().list(key)?.is_none() {
+        if call.keys.list(key)?.is_none() {
             continue;
         }
         call.reply.array(2);
@@ -144,7 +144,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Moves an element from one list to another, blocking while the source is empty.",
         complexity: "O(1)",
         args: "source:key destination:key wherefrom=<LEFT|RIGHT> whereto=<LEFT|RIGHT> timeout:double",
-        run: Run::Keyspace(blmove),
+        run: Run::Node(blmove),
         ..Command::DEFAULTS
     },
     Command {
@@ -163,7 +163,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Pops elements from the first non-empty list, blocking while all are empty.",
         complexity: "O(N+M) for N keys and M elements",
         args: "timeout:double numkeys:integer key:key... where=<LEFT|RIGHT> [COUNT count:integer]",
-        run: Run::Keyspace(blmpop),
+        run: Run::Node(blmpop),
         ..Command::DEFAULTS
     },
     Command {
@@ -181,7 +181,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Pops the head of the first non-empty list, blocking while all are empty.",
         complexity: "O(N) for N keys",
         args: "key:key... timeout:double",
-        run: Run::Keyspace(blpop),
+        run: Run::Node(blpop),
         ..Command::DEFAULTS
     },
     Command {
@@ -199,7 +199,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Pops the tail of the first non-empty list, blocking while all are empty.",
         complexity: "O(N) for N keys",
         args: "key:key... timeout:double",
-        run: Run::Keyspace(brpop),
+        run: Run::Node(brpop),
         ..Command::DEFAULTS
     },
     Command {
@@ -220,7 +220,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(1)",
         args: "source:key destination:key timeout:double",
         deprecated: Deprecated::since("6.2.0", "`BLMOVE` with the `RIGHT` and `LEFT` arguments"),
-        run: Run::Keyspace(brpoplpush),
+        run: Run::Node(brpoplpush),
         ..Command::DEFAULTS
     },
     Command {

@@ -24,7 +24,7 @@ fn rpushx(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn push_if_present(call: &mut Call<'_>, end: End) -> CommandResult {
-    if call.dbs[call.db].list_mut(call.args.at(1))?.is_none() {
+    if call.keys.list_mut(call.args.at(1))?.is_none() {
         call.reply.integer(0);
         return Ok(());
     }
@@ -33,7 +33,7 @@ fn push_if_present(call: &mut Call<'_>, end: End) -> CommandResult {
 
 fn push(call: &mut Call<'_>, end: End) -> CommandResult {
     let (key, limits) = (call.args.at(1), call.thresholds);
-    let list = call.dbs[call.db].list_or_create(key)?;
+    let list = call.keys.list_or_create(key)?;
     let elements = call.args.from(2);
     list.prepare_insert(
         elements.len(),
@@ -70,7 +70,7 @@ fn pop(call: &mut Call<'_>, end: End) -> CommandResult {
         _ => return Err(call.command.wrong_arity()),
     };
     let reply = &mut call.reply;
-    let Some(list) = call.dbs[call.db].list_mut(key)? else {
+    let Some(list) = call.keys.list_mut(key)? else {
         if max_count.is_some() {
             reply.null_array()
         } else {
@@ -97,7 +97,7 @@ pub(super) fn pop_many(
     max_count: usize,
 ) -> Result<usize, CommandError> {
     let (reply, limits) = (&mut call.reply, call.thresholds);
-    let Some(list) = call.dbs[call.db].list_mut(key)? else {
+    let Some(list) = call.keys.list_mut(key)? else {
         return Ok(0);
     };
     let count = max_count.min(list.len());
@@ -128,7 +128,7 @@ fn rpoplpush(call: &mut Call<'_>) -> CommandResult {
 /// source is missing.
 pub(super) fn move_element(call: &mut Call<'_>, from: End, to: End) -> Result<bool, CommandError> {
     let (source, target, limits) = (call.args.at(1), call.args.at(2), call.thresholds);
-    let db = &mut call.dbs[call.db];
+    let db = &mut *call.keys;
     if db.list(source)?.is_none() {
         return Ok(false);
     }

@@ -24,7 +24,7 @@ use super::Call;
 fn record_push(call: &mut Call<'_>, key: &[u8], end: End) {
     let event = if end == End::Left { "lpush" } else { "rpush" };
     call.changes.modified(call.db, key, Class::LIST, event);
-    call.dbs[call.db].signal_key_ready(key);
+    call.keys.signal_key_ready(key);
 }
 
 /// Records a pop and deletes the key if the list is now empty.
@@ -35,7 +35,7 @@ fn record_pop(call: &mut Call<'_>, key: &[u8], end: End) {
 }
 
 fn delete_if_empty(call: &mut Call<'_>, key: &[u8]) {
-    if call.dbs[call.db].remove_if_empty(key) {
+    if call.keys.remove_if_empty(key) {
         call.changes.notify(call.db, key, Class::GENERIC, "del");
     }
 }

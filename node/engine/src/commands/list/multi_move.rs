@@ -6,7 +6,7 @@ use almandine_storage::list::End;
 
 use super::{parse_end, record_pop, record_push};
 use crate::commands::wait::{deadline, wait_for};
-use crate::commands::{Call, Command, CommandResult, Run};
+use crate::commands::{Call, Command, CommandResult, NodeCall, Run};
 use crate::registries::wait::NullReply;
 
 /// The options of a move.
@@ -30,12 +30,12 @@ fn lmovem(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-fn blmovem(call: &mut Call<'_>) -> CommandResult {
+fn blmovem(call: &mut NodeCall<'_>) -> CommandResult {
     let args = call.args;
     let ends = (parse_end(args, 3)?, parse_end(args, 4)?);
     let deadline = deadline(args, 5, call.now_ms)?;
     let query = Query::parse(args, ends, 6)?;
-    if move_elements(call, query)? {
+    if move_elements(&mut call.keys(), query)? {
         let words = args.from(1).take(4).chain(args.from(6));
         let command: Vec<&[u8]> = std::iter::once(b"LMOVEM".as_slice()).chain(words).collect();
         call.changes.journal(&command);
@@ -86,7 +86,7 @@ impl Query {
 /// Returns `false` if the source has too few.
 fn move_elements(call: &mut Call<'_>, query: Query) -> Result<bool, CommandError> {
     let (source, target, limits) = (call.args.at(1), call.args.at(2), call.thresholds);
-    let db = &mut call.dbs[call.db];
+    let db = &mut *call.keys;
     let length = db.list(source)?.map_or(0, |list| list.len());
     if length == 0 || (query.is_exact && length < query.count) {
         return Ok(false);
@@ -148,7 +148,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(N) for N elements",
         args: "source:key destination:key wherefrom=<LEFT|RIGHT> whereto=<LEFT|RIGHT> timeout:double \
                [how-many=(selector=<COUNT count:integer|EXACTLY exactly:integer> ordering=<OBO|BULK>)]",
-        run: Run::Keyspace(blmovem),
+        run: Run::Node(blmovem),
         ..Command::DEFAULTS
     },
     Command {

@@ -20,7 +20,7 @@ fn lpos(call: &mut Call<'_>) -> CommandResult {
     let (args, needle) = (call.args, call.args.at(2));
     let search = parse_search(args)?;
     let mut found = Vec::new();
-    if let Some(list) = call.dbs[call.db].list(args.at(1))? {
+    if let Some(list) = call.keys.list(args.at(1))? {
         let length = list.len();
         let elements = match search.from {
             End::Left => list.iter(),

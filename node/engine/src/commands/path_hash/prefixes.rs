@@ -75,7 +75,7 @@ impl Options {
 pub(super) fn phprefixes(call: &mut Call<'_>) -> CommandResult {
     let args = call.args;
     let options = Options::parse(args)?;
-    let hash = call.dbs[call.db].path_hash(args.at(1))?;
+    let hash = call.keys.path_hash(args.at(1))?;
     let (reply, mut count) = (&mut call.reply, 0);
     let (start, header) = (reply.position(), reply.reserve());
     let found = hash.zip(options.truncate(args.at(2)));

@@ -28,7 +28,7 @@ pub(super) fn write_all(reply: &mut Reply<'_>, fields: &Hash) {
 }
 
 pub(super) fn phget(call: &mut Call<'_>) -> CommandResult {
-    let hash = call.dbs[call.db].path_hash(call.args.at(1))?;
+    let hash = call.keys.path_hash(call.args.at(1))?;
     let fields = hash.and_then(|hash| hash.get(call.args.at(2)));
     call.reply.array(call.args.len() - 3);
     write_values(&mut call.reply, fields, call.args.from(3));
@@ -39,7 +39,7 @@ pub(super) fn phmget(call: &mut Call<'_>) -> CommandResult {
     let args = call.args;
     // Each group is `path FIELDS n field ...`, with one argument per field.
     let groups = groups(args, 1)?;
-    let hash = call.dbs[call.db].path_hash(args.at(1))?;
+    let hash = call.keys.path_hash(args.at(1))?;
     let count = groups.iter().map(|(_, arg_range)| arg_range.len());
     call.reply.array(count.sum());
     for (path, arg_range) in groups {
@@ -50,7 +50,7 @@ pub(super) fn phmget(call: &mut Call<'_>) -> CommandResult {
 }
 
 pub(super) fn phgetall(call: &mut Call<'_>) -> CommandResult {
-    let hash = call.dbs[call.db].path_hash(call.args.at(1))?;
+    let hash = call.keys.path_hash(call.args.at(1))?;
     match hash.and_then(|hash| hash.get(call.args.at(2))) {
         Some(fields) => write_all(&mut call.reply, fields),
         None => call.reply.map(0),
@@ -59,7 +59,7 @@ pub(super) fn phgetall(call: &mut Call<'_>) -> CommandResult {
 }
 
 pub(super) fn phpathexists(call: &mut Call<'_>) -> CommandResult {
-    let hash = call.dbs[call.db].path_hash(call.args.at(1))?;
+    let hash = call.keys.path_hash(call.args.at(1))?;
     let fields = hash.and_then(|hash| hash.get(call.args.at(2)));
     call.reply.length(usize::from(fields.is_some()));
     Ok(())
@@ -71,7 +71,7 @@ pub(super) fn phpathcount(call: &mut Call<'_>) -> CommandResult {
         4 if call.args.is(2, "prefix") => call.args.at(3),
         _ => return Err(CommandError::SYNTAX),
     };
-    let hash = call.dbs[call.db].path_hash(call.args.at(1))?;
+    let hash = call.keys.path_hash(call.args.at(1))?;
     let count = hash.map_or(0, |hash| hash.count_prefix(prefix));
     call.reply.length(count);
     Ok(())

@@ -27,7 +27,7 @@ pub(super) fn phset(call: &mut Call<'_>) -> CommandResult {
     if arg_range.end != args.len() {
         return Err(CommandError::SYNTAX);
     }
-    let db = &mut call.dbs[call.db];
+    let db = &mut *call.keys;
     if let Some(must_exist) = must_exist {
         let hash = db.path_hash_mut(key)?;
         let fields = hash.and_then(|hash| hash.get(path));
@@ -49,7 +49,7 @@ pub(super) fn phmset(call: &mut Call<'_>) -> CommandResult {
     let (args, key) = (call.args, call.args.at(1));
     // Each group is `path FIELDS n field value ...`, with two arguments per field.
     let groups = groups(args, 2)?;
-    let hash = call.dbs[call.db].path_hash_or_create(key)?;
+    let hash = call.keys.path_hash_or_create(key)?;
     let mut written = 0;
     for (path, arg_range) in groups {
         hash.set(path, pairs(args, &arg_range), call.thresholds, call.rng);
@@ -63,7 +63,7 @@ pub(super) fn phmset(call: &mut Call<'_>) -> CommandResult {
 
 pub(super) fn phdel(call: &mut Call<'_>) -> CommandResult {
     let (args, path) = (call.args, call.args.at(2));
-    let Some(hash) = call.dbs[call.db].path_hash_mut(args.at(1))? else {
+    let Some(hash) = call.keys.path_hash_mut(args.at(1))? else {
         call.reply.length(0);
         return Ok(());
     };
@@ -85,7 +85,7 @@ pub(super) fn phpathdel(call: &mut Call<'_>) -> CommandResult {
         4 if args.is(3, "withsubpaths") => true,
         _ => return Err(CommandError::SYNTAX),
     };
-    let Some(hash) = call.dbs[call.db].path_hash_mut(args.at(1))? else {
+    let Some(hash) = call.keys.path_hash_mut(args.at(1))? else {
         call.reply.length(0);
         return Ok(());
     };
@@ -106,7 +106,7 @@ fn record_deletion(call: &mut Call<'_>, changes: usize, event: &'static str) {
     }
     call.changes
         .modified_by(changes, call.db, key, Class::PATH_HASH, event);
-    if call.dbs[call.db].remove_if_empty(key) {
+    if call.keys.remove_if_empty(key) {
         call.changes.notify(call.db, key, Class::GENERIC, "del");
     }
 }

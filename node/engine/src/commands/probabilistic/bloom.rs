@@ -76,7 +76,7 @@ fn reserve(call: &mut Call<'_>) -> CommandResult {
             integer(args, i, "ERR bad expansion")?;
             options.expansion = integer_in(args, i, 0..=EXPANSION_MAX, EXPANSION)?;
             expands = options.expansion > 0;
-        } else if !call.is_replayed() {
+        } else if !call.origin.is_replay() {
             // Redis ignores unknown options and replicates them.
             return Err(UNKNOWN_ARGUMENT);
         }
@@ -84,7 +84,7 @@ fn reserve(call: &mut Call<'_>) -> CommandResult {
     if expands && options.is_fixed {
         return Err(CommandError::new("Nonscaling filters cannot expand"));
     }
-    if call.db().bloom_mut(args.at(1))?.is_some() {
+    if call.keys.bloom_mut(args.at(1))?.is_some() {
         return Err(EXISTS);
     }
     options.create(call)?;
@@ -144,11 +144,11 @@ fn add_items(
     options: Option<Options>,
     replies: Replies,
 ) -> CommandResult {
-    let (key, budget, is_replayed) = (call.args.at(1), Budget::of(call), call.is_replayed());
-    if call.db().bloom_mut(key)?.is_none() {
+    let (key, budget, is_replayed) = (call.args.at(1), Budget::of(call), call.origin.is_replay());
+    if call.keys.bloom_mut(key)?.is_none() {
         options.ok_or(NOT_FOUND)?.create(call)?;
     }
-    let filter = call.dbs[call.db].bloom_mut(key)?.ok_or(NOT_FOUND)?;
+    let filter = call.keys.bloom_mut(key)?.ok_or(NOT_FOUND)?;
     let quota = budget.quota(filter.bytes());
     let array = (replies == Replies::Array).then(|| call.reply.reserve());
     let (mut added, mut count) = (Vec::new(), 0);
@@ -177,7 +177,7 @@ fn add_items(
 
 /// As in Redis, a key of another type counts as an empty filter.
 fn exists(call: &mut Call<'_>) -> CommandResult {
-    let filter = call.dbs[call.db].bloom(call.args.at(1)).unwrap_or(None);
+    let filter = call.keys.bloom(call.args.at(1)).unwrap_or(None);
     for item in call.args.from(2) {
         call.reply
             .boolean(filter.is_some_and(|it| it.contains(item)));
@@ -191,7 +191,7 @@ fn mexists(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn card(call: &mut Call<'_>) -> CommandResult {
-    let filter = call.dbs[call.db].bloom(call.args.at(1))?;
+    let filter = call.keys.bloom(call.args.at(1))?;
     reply_count(&mut call.reply, filter.map_or(0, Bloom::items));
     Ok(())
 }
@@ -201,7 +201,7 @@ fn info(call: &mut Call<'_>) -> CommandResult {
     if args.len() > 3 {
         return Err(call.command.wrong_arity());
     }
-    let filter = call.dbs[call.db].bloom(args.at(1))?.ok_or(NOT_FOUND)?;
+    let filter = call.keys.bloom(args.at(1))?.ok_or(NOT_FOUND)?;
     let layers = filter.layers().len();
     let size = FILTER_OVERHEAD + layers * LAYER_OVERHEAD + filter.bytes();
     let expansion = filter.expansion().map(|factor| factor.get().into());
@@ -232,7 +232,7 @@ fn info(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn debug(call: &mut Call<'_>) -> CommandResult {
-    let filter = call.dbs[call.db].bloom(call.args.at(1))?.ok_or(NOT_FOUND)?;
+    let filter = call.keys.bloom(call.args.at(1))?.ok_or(NOT_FOUND)?;
     call.reply.array(1 + filter.layers().len());
     call.reply
         .bulk(format!("size:{}", filter.items()).as_bytes());
@@ -243,7 +243,7 @@ fn debug(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn scandump(call: &mut Call<'_>) -> CommandResult {
-    let filter = call.dbs[call.db].bloom(call.args.at(1))?.ok_or(NOT_FOUND)?;
+    let filter = call.keys.bloom(call.args.at(1))?.ok_or(NOT_FOUND)?;
     let cursor = integer(call.args, 2, "Second argument must be numeric")?;
     if !filter::reply_chunk(&mut call.reply, filter, cursor) {
         call.reply.array(2);
@@ -256,7 +256,7 @@ fn scandump(call: &mut Call<'_>) -> CommandResult {
 fn loadchunk(call: &mut Call<'_>) -> CommandResult {
     let (key, data) = (call.args.at(1), call.args.at(3));
     let cursor = integer(call.args, 2, "ERR Second argument must be numeric")?;
-    match call.db().bloom_mut(key)? {
+    match call.keys.bloom_mut(key)? {
         Some(filter) => {
             filter::load_chunk(filter, cursor, data).map_err(refused)?;
             changed(call);

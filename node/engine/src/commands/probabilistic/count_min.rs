@@ -14,7 +14,7 @@ const NO_KEY: CommandError = CommandError::new("CMS: key does not exist");
 const OVERFLOW: CommandError = CommandError::new("CMS: MERGE overflow");
 
 fn init(call: &mut Call<'_>, parse: fn(Args<'_>) -> Result<Grid, CommandError>) -> CommandResult {
-    if call.dbs[call.db].touch(call.args.at(1)) {
+    if call.keys.touch(call.args.at(1)) {
         return Err(CommandError::new("CMS: key already exists"));
     }
     let sketch = CountMin::new(parse(call.args)?, &quota(call)).map_err(refused)?;
@@ -44,7 +44,7 @@ fn incrby(call: &mut Call<'_>) -> CommandResult {
     if !args.len().is_multiple_of(2) {
         return Err(call.command.wrong_arity());
     }
-    let sketch = call.dbs[call.db].count_min_mut(args.at(1))?.ok_or(NO_KEY)?;
+    let sketch = call.keys.count_min_mut(args.at(1))?.ok_or(NO_KEY)?;
     let increments = (3..args.len()).step_by(2).map(|i| {
         let increment = integer(args, i, "CMS: Cannot parse number")?;
         u64::try_from(increment).map_err(|_| CommandError::new("CMS: Number cannot be negative"))
@@ -62,9 +62,7 @@ fn incrby(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn query(call: &mut Call<'_>) -> CommandResult {
-    let sketch = call.dbs[call.db]
-        .count_min(call.args.at(1))?
-        .ok_or(NO_KEY)?;
+    let sketch = call.keys.count_min(call.args.at(1))?.ok_or(NO_KEY)?;
     call.reply.array(call.args.len() - 2);
     for item in call.args.from(2) {
         call.reply.integer(sketch.count(item).into());
@@ -96,17 +94,17 @@ fn weights(args: Args<'_>) -> Result<Vec<i64>, CommandError> {
 
 fn merge(call: &mut Call<'_>) -> CommandResult {
     let (args, quota) = (call.args, quota(call));
-    let target = call.db().count_min_mut(args.at(1))?.ok_or(NO_KEY)?;
+    let target = call.keys.count_min_mut(args.at(1))?.ok_or(NO_KEY)?;
     let (grid, weights) = (target.grid(), weights(args)?);
     let mut sum = target.empty_sum(&quota).map_err(refused)?;
     for (key, weight) in args.from(3).zip(weights) {
-        let source = call.db().count_min(key)?.ok_or(NO_KEY)?;
+        let source = call.keys.count_min(key)?.ok_or(NO_KEY)?;
         if source.grid() != grid {
             return Err(CommandError::new("CMS: width/depth is not equal"));
         }
         sum = sum.plus(source, weight).ok_or(OVERFLOW)?;
     }
-    let target = call.db().count_min_mut(args.at(1))?.ok_or(NO_KEY)?;
+    let target = call.keys.count_min_mut(args.at(1))?.ok_or(NO_KEY)?;
     target.assign(&sum).ok_or(OVERFLOW)?;
     changed(call);
     call.reply.ok();
@@ -114,9 +112,7 @@ fn merge(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn info(call: &mut Call<'_>) -> CommandResult {
-    let sketch = call.dbs[call.db]
-        .count_min(call.args.at(1))?
-        .ok_or(NO_KEY)?;
+    let sketch = call.keys.count_min(call.args.at(1))?.ok_or(NO_KEY)?;
     let fields = [
         ("width", sketch.grid().width.into()),
         ("depth", sketch.grid().depth.into()),

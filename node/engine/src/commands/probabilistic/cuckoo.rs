@@ -108,13 +108,13 @@ fn reserve(call: &mut Call<'_>) -> CommandResult {
             options.iterations = option(args, i, 1..=u16::MAX)?;
         } else if args.is(i, "expansion") {
             options.expansion = option(args, i, 0..=EXPANSION_MAX)?;
-        } else if !call.is_replayed() {
+        } else if !call.origin.is_replay() {
             // Redis ignores unknown options and replicates them.
             return Err(UNKNOWN_ARGUMENT);
         }
     }
     options.parse_capacity(args, 2)?;
-    if call.db().cuckoo_mut(args.at(1))?.is_some() {
+    if call.keys.cuckoo_mut(args.at(1))?.is_some() {
         return Err(EXISTS);
     }
     options.create(call)?;
@@ -156,20 +156,20 @@ fn add_items(
     duplicates: Duplicates,
     replies: Replies,
 ) -> CommandResult {
-    let (key, budget, is_replayed) = (call.args.at(1), Budget::of(call), call.is_replayed());
+    let (key, budget, is_replayed) = (call.args.at(1), Budget::of(call), call.origin.is_replay());
     let layers_max = if is_replayed {
         usize::MAX
     } else {
         call.params.cf_max_expansions
     };
-    match call.db().cuckoo_mut(key)? {
+    match call.keys.cuckoo_mut(key)? {
         None => options.ok_or(NOT_FOUND)?.create(call)?,
         Some(filter) if filter.layers().len() >= layers_max => {
             return Err(CommandError::new("Maximum expansions reached"));
         }
         Some(_) => {}
     }
-    let filter = call.dbs[call.db].cuckoo_mut(key)?.ok_or(NOT_FOUND)?;
+    let filter = call.keys.cuckoo_mut(key)?.ok_or(NOT_FOUND)?;
     let quota = budget.quota(filter.bytes());
     // CF.INSERTNX has three results, so it keeps its integers in RESP3.
     let is_boolean = call.reply.version() == Version::Resp3
@@ -203,7 +203,7 @@ fn add_items(
 
 /// As in Redis, a key of another type counts as an empty filter.
 fn exists(call: &mut Call<'_>) -> CommandResult {
-    let filter = call.dbs[call.db].cuckoo(call.args.at(1)).unwrap_or(None);
+    let filter = call.keys.cuckoo(call.args.at(1)).unwrap_or(None);
     for item in call.args.from(2) {
         call.reply
             .boolean(filter.is_some_and(|it| it.contains(item)));
@@ -217,14 +217,14 @@ fn mexists(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn count(call: &mut Call<'_>) -> CommandResult {
-    let filter = call.dbs[call.db].cuckoo(call.args.at(1)).unwrap_or(None);
+    let filter = call.keys.cuckoo(call.args.at(1)).unwrap_or(None);
     call.reply
         .length(filter.map_or(0, |it| it.count(call.args.at(2))));
     Ok(())
 }
 
 fn del(call: &mut Call<'_>) -> CommandResult {
-    let Ok(Some(filter)) = call.dbs[call.db].cuckoo_mut(call.args.at(1)) else {
+    let Ok(Some(filter)) = call.keys.cuckoo_mut(call.args.at(1)) else {
         return Err(CommandError::new("Not found"));
     };
     let is_removed = filter.remove(call.args.at(2));
@@ -236,7 +236,7 @@ fn del(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn compact(call: &mut Call<'_>) -> CommandResult {
-    let Ok(Some(filter)) = call.dbs[call.db].cuckoo_mut(call.args.at(1)) else {
+    let Ok(Some(filter)) = call.keys.cuckoo_mut(call.args.at(1)) else {
         return Err(CommandError::new("Cuckoo filter was not found"));
     };
     filter.compact();
@@ -246,9 +246,7 @@ fn compact(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn info(call: &mut Call<'_>) -> CommandResult {
-    let filter = call.dbs[call.db]
-        .cuckoo(call.args.at(1))?
-        .ok_or(NOT_FOUND)?;
+    let filter = call.keys.cuckoo(call.args.at(1))?.ok_or(NOT_FOUND)?;
     let (shape, layers) = (filter.shape(), filter.layers().len());
     let size = FILTER_OVERHEAD + layers * LAYER_OVERHEAD + filter.bytes();
     let fields = [
@@ -267,9 +265,7 @@ fn info(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn debug(call: &mut Call<'_>) -> CommandResult {
-    let filter = call.dbs[call.db]
-        .cuckoo(call.args.at(1))?
-        .ok_or(NOT_FOUND)?;
+    let filter = call.keys.cuckoo(call.args.at(1))?.ok_or(NOT_FOUND)?;
     let shape = filter.shape();
     let text = format!(
         "bktsize:{} buckets:{} items:{} deletes:{} filters:{} max_iterations:{} expansion:{}",
@@ -287,9 +283,7 @@ fn debug(call: &mut Call<'_>) -> CommandResult {
 
 fn scandump(call: &mut Call<'_>) -> CommandResult {
     let cursor = integer_in(call.args, 2, 0..=i64::MAX, "Invalid position")?;
-    let filter = call.dbs[call.db]
-        .cuckoo(call.args.at(1))?
-        .ok_or(NOT_FOUND)?;
+    let filter = call.keys.cuckoo(call.args.at(1))?.ok_or(NOT_FOUND)?;
     if filter.items() == 0 || !filter::reply_chunk(&mut call.reply, filter, cursor) {
         call.reply.array(2);
         call.reply.integer(0);
@@ -301,7 +295,7 @@ fn scandump(call: &mut Call<'_>) -> CommandResult {
 fn loadchunk(call: &mut Call<'_>) -> CommandResult {
     let (key, data) = (call.args.at(1), call.args.at(3));
     let cursor = integer_in(call.args, 2, HEADER_CURSOR..=i64::MAX, "Invalid position")?;
-    match (call.db().cuckoo_mut(key)?, cursor) {
+    match (call.keys.cuckoo_mut(key)?, cursor) {
         (None, HEADER_CURSOR) => {
             let filter = Cuckoo::from_header(data, &quota(call)).map_err(refused)?;
             create(call, Value::Cuckoo(filter));

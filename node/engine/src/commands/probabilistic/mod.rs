@@ -21,7 +21,7 @@ use almandine_protocol::{Reply, number};
 use almandine_storage::Value;
 use almandine_storage::probabilistic::Refusal;
 
-use super::{Call, Command, Services};
+use super::{Call, Command, Memory};
 
 const READ_KEY: KeyFlags = KeyFlags::RO.union(KeyFlags::ACCESS);
 const WRITTEN_KEY: KeySpec = KeySpec::key(
@@ -54,7 +54,7 @@ const EVICTION_CREDIT_DIVISOR: usize = 4;
 /// The memory that a command may allocate. Admission judges a request by its length, but these requests can allocate
 /// gigabytes with a few bytes.
 struct Budget<'a> {
-    services: Services<'a>,
+    memory: Memory<'a>,
     /// The highest memory usage after an allocation, or `None` if nothing is limited.
     used_max: Option<usize>,
     /// The largest value that fits once all other keys are evicted.
@@ -69,9 +69,10 @@ impl<'a> Budget<'a> {
             _ => limit / EVICTION_CREDIT_DIVISOR,
         };
         Budget {
-            services: call.services,
-            used_max: (limit > 0 && !call.is_replayed()).then_some(limit.saturating_add(credit)),
-            value_max: limit.saturating_sub(call.stats.startup_memory),
+            memory: call.memory,
+            used_max: (limit > 0 && !call.origin.is_replay())
+                .then_some(limit.saturating_add(credit)),
+            value_max: limit.saturating_sub(call.memory.at_startup),
         }
     }
 
@@ -83,9 +84,7 @@ impl<'a> Budget<'a> {
             let Some(used_max) = self.used_max.filter(|_| allocated.get() > OVERSHOOT_BYTES) else {
                 return true;
             };
-            let (used, exempt) = self.services.journal().used_and_exempt();
-            size + allocated.get() <= self.value_max
-                && used.saturating_sub(exempt) + bytes <= used_max
+            size + allocated.get() <= self.value_max && self.memory.used() + bytes <= used_max
         }
     }
 }
@@ -112,7 +111,7 @@ fn changed(call: &mut Call<'_>) {
 
 /// Stores a new value under the command's first key.
 fn create(call: &mut Call<'_>, value: Value) {
-    call.dbs[call.db].insert(call.args.at(1), value, None);
+    call.keys.insert(call.args.at(1), value, None);
     changed(call);
 }
 

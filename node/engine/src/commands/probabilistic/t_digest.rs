@@ -35,7 +35,7 @@ fn create_empty(call: &mut Call<'_>) -> CommandResult {
     if !matches!(args.len(), 2 | 4) {
         return Err(call.command.wrong_arity());
     }
-    if call.db().t_digest_mut(args.at(1))?.is_some() {
+    if call.keys.t_digest_mut(args.at(1))?.is_some() {
         return Err(CommandError::new("ERR T-Digest: key already exists"));
     }
     let compression = match args.len() {
@@ -49,9 +49,7 @@ fn create_empty(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn reset(call: &mut Call<'_>) -> CommandResult {
-    let digest = call.dbs[call.db]
-        .t_digest_mut(call.args.at(1))?
-        .ok_or(NO_KEY)?;
+    let digest = call.keys.t_digest_mut(call.args.at(1))?.ok_or(NO_KEY)?;
     *digest = TDigest::new(digest.compression());
     changed(call);
     call.reply.ok();
@@ -61,7 +59,7 @@ fn reset(call: &mut Call<'_>) -> CommandResult {
 fn add(call: &mut Call<'_>) -> CommandResult {
     const INFINITE: &str = "ERR T-Digest: val parameter needs to be a finite number";
     let args = call.args;
-    let digest = call.db().t_digest_mut(args.at(1))?.ok_or(NO_KEY)?;
+    let digest = call.keys.t_digest_mut(args.at(1))?.ok_or(NO_KEY)?;
     let values =
         (2..args.len()).map(|i| double(args, i, "ERR T-Digest: error parsing val parameter"));
     let values: Vec<f64> = values.collect::<Result<_, _>>()?;
@@ -77,7 +75,7 @@ fn add(call: &mut Call<'_>) -> CommandResult {
 fn merge(call: &mut Call<'_>) -> CommandResult {
     const NO_SOURCES: &str = "ERR T-Digest: numkeys needs to be a positive integer";
     let (args, key) = (call.args, call.args.at(1));
-    let mut existing = call.db().t_digest_mut(key)?.map(|it| it.compression());
+    let mut existing = call.keys.t_digest_mut(key)?.map(|it| it.compression());
     integer(args, 2, "ERR T-Digest: error parsing numkeys")?;
     let count = integer_in(args, 2, 1..=usize::MAX, NO_SOURCES)?;
     if count > args.len() - 3 {
@@ -96,7 +94,7 @@ fn merge(call: &mut Call<'_>) -> CommandResult {
     }
     let mut largest = 0;
     for source in args.from(3).take(count) {
-        largest = largest.max(call.db().t_digest(source)?.ok_or(NO_KEY)?.compression());
+        largest = largest.max(call.keys.t_digest(source)?.ok_or(NO_KEY)?.compression());
     }
     let mut merged = TDigest::new(requested.or(existing).unwrap_or(largest));
     for source in existing
@@ -105,7 +103,7 @@ fn merge(call: &mut Call<'_>) -> CommandResult {
         .chain(args.from(3).take(count))
     {
         merged
-            .merge(call.db().t_digest(source)?.ok_or(NO_KEY)?)
+            .merge(call.keys.t_digest(source)?.ok_or(NO_KEY)?)
             .map_err(refused)?;
     }
     // As in Redis, the destination loses its TTL.
@@ -115,7 +113,7 @@ fn merge(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn read<'a>(call: &'a mut Call<'_>) -> Result<&'a TDigest, CommandError> {
-    call.dbs[call.db].t_digest(call.args.at(1))?.ok_or(NO_KEY)
+    call.keys.t_digest(call.args.at(1))?.ok_or(NO_KEY)
 }
 
 fn extreme(call: &mut Call<'_>, end: End) -> CommandResult {

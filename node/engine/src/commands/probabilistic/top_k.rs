@@ -26,7 +26,7 @@ fn reserve(call: &mut Call<'_>) -> CommandResult {
     if !matches!(args.len(), 3 | 6) {
         return Err(call.command.wrong_arity());
     }
-    if call.db().touch(args.at(1)) {
+    if call.keys.touch(args.at(1)) {
         return Err(CommandError::new("TopK: key already exists"));
     }
     let k = integer_in(args, 2, 1..=TopK::K_MAX, "TopK: invalid k")?;
@@ -53,9 +53,7 @@ fn reply_expelled(reply: &mut Reply<'_>, item: Option<Vec<u8>>) {
 }
 
 fn add(call: &mut Call<'_>) -> CommandResult {
-    let top = call.dbs[call.db]
-        .top_k_mut(call.args.at(1))?
-        .ok_or(NO_KEY)?;
+    let top = call.keys.top_k_mut(call.args.at(1))?.ok_or(NO_KEY)?;
     call.reply.array(call.args.len() - 2);
     for item in call.args.from(2) {
         reply_expelled(&mut call.reply, top.add(item, 1));
@@ -70,7 +68,7 @@ fn incrby(call: &mut Call<'_>) -> CommandResult {
     if !args.len().is_multiple_of(2) {
         return Err(call.command.wrong_arity());
     }
-    let top = call.dbs[call.db].top_k_mut(args.at(1))?.ok_or(NO_KEY)?;
+    let top = call.keys.top_k_mut(args.at(1))?.ok_or(NO_KEY)?;
     let (array, mut count) = (call.reply.reserve(), 0);
     for i in (2..args.len()).step_by(2) {
         count += 1;
@@ -88,7 +86,7 @@ fn incrby(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn query(call: &mut Call<'_>) -> CommandResult {
-    let top = call.dbs[call.db].top_k(call.args.at(1))?.ok_or(NO_KEY)?;
+    let top = call.keys.top_k(call.args.at(1))?.ok_or(NO_KEY)?;
     call.reply.array(call.args.len() - 2);
     for item in call.args.from(2) {
         call.reply.boolean(top.contains(item));
@@ -97,7 +95,7 @@ fn query(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn count(call: &mut Call<'_>) -> CommandResult {
-    let top = call.dbs[call.db].top_k(call.args.at(1))?.ok_or(NO_KEY)?;
+    let top = call.keys.top_k(call.args.at(1))?.ok_or(NO_KEY)?;
     call.reply.array(call.args.len() - 2);
     for item in call.args.from(2) {
         call.reply.integer(top.count(item).into());
@@ -112,7 +110,7 @@ fn list(call: &mut Call<'_>) -> CommandResult {
         3 => return Err(CommandError::new("WITHCOUNT keyword expected")),
         _ => return Err(call.command.wrong_arity()),
     };
-    let top = call.dbs[call.db].top_k(call.args.at(1))?.ok_or(NO_KEY)?;
+    let top = call.keys.top_k(call.args.at(1))?.ok_or(NO_KEY)?;
     let items = top.list();
     call.reply
         .array(items.len() * (1 + usize::from(with_counts)));
@@ -126,7 +124,7 @@ fn list(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn info(call: &mut Call<'_>) -> CommandResult {
-    let top = call.dbs[call.db].top_k(call.args.at(1))?.ok_or(NO_KEY)?;
+    let top = call.keys.top_k(call.args.at(1))?.ok_or(NO_KEY)?;
     let fields = [
         ("k", top.k() as u64),
         ("width", top.grid().width.into()),

@@ -5,11 +5,11 @@ use almandine_protocol::Reply;
 use almandine_storage::Kind;
 
 use crate::commands::wait::deadline_after;
-use crate::commands::{Call, CommandResult, Services};
+use crate::commands::{CommandResult, NodeCall, Services};
 use crate::node::effects::Effect;
-use crate::registries::wait::{Acknowledgements, NullReply, Wait};
+use crate::registries::wait::{Acknowledgements, Deadline, Fsync, NullReply, Wait};
 
-pub(super) fn wait(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn wait(call: &mut NodeCall<'_>) -> CommandResult {
     if call.services.replication().is_replica() {
         return Err(CommandError::new(
             "ERR WAIT cannot be used with replica instances. Please also note that since Redis 4.0 if a replica is configured \
@@ -17,11 +17,11 @@ pub(super) fn wait(call: &mut Call<'_>) -> CommandResult {
         ));
     }
     let replicas = call.args.integer(1)?;
-    let deadline_ms = deadline(call.args, 2, call.now_ms)?;
-    wait_for_acks(call, None, replicas, deadline_ms)
+    let deadline = deadline(call.args, 2, call.now_ms)?;
+    wait_for_acks(call, Fsync::Nowhere, replicas, deadline)
 }
 
-pub(super) fn waitaof(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn waitaof(call: &mut NodeCall<'_>) -> CommandResult {
     let local = call.args.integer(1)?;
     if !(0..=1).contains(&local) {
         return Err(CommandError::text(
@@ -30,7 +30,7 @@ pub(super) fn waitaof(call: &mut Call<'_>) -> CommandResult {
     }
     let replicas = call.args.integer(2).ok().filter(|count| *count >= 0);
     let replicas = replicas.ok_or(CommandError::NOT_POSITIVE)?;
-    let deadline_ms = deadline(call.args, 3, call.now_ms)?;
+    let deadline = deadline(call.args, 3, call.now_ms)?;
     if call.services.replication().is_replica() {
         return Err(CommandError::new(
             "ERR WAITAOF cannot be used with replica instances. Please also note that writes to replicas are just local and \
@@ -40,15 +40,15 @@ pub(super) fn waitaof(call: &mut Call<'_>) -> CommandResult {
     if local > 0 && !call.params.appendonly {
         return Err(Acknowledgements::AOF_DISABLED);
     }
-    wait_for_acks(call, Some(local > 0), replicas, deadline_ms)
+    let fsync = [Fsync::Replicas, Fsync::ReplicasAndLocal][usize::from(local > 0)];
+    wait_for_acks(call, fsync, replicas, deadline)
 }
 
-/// `on_disk` is `None` for WAIT. For WAITAOF, it holds whether a local fsync is required too.
 fn wait_for_acks(
-    call: &mut Call<'_>,
-    on_disk: Option<bool>,
+    call: &mut NodeCall<'_>,
+    fsync: Fsync,
     replicas: i64,
-    deadline_ms: Option<i64>,
+    deadline: Deadline,
 ) -> CommandResult {
     // Earlier writes in this batch of pipelined requests have no replication offset yet.
     let has_pending_writes = call
@@ -57,7 +57,7 @@ fn wait_for_acks(
         .as_ref()
         .is_some_and(|writes| !writes.is_empty());
     let required = Acknowledgements {
-        on_disk,
+        fsync,
         replicas: usize::try_from(replicas).unwrap_or(0),
         offset: (!has_pending_writes).then_some(call.session.last_write_offset),
     };
@@ -66,19 +66,11 @@ fn wait_for_acks(
         return Ok(());
     }
     call.services.effects().emit(Effect::RequestAcks);
-    call.wait(Wait {
-        keys: Vec::new(),
-        // Unused, because the client waits for no keys.
-        kind: Kind::String,
-        deadline_ms,
-        in_exec: NullReply::Bulk,
-        acknowledgements: Some(required),
-        stream: None,
-    })
+    call.wait(Wait::Acknowledgements(required, deadline))
 }
 
-/// Converts the millisecond timeout at argument `i` to a deadline. Returns `None` for 0, which means no timeout.
-fn deadline(args: Args<'_>, i: usize, now_ms: i64) -> Result<Option<i64>, CommandError> {
+/// Converts the millisecond timeout at argument `i` to a deadline. 0 means no timeout.
+fn deadline(args: Args<'_>, i: usize, now_ms: i64) -> Result<Deadline, CommandError> {
     let millis = args
         .integer(i)
         .map_err(|_| CommandError::new("ERR timeout is not an integer or out of range"))?;
@@ -95,8 +87,9 @@ impl Acknowledgements {
         let Some(offset) = self.offset else {
             return false;
         };
-        let on_disk = self.on_disk.is_some();
-        let is_synced = self.on_disk != Some(true) || services.journal().is_synced(offset);
+        let on_disk = self.fsync != Fsync::Nowhere;
+        let is_synced =
+            self.fsync != Fsync::ReplicasAndLocal || services.journal().is_synced(offset);
         is_synced && services.replication().count_acknowledged(offset, on_disk) >= self.replicas
     }
 
@@ -105,8 +98,8 @@ impl Acknowledgements {
         let offset = self.offset.unwrap_or_else(|| services.journal().offset());
         let replicas = services
             .replication()
-            .count_acknowledged(offset, self.on_disk.is_some());
-        if self.on_disk.is_some() {
+            .count_acknowledged(offset, self.fsync != Fsync::Nowhere);
+        if self.fsync != Fsync::Nowhere {
             reply.array(2);
             reply.integer(i64::from(services.journal().is_synced(offset)));
         }

@@ -30,7 +30,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Starts replication with a partial or full resync. Sent by replicas.",
         complexity: "O(N) for a full resync of N keys, otherwise O(1)",
         args: "replicationid offset:integer",
-        run: Run::Session(handshake::psync),
+        run: Run::Node(handshake::psync),
         ..Command::DEFAULTS
     },
     Command {
@@ -45,7 +45,7 @@ pub static COMMANDS: &[Command] = &[
         since: "3.0.0",
         summary: "Sets options of a replication link. Sent by replicas.",
         complexity: "O(1)",
-        run: Run::Session(handshake::replconf),
+        run: Run::Node(handshake::replconf),
         ..Command::DEFAULTS
     },
     Command {
@@ -104,7 +104,7 @@ pub static COMMANDS: &[Command] = &[
         since: "1.0.0",
         summary: "Starts replication with a full resync; the predecessor of PSYNC.",
         complexity: "O(N) with N keys",
-        run: Run::Session(handshake::sync),
+        run: Run::Node(handshake::sync),
         ..Command::DEFAULTS
     },
     Command {
@@ -118,7 +118,7 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(1)",
         args: "numreplicas:integer timeout:integer",
         tips: &["request_policy:all_shards", "response_policy:agg_min"],
-        run: Run::Session(acks::wait),
+        run: Run::Node(acks::wait),
         ..Command::DEFAULTS
     },
     Command {
@@ -132,7 +132,7 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(1)",
         args: "numlocal:integer numreplicas:integer timeout:integer",
         tips: &["request_policy:all_shards", "response_policy:agg_min"],
-        run: Run::Session(acks::waitaof),
+        run: Run::Node(acks::waitaof),
         ..Command::DEFAULTS
     },
 ];

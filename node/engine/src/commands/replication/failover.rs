@@ -3,11 +3,11 @@
 use almandine_catalog::CommandError;
 
 use super::group;
-use crate::commands::{Call, CommandResult};
+use crate::commands::{CommandResult, NodeCall};
 use crate::node::effects::Effect;
 use crate::replication::{Plan, ReplicaState};
 
-pub(super) fn failover(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn failover(call: &mut NodeCall<'_>) -> CommandResult {
     if call.services.mode().is_cluster() {
         return Err(CommandError::new(
             "ERR FAILOVER not allowed in cluster mode. Use CLUSTER FAILOVER command instead.",
@@ -75,7 +75,7 @@ pub(super) fn failover(call: &mut Call<'_>) -> CommandResult {
 /// The parsed `[TO host port [FORCE]] [TIMEOUT ms]`. As in Redis, the options may appear in any order.
 type Options = (Option<(String, i64)>, Option<i64>, bool);
 
-fn parse(call: &Call<'_>) -> Result<Options, CommandError> {
+fn parse(call: &NodeCall<'_>) -> Result<Options, CommandError> {
     let args = call.args;
     let (mut target, mut timeout_ms, mut is_forced) = (None, None, false);
     let mut i = 1;
@@ -105,7 +105,11 @@ fn parse(call: &Call<'_>) -> Result<Options, CommandError> {
 }
 
 /// Checks that the address belongs to an online replica.
-fn check_target(call: &Call<'_>, host: String, port: i64) -> Result<(String, u16), CommandError> {
+fn check_target(
+    call: &NodeCall<'_>,
+    host: String,
+    port: i64,
+) -> Result<(String, u16), CommandError> {
     let port = u16::try_from(port).ok();
     let found = port.and_then(|port| Some((port, call.services.replication().find(&host, port)?)));
     match found {

@@ -17,7 +17,7 @@ use almandine_cluster::topology::{Change, ExternalPrimary, Topology};
 
 use crate::cluster::change::{ClusterChange, Force};
 use crate::cluster::errors::refusal_error;
-use crate::commands::{Call, CommandResult};
+use crate::commands::{CommandResult, NodeCall};
 use crate::node::effects::{Effect, SwitchoverRequest};
 use crate::replication::Plan;
 
@@ -25,7 +25,7 @@ const NO_GROUP: CommandError =
     CommandError::new("ERR This instance is not a member of a replication group");
 
 /// Handles REPLICAOF. `target` is `None` for NO ONE.
-pub(super) fn replicaof(call: &mut Call<'_>, target: Option<ExternalPrimary>) -> CommandResult {
+pub(super) fn replicaof(call: &mut NodeCall<'_>, target: Option<ExternalPrimary>) -> CommandResult {
     let cluster_view = call.cluster.cluster_view().ok_or(NO_GROUP)?.clone();
     let (node, topology) = (cluster_view.myself, &cluster_view.topology);
     let member = target
@@ -81,13 +81,13 @@ fn member_at(topology: &Topology, endpoint: &ExternalPrimary) -> Option<NodeId> 
 }
 
 /// Returns whether a switchover within the group is in progress.
-pub(super) fn has_switchover(call: &Call<'_>) -> bool {
+pub(super) fn has_switchover(call: &NodeCall<'_>) -> bool {
     let cluster = call.services.cluster();
     cluster.is_some_and(|cluster| cluster.has_switchover(&cluster.observations()))
 }
 
 /// Aborts the group's switchover.
-pub(super) fn abort(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn abort(call: &mut NodeCall<'_>) -> CommandResult {
     call.services
         .effects()
         .emit(Effect::Switchover(SwitchoverRequest::Abort));
@@ -97,7 +97,7 @@ pub(super) fn abort(call: &mut Call<'_>) -> CommandResult {
 
 /// Starts a switchover to a replica in the group. Returns `false` if the target is external or no connected replica is
 /// a member.
-pub(super) fn start_switchover(call: &mut Call<'_>, plan: &Plan) -> bool {
+pub(super) fn start_switchover(call: &mut NodeCall<'_>, plan: &Plan) -> bool {
     let Some(cluster_view) = call.cluster.cluster_view() else {
         return false;
     };

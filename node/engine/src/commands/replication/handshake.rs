@@ -6,7 +6,7 @@ use almandine_catalog::CommandError;
 use almandine_cluster::id::NodeId;
 use almandine_protocol::number;
 
-use crate::commands::{Call, CommandResult};
+use crate::commands::{CommandResult, NodeCall};
 use crate::journal::{History, Id};
 use crate::node::role::RoleMessage;
 use crate::replication::{RdbContents, ReplconfOptions, SyncKind, SyncRequest};
@@ -14,7 +14,7 @@ use crate::replication::{RdbContents, ReplconfOptions, SyncKind, SyncRequest};
 /// Length limit in bytes for the address that a replica announces.
 const ADDRESS_MAX: usize = 256;
 
-pub(super) fn replconf(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn replconf(call: &mut NodeCall<'_>) -> CommandResult {
     if call.args.len().is_multiple_of(2) {
         return Err(CommandError::SYNTAX);
     }
@@ -56,7 +56,7 @@ fn is_probes(capability: &[u8]) -> bool {
 
 /// Handles `REPLCONF history`: replies with the last offset that both nodes' histories share. The prospective replica
 /// will lose its writes beyond it.
-fn reply_common_offset(call: &mut Call<'_>) -> CommandResult {
+fn reply_common_offset(call: &mut NodeCall<'_>) -> CommandResult {
     let encoded = std::str::from_utf8(call.args.at(2)).map_err(|_| CommandError::SYNTAX)?;
     let journal = call.services.journal();
     let (theirs, end) = History::parse(encoded).map_err(|_| CommandError::SYNTAX)?;
@@ -71,7 +71,7 @@ fn reply_common_offset(call: &mut Call<'_>) -> CommandResult {
 }
 
 /// Handles `REPLCONF aof-offset`, with which a replica checks that its own AOF is not the only one with its data.
-fn reply_stored_offset(call: &mut Call<'_>) {
+fn reply_stored_offset(call: &mut NodeCall<'_>) {
     let stored = call
         .services
         .journal()
@@ -84,7 +84,7 @@ fn reply_stored_offset(call: &mut Call<'_>) {
 
 /// Handles `REPLCONF primary-id CLUSTER:NODE`, with which a replica checks that it has reached its primary. Replies
 /// with this node's replication history.
-fn confirm_identity(call: &mut Call<'_>) -> CommandResult {
+fn confirm_identity(call: &mut NodeCall<'_>) -> CommandResult {
     let view = call.cluster.cluster_view().ok_or(CommandError::SYNTAX)?;
     let identity = format!("{}:{}", view.topology.cluster, view.myself);
     if call.args.at(2) != identity.as_bytes() {
@@ -104,7 +104,7 @@ fn confirm_identity(call: &mut Call<'_>) -> CommandResult {
 }
 
 /// Records the REPLCONF option at argument `i` and its value.
-fn record_option(call: &mut Call<'_>, i: usize) -> CommandResult {
+fn record_option(call: &mut NodeCall<'_>, i: usize) -> CommandResult {
     let (args, value) = (call.args, call.args.at(i + 1));
     let options = call.session.replconf.get_or_insert_default();
     if args.is(i, "listening-port") {
@@ -170,11 +170,11 @@ fn parse_filter(list: &[u8]) -> Result<RdbContents, CommandError> {
     Ok(contents)
 }
 
-pub(super) fn sync(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn sync(call: &mut NodeCall<'_>) -> CommandResult {
     attach(call, SyncKind::Legacy)
 }
 
-pub(super) fn psync(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn psync(call: &mut NodeCall<'_>) -> CommandResult {
     let id = std::str::from_utf8(call.args.at(1)).ok();
     let id = id.and_then(|id| id.parse::<Id>().ok());
     if call.args.is(3, "failover") {
@@ -195,7 +195,7 @@ pub(super) fn psync(call: &mut Call<'_>) -> CommandResult {
 }
 
 /// Handles PSYNC FAILOVER by promoting this node. The old primary has paused writes and this replica has caught up.
-fn take_over(call: &mut Call<'_>, id: Option<Id>) -> CommandResult {
+fn take_over(call: &mut NodeCall<'_>, id: Option<Id>) -> CommandResult {
     if !call.services.replication().is_replica() {
         return Err(CommandError::new(
             "ERR PSYNC FAILOVER can't be sent to a master.",
@@ -223,7 +223,7 @@ fn take_over(call: &mut Call<'_>, id: Option<Id>) -> CommandResult {
 }
 
 /// Fails if this node cannot currently serve a sync.
-fn check_may_serve_replicas(call: &Call<'_>) -> CommandResult {
+fn check_may_serve_replicas(call: &NodeCall<'_>) -> CommandResult {
     if call.services.replication().is_failing_over() {
         return Err(CommandError::new(
             "NOMASTERLINK Can't SYNC while failing over",
@@ -245,7 +245,7 @@ fn check_may_serve_replicas(call: &Call<'_>) -> CommandResult {
 }
 
 /// Turns the client connection into a replication link.
-fn attach(call: &mut Call<'_>, kind: SyncKind) -> CommandResult {
+fn attach(call: &mut NodeCall<'_>, kind: SyncKind) -> CommandResult {
     check_may_serve_replicas(call)?;
     let options = call.session.replconf.take();
     call.session.sync_request = Some(Box::new(SyncRequest {

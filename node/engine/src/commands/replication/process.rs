@@ -3,7 +3,7 @@
 
 use almandine_catalog::CommandError;
 
-use crate::commands::{Call, CommandResult};
+use crate::commands::{CommandResult, NodeCall};
 
 /// Not an error that needs an operator: a restarted replica may ask before its bus link is up.
 const NOT_ADMITTED: CommandError = CommandError::new(
@@ -13,7 +13,7 @@ const NOT_ADMITTED: CommandError = CommandError::new(
 
 /// Succeeds if the argument, a decimal number, is the process that the bus has admitted under the connection's
 /// `REPLCONF node-id`.
-pub(super) fn confirm_replica(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn confirm_replica(call: &mut NodeCall<'_>) -> CommandResult {
     let text = std::str::from_utf8(call.args.at(2)).ok();
     let claimed = text.and_then(|text| text.parse::<u64>().ok());
     let node = call.session.replconf.as_ref().and_then(|it| it.node);

@@ -5,10 +5,10 @@ use almandine_cluster::topology::ExternalPrimary;
 use almandine_protocol::number;
 
 use super::group;
-use crate::commands::{Call, CommandResult};
+use crate::commands::{CommandResult, NodeCall};
 use crate::node::role::RoleMessage;
 
-pub(super) fn replicaof(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn replicaof(call: &mut NodeCall<'_>) -> CommandResult {
     if call.services.mode().is_cluster() {
         return Err(CommandError::new(
             "ERR REPLICAOF not allowed in cluster mode.",

@@ -1,9 +1,9 @@
 //! ROLE: reports the node's replication role.
 
-use crate::commands::{Call, CommandResult};
+use crate::commands::{CommandResult, NodeCall};
 use crate::replication::{LinkState, ReplicaState};
 
-pub(super) fn role(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn role(call: &mut NodeCall<'_>) -> CommandResult {
     let upstream = call.services.replication().upstream().clone();
     let offset = call.services.journal().offset() as i64;
     let Some(upstream) = upstream else {

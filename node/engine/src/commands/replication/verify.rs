@@ -2,11 +2,11 @@
 
 use almandine_catalog::CommandError;
 
-use crate::commands::{Call, CommandResult};
+use crate::commands::{CommandResult, NodeCall};
 use crate::node::effects::Effect;
 use crate::replication::verification::RunResult;
 
-pub(super) fn verify(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn verify(call: &mut NodeCall<'_>) -> CommandResult {
     if call.args.len() != 3 {
         Err(CommandError::SYNTAX)
     } else if call.args.is(2, "start") {
@@ -22,7 +22,7 @@ pub(super) fn verify(call: &mut Call<'_>) -> CommandResult {
 }
 
 /// Replies with the number of the run.
-fn start(call: &mut Call<'_>) -> CommandResult {
+fn start(call: &mut NodeCall<'_>) -> CommandResult {
     let replication = call.services.replication();
     let role = replication.role_status();
     if !role.is_replica || role.is_link_down {
@@ -40,7 +40,7 @@ fn start(call: &mut Call<'_>) -> CommandResult {
 }
 
 /// Replies with the progress of the current run, and the findings of the last one unless it was interrupted.
-fn status(call: &mut Call<'_>) {
+fn status(call: &mut NodeCall<'_>) {
     let runs = call.services.replication().verification.runs();
     call.reply.map(4);
     for (name, number) in [
@@ -76,7 +76,7 @@ fn status(call: &mut Call<'_>) {
     }
 }
 
-fn resync(call: &mut Call<'_>) -> CommandResult {
+fn resync(call: &mut NodeCall<'_>) -> CommandResult {
     let replication = call.services.replication();
     if !(replication.is_replica() && replication.verification.request_resync()) {
         return Err(CommandError::new(
@@ -88,7 +88,7 @@ fn resync(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-fn write_number(call: &mut Call<'_>, number: u64) {
+fn write_number(call: &mut NodeCall<'_>, number: u64) {
     call.reply
         .integer(i64::try_from(number).unwrap_or(i64::MAX));
 }

@@ -7,36 +7,36 @@ use almandine_cluster::slot::Slot;
 use almandine_lua::Dialect;
 
 use super::script::origin;
-use crate::commands::{Call, Command, CommandResult, Run};
+use crate::commands::{Command, CommandResult, NodeCall, Run};
 use crate::scripting::scripts::{self, Digest};
 use crate::scripting::{Compound, Script};
 
 const NO_SCRIPT: CommandError = CommandError::new("NOSCRIPT No matching script. Please use EVAL.");
 
-fn eval(call: &mut Call<'_>) -> CommandResult {
+fn eval(call: &mut NodeCall<'_>) -> CommandResult {
     evaluate(call, false)
 }
 
-fn eval_ro(call: &mut Call<'_>) -> CommandResult {
+fn eval_ro(call: &mut NodeCall<'_>) -> CommandResult {
     evaluate(call, true)
 }
 
-fn evalsha(call: &mut Call<'_>) -> CommandResult {
+fn evalsha(call: &mut NodeCall<'_>) -> CommandResult {
     evaluate_digest(call, false)
 }
 
-fn evalsha_ro(call: &mut Call<'_>) -> CommandResult {
+fn evalsha_ro(call: &mut NodeCall<'_>) -> CommandResult {
     evaluate_digest(call, true)
 }
 
-fn evaluate(call: &mut Call<'_>, is_read_only: bool) -> CommandResult {
+fn evaluate(call: &mut NodeCall<'_>, is_read_only: bool) -> CommandResult {
     let keys = key_count(call, CommandError::NOT_INTEGER)?;
     // `false`: unlike with SCRIPT LOAD, the script may be evicted from the cache.
     let digest = call.scripting.scripts.add(call.args.at(1), false)?;
     run_script(call, &digest, keys, is_read_only)
 }
 
-fn evaluate_digest(call: &mut Call<'_>, is_read_only: bool) -> CommandResult {
+fn evaluate_digest(call: &mut NodeCall<'_>, is_read_only: bool) -> CommandResult {
     let digest = scripts::parse_digest(call.args.at(1)).ok_or(NO_SCRIPT)?;
     let keys = key_count(call, CommandError::NOT_INTEGER)?;
     call.scripting.scripts.keep(&digest, origin(call));
@@ -44,7 +44,7 @@ fn evaluate_digest(call: &mut Call<'_>, is_read_only: bool) -> CommandResult {
 }
 
 fn run_script(
-    call: &mut Call<'_>,
+    call: &mut NodeCall<'_>,
     digest: &Digest,
     keys: usize,
     is_read_only: bool,
@@ -65,15 +65,15 @@ fn run_script(
     )
 }
 
-fn fcall(call: &mut Call<'_>) -> CommandResult {
+fn fcall(call: &mut NodeCall<'_>) -> CommandResult {
     call_function(call, false)
 }
 
-fn fcall_ro(call: &mut Call<'_>) -> CommandResult {
+fn fcall_ro(call: &mut NodeCall<'_>) -> CommandResult {
     call_function(call, true)
 }
 
-fn call_function(call: &mut Call<'_>, is_read_only: bool) -> CommandResult {
+fn call_function(call: &mut NodeCall<'_>, is_read_only: bool) -> CommandResult {
     let name = call.args.at(1);
     let found = call.scripting.functions.find(name)?;
     let (chunk, flags) = found
@@ -95,12 +95,12 @@ fn call_function(call: &mut Call<'_>, is_read_only: bool) -> CommandResult {
     )
 }
 
-fn declared_slot(call: &Call<'_>, keys: usize) -> Option<Slot> {
+fn declared_slot(call: &NodeCall<'_>, keys: usize) -> Option<Slot> {
     (keys > 0 && call.cluster.is_cluster()).then(|| Slot::of(call.args.at(3)))
 }
 
 /// Parses and validates `numkeys` at argument 2.
-fn key_count(call: &Call<'_>, parse_error: CommandError) -> Result<usize, CommandError> {
+fn key_count(call: &NodeCall<'_>, parse_error: CommandError) -> Result<usize, CommandError> {
     let count = call.args.integer(2).map_err(|_| parse_error)?;
     let max_keys = call.args.len() as i64 - 3;
     if count > max_keys {
@@ -113,7 +113,7 @@ fn key_count(call: &Call<'_>, parse_error: CommandError) -> Result<usize, Comman
 
 /// Passes the keys and arguments to Lua, and leaves the script in `call.compound` for the command thread to run after
 /// this handler returns.
-fn run(call: &mut Call<'_>, script: Script) -> CommandResult {
+fn run(call: &mut NodeCall<'_>, script: Script) -> CommandResult {
     let arguments = call.scripting.lua(script.dialect).get()?.arguments();
     arguments.clear();
     call.args
@@ -159,7 +159,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Runs a Lua script.",
         complexity: COMPLEXITY,
         args: "script numkeys:integer [key:key...] [arg...]",
-        run: Run::Session(eval),
+        run: Run::Node(eval),
         ..Command::DEFAULTS
     },
     Command {
@@ -173,7 +173,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Runs a read-only Lua script.",
         complexity: COMPLEXITY,
         args: "script numkeys:integer [key:key...] [arg...]",
-        run: Run::Session(eval_ro),
+        run: Run::Node(eval_ro),
         ..Command::DEFAULTS
     },
     Command {
@@ -187,7 +187,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Runs a cached script by its SHA1 digest.",
         complexity: COMPLEXITY,
         args: "sha1 numkeys:integer [key:key...] [arg...]",
-        run: Run::Session(evalsha),
+        run: Run::Node(evalsha),
         ..Command::DEFAULTS
     },
     Command {
@@ -201,7 +201,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Runs a cached read-only script by its SHA1 digest.",
         complexity: COMPLEXITY,
         args: "sha1 numkeys:integer [key:key...] [arg...]",
-        run: Run::Session(evalsha_ro),
+        run: Run::Node(evalsha_ro),
         ..Command::DEFAULTS
     },
     Command {
@@ -215,7 +215,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Calls a function.",
         complexity: COMPLEXITY,
         args: "function numkeys:integer [key:key...] [arg...]",
-        run: Run::Session(fcall),
+        run: Run::Node(fcall),
         ..Command::DEFAULTS
     },
     Command {
@@ -229,7 +229,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Calls a read-only function.",
         complexity: COMPLEXITY,
         args: "function numkeys:integer [key:key...] [arg...]",
-        run: Run::Session(fcall_ro),
+        run: Run::Node(fcall_ro),
         ..Command::DEFAULTS
     },
 ];

@@ -8,10 +8,10 @@ use almandine_storage::rdb::{dump_functions, restore_functions};
 
 use super::script::KILL_TIPS;
 use crate::commands::help::help;
-use crate::commands::{Call, Command, CommandResult, Run};
+use crate::commands::{Command, CommandResult, NodeCall, Run};
 use crate::scripting::functions::{Functions, RestorePolicy};
 
-fn delete(call: &mut Call<'_>) -> CommandResult {
+fn delete(call: &mut NodeCall<'_>) -> CommandResult {
     call.scripting.functions.delete(call.args.at(2))?;
     mark_dirty(call);
     call.reply.ok();
@@ -19,18 +19,18 @@ fn delete(call: &mut Call<'_>) -> CommandResult {
 }
 
 /// Marks the command for verbatim propagation to replicas and the AOF.
-fn mark_dirty(call: &mut Call<'_>) {
+fn mark_dirty(call: &mut NodeCall<'_>) {
     call.changes.dirty += 1;
 }
 
-fn dump(call: &mut Call<'_>) -> CommandResult {
+fn dump(call: &mut NodeCall<'_>) -> CommandResult {
     let mut payload = Vec::new();
     dump_functions(call.scripting.functions.codes(), &mut payload);
     call.reply.bulk(&payload);
     Ok(())
 }
 
-fn restore(call: &mut Call<'_>) -> CommandResult {
+fn restore(call: &mut NodeCall<'_>) -> CommandResult {
     let policy = match call.args.len() {
         3 => RestorePolicy::Append,
         4 if call.args.is(3, "append") => RestorePolicy::Append,
@@ -50,7 +50,7 @@ fn restore(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-fn flush(call: &mut Call<'_>) -> CommandResult {
+fn flush(call: &mut NodeCall<'_>) -> CommandResult {
     match call.args.len() {
         2 => {}
         3 if call.args.is(2, "sync") || call.args.is(2, "async") => {}
@@ -67,7 +67,7 @@ fn flush(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-fn kill(call: &mut Call<'_>) -> CommandResult {
+fn kill(call: &mut NodeCall<'_>) -> CommandResult {
     call.scripting.kill(Dialect::Functions)?;
     call.reply.ok();
     Ok(())
@@ -90,7 +90,7 @@ pub(in crate::commands) fn parse_load(args: Args<'_>) -> Result<(&[u8], bool), C
     Ok((args.at(last), replaces))
 }
 
-fn load(call: &mut Call<'_>) -> CommandResult {
+fn load(call: &mut NodeCall<'_>) -> CommandResult {
     let (code, replaces) = parse_load(call.args)?;
     let name = call.scripting.functions.load(code, replaces)?;
     mark_dirty(call);
@@ -98,7 +98,7 @@ fn load(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-fn list(call: &mut Call<'_>) -> CommandResult {
+fn list(call: &mut NodeCall<'_>) -> CommandResult {
     let (mut pattern, mut with_code, mut i) = (None, false, 2);
     while let Some(word) = call.args.get(i) {
         if !with_code && call.args.is(i, "withcode") {
@@ -113,7 +113,7 @@ fn list(call: &mut Call<'_>) -> CommandResult {
         }
         i += 1;
     }
-    let Call {
+    let NodeCall {
         scripting, reply, ..
     } = call;
     let functions = &scripting.functions;
@@ -160,8 +160,8 @@ fn write_function(reply: &mut almandine_protocol::Reply<'_>, functions: &Functio
     flags.iter().for_each(|flag| reply.simple(flag));
 }
 
-fn stats(call: &mut Call<'_>) -> CommandResult {
-    let Call {
+fn stats(call: &mut NodeCall<'_>) -> CommandResult {
+    let NodeCall {
         scripting, reply, ..
     } = call;
     reply.map(2);
@@ -190,7 +190,7 @@ fn stats(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-fn function_help(call: &mut Call<'_>) -> CommandResult {
+fn function_help(call: &mut NodeCall<'_>) -> CommandResult {
     help(
         &mut call.reply,
         "FUNCTION",
@@ -312,7 +312,7 @@ pub static COMMANDS: &[Command] = &[Command {
             "Deletes a function library.",
             "library-name",
             ALL_SHARDS,
-            Run::Session(delete),
+            Run::Node(delete),
         ),
         Command {
             traits: Traits::INSPECTS_DATA,
@@ -323,7 +323,7 @@ pub static COMMANDS: &[Command] = &[Command {
                 "Serializes all libraries for FUNCTION RESTORE.",
                 "",
                 &[],
-                Run::Session(dump),
+                Run::Node(dump),
             )
         },
         entry(
@@ -333,7 +333,7 @@ pub static COMMANDS: &[Command] = &[Command {
             "Deletes all function libraries.",
             "[flush-type=<ASYNC|SYNC>]",
             ALL_SHARDS,
-            Run::Session(flush),
+            Run::Node(flush),
         ),
         entry(
             "function|help",
@@ -342,7 +342,7 @@ pub static COMMANDS: &[Command] = &[Command {
             "Describes the subcommands.",
             "",
             &[],
-            Run::Session(function_help),
+            Run::Node(function_help),
         ),
         entry(
             "function|kill",
@@ -351,7 +351,7 @@ pub static COMMANDS: &[Command] = &[Command {
             "Stops the running function, unless it has performed a write.",
             "",
             KILL_TIPS,
-            Run::Session(kill),
+            Run::Node(kill),
         ),
         Command {
             traits: Traits::INSPECTS_DATA,
@@ -362,7 +362,7 @@ pub static COMMANDS: &[Command] = &[Command {
                 "Lists the libraries and their functions.",
                 "[LIBRARYNAME library-name-pattern] [WITHCODE]",
                 LIST_TIPS,
-                Run::Session(list),
+                Run::Node(list),
             )
         },
         entry(
@@ -372,7 +372,7 @@ pub static COMMANDS: &[Command] = &[Command {
             "Loads a function library.",
             "[REPLACE] function-code",
             ALL_SHARDS,
-            Run::Session(load),
+            Run::Node(load),
         ),
         entry(
             "function|restore",
@@ -381,7 +381,7 @@ pub static COMMANDS: &[Command] = &[Command {
             "Loads libraries from a FUNCTION DUMP payload.",
             "serialized-value [policy=<FLUSH|APPEND|REPLACE>]",
             ALL_SHARDS,
-            Run::Session(restore),
+            Run::Node(restore),
         ),
         entry(
             "function|stats",
@@ -390,7 +390,7 @@ pub static COMMANDS: &[Command] = &[Command {
             "Returns the running function and the number of libraries and functions.",
             "",
             STATS_TIPS,
-            Run::Session(stats),
+            Run::Node(stats),
         ),
     ]),
     ..Command::DEFAULTS

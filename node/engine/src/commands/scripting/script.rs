@@ -4,18 +4,18 @@ use almandine_catalog::{Acl, CommandError, Flags, Group};
 use almandine_lua::Dialect;
 
 use crate::commands::help::help;
-use crate::commands::{Call, Command, CommandResult, Run};
+use crate::commands::{Command, CommandResult, NodeCall, Run};
 use crate::scripting::kept::Origin;
 use crate::scripting::scripts;
 
-pub(super) fn origin(call: &Call<'_>) -> Origin {
-    match call.is_replayed() {
+pub(super) fn origin(call: &NodeCall<'_>) -> Origin {
+    match call.origin.is_replay() {
         true => Origin::Dataset,
         false => Origin::Client,
     }
 }
 
-fn debug(call: &mut Call<'_>) -> CommandResult {
+fn debug(call: &mut NodeCall<'_>) -> CommandResult {
     match ["no", "yes", "sync"]
         .iter()
         .any(|word| call.args.is(2, word))
@@ -31,7 +31,7 @@ fn debug(call: &mut Call<'_>) -> CommandResult {
     }
 }
 
-fn exists(call: &mut Call<'_>) -> CommandResult {
+fn exists(call: &mut NodeCall<'_>) -> CommandResult {
     call.reply.array(call.args.len() - 2);
     for digest in call.args.from(2) {
         let digest = scripts::parse_digest(digest);
@@ -41,7 +41,7 @@ fn exists(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-fn flush(call: &mut Call<'_>) -> CommandResult {
+fn flush(call: &mut NodeCall<'_>) -> CommandResult {
     let is_valid = match call.args.len() {
         2 => true,
         3 => call.args.is(2, "sync") || call.args.is(2, "async"),
@@ -57,13 +57,13 @@ fn flush(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-fn kill(call: &mut Call<'_>) -> CommandResult {
+fn kill(call: &mut NodeCall<'_>) -> CommandResult {
     call.scripting.kill(Dialect::Scripts)?;
     call.reply.ok();
     Ok(())
 }
 
-fn load(call: &mut Call<'_>) -> CommandResult {
+fn load(call: &mut NodeCall<'_>) -> CommandResult {
     // `true` pins the script: it stays cached until SCRIPT FLUSH.
     let digest = call.scripting.scripts.add(call.args.at(2), true)?;
     call.scripting.scripts.keep(&digest, origin(call));
@@ -71,7 +71,7 @@ fn load(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-fn show(call: &mut Call<'_>) -> CommandResult {
+fn show(call: &mut NodeCall<'_>) -> CommandResult {
     let digest = scripts::parse_digest(call.args.at(2));
     let source = digest.and_then(|digest| call.scripting.scripts.source(&digest));
     match source {
@@ -81,7 +81,7 @@ fn show(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-fn script_help(call: &mut Call<'_>) -> CommandResult {
+fn script_help(call: &mut NodeCall<'_>) -> CommandResult {
     help(
         &mut call.reply,
         "SCRIPT",
@@ -150,7 +150,7 @@ pub static COMMANDS: &[Command] = &[Command {
             since: "3.2.0",
             summary: "Sets the script debugging mode. Only NO is supported.",
             args: "mode=<YES|SYNC|NO>",
-            run: Run::Session(debug),
+            run: Run::Node(debug),
             ..SUBCOMMAND
         },
         Command {
@@ -161,7 +161,7 @@ pub static COMMANDS: &[Command] = &[Command {
             summary: "Returns whether each given script is cached.",
             args: "sha1...",
             tips: EXISTS_TIPS,
-            run: Run::Session(exists),
+            run: Run::Node(exists),
             ..SUBCOMMAND
         },
         Command {
@@ -172,7 +172,7 @@ pub static COMMANDS: &[Command] = &[Command {
             summary: "Empties the script cache.",
             args: "[flush-type=<ASYNC|SYNC>]",
             tips: ALL_NODES,
-            run: Run::Session(flush),
+            run: Run::Node(flush),
             ..SUBCOMMAND
         },
         Command {
@@ -181,7 +181,7 @@ pub static COMMANDS: &[Command] = &[Command {
             flags: Flags::LOADING.union(Flags::STALE),
             since: "5.0.0",
             summary: "Describes the subcommands.",
-            run: Run::Session(script_help),
+            run: Run::Node(script_help),
             ..SUBCOMMAND
         },
         Command {
@@ -191,7 +191,7 @@ pub static COMMANDS: &[Command] = &[Command {
             since: "2.6.0",
             summary: "Stops the running script, unless it has performed a write.",
             tips: KILL_TIPS,
-            run: Run::Session(kill),
+            run: Run::Node(kill),
             ..SUBCOMMAND
         },
         Command {
@@ -202,7 +202,7 @@ pub static COMMANDS: &[Command] = &[Command {
             summary: "Caches a script without running it.",
             args: "script",
             tips: ALL_NODES,
-            run: Run::Session(load),
+            run: Run::Node(load),
             ..SUBCOMMAND
         },
         Command {
@@ -212,7 +212,7 @@ pub static COMMANDS: &[Command] = &[Command {
             since: "8.0.0",
             summary: "Returns the source of a cached script.",
             args: "sha1",
-            run: Run::Session(show),
+            run: Run::Node(show),
             ..SUBCOMMAND
         },
     ]),

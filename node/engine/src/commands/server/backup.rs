@@ -9,12 +9,12 @@ use almandine_catalog::{CommandError, Flags, Group};
 
 use super::persistence::{submit, submit_and_wait};
 use crate::commands::help::help;
-use crate::commands::{Call, Command, CommandResult, Run};
+use crate::commands::{Command, CommandResult, NodeCall, Run};
 use crate::node::effects::PersistenceRequest;
 use crate::node::file_locks::DataFile;
 use crate::node::persistence::{Backup, Stage};
 
-fn start(call: &mut Call<'_>) -> CommandResult {
+fn start(call: &mut NodeCall<'_>) -> CommandResult {
     let dir = &call.params.backupdirname;
     let mut state = call.services.persistence().lock();
     if state.backup.stage == Stage::Sealed {
@@ -44,7 +44,7 @@ fn start(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-fn seal(call: &mut Call<'_>) -> CommandResult {
+fn seal(call: &mut NodeCall<'_>) -> CommandResult {
     let mut state = call.services.persistence().lock();
     if state.backup.stage != Stage::Incrementing {
         return Err(CommandError::new(
@@ -57,7 +57,7 @@ fn seal(call: &mut Call<'_>) -> CommandResult {
     run_operation(call, PersistenceRequest::SealBackup { client })
 }
 
-fn abort(call: &mut Call<'_>) -> CommandResult {
+fn abort(call: &mut NodeCall<'_>) -> CommandResult {
     let mut state = call.services.persistence().lock();
     if !state.backup.is_in_progress() {
         return Err(CommandError::new("ERR No backup in progress"));
@@ -67,7 +67,7 @@ fn abort(call: &mut Call<'_>) -> CommandResult {
     remove(call)
 }
 
-fn cleanup(call: &mut Call<'_>) -> CommandResult {
+fn cleanup(call: &mut NodeCall<'_>) -> CommandResult {
     let mut state = call.services.persistence().lock();
     if state.backup.is_in_progress() {
         return Err(CommandError::new("ERR Backup is in progress"));
@@ -79,7 +79,7 @@ fn cleanup(call: &mut Call<'_>) -> CommandResult {
 }
 
 /// Locks the backup directory until the backup's files are removed.
-fn lock_directory(call: &Call<'_>) -> CommandResult {
+fn lock_directory(call: &NodeCall<'_>) -> CommandResult {
     // A node embedded in a test or tool has no handler for background I/O, so it writes no files.
     if !call.services.effects().has_handler() {
         return Ok(());
@@ -89,13 +89,13 @@ fn lock_directory(call: &Call<'_>) -> CommandResult {
     locked.map_err(|error| CommandError::text(format!("ERR {error}")))
 }
 
-fn remove(call: &mut Call<'_>) -> CommandResult {
+fn remove(call: &mut NodeCall<'_>) -> CommandResult {
     let client = call.session.id();
     run_operation(call, PersistenceRequest::RemoveBackup { client })
 }
 
 /// Submits a file operation and replies when it completes, or immediately inside a transaction.
-fn run_operation(call: &mut Call<'_>, request: PersistenceRequest) -> CommandResult {
+fn run_operation(call: &mut NodeCall<'_>, request: PersistenceRequest) -> CommandResult {
     if !call.in_exec {
         return submit_and_wait(call, request);
     }
@@ -104,7 +104,7 @@ fn run_operation(call: &mut Call<'_>, request: PersistenceRequest) -> CommandRes
     Ok(())
 }
 
-fn list(call: &mut Call<'_>) -> CommandResult {
+fn list(call: &mut NodeCall<'_>) -> CommandResult {
     let files = call.services.persistence().lock().backup.files.clone();
     call.reply.array(files.len());
     for file in files {
@@ -113,7 +113,7 @@ fn list(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-fn status(call: &mut Call<'_>) -> CommandResult {
+fn status(call: &mut NodeCall<'_>) -> CommandResult {
     let backup = call.services.persistence().lock().backup.clone();
     let reply = &mut call.reply;
     reply.map(4);
@@ -131,7 +131,7 @@ fn status(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-fn backup_help(call: &mut Call<'_>) -> CommandResult {
+fn backup_help(call: &mut NodeCall<'_>) -> CommandResult {
     help(
         &mut call.reply,
         "BACKUP",

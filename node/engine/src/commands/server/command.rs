@@ -3,13 +3,13 @@
 use std::sync::{LazyLock, OnceLock};
 
 use almandine_catalog::{
-    Acl, Args, BeginSearch, CommandError, CommandId, FindKeys, Flags, Group, KeyFlags, KeySpec,
-    Module, docs, index, keys,
+    Acl, Args, BeginSearch, CommandError, CommandId, FindKeys, Flags, Group, Handlers, KeyFlags,
+    KeySpec, Module, docs, index, keys,
 };
 use almandine_protocol::{Reply, Version};
 use almandine_storage::glob::Glob;
 
-use crate::commands::{Call, Command, CommandResult, Run, help, table};
+use crate::commands::{Command, CommandResult, NodeCall, Run, help, table};
 
 /// Returns the top-level commands that clients can call.
 fn commands() -> impl Iterator<Item = CommandId> {
@@ -33,18 +33,18 @@ fn describe_cached(reply: &mut Reply<'_>, id: CommandId) {
     );
 }
 
-fn command_all(call: &mut Call<'_>) -> CommandResult {
+fn command_all(call: &mut NodeCall<'_>) -> CommandResult {
     call.reply.array(commands().count());
     commands().for_each(|id| describe_cached(&mut call.reply, id));
     Ok(())
 }
 
-fn command_count(call: &mut Call<'_>) -> CommandResult {
+fn command_count(call: &mut NodeCall<'_>) -> CommandResult {
     call.reply.length(commands().count());
     Ok(())
 }
 
-fn command_docs(call: &mut Call<'_>) -> CommandResult {
+fn command_docs(call: &mut NodeCall<'_>) -> CommandResult {
     let all = call.args.len() == 2;
     let named = call
         .args
@@ -66,14 +66,14 @@ fn command_docs(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-fn command_getkeys(call: &mut Call<'_>) -> CommandResult {
+fn command_getkeys(call: &mut NodeCall<'_>) -> CommandResult {
     let request = call.args.tail(2);
     reply_keys(&mut call.reply, request, |reply, key| {
         reply.bulk(request.at(key.at));
     })
 }
 
-fn command_getkeysandflags(call: &mut Call<'_>) -> CommandResult {
+fn command_getkeysandflags(call: &mut NodeCall<'_>) -> CommandResult {
     let request = call.args.tail(2);
     reply_keys(&mut call.reply, request, |reply, key| {
         reply.array(2);
@@ -82,12 +82,12 @@ fn command_getkeysandflags(call: &mut Call<'_>) -> CommandResult {
     })
 }
 
-fn command_help(call: &mut Call<'_>) -> CommandResult {
+fn command_help(call: &mut NodeCall<'_>) -> CommandResult {
     help::help(&mut call.reply, "COMMAND", HELP);
     Ok(())
 }
 
-fn command_info(call: &mut Call<'_>) -> CommandResult {
+fn command_info(call: &mut NodeCall<'_>) -> CommandResult {
     if call.args.len() == 2 {
         return command_all(call);
     }
@@ -101,7 +101,7 @@ fn command_info(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-fn command_list(call: &mut Call<'_>) -> CommandResult {
+fn command_list(call: &mut NodeCall<'_>) -> CommandResult {
     let filter = Filter::parse(call.args)?;
     let header = call.reply.reserve();
     let mut count = 0;
@@ -146,7 +146,7 @@ impl Filter {
         }
     }
 
-    pub(crate) fn passes<H: Copy>(&self, command: &almandine_catalog::Command<H>) -> bool {
+    pub(crate) fn passes<H: Handlers>(&self, command: &almandine_catalog::Command<H>) -> bool {
         match self {
             Filter::All => true,
             Filter::Nothing => false,
@@ -186,7 +186,10 @@ fn reply_keys(
 }
 
 /// Writes the entry of `command` as COMMAND INFO does.
-pub(crate) fn describe<H: Copy>(reply: &mut Reply<'_>, command: &almandine_catalog::Command<H>) {
+pub(crate) fn describe<H: Handlers>(
+    reply: &mut Reply<'_>,
+    command: &almandine_catalog::Command<H>,
+) {
     reply.array(10);
     reply.bulk(command.display_name().as_bytes());
     reply.integer(i64::from(command.arity));

@@ -6,12 +6,12 @@ use almandine_catalog::databases::DatabaseSpec;
 use almandine_catalog::{Acl, ArgNote, CommandError, Flags, Group, REDIS_VERSION};
 use almandine_storage::rdb::RdbBuilder;
 
-use crate::commands::{Call, Command, CommandResult, Run};
+use crate::commands::{Command, CommandResult, NodeCall, Run};
 use crate::journal::Id;
 use crate::journal::import::write_position;
 use crate::node::effects::{Effect, EffectSink, EmptySnapshot, PersistenceRequest};
+use crate::registries::KeyChange;
 use crate::registries::wait::Wait;
-use crate::registries::watch::KeyState;
 
 /// The databases that a flush empties.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -35,21 +35,21 @@ impl Drop for DeferredReply {
     }
 }
 
-fn dbsize(call: &mut Call<'_>) -> CommandResult {
+fn dbsize(call: &mut NodeCall<'_>) -> CommandResult {
     // Excludes keys that are hidden from clients while their slot moves between nodes.
     call.reply.length(call.dbs[call.db].visible_len());
     Ok(())
 }
 
-fn flushall(call: &mut Call<'_>) -> CommandResult {
+fn flushall(call: &mut NodeCall<'_>) -> CommandResult {
     flush(call, Scope::All)
 }
 
-fn flushdb(call: &mut Call<'_>) -> CommandResult {
+fn flushdb(call: &mut NodeCall<'_>) -> CommandResult {
     flush(call, Scope::Selected)
 }
 
-fn swapdb(call: &mut Call<'_>) -> CommandResult {
+fn swapdb(call: &mut NodeCall<'_>) -> CommandResult {
     if call.services.mode().is_cluster() {
         return Err(CommandError::new(
             "ERR SWAPDB is not allowed in cluster mode",
@@ -69,11 +69,9 @@ fn swapdb(call: &mut Call<'_>) -> CommandResult {
     };
     let (first, second) = (checked(first)?, checked(second)?);
     if first != second {
-        for (from, to) in [(first, second), (second, first)] {
-            touch_watched(call, from, Some(to));
-        }
-        call.dbs.swap(first, second);
-        call.registries.local_ttls.swap(first, second);
+        let (dbs, now_ms) = ([first, second], call.now_ms);
+        let change = KeyChange::Swapped { dbs, now_ms };
+        call.change_databases(&change, |it| it.dbs.swap(first, second));
     }
     call.changes.dirty += 1;
     call.reply.ok();
@@ -81,7 +79,7 @@ fn swapdb(call: &mut Call<'_>) -> CommandResult {
 }
 
 /// Empties the databases in `scope`. As in Redis, watched keys are invalidated but no per-key events are sent.
-fn flush(call: &mut Call<'_>, scope: Scope) -> CommandResult {
+fn flush(call: &mut NodeCall<'_>, scope: Scope) -> CommandResult {
     let is_lazy = match (call.args.len(), call.params.lazyfree_lazy_user_flush) {
         (1, by_default) => by_default,
         (2, _) if call.args.is(1, "async") => true,
@@ -93,17 +91,15 @@ fn flush(call: &mut Call<'_>, scope: Scope) -> CommandResult {
         Scope::Selected => call.db..call.db + 1,
     };
     let (mut removed, mut keys) = (Vec::new(), 0);
-    for db in databases {
-        touch_watched(call, db, None);
-        let count = call.dbs[db].len() as u64;
-        if count > 0 {
-            keys += count;
-            removed.push(call.dbs[db].take_all());
+    call.change_databases(&KeyChange::Emptied(databases.clone()), |call| {
+        for db in databases {
+            let count = call.dbs[db].len() as u64;
+            if count > 0 {
+                keys += count;
+                removed.push(call.dbs[db].take_all());
+            }
         }
-    }
-    call.registries
-        .tracking
-        .flushed(call.services.clients(), &mut call.registries.outgoing);
+    });
     // Propagated even if there was nothing to remove: a replica may hold more than we do.
     call.changes.dirty += keys + 1;
     let effects = call.services.effects();
@@ -131,19 +127,19 @@ fn flush(call: &mut Call<'_>, scope: Scope) -> CommandResult {
         drop(removed);
     }
     if blocks {
-        return call.wait(Wait::for_completion());
+        return call.wait(Wait::Completion);
     }
     call.reply.ok();
     Ok(())
 }
 
 /// Returns whether FLUSHALL must replace the RDB file. It must not during AOF replay.
-fn needs_snapshot(call: &Call<'_>) -> bool {
+fn needs_snapshot(call: &NodeCall<'_>) -> bool {
     !call.params.save.is_empty() && !call.services.persistence().is_loading()
 }
 
 /// Requests that the RDB file be replaced with an empty one before `reply` is sent.
-fn save_empty_snapshot(call: &mut Call<'_>, reply: Option<Arc<DeferredReply>>) {
+fn save_empty_snapshot(call: &mut NodeCall<'_>, reply: Option<Arc<DeferredReply>>) {
     let target_family = call.params.rdb_target_family();
     let version = target_family.version_for(call.dbs.rdb_version());
     let mut file = RdbBuilder::new(version, call.params.rdb_checksum());
@@ -178,20 +174,6 @@ fn save_empty_snapshot(call: &mut Call<'_>, reply: Option<Arc<DeferredReply>>) {
     }
 }
 
-/// Invalidates the watched keys of `db` that exist now or will exist after a swap with `replacement`.
-fn touch_watched(call: &mut Call<'_>, db: usize, replacement: Option<usize>) {
-    call.signal_touched_keys();
-    call.registries
-        .watches
-        .replace_db(db, |key| match replacement {
-            Some(other) => KeyState::of(&call.dbs[other], key, call.now_ms),
-            None => KeyState::Missing,
-        });
-    if replacement.is_none() {
-        call.registries.local_ttls.clear_db(db);
-    }
-}
-
 pub(super) const DBSIZE: Command = Command {
     name: "dbsize",
     arity: 1,
@@ -202,7 +184,7 @@ pub(super) const DBSIZE: Command = Command {
     summary: "Returns the number of keys in the selected database.",
     complexity: "O(1)",
     tips: &["request_policy:all_shards", "response_policy:agg_sum"],
-    run: Run::AllKeys(dbsize),
+    run: Run::Node(dbsize),
     ..Command::DEFAULTS
 };
 
@@ -222,7 +204,7 @@ pub(super) const FLUSHALL: Command = Command {
         ArgNote::on("flush-type/async").since("4.0.0"),
         ArgNote::on("flush-type/sync").since("6.2.0"),
     ],
-    run: Run::AllKeys(flushall),
+    run: Run::Node(flushall),
     ..Command::DEFAULTS
 };
 
@@ -241,7 +223,7 @@ pub(super) const FLUSHDB: Command = Command {
         ArgNote::on("flush-type/async").since("4.0.0"),
         ArgNote::on("flush-type/sync").since("6.2.0"),
     ],
-    run: Run::AllKeys(flushdb),
+    run: Run::Node(flushdb),
     ..Command::DEFAULTS
 };
 
@@ -256,6 +238,6 @@ pub(super) const SWAPDB: Command = Command {
     summary: "Exchanges the contents of two databases.",
     complexity: "O(N) where N is the number of clients watching or blocked on keys in the two databases",
     args: "index1:integer index2:integer",
-    run: Run::AllKeys(swapdb),
+    run: Run::Node(swapdb),
     ..Command::DEFAULTS
 };

@@ -6,14 +6,14 @@ use almandine_protocol::Reply;
 
 use crate::commands::cluster::slot;
 use crate::commands::help::help;
-use crate::commands::{Call, Command, CommandResult, Run};
+use crate::commands::{Command, CommandResult, NodeCall, Run};
 use crate::stats::hot_keys::{HotKeys, Plan};
 
 /// Maximum number of keys reported.
 const COUNT_MAX: i64 = 64;
 const SECONDS_MAX: i64 = 1_000_000;
 
-fn start(call: &mut Call<'_>) -> CommandResult {
+fn start(call: &mut NodeCall<'_>) -> CommandResult {
     let plan = parse(call)?;
     if call
         .stats
@@ -31,7 +31,7 @@ fn start(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-fn parse(call: &Call<'_>) -> Result<Plan, CommandError> {
+fn parse(call: &NodeCall<'_>) -> Result<Plan, CommandError> {
     const MISSING: CommandError = CommandError::new("ERR METRICS parameter is required");
     let (args, now_ms) = (call.args, call.now_ms);
     if !args.is(2, "metrics") || args.len() < 4 {
@@ -101,7 +101,7 @@ fn parse(call: &Call<'_>) -> Result<Plan, CommandError> {
 }
 
 /// Parses `count slot...`, which starts at argument `at`.
-fn parse_slots(call: &Call<'_>, at: usize, plan: &Plan) -> Result<SlotSet, CommandError> {
+fn parse_slots(call: &NodeCall<'_>, at: usize, plan: &Plan) -> Result<SlotSet, CommandError> {
     if !call.services.mode().is_cluster() {
         return Err(CommandError::new(
             "ERR SLOTS parameter cannot be used in non-cluster mode",
@@ -135,7 +135,7 @@ fn parse_slots(call: &Call<'_>, at: usize, plan: &Plan) -> Result<SlotSet, Comma
 }
 
 /// Returns the slots of this node's shard, or all slots outside cluster mode.
-fn served_slots(call: &Call<'_>) -> SlotSet {
+fn served_slots(call: &NodeCall<'_>) -> SlotSet {
     let Some(view) = call.cluster.cluster_mode_view() else {
         return SlotSet::full();
     };
@@ -144,7 +144,7 @@ fn served_slots(call: &Call<'_>) -> SlotSet {
     shard.map(|shard| shard.slots.clone()).unwrap_or_default()
 }
 
-fn stop(call: &mut Call<'_>) -> CommandResult {
+fn stop(call: &mut NodeCall<'_>) -> CommandResult {
     let tracker = call.stats.hot_keys.as_mut();
     match tracker.filter(|tracker| tracker.is_running(call.now_ms)) {
         None => call.reply.null(),
@@ -157,7 +157,7 @@ fn stop(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-fn reset(call: &mut Call<'_>) -> CommandResult {
+fn reset(call: &mut NodeCall<'_>) -> CommandResult {
     let tracker = call.stats.hot_keys.as_ref();
     if tracker.is_some_and(|tracker| tracker.is_running(call.now_ms)) {
         return Err(CommandError::new(
@@ -170,7 +170,7 @@ fn reset(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-fn get(call: &mut Call<'_>) -> CommandResult {
+fn get(call: &mut NodeCall<'_>) -> CommandResult {
     call.stats.expire_hot_keys(call.now_ms, call.params);
     let served = served_slots(call);
     let (reply, now_ms) = (&mut call.reply, call.now_ms);
@@ -272,7 +272,7 @@ fn write_ranking(reply: &mut Reply<'_>, name: &str, keys: Vec<(&[u8], u64)>) {
     }
 }
 
-fn hotkeys_help(call: &mut Call<'_>) -> CommandResult {
+fn hotkeys_help(call: &mut NodeCall<'_>) -> CommandResult {
     help(
         &mut call.reply,
         "HOTKEYS",
@@ -339,7 +339,7 @@ pub(super) const HOTKEYS: Command = Command {
                 "request_policy:special",
                 "response_policy:special",
             ],
-            run: Run::Keyspace(get),
+            run: Run::Node(get),
             ..DEFAULTS
         },
         Command {
@@ -356,7 +356,7 @@ pub(super) const HOTKEYS: Command = Command {
         Command {
             name: "hotkeys|reset",
             summary: "Discards the results of hot key tracking.",
-            run: Run::Keyspace(reset),
+            run: Run::Node(reset),
             ..DEFAULTS
         },
         Command {
@@ -364,13 +364,13 @@ pub(super) const HOTKEYS: Command = Command {
             arity: -2,
             summary: "Starts tracking hot keys.",
             args: "METRICS metrics=(count:integer [CPU] [NET]) [COUNT k:integer] [DURATION seconds:integer] [SAMPLE ratio:integer] [SLOTS slots=(count:integer slot:integer...)]",
-            run: Run::Keyspace(start),
+            run: Run::Node(start),
             ..DEFAULTS
         },
         Command {
             name: "hotkeys|stop",
             summary: "Stops tracking hot keys.",
-            run: Run::Keyspace(stop),
+            run: Run::Node(stop),
             ..DEFAULTS
         },
     ]),

@@ -5,7 +5,7 @@ mod text;
 use almandine_catalog::{Acl, Args, Flags, Group, Module};
 
 use self::text::Text;
-use crate::commands::{Call, Command, CommandResult, Run};
+use crate::commands::{Command, CommandResult, NodeCall, Run};
 use crate::process::moment::now_ms;
 use crate::report::Source;
 use crate::report::clients::Clients;
@@ -126,7 +126,7 @@ fn is_requested(args: Args<'_>, name: &str, is_default: bool) -> bool {
     })
 }
 
-fn write<'s>(call: &mut Call<'_>, sections: impl Iterator<Item = &'s Section>) -> Text {
+fn write<'s>(call: &mut NodeCall<'_>, sections: impl Iterator<Item = &'s Section>) -> Text {
     let mut text = Text::default();
     for section in sections {
         if is_requested(call.args, section.name, section.is_default) {
@@ -138,7 +138,7 @@ fn write<'s>(call: &mut Call<'_>, sections: impl Iterator<Item = &'s Section>) -
 }
 
 /// Ignores unknown section names, so that newer tools work with older servers.
-fn info(call: &mut Call<'_>) -> CommandResult {
+fn info(call: &mut NodeCall<'_>) -> CommandResult {
     let text = write(call, SECTIONS.iter());
     call.reply.verbatim(b"txt", text.as_bytes());
     Ok(())
@@ -146,7 +146,7 @@ fn info(call: &mut Call<'_>) -> CommandResult {
 
 /// Renders INFO for the Sentinel port, which exposes only the sections in `names` and one named `extra`. Returns the
 /// text and whether the caller must append `extra`, which a plain INFO includes.
-pub(crate) fn sections(call: &mut Call<'_>, names: &[&str], extra: &str) -> (Text, bool) {
+pub(crate) fn sections(call: &mut NodeCall<'_>, names: &[&str], extra: &str) -> (Text, bool) {
     let named = SECTIONS.iter();
     let text = write(call, named.filter(|section| names.contains(&section.name)));
     (text, is_requested(call.args, extra, true))
@@ -167,7 +167,7 @@ pub(super) const INFO: Command = Command {
         "request_policy:all_shards",
         "response_policy:special",
     ],
-    run: Run::AllKeys(info),
+    run: Run::Node(info),
     ..Command::DEFAULTS
 };
 

@@ -6,15 +6,15 @@ mod graph;
 use almandine_catalog::{CommandError, CommandId, Flags, Group};
 
 use crate::commands::help::help;
-use crate::commands::{Call, Command, CommandResult, Run, table};
+use crate::commands::{Command, CommandResult, NodeCall, Run, table};
 
-fn latency_doctor(call: &mut Call<'_>) -> CommandResult {
+fn latency_doctor(call: &mut NodeCall<'_>) -> CommandResult {
     let report = doctor::report(&call.stats.latency, call.params, call.now_ms / 1000);
     call.reply.verbatim(b"txt", report.as_bytes());
     Ok(())
 }
 
-fn latency_graph(call: &mut Call<'_>) -> CommandResult {
+fn latency_graph(call: &mut NodeCall<'_>) -> CommandResult {
     let event = call.args.at(2);
     let Some(series) = call.stats.latency.series(event) else {
         let event = String::from_utf8_lossy(event);
@@ -27,7 +27,7 @@ fn latency_graph(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-fn latency_help(call: &mut Call<'_>) -> CommandResult {
+fn latency_help(call: &mut NodeCall<'_>) -> CommandResult {
     help(&mut call.reply, "LATENCY", HELP);
     Ok(())
 }
@@ -66,7 +66,7 @@ const HELP: &[(&str, &[&str])] = &[
 ];
 
 /// Skips unknown commands and those that were never called. A container's name includes its subcommands.
-fn latency_histogram(call: &mut Call<'_>) -> CommandResult {
+fn latency_histogram(call: &mut NodeCall<'_>) -> CommandResult {
     let ids: Vec<CommandId> = match call.args.len() {
         2 => table::index().ids().collect(),
         _ => call.args.from(2).flat_map(with_subcommands).collect(),
@@ -104,7 +104,7 @@ fn with_subcommands(name: &[u8]) -> Vec<CommandId> {
     std::iter::once(id).chain(subcommands).collect()
 }
 
-fn latency_history(call: &mut Call<'_>) -> CommandResult {
+fn latency_history(call: &mut NodeCall<'_>) -> CommandResult {
     let Some(series) = call.stats.latency.series(call.args.at(2)) else {
         call.reply.array(0);
         return Ok(());
@@ -118,7 +118,7 @@ fn latency_history(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-fn latency_latest(call: &mut Call<'_>) -> CommandResult {
+fn latency_latest(call: &mut NodeCall<'_>) -> CommandResult {
     let events = call.stats.latency.events();
     call.reply.array(events.len());
     for (event, series) in events {
@@ -133,7 +133,7 @@ fn latency_latest(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-fn latency_reset(call: &mut Call<'_>) -> CommandResult {
+fn latency_reset(call: &mut NodeCall<'_>) -> CommandResult {
     let monitor = &mut call.stats.latency;
     let reset_count = match call.args.len() {
         2 => monitor.reset(None),

@@ -3,7 +3,7 @@
 use almandine_catalog::{Flags, Group};
 use almandine_storage::Rng;
 
-use crate::commands::{Call, Command, CommandResult, Run};
+use crate::commands::{Command, CommandResult, NodeCall, Run};
 
 /// Dimensions of the drawing, in characters.
 const ROWS: i64 = 13;
@@ -13,7 +13,7 @@ const CROWN_ROWS: i64 = 4;
 /// Characters used to shade the facets.
 const SHADES: &[u8] = b" .:-=+*#%@";
 
-fn lolwut(call: &mut Call<'_>) -> CommandResult {
+fn lolwut(call: &mut NodeCall<'_>) -> CommandResult {
     if call.args.is(1, "version") && call.args.len() > 2 {
         // Every version draws the same stone.
         call.args.integer(2)?;

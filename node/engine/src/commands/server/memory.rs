@@ -6,17 +6,17 @@ mod stats;
 use almandine_catalog::{Flags, Group, KeyFlags, KeySpec};
 
 use crate::commands::help::help;
-use crate::commands::{Call, Command, CommandResult, Run};
+use crate::commands::{Command, CommandResult, NodeCall, Run};
 use crate::report::memory::Memory;
 
-fn memory_doctor(call: &mut Call<'_>) -> CommandResult {
+fn memory_doctor(call: &mut NodeCall<'_>) -> CommandResult {
     let memory = Memory::collect(&mut call.report());
     let report = doctor::report(&memory, &memory.allocator);
     call.reply.verbatim(b"txt", report.as_bytes());
     Ok(())
 }
 
-fn memory_help(call: &mut Call<'_>) -> CommandResult {
+fn memory_help(call: &mut NodeCall<'_>) -> CommandResult {
     help(
         &mut call.reply,
         "MEMORY",
@@ -46,7 +46,7 @@ fn memory_help(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-fn memory_malloc_stats(call: &mut Call<'_>) -> CommandResult {
+fn memory_malloc_stats(call: &mut NodeCall<'_>) -> CommandResult {
     let report = match call.services.process().allocator.report {
         Some(report) => report(),
         None => "Stats not supported for the current allocator".into(),
@@ -57,13 +57,13 @@ fn memory_malloc_stats(call: &mut Call<'_>) -> CommandResult {
 
 /// Returns the allocator's unused pages to the OS. This runs on the command thread, because the allocator has a heap
 /// per thread and this thread allocated the keys.
-fn memory_purge(call: &mut Call<'_>) -> CommandResult {
+fn memory_purge(call: &mut NodeCall<'_>) -> CommandResult {
     (call.services.process().allocator.purge)();
     call.reply.ok();
     Ok(())
 }
 
-fn memory_stats(call: &mut Call<'_>) -> CommandResult {
+fn memory_stats(call: &mut NodeCall<'_>) -> CommandResult {
     let memory = Memory::collect(&mut call.report());
     stats::reply(&memory, call);
     Ok(())
@@ -91,7 +91,7 @@ pub(super) const MEMORY: Command = Command {
                 "request_policy:all_shards",
                 "response_policy:special",
             ],
-            run: Run::AllKeys(memory_doctor),
+            run: Run::Node(memory_doctor),
             ..Command::DEFAULTS
         },
         Command {
@@ -146,7 +146,7 @@ pub(super) const MEMORY: Command = Command {
                 "request_policy:all_shards",
                 "response_policy:special",
             ],
-            run: Run::AllKeys(memory_stats),
+            run: Run::Node(memory_stats),
             ..Command::DEFAULTS
         },
         Command {

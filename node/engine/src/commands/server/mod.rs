@@ -148,7 +148,7 @@ mod tests {
         };
         for command in table::index()
             .ids()
-            .map(|id| table::entry(id))
+            .map(table::entry)
             .filter(|c| server(c.name))
         {
             assert!(!command.summary.is_empty(), "{}", command.name);

@@ -4,7 +4,7 @@ use almandine_catalog::{Flags, Group, Module};
 use almandine_protocol::Reply;
 
 use crate::commands::help::help;
-use crate::commands::{Call, Command, CommandResult, Run};
+use crate::commands::{Command, CommandResult, NodeCall, Run};
 
 /// Writes the list of modules for MODULE LIST and HELLO.
 pub(crate) fn reply_modules(reply: &mut Reply<'_>) {
@@ -22,12 +22,12 @@ pub(crate) fn reply_modules(reply: &mut Reply<'_>) {
     }
 }
 
-fn list(call: &mut Call<'_>) -> CommandResult {
+fn list(call: &mut NodeCall<'_>) -> CommandResult {
     reply_modules(&mut call.reply);
     Ok(())
 }
 
-fn help_text(call: &mut Call<'_>) -> CommandResult {
+fn help_text(call: &mut NodeCall<'_>) -> CommandResult {
     help(
         &mut call.reply,
         "MODULE",

@@ -2,9 +2,9 @@
 
 use almandine_catalog::{CommandError, Flags, Group};
 
-use crate::commands::{Call, Command, CommandResult, Run};
+use crate::commands::{Command, CommandResult, NodeCall, Run};
 
-fn monitor(call: &mut Call<'_>) -> CommandResult {
+fn monitor(call: &mut NodeCall<'_>) -> CommandResult {
     if call.in_exec {
         let error = "ERR MONITOR isn't allowed for DENY BLOCKING client";
         return Err(CommandError::new(error));
@@ -30,6 +30,6 @@ pub(super) const MONITOR: Command = Command {
     since: "1.0.0",
     summary: "Streams every command that the node runs.",
     complexity: "O(1), then O(N) for each later command, where N is the number of monitors",
-    run: Run::Session(monitor),
+    run: Run::Node(monitor),
     ..Command::DEFAULTS
 };

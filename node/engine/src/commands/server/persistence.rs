@@ -2,14 +2,14 @@
 
 use almandine_catalog::{Acl, CommandError, Flags, Group};
 
-use crate::commands::{Call, Command, CommandResult, Run};
+use crate::commands::{Command, CommandResult, NodeCall, Run};
 use crate::node::effects::{Effect, PersistenceRequest};
 use crate::registries::wait::Wait;
 
 const SAVING: CommandError = CommandError::new("ERR Background save already in progress");
 
 /// Blocks only the calling client; other clients are served during the save.
-fn save(call: &mut Call<'_>) -> CommandResult {
+fn save(call: &mut NodeCall<'_>) -> CommandResult {
     {
         let mut state = call.services.persistence().lock();
         if state.snapshot.started.is_some() {
@@ -23,7 +23,7 @@ fn save(call: &mut Call<'_>) -> CommandResult {
 
 /// Fails while the dataset is loading. DEBUG itself is allowed then, but its subcommands that read or write data files
 /// are not.
-pub(super) fn require_dataset(call: &Call<'_>) -> CommandResult {
+pub(super) fn require_dataset(call: &NodeCall<'_>) -> CommandResult {
     match call.services.lacks_dataset() {
         true => Err(CommandError::LOADING),
         false => Ok(()),
@@ -31,7 +31,7 @@ pub(super) fn require_dataset(call: &Call<'_>) -> CommandResult {
 }
 
 /// DEBUG LOADAOF.
-pub(in crate::commands::server) fn load_aof(call: &mut Call<'_>) -> CommandResult {
+pub(in crate::commands::server) fn load_aof(call: &mut NodeCall<'_>) -> CommandResult {
     require_dataset(call)?;
     if !call.services.journal().has_aof() {
         return Err(CommandError::new(
@@ -43,12 +43,15 @@ pub(in crate::commands::server) fn load_aof(call: &mut Call<'_>) -> CommandResul
 }
 
 /// Submits a file operation and blocks the client until it completes.
-pub(super) fn submit_and_wait(call: &mut Call<'_>, request: PersistenceRequest) -> CommandResult {
+pub(super) fn submit_and_wait(
+    call: &mut NodeCall<'_>,
+    request: PersistenceRequest,
+) -> CommandResult {
     submit(call, request);
-    call.wait(Wait::for_completion())
+    call.wait(Wait::Completion)
 }
 
-fn bgsave(call: &mut Call<'_>) -> CommandResult {
+fn bgsave(call: &mut NodeCall<'_>) -> CommandResult {
     let may_schedule = match call.args.len() {
         1 => false,
         2 if call.args.is(1, "schedule") => true,
@@ -77,7 +80,7 @@ fn bgsave(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-fn bgrewriteaof(call: &mut Call<'_>) -> CommandResult {
+fn bgrewriteaof(call: &mut NodeCall<'_>) -> CommandResult {
     let mut state = call.services.persistence().lock();
     if state.rewrite.started.is_some() {
         return Err(CommandError::new(
@@ -98,13 +101,13 @@ fn bgrewriteaof(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-pub(super) fn submit(call: &Call<'_>, request: PersistenceRequest) {
+pub(super) fn submit(call: &NodeCall<'_>, request: PersistenceRequest) {
     // `emit` returns whether a background task received the request. That needs no check: clients are served only after
     // the background tasks that write files have started.
     call.services.effects().emit(Effect::Persistence(request));
 }
 
-fn lastsave(call: &mut Call<'_>) -> CommandResult {
+fn lastsave(call: &mut NodeCall<'_>) -> CommandResult {
     let saved_ms = call.services.persistence().lock().saved_ms;
     call.reply.integer(saved_ms / 1000);
     Ok(())

@@ -5,14 +5,14 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use almandine_catalog::params::ShutdownOptions;
 use almandine_catalog::{ArgNote, CommandError, Flags, Group};
 
-use crate::commands::{Call, Command, CommandResult, Run};
+use crate::commands::{Command, CommandResult, NodeCall, Run};
 use crate::node::effects::{Effect, Shutdown, ShutdownParams};
 use crate::registries::wait::Wait;
 
 const SHUTDOWN_FAILED: CommandError =
     CommandError::new("ERR Errors trying to SHUTDOWN. Check logs.");
 
-fn shutdown(call: &mut Call<'_>) -> CommandResult {
+fn shutdown(call: &mut NodeCall<'_>) -> CommandResult {
     const BOTH: ShutdownOptions = ShutdownOptions::SAVE.union(ShutdownOptions::NOSAVE);
     let (mut options, mut aborts) = (ShutdownOptions::empty(), false);
     for word in call.args.from(1) {
@@ -50,12 +50,12 @@ fn shutdown(call: &mut Call<'_>) -> CommandResult {
         return Err(SHUTDOWN_FAILED);
     }
     // On success the connection closes. A reply is sent only if the shutdown fails.
-    call.wait(Wait::for_completion())
+    call.wait(Wait::Completion)
 }
 
 /// Reads the system clock instead of the time cached for each batch of pipelined requests, because clients use TIME for
 /// measurements.
-fn time(call: &mut Call<'_>) -> CommandResult {
+fn time(call: &mut NodeCall<'_>) -> CommandResult {
     let now = match call.in_exec {
         true => *call
             .scripting

@@ -4,20 +4,20 @@ use almandine_catalog::index::wrong_subcommand_syntax;
 use almandine_catalog::{CommandError, Flags, Group};
 
 use crate::commands::help::help;
-use crate::commands::{Call, Command, CommandResult, Run};
+use crate::commands::{Command, CommandResult, NodeCall, Run};
 use crate::stats::commandlog::Kind;
 
 /// Default number of entries returned.
 const DEFAULT_COUNT: usize = 10;
 
-fn commandlog_get(call: &mut Call<'_>) -> CommandResult {
+fn commandlog_get(call: &mut NodeCall<'_>) -> CommandResult {
     let count = count(call)?;
     let kind = kind(call, 3)?;
     write_entries(call, kind, count);
     Ok(())
 }
 
-fn commandlog_help(call: &mut Call<'_>) -> CommandResult {
+fn commandlog_help(call: &mut NodeCall<'_>) -> CommandResult {
     help(
         &mut call.reply,
         "COMMANDLOG",
@@ -45,20 +45,20 @@ fn commandlog_help(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-fn commandlog_len(call: &mut Call<'_>) -> CommandResult {
+fn commandlog_len(call: &mut NodeCall<'_>) -> CommandResult {
     let kind = kind(call, 2)?;
     call.reply.length(call.stats.log.entries(kind).len());
     Ok(())
 }
 
-fn commandlog_reset(call: &mut Call<'_>) -> CommandResult {
+fn commandlog_reset(call: &mut NodeCall<'_>) -> CommandResult {
     let kind = kind(call, 2)?;
     call.stats.log.reset(kind);
     call.reply.ok();
     Ok(())
 }
 
-fn slowlog_get(call: &mut Call<'_>) -> CommandResult {
+fn slowlog_get(call: &mut NodeCall<'_>) -> CommandResult {
     let count = match call.args.len() {
         2 => DEFAULT_COUNT,
         3 => count(call)?,
@@ -68,7 +68,7 @@ fn slowlog_get(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-fn slowlog_help(call: &mut Call<'_>) -> CommandResult {
+fn slowlog_help(call: &mut NodeCall<'_>) -> CommandResult {
     help(
         &mut call.reply,
         "SLOWLOG",
@@ -89,19 +89,19 @@ fn slowlog_help(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-fn slowlog_len(call: &mut Call<'_>) -> CommandResult {
+fn slowlog_len(call: &mut NodeCall<'_>) -> CommandResult {
     call.reply.length(call.stats.log.entries(Kind::Slow).len());
     Ok(())
 }
 
-fn slowlog_reset(call: &mut Call<'_>) -> CommandResult {
+fn slowlog_reset(call: &mut NodeCall<'_>) -> CommandResult {
     call.stats.log.reset(Kind::Slow);
     call.reply.ok();
     Ok(())
 }
 
 /// Parses the entry count at argument 2; -1 means all.
-fn count(call: &Call<'_>) -> Result<usize, CommandError> {
+fn count(call: &NodeCall<'_>) -> Result<usize, CommandError> {
     let invalid = || CommandError::new("ERR count should be greater than or equal to -1");
     match call.args.integer(2).map_err(|_| invalid())? {
         -1 => Ok(usize::MAX),
@@ -110,13 +110,13 @@ fn count(call: &Call<'_>) -> Result<usize, CommandError> {
 }
 
 /// Parses the log type at argument `i`.
-fn kind(call: &Call<'_>, i: usize) -> Result<Kind, CommandError> {
+fn kind(call: &NodeCall<'_>, i: usize) -> Result<Kind, CommandError> {
     Kind::parse(call.args.at(i)).ok_or(CommandError::new(
         "ERR type should be one of the following: slow, large-request, large-reply",
     ))
 }
 
-fn write_entries(call: &mut Call<'_>, kind: Kind, count: usize) {
+fn write_entries(call: &mut NodeCall<'_>, kind: Kind, count: usize) {
     let entries = call.stats.log.entries(kind).take(count);
     call.reply.array(entries.len());
     for entry in entries {

@@ -17,7 +17,7 @@ pub(super) fn memory_usage(call: &mut Call<'_>) -> CommandResult {
         samples = usize::try_from(call.args.integer(i + 1)?).map_err(|_| CommandError::SYNTAX)?;
         i += 2;
     }
-    match call.dbs[call.db].details(call.args.at(2), samples) {
+    match call.keys.details(call.args.at(2), samples) {
         Some(details) => call.reply.length(details.memory()),
         None => call.reply.null(),
     }

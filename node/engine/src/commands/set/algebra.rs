@@ -82,7 +82,7 @@ fn count(call: &mut Call<'_>, operation: Operation) -> CommandResult {
         return Err(TOO_FEW_KEYS);
     }
     let limit = limit(call.args, 2 + count, operation)?;
-    let sets = operands(&mut call.dbs[call.db], call.args.from(2).take(count))?;
+    let sets = operands(call.keys, call.args.from(2).take(count))?;
     let mut length = 0;
     operation.visit(sets, &mut |_| {
         length += 1;
@@ -126,7 +126,7 @@ impl Operation {
 
 /// Applies the operation to all key arguments and replies with the result.
 fn reply_members(call: &mut Call<'_>, operation: Operation) -> CommandResult {
-    let sets = operands(&mut call.dbs[call.db], call.args.from(1))?;
+    let sets = operands(call.keys, call.args.from(1))?;
     let header = call.reply.reserve();
     let mut length = 0;
     operation.visit(sets, &mut |member| {
@@ -141,7 +141,7 @@ fn reply_members(call: &mut Call<'_>, operation: Operation) -> CommandResult {
 /// Stores the result in the first key, overwriting its value.
 fn store(call: &mut Call<'_>, operation: Operation, event: &'static str) -> CommandResult {
     let destination = call.args.at(1);
-    let db = &mut call.dbs[call.db];
+    let db = &mut *call.keys;
     let sets = operands(db, call.args.from(2))?;
     let ttl_sources: Vec<&Set> = match sets.iter().flatten().any(|set| set.min_expiry().is_some()) {
         true => sets.iter().copied().flatten().collect(),
@@ -174,8 +174,8 @@ fn store(call: &mut Call<'_>, operation: Operation, event: &'static str) -> Comm
     }
     if length > 0 {
         call.changes
-            .before_overwrite(call.dbs, call.db, destination, Kind::Set);
-        call.dbs[call.db].insert(destination, Value::Set(result), None);
+            .before_overwrite(call.keys, call.db, destination, Kind::Set);
+        call.keys.insert(destination, Value::Set(result), None);
         call.changes
             .modified(call.db, destination, Class::SET, event);
     } else if db.delete(destination) {

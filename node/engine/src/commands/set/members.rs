@@ -10,7 +10,7 @@ use super::super::{Call, CommandResult, element};
 
 pub(super) fn sadd(call: &mut Call<'_>) -> CommandResult {
     let (key, members) = (call.args.at(1), call.args.from(2));
-    let set = call.dbs[call.db].set_or_create(key)?;
+    let set = call.keys.set_or_create(key)?;
     let (limits, rng) = (call.thresholds, &mut *call.rng);
     set.prepare_insert(call.args.at(2), members.len(), limits, rng);
     let added = members
@@ -26,7 +26,7 @@ pub(super) fn sadd(call: &mut Call<'_>) -> CommandResult {
 
 pub(super) fn srem(call: &mut Call<'_>) -> CommandResult {
     let key = call.args.at(1);
-    let db = &mut call.dbs[call.db];
+    let db = &mut *call.keys;
     let Some(set) = db.set_mut(key)? else {
         call.reply.length(0);
         return Ok(());
@@ -50,7 +50,7 @@ pub(super) fn srem(call: &mut Call<'_>) -> CommandResult {
 
 pub(super) fn smove(call: &mut Call<'_>) -> CommandResult {
     let (source, destination, member) = (call.args.at(1), call.args.at(2), call.args.at(3));
-    let db = &mut call.dbs[call.db];
+    let db = &mut *call.keys;
     let Some(set) = db.set_mut(source)? else {
         call.reply.length(0);
         return Ok(());
@@ -88,20 +88,21 @@ pub(super) fn smove(call: &mut Call<'_>) -> CommandResult {
 }
 
 pub(super) fn scard(call: &mut Call<'_>) -> CommandResult {
-    let set = call.dbs[call.db].set(call.args.at(1))?;
+    let set = call.keys.set(call.args.at(1))?;
     call.reply.length(set.map_or(0, |set| set.len()));
     Ok(())
 }
 
 pub(super) fn sismember(call: &mut Call<'_>) -> CommandResult {
-    call.dbs[call.db].expire_named_fields(call.args.at(1), call.args.from(2).take(1));
+    call.keys
+        .expire_named_fields(call.args.at(1), call.args.from(2).take(1));
     // Valkey 9.2: with XX, a missing key returns -1.
     let reports_missing = match call.args.len() {
         3 => false,
         4 if call.args.is(3, "xx") => true,
         _ => return Err(call.command.wrong_arity()),
     };
-    let set = call.dbs[call.db].set(call.args.at(1))?;
+    let set = call.keys.set(call.args.at(1))?;
     let is_member = set.is_some_and(|set| set.contains(call.args.at(2)));
     call.reply.integer(match set {
         None if reports_missing => -1,
@@ -111,8 +112,9 @@ pub(super) fn sismember(call: &mut Call<'_>) -> CommandResult {
 }
 
 pub(super) fn smismember(call: &mut Call<'_>) -> CommandResult {
-    call.dbs[call.db].expire_named_fields(call.args.at(1), call.args.from(2));
-    let set = call.dbs[call.db].set(call.args.at(1))?;
+    call.keys
+        .expire_named_fields(call.args.at(1), call.args.from(2));
+    let set = call.keys.set(call.args.at(1))?;
     let members = call.args.from(2);
     call.reply.array(members.len());
     for member in members {
@@ -123,7 +125,7 @@ pub(super) fn smismember(call: &mut Call<'_>) -> CommandResult {
 }
 
 pub(super) fn smembers(call: &mut Call<'_>) -> CommandResult {
-    let Some(set) = call.dbs[call.db].set(call.args.at(1))? else {
+    let Some(set) = call.keys.set(call.args.at(1))? else {
         call.reply.set(0);
         return Ok(());
     };
@@ -135,7 +137,7 @@ pub(super) fn smembers(call: &mut Call<'_>) -> CommandResult {
 
 pub(super) fn sscan(call: &mut Call<'_>) -> CommandResult {
     let cursor = scan::cursor(call.args.at(2))?;
-    let Some(set) = call.dbs[call.db].set(call.args.at(1))? else {
+    let Some(set) = call.keys.set(call.args.at(1))? else {
         scan::empty_page(&mut call.reply);
         return Ok(());
     };

@@ -32,7 +32,7 @@ pub(super) fn spop(call: &mut Call<'_>) -> CommandResult {
 
 fn spop_one(call: &mut Call<'_>) -> CommandResult {
     let key = call.args.at(1);
-    let db = &mut call.dbs[call.db];
+    let db = &mut *call.keys;
     db.expire_due_fields(key);
     let set = db.set_mut(key)?.filter(|set| set.live_len() > 0);
     let Some(set) = set else {
@@ -53,7 +53,7 @@ fn spop_one(call: &mut Call<'_>) -> CommandResult {
 
 fn spop_many(call: &mut Call<'_>, count: usize) -> CommandResult {
     let key = call.args.at(1);
-    let db = &mut call.dbs[call.db];
+    let db = &mut *call.keys;
     db.expire_due_fields(key);
     let set = db.set_mut(key)?;
     let Some(set) = set.filter(|set| count > 0 && set.live_len() > 0) else {
@@ -126,8 +126,8 @@ pub(super) fn srandmember(call: &mut Call<'_>) -> CommandResult {
         3 => Some(Count::parse(call.args, 2)?),
         _ => return Err(CommandError::SYNTAX),
     };
-    call.dbs[call.db].expire_due_fields(call.args.at(1));
-    let set = call.dbs[call.db].set(call.args.at(1))?;
+    call.keys.expire_due_fields(call.args.at(1));
+    let set = call.keys.set(call.args.at(1))?;
     match (set.filter(|set| set.live_len() > 0), count) {
         (None, None) => call.reply.null(),
         (None, Some(_)) => call.reply.array(0),

@@ -108,7 +108,7 @@ fn saddex(call: &mut Call<'_>) -> CommandResult {
     let options = Options::parse_set(call, Members)?;
     let arg_range = options.arg_range.clone();
     let members = || args.from(arg_range.start).take(arg_range.len());
-    let db = &mut call.dbs[call.db];
+    let db = &mut *call.keys;
     db.expire_named_fields(key, members());
     let found = db.set_mut(key)?;
     let has = |member: &[u8]| found.as_ref().is_some_and(|set| set.contains(member));
@@ -137,7 +137,7 @@ fn add<'a>(
     members: impl ExactSizeIterator<Item = &'a [u8]> + Clone,
 ) -> Result<usize, CommandError> {
     let (key, limits) = (call.args.at(1), call.thresholds);
-    let set = call.dbs[call.db].set_or_create(key)?;
+    let set = call.keys.set_or_create(key)?;
     let first = members.clone().next().unwrap_or_default();
     set.prepare_insert(first, members.len(), limits, call.rng);
     let had_ttls = set.min_expiry().is_some();
@@ -158,7 +158,7 @@ fn add<'a>(
     if changed == 0 {
         return Ok(0);
     }
-    call.dbs[call.db].update_field_expiry(key);
+    call.keys.update_field_expiry(key);
     call.changes
         .modified_by(changed, call.db, key, Class::SET, "sadd");
     let (mut time, mut number) = (itoa::Buffer::new(), itoa::Buffer::new());

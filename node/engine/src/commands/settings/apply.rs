@@ -10,7 +10,7 @@ use almandine_cluster::topology::{SettingKey, SettingKind, SettingValue, Setting
 use crate::acl::{AclSnapshot, Defaults};
 use crate::commands::acl::disconnect_unauthorized;
 use crate::commands::config::{self, Assignment};
-use crate::commands::{Call, CommandResult, table};
+use crate::commands::{CommandResult, NodeCall, table};
 
 /// Overrides the configured parameters and users before any background task reads them. Failures are ignored here: the
 /// command thread applies all settings again and reports them.
@@ -44,7 +44,7 @@ fn assignment<'a>(
 }
 
 pub(crate) fn apply_parameter(
-    call: &Call<'_>,
+    call: &NodeCall<'_>,
     key: &SettingKey,
     value: &SettingValue,
 ) -> CommandResult {
@@ -53,7 +53,7 @@ pub(crate) fn apply_parameter(
 
 /// Applies users and roles in one step. Returns those that failed, with the reasons.
 pub(crate) fn apply_accounts(
-    call: &mut Call<'_>,
+    call: &mut NodeCall<'_>,
     settings: &[(&SettingKey, &SettingValue)],
 ) -> Vec<(SettingKey, String)> {
     let defaults = Defaults::from_params(call.params, table::index());
@@ -70,7 +70,7 @@ pub(crate) fn apply_accounts(
 
 /// Overrides the users and roles that ACL LOAD has read with the cluster-wide ones.
 pub(in crate::commands) fn overlay_acl_file(
-    call: &Call<'_>,
+    call: &NodeCall<'_>,
     loaded: &mut AclSnapshot,
 ) -> CommandResult {
     let Some(view) = call.cluster.cluster_view() else {

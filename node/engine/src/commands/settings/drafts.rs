@@ -11,7 +11,7 @@ use super::rights;
 use crate::acl::{AclSnapshot, Defaults};
 use crate::commands::acl::{change_error, remove_roles, remove_users};
 use crate::commands::scripting::function::parse_load;
-use crate::commands::{Call, config, table};
+use crate::commands::{NodeCall, config, table};
 use crate::scripting::functions::Functions;
 
 type Draft = Result<SettingsUpdate, CommandError>;
@@ -34,7 +34,7 @@ fn tombstones(kind: SettingKind, args: Args<'_>) -> SettingsUpdate {
     )
 }
 
-pub(super) fn set_parameters(call: &mut Call<'_>, args: Args<'_>, _: &Settings) -> Draft {
+pub(super) fn set_parameters(call: &mut NodeCall<'_>, args: Args<'_>, _: &Settings) -> Draft {
     let chosen = config::parse_assignments(call, args)?;
     for (param, name, _) in &chosen {
         if let Some(reason) = param.reason_not_cluster_wide() {
@@ -54,7 +54,7 @@ pub(super) fn set_parameters(call: &mut Call<'_>, args: Args<'_>, _: &Settings) 
 }
 
 /// Returns this node's users and roles, without its local changes to the cluster-wide ones.
-fn accounts(call: &Call<'_>, stored: &Settings) -> (AclSnapshot, Defaults) {
+fn accounts(call: &NodeCall<'_>, stored: &Settings) -> (AclSnapshot, Defaults) {
     let defaults = Defaults::from_params(call.params, table::index());
     let mut acl = AclSnapshot::clone(&call.services.accounts().acl());
     // Ignore stored users and roles that fail to apply, since this command may be repairing them. They are reported
@@ -78,7 +78,7 @@ fn define(acl: &mut AclSnapshot, key: SettingKey, stored: &Settings, defaults: D
     })
 }
 
-pub(super) fn set_user(call: &mut Call<'_>, args: Args<'_>, stored: &Settings) -> Draft {
+pub(super) fn set_user(call: &mut NodeCall<'_>, args: Args<'_>, stored: &Settings) -> Draft {
     let (name, (mut acl, defaults)) = (args.at(2), accounts(call, stored));
     acl.set_user(name, args.from(3), defaults)
         .map_err(|error| change_error("SETUSER", error))?;
@@ -96,7 +96,7 @@ pub(super) fn set_user(call: &mut Call<'_>, args: Args<'_>, stored: &Settings) -
     Ok(update)
 }
 
-pub(super) fn set_role(call: &mut Call<'_>, args: Args<'_>, stored: &Settings) -> Draft {
+pub(super) fn set_role(call: &mut NodeCall<'_>, args: Args<'_>, stored: &Settings) -> Draft {
     let (name, (mut acl, defaults)) = (args.at(2), accounts(call, stored));
     acl.set_role(name, args.from(3), defaults)
         .map_err(|error| change_error("SETROLE", error))?;
@@ -104,13 +104,13 @@ pub(super) fn set_role(call: &mut Call<'_>, args: Args<'_>, stored: &Settings) -
     define(&mut acl, SettingKind::Role.key(name), stored, defaults)
 }
 
-pub(super) fn delete_users(call: &mut Call<'_>, args: Args<'_>, stored: &Settings) -> Draft {
+pub(super) fn delete_users(call: &mut NodeCall<'_>, args: Args<'_>, stored: &Settings) -> Draft {
     let removed = remove_users(&mut accounts(call, stored).0, args)?;
     call.reply.length(removed);
     Ok(tombstones(SettingKind::User, args))
 }
 
-pub(super) fn delete_roles(call: &mut Call<'_>, args: Args<'_>, stored: &Settings) -> Draft {
+pub(super) fn delete_roles(call: &mut NodeCall<'_>, args: Args<'_>, stored: &Settings) -> Draft {
     let removed = remove_roles(&mut accounts(call, stored).0, args)?;
     call.reply.length(removed);
     Ok(tombstones(SettingKind::Role, args))
@@ -118,8 +118,8 @@ pub(super) fn delete_roles(call: &mut Call<'_>, args: Args<'_>, stored: &Setting
 
 /// Allows library changes only on an active primary that serves keys. Any other node would reply before the change had
 /// taken effect locally; a replica, for example, receives libraries through replication.
-fn check_primary(call: &Call<'_>) -> Result<(), CommandError> {
-    if call.cluster.lacks_lease() {
+fn check_primary(call: &NodeCall<'_>) -> Result<(), CommandError> {
+    if call.role.lacks_lease() {
         return Err(CommandError::READ_ONLY);
     }
     if call
@@ -135,7 +135,7 @@ fn check_primary(call: &Call<'_>) -> Result<(), CommandError> {
 }
 
 /// Loads the cluster-wide libraries and the other libraries of this node into a separate Lua VM.
-fn libraries(call: &Call<'_>, stored: &Settings) -> Functions {
+fn libraries(call: &NodeCall<'_>, stored: &Settings) -> Functions {
     let shared = stored
         .iter()
         .filter(|(key, _)| key.kind == SettingKind::Library);
@@ -151,7 +151,7 @@ fn libraries(call: &Call<'_>, stored: &Settings) -> Functions {
     functions
 }
 
-pub(super) fn load_library(call: &mut Call<'_>, args: Args<'_>, stored: &Settings) -> Draft {
+pub(super) fn load_library(call: &mut NodeCall<'_>, args: Args<'_>, stored: &Settings) -> Draft {
     check_primary(call)?;
     let (code, replaces) = parse_load(args)?;
     let key = SettingKind::Library.key(&libraries(call, stored).load(code, replaces)?);
@@ -165,7 +165,7 @@ pub(super) fn load_library(call: &mut Call<'_>, args: Args<'_>, stored: &Setting
     Ok(update)
 }
 
-pub(super) fn delete_library(call: &mut Call<'_>, args: Args<'_>, stored: &Settings) -> Draft {
+pub(super) fn delete_library(call: &mut NodeCall<'_>, args: Args<'_>, stored: &Settings) -> Draft {
     check_primary(call)?;
     let name = args.at(2);
     let is_stored = stored.get(&SettingKind::Library.key(name)).is_some();
@@ -177,7 +177,7 @@ pub(super) fn delete_library(call: &mut Call<'_>, args: Args<'_>, stored: &Setti
 }
 
 /// CLUSTER SETTINGS UNSET, which stops managing the named settings cluster-wide. Each node keeps its current values.
-pub(super) fn unset(call: &mut Call<'_>, stored: &Settings) -> Draft {
+pub(super) fn unset(call: &mut NodeCall<'_>, stored: &Settings) -> Draft {
     let (kind, commands): (_, &[&str]) = match call.args.at(3).to_ascii_lowercase().as_slice() {
         b"parameter" => (SettingKind::Parameter, &["config|set"]),
         b"user" => (SettingKind::User, &["acl|setuser", "acl|deluser"]),

@@ -24,7 +24,7 @@ pub use self::apply::apply_at_startup;
 pub(super) use self::apply::overlay_acl_file;
 pub(crate) use self::apply::{apply_accounts, apply_parameter};
 use super::cluster::DISABLED;
-use super::{Call, Command, CommandResult, Run};
+use super::{Command, CommandResult, NodeCall, Run};
 use crate::cluster::errors::refusal_error;
 
 const UNSUPPORTED: CommandError =
@@ -56,7 +56,7 @@ pub(crate) const COMMAND: Command = Command {
     ..Command::DEFAULTS
 };
 
-fn settings(call: &mut Call<'_>) -> CommandResult {
+fn settings(call: &mut NodeCall<'_>) -> CommandResult {
     let (args, stored) = (call.args, stored(call)?);
     match (args.at(2).to_ascii_lowercase().as_slice(), args.len()) {
         (b"list", 3) => show::list(call, &stored),
@@ -78,7 +78,7 @@ fn settings(call: &mut Call<'_>) -> CommandResult {
 }
 
 /// Returns the settings, including the uncommitted changes of the current transaction.
-fn stored(call: &Call<'_>) -> Result<Arc<Settings>, CommandError> {
+fn stored(call: &NodeCall<'_>) -> Result<Arc<Settings>, CommandError> {
     Ok(call.cluster.topology().ok_or(DISABLED)?.settings().clone())
 }
 
@@ -92,13 +92,13 @@ fn propagation_key() -> SettingKey {
 }
 
 /// Whether the running command must change all nodes. It must not when it is nested in CLUSTER SETTINGS LOCAL.
-pub(super) fn changes_all_nodes(call: &Call<'_>) -> bool {
+pub(super) fn changes_all_nodes(call: &NodeCall<'_>) -> bool {
     PROPAGATED.contains(&call.command.name)
         && stored(call).is_ok_and(|stored| stored.get(&propagation_key()).is_some())
 }
 
 /// Runs the request `args` for all nodes. `command` is its name in the command table.
-pub(super) fn change(call: &mut Call<'_>, command: &str, args: Args<'_>) -> CommandResult {
+pub(super) fn change(call: &mut NodeCall<'_>, command: &str, args: Args<'_>) -> CommandResult {
     let stored = stored(call)?;
     let draft = match command {
         "config|set" => drafts::set_parameters,
@@ -114,7 +114,7 @@ pub(super) fn change(call: &mut Call<'_>, command: &str, args: Args<'_>) -> Comm
     propose(call, update)
 }
 
-fn propose(call: &mut Call<'_>, update: SettingsUpdate) -> CommandResult {
+fn propose(call: &mut NodeCall<'_>, update: SettingsUpdate) -> CommandResult {
     // The command thread receives no results of Raft proposals while it loads the dataset, so fail instead of waiting.
     if call.services.persistence().is_loading() {
         return Err(CommandError::LOADING);
@@ -125,7 +125,7 @@ fn propose(call: &mut Call<'_>, update: SettingsUpdate) -> CommandResult {
         .map_err(refusal_error)
 }
 
-fn set_propagation(call: &mut Call<'_>) -> CommandResult {
+fn set_propagation(call: &mut NodeCall<'_>) -> CommandResult {
     rights::require(call, &PROPAGATED)?;
     let value = match call.args.at(3).to_ascii_lowercase().as_slice() {
         b"yes" => Some(SettingValue::Defined(b"yes".to_vec())),
@@ -136,13 +136,11 @@ fn set_propagation(call: &mut Call<'_>) -> CommandResult {
     propose(call, drafts::unconditional([(propagation_key(), value)]))
 }
 
-fn run_locally(call: &mut Call<'_>) -> CommandResult {
+fn run_locally(call: &mut NodeCall<'_>) -> CommandResult {
     let outer = call.args;
     let command = rights::admit(call, outer.tail(3))?;
     match command.run {
-        Run::Node(run) | Run::Session(run) | Run::AllKeys(run)
-            if PROPAGATED.contains(&command.name) =>
-        {
+        Run::Node(run) if PROPAGATED.contains(&command.name) => {
             call.args = outer.tail(3);
             let result = run(call);
             call.args = outer;

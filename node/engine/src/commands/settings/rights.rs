@@ -6,10 +6,10 @@ use almandine_catalog::{Args, CommandError, CommandId, OwnedRequest, index};
 use super::UNSUPPORTED;
 use crate::acl::{Context, Event, Request};
 use crate::commands::client::describe;
-use crate::commands::{Call, Command, CommandResult, table};
+use crate::commands::{Command, CommandResult, NodeCall, table};
 
 /// Resolves a nested request, subject to `rename-command`, and checks that the client may run it.
-pub(super) fn admit(call: &Call<'_>, args: Args<'_>) -> Result<&'static Command, CommandError> {
+pub(super) fn admit(call: &NodeCall<'_>, args: Args<'_>) -> Result<&'static Command, CommandError> {
     let (id, command) = table::resolve_entry(args).map_err(|_| UNSUPPORTED)?;
     index::check_arity(command, args.len())?;
     check(call, id, args)?;
@@ -17,7 +17,7 @@ pub(super) fn admit(call: &Call<'_>, args: Args<'_>) -> Result<&'static Command,
 }
 
 /// Checks that the client may run all of these keyless subcommands.
-pub(in crate::commands) fn require(call: &Call<'_>, names: &[&str]) -> CommandResult {
+pub(in crate::commands) fn require(call: &NodeCall<'_>, names: &[&str]) -> CommandResult {
     names.iter().try_for_each(|name| {
         let id = table::index()
             .find_canonical(name.as_bytes())
@@ -27,7 +27,7 @@ pub(in crate::commands) fn require(call: &Call<'_>, names: &[&str]) -> CommandRe
     })
 }
 
-fn check(call: &Call<'_>, id: CommandId, args: Args<'_>) -> CommandResult {
+fn check(call: &NodeCall<'_>, id: CommandId, args: Args<'_>) -> CommandResult {
     let (user, client) = (call.session.login.user(), &call.session.client);
     let request = Request {
         id,

@@ -6,9 +6,9 @@
 use almandine_cluster::topology::Settings;
 
 use super::{DISABLED, rights};
-use crate::commands::{Call, CommandResult};
+use crate::commands::{CommandResult, NodeCall};
 
-pub(super) fn list(call: &mut Call<'_>, stored: &Settings) -> CommandResult {
+pub(super) fn list(call: &mut NodeCall<'_>, stored: &Settings) -> CommandResult {
     rights::require(call, &["config|get", "acl|list", "function|list"])?;
     let cluster = call.services.cluster().ok_or(DISABLED)?;
     let unapplied = cluster.observations().settings.unapplied.clone();
@@ -32,7 +32,7 @@ pub(super) fn list(call: &mut Call<'_>, stored: &Settings) -> CommandResult {
     Ok(())
 }
 
-pub(super) fn diff(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn diff(call: &mut NodeCall<'_>) -> CommandResult {
     let view = call.cluster.cluster_view().ok_or(DISABLED)?;
     let cluster = call.services.cluster().ok_or(DISABLED)?;
     let status = cluster.observations().settings.clone();

@@ -91,7 +91,7 @@ pub(in crate::commands) fn put<'a>(
     pairs: impl ExactSizeIterator<Item = Result<(f64, &'a [u8]), CommandError>>,
 ) -> CommandResult {
     let key = call.args.at(1);
-    let is_missing = call.dbs[call.db].zset_mut(key)?.is_none();
+    let is_missing = call.keys.zset_mut(key)?.is_none();
     if is_missing && options.only_present {
         match options.increments {
             true => call.reply.null(),
@@ -99,7 +99,7 @@ pub(in crate::commands) fn put<'a>(
         }
         return Ok(());
     }
-    let zset = call.dbs[call.db].zset_or_create(key)?;
+    let zset = call.keys.zset_or_create(key)?;
     // Like Redis, choose the encoding by the number of pairs, even if members repeat.
     zset.prepare_insert(pairs.len(), 0, call.thresholds, call.rng);
     let (mut added, mut updated, mut last) = (0, 0, Ok(None));
@@ -119,7 +119,7 @@ pub(in crate::commands) fn put<'a>(
         let event = if options.increments { "zincr" } else { "zadd" };
         call.changes.modified(call.db, key, Class::ZSET, event);
     }
-    call.dbs[call.db].remove_if_empty(key);
+    call.keys.remove_if_empty(key);
     match last? {
         _ if !options.increments => call.reply.length(if options.counts_changes {
             added + updated

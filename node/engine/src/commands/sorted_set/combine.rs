@@ -57,7 +57,7 @@ fn zdiffstore(call: &mut Call<'_>) -> CommandResult {
 fn reply_result(call: &mut Call<'_>, operation: Operation) -> CommandResult {
     let query = parse(call, 1, operation, true)?;
     let with_scores = query.with_scores;
-    let mut result = combine(&call.dbs[call.db], query, operation);
+    let mut result = combine(call.keys, query, operation);
     // Zeros of both signs are equal, and no score is NaN.
     let by_score = |a: f64, b: f64| a.partial_cmp(&b).unwrap_or(Ordering::Equal);
     result.sort_by(|a, b| by_score(a.1, b.1).then_with(|| a.0.cmp(&b.0)));
@@ -81,7 +81,7 @@ fn reply_result(call: &mut Call<'_>, operation: Operation) -> CommandResult {
 
 fn store_result(call: &mut Call<'_>, operation: Operation, event: &'static str) -> CommandResult {
     let query = parse(call, 2, operation, false)?;
-    let result = combine(&call.dbs[call.db], query, operation);
+    let result = combine(call.keys, query, operation);
     let mut builder = ZsetBuilder::new(call.rng);
     builder.reserve(result.len());
     for (member, score) in result {
@@ -110,7 +110,7 @@ fn zintercard(call: &mut Call<'_>) -> CommandResult {
     }
     let max_count = if limit == 0 { usize::MAX } else { limit };
     inputs.sort_by_key(|input| input.size);
-    let (db, mut count) = (&call.dbs[call.db], 0);
+    let (db, mut count) = (&mut *call.keys, 0);
     if let [smallest, rest @ ..] = inputs.as_slice() {
         let lookups: Vec<_> = rest.iter().map(|input| input.scores(db)).collect();
         let common = smallest
@@ -158,7 +158,7 @@ fn parse<'a>(
 /// Parses `numkeys key ...` at argument `at`. Type errors take precedence over errors in the options.
 fn inputs<'a>(call: &mut Call<'a>, at: usize) -> Result<Vec<Input<'a>>, CommandError> {
     let keys = call.args.from(at + 1).take(key_count(call, at)?);
-    keys.map(|key| Input::find(call.db(), key)).collect()
+    keys.map(|key| Input::find(call.keys, key)).collect()
 }
 
 fn key_count(call: &Call<'_>, at: usize) -> Result<usize, CommandError> {

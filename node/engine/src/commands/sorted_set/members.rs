@@ -10,7 +10,7 @@ use crate::commands::{Call, Command, CommandResult, Run, scan};
 fn zrem(call: &mut Call<'_>) -> CommandResult {
     let key = call.args.at(1);
     let mut removed = 0;
-    if let Some(zset) = call.dbs[call.db].zset_mut(key)? {
+    if let Some(zset) = call.keys.zset_mut(key)? {
         removed = call
             .args
             .from(2)
@@ -25,15 +25,13 @@ fn zrem(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn zcard(call: &mut Call<'_>) -> CommandResult {
-    let count = call.dbs[call.db]
-        .zset(call.args.at(1))?
-        .map_or(0, Zset::len);
+    let count = call.keys.zset(call.args.at(1))?.map_or(0, Zset::len);
     call.reply.length(count);
     Ok(())
 }
 
 fn zscore(call: &mut Call<'_>) -> CommandResult {
-    let zset = call.dbs[call.db].zset(call.args.at(1))?;
+    let zset = call.keys.zset(call.args.at(1))?;
     match zset.and_then(|zset| zset.score(call.args.at(2))) {
         Some(score) => call.reply.double(score),
         None => call.reply.null(),
@@ -42,7 +40,7 @@ fn zscore(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn zmscore(call: &mut Call<'_>) -> CommandResult {
-    let zset = call.dbs[call.db].zset(call.args.at(1))?;
+    let zset = call.keys.zset(call.args.at(1))?;
     call.reply.array(call.args.len() - 2);
     for member in call.args.from(2) {
         match zset.and_then(|zset| zset.score(member)) {
@@ -70,7 +68,7 @@ fn rank(call: &mut Call<'_>, reverse: bool) -> CommandResult {
     if with_score && !args.is(3, "withscore") {
         return Err(CommandError::SYNTAX);
     }
-    let zset = call.dbs[call.db].zset(args.at(1))?;
+    let zset = call.keys.zset(args.at(1))?;
     let found = zset.and_then(|zset| {
         let rank = zset.rank(member)?;
         let rank = if reverse { zset.len() - 1 - rank } else { rank };
@@ -94,7 +92,7 @@ fn rank(call: &mut Call<'_>, reverse: bool) -> CommandResult {
 
 fn zscan(call: &mut Call<'_>) -> CommandResult {
     let cursor = scan::cursor(call.args.at(2))?;
-    let zset = call.dbs[call.db].zset(call.args.at(1))?;
+    let zset = call.keys.zset(call.args.at(1))?;
     let options = scan::Options::parse(call.args, 3, scan::ScanKind::Scores);
     let Some(zset) = zset else {
         call.reply.array(2);

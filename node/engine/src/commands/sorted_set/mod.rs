@@ -31,7 +31,7 @@ use super::Call;
 /// Records a removal and deletes the key if the sorted set is now empty.
 fn record_removal(call: &mut Call<'_>, key: &[u8], event: &'static str) {
     call.changes.modified(call.db, key, Class::ZSET, event);
-    if call.dbs[call.db].remove_if_empty(key) {
+    if call.keys.remove_if_empty(key) {
         call.changes.notify(call.db, key, Class::GENERIC, "del");
     }
 }

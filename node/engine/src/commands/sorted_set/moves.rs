@@ -7,7 +7,7 @@ use almandine_storage::{Kind, StrRef, ValueRef, Zset};
 use super::bounds::{Bounds, score_bound};
 use super::record_removal;
 use crate::commands::wait::{deadline, pop_count, wait_for};
-use crate::commands::{Call, Command, CommandResult, Run};
+use crate::commands::{Call, Command, CommandResult, NodeCall, Run};
 use crate::registries::wait::NullReply;
 
 /// The source members to move.
@@ -39,7 +39,7 @@ fn zmove(call: &mut Call<'_>) -> CommandResult {
     move_members(call, &selection).map(drop)
 }
 
-fn bzmove(call: &mut Call<'_>) -> CommandResult {
+fn bzmove(call: &mut NodeCall<'_>) -> CommandResult {
     let args = call.args;
     let selection = parse_end(args, 1)?;
     let deadline = deadline(args, 4, call.now_ms)?;
@@ -48,8 +48,8 @@ fn bzmove(call: &mut Call<'_>) -> CommandResult {
         Selection::Min(_) => Selection::Min(max_count),
         _ => Selection::Max(max_count),
     };
-    if call.db().zset(args.at(1))?.is_some() || args.at(1) == args.at(2) {
-        if move_members(call, &selection)? {
+    if call.dbs[call.db].zset(args.at(1))?.is_some() || args.at(1) == args.at(2) {
+        if move_members(&mut call.keys(), &selection)? {
             let words = args.from(1).take(3).chain(args.from(5));
             let command: Vec<&[u8]> = std::iter::once(b"ZMOVE".as_slice()).chain(words).collect();
             call.changes.journal(&command);
@@ -112,7 +112,7 @@ fn parse_end<'a>(args: Args<'_>, max_count: usize) -> Result<Selection<'a>, Comm
 /// Moves members and replies with them and their scores. Returns `false` if none were moved.
 fn move_members(call: &mut Call<'_>, selection: &Selection<'_>) -> Result<bool, CommandError> {
     let (source, target) = (call.args.at(1), call.args.at(2));
-    let db = &mut call.dbs[call.db];
+    let db = &mut *call.keys;
     let exists = db.zset(source)?.is_some();
     if !exists || source == target {
         call.reply.null_array();
@@ -142,7 +142,7 @@ fn move_members(call: &mut Call<'_>, selection: &Selection<'_>) -> Result<bool, 
         Selection::Named { .. } => "zrem",
     };
     record_removal(call, source, event);
-    let to = call.dbs[call.db].zset_or_create(target)?;
+    let to = call.keys.zset_or_create(target)?;
     let longest = chosen.iter().map(|(member, _)| member.len()).max();
     to.prepare_insert(
         chosen.len(),
@@ -225,7 +225,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         flags: Flags::BLOCKING.union(Flags::DENYOOM).union(Flags::WRITE),
         summary: "Moves the lowest- or highest-scoring members to another sorted set, blocking while the source is empty.",
         args: "source:key destination:key where=<MIN|MAX> timeout:double [COUNT count:integer]",
-        run: Run::Keyspace(bzmove),
+        run: Run::Node(bzmove),
         ..MOVE
     },
     Command {

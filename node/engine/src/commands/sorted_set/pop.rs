@@ -6,7 +6,7 @@ use almandine_storage::Kind;
 
 use super::record_removal;
 use crate::commands::wait::{PopQuery, deadline, wait_for};
-use crate::commands::{Call, Command, CommandResult, Run};
+use crate::commands::{Call, Command, CommandResult, NodeCall, Run};
 use crate::registries::wait::NullReply;
 
 /// The end to pop from.
@@ -62,10 +62,10 @@ fn zmpop(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-fn bzmpop(call: &mut Call<'_>) -> CommandResult {
+fn bzmpop(call: &mut NodeCall<'_>) -> CommandResult {
     let query = PopQuery::parse(call.args, 2, parse_end)?;
     let deadline = deadline(call.args, 1, call.now_ms)?;
-    if pop_from_first(call, query)? {
+    if pop_from_first(&mut call.keys(), query)? {
         return Ok(());
     }
     let keys = query.keys(call.args);
@@ -76,7 +76,7 @@ fn bzmpop(call: &mut Call<'_>) -> CommandResult {
 fn pop_from_first(call: &mut Call<'_>, query: PopQuery<End>) -> Result<bool, CommandError> {
     let end = query.end;
     for key in query.keys(call.args) {
-        if call.db().zset(key)?.is_none() {
+        if call.keys.zset(key)?.is_none() {
             continue;
         }
         let popped = take(call, key, end, query.max_count)?;
@@ -96,22 +96,22 @@ fn pop_from_first(call: &mut Call<'_>, query: PopQuery<End>) -> Result<bool, Com
     Ok(false)
 }
 
-fn bzpopmin(call: &mut Call<'_>) -> CommandResult {
+fn bzpopmin(call: &mut NodeCall<'_>) -> CommandResult {
     pop_first(call, End::Min)
 }
 
-fn bzpopmax(call: &mut Call<'_>) -> CommandResult {
+fn bzpopmax(call: &mut NodeCall<'_>) -> CommandResult {
     pop_first(call, End::Max)
 }
 
-fn pop_first(call: &mut Call<'_>, end: End) -> CommandResult {
+fn pop_first(call: &mut NodeCall<'_>, end: End) -> CommandResult {
     let (args, last) = (call.args, call.args.len() - 1);
     let deadline = deadline(args, last, call.now_ms)?;
     for key in args.from(1).take(last - 1) {
-        if call.db().zset(key)?.is_none() {
+        if call.dbs[call.db].zset(key)?.is_none() {
             continue;
         }
-        for (member, score) in take(call, key, end, 1)? {
+        for (member, score) in take(&mut call.keys(), key, end, 1)? {
             call.reply.array(3);
             call.reply.bulk(key);
             call.reply.bulk(&member);
@@ -136,7 +136,7 @@ fn take(
     end: End,
     max_count: usize,
 ) -> Result<Vec<(Vec<u8>, f64)>, CommandError> {
-    let Some(zset) = call.dbs[call.db].zset_mut(key)? else {
+    let Some(zset) = call.keys.zset_mut(key)? else {
         return Ok(Vec::new());
     };
     let (length, count) = (zset.len(), max_count.min(zset.len()));
@@ -203,7 +203,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Pops members from the first non-empty sorted set, blocking while all are empty.",
         complexity: "O(K)+O(M*log(N)) for K keys and M members",
         args: "timeout:double numkeys:integer key:key... where=<MIN|MAX> [COUNT count:integer]",
-        run: Run::Keyspace(bzmpop),
+        run: Run::Node(bzmpop),
         ..Command::DEFAULTS
     },
     Command {
@@ -221,7 +221,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Pops the highest-scoring member of the first non-empty sorted set, blocking while all are empty.",
         complexity: "O(log(N))",
         args: "key:key... timeout:double",
-        run: Run::Keyspace(bzpopmax),
+        run: Run::Node(bzpopmax),
         ..Command::DEFAULTS
     },
     Command {
@@ -239,7 +239,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Pops the lowest-scoring member of the first non-empty sorted set, blocking while all are empty.",
         complexity: "O(log(N))",
         args: "key:key... timeout:double",
-        run: Run::Keyspace(bzpopmin),
+        run: Run::Node(bzpopmin),
         ..Command::DEFAULTS
     },
     Command {

@@ -25,7 +25,7 @@ fn zrandmember(call: &mut Call<'_>) -> CommandResult {
         return Err(CommandError::OUT_OF_RANGE);
     }
     let (reply, rng) = (&mut call.reply, &mut *call.rng);
-    let zset = call.dbs[call.db].zset(args.at(1))?;
+    let zset = call.keys.zset(args.at(1))?;
     let length = zset.map_or(0, Zset::len);
     // RESP2 interleaves members and scores in a flat array.
     let width = match with_scores && reply.version() == Version::Resp2 {

@@ -118,7 +118,7 @@ fn zrevrangebylex(call: &mut Call<'_>) -> CommandResult {
 
 fn reply_range(call: &mut Call<'_>, syntax: Syntax) -> CommandResult {
     let query = parse(call.args, syntax)?;
-    let Some(zset) = call.dbs[call.db].zset(call.args.at(1))? else {
+    let Some(zset) = call.keys.zset(call.args.at(1))? else {
         match query.reports_missing {
             true => call.reply.null_array(),
             false => call.reply.array(0),
@@ -156,7 +156,7 @@ fn zrangestore(call: &mut Call<'_>) -> CommandResult {
     )?;
     let (target, source) = (call.args.at(1), call.args.at(2));
     let mut builder = ZsetBuilder::new(call.rng);
-    if let Some(zset) = call.dbs[call.db].zset(source)? {
+    if let Some(zset) = call.keys.zset(source)? {
         let (members, count) = query.select(zset);
         builder.reserve(count);
         for (member, score) in members {
@@ -164,7 +164,7 @@ fn zrangestore(call: &mut Call<'_>) -> CommandResult {
         }
     }
     let stored = builder.finish(call.thresholds);
-    if query.offset < 0 && call.dbs[call.db].contains(target) {
+    if query.offset < 0 && call.keys.contains(target) {
         // A negative offset selects nothing here, but a Valkey replica would count from the end and store members.
         call.changes.journal(&[b"DEL", target]);
     }
@@ -184,11 +184,11 @@ pub(in crate::commands) fn store(
     let count = stored.len();
     if count > 0 {
         call.changes
-            .before_overwrite(call.dbs, call.db, target, Kind::Zset);
-        call.dbs[call.db].insert(target, Value::Zset(stored), None);
+            .before_overwrite(call.keys, call.db, target, Kind::Zset);
+        call.keys.insert(target, Value::Zset(stored), None);
         call.changes
             .modified_by(changes, call.db, target, Class::ZSET, event);
-    } else if call.dbs[call.db].delete(target) {
+    } else if call.keys.delete(target) {
         call.changes
             .modified(call.db, target, Class::GENERIC, "del");
     }

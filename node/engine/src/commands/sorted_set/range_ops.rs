@@ -17,7 +17,7 @@ fn zlexcount(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn count(call: &mut Call<'_>, bounds: Bounds<'_>) -> CommandResult {
-    let zset = call.dbs[call.db].zset(call.args.at(1))?;
+    let zset = call.keys.zset(call.args.at(1))?;
     // `false`: the range is not reversed.
     let count = zset.map_or(0, |zset| bounds.ranks(zset, false).len());
     call.reply.length(count);
@@ -42,7 +42,7 @@ fn zremrangebylex(call: &mut Call<'_>) -> CommandResult {
 fn remove(call: &mut Call<'_>, bounds: Bounds<'_>, event: &'static str) -> CommandResult {
     let key = call.args.at(1);
     let mut removed = 0;
-    if let Some(zset) = call.dbs[call.db].zset_mut(key)? {
+    if let Some(zset) = call.keys.zset_mut(key)? {
         let ranks = bounds.ranks(zset, false);
         removed = ranks.len();
         zset.remove_range(ranks);

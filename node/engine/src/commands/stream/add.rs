@@ -28,7 +28,7 @@ const AUTO_IID_LEN: usize = 16;
 
 fn xadd(call: &mut Call<'_>) -> CommandResult {
     let (args, key) = (call.args, call.args.at(1));
-    let options = Options::parse(args, Syntax::Xadd, call.is_replayed())?;
+    let options = Options::parse(args, Syntax::Xadd, call.origin.is_replay())?;
     let first = options.id_at + 1;
     let (Some(requested), true) = (options.id, has_pairs(args, first)) else {
         return Err(call.command.wrong_arity());
@@ -37,7 +37,7 @@ fn xadd(call: &mut Call<'_>) -> CommandResult {
         return Err(NOT_ABOVE_ZERO);
     }
     let now_ms = call.now_ms;
-    let stream = call.dbs[call.db].stream_mut(key)?;
+    let stream = call.keys.stream_mut(key)?;
     if stream.is_none() && !options.may_create {
         call.reply.null();
         return Ok(());
@@ -55,7 +55,7 @@ fn xadd(call: &mut Call<'_>) -> CommandResult {
         });
         if let Some(id) = tracked {
             entries::id(&mut call.reply, id);
-            if let Some(stream) = call.dbs[call.db].stream_mut(key)? {
+            if let Some(stream) = call.keys.stream_mut(key)? {
                 stream.producers_mut().duplicates += 1;
             }
             return Ok(());
@@ -66,7 +66,7 @@ fn xadd(call: &mut Call<'_>) -> CommandResult {
         None => new_id(&Stream::default(), requested, now_ms)?,
     };
     Stream::check_entry_size(args.from(first)).map_err(|_| TOO_LARGE)?;
-    let (limits, db) = (call.thresholds, &mut call.dbs[call.db]);
+    let (limits, db) = (call.thresholds, &mut *call.keys);
     let stream = db.stream_or_create(key)?;
     stream.push(id, Pairs { args, next: first }, limits);
     if let Some((producer, name)) = &name {
@@ -155,7 +155,7 @@ fn idempotency_key<'a>(idmp: Idempotency<'a>, args: Args<'a>, first: usize) -> (
 }
 
 fn xsetid(call: &mut Call<'_>) -> CommandResult {
-    let (args, key, is_replayed) = (call.args, call.args.at(1), call.is_replayed());
+    let (args, key, is_replayed) = (call.args, call.args.at(1), call.origin.is_replay());
     let last_id = ids::parse(args.at(2))?;
     let (mut added, mut max_deleted_id, mut i) = (None, None, 3);
     while i < args.len() {
@@ -177,7 +177,7 @@ fn xsetid(call: &mut Call<'_>) -> CommandResult {
         }
         i += 2;
     }
-    let stream = call.dbs[call.db].stream_mut(key)?;
+    let stream = call.keys.stream_mut(key)?;
     let stream = stream.ok_or(CommandError::NO_SUCH_KEY)?;
     // Skip this check on replay: older servers lack it, and a replica must accept what its primary accepted.
     if last_id < stream.max_deleted_id() && !is_replayed {
@@ -204,7 +204,7 @@ fn xsetid(call: &mut Call<'_>) -> CommandResult {
 fn xidmprecord(call: &mut Call<'_>) -> CommandResult {
     let (args, key, now_ms) = (call.args, call.args.at(1), call.now_ms);
     let (producer, iid) = (args.at(2), args.at(3));
-    let Some(stream) = call.dbs[call.db].stream_mut(key)? else {
+    let Some(stream) = call.keys.stream_mut(key)? else {
         return Err(CommandError::NO_SUCH_KEY);
     };
     if producer.is_empty() {
@@ -238,7 +238,7 @@ fn xidmprecord(call: &mut Call<'_>) -> CommandResult {
 
 fn xcfgset(call: &mut Call<'_>) -> CommandResult {
     let (args, key) = (call.args, call.args.at(1));
-    let Some(stream) = call.dbs[call.db].stream_mut(key)? else {
+    let Some(stream) = call.keys.stream_mut(key)? else {
         return Err(CommandError::NO_SUCH_KEY);
     };
     let (mut duration_s, mut max_size, mut i) = (None, None, 2);

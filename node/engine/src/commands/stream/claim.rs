@@ -83,12 +83,16 @@ fn xclaim(call: &mut Call<'_>) -> CommandResult {
     let options = Options::parse(args, 5 + ids.len(), now_ms)?;
     // A delivery time in the future becomes the current time, unless the command comes from the primary or the AOF,
     // whose timestamps may be ahead of this node's clock.
-    let latest_ms = if call.is_replayed() { i64::MAX } else { now_ms };
+    let latest_ms = if call.origin.is_replay() {
+        i64::MAX
+    } else {
+        now_ms
+    };
     let delivered_ms = options
         .delivered_ms
         .filter(|ms| (0..=latest_ms).contains(ms));
     let delivered_ms = delivered_ms.unwrap_or(now_ms);
-    let Some(stream) = call.dbs[call.db].stream_mut(reader.key)? else {
+    let Some(stream) = call.keys.stream_mut(reader.key)? else {
         return Ok(());
     };
     let mut new_position = None;
@@ -283,7 +287,7 @@ fn xautoclaim(call: &mut Call<'_>) -> CommandResult {
         .map_err(|_| CommandError::new("ERR Invalid min-idle-time argument for XAUTOCLAIM"))?;
     let start = ids::parse_start(args.at(5))?;
     let (count, ids_only) = autoclaim_options(args)?;
-    let stream = call.dbs[call.db].stream_mut(reader.key)?;
+    let stream = call.keys.stream_mut(reader.key)?;
     let stream = stream.filter(|stream| stream.group(reader.group).is_some());
     let Some(stream) = stream else {
         return Err(no_such_key_or_group(reader.key, reader.group, ""));

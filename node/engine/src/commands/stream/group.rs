@@ -88,7 +88,7 @@ fn propagate_clamped(call: &mut Call<'_>, given: Option<u64>, read: Option<u64>)
 fn create(call: &mut Call<'_>) -> CommandResult {
     let (args, key) = (call.args, call.args.at(2));
     let options = Options::parse(args, true)?;
-    let found = call.dbs[call.db].stream_mut(key)?;
+    let found = call.keys.stream_mut(key)?;
     if found.is_none() && !options.makes_stream {
         return Err(NO_KEY);
     }
@@ -97,7 +97,7 @@ fn create(call: &mut Call<'_>) -> CommandResult {
     let read = clamp_entries_read(options.entries_read, found.as_deref());
     let group = stream::Group::new(last_id, read);
     let is_new = found.is_none();
-    let stream = call.dbs[call.db].stream_or_create(key)?;
+    let stream = call.keys.stream_or_create(key)?;
     if !stream.add_group(args.at(3), group) {
         return Err(CommandError::new(
             "BUSYGROUP Consumer Group name already exists",
@@ -115,7 +115,7 @@ fn create(call: &mut Call<'_>) -> CommandResult {
 /// Looks up the group named by arguments 2 and 3.
 fn find_group<'a>(call: &'a mut Call<'_>) -> Result<&'a mut stream::Group, CommandError> {
     let (key, group) = (call.args.at(2), call.args.at(3));
-    let stream = call.dbs[call.db].stream_mut(key)?.ok_or(NO_KEY)?;
+    let stream = call.keys.stream_mut(key)?.ok_or(NO_KEY)?;
     stream
         .group_mut(group)
         .ok_or_else(|| no_such_group(key, group))
@@ -126,7 +126,7 @@ fn setid(call: &mut Call<'_>) -> CommandResult {
     let options = Options::parse(args, false)?;
     find_group(call)?;
     check_length(args, 7)?;
-    let stream = call.dbs[call.db].stream_mut(key)?;
+    let stream = call.keys.stream_mut(key)?;
     let id = last_id(args.at(4), stream.as_deref(), ids::parse_any)?;
     let read = clamp_entries_read(options.entries_read, stream.as_deref());
     let group = find_group(call)?;
@@ -139,12 +139,12 @@ fn setid(call: &mut Call<'_>) -> CommandResult {
 
 fn destroy(call: &mut Call<'_>) -> CommandResult {
     let (args, key) = (call.args, call.args.at(2));
-    let stream = call.dbs[call.db].stream_mut(key)?.ok_or(NO_KEY)?;
+    let stream = call.keys.stream_mut(key)?.ok_or(NO_KEY)?;
     let existed = stream.remove_group(args.at(3));
     if existed {
         metadata_changed(call.changes, call.db, key, "xgroup-destroy");
         // Wake the group's blocked readers so that they get an error.
-        call.dbs[call.db].signal_key_ready(key);
+        call.keys.signal_key_ready(key);
     }
     call.reply.length(usize::from(existed));
     Ok(())
@@ -283,7 +283,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
             summary: "Describes the subcommands.",
             complexity: "O(1)",
             args: "",
-            run: Run::Node(xgroup_help),
+            run: Run::Keyspace(xgroup_help),
             ..Command::DEFAULTS
         },
         Command {

@@ -62,7 +62,7 @@ fn stream_with_group<'a>(
     key: &[u8],
     group: &[u8],
 ) -> Result<Option<&'a mut Stream>, CommandError> {
-    let stream = call.dbs[call.db].stream_mut(key)?;
+    let stream = call.keys.stream_mut(key)?;
     Ok(stream.filter(|stream| stream.group(group).is_some()))
 }
 

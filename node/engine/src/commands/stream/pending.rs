@@ -178,7 +178,7 @@ impl<'a> Query<'a> {
 fn xpending(call: &mut Call<'_>) -> CommandResult {
     let (key, name, now_ms) = (call.args.at(1), call.args.at(2), call.now_ms);
     let query = Query::parse(call.args)?;
-    let stream = call.dbs[call.db].stream(key)?;
+    let stream = call.keys.stream(key)?;
     let Some(group) = stream.and_then(|stream| stream.group(name)) else {
         return Err(no_such_key_or_group(key, name, ""));
     };

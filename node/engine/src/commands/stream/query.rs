@@ -1,6 +1,7 @@
 //! The arguments of XREAD and XREADGROUP.
 
 use super::super::wait::deadline_after;
+use crate::registries::wait::Deadline;
 use almandine_catalog::{Args, CommandError};
 
 /// The command being parsed.
@@ -21,8 +22,8 @@ pub(super) struct Query<'a> {
     pub(super) max_count: usize,
     /// MAXSIZE: reply size in bytes at which no more entries are added.
     pub(super) max_bytes: usize,
-    /// Set if BLOCK was given. The inner value is the deadline in Unix milliseconds, if any.
-    pub(super) block: Option<Option<i64>>,
+    /// Set if BLOCK was given.
+    pub(super) block: Option<Deadline>,
     /// CLAIM: minimum idle time, in milliseconds, for claiming pending entries.
     pub(super) claim_ms: Option<i64>,
     /// NOACK: delivered entries are not added to the pending list.

@@ -9,7 +9,7 @@ use super::super::{Call, Command, CommandResult, Run};
 use super::{entries, ids};
 
 fn xlen(call: &mut Call<'_>) -> CommandResult {
-    let stream = call.dbs[call.db].stream(call.args.at(1))?;
+    let stream = call.keys.stream(call.args.at(1))?;
     call.reply.integer(stream.map_or(0, Stream::len) as i64);
     Ok(())
 }
@@ -35,7 +35,7 @@ fn reply_range<'a, I: Iterator<Item = Entry<'a>>>(
     range: impl FnOnce(&'a Stream) -> I,
 ) -> CommandResult {
     let count = count(call.args)?;
-    let Some(stream) = call.dbs[call.db].stream(call.args.at(1))? else {
+    let Some(stream) = call.keys.stream(call.args.at(1))? else {
         call.reply.array(0);
         return Ok(());
     };

@@ -8,7 +8,7 @@ use almandine_protocol::{Reply, Reserved, Version};
 use almandine_storage::Stream;
 use almandine_storage::stream::{ConsumerId, Id, Pending};
 
-use super::super::{Call, Command, CommandResult, Run};
+use super::super::{Call, Command, CommandResult, NodeCall, Run};
 use super::propagation::{CreatesPending, Deliveries, GroupConsumer};
 use super::query::{Query, Syntax};
 use super::{entries, ids, no_such_key_or_group, seen_ms};
@@ -79,7 +79,7 @@ impl<'a> ReplyBuilder<'a> {
     }
 }
 
-fn xread(call: &mut Call<'_>) -> CommandResult {
+fn xread(call: &mut NodeCall<'_>) -> CommandResult {
     let (args, db) = (call.args, call.db);
     let query = Query::parse(args, Syntax::Xread, call.now_ms)?;
     let after = positions(call, query)?;
@@ -116,9 +116,9 @@ fn xread(call: &mut Call<'_>) -> CommandResult {
 }
 
 /// Returns the ID after which to read each stream. A blocked client reuses the IDs that `$` and `+` first resolved to.
-fn positions(call: &mut Call<'_>, query: Query<'_>) -> Result<Vec<Id>, CommandError> {
+fn positions(call: &mut NodeCall<'_>, query: Query<'_>) -> Result<Vec<Id>, CommandError> {
     let waiter = call.registries.blocked.get(call.session.id());
-    let stream_wait = waiter.and_then(|waiter| waiter.command.wait.stream.as_ref());
+    let stream_wait = waiter.and_then(|waiter| waiter.command.wait.stream());
     let known = stream_wait.map(|stream_wait| stream_wait.after.clone());
     let mut positions = Vec::with_capacity(query.streams);
     for (index, (key, position)) in query.keys_and_ids(call.args).enumerate() {
@@ -144,8 +144,8 @@ fn positions(call: &mut Call<'_>, query: Query<'_>) -> Result<Vec<Id>, CommandEr
 }
 
 /// Blocks the client if BLOCK was given, and otherwise replies with null.
-fn wait(call: &mut Call<'_>, query: Query<'_>, stream_wait: StreamWait) -> CommandResult {
-    let Some(deadline_ms) = query.block else {
+fn wait(call: &mut NodeCall<'_>, query: Query<'_>, stream_wait: StreamWait) -> CommandResult {
+    let Some(deadline) = query.block else {
         call.reply.null_array();
         return Ok(());
     };
@@ -155,7 +155,7 @@ fn wait(call: &mut Call<'_>, query: Query<'_>, stream_wait: StreamWait) -> Comma
             keys.push(key.to_vec());
         }
     }
-    call.wait(Wait::for_entries(keys, deadline_ms, stream_wait))
+    call.wait(Wait::Entries(keys, stream_wait, deadline))
 }
 
 /// The entries that XREADGROUP reads.
@@ -167,7 +167,7 @@ enum ReadPosition {
     History(Id),
 }
 
-fn xreadgroup(call: &mut Call<'_>) -> CommandResult {
+fn xreadgroup(call: &mut NodeCall<'_>) -> CommandResult {
     let args = call.args;
     let query = Query::parse(args, Syntax::Xreadgroup, call.now_ms)?;
     let Some((group, consumer)) = query.reader else {
@@ -195,14 +195,14 @@ fn xreadgroup(call: &mut Call<'_>) -> CommandResult {
             group,
             consumer,
         };
-        read_for_consumer(call, reader, position, &mut builder)?;
+        read_for_consumer(&mut call.keys(), reader, position, &mut builder)?;
     }
     if builder.finish(&mut call.reply) {
         return Ok(());
     }
     let retry_ms = query.claim_ms.and_then(|idle_ms| {
         let keys = query.keys_and_ids(args).map(|(key, _)| key);
-        keys.filter_map(|key| claimable_at(call, key, group, idle_ms))
+        keys.filter_map(|key| claimable_at(&mut call.keys(), key, group, idle_ms))
             .min()
     });
     let stream_wait = StreamWait {
@@ -240,7 +240,7 @@ fn read_for_consumer(
     builder: &mut ReplyBuilder<'_>,
 ) -> CommandResult {
     let (now_ms, db, query) = (seen_ms(call), call.db, builder.query);
-    let Some(stream) = call.dbs[db].stream_mut(reader.key)? else {
+    let Some(stream) = call.keys.stream_mut(reader.key)? else {
         return Ok(());
     };
     let Some((owner, is_new)) = touch_consumer(stream, reader, now_ms) else {
@@ -467,7 +467,7 @@ pub(super) fn increment_deliveries(deliveries: u64) -> u64 {
 /// Returns the earliest time at which an entry can be claimed, or `None` if none is pending.
 fn claimable_at(call: &mut Call<'_>, key: &[u8], group: &[u8], idle_ms: i64) -> Option<i64> {
     let now_ms = call.now_ms;
-    let stream = call.dbs[call.db].stream_mut(key).ok()??;
+    let stream = call.keys.stream_mut(key).ok()??;
     stream.group_mut(group)?.index_by_age();
     let group = stream.group(group)?;
     let mut oldest = group.idle(i64::MAX).take(SCAN_MAX).peekable();
@@ -513,7 +513,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
             ArgNote::on("maxcount").since("8.10.0"),
             ArgNote::on("maxsize").since("8.10.0"),
         ],
-        run: Run::Keyspace(xread),
+        run: Run::Node(xread),
         ..Command::DEFAULTS
     },
     Command {
@@ -537,7 +537,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
             ArgNote::on("maxsize").since("8.10.0"),
             ArgNote::on("min-idle-time").since("8.4.0"),
         ],
-        run: Run::Keyspace(xreadgroup),
+        run: Run::Node(xreadgroup),
         ..Command::DEFAULTS
     },
 ];

@@ -1,6 +1,7 @@
 //! Tests of behaviour that recorded requests and replies cannot show: propagation and timing.
 
 use super::super::testing::Fixture;
+use crate::execution::Origin;
 
 fn fixture_with(lines: &[&str]) -> Fixture {
     let mut fixture = Fixture::new();
@@ -91,7 +92,7 @@ fn propagates_consumer_deliveries() {
 fn replay_reproduces_groups() {
     let mut fixture = Fixture::new();
     let mut replica = Fixture::new();
-    replica.now_ms = 0;
+    (replica.now_ms, replica.origin) = (0, Origin::Primary);
     for line in [
         "XADD s 1-1 a 1",
         "XADD s * b 2",
@@ -133,7 +134,7 @@ fn replay_accepts_legacy_xsetid() {
     let mut fixture = fixture_with(&["XADD s 5-5 a 1", "XDEL s 5-5"]);
     let refused = fixture.run("XSETID s 1-1");
     assert!(refused.starts_with("-ERR"), "{refused}");
-    fixture.now_ms = 0;
+    (fixture.now_ms, fixture.origin) = (0, Origin::Primary);
     assert_eq!(fixture.run("XSETID s 1-1"), "+OK\r\n");
 }
 

@@ -187,7 +187,7 @@ impl<'a> Options<'a> {
         };
         let max_entries = match self.limit {
             // A replayed trim has an exact threshold, so no limit applies.
-            _ if call.is_replayed() || !self.is_approximate => None,
+            _ if call.origin.is_replay() || !self.is_approximate => None,
             Some((limit, _)) => Some(limit).filter(|limit| *limit > 0),
             None => Some(default_limit),
         };
@@ -197,7 +197,7 @@ impl<'a> Options<'a> {
             limit: max_entries,
             references: self.references,
         };
-        let stream = call.dbs[call.db].stream_mut(key)?;
+        let stream = call.keys.stream_mut(key)?;
         let deleted = stream.map_or(0, |stream| stream.trim(&trim));
         if deleted > 0 {
             call.changes.notify(call.db, key, Class::STREAM, "xtrim");
@@ -219,9 +219,7 @@ impl<'a> Options<'a> {
         if let (false, Some(id)) = (is_explicit, id) {
             words[self.id_at] = id.to_string().into_bytes().into();
         }
-        if let (true, Some(ValueRef::Stream(stream))) =
-            (self.is_approximate, call.dbs[call.db].view(key))
-        {
+        if let (true, Some(ValueRef::Stream(stream))) = (self.is_approximate, call.keys.view(key)) {
             self.make_bound_exact(stream, &mut words);
         }
         let words: Vec<&[u8]> = words.iter().map(|word| &**word).collect();
@@ -263,7 +261,7 @@ pub(super) fn references_at(args: Args<'_>, at: usize) -> Option<References> {
 }
 
 fn xtrim(call: &mut Call<'_>) -> CommandResult {
-    let options = Options::parse(call.args, Syntax::Xtrim, call.is_replayed())?;
+    let options = Options::parse(call.args, Syntax::Xtrim, call.origin.is_replay())?;
     let key = call.args.at(1);
     let deleted = options.trim(call, key)?;
     if deleted > 0 {

@@ -85,7 +85,7 @@ fn digest_of(bytes: &[u8]) -> String {
 
 /// Redis 8.4: the XXH3 hash of a string.
 pub(super) fn digest(call: &mut Call<'_>) -> CommandResult {
-    match call.dbs[call.db].string(call.args.at(1))? {
+    match call.keys.string(call.args.at(1))? {
         None => call.reply.null(),
         Some(value) => {
             let digest = digest_of(value.bytes(&mut itoa::Buffer::new()));
@@ -98,7 +98,7 @@ pub(super) fn digest(call: &mut Call<'_>) -> CommandResult {
 /// Redis 8.4: deletes a key of any type, or a string that meets a condition.
 pub(super) fn delex(call: &mut Call<'_>) -> CommandResult {
     let (args, key) = (call.args, call.args.at(1));
-    let db = &mut call.dbs[call.db];
+    let db = &mut *call.keys;
     let should_delete = match args.len() {
         2 => true,
         // The condition is not even validated if the key is missing.
@@ -125,7 +125,7 @@ pub(super) fn delex(call: &mut Call<'_>) -> CommandResult {
 /// Valkey 9.0: deletes a string if it equals the given value.
 pub(super) fn delifeq(call: &mut Call<'_>) -> CommandResult {
     let (key, expected) = (call.args.at(1), call.args.at(2));
-    let value = call.dbs[call.db].string(key)?;
+    let value = call.keys.string(key)?;
     let is_removed = Comparison::Equal(expected).holds(value)? && remove(call, key);
     call.reply.integer(i64::from(is_removed));
     Ok(())

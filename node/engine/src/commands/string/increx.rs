@@ -54,7 +54,7 @@ pub(super) fn increx(call: &mut Call<'_>) -> CommandResult {
 
 fn add_int(call: &mut Call<'_>, request: &Request, by: i64, low: i64, high: i64) -> CommandResult {
     let key = call.args.at(1);
-    let old = super::integer_at(&mut call.dbs[call.db], key)?;
+    let old = super::integer_at(call.keys, key)?;
     let sum = i128::from(old) + i128::from(by);
     let new = sum.clamp(i128::from(low), i128::from(high));
     let condition_met = request.condition_met(call);
@@ -87,7 +87,7 @@ fn add_float(
 ) -> CommandResult {
     const INFINITE: CommandError = CommandError::new("ERR applied increment would be Infinity");
     let key = call.args.at(1);
-    let old = float_at(&mut call.dbs[call.db], key)?;
+    let old = float_at(call.keys, key)?;
     let sum = match old.plus(by) {
         Ok(sum) => Real::Finite(sum),
         Err(Infinite) if by < LongDouble::ZERO => Real::NegInfinity,
@@ -130,7 +130,7 @@ fn float_at(db: &mut Db, key: &[u8]) -> Result<LongDouble, CommandError> {
 impl Request {
     /// Returns whether the NX or XX condition is met.
     fn condition_met(&self, call: &mut Call<'_>) -> bool {
-        let exists = call.dbs[call.db].contains(call.args.at(1));
+        let exists = call.keys.contains(call.args.at(1));
         self.if_exists.is_none_or(|must_exist| must_exist == exists)
     }
 
@@ -143,7 +143,7 @@ impl Request {
         write: impl FnOnce(&mut Db),
     ) {
         let key = call.args.at(1);
-        let db = &mut call.dbs[call.db];
+        let db = &mut *call.keys;
         let old = db.expire_at(key).flatten();
         let ttl = match self.ttl {
             Ttl::At(_) if self.keeps_old_ttl && old.is_some() => Ttl::Keep,

@@ -13,7 +13,7 @@ struct Run {
 }
 
 pub(super) fn lcs(call: &mut Call<'_>) -> CommandResult {
-    let (args, db) = (call.args, &mut call.dbs[call.db]);
+    let (args, db) = (call.args, &mut *call.keys);
     let not_a_string = CommandError::new("ERR The specified keys must contain string values");
     let mut read = |i| match db.string(args.at(i)) {
         Ok(value) => Ok(value.map(StrRef::to_vec).unwrap_or_default()),

@@ -21,7 +21,7 @@ use super::{Call, CommandResult};
 const SHARE_THRESHOLD: usize = 64 * 1024;
 
 fn get(call: &mut Call<'_>) -> CommandResult {
-    match call.dbs[call.db].string(call.args.at(1))? {
+    match call.keys.string(call.args.at(1))? {
         None => call.reply.null(),
         Some(StrRef::Int(n)) => call.reply.bulk_integer(n),
         Some(StrRef::Bytes(bytes)) if bytes.len() < SHARE_THRESHOLD => call.reply.bulk(bytes),
@@ -33,10 +33,10 @@ fn get(call: &mut Call<'_>) -> CommandResult {
 /// Replies with a large value without copying it. The connection holds a reference until it has been sent.
 #[cold]
 fn get_long(call: &mut Call<'_>) {
-    if let Some(bytes) = call.dbs[call.db].share_string(call.args.at(1)) {
+    if let Some(bytes) = call.keys.share_string(call.args.at(1)) {
         // Write only the RESP header and trailer. The value is inserted at `position` when the reply is sent.
         let position = call.reply.bulk_framing(bytes.len());
-        call.session.spliced.push(position, bytes);
+        call.spliced.push(position, bytes);
     }
 }
 
@@ -45,7 +45,7 @@ fn mget(call: &mut Call<'_>) -> CommandResult {
     call.reply.array(call.args.len() - 1);
     // The keys start at argument 1, with a step of 1.
     call.for_keys(1, 1, |call, key, _| {
-        mget_element(&mut call.dbs[call.db], key, &mut call.reply)
+        mget_element(call.keys, key, &mut call.reply)
     });
     Ok(())
 }
@@ -60,18 +60,16 @@ pub(crate) fn mget_element(db: &mut Db, key: &[u8], reply: &mut Reply<'_>) {
 }
 
 fn strlen(call: &mut Call<'_>) -> CommandResult {
-    let length = call.dbs[call.db]
-        .string(call.args.at(1))?
-        .map_or(0, StrRef::len);
+    let length = call.keys.string(call.args.at(1))?.map_or(0, StrRef::len);
     call.reply.length(length);
     Ok(())
 }
 
 fn append(call: &mut Call<'_>) -> CommandResult {
     let (key, suffix) = (call.args.at(1), call.args.at(2));
-    let old = call.dbs[call.db].string(key)?.map_or(0, StrRef::len);
+    let old = call.keys.string(key)?.map_or(0, StrRef::len);
     check_length(call, old, suffix.len())?;
-    let db = &mut call.dbs[call.db];
+    let db = &mut *call.keys;
     let length = if old == 0 && !db.contains(key) {
         db.set_string(key, suffix, Ttl::Clear);
         suffix.len()
@@ -91,13 +89,13 @@ fn setrange(call: &mut Call<'_>) -> CommandResult {
     let offset = call.args.integer(2)?;
     let offset =
         usize::try_from(offset).map_err(|_| CommandError::new("ERR offset is out of range"))?;
-    let old = call.dbs[call.db].string(key)?.map_or(0, StrRef::len);
+    let old = call.keys.string(key)?.map_or(0, StrRef::len);
     if patch.is_empty() {
         call.reply.length(old);
         return Ok(());
     }
     check_length(call, offset, patch.len())?;
-    let length = call.dbs[call.db].edit_string(key, |bytes| {
+    let length = call.keys.edit_string(key, |bytes| {
         let end = offset + patch.len();
         if bytes.len() < end {
             bytes.resize(end, 0);
@@ -126,7 +124,7 @@ fn check_length(call: &Call<'_>, a: usize, b: usize) -> Result<(), CommandError>
 fn getrange(call: &mut Call<'_>) -> CommandResult {
     let (start, end) = (call.args.integer(2)?, call.args.integer(3)?);
     let mut digits = itoa::Buffer::new();
-    match call.dbs[call.db].string(call.args.at(1))? {
+    match call.keys.string(call.args.at(1))? {
         None => call.reply.bulk(b""),
         Some(value) => {
             let bytes = value.bytes(&mut digits);
@@ -179,7 +177,7 @@ fn decrby(call: &mut Call<'_>) -> CommandResult {
 
 fn add(call: &mut Call<'_>, increment: i64) -> CommandResult {
     let key = call.args.at(1);
-    let db = &mut call.dbs[call.db];
+    let db = &mut *call.keys;
     let old = integer_at(db, key)?;
     let new = old
         .checked_add(increment)
@@ -201,7 +199,7 @@ fn integer_at(db: &mut Db, key: &[u8]) -> Result<i64, CommandError> {
 
 fn incrbyfloat(call: &mut Call<'_>) -> CommandResult {
     let (key, increment) = (call.args.at(1), call.args.at(2));
-    let db = &mut call.dbs[call.db];
+    let db = &mut *call.keys;
     let mut digits = itoa::Buffer::new();
     let old = db
         .string(key)?

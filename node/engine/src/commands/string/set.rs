@@ -99,7 +99,7 @@ pub(super) fn set(call: &mut Call<'_>) -> CommandResult {
     }
     let options = Options::parse(call.args, 3, call.now_ms, "set")?;
     let (key, value) = (call.args.at(1), call.args.at(2));
-    let db = &mut call.dbs[call.db];
+    let db = &mut *call.keys;
     let is_allowed = match options.condition {
         Condition::Always => true,
         // `touch` updates the key's access time and returns whether it exists.
@@ -138,10 +138,10 @@ pub(super) fn store(call: &mut Call<'_>, key: &[u8], value: &[u8], ttl: Ttl) {
         return;
     }
     call.changes
-        .before_overwrite(call.dbs, call.db, key, Kind::String);
-    let db = &mut call.dbs[call.db];
+        .before_overwrite(call.keys, call.db, key, Kind::String);
+    let db = &mut *call.keys;
     // Store a large value without copying it, by sharing the buffer that the request was read into.
-    match &call.session.large_request {
+    match call.large_request {
         Some(request_buffer) if value.len() >= SHARE_THRESHOLD => match request_buffer.share(value)
         {
             Some(value) => db.set_shared(key, value, ttl),
@@ -158,7 +158,7 @@ pub(super) fn store(call: &mut Call<'_>, key: &[u8], value: &[u8], ttl: Ttl) {
 
 /// Deletes a key, recording and propagating the change. Returns whether the key existed.
 pub(super) fn remove(call: &mut Call<'_>, key: &[u8]) -> bool {
-    let existed = call.dbs[call.db].delete(key);
+    let existed = call.keys.delete(key);
     if existed {
         call.changes.modified(call.db, key, Class::GENERIC, "del");
         call.changes.journal(&[b"DEL", key]);
@@ -183,7 +183,7 @@ pub(super) fn journal(call: &mut Call<'_>, key: &[u8], value: &[u8], ttl: Ttl) {
 
 pub(super) fn setnx(call: &mut Call<'_>) -> CommandResult {
     let (key, value) = (call.args.at(1), call.args.at(2));
-    let is_missing = !call.db().touch(key);
+    let is_missing = !call.keys.touch(key);
     if is_missing {
         store(call, key, value, Ttl::Clear);
     }
@@ -225,7 +225,7 @@ pub(super) fn getex(call: &mut Call<'_>) -> CommandResult {
     let (args, key) = (call.args, call.args.at(1));
     let change = TtlChange::parse(args)?;
     super::get(call)?;
-    let db = &mut call.dbs[call.db];
+    let db = &mut *call.keys;
     let Some(old) = db.expire_at(key) else {
         return Ok(());
     };
@@ -295,7 +295,7 @@ pub(super) fn mset(call: &mut Call<'_>) -> CommandResult {
 
 pub(super) fn msetnx(call: &mut Call<'_>) -> CommandResult {
     check_pairs(call)?;
-    let (args, db) = (call.args, &mut call.dbs[call.db]);
+    let (args, db) = (call.args, &mut *call.keys);
     let is_free = args.from(1).step_by(2).all(|key| !db.touch(key));
     if is_free {
         set_pairs(call);
@@ -316,8 +316,8 @@ fn set_pairs(call: &mut Call<'_>) {
     // The keys start at argument 1, with a step of 2.
     call.for_keys(1, 2, |call, key, i| {
         call.changes
-            .before_overwrite(call.dbs, call.db, key, Kind::String);
-        call.dbs[call.db].set_string(key, call.args.at(i + 1), Ttl::Clear);
+            .before_overwrite(call.keys, call.db, key, Kind::String);
+        call.keys.set_string(key, call.args.at(i + 1), Ttl::Clear);
         call.changes.modified(call.db, key, Class::STRING, "set");
     });
 }
@@ -336,7 +336,7 @@ pub(super) fn msetex(call: &mut Call<'_>) -> CommandResult {
         .filter(|at| *at <= args.len());
     let options_at = options_at.ok_or(CommandError::new("ERR wrong number of key-value pairs"))?;
     let options = Options::parse(args, options_at, call.now_ms, "msetex")?;
-    let db = &mut call.dbs[call.db];
+    let db = &mut *call.keys;
     let is_allowed = (2..options_at).step_by(2).all(|i| match options.condition {
         Condition::IfMissing => !db.touch(args.at(i)),
         Condition::IfPresent => db.contains(args.at(i)),
@@ -345,8 +345,8 @@ pub(super) fn msetex(call: &mut Call<'_>) -> CommandResult {
     for i in (2..options_at).step_by(2).filter(|_| is_allowed) {
         let (key, value) = (args.at(i), args.at(i + 1));
         call.changes
-            .before_overwrite(call.dbs, call.db, key, Kind::String);
-        call.dbs[call.db].set_string(key, value, options.ttl);
+            .before_overwrite(call.keys, call.db, key, Kind::String);
+        call.keys.set_string(key, value, options.ttl);
         if matches!(options.ttl, Ttl::At(_)) {
             call.changes.notify(call.db, key, Class::GENERIC, "expire");
         }

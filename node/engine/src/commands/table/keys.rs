@@ -55,7 +55,7 @@ fn fake_command(name: &'static str, keys: &'static [KeySpec], flags: Flags) -> C
         arity: -2,
         flags,
         keys,
-        run: Run::Node(|_| Ok(())),
+        run: Run::Keyspace(|_| Ok(())),
         ..Command::DEFAULTS
     }
 }

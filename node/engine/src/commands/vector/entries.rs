@@ -146,8 +146,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns the elements most similar to a given vector or element.",
         complexity: "O(log(N)) where N is the number of elements, O(N) with TRUTH",
         args: "key:key format=<ELE|FP32|VALUES> vector_or_element [WITHSCORES] [WITHATTRIBS] [COUNT count:integer] [EPSILON max_distance:double] [EF search-exploration-factor:integer] [FILTER expression] [FILTER-EF max-filtering-effort:integer] [TRUTH] [NOTHREAD]",
-        traits: Traits::HAS_NON_KEY_EFFECTS,
-        run: Run::Keyspace(search::vsim),
+        run: Run::Node(search::vsim),
         ..VECTOR
     },
 ];

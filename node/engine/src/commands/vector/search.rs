@@ -6,9 +6,8 @@ use almandine_storage::VectorSet;
 use almandine_storage::vector::Search;
 
 use super::filter::{Filter, Verdict};
-use super::{
-    Call, CommandResult, count, similarity, vector, wrong_dimensions, wrong_input_dimensions,
-};
+use super::{CommandResult, count, similarity, vector, wrong_dimensions, wrong_input_dimensions};
+use crate::commands::NodeCall;
 use crate::registries::wait::Wait;
 
 /// Default number of results.
@@ -111,7 +110,7 @@ impl<'a> Options<'a> {
 
 const UNKNOWN: CommandError = CommandError::new("ERR syntax error in VSIM command");
 
-pub(super) fn vsim(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn vsim(call: &mut NodeCall<'_>) -> CommandResult {
     let (args, client) = (call.args, call.session.id());
     let Some(set) = call.dbs[call.db].vector_set(args.at(1))? else {
         call.registries.searches.cancel(client);
@@ -149,7 +148,7 @@ pub(super) fn vsim(call: &mut Call<'_>) -> CommandResult {
     });
     if !is_done {
         call.registries.searches.suspend(client, set.id(), search);
-        return call.wait(Wait::for_completion());
+        return call.wait(Wait::Completion);
     }
     write_results(&mut call.reply, set, &options, search);
     Ok(())

@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use almandine_cluster::topology::Topology;
 use almandine_engine::cluster::Demotion;
+use almandine_engine::execution::role_notice::RoleNotice;
 use almandine_engine::process::moment::now_ms;
-use almandine_engine::shard::role_notice::RoleNotice;
 
 use super::ClusterDriver;
 use super::role::DataRole;

@@ -23,10 +23,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use actix::Addr;
+use almandine_engine::execution::replica_stream::FullSync;
 use almandine_engine::journal::History;
 use almandine_engine::node::Node;
 use almandine_engine::replication::{LinkState, RdbFraming};
-use almandine_engine::shard::replica_stream::FullSync;
 use almandine_storage::aof::StartPosition;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{MissedTickBehavior, interval};

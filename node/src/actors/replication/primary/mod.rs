@@ -60,7 +60,7 @@ use crate::actors::replication::messages::{
     AnnounceShutdown, ReplicationIdChanged, VerificationChanged,
 };
 use crate::actors::shard::ShardActor;
-use crate::actors::shard::handle::LocalShard;
+use crate::actors::shard::handle::LocalEngine;
 use crate::actors::shard::messages::{ContinueStream, EndFailover, ReplicaError};
 
 /// Part of the error that a primary returns for PSYNC FAILOVER.
@@ -87,7 +87,7 @@ pub(super) struct Link {
     detector: DetectorAddress,
     shard: Addr<ShardActor>,
     /// Direct access to the same keyspace, to apply the stream without a message.
-    local: LocalShard,
+    local: LocalEngine,
     /// Wakes the link to send an acknowledgement, and to act on an operator's request.
     ack_requested: Rc<Notify>,
     persistence: Addr<PersistenceActor>,
@@ -225,7 +225,7 @@ impl PrimaryLinkActor {
         PrimaryLinkActor {
             ack_requested: ack_requested.clone(),
             link: Some(Link {
-                local: LocalShard::current().expect("replication runs on the shard's thread"),
+                local: LocalEngine::current().expect("replication runs on the shard's thread"),
                 ack_requested,
                 role_epoch: node.replication.role_epoch(),
                 node,
@@ -395,7 +395,7 @@ impl Link {
     /// be promoted, because after a restart its files can lack writes that it had acknowledged.
     fn complete_sync(&self) -> Result<(), LinkError> {
         self.local.if_role_unchanged(self.role_epoch, |shard| {
-            shard.set_dataset_complete(true);
+            shard.core.set_dataset_complete(true);
             Ok(())
         })?;
         self.set_state(LinkState::Connected);

@@ -1,6 +1,7 @@
 //! Sends a replica's probes and compares the answers with its data: the key counts when the link opens and then every
 //! second, and all keys on request.
 
+use almandine_engine::execution::Engine;
 use almandine_engine::node::effects::Effect;
 use almandine_engine::process::moment::now_ms;
 use almandine_engine::replication::Standing;
@@ -8,7 +9,6 @@ use almandine_engine::replication::verification::{
     Answer, Cause, Dataset, Findings, Malformed, Mismatch, Probe, Run, Summary, Verification,
     may_change_replicated_keys,
 };
-use almandine_engine::shard::Shard;
 use tracing::{error, info};
 
 use super::{Link, LinkError};
@@ -213,6 +213,6 @@ impl Drop for Prober<'_> {
 }
 
 fn with_dataset<T>(link: &Link, read: impl FnOnce(&Dataset<'_>) -> T) -> Result<T, LinkError> {
-    let read = |shard: &mut Shard| Ok(read(&shard.dataset(now_ms())));
+    let read = |shard: &mut Engine| Ok(read(&shard.core.dataset(now_ms())));
     Ok(link.local.if_role_unchanged(link.role_epoch, read)?)
 }

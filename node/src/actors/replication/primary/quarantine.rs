@@ -9,11 +9,11 @@ use std::sync::Arc;
 use actix::{Actor, ActorContext, Addr, Context, Handler};
 use almandine_cluster::dataset::Divergence;
 use almandine_cluster::id::NodeId;
+use almandine_engine::execution::snapshot::Purpose;
 use almandine_engine::journal::{FileCursor, History};
 use almandine_engine::node::Node;
 use almandine_engine::process::moment::now_ms;
 use almandine_engine::quarantine::{DivergentRange, FileFormat, Outcome, Quarantine};
-use almandine_engine::shard::snapshot::Purpose;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{info, warn};
 

@@ -6,10 +6,10 @@ use std::future::poll_fn;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
+use almandine_engine::execution::Requests;
 use almandine_engine::process::moment::Moment;
 use almandine_engine::replication::verification::Answer;
 use almandine_engine::replication::{Incompatibility, STREAM_LIMITS, Standing};
-use almandine_engine::shard::Requests;
 use almandine_protocol::{Batch, Parser};
 use tokio::time::{MissedTickBehavior, interval};
 

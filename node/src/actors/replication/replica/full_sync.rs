@@ -10,9 +10,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use actix::{Addr, Context, Handler};
+use almandine_engine::execution::snapshot::Purpose;
 use almandine_engine::journal::Id;
 use almandine_engine::replication::{ReplicaState, SyncKind};
-use almandine_engine::shard::snapshot::Purpose;
 use almandine_protocol::Parser;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::{Interval, MissedTickBehavior, interval};

@@ -10,7 +10,7 @@ use almandine_engine::process::moment::now_ms;
 use almandine_engine::replication::verification::{Malformed, Probe};
 
 use super::LinkError;
-use crate::actors::shard::handle::LocalShard;
+use crate::actors::shard::handle::LocalEngine;
 
 /// How soon a probe is tried again if the dataset was between two offsets, as during a script.
 const RETRY: Duration = Duration::from_millis(5);
@@ -47,10 +47,10 @@ impl PendingProbe {
         if node.journal.history().id() != id || node.journal.offset() < sent {
             return Err(LinkError::HistoryChanged);
         }
-        let local = LocalShard::current().expect("replication runs on the shard's thread");
+        let local = LocalEngine::current().expect("replication runs on the shard's thread");
         let (answered, _) = local.with(|shard| {
-            let offset = shard.dataset_offset()?;
-            let frame = probe.answer(&shard.dataset(now_ms())).encode(offset);
+            let offset = shard.core.dataset_offset()?;
+            let frame = probe.answer(&shard.core.dataset(now_ms())).encode(offset);
             Some(PendingProbe::Answered { offset, frame })
         });
         if let Some(answered) = answered {

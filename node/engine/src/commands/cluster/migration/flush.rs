@@ -10,7 +10,7 @@ use super::parse_ranges;
 use crate::cluster::errors::refusal_error;
 use crate::commands::cluster::entries::entry;
 use crate::commands::cluster::{require_cluster_mode, slot, topology};
-use crate::commands::{Call, Command, CommandResult};
+use crate::commands::{Command, CommandResult, NodeCall};
 
 /// Keys per propagated UNLINK.
 const BATCH_KEYS: usize = 1024;
@@ -43,7 +43,7 @@ pub(in crate::commands::cluster) const TRIMSLOTS: Command = Command {
     ..entry("trimslots", -5, Flags::WRITE, trimslots)
 };
 
-fn flushslot(call: &mut Call<'_>) -> CommandResult {
+fn flushslot(call: &mut NodeCall<'_>) -> CommandResult {
     require_cluster_mode(call)?;
     let (args, slot) = (call.args, slot(call.args, 2)?);
     let is_lazy = match args.len() {
@@ -58,7 +58,7 @@ fn flushslot(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-fn trimslots(call: &mut Call<'_>) -> CommandResult {
+fn trimslots(call: &mut NodeCall<'_>) -> CommandResult {
     require_cluster_mode(call)?;
     if !call.args.is(1, "ranges") {
         return Err(CommandError::new("ERR missing ranges argument"));
@@ -84,7 +84,7 @@ fn trimslots(call: &mut Call<'_>) -> CommandResult {
 }
 
 /// Empties the slots and replies. Returns their keys and how many there were.
-fn delete(call: &mut Call<'_>, slots: &SlotSet) -> Result<(Removed, u64), CommandError> {
+fn delete(call: &mut NodeCall<'_>, slots: &SlotSet) -> Result<(Removed, u64), CommandError> {
     let (myself, active) = (
         require_cluster_mode(call)?,
         topology(call)?.migrations().active(),

@@ -11,7 +11,7 @@ use crate::cluster::errors::refusal_error;
 use crate::commands::cluster::entries::{ADMIN, entry};
 use crate::commands::cluster::{require_cluster_mode, slot, topology};
 use crate::commands::settings::rights;
-use crate::commands::{Call, Command, CommandResult};
+use crate::commands::{Command, CommandResult, NodeCall};
 
 pub(in crate::commands::cluster) const MTASKS: Command = Command {
     since: "8.4.0",
@@ -27,7 +27,7 @@ pub(in crate::commands::cluster) const SLOTSTATE: Command = Command {
 };
 
 /// Runs MIGRATE for the slots that follow the keyword at argument `keyword`.
-pub(in crate::commands) fn migrate_slots(call: &mut Call<'_>, keyword: usize) -> CommandResult {
+pub(in crate::commands) fn migrate_slots(call: &mut NodeCall<'_>, keyword: usize) -> CommandResult {
     let myself = require_cluster_mode(call)?;
     if !call.args.at(3).is_empty() {
         return Err(CommandError::SYNTAX);
@@ -51,7 +51,7 @@ pub(in crate::commands) fn migrate_slots(call: &mut Call<'_>, keyword: usize) ->
     submit(call, MigrationChange::Create(vec![request])).map_err(refusal_error)
 }
 
-fn parse_slots(call: &Call<'_>, keyword: usize) -> Result<SlotSet, CommandError> {
+fn parse_slots(call: &NodeCall<'_>, keyword: usize) -> Result<SlotSet, CommandError> {
     let args = call.args;
     let (count, width) = (
         args.len() - keyword - 1,
@@ -80,7 +80,7 @@ fn parse_slots(call: &Call<'_>, keyword: usize) -> Result<SlotSet, CommandError>
 }
 
 /// Returns the primary that announces the host and the port of the request.
-fn find_target(call: &Call<'_>) -> Result<NodeId, CommandError> {
+fn find_target(call: &NodeCall<'_>) -> Result<NodeId, CommandError> {
     let (host, port, topology) = (
         String::from_utf8_lossy(call.args.at(1)),
         call.args.integer(2)?,
@@ -112,7 +112,7 @@ fn find_target(call: &Call<'_>) -> Result<NodeId, CommandError> {
         })
 }
 
-fn mtasks(call: &mut Call<'_>) -> CommandResult {
+fn mtasks(call: &mut NodeCall<'_>) -> CommandResult {
     let (myself, active) = (
         require_cluster_mode(call)?,
         topology(call)?.migrations().active(),
@@ -125,7 +125,7 @@ fn mtasks(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-fn slotstate(call: &mut Call<'_>) -> CommandResult {
+fn slotstate(call: &mut NodeCall<'_>) -> CommandResult {
     let (myself, topology, slot) = (
         require_cluster_mode(call)?,
         topology(call)?,

@@ -18,15 +18,15 @@ pub(super) use self::redis::MIGRATION;
 pub(super) use self::valkey::{CANCELSLOTMIGRATIONS, GETSLOTMIGRATIONS, MIGRATESLOTS};
 use super::slot_range;
 use crate::cluster::errors::refusal_error;
-use crate::commands::Call;
+use crate::commands::NodeCall;
 
-fn new_request(call: &mut Call<'_>, slots: SlotSet, target: NodeId) -> MigrationRequest {
+fn new_request(call: &mut NodeCall<'_>, slots: SlotSet, target: NodeId) -> MigrationRequest {
     let id = MigrationId::new(std::array::from_fn(|_| call.rng.bits() as u8));
     MigrationRequest { id, slots, target }
 }
 
 /// Proposes a change. The handler's reply is sent once it is committed.
-fn submit(call: &mut Call<'_>, change: MigrationChange) -> Result<(), Refusal> {
+fn submit(call: &mut NodeCall<'_>, change: MigrationChange) -> Result<(), Refusal> {
     let at_ms = call.now_ms.unsigned_abs();
     call.cluster
         .propose(Change::Migration { change, at_ms })
@@ -34,7 +34,7 @@ fn submit(call: &mut Call<'_>, change: MigrationChange) -> Result<(), Refusal> {
 }
 
 /// Parses the pairs of slots from argument `first` on, with Redis's errors. Their number must be even.
-fn parse_ranges(call: &Call<'_>, first: usize) -> Result<SlotSet, CommandError> {
+fn parse_ranges(call: &NodeCall<'_>, first: usize) -> Result<SlotSet, CommandError> {
     let mut slots = SlotSet::default();
     for i in (first..call.args.len()).step_by(2) {
         let range = slot_range(call.args, i)?;

@@ -10,7 +10,7 @@ use super::{new_request, parse_ranges, submit};
 use crate::cluster::errors::refusal_error;
 use crate::commands::cluster::entries::{MUTATION, entry};
 use crate::commands::cluster::{require_cluster_mode, topology};
-use crate::commands::{Call, Command, CommandResult};
+use crate::commands::{Command, CommandResult, NodeCall};
 
 pub(in crate::commands::cluster) const MIGRATION: Command = Command {
     since: "8.4.0",
@@ -22,7 +22,7 @@ pub(in crate::commands::cluster) const MIGRATION: Command = Command {
 
 const UNKNOWN_ARGUMENT: CommandError = CommandError::new("ERR unknown argument");
 
-fn migration(call: &mut Call<'_>) -> CommandResult {
+fn migration(call: &mut NodeCall<'_>) -> CommandResult {
     let myself = require_cluster_mode(call)?;
     if call.args.is(2, "import") {
         import(call, myself)
@@ -49,7 +49,7 @@ fn migration(call: &mut Call<'_>) -> CommandResult {
     }
 }
 
-fn import(call: &mut Call<'_>, myself: NodeId) -> CommandResult {
+fn import(call: &mut NodeCall<'_>, myself: NodeId) -> CommandResult {
     if call.args.len().is_multiple_of(2) {
         return Err(call.command.wrong_arity());
     }
@@ -73,7 +73,7 @@ fn import(call: &mut Call<'_>, myself: NodeId) -> CommandResult {
 }
 
 /// Returns the migrations of this node for `ALL`, or any migration for `ID id`.
-fn select(call: &Call<'_>, myself: NodeId) -> Result<Vec<Migration>, CommandError> {
+fn select(call: &NodeCall<'_>, myself: NodeId) -> Result<Vec<Migration>, CommandError> {
     let (args, all) = (call.args, topology(call)?.migrations().all());
     match args.len() {
         4 if args.is(3, "all") => Ok(all.filter(|it| it.has_primary(myself)).cloned().collect()),

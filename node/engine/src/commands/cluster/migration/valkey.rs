@@ -14,7 +14,7 @@ use super::{new_request, submit};
 use crate::cluster::errors::refusal_error;
 use crate::commands::cluster::entries::{MUTATION, entry};
 use crate::commands::cluster::{require_cluster_mode, show, slot, topology};
-use crate::commands::{Call, Command, CommandResult};
+use crate::commands::{Command, CommandResult, NodeCall};
 
 pub(in crate::commands::cluster) const MIGRATESLOTS: Command = Command {
     since: "9.0.0",
@@ -43,7 +43,7 @@ pub(in crate::commands::cluster) const CANCELSLOTMIGRATIONS: Command = Command {
     )
 };
 
-fn migrateslots(call: &mut Call<'_>) -> CommandResult {
+fn migrateslots(call: &mut NodeCall<'_>) -> CommandResult {
     let (myself, args) = (require_cluster_mode(call)?, call.args);
     if !topology(call)?.is_primary(myself) {
         return Err(CommandError::new(
@@ -133,7 +133,7 @@ fn error(refusal: Refusal) -> CommandError {
     })
 }
 
-fn getslotmigrations(call: &mut Call<'_>) -> CommandResult {
+fn getslotmigrations(call: &mut NodeCall<'_>) -> CommandResult {
     let topology = topology(call)?;
     let shard = topology
         .member(require_cluster_mode(call)?)
@@ -180,7 +180,7 @@ fn describe(job: &Migration, is_source: bool) -> ReplyValue {
     ])
 }
 
-fn cancelslotmigrations(call: &mut Call<'_>) -> CommandResult {
+fn cancelslotmigrations(call: &mut NodeCall<'_>) -> CommandResult {
     let (myself, active) = (
         require_cluster_mode(call)?,
         topology(call)?.migrations().active(),

@@ -7,10 +7,10 @@ use crate::commands::{Call, CommandResult, element};
 
 pub(super) fn hgetex(call: &mut Call<'_>) -> CommandResult {
     let (args, key, now_ms) = (call.args, call.args.at(1), call.now_ms);
-    call.dbs[call.db].hash_mut(key)?;
+    call.keys.hash_mut(key)?;
     let Options { ttl, arg_range, .. } = Options::parse_get(call)?;
     let fields = || args.from(arg_range.start).take(arg_range.len());
-    let db = &mut call.dbs[call.db];
+    let db = &mut *call.keys;
     db.expire_named_fields(key, fields());
     let (mut hash, mut changed) = (db.hash_mut(key)?, Vec::new());
     call.reply.array(fields().count());

@@ -12,7 +12,7 @@ pub(super) fn hsetex(call: &mut Call<'_>) -> CommandResult {
     let options = Options::parse_set(call, Fields)?;
     let indexes = options.arg_range.clone().step_by(2);
     let pairs = || indexes.clone().map(move |i| (args.at(i), args.at(i + 1)));
-    let db = &mut call.dbs[call.db];
+    let db = &mut *call.keys;
     db.expire_named_fields(key, pairs().map(|(field, _)| field));
     let found = db.hash_mut(key)?;
     let has = |field: &[u8]| found.as_ref().is_some_and(|hash| hash.contains(field));
@@ -30,7 +30,7 @@ fn set<'a>(
     pairs: impl Iterator<Item = (&'a [u8], &'a [u8])> + Clone,
 ) -> CommandResult {
     let (key, limits) = (call.args.at(1), call.thresholds);
-    let hash = call.dbs[call.db].hash_or_create(key)?;
+    let hash = call.keys.hash_or_create(key)?;
     let lengths = pairs
         .clone()
         .map(|(field, value)| field.len().max(value.len()));
@@ -62,7 +62,7 @@ fn set<'a>(
             .journal(&[&[b"HDEL".as_slice(), key], &fields[..]].concat());
         return Ok(());
     }
-    call.dbs[call.db].update_field_expiry(key);
+    call.keys.update_field_expiry(key);
     if matches!(ttl, Some(TtlUpdate::ExpireAt(_))) {
         call.changes.notify(call.db, key, Class::HASH, "hexpire");
         call.changes

@@ -12,11 +12,11 @@ use almandine_storage::Ttl;
 use tracing::{error, info, warn};
 
 use crate::acl::file;
-use crate::commands::{Call, CommandResult, table};
+use crate::commands::{CommandResult, NodeCall, table};
 use crate::journal::Id;
 
 /// Puts the command thread to sleep. As in Redis, a non-numeric duration counts as zero.
-pub(super) fn sleep(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn sleep(call: &mut NodeCall<'_>) -> CommandResult {
     let seconds = number::parse_double(call.args.at(2)).unwrap_or(0.0);
     if let Ok(time) = Duration::try_from_secs_f64(seconds) {
         std::thread::sleep(time);
@@ -25,7 +25,7 @@ pub(super) fn sleep(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-pub(super) fn set_active_expire(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn set_active_expire(call: &mut NodeCall<'_>) -> CommandResult {
     set_flag(
         call,
         |call| &call.services.debug_flags().expiry_is_off,
@@ -33,7 +33,7 @@ pub(super) fn set_active_expire(call: &mut Call<'_>) -> CommandResult {
     )
 }
 
-pub(super) fn pause_cron(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn pause_cron(call: &mut NodeCall<'_>) -> CommandResult {
     set_flag(
         call,
         |call| &call.services.debug_flags().cron_is_off,
@@ -44,8 +44,8 @@ pub(super) fn pause_cron(call: &mut Call<'_>) -> CommandResult {
 /// Sets a debug flag from argument 2. As in Redis, a non-numeric value counts as 0. Each flag disables a feature;
 /// `is_off` maps "the argument is nonzero" to the value of the flag.
 fn set_flag<'a>(
-    call: &mut Call<'a>,
-    flag: impl Fn(&Call<'a>) -> &'a AtomicBool,
+    call: &mut NodeCall<'a>,
+    flag: impl Fn(&NodeCall<'a>) -> &'a AtomicBool,
     is_off: impl Fn(bool) -> bool,
 ) -> CommandResult {
     let is_set = call.args.integer(2).is_ok_and(|n| n != 0);
@@ -54,7 +54,7 @@ fn set_flag<'a>(
     Ok(())
 }
 
-pub(super) fn delay_io_uring(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn delay_io_uring(call: &mut NodeCall<'_>) -> CommandResult {
     let delay = u64::try_from(call.args.integer(2)?).map_err(|_| CommandError::NOT_INTEGER)?;
     let flag = &call.services.debug_flags().io_uring_delay_ms;
     flag.store(delay, Ordering::Relaxed);
@@ -62,7 +62,7 @@ pub(super) fn delay_io_uring(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-pub(super) fn skip_tls_records(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn skip_tls_records(call: &mut NodeCall<'_>) -> CommandResult {
     let count = u64::try_from(call.args.integer(2)?).map_err(|_| CommandError::NOT_INTEGER)?;
     let flag = &call.services.debug_flags().tls_skipped_records;
     flag.store(count, Ordering::Relaxed);
@@ -70,11 +70,11 @@ pub(super) fn skip_tls_records(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-pub(super) fn dict_resizing(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn dict_resizing(call: &mut NodeCall<'_>) -> CommandResult {
     no_op(call, "tables grow a bucket at a time")
 }
 
-pub(super) fn packed_threshold(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn packed_threshold(call: &mut NodeCall<'_>) -> CommandResult {
     const LARGEST: u64 = (u32::MAX - (1 << 20)) as u64;
     let size = memory(call.args.at(2)).filter(|size| *size <= LARGEST);
     size.ok_or(CommandError::new(
@@ -83,7 +83,7 @@ pub(super) fn packed_threshold(call: &mut Call<'_>) -> CommandResult {
     no_op(call, "every node of a list is packed")
 }
 
-pub(super) fn reply_buffer(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn reply_buffer(call: &mut NodeCall<'_>) -> CommandResult {
     if call.args.is(2, "peak-reset-time") {
         if !call.args.is(3, "never") && !call.args.is(3, "reset") {
             call.args.integer(3)?;
@@ -96,14 +96,14 @@ pub(super) fn reply_buffer(call: &mut Call<'_>) -> CommandResult {
     no_op(call, "a connection keeps no buffer for replies")
 }
 
-fn no_op(call: &mut Call<'_>, reason: &str) -> CommandResult {
+fn no_op(call: &mut NodeCall<'_>, reason: &str) -> CommandResult {
     let name = String::from_utf8_lossy(call.args.at(1)).to_ascii_uppercase();
     info!("DEBUG {name} has no effect: {reason}");
     call.reply.ok();
     Ok(())
 }
 
-pub(super) fn rewrite_all(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn rewrite_all(call: &mut NodeCall<'_>) -> CommandResult {
     let failed = |reason: &dyn std::fmt::Display| {
         CommandError::text(format!("ERR CONFIG-REWRITE-FORCE-ALL failed: {reason}"))
     };
@@ -119,44 +119,44 @@ pub(super) fn rewrite_all(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-pub(super) fn client_eviction(_: &mut Call<'_>) -> CommandResult {
+pub(super) fn client_eviction(_: &mut NodeCall<'_>) -> CommandResult {
     Err(CommandError::new("ERR maxmemory-clients is disabled."))
 }
 
-pub(super) fn cluster_link(_: &mut Call<'_>) -> CommandResult {
+pub(super) fn cluster_link(_: &mut NodeCall<'_>) -> CommandResult {
     Err(CommandError::new(
         "ERR Debug option only available for cluster mode enabled setup!",
     ))
 }
 
-pub(super) fn error(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn error(call: &mut NodeCall<'_>) -> CommandResult {
     call.reply.error(call.args.at(2));
     Ok(())
 }
 
 /// Logs at warning level, so that tests can find the marker regardless of verbosity.
-pub(super) fn log(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn log(call: &mut NodeCall<'_>) -> CommandResult {
     warn!("DEBUG LOG: {}", String::from_utf8_lossy(call.args.at(2)));
     call.reply.ok();
     Ok(())
 }
 
 /// Propagates a command to the AOF and replicas without executing it.
-pub(super) fn replicate(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn replicate(call: &mut NodeCall<'_>) -> CommandResult {
     let command: Vec<&[u8]> = call.args.from(2).collect();
     call.changes.journal(&command);
     call.reply.ok();
     Ok(())
 }
 
-pub(super) fn change_replication_id(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn change_replication_id(call: &mut NodeCall<'_>) -> CommandResult {
     call.services.journal().reset_id(Id::new(call.rng.bits()));
     call.reply.ok();
     Ok(())
 }
 
 /// Creates test keys, skipping those that exist. Nothing is propagated.
-pub(super) fn populate(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn populate(call: &mut NodeCall<'_>) -> CommandResult {
     let positive = |i: usize| {
         let count = call.args.integer(i).ok();
         count
@@ -185,21 +185,21 @@ pub(super) fn populate(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-pub(super) fn assert(_: &mut Call<'_>) -> CommandResult {
+pub(super) fn assert(_: &mut NodeCall<'_>) -> CommandResult {
     panic!("ASSERTION FAILED: triggered by DEBUG ASSERT");
 }
 
-pub(super) fn panic(_: &mut Call<'_>) -> CommandResult {
+pub(super) fn panic(_: &mut NodeCall<'_>) -> CommandResult {
     panic!("Software Failure: triggered by DEBUG PANIC");
 }
 
-pub(super) fn out_of_memory(_: &mut Call<'_>) -> CommandResult {
+pub(super) fn out_of_memory(_: &mut NodeCall<'_>) -> CommandResult {
     error!("Out Of Memory: triggered by DEBUG OOM");
     std::alloc::handle_alloc_error(Layout::new::<u64>())
 }
 
 #[expect(unsafe_code, reason = "there is no safe API for raising SIGSEGV")]
-pub(super) fn segfault(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn segfault(call: &mut NodeCall<'_>) -> CommandResult {
     error!(
         "Almandine {} crashed by signal: {}: triggered by DEBUG SEGFAULT",
         almandine_catalog::VERSION,

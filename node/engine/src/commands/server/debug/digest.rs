@@ -13,13 +13,13 @@ use almandine_storage::stream::Id;
 use almandine_storage::{Hash, Kind, StrRef, ValueRef, VectorSet};
 use sha1_smol::Sha1;
 
-use crate::commands::{Call, CommandResult};
+use crate::commands::{CommandResult, NodeCall};
 
 /// A SHA1-based digest.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Digest([u8; 20]);
 
-pub(super) fn digest(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn digest(call: &mut NodeCall<'_>) -> CommandResult {
     let mut all = Digest::default();
     for (number, db) in call.dbs.iter_mut().enumerate() {
         if db.is_empty() {
@@ -37,7 +37,7 @@ pub(super) fn digest(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-pub(super) fn digest_value(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn digest_value(call: &mut NodeCall<'_>) -> CommandResult {
     call.reply.array(call.args.len() - 2);
     for key in call.args.from(2) {
         let db = &mut call.dbs[call.db];

@@ -11,12 +11,12 @@ use almandine_storage::{
 use tracing::info;
 
 use crate::commands::generic::encoding;
-use crate::commands::{Call, CommandResult};
+use crate::commands::{CommandResult, NodeCall};
 
 /// Header of the table statistics. Tables grow in place, so there is never a second table for rehashing.
 const MAIN_TABLE: &str = "Hash table 0 stats (main hash table):\n";
 
-pub(super) fn object(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn object(call: &mut NodeCall<'_>) -> CommandResult {
     let key = call.args.at(2);
     let db = &mut call.dbs[call.db];
     let idle = db.idle_seconds(key).unwrap_or_default();
@@ -49,7 +49,7 @@ pub(super) fn object(call: &mut Call<'_>) -> CommandResult {
 }
 
 /// Logs the layout of a listpack. Only sizes are logged, never user data.
-pub(super) fn listpack(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn listpack(call: &mut NodeCall<'_>) -> CommandResult {
     const NOT_LISTPACK: CommandError = CommandError::new("ERR Not a listpack encoded object.");
     let key = call.args.at(2);
     let Some(value) = call.dbs[call.db].peek(key) else {
@@ -62,7 +62,7 @@ pub(super) fn listpack(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-pub(super) fn quicklist(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn quicklist(call: &mut NodeCall<'_>) -> CommandResult {
     let is_full = call.args.len() == 4 && call.args.integer(3)? != 0;
     let key = call.args.at(2);
     let Some(value) = call.dbs[call.db].peek(key) else {
@@ -90,7 +90,7 @@ fn log_listpack(pack: &Listpack) {
     }
 }
 
-pub(super) fn sdslen(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn sdslen(call: &mut NodeCall<'_>) -> CommandResult {
     let key = call.args.at(2);
     let db = &mut call.dbs[call.db];
     let encoding = db.string_encoding(key);
@@ -111,7 +111,7 @@ pub(super) fn sdslen(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-pub(super) fn structsize(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn structsize(call: &mut NodeCall<'_>) -> CommandResult {
     let sizes = [
         ("list", size_of::<List>()),
         ("set", size_of::<Set>()),
@@ -130,7 +130,7 @@ pub(super) fn structsize(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-pub(super) fn htstats(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn htstats(call: &mut NodeCall<'_>) -> CommandResult {
     let number = call.args.integer(2)?;
     let is_full = call.args.is(3, "full");
     let number = usize::try_from(number).ok();
@@ -156,7 +156,7 @@ pub(super) fn htstats(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-pub(super) fn htstats_key(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn htstats_key(call: &mut NodeCall<'_>) -> CommandResult {
     let is_full = call.args.is(3, "full");
     let Some(value) = call.dbs[call.db].peek(call.args.at(2)) else {
         return Err(CommandError::NO_SUCH_KEY);

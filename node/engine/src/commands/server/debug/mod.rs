@@ -22,14 +22,14 @@ use almandine_catalog::{CommandError, Flags, Group, Traits};
 use super::persistence;
 use crate::clients::session::Session;
 use crate::commands::help::help;
-use crate::commands::{Call, Command, CommandResult, Handler, Run};
+use crate::commands::{Command, CommandResult, NodeCall, NodeHandler, Run};
 
 /// A DEBUG subcommand. As in Redis, these are not in the command table, so COMMAND does not list them.
 struct Subcommand {
     name: &'static str,
     /// Allowed argument counts, including DEBUG and the subcommand name.
     arity: RangeInclusive<usize>,
-    run: Handler,
+    run: NodeHandler,
     synopsis: &'static str,
     explanation: &'static [&'static str],
 }
@@ -37,7 +37,7 @@ struct Subcommand {
 const fn subcommand(
     name: &'static str,
     arity: RangeInclusive<usize>,
-    run: Handler,
+    run: NodeHandler,
     synopsis: &'static str,
     explanation: &'static [&'static str],
 ) -> Subcommand {
@@ -147,7 +147,7 @@ pub(crate) fn guard(
     ))
 }
 
-fn debug(call: &mut Call<'_>) -> CommandResult {
+fn debug(call: &mut NodeCall<'_>) -> CommandResult {
     let name = call.args.at(1);
     let is_named = |other: &str| name.eq_ignore_ascii_case(other.as_bytes());
     if call.args.len() == 2 && is_named("help") {
@@ -178,7 +178,7 @@ fn debug(call: &mut Call<'_>) -> CommandResult {
 /// Maximum number of request bytes echoed in an error.
 const QUOTED_MAX: usize = 128;
 
-fn debug_help(call: &mut Call<'_>) -> CommandResult {
+fn debug_help(call: &mut NodeCall<'_>) -> CommandResult {
     let entries: Vec<(&str, &[&str])> = SUBCOMMANDS
         .iter()
         .map(|subcommand| (subcommand.synopsis, subcommand.explanation))
@@ -199,7 +199,7 @@ pub(super) const DEBUG: Command = Command {
     summary: "Groups the subcommands for testing and debugging the server.",
     complexity: "Depends on the subcommand.",
     traits: Traits::SYSTEM.union(Traits::PROTECTED),
-    run: Run::AllKeys(debug),
+    run: Run::Node(debug),
     ..Command::DEFAULTS
 };
 

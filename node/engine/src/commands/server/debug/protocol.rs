@@ -3,12 +3,12 @@
 use almandine_catalog::CommandError;
 use almandine_protocol::Version;
 
-use crate::commands::{Call, CommandResult};
+use crate::commands::{CommandResult, NodeCall};
 
 #[expect(clippy::approx_constant, reason = "must match Redis's sample value")]
 const SAMPLE: f64 = 3.141;
 
-pub(super) fn protocol(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn protocol(call: &mut NodeCall<'_>) -> CommandResult {
     let (kind, reply) = (call.args.at(2).to_ascii_lowercase(), &mut call.reply);
     match kind.as_slice() {
         b"string" => reply.bulk(b"Hello World"),

@@ -10,12 +10,13 @@ use almandine_storage::rdb::{Item, Reader, Usage, Writer};
 use tracing::{error, info};
 
 use crate::commands::server::persistence::require_dataset;
-use crate::commands::{Call, CommandResult};
+use crate::commands::{CommandResult, NodeCall};
 use crate::journal::import::RdbImport;
 use crate::node::file_locks::DataFile;
+use crate::registries::KeyChange;
 use crate::scripting::functions::RestorePolicy;
 
-pub(super) fn reload(call: &mut Call<'_>) -> CommandResult {
+pub(super) fn reload(call: &mut NodeCall<'_>) -> CommandResult {
     let (mut saves, mut flushes, mut replaces) = (true, true, false);
     for i in 2..call.args.len() {
         match call.args.at(i).to_ascii_lowercase().as_slice() {
@@ -45,7 +46,7 @@ pub(super) fn reload(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-fn save(call: &Call<'_>) -> io::Result<()> {
+fn save(call: &NodeCall<'_>) -> io::Result<()> {
     let locks = call.services.file_locks();
     let locked = locks.acquire(DataFile::Snapshot, call.params);
     locked.map_err(io::Error::other)?;
@@ -88,7 +89,7 @@ fn save(call: &Call<'_>) -> io::Result<()> {
 }
 
 /// Loads the RDB file. Validates all of it before deleting any keys.
-fn load(call: &mut Call<'_>, flushes: bool, replaces: bool) -> Result<(), String> {
+fn load(call: &mut NodeCall<'_>, flushes: bool, replaces: bool) -> Result<(), String> {
     let file = RealDisk.read(Path::new(&call.params.dbfilename));
     let file = file.map_err(|error| error.to_string())?;
     // A member keeps expired keys until their deletion is replicated, or its key counts would differ.
@@ -101,12 +102,14 @@ fn load(call: &mut Call<'_>, flushes: bool, replaces: bool) -> Result<(), String
     let (validator, mut importer) = (importer(flushes || replaces), importer(true));
     let mut file = read(call, file, |item, dbs| validator.validate(&item, dbs))?;
     file.rewind().map_err(|error| error.to_string())?;
-    if flushes {
-        for db in call.dbs.iter_mut() {
-            drop(db.take_all());
+    call.change_databases(&KeyChange::Replaced, |call| {
+        if flushes {
+            for db in call.dbs.iter_mut() {
+                drop(db.take_all());
+            }
         }
-    }
-    read(call, file, |item, dbs| importer.load_item(item, dbs))?;
+        read(call, file, |item, dbs| importer.load_item(item, dbs))
+    })?;
     let restored = call
         .scripting
         .functions
@@ -117,7 +120,7 @@ fn load(call: &mut Call<'_>, flushes: bool, replaces: bool) -> Result<(), String
 
 /// Calls `each` for every item in the RDB file and returns the underlying reader.
 fn read<R: Read>(
-    call: &mut Call<'_>,
+    call: &mut NodeCall<'_>,
     file: R,
     mut each: impl FnMut(Item<'_>, &mut Databases) -> Result<(), String>,
 ) -> Result<R, String> {

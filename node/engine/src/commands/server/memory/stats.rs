@@ -1,9 +1,9 @@
 //! MEMORY STATS: a breakdown of memory usage.
 
-use crate::commands::Call;
+use crate::commands::NodeCall;
 use crate::report::memory::Memory;
 
-pub(super) fn reply(memory: &Memory, call: &mut Call<'_>) {
+pub(super) fn reply(memory: &Memory, call: &mut NodeCall<'_>) {
     let header = call.reply.reserve();
     let mut fields = Fields { call, count: 0 };
     fields.numbers(&[
@@ -63,7 +63,7 @@ pub(super) fn reply(memory: &Memory, call: &mut Call<'_>) {
 
 /// Writes and counts the fields of a map reply.
 struct Fields<'a, 'b> {
-    call: &'a mut Call<'b>,
+    call: &'a mut NodeCall<'b>,
     count: usize,
 }
 

@@ -1,0 +1,337 @@
+//! The state that every command and every component of the [`Engine`](super::Engine) works on.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use almandine_catalog::channels::Kind;
+use almandine_catalog::events::Class;
+use almandine_catalog::params::Params;
+use almandine_catalog::{Args, OwnedRequest};
+use almandine_cluster::frame::Publish;
+use almandine_protocol::Reply;
+
+use super::client_eviction::charge_receivers;
+use super::command_feeds::{self, Source};
+use super::compound::SuspendedExecution;
+use super::consistency::{Consistency, record_loaded_writes};
+use super::journal_writer::JournalWriter;
+use super::keyspace::{KeyRequest, replace_reply};
+use super::snapshot::Snapshot;
+use super::{Keyspace, Origin, RoleState};
+use crate::clients::session::{Session, TrackingMode};
+use crate::cluster::ClusterState;
+use crate::commands::{Command, CommandResult, Memory, NodeCall, Run, Services, table};
+use crate::node::Node;
+use crate::process::moment::now_ms;
+use crate::registries::pubsub::Subscriptions;
+use crate::registries::wait::Wait;
+use crate::registries::{ClientRegistries, Delivery, KeyChange};
+use crate::scripting::{Compound, Scripting};
+use crate::stats::Stats;
+
+pub struct Core {
+    pub(crate) node: Arc<Node>,
+    pub keyspace: Keyspace,
+    pub(super) phase: Phase,
+    pub(super) snapshot: Option<Snapshot>,
+    pub(super) writer: JournalWriter,
+    pub(super) suspended: Option<Box<SuspendedExecution>>,
+
+    // Fixed for the duration of a batch.
+    pub(super) params: Arc<Params>,
+    pub(super) cluster: ClusterState,
+    pub(super) role: RoleState,
+    pub(super) consistency: Consistency,
+
+    // Lent to node commands.
+    pub(crate) registries: ClientRegistries,
+    pub(super) scripting: Scripting,
+    pub(crate) stats: Stats,
+    pub(super) pending_wait: Option<Wait>,
+    pub(super) compound: Option<Compound>,
+}
+
+/// Whether the dataset is available to clients.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Phase {
+    /// Loading from disk; clients get `-LOADING`.
+    Loading,
+    /// Emptied for a full resync; clients get `-LOADING`.
+    Emptied,
+    /// Serving requests.
+    Serving,
+}
+
+/// What runs a command. This decides whether it may block, and how MONITOR shows it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Caller {
+    Client,
+    Transaction,
+    Script,
+    /// The retry of a blocked command, a replay, or the node itself.
+    Internal,
+}
+
+impl Core {
+    pub(super) fn new(node: Arc<Node>, pubsub: Rc<RefCell<Subscriptions>>, seed: u64) -> Self {
+        let params = node.params();
+        Core {
+            keyspace: Keyspace::new(node.empty_databases(seed), &params, seed),
+            phase: Phase::Serving,
+            snapshot: None,
+            writer: JournalWriter::default(),
+            suspended: None,
+            cluster: ClusterState::new(node.cluster.as_ref(), node.mode().is_cluster()),
+            role: RoleState::default(),
+            consistency: Consistency::default(),
+            registries: ClientRegistries::with_subscriptions(pubsub),
+            scripting: Scripting::new(params.redis_version),
+            stats: Stats::new(&params, table::index()),
+            pending_wait: None,
+            compound: None,
+            params,
+            node,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn call<'b>(
+        &'b mut self,
+        command: &'static Command,
+        args: Args<'b>,
+        session: &'b mut Session,
+        out: &'b mut Vec<u8>,
+    ) -> NodeCall<'b> {
+        NodeCall {
+            command,
+            args,
+            reply: Reply::new(out, session.version),
+            dbs: &mut self.keyspace.dbs,
+            db: session.db,
+            changes: &mut self.keyspace.changes,
+            thresholds: &self.keyspace.thresholds,
+            now_ms: self.keyspace.now_ms,
+            rng: &mut self.keyspace.rng,
+            waiting: &mut self.pending_wait,
+            compound: &mut self.compound,
+            scripting: &mut self.scripting,
+            in_exec: false,
+            origin: self.keyspace.origin,
+            role: &self.role,
+            session,
+            services: Services::new(&self.node),
+            params: &self.params,
+            registries: &mut self.registries,
+            cluster: &mut self.cluster,
+            stats: &mut self.stats,
+        }
+    }
+
+    /// Runs an admitted command and returns whether it succeeded. The caller then finishes it.
+    #[inline(always)]
+    pub(super) fn execute(
+        &mut self,
+        caller: Caller,
+        command: &'static Command,
+        args: Args<'_>,
+        session: &mut Session,
+        out: &mut Vec<u8>,
+    ) -> bool {
+        let in_exec = matches!(caller, Caller::Transaction | Caller::Script);
+        let result = if let Run::Keyspace(handler) = command.run {
+            let request = KeyRequest {
+                command,
+                args,
+                large_request: session.large_request.as_ref(),
+                db: session.db,
+                reply: Reply::new(out, session.version),
+                spliced: &mut session.spliced,
+            };
+            let memory = Memory::new(Services::new(&self.node), &self.stats);
+            self.keyspace
+                .execute(handler, request, &self.params, memory)
+        } else {
+            let call = self.call(command, args, session, out);
+            run_node_handler(&mut NodeCall { in_exec, ..call })
+        };
+        if let Err(error) = &result {
+            self.stats.failed(command.name, error.code());
+        }
+        if session.tracking != TrackingMode::Off || self.has_monitors() {
+            let call = self.call(command, args, session, out);
+            command_feeds::report(&mut NodeCall { in_exec, ..call }, caller);
+        }
+        result.is_ok()
+    }
+
+    /// Passes a command's changes, including lazily expired keys, to the write buffer and the observers.
+    #[inline]
+    pub(super) fn finish_command(&mut self, db: usize, args: Args<'_>) {
+        if self.keyspace.finish_command(db, args) {
+            self.notify_changes();
+        }
+        self.keyspace.count_expired(&mut self.stats);
+    }
+
+    /// Records the keys and fields that have expired outside a command.
+    pub(super) fn record_expired(&mut self) {
+        self.keyspace.changes.record_expired(&mut self.keyspace.dbs);
+        self.keyspace.count_expired(&mut self.stats);
+    }
+
+    /// Runs a command that cannot fail on behalf of the node.
+    pub(super) fn run_own(&mut self, db: usize, name: &str, rest: &[impl AsRef<[u8]>]) {
+        let rest = rest.iter().map(AsRef::as_ref);
+        let words = Vec::from_iter([name.as_bytes()].into_iter().chain(rest));
+        let request = OwnedRequest::new(words.into_iter());
+        let (args, mut session) = (request.args(), Session::internal());
+        let id = table::index().resolve_with_original_names(args);
+        let command = table::entry(id.expect("the node's own commands exist"));
+        session.db = db;
+        self.execute(
+            Caller::Internal,
+            command,
+            args,
+            &mut session,
+            &mut Vec::new(),
+        );
+        self.pending_wait = None;
+        self.finish_command(db, args);
+    }
+
+    pub(super) fn set_now(&mut self, now_ms: i64) {
+        self.keyspace.set_clock(now_ms, Origin::Local, &self.params);
+    }
+
+    /// Prepares for loaded or imported commands, which send no notifications.
+    pub(super) fn start_replay(&mut self, origin: Origin) {
+        self.keyspace.set_clock(now_ms(), origin, &self.params);
+        // Loading is reported as one change when it is complete.
+        let is_observed = origin != Origin::Aof && self.registries.needs_touched_keys();
+        self.keyspace
+            .changes
+            .start_batch(Class::empty(), is_observed);
+        self.keyspace.dbs.set_tracks_created(false);
+    }
+
+    /// Reports to the observers that any key may have changed.
+    pub(super) fn report_new_dataset(&mut self) {
+        let (dbs, clients) = (&self.keyspace.dbs, &self.node.clients);
+        self.registries.observe(&KeyChange::Replaced, dbs, clients);
+    }
+
+    /// Makes tracking clients drop their caches, because the keys may now be written on another node.
+    pub(super) fn invalidate_client_caches(&mut self) {
+        let ClientRegistries {
+            tracking, outgoing, ..
+        } = &mut self.registries;
+        tracking.flushed(&self.node.clients, outgoing);
+    }
+
+    /// Whether the dataset is available to clients.
+    #[inline]
+    pub fn is_serving(&self) -> bool {
+        self.phase == Phase::Serving
+    }
+
+    /// Makes clients get `-LOADING` until [`Core::serve_clients`].
+    pub fn start_loading(&mut self) {
+        self.phase = Phase::Loading;
+    }
+
+    /// Starts serving requests after loading.
+    pub fn serve_clients(&mut self) {
+        self.phase = Phase::Serving;
+        record_loaded_writes(self);
+        self.report_new_dataset();
+    }
+
+    /// Whether any client is in MONITOR.
+    #[inline]
+    pub fn has_monitors(&self) -> bool {
+        !self.registries.outgoing.monitors.is_empty()
+    }
+
+    /// Removes all state of a disconnected client.
+    pub fn remove_client(&mut self, client: u64) {
+        self.registries.watches.unwatch(client);
+        self.registries.tracking.disable(client);
+        self.registries.searches.cancel(client);
+        self.registries.outgoing.monitors.remove(client);
+        self.registries.pubsub.borrow_mut().drop_client(client);
+        if let Some(waiter) = self.registries.blocked.remove(client) {
+            waiter.stop_waiting(&mut self.keyspace.dbs);
+        }
+    }
+
+    /// Delivers the events collected in `Changes` to WATCH, client tracking and keyspace notifications.
+    pub(super) fn notify_changes(&mut self) {
+        self.registries.signal_touched_keys(
+            &mut self.keyspace.changes,
+            self.keyspace.origin,
+            &self.keyspace.dbs,
+            &self.node.clients,
+        );
+        for notification in self.keyspace.changes.take_notifications() {
+            let (pubsub, outgoing) = (
+                self.registries.pubsub.borrow(),
+                &mut self.registries.outgoing,
+            );
+            notification.publish(self.keyspace.changes.classes, &mut |channel, message| {
+                pubsub.publish(Kind::Channel, channel, message, &mut |client, bytes| {
+                    outgoing.push(client, bytes)
+                });
+            });
+        }
+    }
+
+    /// Trims the tracking table and sends broadcast invalidations at the end of a batch.
+    #[cold]
+    pub(super) fn flush_tracking(&mut self) {
+        let (clients, outgoing) = (&self.node.clients, &mut self.registries.outgoing);
+        let max_keys = self.params.tracking_table_max_keys;
+        self.registries
+            .tracking
+            .evict_to_limit(max_keys, clients, outgoing);
+        let accounts = &self.node.accounts;
+        self.registries
+            .tracking
+            .broadcast(accounts, clients, outgoing);
+    }
+
+    /// Takes the pending output for other connections.
+    pub fn take_deliveries(&mut self) -> Vec<Delivery> {
+        if !self.registries.tracking.is_empty() {
+            self.flush_tracking();
+        }
+        let deliveries = match self.has_suspended_script() && self.consistency.is_durable_primary {
+            // With `ack-mode durable`, messages are sent only once the replicas have the preceding writes. Those of a
+            // suspended script are not in the journal yet, so its messages stay queued until it ends.
+            true => self.registries.outgoing.take_replies(),
+            false => self.registries.outgoing.take(),
+        };
+        if !deliveries.is_empty() {
+            charge_receivers(&self.params, &deliveries);
+        }
+        deliveries
+    }
+
+    /// Takes the messages for other nodes. On a durable primary, those of a suspended script stay until it ends.
+    #[inline]
+    pub fn take_broadcasts(&mut self) -> Vec<Publish> {
+        match self.has_suspended_script() && self.consistency.is_durable_primary {
+            true => Vec::new(),
+            false => self.registries.outgoing.take_broadcasts(),
+        }
+    }
+}
+
+fn run_node_handler(call: &mut NodeCall<'_>) -> CommandResult {
+    let start = call.reply.position();
+    let result = match call.command.run {
+        Run::Node(handler) | Run::ContainerOr(handler, _) => handler(call),
+        _ => Err(call.command.wrong_arity()),
+    };
+    result.inspect_err(|error| replace_reply(&mut call.reply, start, error))
+}

@@ -1,0 +1,278 @@
+//! Evicts keys to enforce `maxmemory`.
+//!
+//! - A command that may allocate first evicts about as much as it adds, so it never increases the excess.
+//! - `ShardActor` evicts in time slices between requests until no excess is left, for example after CONFIG SET or large
+//!   replies.
+//! - A connection that is receiving a large argument waits until all of it fits.
+//!
+//! Evicted memory is not always freed immediately: the lazy-free thread may still hold it, and a snapshot retains keys
+//! that it has not saved. Eviction then pauses, and commands that would add to the excess wait for a limited time.
+
+use std::time::Duration;
+
+use almandine_catalog::events::Class;
+use almandine_catalog::params::{Params, Policy};
+use almandine_storage::{Db, Kind};
+
+use super::client_eviction::client_excess;
+use super::victim_pool::VictimPool;
+use super::{Core, Engine, Keyspace};
+use crate::journal::changes::WriteBuffer;
+use crate::node::lazyfree::Lazyfree;
+use crate::process::memory;
+use crate::stats::latency;
+
+/// Number of unsaved keys to skip during a snapshot before eviction waits for it.
+const UNSAVED_SKIPS_MAX: usize = 16;
+/// Memory that a request may need beyond its arguments: the key's entry and its position in the table.
+const KEY_OVERHEAD_BYTES: usize = 256;
+/// `maxmemory` divided by this is the excess tolerated while memory is about to be freed.
+pub(super) const TOLERANCE_DIVISOR: usize = 128;
+/// `maxmemory` divided by this is the excess tolerated when the BLESS command protects keys from eviction.
+const BLESSED_DIVISOR: usize = 4;
+/// `maxmemory` divided by this is the excess at which background eviction starts.
+const BACKGROUND_DIVISOR: usize = 1024;
+/// The most that is evicted for one request. A larger request has already waited for memory while it was read.
+const PER_REQUEST_MAX_BYTES: usize = 256 << 10;
+/// How long to wait for memory to be freed. If usage has not dropped by then, eviction stops waiting.
+const FREE_TIMEOUT_MS: i64 = 500;
+/// With a smaller buffer, a snapshot would stall between two chunks of output.
+const SNAPSHOT_BUFFER_MIN: usize = 256 << 10;
+
+/// Returns how many bytes a snapshot may buffer: `max_bytes`, capped at a small fraction of `maxmemory`.
+pub fn snapshot_buffer_limit(max_bytes: usize, params: &Params) -> usize {
+    match params.maxmemory as usize {
+        0 => max_bytes,
+        limit => max_bytes.min((limit / TOLERANCE_DIVISOR).max(SNAPSHOT_BUFFER_MIN)),
+    }
+}
+
+/// Estimates the memory that a request of `bytes` may add.
+#[inline]
+pub(super) fn growth_estimate(bytes: usize) -> usize {
+    2 * bytes + KEY_OVERHEAD_BYTES
+}
+
+/// Eviction state that persists between calls.
+#[derive(Debug, Default)]
+pub struct Eviction {
+    /// While waiting for memory to be freed: the lowest usage so far, and when it was seen.
+    pending_free: Option<(usize, i64)>,
+    /// Whether background eviction should start.
+    needs_background: bool,
+    /// Whether the current request must wait until memory is freed.
+    pub(super) delays_request: bool,
+}
+
+/// The result of an eviction attempt.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum EvictionProgress {
+    /// Memory usage is within the limit.
+    WithinLimit,
+    /// More keys must be evicted.
+    InProgress,
+    /// Memory is about to be freed, or eviction is paused. Retry later.
+    Waiting,
+    /// No key can be evicted.
+    Exhausted,
+}
+
+/// A key to evict, or why there is none.
+enum Choice {
+    Key(usize, Vec<u8>),
+    /// The running snapshot has yet to save every candidate that was tried.
+    Unsaved,
+    NoCandidate,
+}
+
+impl Eviction {
+    /// Whether eviction waits for memory that a snapshot or lazy freeing still holds.
+    pub fn eviction_waits(&self) -> bool {
+        self.pending_free.is_some()
+    }
+
+    /// Returns whether memory usage exceeds the limit, and requests background eviction if the excess is large.
+    pub(super) fn check_maxmemory(&mut self, core: &mut Core) -> bool {
+        let excess = excess(core);
+        core.stats
+            .record_over_limit(excess > 0, core.keyspace.now_ms);
+        let is_large = excess > core.params.maxmemory as usize / BACKGROUND_DIVISOR;
+        self.needs_background |= is_large && core.params.maxmemory_policy != Policy::NoEviction;
+        if excess == 0 {
+            self.pending_free = None;
+        }
+        excess > 0
+    }
+
+    /// Returns and clears the request to call [`Eviction::evict_for`].
+    #[inline]
+    pub fn take_eviction_request(&mut self) -> bool {
+        std::mem::take(&mut self.needs_background)
+    }
+
+    /// Evicts until usage is within the limit, or as much has been freed as a request of `bytes` may allocate.
+    pub(super) fn evict_for_request(
+        &mut self,
+        core: &mut Core,
+        bytes: impl FnOnce() -> usize,
+    ) -> EvictionProgress {
+        if !self.check_maxmemory(core) {
+            return EvictionProgress::WithinLimit;
+        }
+        let max_bytes = growth_estimate(bytes()).min(PER_REQUEST_MAX_BYTES) as isize;
+        let start = memory::used_by_thread();
+        let mut progress = self.evict(core, 0, |_| start - memory::used_by_thread() < max_bytes);
+        if progress == EvictionProgress::Exhausted && tolerates_blessed_excess(core) {
+            progress = EvictionProgress::WithinLimit;
+        }
+        if progress == EvictionProgress::Waiting {
+            let tolerated = core.params.maxmemory as usize / TOLERANCE_DIVISOR;
+            self.delays_request = excess(core) > tolerated;
+        }
+        progress
+    }
+
+    /// Evicts for up to about `budget`, until `bytes` more fit below the limit.
+    pub fn evict_for(
+        &mut self,
+        core: &mut Core,
+        budget: Duration,
+        bytes: usize,
+    ) -> EvictionProgress {
+        if core.has_suspended_script() {
+            return EvictionProgress::Waiting;
+        }
+        let started = core.stats.now();
+        self.evict(core, bytes, |core| {
+            core.stats.now().saturating_duration_since(started) < budget
+        })
+    }
+
+    /// Evicts until `bytes` more fit or `should_continue` returns false.
+    fn evict(
+        &mut self,
+        core: &mut Core,
+        bytes: usize,
+        should_continue: impl Fn(&Core) -> bool,
+    ) -> EvictionProgress {
+        let started = core.stats.start_latency_event();
+        let progress = loop {
+            let progress = self.evict_one(core, bytes);
+            if progress != EvictionProgress::InProgress || !should_continue(core) {
+                break progress;
+            }
+        };
+        core.stats
+            .finish_latency_event(latency::EVICTION_CYCLE, started, core.keyspace.now_ms);
+        progress
+    }
+
+    fn evict_one(&mut self, core: &mut Core, bytes: usize) -> EvictionProgress {
+        if excess_with(core, bytes) == 0 {
+            return EvictionProgress::WithinLimit;
+        }
+        if core.node.pause.suspends_expiry(core.keyspace.now_ms) {
+            return EvictionProgress::Waiting;
+        }
+        if core.node.lazyfree.counts().0 > 0 && self.await_memory(core) == EvictionProgress::Waiting
+        {
+            return EvictionProgress::Waiting;
+        }
+        let (db, key) = match choose_victim(core) {
+            Choice::Key(db, key) => (db, key),
+            Choice::Unsaved => return self.await_memory(core),
+            Choice::NoCandidate => return EvictionProgress::Exhausted,
+        };
+        self.pending_free = None;
+        let started = core.stats.start_latency_event();
+        let evicted = core
+            .keyspace
+            .evict(db, &key, &core.params, &core.node.lazyfree);
+        core.stats
+            .finish_latency_event(latency::EVICTION_DEL, started, core.keyspace.now_ms);
+        if evicted.is_some() {
+            core.stats.keyspace.evicted += 1;
+            core.notify_changes();
+        }
+        EvictionProgress::InProgress
+    }
+
+    /// Returns `Waiting`, or `Exhausted` once usage has failed to drop for [`FREE_TIMEOUT_MS`].
+    fn await_memory(&mut self, core: &mut Core) -> EvictionProgress {
+        let used = memory::used();
+        match self.pending_free {
+            Some((lowest, since_ms)) if used >= lowest => match core.keyspace.now_ms - since_ms {
+                ..=FREE_TIMEOUT_MS => EvictionProgress::Waiting,
+                _ => EvictionProgress::Exhausted,
+            },
+            _ => {
+                self.pending_free = Some((used, core.keyspace.now_ms));
+                EvictionProgress::Waiting
+            }
+        }
+    }
+}
+
+/// Returns the bytes above `maxmemory` if `more` were allocated.
+pub(super) fn excess_with(core: &Core, more: usize) -> usize {
+    let limit = core.params.maxmemory as usize;
+    if limit == 0 || !enforces_maxmemory(core) {
+        return 0;
+    }
+    if memory::used() + more <= limit {
+        return 0;
+    }
+    (counted_memory(core) + more).saturating_sub(limit)
+}
+
+/// Returns the bytes that count toward `maxmemory`. As in Redis, replication and AOF buffers do not. Neither do client
+/// buffers above `maxmemory-clients`: they are freed by closing clients, not by evicting keys.
+pub(super) fn counted_memory(core: &Core) -> usize {
+    // Other threads free and allocate client buffers, so read their excess before and after `used`, and exempt the
+    // larger value.
+    let clients = client_excess(core);
+    let (used, exempt) = core.node.journal.used_and_exempt();
+    // The writes that this batch has buffered for replication are not in `exempt` yet.
+    let buffered = core
+        .keyspace
+        .changes
+        .writes
+        .as_ref()
+        .map_or(0, WriteBuffer::uncharged);
+    let frozen = match core.is_saving() {
+        true => core.keyspace.dbs.iter().map(|db| db.frozen_memory()).sum(),
+        false => 0,
+    };
+    let exempt = exempt + buffered + frozen + clients.max(client_excess(core));
+    used.saturating_sub(exempt)
+}
+
+/// Returns the bytes above `maxmemory`.
+pub(super) fn excess(core: &Core) -> usize {
+    excess_with(core, 0)
+}
+
+fn enforces_maxmemory(core: &Core) -> bool {
+    core.is_serving() && !(core.role.is_replica() && core.params.replica_ignore_maxmemory)
+}
+
+/// Whether the excess is tolerated because of keys protected by BLESS, as in Redis.
+fn tolerates_blessed_excess(core: &Core) -> bool {
+    core.params.maxmemory_policy != Policy::NoEviction
+        && excess(core) <= core.params.maxmemory as usize / BLESSED_DIVISOR
+        && core.keyspace.dbs.iter().any(|db| db.no_evict_count() > 0)
+}
+
+/// Picks a key to evict. Skips keys that a snapshot must save first, since they would free nothing; the snapshot
+/// saves them next.
+fn choose_victim(core: &mut Core) -> Choice {
+    for _ in 0..UNSAVED_SKIPS_MAX {
+        match core.keyspace.next_victim(&core.params) {
+            None => return Choice::NoCandidate,
+            Some((db, key))
+                if core.is_saving() && core.keyspace.dbs[db].is_retained_by_snapshot(&key) => {}
+            Some((db, key)) => return Choice::Key(db, key),
+        }
+    }
+    Choice::Unsaved
+}

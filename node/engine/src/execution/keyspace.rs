@@ -1,0 +1,195 @@
+//! Databases, and what every command needs around them. The command thread has one [`Keyspace`], and so has each
+//! partition of a round.
+
+use almandine_catalog::events::Class;
+use almandine_catalog::params::Params;
+use almandine_catalog::{Args, CommandError};
+use almandine_protocol::{Reply, peek_argument};
+use almandine_storage::{Databases, Kind, Rng, Thresholds};
+
+use super::prefetch::likely_key;
+use super::victim_pool::VictimPool;
+use crate::clients::session::{LargeRequest, SplicedValues};
+use crate::commands::{Call, Command, CommandResult, KeyHandler, Memory};
+use crate::journal::Changes;
+use crate::node::lazyfree::Lazyfree;
+use crate::process::memory;
+use crate::stats::Stats;
+
+/// Evicted values with more elements go to the lazy-free thread. The threshold is high because eviction pauses while
+/// that thread works.
+const LAZYFREE_THRESHOLD: usize = 4096;
+
+/// Where the running commands come from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Origin {
+    /// A client, or the node itself.
+    Local,
+    Primary,
+    Aof,
+    /// The source of a slot migration. Clients cannot see these keys yet.
+    Migration,
+}
+
+impl Origin {
+    /// Whether the commands have run before, so that their nondeterministic parts are resolved.
+    #[inline]
+    pub fn is_replay(self) -> bool {
+        self != Origin::Local
+    }
+}
+
+pub struct Keyspace {
+    pub(crate) dbs: Databases,
+    pub(crate) changes: Changes,
+    pub(crate) rng: Rng,
+    pub(crate) thresholds: Thresholds,
+    /// See [`Call::now_ms`].
+    pub(crate) now_ms: i64,
+    pub(crate) origin: Origin,
+    pub(super) victims: VictimPool,
+}
+
+/// The client's side of a [`Call`].
+pub(super) struct KeyRequest<'a> {
+    pub(super) command: &'static Command,
+    pub(super) args: Args<'a>,
+    pub(super) large_request: Option<&'a LargeRequest>,
+    pub(super) db: usize,
+    pub(super) reply: Reply<'a>,
+    pub(super) spliced: &'a mut SplicedValues,
+}
+
+impl Keyspace {
+    pub(super) fn new(dbs: Databases, params: &Params, seed: u64) -> Self {
+        Keyspace {
+            dbs,
+            changes: Changes::default(),
+            rng: Rng::new(seed),
+            thresholds: params.thresholds(),
+            now_ms: 0,
+            origin: Origin::Local,
+            victims: VictimPool::default(),
+        }
+    }
+
+    /// Sets the time and the origin of the following commands.
+    #[inline]
+    pub(super) fn set_clock(&mut self, now_ms: i64, origin: Origin, params: &Params) {
+        let is_lfu = params.maxmemory_policy.is_lfu();
+        let access = params.access(now_ms, if is_lfu { self.rng.bits() as u32 } else { 0 });
+        self.now_ms = if origin.is_replay() { 0 } else { now_ms };
+        self.origin = origin;
+        self.dbs.set_now(self.now_ms, access);
+    }
+
+    /// Runs a key command. An error is also written as the reply.
+    #[inline(always)]
+    pub(super) fn execute(
+        &mut self,
+        handler: KeyHandler,
+        request: KeyRequest<'_>,
+        params: &Params,
+        memory: Memory<'_>,
+    ) -> CommandResult {
+        let start = request.reply.position();
+        let mut call = Call {
+            command: request.command,
+            args: request.args,
+            large_request: request.large_request,
+            reply: request.reply,
+            spliced: request.spliced,
+            keys: &mut self.dbs[request.db],
+            db: request.db,
+            changes: &mut self.changes,
+            thresholds: &self.thresholds,
+            now_ms: self.now_ms,
+            origin: self.origin,
+            rng: &mut self.rng,
+            params,
+            memory,
+        };
+        handler(&mut call).inspect_err(|error| replace_reply(&mut call.reply, start, error))
+    }
+
+    /// Journals a command after the keys that it has expired. Returns whether changes wait for the observers.
+    #[inline(always)]
+    pub(super) fn finish_command(&mut self, db: usize, args: Args<'_>) -> bool {
+        self.changes.record_expired(&mut self.dbs);
+        if self.changes.is_unchanged() {
+            return false;
+        }
+        self.changes.finish_command(db, args);
+        !self.changes.is_unchanged()
+    }
+
+    /// Returns the database and the key to evict next, or `None` if the policy allows none.
+    pub(super) fn next_victim(&mut self, params: &Params) -> Option<(usize, Vec<u8>)> {
+        self.victims.next(&mut self.dbs, &mut self.rng, params)
+    }
+
+    /// Evicts a key. Returns the bytes freed on this thread, or `None` if the key no longer exists.
+    pub(super) fn evict(
+        &mut self,
+        db: usize,
+        key: &[u8],
+        params: &Params,
+        lazyfree: &Lazyfree,
+    ) -> Option<isize> {
+        let (keys, before) = (&mut self.dbs[db], memory::used_by_thread());
+        if !params.lazyfree_lazy_eviction || keys.kind(key) == Some(Kind::String) {
+            keys.delete(key).then_some(())?;
+        } else {
+            let value = keys.remove(key)?;
+            if value.len() > LAZYFREE_THRESHOLD {
+                lazyfree.discard(value, 1);
+            }
+        }
+        let freed = before - memory::used_by_thread();
+        self.changes.removed(db, key, Class::EVICTED, "evicted");
+        Some(freed)
+    }
+
+    /// Moves the counts of expired keys and fields to `stats`.
+    #[inline(always)]
+    pub(super) fn count_expired(&mut self, stats: &mut Stats) {
+        stats.keyspace.expired += std::mem::take(&mut self.changes.expired);
+        stats.keyspace.expired_fields += std::mem::take(&mut self.changes.expired_fields);
+    }
+
+    /// Returns the number of keys in all databases.
+    pub fn key_count(&self) -> u64 {
+        self.dbs.iter().map(|db| db.len() as u64).sum()
+    }
+
+    /// Returns the number of key changes since startup.
+    pub fn change_count(&self) -> u64 {
+        self.changes.total
+    }
+
+    /// Whether a write is waiting for the snapshot to advance.
+    pub fn snapshot_is_awaited(&self) -> bool {
+        self.dbs.iter().any(|db| db.snapshot_is_urgent())
+    }
+
+    /// Prefetches the first key in each of several clients' read buffers, assuming database 0. A wrong guess only
+    /// wastes a prefetch.
+    pub fn prefetch_first_keys<'b>(&self, bytes: impl Iterator<Item = &'b [u8]>) {
+        self.dbs[0].prefetch(bytes.filter_map(|bytes| likely_key(|at| peek_argument(bytes, at))));
+    }
+
+    pub(super) fn ready_keys(&mut self) -> Vec<(usize, Vec<u8>)> {
+        self.dbs
+            .iter_mut()
+            .enumerate()
+            .flat_map(|(db, keys)| keys.drain_ready().into_iter().map(move |key| (db, key)))
+            .collect()
+    }
+}
+
+/// Replaces the partial reply at `start` with an error.
+#[cold]
+pub(super) fn replace_reply(reply: &mut Reply<'_>, start: usize, error: &CommandError) {
+    reply.rewind(start);
+    reply.error(error.text_bytes());
+}

@@ -1,0 +1,523 @@
+//! Loads the AOF or the RDB file at startup, in time slices so that clients get `-LOADING` meanwhile.
+//!
+//! No key expires while the AOF is replayed, because it records expirations as deletions. Expired keys in a standalone
+//! RDB file are skipped.
+
+mod check;
+mod continuity;
+mod files;
+mod fingerprint;
+mod snapshot;
+
+use std::collections::VecDeque;
+use std::fs::File;
+use std::io::{BufRead, BufReader, Chain, Cursor, Read, Seek, SeekFrom, Take};
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+use std::{fmt, mem};
+
+use almandine_catalog::Args;
+use almandine_catalog::events::Class;
+use almandine_catalog::params::Params;
+use almandine_protocol::Span;
+use almandine_storage::aof::{
+    CommandOrTransaction, LogError, Manifest, ReadError, RequestReader, Tail, contains_request,
+};
+use almandine_storage::disk::{Disk, RealDisk};
+use almandine_storage::{Rng, Thresholds, rdb};
+use tracing::{error, info, warn};
+
+pub use self::check::{Checked, check};
+use self::continuity::{Continuity, Gap};
+pub use self::files::has_files;
+use self::files::{Files, Segment};
+use self::snapshot::SnapshotFile;
+use super::Origin;
+use super::{Core, Engine, Keyspace};
+use crate::clients::session::Session;
+use crate::journal::{History, Id};
+use crate::node::persistence::PersistenceStatus;
+use crate::process::memory;
+use crate::process::moment::{Moment, now_ms};
+use crate::process::progress::Progress;
+use crate::scripting::Scripting;
+use crate::scripting::functions::RestorePolicy;
+
+/// Requests or transactions replayed between clock reads.
+const UNITS_PER_CLOCK_CHECK: usize = 64;
+
+/// Loads the AOF, or otherwise the RDB file, into the keyspace.
+#[derive(Debug)]
+pub struct Loader {
+    access: Access,
+    /// `appendonly` when loading started.
+    appendonly: bool,
+    manifest: Option<Manifest>,
+    /// The files left to read. Only the last may end in a partly written command (a torn tail).
+    files: VecDeque<Segment>,
+    current: Option<(PathBuf, Contents)>,
+    session: Session,
+    truncates_torn_tail: bool,
+    /// Length of the torn tail, once it has been found.
+    torn_bytes: u64,
+    /// Bytes of the current file that may be read.
+    read_limit: u64,
+    continuity: Continuity,
+    /// Bytes allocated before the first key was loaded.
+    empty_memory: usize,
+    started: Instant,
+    /// Total size of all files; `opened_bytes` is the current file's range within it.
+    total_bytes: u64,
+    opened_bytes: Range<u64>,
+    requests: u64,
+    /// Encoding thresholds for values decoded from RDB data.
+    thresholds: Thresholds,
+    rng: Rng,
+    load_checks: rdb::LoadChecks,
+    now_ms: i64,
+    /// Numbers of RDB keys loaded and skipped as expired.
+    keys: (u64, u64),
+    /// The replication history and offset stored in the last RDB file.
+    stream: Option<(History, u64)>,
+    fingerprint: Option<Id>,
+    out: Vec<u8>,
+    spans: Vec<Span>,
+}
+
+/// Whether the loader may change the files.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Access {
+    /// It truncates a torn tail and moves a legacy AOF into the AOF directory.
+    Exclusive,
+    /// It changes nothing, and a running node may append to the files.
+    ReadOnly,
+}
+
+/// The section of the file being read. A file has RDB data, commands, or RDB data followed by commands.
+#[derive(Debug)]
+enum Contents {
+    Snapshot(SnapshotFile),
+    Requests(RequestReader<Remainder>),
+}
+
+/// The bytes that were read ahead, followed by the rest of the file.
+type Remainder = Chain<Cursor<Vec<u8>>, Source>;
+type Source = Take<BufReader<File>>;
+
+/// The result of loading.
+#[derive(Debug)]
+pub struct Recovered {
+    /// `appendonly` when loading started; CONFIG SET may have changed it since.
+    pub appendonly: bool,
+    /// The AOF manifest, if the AOF is enabled and has files.
+    pub manifest: Option<Manifest>,
+    /// The replication offset after the last file.
+    pub offset: u64,
+    /// The replication history, if the only file is a snapshot that recorded one.
+    pub history: Option<History>,
+    /// In a cluster or group, a replication ID derived from the file contents, for files that record none.
+    pub fingerprint: Option<Id>,
+    /// Numbers of RDB keys loaded and skipped as expired.
+    pub keys: (u64, u64),
+    /// The database selected at `offset`.
+    pub db: usize,
+    /// Bytes that the process had allocated before the first key was loaded.
+    pub empty_memory: usize,
+}
+
+/// Why a node cannot start from its files.
+#[derive(Debug)]
+pub enum LoadError {
+    /// The AOF directory or its manifest is unusable.
+    Aof(LogError),
+    /// A file is unreadable or malformed.
+    File(PathBuf, ReadError),
+    /// RDB data cannot be decoded.
+    Snapshot(PathBuf, rdb::Error),
+    /// Decoded RDB contents cannot be loaded into this node.
+    Import(PathBuf, String),
+    /// An AOF has an incomplete command at this offset and cannot be truncated, for the given reason.
+    Torn(PathBuf, u64, &'static str),
+    /// The command at this offset failed, for the given reason.
+    Replay(PathBuf, u64, String),
+    /// Writes are missing before this incremental file.
+    Gap(PathBuf, Gap),
+}
+
+impl fmt::Display for LoadError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            LoadError::Aof(error) => error.fmt(f),
+            LoadError::File(path, error) => {
+                write!(f, "{}: {error}", path.display())?;
+                match error {
+                    ReadError::Format { offset, .. } => write_remedy(f, path, *offset),
+                    ReadError::Io(_) => Ok(()),
+                }
+            }
+            LoadError::Snapshot(path, error) => write!(f, "{}: {error}", path.display()),
+            LoadError::Import(path, reason) => write!(f, "{}: {reason}", path.display()),
+            LoadError::Torn(path, valid_len, reason) => {
+                let file = path.display();
+                write!(
+                    f,
+                    "{file}: incomplete command at offset {valid_len}: {reason}"
+                )?;
+                write_remedy(f, path, *valid_len)
+            }
+            LoadError::Replay(path, offset, reason) => write!(
+                f,
+                "{}: at offset {offset} {reason}; nothing was changed",
+                path.display()
+            ),
+            LoadError::Gap(path, Gap { from, to }) => write!(
+                f,
+                "{}: the AOF lacks the writes from replication offset {from} to {to}, where this file starts; nothing \
+                 was changed. Restore the directory from a backup or, to load it without those writes, keep a copy and \
+                 delete the lines that start with '# stream' from the manifest",
+                path.display()
+            ),
+        }
+    }
+}
+
+impl std::error::Error for LoadError {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        match self {
+            LoadError::Aof(error) => error.source(),
+            LoadError::File(_, error) => error.source(),
+            LoadError::Snapshot(_, error) => error.source(),
+            LoadError::Torn(..)
+            | LoadError::Replay(..)
+            | LoadError::Import(..)
+            | LoadError::Gap(..) => None,
+        }
+    }
+}
+
+impl Loader {
+    /// Locates the files to load. `session` is the internal session that replays their commands, and `seed` seeds the
+    /// RNG.
+    pub fn new(params: &Params, session: Session, seed: u64) -> Result<Self, LoadError> {
+        Loader::with_access(params, session, seed, Access::Exclusive)
+    }
+
+    fn with_access(
+        params: &Params,
+        session: Session,
+        seed: u64,
+        access: Access,
+    ) -> Result<Self, LoadError> {
+        let Files { manifest, files } = Files::find(params, access)?;
+        let paths = files.iter().map(|segment| segment.path.as_path());
+        let needs_fingerprint = params.runs_raft() && !files.is_empty();
+        Ok(Loader {
+            access,
+            appendonly: params.appendonly,
+            total_bytes: paths.clone().map(size_of_file).sum(),
+            opened_bytes: 0..0,
+            fingerprint: needs_fingerprint
+                .then(|| fingerprint::compute(paths))
+                .transpose()?,
+            files,
+            continuity: Continuity::new(
+                manifest.as_ref(),
+                params.runs_raft() && access == Access::Exclusive,
+            ),
+            manifest,
+            current: None,
+            session,
+            truncates_torn_tail: params.aof_load_truncated,
+            torn_bytes: 0,
+            read_limit: u64::MAX,
+            empty_memory: memory::used(),
+            started: Instant::now(),
+            requests: 0,
+            thresholds: params.thresholds(),
+            rng: Rng::new(seed),
+            load_checks: params.rdb_load_checks(),
+            now_ms: now_ms(),
+            keys: (0, 0),
+            stream: None,
+            out: Vec::new(),
+            spans: Vec::new(),
+        })
+    }
+
+    /// Loads for about `budget`. Returns the result once all files have been read.
+    pub fn step(
+        &mut self,
+        engine: &mut Engine,
+        budget: Duration,
+    ) -> Result<Option<Recovered>, LoadError> {
+        let started = Instant::now();
+        engine.core.start_replay(Origin::Aof);
+        while started.elapsed() < budget {
+            for _ in 0..UNITS_PER_CLOCK_CHECK {
+                if !self.ensure_file_open()? {
+                    return Ok(Some(self.recovered(engine.core.keyspace.key_count())));
+                }
+                self.read_next(engine)?;
+                // One RDB step loads a batch of keys, so check the clock after each.
+                if matches!(self.current, Some((_, Contents::Snapshot(_)))) {
+                    break;
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Reports the loading progress in INFO, and periodically in the log.
+    pub fn report_progress(&self, status: &PersistenceStatus) {
+        let position = match &self.current {
+            Some((_, Contents::Snapshot(file))) => file.position,
+            Some((_, Contents::Requests(requests))) => requests.position(),
+            None => self.opened_bytes.end - self.opened_bytes.start,
+        };
+        let loading = &mut status.lock().loading;
+        let progress = loading.get_or_insert_with(|| Progress::since(self.started));
+        progress.advance(
+            self.opened_bytes.start + position,
+            self.total_bytes,
+            "Loading the dataset",
+        );
+    }
+
+    /// Opens the next file unless one is open. Returns false if none is left.
+    fn ensure_file_open(&mut self) -> Result<bool, LoadError> {
+        if self.current.is_some() {
+            return Ok(true);
+        }
+        let Some(segment) = self.files.pop_front() else {
+            return Ok(false);
+        };
+        self.continuity.start_file(&segment)?;
+        let path = segment.path;
+        let io_error = |error| LoadError::File(path.clone(), ReadError::Io(error));
+        let file = RealDisk.read(&path).map_err(io_error)?;
+        if self.access == Access::ReadOnly {
+            self.read_limit = file.get_ref().metadata().map_err(io_error)?.len();
+        }
+        let mut file = file.take(self.read_limit);
+        let start = file.fill_buf().map_err(io_error)?;
+        let is_snapshot = rdb::has_magic(start);
+        self.opened_bytes = self.opened_bytes.end..self.opened_bytes.end + size_of_file(&path);
+        // Every file starts in database 0, as in Redis.
+        self.session.db = 0;
+        let contents = match is_snapshot || self.manifest.is_none() {
+            true => Contents::Snapshot(self.open_snapshot(&path, file)?),
+            false => Contents::Requests(RequestReader::new(Cursor::default().chain(file), 0)),
+        };
+        self.current = Some((path, contents));
+        Ok(true)
+    }
+
+    fn read_next(&mut self, engine: &mut Engine) -> Result<(), LoadError> {
+        match self.current.take() {
+            None => Ok(()),
+            Some((path, Contents::Requests(requests))) => self.replay_next(path, requests, engine),
+            Some((path, Contents::Snapshot(file))) => self.read_snapshot_batch(path, file, engine),
+        }
+    }
+
+    fn replay_next(
+        &mut self,
+        path: PathBuf,
+        mut requests: RequestReader<Remainder>,
+        engine: &mut Engine,
+    ) -> Result<(), LoadError> {
+        match requests.next_command_or_transaction() {
+            Err(error) => return Err(LoadError::File(path, error)),
+            // The end of the file; `tail` shows whether the last command was complete.
+            Ok(Err(tail)) => return self.finish_file(path, tail, requests.position()),
+            Ok(Ok(unit)) if self.access == Access::ReadOnly && check::may_write_files(unit) => {
+                let reason = "an administrative command cannot be checked, as it may write files";
+                return Err(LoadError::Replay(path, unit.offset, reason.to_owned()));
+            }
+            Ok(Ok(unit)) => {
+                let Self {
+                    session,
+                    out,
+                    spans,
+                    requests: count,
+                    ..
+                } = self;
+                if let Err(reason) = apply(engine, unit, session, spans, out, count) {
+                    return Err(LoadError::Replay(path, unit.offset, reason));
+                }
+            }
+        }
+        self.current = Some((path, Contents::Requests(requests)));
+        Ok(())
+    }
+
+    fn finish_file(&mut self, path: PathBuf, tail: Tail, length: u64) -> Result<(), LoadError> {
+        let valid_len = match tail {
+            Tail::Complete => length,
+            Tail::Torn {
+                valid_len,
+                at: torn_at,
+            } => {
+                self.truncate_torn_tail(&path, valid_len, torn_at)?;
+                valid_len
+            }
+        };
+        self.continuity.finish_file(valid_len);
+        Ok(())
+    }
+
+    /// Truncates the file to `valid_len`, provided that only one partly written request or transaction follows. The
+    /// incomplete request starts at `torn_at`.
+    fn truncate_torn_tail(
+        &mut self,
+        path: &Path,
+        valid_len: u64,
+        torn_at: u64,
+    ) -> Result<(), LoadError> {
+        let fail = |reason| Err(LoadError::Torn(path.to_owned(), valid_len, reason));
+        if !self.files.is_empty() {
+            return fail("only the last AOF file may be truncated");
+        }
+        if !self.truncates_torn_tail {
+            return fail("unexpected end of file (aof-load-truncated is no)");
+        }
+        let io_error = |error| LoadError::File(path.to_owned(), ReadError::Io(error));
+        let (mut file, mut end) = (RealDisk.read(path).map_err(io_error)?, Vec::new());
+        let read = file.seek(SeekFrom::Start(torn_at));
+        read.and_then(|_| file.take(self.read_limit - torn_at).read_to_end(&mut end))
+            .map_err(io_error)?;
+        if contains_request(&end) {
+            return fail("complete commands follow it");
+        }
+        self.torn_bytes = torn_at + end.len() as u64 - valid_len;
+        if self.access == Access::ReadOnly {
+            return Ok(());
+        }
+        warn!(
+            file = %path.display(),
+            bytes = self.torn_bytes,
+            "The AOF ends with an incomplete command; truncating it to {valid_len} bytes"
+        );
+        RealDisk.truncate(path, valid_len).map_err(io_error)
+    }
+
+    fn recovered(&mut self, key_count: u64) -> Recovered {
+        let seconds = self.started.elapsed().as_secs_f64();
+        let ((keys, expired), requests, is_aof) =
+            (self.keys, self.requests, self.manifest.is_some());
+        if let Some(manifest) = &mut self.manifest {
+            self.continuity.correct(manifest);
+        }
+        // A snapshot that no increment follows yet is continued at its own position.
+        let is_continued = self
+            .manifest
+            .as_ref()
+            .is_some_and(|it| !it.increments.is_empty());
+        let (history, offset) = self.stream.take().filter(|_| !is_continued).unzip();
+        if is_aof {
+            info!(
+                keys = key_count,
+                requests, seconds, "DB loaded from append only file"
+            );
+        } else if keys + expired > 0 {
+            info!(keys, expired, seconds, "DB loaded from disk");
+        }
+        Recovered {
+            appendonly: self.appendonly,
+            manifest: self.manifest.take(),
+            offset: offset.unwrap_or(self.continuity.offset()),
+            history,
+            fingerprint: self.fingerprint,
+            keys: self.keys,
+            db: self.session.db,
+            empty_memory: self.empty_memory,
+        }
+    }
+}
+
+/// Returns the size for progress reports, or 0 on error. An unreadable file fails later, when it is opened.
+fn size_of_file(path: &Path) -> u64 {
+    RealDisk.length(path).unwrap_or(0)
+}
+
+/// Appends recovery instructions for an AOF that is damaged at `offset`.
+fn write_remedy(f: &mut fmt::Formatter<'_>, path: &Path, offset: u64) -> fmt::Result {
+    write!(
+        f,
+        "; nothing was changed. Restore the file from a backup or, to discard everything from that offset on, keep a \
+         copy and run: truncate -s {offset} '{}'",
+        path.display()
+    )
+}
+
+/// Replays one request or transaction.
+///
+/// # Errors
+/// Describes the first command that fails.
+fn apply(
+    engine: &mut Engine,
+    unit: &CommandOrTransaction,
+    session: &mut Session,
+    spans: &mut Vec<Span>,
+    out: &mut Vec<u8>,
+    count: &mut u64,
+) -> Result<(), String> {
+    for request in unit.requests() {
+        spans.clear();
+        for word in request {
+            let end = u32::try_from(word.end).map_err(|_| "a transaction exceeds 4 GiB")?;
+            let start = u32::try_from(word.start).map_err(|_| "a transaction exceeds 4 GiB")?;
+            spans.push(Span { start, end });
+        }
+        let replayed = engine
+            .compounds()
+            .replay(Args::new(unit.bytes(), spans), session, out);
+        replayed.map_err(|error| error.to_string())?;
+        *count += 1;
+    }
+    Ok(())
+}
+
+impl Engine {
+    /// Replaces the dataset with the contents of the AOF, which must contain all writes (DEBUG LOADAOF).
+    ///
+    /// # Errors
+    /// Fails if the AOF cannot be loaded. The dataset is then unchanged.
+    pub fn reload_aof(&mut self) -> Result<(), LoadError> {
+        // The replayed commands are already in the journal.
+        let writes = self.core.keyspace.changes.writes.take();
+        let seed = self.core.keyspace.rng.bits();
+        let empty = self.core.node.empty_databases(seed);
+        let old = mem::replace(&mut self.core.keyspace.dbs, empty);
+        let functions = self.core.scripting.functions.take();
+        let loader = Loader::new(&self.core.node.params(), Session::internal(), seed);
+        self.core.node.persistence.set_loading(true);
+        let loaded = loader.and_then(|mut loader| loader.step(self, Duration::MAX));
+        self.core.node.persistence.set_loading(false);
+        let read = mem::replace(&mut self.core.keyspace.dbs, old);
+        match loaded {
+            Ok(_) => {
+                drop(self.core.keyspace.dbs.replace_with(read));
+                self.core.report_new_dataset();
+            }
+            Err(_) => self.core.scripting.replace_functions(&functions),
+        }
+        self.core.keyspace.changes.writes = writes;
+        self.start_batch(Moment::now());
+        loaded.map(drop)
+    }
+}
+
+impl Scripting {
+    /// Replaces all function libraries. Keeps the old ones on failure.
+    pub(super) fn replace_functions(&mut self, codes: &[Vec<u8>]) {
+        if let Err(error) = self.functions.restore(codes, RestorePolicy::Flush) {
+            let reason = String::from_utf8_lossy(error.text_bytes()).into_owned();
+            error!(
+                reason,
+                "Cannot load the function libraries; keeping the previous ones"
+            );
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! Loads a node's files as at startup, but without changing them.
+
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use almandine_storage::aof::{CommandOrTransaction, Log};
+use almandine_storage::disk::RealDisk;
+
+use super::{Access, LoadError, Loader};
+use crate::clients::session::Session;
+use crate::execution::Engine;
+use crate::node::Node;
+
+/// How often loading starts before giving up on an AOF that a running node keeps rewriting.
+const ATTEMPTS: usize = 10;
+
+/// Commands that can write or lock files without an actor. No server appends them to an AOF.
+const FILE_COMMANDS: [&[u8]; 4] = [b"acl", b"backup", b"config", b"debug"];
+
+/// The contents of files that a node can start from.
+#[derive(Debug)]
+pub struct Checked {
+    pub keys: u64,
+    /// Length of the incomplete command at the end of the AOF, which startup would remove.
+    pub torn_bytes: u64,
+}
+
+/// Loads the files of `node` from the working directory into a temporary keyspace.
+///
+/// # Errors
+/// Returns the error that would prevent startup.
+pub fn check(node: &Arc<Node>) -> Result<Checked, LoadError> {
+    let params = node.params();
+    let dir = Path::new(&params.appenddirname);
+    let manifest = || Log::find(&RealDisk, dir, &params.appendfilename).ok();
+    for _ in 1..ATTEMPTS {
+        let before = manifest();
+        let result = load(node);
+        // An AOF rewrite deletes files that the previous manifest lists.
+        if result.is_ok() || manifest() == before {
+            return result;
+        }
+    }
+    load(node)
+}
+
+fn load(node: &Arc<Node>) -> Result<Checked, LoadError> {
+    let mut engine = Engine::new(node.clone(), Rc::default(), node.seed);
+    engine.core.start_loading();
+    node.persistence.set_loading(true);
+    let session = Session::internal();
+    let mut loader = Loader::with_access(&node.params(), session, node.seed, Access::ReadOnly)?;
+    loader.step(&mut engine, Duration::MAX)?;
+    Ok(Checked {
+        keys: engine.core.keyspace.key_count(),
+        torn_bytes: loader.torn_bytes,
+    })
+}
+
+pub(super) fn may_write_files(unit: &CommandOrTransaction) -> bool {
+    unit.requests().filter_map(<[_]>::first).any(|name| {
+        let name = &unit.bytes()[name.clone()];
+        FILE_COMMANDS
+            .iter()
+            .any(|command| command.eq_ignore_ascii_case(name))
+    })
+}

@@ -1,0 +1,222 @@
+//! Executes requests on the command thread. `ShardActor` and the connection actors call the [`Engine`].
+//!
+//! ```text
+//!   run(batch) ──▶ dispatch ──▶ admission ──▶ Core ──▶ node command
+//!                                               └────▶ Keyspace ──▶ key command
+//!   run_round(batches) ──▶ admission ──▶ partitions ──────┘
+//! ```
+//!
+//! The other modules are components. Each keeps its own state private and borrows the [`Core`].
+
+mod admission;
+mod authorizer;
+pub mod blocked_clients;
+mod busy_keys;
+pub mod client_eviction;
+mod cluster_wait;
+mod command_feeds;
+mod comparison;
+mod compound;
+mod consistency;
+mod core;
+mod cross_protocol;
+pub mod dispatch;
+pub mod eviction;
+mod expiry;
+mod journal_writer;
+mod keyspace;
+pub mod loader;
+pub mod migrate_command;
+mod prefetch;
+mod replay;
+pub mod replica_stream;
+mod report;
+mod request_flags;
+mod requests;
+mod role;
+pub mod role_notice;
+mod role_state;
+pub mod round;
+mod routing;
+mod script_journal;
+mod settings;
+pub mod slot_transfer;
+pub mod snapshot;
+pub mod tick;
+mod timing;
+mod victim_pool;
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use almandine_catalog::CommandId;
+use almandine_catalog::events::Class;
+use almandine_catalog::params::Params;
+use almandine_storage::{Access, Databases, Rng, Thresholds};
+pub use requests::{Progress, Requests, Stop};
+
+use self::blocked_clients::BlockedClients;
+use self::blocked_clients::set_awaited_offset;
+use self::consistency::{record_loaded_writes, refresh_consistency};
+use self::core::Caller;
+pub use self::core::{Core, Phase};
+use self::journal_writer::JournalWriter;
+pub use self::journal_writer::Journalled;
+pub use self::keyspace::{Keyspace, Origin};
+use self::prefetch::Prefetcher;
+pub(crate) use self::role_state::RoleState;
+use crate::cluster::ClusterState;
+use crate::commands::table;
+use crate::journal::Changes;
+use crate::node::Node;
+use crate::process::moment::Moment;
+use crate::registries::ClientRegistries;
+use crate::registries::pubsub::Subscriptions;
+use crate::registries::wait::Wait;
+use crate::scripting::{Compound, Scripting};
+use crate::stats::Stats;
+
+/// The execution core and the components around it.
+pub struct Engine {
+    pub core: Core,
+    pub expiry: expiry::Expiry,
+    pub eviction: eviction::Eviction,
+    pub slot_transfers: slot_transfer::SlotTransfers,
+    client_eviction: client_eviction::ClientEviction,
+    settings: settings::AppliedSettings,
+    cluster_waiters: cluster_wait::ClusterWaiters,
+    replica_stream: replica_stream::ReplicaStream,
+    round_buffers: round::RoundBuffers,
+
+    /// Those that apply to the running batch.
+    restrictions: admission::Restrictions,
+    /// The last command that was run or refused; `None` if it was unknown.
+    last_command: Option<CommandId>,
+    prefetcher: Prefetcher,
+    cross_protocol: cross_protocol::CrossProtocolWarning,
+}
+
+impl Engine {
+    /// Creates an engine without keys. `seed` seeds its RNG.
+    pub fn new(node: Arc<Node>, pubsub: Rc<RefCell<Subscriptions>>, seed: u64) -> Self {
+        Engine {
+            core: Core::new(node, pubsub, seed),
+            expiry: Default::default(),
+            eviction: Default::default(),
+            slot_transfers: Default::default(),
+            client_eviction: Default::default(),
+            settings: Default::default(),
+            cluster_waiters: Default::default(),
+            replica_stream: Default::default(),
+            round_buffers: Default::default(),
+            restrictions: Default::default(),
+            last_command: Default::default(),
+            prefetcher: Default::default(),
+            cross_protocol: Default::default(),
+        }
+    }
+
+    #[inline]
+    fn blocked_clients(&mut self) -> BlockedClients<'_> {
+        BlockedClients::new(&mut self.core, &self.slot_transfers)
+    }
+
+    /// Starts a batch of requests. The time and the parameters stay fixed until the next call.
+    pub fn start_batch(&mut self, now: Moment) {
+        let Core {
+            node,
+            cluster,
+            consistency,
+            ..
+        } = &mut self.core;
+        consistency.set_ack_epoch(node.journal.ack_epoch());
+        if !cluster.is_outdated(node.cluster.as_ref()) {
+            return self.read_batch_state(now);
+        }
+        let before = cluster.refresh(node.cluster.as_ref(), node.mode().is_cluster());
+        self.read_batch_state(now);
+        before.inspect(|before| self.apply_cluster_view(before));
+        self.settings.apply_settings(&mut self.core);
+        // Cluster-wide parameters apply to this batch already.
+        self.read_batch_state(now);
+    }
+
+    /// Reads the parameters and the role, and configures the keyspace for them. Changes no key.
+    fn read_batch_state(&mut self, now: Moment) {
+        let core = &mut self.core;
+        let has_new_params = core.node.params_changed(&core.params);
+        if has_new_params {
+            core.params = core.node.params();
+            core.keyspace.thresholds = core.params.thresholds();
+            core.stats.configure(&core.params);
+        }
+        let (node, params, keyspace) = (&core.node, &core.params, &mut core.keyspace);
+        let role = RoleState::read(node, params, &core.cluster, now);
+        let (is_replica, rejects_writes) = (role.is_replica(), role.rejects_writes());
+        core.registries.local_ttls.is_recording = is_replica && !params.replica_read_only;
+        let (classes, is_observed) = (
+            params.notify_keyspace_events,
+            core.registries.needs_touched_keys(),
+        );
+        keyspace.set_clock(now.ms, Origin::Local, params);
+        keyspace.changes.start_batch(classes, is_observed);
+        keyspace
+            .dbs
+            .set_tracks_created(classes.contains(Class::NEW));
+        keyspace
+            .dbs
+            .set_keeps_expired(is_replica || node.pause.suspends_expiry(now.ms));
+        if !is_replica && node.journal.is_enabled() {
+            core.writer
+                .start_batch(&node.journal, &mut keyspace.changes);
+        }
+        if std::mem::replace(&mut core.role, role).rejects_writes() != rejects_writes {
+            routing::set_promotion_pause(core, rejects_writes);
+        }
+        refresh_consistency(core);
+        if has_new_params {
+            self.eviction.check_maxmemory(core);
+        }
+        if is_replica {
+            self.stop_buffering_writes();
+        }
+    }
+
+    /// Stops buffering writes, because a replica's local writes are not replicated. First flushes those made as primary
+    /// earlier in this batch.
+    fn stop_buffering_writes(&mut self) {
+        let Some(writes) = &self.core.keyspace.changes.writes else {
+            return;
+        };
+        if let Some(db) = writes.db() {
+            self.reset_stream(db);
+        }
+        let journalled = self.flush_journal();
+        self.core.writer.carry_over(journalled);
+        self.core.keyspace.changes.writes = None;
+    }
+
+    /// Appends the writes buffered since the last call to the journal, if any.
+    pub fn flush_journal(&mut self) -> Option<Journalled> {
+        if self.core.has_suspended_script() {
+            // The writes of a suspended script form one transaction, which is not complete yet.
+            return self.core.writer.flush(&self.core.node.journal, None);
+        }
+        let journalled = self.core.writer.flush(
+            &self.core.node.journal,
+            self.core.keyspace.changes.writes.as_mut(),
+        );
+        if journalled.is_some_and(|it| self.core.node.journal.is_checkpoint_due(it.offset)) {
+            self.core.node.journal.add_checkpoint(self.stream_db());
+        }
+        if self.slot_transfers.is_running() {
+            self.slot_transfers.forward_writes(&mut self.core);
+        }
+        if self.core.registries.blocked.acknowledgement_count() > 0 {
+            let offset = journalled.map_or_else(|| self.core.node.journal.offset(), |it| it.offset);
+            set_awaited_offset(&mut self.core, offset);
+        }
+        journalled
+    }
+}

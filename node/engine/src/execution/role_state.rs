@@ -1,0 +1,93 @@
+//! The node's replication role as of the start of a batch, and the limits on writes that follow from it.
+
+use almandine_catalog::params::Params;
+
+use crate::cluster::ClusterState;
+use crate::node::Node;
+use crate::process::moment::Moment;
+use crate::replication::RoleStatus;
+
+/// A copy of the shared replication state, so that checking a request reads no atomics.
+#[derive(Debug, Default)]
+pub(crate) struct RoleState {
+    status: RoleStatus,
+    lacks_replicas: bool,
+    lacks_lease: bool,
+    is_fenced: bool,
+    rejects_writes: bool,
+}
+
+impl RoleState {
+    #[inline]
+    pub(super) fn read(node: &Node, params: &Params, state: &ClusterState, now: Moment) -> Self {
+        let (replication, required) = (&node.replication, params.min_replicas_to_write as usize);
+        let status = replication.role_status();
+        let is_primary = !status.is_replica;
+        // The cached count may predate a replica, so count again before refusing writes.
+        let lacks_replicas = required > 0
+            && params.min_replicas_max_lag > 0
+            && is_primary
+            && replication.good_replicas() < required
+            && replication.count_good(params.min_replicas_max_lag, now.ms) < required;
+        let (Some(cluster), Some(view)) = (&node.cluster, state.cluster_view()) else {
+            return RoleState {
+                status,
+                lacks_replicas,
+                ..RoleState::default()
+            };
+        };
+        let lacks_lease = !(is_primary && cluster.may_act_as_primary(node.uptime_ms_at(now.at)));
+        let is_too_few = |count| count < params.min_insync as usize;
+        RoleState {
+            status,
+            lacks_replicas: lacks_replicas
+                || (is_primary && view.in_sync_count.is_some_and(is_too_few)),
+            lacks_lease,
+            is_fenced: lacks_lease && view.routing.owns_slots(),
+            rejects_writes: lacks_lease
+                && is_primary
+                && !state.is_cluster()
+                && !view.replicates_external(),
+        }
+    }
+
+    /// Whether this member of a cluster or group may not act as primary.
+    pub(crate) fn lacks_lease(&self) -> bool {
+        self.lacks_lease
+    }
+
+    /// Whether the node owns slots but may not serve them, because another node may have been promoted.
+    #[inline]
+    pub(super) fn is_fenced(&self) -> bool {
+        self.is_fenced
+    }
+
+    /// Whether this group member has neither a lease nor a primary, as after a restart. It cannot redirect writes.
+    #[inline]
+    pub(super) fn rejects_writes(&self) -> bool {
+        self.rejects_writes
+    }
+
+    #[inline]
+    pub(super) fn is_replica(&self) -> bool {
+        self.status.is_replica
+    }
+
+    /// Whether this is a replica whose link to the primary is down.
+    #[inline]
+    pub(super) fn is_link_down(&self) -> bool {
+        self.status.is_link_down
+    }
+
+    /// Whether this primary has too few replicas to accept writes.
+    #[inline]
+    pub(super) fn lacks_replicas(&self) -> bool {
+        self.lacks_replicas
+    }
+
+    /// Whether writes need the slower checks, which may refuse them.
+    #[inline]
+    pub(super) fn limits_writes(&self) -> bool {
+        self.is_replica() || self.lacks_replicas || self.rejects_writes
+    }
+}

@@ -1,0 +1,209 @@
+//! Decides what may take part in a round.
+//!
+//! These rules never reject a request: anything in doubt takes the ordinary path, which produces the error, the
+//! redirect or the wait.
+
+use almandine_catalog::databases::DatabaseSpec;
+use almandine_catalog::params::{Params, Policy};
+use almandine_catalog::{Flags, Group, Traits, keys};
+use almandine_cluster::slot::Slot;
+use almandine_cluster::view::{self, Presence, Routing};
+use almandine_storage::{AwaitedKeys, Db, KeyHasher};
+
+use crate::clients::session::{ReplyMode, Session, TrackingMode};
+use crate::commands::{Command, Run, table};
+use crate::execution::admission::{Restrictions, Rounds};
+use crate::execution::authorizer::Authorizer;
+use crate::execution::busy_keys::may_have_busy_keys;
+use crate::execution::consistency::ReadBarrier;
+use crate::execution::eviction::TOLERANCE_DIVISOR;
+use crate::execution::eviction::counted_memory;
+use crate::execution::{Core, Engine, Keyspace};
+use crate::stats::meter::Meter;
+
+/// A replica applies the stream on one thread. While it is further behind than this, writes run on one thread too.
+const REPLICA_LAG_MAX: u64 = 4 << 20;
+/// With fewer candidates in each partition, evicting from all of them would not resemble the policy.
+const CANDIDATES_MIN: usize = 256;
+
+/// How a command takes part in a round.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Class {
+    pub(super) keys: Keys,
+    pub(super) may_write: bool,
+    pub(super) growth: Growth,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Keys {
+    /// The first argument is the only key.
+    First,
+    /// All keys must be in one partition.
+    Together,
+    /// Each key can be read in its own partition.
+    Separate,
+}
+
+/// How much memory a command can add.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Growth {
+    None,
+    /// About as much as its arguments take.
+    Arguments,
+    /// Such a handler may check the memory statistics itself, so with `maxmemory` it stays out of rounds.
+    Unknown,
+}
+
+impl Class {
+    /// Returns `None` if the handler needs more than its keys.
+    fn of(command: &Command) -> Option<Class> {
+        let (flags, traits) = (command.flags, command.traits);
+        let needs_only_keys = matches!(command.run, Run::Keyspace(_))
+            && keys::has_keys(command)
+            && !flags.contains(Flags::ADMIN);
+        let keys = match command.key_parser {
+            _ if command.has_one_key() => Keys::First,
+            // Options name further keys, or patterns of keys.
+            Some(_) => return None,
+            None if traits.contains(Traits::GETS_STRINGS) => Keys::Separate,
+            None => Keys::Together,
+        };
+        let growth = match command.group {
+            _ if !flags.contains(Flags::DENYOOM) => Growth::None,
+            Group::String
+            | Group::Hash
+            | Group::List
+            | Group::Set
+            | Group::SortedSet
+            | Group::Stream
+                if keys == Keys::First && !traits.contains(Traits::PADS_VALUE) =>
+            {
+                Growth::Arguments
+            }
+            _ => Growth::Unknown,
+        };
+        let may_write = flags.intersects(Flags::WRITE | Flags::MAY_REPLICATE);
+        needs_only_keys.then_some(Class {
+            keys,
+            may_write,
+            growth,
+        })
+    }
+}
+
+/// The state that routers read, fixed for one round.
+pub(super) struct Rules<'a> {
+    pub(super) partitions: usize,
+    /// Indexed by command ID.
+    pub(super) classes: &'static [Option<Class>],
+    pub(super) hasher: KeyHasher,
+    pub(super) awaited: AwaitedKeys<'a>,
+    pub(super) authorizer: Authorizer<'a>,
+    pub(super) meter: &'a Meter,
+    restrictions: Restrictions,
+    are_replicas_close: bool,
+    /// The bytes that the requests of one router may add, or `None` without `maxmemory`.
+    pub(super) growth_max: Option<usize>,
+    /// The bytes that the round may evict at its end.
+    pub(super) eviction_max: usize,
+    pub(super) is_durable_primary: bool,
+    db: usize,
+    routing: Option<&'a Routing>,
+    is_replica: bool,
+}
+
+impl Rules<'_> {
+    /// Returns which requests of a client may take part.
+    pub(super) fn admit(&self, session: &Session) -> Rounds {
+        match self.restrictions.for_session(session).rounds() {
+            _ if session.db != self.db => Rounds::Off,
+            Rounds::All if !self.are_replicas_close => Rounds::Reads,
+            rounds => rounds,
+        }
+    }
+
+    /// Whether this node serves the slot of `hash`, whichever of its keys exist.
+    #[inline]
+    pub(super) fn serves(&self, hash: u64, session: &Session) -> bool {
+        let Some(routing) = self.routing else {
+            return true;
+        };
+        let slot = self
+            .hasher
+            .slot(hash)
+            .and_then(|slot| Slot::try_from(slot).ok());
+        slot.is_some_and(|slot| {
+            let read = view::Call {
+                is_readonly: session.is_readonly,
+                ..view::Call::default()
+            };
+            routing.serves(slot)
+                || (self.is_replica
+                    && !routing.is_migrating_or_importing(slot)
+                    && routing.route([slot], read, Presence::default).is_ok())
+        })
+    }
+}
+
+/// Returns the number of keys that the eviction policy chooses from.
+pub(super) fn evictable_keys(db: &Db, params: &Params) -> usize {
+    match params.maxmemory_policy {
+        Policy::NoEviction => 0,
+        policy if policy.only_volatile() => db.expires(),
+        _ => db.visible_len(),
+    }
+}
+
+impl Engine {
+    pub(super) fn round_rules(&self, db: usize, partitions: usize) -> Rules<'_> {
+        static CLASSES: std::sync::LazyLock<Box<[Option<Class>]>> =
+            std::sync::LazyLock::new(|| {
+                table::index()
+                    .ids()
+                    .map(|id| Class::of(table::entry(id)))
+                    .collect()
+            });
+        let replicas = self.core.node.replication.replica_count();
+        let are_replicas_close =
+            replicas == 0 || self.core.node.journal.readers_within(REPLICA_LAG_MAX) >= replicas;
+        let limit = self.core.params.maxmemory as usize;
+        let eviction_max = match limit > 0 && may_evict_in_partitions(&self.core, db, partitions) {
+            true => limit / TOLERANCE_DIVISOR,
+            false => 0,
+        };
+        Rules {
+            partitions,
+            classes: &CLASSES,
+            hasher: self.core.keyspace.dbs[db].hasher(),
+            awaited: self.core.keyspace.dbs[db].awaited_keys(),
+            authorizer: self.core.authorizer(),
+            meter: &self.core.stats.meter,
+            restrictions: Restrictions::of_node(self),
+            are_replicas_close,
+            growth_max: (limit > 0).then(|| {
+                limit
+                    .saturating_add(eviction_max)
+                    .saturating_sub(counted_memory(&self.core))
+                    / partitions
+            }),
+            eviction_max,
+            is_durable_primary: self.core.consistency.is_durable_primary,
+            db,
+            routing: self
+                .core
+                .cluster
+                .cluster_mode_view()
+                .map(|view| &view.routing),
+            is_replica: self.core.role.is_replica(),
+        }
+    }
+}
+
+/// Whether `db` has all eviction candidates, and enough of them.
+fn may_evict_in_partitions(core: &Core, db: usize, partitions: usize) -> bool {
+    let count = |db| evictable_keys(db, &core.params);
+    let candidates = count(&core.keyspace.dbs[db]);
+    candidates >= partitions * CANDIDATES_MIN + core.keyspace.dbs[db].no_evict_count()
+        && core.keyspace.dbs.iter().map(count).sum::<usize>() == candidates
+        && core.node.lazyfree.counts().0 == 0
+}

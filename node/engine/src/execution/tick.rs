@@ -1,0 +1,96 @@
+//! The command thread's periodic work: timeouts, suspended scripts and searches, active expiry, client eviction and
+//! statistics.
+
+use std::time::Duration;
+
+use super::blocked_clients::finish_wait;
+use super::script_journal::journal_scripts;
+use super::{Core, Engine, Keyspace};
+
+/// How long a suspended script runs per tick. This is most of the tick interval.
+const SCRIPT_SLICE: Duration = Duration::from_millis(8);
+
+/// How long suspended vector searches run per tick. Checked only between search steps.
+const SEARCH_SLICE: Duration = Duration::from_millis(4);
+
+impl Engine {
+    /// Runs the periodic work. Called every few milliseconds.
+    pub fn tick(&mut self) {
+        time_out_waiters(&mut self.core);
+        if self.core.has_suspended_script() {
+            return self.compounds().resume_script(SCRIPT_SLICE);
+        }
+        self.settings.tick_settings(&mut self.core);
+        journal_scripts(&mut self.core);
+        for client in self
+            .core
+            .registries
+            .blocked
+            .due_retries(self.core.keyspace.now_ms)
+        {
+            self.blocked_clients().retry_blocked(client);
+        }
+        self.resume_searches();
+        self.expiry.start_expiry_cycle(&mut self.core);
+        // Client and replica buffers can grow without any write.
+        self.eviction.check_maxmemory(&mut self.core);
+        self.client_eviction.evict_clients(&mut self.core);
+        if self.core.registries.blocked.acknowledgement_count() > 0 {
+            self.core.serve_acknowledged();
+        }
+        self.slot_transfers.delete_unowned_keys(&mut self.core);
+        self.core.publish_has_keys();
+        self.core.record_expired();
+        self.core.notify_changes();
+        self.round_buffers.free_if_idle(self.core.keyspace.now_ms);
+        self.core
+            .stats
+            .expire_hot_keys(self.core.keyspace.now_ms, &self.core.params);
+        self.core
+            .stats
+            .tick(&self.core.node.traffic, self.core.keyspace.now_ms);
+        self.core
+            .node
+            .persistence
+            .set_changes(self.core.keyspace.changes.total);
+    }
+
+    /// Whether [`Engine::tick`] has work that should not wait for long, even if no request arrives.
+    pub fn has_timed_work(&self) -> bool {
+        self.core.has_suspended_script()
+            || !self.core.registries.blocked.is_empty()
+            || !self.slot_transfers.is_idle()
+            || (!self.core.role.is_replica()
+                && self.core.keyspace.dbs.iter().any(|db| db.has_ttls()))
+    }
+
+    /// Resumes suspended searches in turn by running their commands again.
+    fn resume_searches(&mut self) {
+        let started = self.core.stats.now();
+        while let Some(client) = self.core.registries.searches.next() {
+            if !self.core.registries.blocked.contains(client) {
+                self.core.registries.searches.cancel(client);
+                continue;
+            }
+            self.blocked_clients().retry_blocked(client);
+            if self.core.stats.now().saturating_duration_since(started) >= SEARCH_SLICE {
+                return;
+            }
+        }
+    }
+}
+
+impl Core {
+    /// Publishes whether the node has keys, which determines whether it may join a cluster or group.
+    pub fn publish_has_keys(&self) {
+        if let Some(cluster) = &self.node.cluster {
+            cluster.set_holds_keys(self.keyspace.dbs.iter().any(|db| db.visible_len() > 0));
+        }
+    }
+}
+
+fn time_out_waiters(core: &mut Core) {
+    for client in core.registries.blocked.timed_out(core.keyspace.now_ms) {
+        finish_wait(core, client);
+    }
+}

@@ -60,6 +60,16 @@ pub enum Activity {
     Serving,
 }
 
+impl Activity {
+    pub fn of(is_linked: bool, is_serving: bool) -> Activity {
+        match (is_linked, is_serving) {
+            (true, _) => Activity::Replicating,
+            (false, true) => Activity::Serving,
+            (false, false) => Activity::Idle,
+        }
+    }
+}
+
 /// The state of the node's keyspace and replication at one moment.
 #[derive(Debug, Clone, Copy)]
 pub struct Observation<'a> {

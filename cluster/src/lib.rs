@@ -12,6 +12,7 @@
 //!                       └─────────────────────────────────────────────┘
 //!
 //!   failover/       a second, time-driven state machine: failure detection, leases and replica promotion
+//!   driver/         connects the state machines, for the node and for the simulator
 //!   planner/        the next steps toward the numbers of shards and replicas set with CLUSTER LAYOUT
 //!   version.rs      which log entries all members support
 //!   bootstrap/      when a new node joins its peers, and when a new group accepts its first write
@@ -27,6 +28,7 @@
 pub mod adoption;
 pub mod bootstrap;
 pub mod dataset;
+pub mod driver;
 pub mod duplicates;
 pub mod failover;
 pub mod frame;

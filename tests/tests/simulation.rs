@@ -4,20 +4,41 @@
 //! can disable.
 
 use almandine_cluster::switches::{RULES, Rule};
-use almandine_tests::simulation::{Summary, grow_and_lose_zone, idle, run_many, run_seed};
+use almandine_tests::simulation::{
+    Summary, failover_after_faults, grow_and_lose_zone, idle, run_many, run_seed,
+};
 
 /// Fixed for reproducibility; the `simulate` tool explores new seeds.
 const SEEDS: std::ops::Range<u64> = 1000..3_000;
 
 #[test]
 fn every_schedule_is_safe_and_converges() {
-    let Summary { failures, .. } = run_many(SEEDS, None);
+    let Summary { failures, stats } = run_many(SEEDS, None);
+    assert!(stats.failovers > 1000, "{stats:?}");
     if let Some((seed, reason)) = failures.first() {
         panic!(
             "{} schedules failed, the first: {reason}\nto reproduce: cargo run -p almandine-tests -- simulate --schedules 1 --seed {seed}",
             failures.len()
         );
     }
+}
+
+#[test]
+fn earlier_faults_do_not_slow_a_failover() {
+    let mut proposals = Vec::new();
+    for seed in 0..150 {
+        eprintln!("seed {seed}");
+        if let Some((proposed, serving)) = failover_after_faults(seed).expect("the schedule passes")
+        {
+            assert!(
+                proposed < 800 && serving <= 2000,
+                "{proposed}, {serving} ms"
+            );
+            proposals.push(proposed);
+        }
+    }
+    proposals.sort_unstable();
+    assert!(proposals[proposals.len() / 2] < 600, "{proposals:?}");
 }
 
 /// A disabled rule must cause a failure within this many schedules.

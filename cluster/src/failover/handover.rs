@@ -10,7 +10,7 @@
 //! No write is lost, because the replica times out before the primary resumes. Either side can abort until the
 //! promotion is proposed.
 
-use super::{Cause, Effect, Failover, Message, Position, RETRY_MS, SeqNo, Stage};
+use super::{Cause, Effect, Failover, HandoverState, Message, Position, RETRY_MS, SeqNo, Stage};
 use crate::id::{NodeId, ShardId};
 use crate::refusal::Refusal;
 use crate::switches::{Rule, test_disables};
@@ -132,11 +132,11 @@ impl Handovers {
     }
 
     /// Returns the state as shown in INFO.
-    pub(super) fn state(&self) -> &'static str {
+    pub(super) fn state(&self) -> HandoverState {
         match (&self.request, &self.pause) {
-            (Some(request), _) if request.is_proposed => "failover-in-progress",
-            (None, None) => "no-failover",
-            _ => "waiting-for-sync",
+            (Some(request), _) if request.is_proposed => HandoverState::InProgress,
+            (None, None) => HandoverState::Idle,
+            _ => HandoverState::WaitingForSync,
         }
     }
 }

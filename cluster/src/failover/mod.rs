@@ -69,6 +69,7 @@ use self::restart::Restart;
 use self::shutdown::ShutdownHandover;
 use self::slot_migration::SlotMigrations;
 use self::step_down::Health;
+use crate::dataset::Lineage;
 use crate::id::{NodeId, ShardId};
 use crate::refusal::Refusal;
 use crate::switches::{Rule, test_disables};
@@ -81,7 +82,7 @@ pub use decision::{Fence, Fenced};
 pub use handover::{HandoverMessage, TIMEOUT_MS as HANDOVER_TIMEOUT_MS};
 pub use in_sync::ReplicationProgress;
 pub use message::{Claim, DataState, Message, Ping, Pong, Position, Report, SeqNo, Status};
-pub use progress::{Cause, FailoverRecord, Stage, Step};
+pub use progress::{Cause, FailoverRecord, HandoverState, Stage, Step};
 pub use replacement::ShardSize;
 pub use settings::{Settings, Timeout, TwoNodePolicy};
 pub use shutdown::ShutdownOutcome;
@@ -243,6 +244,13 @@ pub enum Effect {
     PrimaryDrained(NodeId),
     /// This primary's incomplete data is the best that exists, or an operator has chosen it: mark it as complete.
     AcceptData,
+    /// The origin of the node's data has changed and must be persisted.
+    Synced(Lineage),
+    /// Follows [`Effect::Verdicts`] for a peer that has become, or stopped being, unreachable.
+    Reachability {
+        node: NodeId,
+        is_silent: bool,
+    },
     /// Reply to a client's CLUSTER FAILOVER.
     Reply {
         client: u64,
@@ -351,7 +359,7 @@ impl Failover {
     }
 
     /// Returns the state of this node's handover, as in Redis's `master_failover_state`.
-    pub fn handover_state(&self) -> &'static str {
+    pub fn handover_state(&self) -> HandoverState {
         self.handovers.state()
     }
 

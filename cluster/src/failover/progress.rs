@@ -116,6 +116,26 @@ pub(super) struct Forced {
     pub(super) at: u64,
 }
 
+/// The stage of a planned failover that involves this node.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum HandoverState {
+    #[default]
+    Idle,
+    WaitingForSync,
+    InProgress,
+}
+
+impl HandoverState {
+    /// Returns Redis's `master_failover_state`.
+    pub fn name(self) -> &'static str {
+        match self {
+            HandoverState::InProgress => "failover-in-progress",
+            HandoverState::Idle => "no-failover",
+            HandoverState::WaitingForSync => "waiting-for-sync",
+        }
+    }
+}
+
 impl Failover {
     /// CLUSTER FAILOVER FORCE or TAKEOVER.
     pub(super) fn force(&mut self, client: u64, is_takeover: bool, now: u64) {

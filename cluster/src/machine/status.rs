@@ -108,6 +108,11 @@ impl Machine {
         self.topology().members().len() == 1 && self.identity.joining.is_none()
     }
 
+    /// Whether [`Event::HoldsKeys`](super::Event::HoldsKeys) with this value would change nothing.
+    pub(crate) fn knows_keys(&self, holds_keys: bool) -> bool {
+        self.holds_keys == holds_keys && !self.is_persisting()
+    }
+
     /// Whether events are queued behind a disk write.
     pub(crate) fn is_persisting(&self) -> bool {
         self.store.is_writing()

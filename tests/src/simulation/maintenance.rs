@@ -17,7 +17,7 @@ use super::{converge, failovers};
 /// down in turn.
 const RECOVERY_MS: u64 = 20_000;
 /// A host that is down for this long does not return within the schedule.
-const FOREVER_MS: u64 = 1_000_000;
+pub(super) const FOREVER_MS: u64 = 1_000_000;
 
 /// Runs one schedule and returns its world.
 pub(super) fn run(seed: u64, mut rng: Rng) -> Result<World, String> {
@@ -31,7 +31,7 @@ pub(super) fn run(seed: u64, mut rng: Rng) -> Result<World, String> {
     scenarios[rng.below(scenarios.len())](seed, &mut rng)
 }
 
-fn wait_for(
+pub(super) fn wait_for(
     world: &mut World,
     description: &str,
     is_done: impl Fn(&World) -> bool,
@@ -46,7 +46,7 @@ fn wait_for(
     Ok(())
 }
 
-fn primary(world: &World) -> Option<usize> {
+pub(super) fn primary(world: &World) -> Option<usize> {
     (0..world.len()).find(|&host| world.is_serving(host))
 }
 
@@ -58,14 +58,14 @@ fn is_ready(world: &World, host: usize) -> bool {
             && runtime.is_complete()
             && shard.is_some_and(|it| it.may_promote(world.node_id(host)));
         let is_redundant = runtime
-            .failover
-            .as_ref()
-            .is_some_and(|(_, it)| it.availability().has_been_redundant);
+            .detector
+            .failover()
+            .is_some_and(|it| it.availability().has_been_redundant);
         (world.is_serving(host) || is_in_sync) && is_redundant
     })
 }
 
-fn wait_until_ready(world: &mut World) -> Result<(), String> {
+pub(super) fn wait_until_ready(world: &mut World) -> Result<(), String> {
     wait_for(world, "all running nodes to be ready", |world| {
         let is_running = |host: &usize| {
             world.hosts[*host].machine.is_some() && world.hosts[*host].runtime.is_some()

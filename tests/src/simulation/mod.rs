@@ -5,8 +5,9 @@
 //!   mod.rs          membership schedules: hosts join, crash and move slots, then must converge
 //!   failovers.rs    schedules in which nodes also hold data, serve clients and fail over
 //!   operators.rs    a replication group whose nodes are restored, added, replaced, cloned and removed
-//!     group.rs        group bootstrap and group invariants
+//!     group.rs        seeds and group invariants
 //!   maintenance.rs  replacements, zone outages, impaired primaries and merges, with no operator to repair anything
+//!   procedures.rs   switchovers and restores
 //!   reshaping.rs    slot migrations and CLUSTER LAYOUT
 //!     transfer.rs     the data plane of a migration
 //!     keyspace.rs     keys keep their acknowledged writes when they move
@@ -17,6 +18,7 @@
 //!     registers.rs    acknowledged topology changes must stay visible
 //!     promotions.rs   in durable mode, only in-sync replicas may be promoted
 //!   service.rs      runs the failover state machines, replication and clients
+//!     host.rs         the server's drivers
 //!     runtime.rs      a node's state outside the cluster state machine
 //!     data.rs         a node's dataset and replication links
 //!   inspection.rs   invariants of nodes that serve clients
@@ -28,11 +30,13 @@ mod durability;
 mod failovers;
 mod faults;
 mod group;
+mod host;
 mod inspection;
 mod invariants;
 mod keyspace;
 mod maintenance;
 mod operators;
+mod procedures;
 mod promotions;
 mod registers;
 mod reshaping;
@@ -192,6 +196,9 @@ fn run_schedule(seed: u64) -> Result<Stats, String> {
     if seed.is_multiple_of(17) {
         return maintenance::run(seed, rng).map(|world| world.stats());
     }
+    if seed.is_multiple_of(19) {
+        return procedures::run(seed, rng).map(|world| world.stats());
+    }
     let scenario = match rng.below(12) {
         0..=2 => Scenario::Membership,
         3 | 4 => Scenario::Shard,
@@ -265,6 +272,22 @@ fn create_shard(world: &mut World) -> Result<(), String> {
 pub fn frames(seed: u64) -> Result<Vec<Vec<u8>>, String> {
     let world = failovers::run(seed, Rng::new(seed), World::record)?;
     Ok(world.recorded().to_vec())
+}
+
+/// Kills a primary after a schedule of faults. Returns the milliseconds until a promotion is proposed and until the
+/// successor serves, or `None` if the cluster of this seed needs an operator for that.
+pub fn failover_after_faults(seed: u64) -> Result<Option<(u64, u64)>, String> {
+    let mut world = failovers::run(seed, Rng::new(seed), |_| {})?;
+    world.run_for(4_500)?;
+    let serving = |it: &World| (0..it.len()).filter(|&host| it.is_serving(host)).count();
+    let is_automatic = world.len() > 2 && !world.service.durability.has_takeovers();
+    let Some(victim) = maintenance::primary(&world).filter(|_| is_automatic) else {
+        return Ok(None);
+    };
+    let (shards, at) = (serving(&world), world.now());
+    world.crash(victim, maintenance::FOREVER_MS);
+    maintenance::wait_for(&mut world, "a successor", |it| serving(it) == shards)?;
+    Ok(Some((world.service.proposed_at - at, world.now() - at)))
 }
 
 /// Measures the cluster bus traffic of an idle cluster of `hosts` nodes.

@@ -10,7 +10,7 @@ use almandine_cluster::topology::Kind;
 use almandine_storage::Rng;
 
 use super::data::{Data, Log};
-use super::group::{GroupNode, SEEDS};
+use super::group::SEEDS;
 use super::world::{World, node_id};
 use super::{converge, failovers};
 
@@ -97,7 +97,7 @@ impl Operator {
             self.retired.push(world.node_id(host));
         }
         self.installed += 1;
-        world.install(host, node_id(self.installed), Kind::Data, group);
+        world.install(host, node_id(self.installed), Kind::Data, group, None);
         world.service.partitioned_since.remove(&(host, host));
         world.service.synced.retain(|&(synced, ..)| synced != host);
     }
@@ -106,7 +106,8 @@ impl Operator {
     fn install(&mut self, world: &mut World, host: usize, data: Data) -> Result<(), String> {
         self.retire(world, host, Some("group"));
         let mut runtime = world.new_runtime(data);
-        runtime.group = Some(GroupNode::new());
+        runtime.group = Some(Default::default());
+        runtime.configure_seeds();
         world.hosts[host].runtime = Some(runtime);
         world.on_cluster_change(host)
     }

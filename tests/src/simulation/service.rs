@@ -6,20 +6,19 @@
 mod replication;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use almandine_cluster::dataset::Contents;
+use almandine_cluster::driver::{DetectorInput, Host, Input};
 use almandine_cluster::failover::{
-    Effect, Event, Message, Ping, ReplicationProgress, Settings, ShutdownOutcome, Stage,
+    Effect, Event, ReplicationProgress, Settings, ShutdownOutcome, Stage,
 };
-use almandine_cluster::frame::Body;
 use almandine_cluster::history::Id;
 use almandine_cluster::id::{NodeId, ShardId};
-use almandine_cluster::machine::{self, Proposal};
-use almandine_cluster::topology::AckMode;
-use almandine_cluster::view::Verdict;
+use almandine_cluster::topology::{AckMode, Change};
 
 use super::data::{Data, Log, Packet, ReplicaLink, Resync, Upstream};
 use super::durability::{Acked, DurabilityChecker, ServingPrimary};
+use super::host::SimHost;
 use super::invariants::GenerationId;
 use super::keyspace::Keyspace;
 use super::runtime::{Clock, NodeRuntime};
@@ -52,6 +51,8 @@ pub(super) struct Service {
     pub(super) transfer_max_ms: usize,
     /// Since when each directed link has been partitioned. `(host, host)` records since when that host has been down.
     pub(super) partitioned_since: BTreeMap<(usize, usize), u64>,
+    /// When a promotion was last proposed.
+    pub(super) proposed_at: u64,
     pub(super) healed_at: u64,
     /// Shards in which an operator has forced a failover.
     pub(super) forced: BTreeSet<ShardId>,
@@ -122,7 +123,7 @@ impl World {
             return;
         }
         if let Some(runtime) = self.runtime(host) {
-            runtime.inbox.push_back(event);
+            runtime.inbox.push_back(event.into());
             let outcome = self.run_failover(host);
             self.invariants.defer(outcome);
         }
@@ -130,17 +131,14 @@ impl World {
 
     /// Propagates a change in a host's cluster state machine to its runtime.
     pub(super) fn on_cluster_change(&mut self, host: usize) -> Result<(), String> {
-        let (now, settings) = (self.now, self.service.settings);
         let state = &mut self.hosts[host];
         let (Some(runtime), Some(machine)) = (state.runtime.as_deref_mut(), &state.machine) else {
             return Ok(());
         };
         state.node_id = machine.identity().node;
-        if let Some(group) = &mut runtime.group {
-            group.apply(machine);
-        }
-        runtime.refresh_data_state(now);
-        runtime.queue_log_view(machine, settings, now);
+        let known = runtime.log_view.as_ref().map(|it| it.topology.clone());
+        let topology = known.filter(|it| **it == *machine.topology());
+        let topology = topology.unwrap_or_else(|| Arc::new(machine.topology().clone()));
         for (&id, shard) in machine.topology().shards() {
             // The primary has lost its AOF tail and has no in-sync replica, so acknowledged writes may be gone.
             let is_lost = runtime.data.is_truncated
@@ -153,36 +151,13 @@ impl World {
                 self.service.durability.downgrade(id);
             }
         }
-        self.run_failover(host)
+        // A real node reports at once that its link is up.
+        runtime.inbox.push_back(DetectorInput::DataChanged);
+        self.drive(host, Input::Changed(topology))
     }
 
     pub(super) fn host_of(&self, node: NodeId) -> Option<usize> {
         (0..self.len()).find(|&host| self.node_id(host) == node)
-    }
-
-    /// Delivers a message to the failover state machine.
-    pub(super) fn receive_failover(
-        &mut self,
-        host: usize,
-        generation: GenerationId,
-        from: NodeId,
-        message: Message,
-    ) -> Result<(), String> {
-        self.invariants.take_violation()?;
-        let now = self.now;
-        if self.generation_of(host) == Some(generation)
-            && let Some(runtime) = self.runtime(host)
-        {
-            if matches!(
-                message,
-                Message::Handover(_) | Message::Ping(Ping { claim: None, .. })
-            ) {
-                runtime.refresh_data_state(now);
-            }
-            runtime.inbox.push_back(Event::Received { from, message });
-            return self.run_failover(host);
-        }
-        Ok(())
     }
 
     pub(super) fn generation_of(&self, host: usize) -> Option<GenerationId> {
@@ -192,27 +167,19 @@ impl World {
 
     /// Drains the failover inbox. Not reentrant: events caused by an effect wait until the remaining effects are
     /// applied.
-    fn run_failover(&mut self, host: usize) -> Result<(), String> {
+    pub(super) fn run_failover(&mut self, host: usize) -> Result<(), String> {
         let now = self.now;
         loop {
             let Some(runtime) = self.runtime(host).filter(|runtime| !runtime.is_busy) else {
                 return Ok(());
             };
-            let time = runtime.clock.now(now);
-            let (Some((_, failover)), Some(event)) =
-                (&mut runtime.failover, runtime.inbox.pop_front())
-            else {
+            let Some(input) = runtime.inbox.pop_front() else {
                 return Ok(());
             };
-            let log_view = match &event {
-                Event::LogChanged(log_view) => Some(log_view.clone()),
-                _ => None,
-            };
-            let effects = failover.handle(time, event);
             runtime.is_busy = true;
-            if let Some(log_view) = log_view {
+            if let DetectorInput::View(view) = &input {
                 let (served, epoch) = (runtime.served_shard(now), runtime.epoch());
-                runtime.apply_log_view(&log_view, now);
+                runtime.apply_log_view(view, now);
                 // Its primary was demoted and promoted again meanwhile, which closed the connection.
                 if runtime.epoch() >= epoch + 2 {
                     runtime.data.upstream = None;
@@ -223,13 +190,29 @@ impl World {
                 }
                 self.drop_stale_upstream(host);
             }
-            for effect in effects {
+            for effect in self.detect(host, input) {
                 self.apply_failover_effect(host, effect)?;
             }
             if let Some(runtime) = self.runtime(host) {
                 runtime.is_busy = false;
             }
         }
+    }
+
+    fn detect(&mut self, host: usize, input: DetectorInput) -> Vec<Effect> {
+        let Some(runtime) = self.hosts[host].runtime.as_deref_mut() else {
+            return Vec::new();
+        };
+        let mut detector = std::mem::take(&mut runtime.detector);
+        let facts = SimHost {
+            runtime,
+            settings: &self.service.settings,
+            clients: &mut self.clients,
+            true_ms: self.now,
+        };
+        let effects = detector.handle(facts.now(), &facts, input);
+        runtime.detector = detector;
+        effects
     }
 
     /// Drops the replication link unless it goes to the current primary.
@@ -247,17 +230,12 @@ impl World {
             return Ok(());
         };
         match effect {
-            Effect::Send { to, message } => {
-                if let Some(machine) = &self.hosts[host].machine {
-                    let frame = machine.frame(Body::Failover(Box::new(message)));
-                    let address = None;
-                    self.apply_effect(host, machine::Effect::Send { to, address, frame });
-                }
-            }
-            Effect::Verdicts(_) => return self.report_unreachable(host),
             Effect::Authority(authority) => {
                 runtime.authority = authority;
-                runtime.start_serving(self.service.next_replication_id(), self.now);
+                self.drive(host, Input::Detector(effect))?;
+                if let Some(runtime) = &mut self.hosts[host].runtime {
+                    runtime.start_serving(self.service.next_replication_id(), self.now);
+                }
                 return self.check_single_primary(host);
             }
             Effect::Lagging(replicas) => runtime.lagging = replicas,
@@ -273,18 +251,16 @@ impl World {
                     self.check_eligible(host, &change)?;
                 }
                 self.record_proposal(host, &change);
-                let client = self.next_client();
-                let proposal = Proposal::Change(change);
-                return self.event(host, machine::Event::Propose { client, proposal });
+                if matches!(change, Change::Promote { .. }) {
+                    self.service.proposed_at = self.now;
+                }
+                return self.drive(host, Input::Detector(Effect::Propose(change)));
             }
-            Effect::Remove(node) => self.propose(host, Proposal::Forget(node)),
             Effect::PauseWrites { round, until_ms } => {
                 runtime.paused_until = Some(until_ms);
-                runtime.refresh_data_state(self.now);
-                let position = runtime.position();
-                runtime.inbox.push_back(Event::Paused { round, position });
+                let paused = DetectorInput::WritesPaused(round, runtime.data.log.len() as u64);
+                runtime.inbox.push_back(paused);
             }
-            Effect::ResumeWrites => runtime.paused_until = None,
             Effect::ShutdownReady(ShutdownOutcome::Replaced(_)) => self.crash(host, 1_000),
             Effect::Step(step) => {
                 self.stats.failovers += u64::from(step.stage == Stage::Serving);
@@ -298,38 +274,11 @@ impl World {
                     self.forward_force(host, client, is_takeover, is_in_sync);
                 }
             }
-            Effect::PrimaryDrained(node) => self.notify(
-                host,
-                almandine_cluster::machine::Event::PrimaryDrained(node),
-            ),
-            Effect::AcceptData if runtime.primary_shard().is_some() => {
-                runtime.data.contents = Contents::Complete
-            }
-            Effect::AcceptData => {}
             Effect::Reply { outcome, .. } => self.stats.done += u64::from(outcome.is_ok()),
             // Check at once: replicas may sync before a client reads, and need not keep writes that the new primary
             // lacks.
             Effect::FailoverCompleted { .. } => return self.read(host).map(drop),
-            Effect::ShutdownReady(_) => {}
-        }
-        Ok(())
-    }
-
-    /// Forwards reachability changes to the cluster state machine, as the real node does.
-    fn report_unreachable(&mut self, host: usize) -> Result<(), String> {
-        let Some(runtime) = self.runtime(host) else {
-            return Ok(());
-        };
-        let Some((_, failover)) = &runtime.failover else {
-            return Ok(());
-        };
-        let peers = failover.peers().into_iter();
-        let unreachable = peers.filter(|(_, peer)| peer.verdict != Verdict::Reachable);
-        let unreachable: BTreeSet<NodeId> = unreachable.map(|(node, _)| node).collect();
-        let before = std::mem::replace(&mut runtime.unreachable, unreachable.clone());
-        for &node in before.symmetric_difference(&unreachable) {
-            let is_silent = unreachable.contains(&node);
-            self.event(host, machine::Event::Reachability { node, is_silent })?;
+            _ => return self.drive(host, Input::Detector(effect)),
         }
         Ok(())
     }
@@ -337,30 +286,20 @@ impl World {
     /// Runs a host's periodic work: failover tick, replication and clients.
     pub(super) fn tick_runtime(&mut self, host: usize) -> Result<(), String> {
         let holds_keys = self.holds_keys(host);
-        let now = self.now;
         let Some(runtime) = self.runtime(host) else {
             return Ok(());
         };
-        runtime.refresh_data_state(now);
-        runtime.inbox.push_back(Event::Tick);
-        runtime
-            .inbox
-            .push_back(Event::Observed(runtime.health_sample(holds_keys)));
-        if let Some(lineage) = runtime.lineage.take() {
-            self.event(host, machine::Event::Synced(lineage))?;
-        }
-        self.run_failover(host)?;
-        self.tick_group(host)?;
-        if let Some(runtime) = self.runtime(host)
-            && runtime.primary_shard().is_some()
-        {
-            runtime
-                .inbox
-                .push_back(Event::ReplicationProgress(ReplicationProgress {
-                    offset: runtime.data.log.len() as u64,
-                    replicas: runtime.data.confirmed(),
-                    ..ReplicationProgress::default()
-                }));
+        let sample = Event::Observed(runtime.health_sample(holds_keys));
+        runtime.inbox.extend([Event::Tick.into(), sample.into()]);
+        self.dial_seeds(host);
+        self.drive(host, Input::Tick)?;
+        if let Some(runtime) = self.runtime(host).filter(|it| it.primary_shard().is_some()) {
+            let progress = Event::ReplicationProgress(ReplicationProgress {
+                offset: runtime.data.log.len() as u64,
+                replicas: runtime.data.confirmed(),
+                ..ReplicationProgress::default()
+            });
+            runtime.inbox.push_back(progress.into());
             self.run_failover(host)?;
         }
         self.advance_export(host);

@@ -350,7 +350,7 @@ impl World {
                 .data
                 .replicas
                 .get(&node)
-                .filter(|_| !runtime.unreachable.contains(&node));
+                .filter(|_| !runtime.detector.is_silent(node));
             match link.and_then(|link| link.confirmed) {
                 Some(offset) if offset < import.offset => return None,
                 None if runtime.shard(id)?.may_promote(node) => {

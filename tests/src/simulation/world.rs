@@ -4,11 +4,12 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 use std::net::{IpAddr, Ipv4Addr};
 
+use almandine_cluster::driver::Input;
 use almandine_cluster::frame::{Body, Frame};
 use almandine_cluster::id::NodeId;
 use almandine_cluster::machine::{Effect, Event, Machine, NodeOptions, Proposal, TICK_MS};
 use almandine_cluster::record::{Records, Write};
-use almandine_cluster::topology::{Address, Kind, Topology};
+use almandine_cluster::topology::{Address, Kind, Layout, Topology};
 use almandine_storage::Rng;
 
 use super::Stats;
@@ -62,7 +63,7 @@ pub(super) struct World {
     pub(super) is_healed: bool,
     /// The frames that have arrived since [`World::record`], encoded.
     recorded: Option<Vec<Vec<u8>>>,
-    clients: u64,
+    pub(super) clients: u64,
     pub(super) service: Service,
     pub(super) group: Group,
     pub(super) invariants: Invariants,
@@ -136,19 +137,26 @@ impl World {
             stats: Stats::default(),
         };
         for (host, &kind) in kinds.iter().enumerate() {
-            world.install(host, node_id(host), kind, None);
+            world.install(host, node_id(host), kind, None, None);
         }
         world
     }
 
     /// Puts a new node with an empty disk on a host, in place of whatever was there.
-    pub(super) fn install(&mut self, host: usize, node: NodeId, kind: Kind, group: Option<&str>) {
+    pub(super) fn install(
+        &mut self,
+        host: usize,
+        node: NodeId,
+        kind: Kind,
+        group: Option<&str>,
+        layout: Option<Layout>,
+    ) {
         let (machine, effects) = Machine::create(NodeOptions {
             node,
             kind,
             address: address(host),
             group: group.map(str::to_owned),
-            layout: None,
+            layout,
             seed: self.rng.bits(),
         });
         let incarnation = self.hosts.get(host).map_or(0, |old| old.incarnation + 1);
@@ -311,21 +319,10 @@ impl World {
     }
 
     fn arrive(&mut self, host: usize, frame: Frame) -> Result<(), String> {
-        match (frame.body, &self.hosts[host].runtime) {
-            (Body::Failover(message), Some(_)) => {
-                let generation = (frame.cluster, frame.generation);
-                self.receive_failover(host, generation, frame.from, *message)
-            }
-            (body @ (Body::Hello(_) | Body::Dataset { .. } | Body::Disband), Some(runtime))
-                if runtime.group.is_some() =>
-            {
-                self.receive_bootstrap(host, Frame { body, ..frame })
-            }
-            (body, _) => {
-                let frame = Frame { body, ..frame };
-                let source_ip = Some(PEER_IP);
-                self.event(host, Event::Received { frame, source_ip })
-            }
+        let source_ip = Some(PEER_IP);
+        match self.hosts[host].runtime {
+            Some(_) => self.drive(host, Input::Received(frame, source_ip)),
+            None => self.event(host, Event::Received { frame, source_ip }),
         }
     }
 

@@ -86,7 +86,6 @@ impl World {
                 "host {number} still serves after being frozen past its lease"
             ));
         }
-        self.stats.thawed += 1;
         for event in std::mem::take(&mut self.hosts[number].backlog) {
             self.deliver(number, event);
         }
@@ -110,8 +109,6 @@ impl World {
 
     pub(super) fn heal(&mut self) {
         self.blocked_links.clear();
-        self.loss_percent = 0;
-        self.is_log_slow = false;
         for number in 0..self.hosts.len() {
             match self.hosts[number].is_alive {
                 true => self.thaw(number),

@@ -10,7 +10,6 @@ mod planned;
 mod process_exit;
 mod progress;
 mod reshaping;
-mod schedules;
 mod shutdown;
 mod world;
 
@@ -30,7 +29,7 @@ fn with_policy(shards: &[usize], witnesses: usize, policy: TwoNodePolicy) -> Wor
         witnesses,
         policy,
     };
-    let mut world = World::new(7, &plan, None);
+    let mut world = World::new(7, &plan);
     world.run(3500);
     assert_eq!(world.violation, None);
     world

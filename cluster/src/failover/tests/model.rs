@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use super::super::*;
-use super::world::{Mutant, SimEvent, World};
+use super::world::{SimEvent, World};
 use crate::topology::Kind;
 
 /// How long a voter must have reached a primary before the checks count it, to allow for message delays.
@@ -25,9 +25,6 @@ impl World {
         self.commit_voter_change();
         for number in 0..self.hosts.len() {
             self.replicate_data(number);
-        }
-        if self.mutant == Some(Mutant::NoLease) {
-            (0..self.hosts.len()).for_each(|number| self.check_single_primary(number));
         }
     }
 
@@ -179,7 +176,6 @@ impl World {
         let is_planned = candidate == host.node && host.failover.handovers.proposed().is_some();
         let demotes = (!is_planned).then_some(primary);
         if !is_planned {
-            self.proposed_at.insert(shard, self.now);
             self.check_decision(shard, primary);
         }
         let Some(leader) = self
@@ -188,17 +184,8 @@ impl World {
         else {
             return;
         };
-        let is_delayed = self.is_log_slow && self.rng.below(2) == 0;
-        let at = self.now
-            + match (leader == number, is_delayed) {
-                (_, true) => 300 + self.rng.below(1000),
-                (true, false) => 1 + self.rng.below(20),
-                (false, false) => 2 + self.rng.below(30),
-            };
-        if self.is_log_slow {
-            let (again, change) = (at + self.rng.below(3000), change.clone());
-            self.schedule(again, SimEvent::Commit { change, demotes });
-        }
+        let (least, spread) = if leader == number { (1, 20) } else { (2, 30) };
+        let at = self.now + least + self.rng.below(spread);
         self.schedule(at, SimEvent::Commit { change, demotes });
     }
 
@@ -244,7 +231,7 @@ impl World {
         }
     }
 
-    pub(super) fn commit(&mut self, mut change: Change, demotes: Option<NodeId>) {
+    pub(super) fn commit(&mut self, change: Change, demotes: Option<NodeId>) {
         if self.leader.is_none_or(|leader| !self.can_be_leader(leader)) {
             return;
         }
@@ -253,18 +240,12 @@ impl World {
         }
         let before = self.topology();
         let Change::Promote {
-            shard,
-            expected_epoch,
-            candidate,
-        } = &mut change
+            shard, candidate, ..
+        } = change
         else {
             return;
         };
-        let (shard, candidate) = (*shard, *candidate);
         let own_shard = &before.shards()[&shard];
-        if self.mutant == Some(Mutant::AnyEpoch) {
-            *expected_epoch = own_shard.epoch;
-        }
         let mut topology = Topology::clone(&before);
         if topology.apply(&change).is_err() || topology == *before {
             return;

@@ -218,7 +218,10 @@ fn falls_back_to_force_if_primary_dies() {
         }
         world.run_until(600, |world| world.hosts[1].is_forcing);
         assert_eq!(world.hosts[1].outcome, None);
-        assert_eq!(world.hosts[1].failover.handover_state(), "no-failover");
+        assert_eq!(
+            world.hosts[1].failover.handover_state().name(),
+            "no-failover"
+        );
     }
 }
 

@@ -1,5 +1,5 @@
-//! A deterministic simulation with drifting clocks, an unreliable network and an idealized Raft log. The seed
-//! determines the schedule. At most one node may serve a shard after any event.
+//! The fixture of the unit tests: `Failover` alone, with voters and a leader that the test chooses. Random schedules on
+//! the real Raft log are in `tests/src/simulation`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,19 +8,6 @@ use super::super::*;
 use super::plan::{ClusterShape, build_topology, node, shard};
 use crate::topology::Kind;
 use crate::topology::tests::random::Rng;
-
-/// A disabled safety rule, which the simulation must detect.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Mutant {
-    /// Voters acknowledge every fence (a request to stop renewing a lease) unconditionally.
-    NoFence,
-    /// A primary serves without a lease.
-    NoLease,
-    /// Promotions ignore the expected epoch.
-    AnyEpoch,
-    /// One voter counts as a quorum.
-    NoMajority,
-}
 
 #[derive(Debug)]
 pub(super) struct Host {
@@ -100,11 +87,9 @@ pub(super) enum SimEvent {
 /// Counters for one schedule.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Stats {
-    pub(super) events: u64,
     pub(super) promotions: u64,
     pub(super) planned: u64,
     pub(super) migrations: u64,
-    pub(super) thawed: u64,
 }
 
 pub(super) struct World {
@@ -114,7 +99,6 @@ pub(super) struct World {
     pub(super) queue: BTreeMap<(u64, u64), SimEvent>,
     pub(super) event_count: u64,
     pub(super) delay_max: u64,
-    pub(super) loss_percent: u64,
     pub(super) blocked_links: BTreeSet<(usize, usize)>,
     pub(super) log: Vec<Arc<Topology>>,
     /// The committed and pending voters.
@@ -122,15 +106,10 @@ pub(super) struct World {
     pub(super) leader: Option<usize>,
     pub(super) leaderless_at: u64,
     pub(super) stepped_at: u64,
-    /// Whether proposals are delayed and duplicated.
-    pub(super) is_log_slow: bool,
-    pub(super) mutant: Option<Mutant>,
     pub(super) policy: TwoNodePolicy,
     pub(super) migration_barrier: Option<u32>,
     pub(super) stats: Stats,
     pub(super) violation: Option<String>,
-    /// When the Raft leader last proposed a promotion in each shard.
-    pub(super) proposed_at: BTreeMap<ShardId, u64>,
 }
 
 /// Client IDs.
@@ -140,7 +119,7 @@ pub(super) const ABORT_CLIENT: u64 = 2;
 const STEP_MS: u64 = 20;
 
 impl World {
-    pub(super) fn new(seed: u64, plan: &ClusterShape, mutant: Option<Mutant>) -> World {
+    pub(super) fn new(seed: u64, plan: &ClusterShape) -> World {
         let mut rng = Rng(seed);
         let (topology, kinds) = build_topology(plan);
         let count = kinds.len().min(5);
@@ -150,20 +129,16 @@ impl World {
             queue: BTreeMap::new(),
             event_count: 0,
             delay_max: 1 + rng.below(8),
-            loss_percent: 0,
             blocked_links: BTreeSet::new(),
             log: vec![Arc::new(topology)],
             voter_sets: VoterSets::settled((0..count).map(node)),
             leader: None,
             leaderless_at: 1000,
             stepped_at: 0,
-            is_log_slow: false,
-            mutant,
             policy: plan.policy,
             migration_barrier: Some(1),
             stats: Stats::default(),
             violation: None,
-            proposed_at: BTreeMap::new(),
             rng,
         };
         for (number, kind) in kinds.into_iter().enumerate() {
@@ -305,7 +280,6 @@ impl World {
             host.backlog.push(event);
             return;
         }
-        self.stats.events += 1;
         let now = host.now(true_ms);
         for effect in host.failover.handle(now, event) {
             self.apply_effect(number, effect);
@@ -334,6 +308,8 @@ impl World {
             | Effect::Lagging(_)
             | Effect::AcceptData
             | Effect::PrimaryDrained(_)
+            | Effect::Synced(_)
+            | Effect::Reachability { .. }
             | Effect::Remove(_) => {}
             Effect::Propose(change) => self.propose(number, change),
             Effect::PauseWrites { round, .. } => self.hosts[number].paused = Some(round),
@@ -359,38 +335,11 @@ impl World {
 
     fn send(&mut self, from: usize, to: NodeId, message: Message) {
         let Some(to) = self.number_of(to) else { return };
-        let is_lost = self.rng.below(100) < self.loss_percent;
-        if is_lost || !self.can_send(from, to) || !self.hosts[to].is_alive {
+        if !self.can_send(from, to) || !self.hosts[to].is_alive {
             return;
         }
-        let (sender, receiver) = (self.hosts[from].node, self.hosts[to].node);
         let delay = 1 + self.rng.below(self.delay_max);
-        if self.mutant == Some(Mutant::NoFence)
-            && let Message::Fence(fence) = message
-        {
-            let silence_ms = 0;
-            let (from, message) = (receiver, Message::Fenced(Fenced { fence, silence_ms }));
-            let at = self.now + delay;
-            let event = Event::Received { from, message };
-            let back = self
-                .number_of(sender)
-                .expect("the node is a simulated host");
-            return self.schedule(at, SimEvent::Deliver { to: back, event });
-        }
-        let is_grant = match &message {
-            Message::Fenced(_) => true,
-            Message::Pong(pong) => pong.is_lease_granted,
-            _ => false,
-        };
-        if self.mutant == Some(Mutant::NoMajority) && is_grant {
-            let voters: Vec<NodeId> = self.voter_sets.all().collect();
-            for from in voters.into_iter().filter(|&voter| voter != receiver) {
-                let message = message.clone();
-                let event = Event::Received { from, message };
-                self.schedule(self.now + delay, SimEvent::Deliver { to, event });
-            }
-        }
-        let from = sender;
+        let from = self.hosts[from].node;
         let event = Event::Received { from, message };
         self.schedule(self.now + delay, SimEvent::Deliver { to, event });
     }
@@ -402,11 +351,7 @@ impl World {
             return None;
         };
         let is_valid = host.authority.is_valid(host.now(self.now).ms);
-        let serves = match self.mutant {
-            Some(Mutant::NoLease) => host.is_current,
-            _ => is_valid,
-        };
-        (host.is_alive && serves).then_some(own_shard)
+        (host.is_alive && is_valid).then_some(own_shard)
     }
 
     pub(super) fn check_single_primary(&mut self, number: usize) {
@@ -416,9 +361,6 @@ impl World {
         let mut peers = (0..self.hosts.len()).filter(|&other| other != number);
         if let Some(other) = peers.find(|&other| self.serves(other) == Some(shard)) {
             self.record_violation(format!("hosts {number} and {other} serve the same shard"));
-        }
-        if self.mutant == Some(Mutant::NoLease) {
-            return;
         }
         let topology = self.topology();
         let is_better = |host: &Host| {

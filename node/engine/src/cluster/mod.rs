@@ -23,7 +23,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use almandine_cluster::dataset::Contents;
 use almandine_cluster::duplicates::ProcessId;
-use almandine_cluster::failover::{Availability, FailoverRecord};
+use almandine_cluster::failover::{Availability, FailoverRecord, HandoverState};
 use almandine_cluster::id::{NodeId, ShardId};
 use almandine_cluster::machine::Voters;
 use almandine_cluster::topology::{Shard, Topology};
@@ -109,8 +109,7 @@ pub struct Observations {
     pub availability: Availability,
     /// The availability zones that nodes have announced.
     pub zones: BTreeMap<NodeId, String>,
-    /// Redis's name for the state of a switchover (planned failover) involving this node; empty if not known yet.
-    pub switchover_state: &'static str,
+    pub switchover_state: HandoverState,
     /// This primary of a replication group has received FAILOVER, and no replica has been promoted yet.
     pub is_switching: bool,
     /// How many FAILOVER commands `ConfigActor` has received.
@@ -249,9 +248,13 @@ impl Cluster {
     /// incomplete, and it is not waiting to join its peers.
     #[inline]
     pub fn may_act_as_primary(&self, now_ms: u64) -> bool {
+        self.has_lease_and_data(now_ms) && !self.awaits_bootstrap.load(Ordering::Acquire)
+    }
+
+    #[inline]
+    pub fn has_lease_and_data(&self, now_ms: u64) -> bool {
         now_ms < self.lease_until_ms.load(Ordering::Acquire)
             && self.has_complete_dataset() != Some(false)
-            && !self.awaits_bootstrap.load(Ordering::Acquire)
     }
 
     /// Sets whether the node must join its peers before it acts as primary. Must be called before the first lease is

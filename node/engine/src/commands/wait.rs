@@ -5,7 +5,7 @@ use almandine_protocol::number::{self, LongDouble};
 use almandine_storage::Kind;
 
 use super::{CommandResult, NodeCall};
-use crate::registries::wait::{Deadline, Fsync, NullReply, Wait};
+use crate::registries::wait::{Deadline, NullReply, Wait};
 
 /// Converts the timeout at argument `i`, in fractional seconds, to a deadline. 0 means no timeout.
 pub(super) fn deadline(args: Args<'_>, i: usize, now_ms: i64) -> Result<Deadline, CommandError> {

@@ -3,7 +3,7 @@
 use almandine_catalog::params::Params;
 use almandine_catalog::{Args, CommandId};
 
-use super::{Core, Engine, Keyspace};
+use super::Core;
 use crate::acl::{Access, Accounts, Context, Denial, Event, Reason, Request};
 use crate::clients::session::Session;
 use crate::commands::client::describe;

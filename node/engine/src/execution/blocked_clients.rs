@@ -5,12 +5,12 @@ use almandine_protocol::Reply;
 use almandine_storage::Kind;
 
 use super::Caller;
+use super::Core;
 use super::busy_keys::must_wait_for_keys;
 use super::consistency::accesses_data;
 use super::requests::Requests;
 use super::slot_transfer::SlotTransfers;
 use super::snapshot::postpone;
-use super::{Core, Engine, Keyspace};
 use crate::acl::Context;
 use crate::clients::session::{ReplyMode, Session};
 use crate::commands::{Services, table};

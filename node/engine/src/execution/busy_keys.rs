@@ -3,7 +3,7 @@
 use almandine_catalog::databases::DatabaseSpec;
 use almandine_catalog::{Args, Flags, keys};
 
-use super::{Core, Engine, Keyspace};
+use super::Core;
 use crate::clients::session::Session;
 use crate::commands::{Command, table};
 

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use almandine_catalog::params::Params;
 
-use super::{Core, Engine, Keyspace};
+use super::Core;
 use crate::clients::Peer;
 use crate::commands::client;
 use crate::process::buffers::Account;
@@ -117,7 +117,6 @@ mod tests {
 
     use almandine_catalog::params::{MemoryOrPercent, Params};
 
-    use super::*;
     use crate::clients::testing::client;
     use crate::commands::table;
     use crate::execution::Engine;

@@ -10,12 +10,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use almandine_catalog::{CommandError, OwnedRequest};
+use almandine_catalog::CommandError;
 use almandine_cluster::refusal::Refusal;
 use almandine_cluster::topology::{Applied, SettingKey};
 use almandine_protocol::Reply;
 
-use super::{Core, Engine, Keyspace};
+use super::{Core, Engine};
 use crate::clients::session::Session;
 use crate::cluster::change::{ClusterChange, ExpectedOwner};
 use crate::cluster::errors::refusal_error;

@@ -1,6 +1,6 @@
 //! Read access to the dataset for the comparison of a replica with its primary.
 
-use super::{Core, Engine, Keyspace};
+use super::Core;
 use crate::replication::verification::{Dataset, may_change_replicated_keys};
 
 impl Core {

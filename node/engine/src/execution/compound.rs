@@ -20,7 +20,7 @@ use super::blocked_clients::BlockedClients;
 use super::compound::script_calls::{acl_check_cmd, admit_script};
 use super::eviction::{Eviction, EvictionProgress};
 use super::slot_transfer::SlotTransfers;
-use super::{Core, Engine, Keyspace};
+use super::{Core, Engine};
 use crate::acl::{Context, Denial, Reason};
 use crate::clients::session::{Queued, Session};
 use crate::commands::table;

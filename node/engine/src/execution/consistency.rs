@@ -9,7 +9,7 @@ use almandine_catalog::{Args, CommandError, Flags, Traits};
 use almandine_cluster::view::{Down, Redirection};
 
 use super::admission::redirect_to_primary;
-use super::{Core, Engine, Journalled, Keyspace};
+use super::{Core, Journalled};
 use crate::clients::session::Session;
 use crate::cluster::ClusterView;
 use crate::cluster::errors::redirection_error;

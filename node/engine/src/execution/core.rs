@@ -12,7 +12,7 @@ use almandine_cluster::frame::Publish;
 use almandine_protocol::Reply;
 
 use super::client_eviction::charge_receivers;
-use super::command_feeds::{self, Source};
+use super::command_feeds::{self};
 use super::compound::SuspendedExecution;
 use super::consistency::{Consistency, record_loaded_writes};
 use super::journal_writer::JournalWriter;

@@ -4,16 +4,13 @@
 
 use std::time::Instant;
 
-use almandine_catalog::channels::Kind;
 use almandine_catalog::databases::DatabaseSpec;
 use almandine_catalog::{Args, CommandError, CommandId, Flags, OwnedRequest, Traits};
-use almandine_cluster::frame::Publish;
-use almandine_protocol::{Reply, peek_argument};
+use almandine_protocol::Reply;
 
 use super::Caller;
 use super::admission::{Refusal, Request, Restrictions};
 use super::blocked_clients::block;
-use super::busy_keys::{may_have_busy_keys, must_wait_for_keys};
 use super::client_eviction::client_memory_limit;
 use super::command_feeds::finish_compound;
 use super::consistency::waits_for_writes;
@@ -23,11 +20,10 @@ use super::requests::{Progress, Requests, Stop};
 use super::routing::{refresh_subscription_count, should_await_role};
 use super::script_journal::journal_scripts;
 
-use super::{Core, Engine, Keyspace, cross_protocol};
+use super::{Core, Engine, cross_protocol};
 use crate::clients::session::{Queued, ReplyMode, Session};
-use crate::commands::{Command, Run, settings, table};
+use crate::commands::{Command, Run, table};
 use crate::process::moment::Moment;
-use crate::registries::Delivery;
 use crate::scripting::Compound;
 
 /// A batch pauses to send its replies once they exceed this size.

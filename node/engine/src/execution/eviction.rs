@@ -10,15 +10,11 @@
 
 use std::time::Duration;
 
-use almandine_catalog::events::Class;
 use almandine_catalog::params::{Params, Policy};
-use almandine_storage::{Db, Kind};
 
+use super::Core;
 use super::client_eviction::client_excess;
-use super::victim_pool::VictimPool;
-use super::{Core, Engine, Keyspace};
 use crate::journal::changes::WriteBuffer;
-use crate::node::lazyfree::Lazyfree;
 use crate::process::memory;
 use crate::stats::latency;
 

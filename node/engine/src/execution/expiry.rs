@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use almandine_storage::Databases;
 
-use super::{Core, Engine, Keyspace};
+use super::Core;
 use crate::stats::{Stats, latency};
 
 /// Buckets scanned between clock reads. A bucket holds up to 7 keys.

@@ -18,7 +18,6 @@ use std::time::{Duration, Instant};
 use std::{fmt, mem};
 
 use almandine_catalog::Args;
-use almandine_catalog::events::Class;
 use almandine_catalog::params::Params;
 use almandine_protocol::Span;
 use almandine_storage::aof::{
@@ -33,8 +32,8 @@ use self::continuity::{Continuity, Gap};
 pub use self::files::has_files;
 use self::files::{Files, Segment};
 use self::snapshot::SnapshotFile;
+use super::Engine;
 use super::Origin;
-use super::{Core, Engine, Keyspace};
 use crate::clients::session::Session;
 use crate::journal::{History, Id};
 use crate::node::persistence::PersistenceStatus;

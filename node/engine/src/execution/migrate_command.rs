@@ -1,10 +1,8 @@
 //! The command thread's side of MIGRATE: watches the keys during the transfer and deletes them afterwards.
 
-use almandine_catalog::OwnedRequest;
 use almandine_protocol::Reply;
 
-use super::{Core, Engine, Keyspace};
-use crate::clients::session::Session;
+use super::Core;
 use crate::registries::watch::KeyState;
 
 /// Distinguishes a migration's ID (its `ticket`) from client IDs, which count from 1, in the WATCH table.

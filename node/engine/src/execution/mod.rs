@@ -52,30 +52,20 @@ use std::sync::Arc;
 
 use almandine_catalog::CommandId;
 use almandine_catalog::events::Class;
-use almandine_catalog::params::Params;
-use almandine_storage::{Access, Databases, Rng, Thresholds};
 pub use requests::{Progress, Requests, Stop};
 
 use self::blocked_clients::BlockedClients;
 use self::blocked_clients::set_awaited_offset;
-use self::consistency::{record_loaded_writes, refresh_consistency};
+use self::consistency::refresh_consistency;
 use self::core::Caller;
 pub use self::core::{Core, Phase};
-use self::journal_writer::JournalWriter;
 pub use self::journal_writer::Journalled;
 pub use self::keyspace::{Keyspace, Origin};
 use self::prefetch::Prefetcher;
 pub(crate) use self::role_state::RoleState;
-use crate::cluster::ClusterState;
-use crate::commands::table;
-use crate::journal::Changes;
 use crate::node::Node;
 use crate::process::moment::Moment;
-use crate::registries::ClientRegistries;
 use crate::registries::pubsub::Subscriptions;
-use crate::registries::wait::Wait;
-use crate::scripting::{Compound, Scripting};
-use crate::stats::Stats;
 
 /// The execution core and the components around it.
 pub struct Engine {

@@ -9,8 +9,8 @@ use std::sync::atomic::Ordering;
 use almandine_catalog::{Args, CommandError, CommandId, index};
 
 use super::Caller;
+use super::Core;
 use super::compound::Compounds;
-use super::{Core, Engine, Keyspace};
 use crate::clients::session::Session;
 use crate::commands::table;
 

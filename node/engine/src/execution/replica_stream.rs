@@ -7,21 +7,20 @@
 use std::mem;
 
 use almandine_catalog::{Args, CommandId, OwnedRequest};
-use almandine_storage::{Databases, Removed};
+use almandine_storage::Databases;
 
 use super::Origin;
 use super::command_feeds::{self, Source};
 use super::replay::ReplayError;
 use super::replay::check_replayable;
 use super::requests::Requests;
-use super::{Core, Engine, Keyspace, Phase};
+use super::{Core, Engine, Phase};
 use crate::clients::session::Session;
 use crate::commands::table;
 use crate::execution::prefetch::likely_hash;
 use crate::journal::changes::WriteBuffer;
 use crate::journal::{History, Id};
 use crate::process::moment::Moment;
-use crate::registries::watch::KeyState;
 use crate::replication::Incompatibility;
 
 /// The state of the incoming replication stream.

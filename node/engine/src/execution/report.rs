@@ -1,6 +1,6 @@
 //! Collects the command thread's metrics outside of a command.
 
-use super::{Core, Engine, Keyspace};
+use super::Engine;
 use crate::report::{CommandThreadReport, Detail, Shared, Source};
 
 impl Engine {

@@ -3,7 +3,6 @@
 
 use almandine_catalog::{Args, Flags};
 
-use super::{Core, Engine, Keyspace};
 use crate::clients::session::Session;
 use crate::commands::{Command, table};
 use crate::scripting::Scripting;

@@ -1,6 +1,6 @@
 //! Role changes that happen outside a command: those that the cluster commits, and the later steps of FAILOVER.
 
-use super::{Core, Engine, Keyspace};
+use super::{Core, Engine};
 use crate::clients::pause::{PauseScope, Purpose};
 use crate::node::role::{RoleChange, RoleMessage};
 use crate::replication::{Failover, Step};

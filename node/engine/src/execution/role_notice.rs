@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use almandine_catalog::channels::Kind;
 
-use super::{Core, Engine, Keyspace};
+use super::Core;
 use crate::clients::Peer;
 
 /// StackExchange.Redis subscribes to this channel, after its `ChannelPrefix`, and reloads all roles on any message.

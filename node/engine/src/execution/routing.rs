@@ -6,12 +6,8 @@
 #[cfg(test)]
 mod tests;
 
-use std::time::Instant;
-
 use almandine_catalog::channels::Kind;
-use almandine_catalog::{
-    Args, Channels, CommandError, Flags, OwnedRequest, Traits, conditions, keys,
-};
+use almandine_catalog::{Args, Channels, CommandError, Flags, Traits, conditions, keys};
 use almandine_cluster::frame::Publish;
 use almandine_cluster::slot::Slot;
 use almandine_cluster::view::{self, Down, Presence, Redirection};
@@ -19,7 +15,7 @@ use almandine_protocol::Reply;
 use almandine_storage::Databases;
 use tracing::warn;
 
-use super::{Core, Engine, Keyspace};
+use super::{Core, Engine};
 use crate::clients::pause::{PauseScope, Purpose};
 use crate::clients::session::{Session, Transaction};
 use crate::cluster::ClusterView;

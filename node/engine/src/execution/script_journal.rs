@@ -1,6 +1,6 @@
 //! Journals changes to the kept scripts. SCRIPT LOAD also works on a node that may not write, so they wait until it may.
 
-use super::{Core, Engine, Keyspace};
+use super::Core;
 use crate::scripting::kept::ScriptChange;
 
 #[inline]

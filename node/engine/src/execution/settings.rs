@@ -15,7 +15,7 @@ use almandine_cluster::topology::{SettingKey, SettingKind, SettingValue, Setting
 use tracing::warn;
 
 use self::digest::Digests;
-use super::{Core, Engine, Keyspace};
+use super::Core;
 use crate::clients::session::Session;
 use crate::commands::{CommandResult, settings};
 

@@ -17,7 +17,7 @@ use almandine_storage::{Databases, KeyEncoder};
 
 use self::output::Output;
 use super::eviction::snapshot_buffer_limit;
-use super::{Core, Engine, Keyspace};
+use super::{Core, Engine};
 use crate::journal::import::write_position;
 use crate::process::buffers::{Account, MemoryCharge};
 use crate::process::memory;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::blocked_clients::finish_wait;
 use super::script_journal::journal_scripts;
-use super::{Core, Engine, Keyspace};
+use super::{Core, Engine};
 
 /// How long a suspended script runs per tick. This is most of the tick interval.
 const SCRIPT_SLICE: Duration = Duration::from_millis(8);

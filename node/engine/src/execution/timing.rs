@@ -7,7 +7,7 @@ use std::time::Duration;
 use almandine_catalog::{CommandId, OwnedRequest};
 
 use super::requests::Requests;
-use super::{Core, Engine, Keyspace};
+use super::{Core, Engine};
 use crate::clients::session::{ReplyMode, Session};
 use crate::commands::table;
 use crate::registries::blocking::BlockedCommand;

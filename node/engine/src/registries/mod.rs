@@ -19,7 +19,6 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use almandine_catalog::channels::Kind;
-use almandine_storage::Databases;
 
 pub use self::blocking::{Blocked, Waiter};
 use self::local_ttls::LocalTtls;
@@ -31,8 +30,6 @@ use self::pubsub::Subscriptions;
 use self::searches::Searches;
 pub use self::tracking::Tracking;
 pub use self::watch::Watches;
-use crate::clients::Clients;
-use crate::journal::Changes;
 
 /// Estimated bytes of the table entries for one watched key, subscription or prefix, without its name.
 const ENTRY_MEMORY: usize = 128;

@@ -1,6 +1,6 @@
 //! INFO replication: the primary, the replicas, the backlog and the last failover.
 
-use almandine_cluster::failover::FailoverRecord;
+use almandine_cluster::failover::{FailoverRecord, HandoverState};
 use almandine_cluster::id::NodeId;
 use almandine_cluster::topology::{Role, Topology};
 
@@ -384,9 +384,8 @@ fn failovers(
     let state = match observations.switchover_state {
         // A FAILOVER to a server outside the group.
         _ if node.replication.is_failing_over() => node.replication.failover().name(),
-        "" | "no-failover" if cluster.has_switchover(&observations) => "waiting-for-sync",
-        "" => "no-failover",
-        state => state,
+        HandoverState::Idle if cluster.has_switchover(&observations) => "waiting-for-sync",
+        state => state.name(),
     };
     let shard_of = |topology: &Topology, node| topology.role(node)?.shard();
     let shard =

@@ -2,6 +2,7 @@
 //! Sentinel settings are accepted and ignored, and commands whose success would be misleading are rejected.
 
 use almandine_catalog::CommandError;
+use almandine_cluster::failover::HandoverState;
 use almandine_storage::glob;
 use tracing::warn;
 
@@ -20,7 +21,7 @@ pub(super) fn failover(context: &PortContext<'_>, call: &mut NodeCall<'_>) -> Co
     let is_in_progress = cluster.is_some_and(|cluster| {
         let observations = cluster.observations();
         cluster.has_switchover(&observations)
-            || !matches!(observations.switchover_state, "" | "no-failover")
+            || observations.switchover_state != HandoverState::Idle
     });
     if context.records.group_view.is_failing_over() || is_in_progress {
         return Err(CommandError::new("INPROG Failover already in progress"));

@@ -17,24 +17,24 @@ mod config_export;
 mod detector;
 mod discovery;
 mod failover;
+mod host;
 mod import_wait;
 mod notices;
-mod role;
 mod settings;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use std::time::Instant;
 
 use actix::Addr;
-use almandine_cluster::bootstrap::{Bootstrap, Event as BootstrapEvent};
+use almandine_cluster::driver::{DataRole, DetectorInput, Driver, Input};
+use almandine_cluster::failover::Event as DetectorEvent;
 use almandine_cluster::frame::{Body, Frame};
 use almandine_cluster::id::{ClusterId, NodeId};
 use almandine_cluster::machine::{Effect, Event, Machine, Voters};
 use almandine_cluster::record::Generation;
 use almandine_cluster::slot::SlotSet;
-use almandine_cluster::switchover::Switchover;
 use almandine_cluster::topology::{PlanState, SettingsDigest, Topology};
 use almandine_cluster::view::Direction;
 use almandine_engine::clients::pause::{PauseScope, Purpose};
@@ -52,7 +52,6 @@ use self::discovery::Discovery;
 use self::failover::Demotion;
 use self::import_wait::ImportWait;
 use self::notices::Notices;
-use self::role::DataRole;
 use super::links::Links;
 use super::requests::{PendingRequests, Route};
 use super::seeds::SeedFailures;
@@ -62,12 +61,11 @@ use crate::actors::bus::access::Access;
 use crate::actors::bus::codec::Kind;
 use crate::actors::bus::messages::{JoinCluster, Payload, SetAccess, SetNodeId};
 use crate::actors::failure_detector::FailureDetectorActor;
-use crate::actors::failure_detector::messages::{Configure, DataChanged, Tick};
+use crate::actors::failure_detector::inputs;
 use crate::actors::meta_store::MetaStoreActor;
 use crate::actors::meta_store::messages::Commit;
 
 use crate::actors::shard::ShardActor;
-use crate::actors::shard::messages::ClusterReply;
 
 /// The longest that writes are paused while a newly promoted primary waits for its lease.
 const PROMOTION_PAUSE_MS: i64 = 1000;
@@ -85,28 +83,21 @@ pub(super) struct ClusterDriver {
     requests: PendingRequests,
     /// Set once the command thread has loaded its data.
     shard: Option<Addr<ShardActor>>,
-    /// The role last sent to the command thread.
-    role: Option<DataRole>,
-    /// Whether client requests are still waiting for the initial role.
-    is_starting: bool,
     voter_status: Option<VoterStatus>,
     /// Ticks since this node last knew a Raft leader.
     leaderless_ticks: u32,
-    /// Peers that the failure detector does not consider reachable.
-    silent: BTreeSet<NodeId>,
     myself: NodeId,
     cluster: ClusterId,
     /// A shareable copy of the state machine's topology.
     topology: Arc<Topology>,
     /// Notifies `MigrationActor` of each published view.
     views: Option<watch::Sender<Arc<ClusterView>>>,
-    bootstrap: Bootstrap,
+    driver: Driver,
     /// The seeds that the node waits for, as last logged; `None` if it does not wait.
     missing_seeds: Option<String>,
     config_export: ConfigExport,
     discovery: Discovery,
     seed_failures: SeedFailures,
-    switchover: Switchover,
     /// Set after a demotion, until the clients have been disconnected.
     demotion: Option<Demotion>,
     import_wait: ImportWait,
@@ -134,8 +125,11 @@ impl ClusterDriver {
         detector: Addr<FailureDetectorActor>,
     ) -> Self {
         let config_export = ConfigExport::new(membership::config_file(&node.params()));
-        let mut bootstrap = Bootstrap::default();
-        bootstrap.seeds.configure(&node.params().cluster_seeds);
+        let mut driver = Driver::default();
+        driver
+            .bootstrap
+            .seeds
+            .configure(&node.params().cluster_seeds);
         ClusterDriver {
             myself: machine.identity().node,
             cluster: machine.identity().cluster,
@@ -149,17 +143,13 @@ impl ClusterDriver {
             detector,
             requests: PendingRequests::default(),
             shard: None,
-            role: None,
-            is_starting: true,
             voter_status: None,
             leaderless_ticks: 0,
-            silent: BTreeSet::new(),
-            bootstrap,
+            driver,
             missing_seeds: None,
             config_export,
             discovery: Discovery::default(),
             seed_failures: SeedFailures::default(),
-            switchover: Switchover::default(),
             demotion: None,
             import_wait: ImportWait::default(),
             notices: Notices::default(),
@@ -180,13 +170,12 @@ impl ClusterDriver {
         restored: Option<SlotSet>,
     ) {
         self.shard = Some(shard);
-        self.publish_seed_wait();
         match restored {
             Some(slots) => self.start_restore(slots),
             None => self.warn_of_keys_without_slots(),
         }
-        self.detector.do_send(DataChanged);
-        self.update_role();
+        self.detect(DetectorInput::DataChanged);
+        self.drive(Input::Refresh);
     }
 
     /// Runs the ticks that are due, and returns the wait for the next.
@@ -198,9 +187,9 @@ impl ClusterDriver {
             self.clock.wake();
         }
         let wait = self.clock.schedule(self.node.journal.offset());
-        self.detector.do_send(match self.clock.is_dozing() {
-            true => Tick::LastOfRound,
-            false => Tick::Regular,
+        self.detect(match self.clock.is_dozing() {
+            true => DetectorEvent::LastTickOfRound,
+            false => DetectorEvent::Tick,
         });
         wait
     }
@@ -209,19 +198,14 @@ impl ClusterDriver {
         let due = self.clock.advance(Instant::now());
         for _ in 0..due {
             self.handle(Event::Tick);
-            self.step_bootstrap(BootstrapEvent::Tick);
-            self.tick_restore();
+            self.drive(Input::Tick);
             self.links.close_idle();
             self.warn_of_lost_quorum();
         }
         if due > 0 {
-            // Poll, because other actors grant the lease and accept an incomplete dataset, in either order.
-            if self.role == Some(DataRole::Standby) {
-                self.update_role();
-            }
+            self.log_seed_wait();
             self.tick_export(due);
             self.tick_discovery(due);
-            self.tick_switchover();
             self.tick_demotion(due);
             self.tick_notices();
             self.tick_digest();
@@ -237,8 +221,8 @@ impl ClusterDriver {
         match self.requests.start(request) {
             Ok(Route::Machine(event)) => self.handle(*event),
             Ok(Route::FailOver { client, force }) => self.fail_over(client, force),
-            Ok(Route::AbortFailover { client }) => self.abort_failover(client),
-            Err(reply) => self.send_reply(reply),
+            Ok(Route::AbortFailover { client }) => self.detect(DetectorEvent::Abort { client }),
+            Err(reply) => self.tell_shard(reply),
         }
     }
 
@@ -250,10 +234,10 @@ impl ClusterDriver {
     pub(super) fn reconfigure(&mut self) {
         let params = self.node.params();
         self.apply_announced_address();
-        self.detector.do_send(Configure);
+        self.detect(DetectorEvent::Configure(inputs::settings(&params)));
         self.reconfigure_seeds(&params.cluster_seeds);
         self.publish();
-        self.update_role();
+        self.drive(Input::Refresh);
     }
 
     /// Updates the rules for authenticating peers on the bus.
@@ -319,7 +303,7 @@ impl ClusterDriver {
                     // `Ok` is the request's next proposal. `Err` is its final reply, which may report success.
                     match self.requests.on_result(client, outcome) {
                         Some(Ok(event)) => effects.extend(self.machine.handle(event)),
-                        Some(Err(reply)) => self.send_reply(reply),
+                        Some(Err(reply)) => self.tell_shard(reply),
                         None => {}
                     }
                 }
@@ -337,9 +321,13 @@ impl ClusterDriver {
         }
     }
 
-    pub(super) fn send_reply(&self, reply: ClusterReply) {
+    /// Sends a message to the command thread, unless that is still loading.
+    pub(super) fn tell_shard<M: actix::Message<Result = ()> + Send + 'static>(&self, message: M)
+    where
+        ShardActor: actix::Handler<M>,
+    {
         if let Some(shard) = &self.shard {
-            shard.do_send(reply);
+            shard.do_send(message);
         }
     }
 
@@ -458,16 +446,14 @@ impl ClusterDriver {
         self.warn_of_lost_settings(&previous);
         self.pause_during_promotion();
         self.publish();
-        self.update_detector();
-        self.publish_seed_wait();
-        self.update_role();
+        self.drive(Input::Changed(self.topology.clone()));
         self.postpone_export();
     }
 
     /// Pauses writes on a replica that has just been promoted, because the voters have yet to grant its lease.
     fn pause_during_promotion(&self) {
         let is_primary = self.topology.is_primary(self.myself);
-        if is_primary && matches!(self.role, Some(DataRole::Replica(_))) {
+        if is_primary && matches!(self.driver.role(), Some(DataRole::Replica(_))) {
             let (now_ms, pause) = (now_ms(), &self.node.pause);
             let until_ms = now_ms.saturating_add(PROMOTION_PAUSE_MS);
             pause.start(Purpose::Promotion, until_ms, PauseScope::Writers, now_ms);

@@ -41,7 +41,7 @@ use actix::{
     Actor, ActorFutureExt, Addr, Arbiter, AsyncContext, Context, Handler, Recipient, WrapFuture,
 };
 use almandine_catalog::params::{Params, Support};
-use almandine_cluster::bootstrap;
+use almandine_cluster::driver::Input;
 use almandine_cluster::machine::Machine;
 use almandine_cluster::refusal::Refusal;
 use almandine_engine::cluster::change::ClusterChange;
@@ -367,7 +367,7 @@ impl Handler<ChangeCluster> for ConfigActor {
         {
             let outcome = Err(Refusal::BusProtected);
             let ticket = request.ticket;
-            return self.with_driver(|driver| driver.send_reply(ClusterReply { ticket, outcome }));
+            return self.with_driver(|driver| driver.tell_shard(ClusterReply { ticket, outcome }));
         }
         self.with_driver(|driver| driver.request(request));
     }
@@ -425,7 +425,7 @@ impl Handler<WritesPaused> for ConfigActor {
     type Result = ();
 
     fn handle(&mut self, _: WritesPaused, _: &mut Context<Self>) {
-        self.with_driver(|driver| driver.step_bootstrap(bootstrap::Event::WritesPaused));
+        self.with_driver(|driver| driver.drive(Input::WritesPaused));
     }
 }
 

@@ -4,10 +4,14 @@
 
 use almandine_catalog::params::Params;
 use almandine_catalog::params::node_timeout::NodeTimeout;
-use almandine_cluster::failover::{HealthSample, Settings, ShardSize, Timeout, TwoNodePolicy};
+use almandine_cluster::dataset::{Activity, Observation};
+use almandine_cluster::driver::{DataSource, NodeView};
+use almandine_cluster::failover::{HealthSample, Now, Settings, ShardSize, Timeout, TwoNodePolicy};
 use almandine_cluster::topology::AckMode;
+use almandine_engine::cluster::announced;
 use almandine_engine::node::Node;
 use almandine_engine::process::moment::now_ms;
+use almandine_engine::replication::LinkState;
 use almandine_engine::replication::ReplicaState;
 
 /// Time without progress after which `cluster-stall-timeout` starts to run.
@@ -15,7 +19,7 @@ const STALL_THRESHOLD_MS: u64 = 500;
 /// A replica that is silent for this long is out of contact. Replicas acknowledge at least once a second.
 const CONTACT_TIMEOUT_MS: i64 = 2000;
 
-pub(super) fn settings(params: &Params) -> Settings {
+pub(crate) fn settings(params: &Params) -> Settings {
     let unless_zero = |ms: u64| (ms > 0).then_some(ms);
     Settings {
         node_timeout_ms: params.cluster_node_timeout.max_ms(),
@@ -65,5 +69,44 @@ pub(super) fn health_sample(node: &Node) -> HealthSample {
             .as_ref()
             .is_some_and(|cluster| cluster.holds_keys()),
         lacks_snapshot: (node.persistence.lock()).lacks_required_snapshot(&node.params()),
+    }
+}
+
+pub(crate) fn now(node: &Node) -> Now {
+    let (ms, unix_ms) = (node.uptime_ms(), u64::try_from(now_ms()).unwrap_or(0));
+    Now { ms, unix_ms }
+}
+
+pub(super) struct NodeData<'a>(pub(super) &'a Node);
+
+impl DataSource for NodeData<'_> {
+    fn settings(&self) -> Settings {
+        settings(&self.0.params())
+    }
+
+    fn observe(&self, view: &NodeView, read: &mut dyn FnMut(Observation<'_>)) {
+        let (node, replication, params) = (self.0, &self.0.replication, self.0.params());
+        let Some(cluster) = &node.cluster else { return };
+        let Some(contents) = super::mismatch::contents(cluster, replication) else {
+            return;
+        };
+        let (topology, shard) = (&view.log.topology, view.own_shard());
+        // The link to the previous primary may briefly remain up.
+        let primary = shard.and_then(|it| Some(&topology.member(it.primary)?.address));
+        let is_linked = (replication.upstream().as_ref().zip(primary)).is_some_and(|(link, to)| {
+            link.state == LinkState::Connected
+                && to.port_for(params.tls_replication) == link.port
+                && to.ip.is_some_and(|ip| ip.to_string() == link.host)
+        });
+        let is_serving = topology.is_primary(view.myself)
+            && (!replication.is_replica() || shard.is_some_and(|it| it.external_primary.is_some()))
+            && cluster.may_act_as_primary(node.uptime_ms());
+        read(Observation {
+            contents,
+            activity: Activity::of(is_linked, is_serving),
+            history: &node.journal.history(),
+            offset: node.journal.offset(),
+            priority: announced::priority(&params),
+        });
     }
 }

@@ -4,16 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use almandine_cluster::dataset::Activity;
-use almandine_cluster::failover::{self, LogView};
-use almandine_cluster::frame::{Body, Frame};
+use almandine_cluster::driver::{DetectorInput, Host, Input, Note, Output};
+use almandine_cluster::failover::{self};
+use almandine_cluster::frame::Frame;
 use almandine_cluster::id::{ClusterId, NodeId};
 use almandine_cluster::machine::{Effect, Event, Proposal, TICK_MS};
 use almandine_cluster::topology::{Change, Topology};
 use almandine_cluster::version::ClusterVersion;
-use almandine_cluster::view::Verdict;
 use almandine_storage::Rng;
 
-use super::node::{Node, clock, ip};
+use super::node::{Keyless, Node, ip};
 use super::{Traffic, ZONES};
 use crate::simulation::runtime::unix_ms;
 
@@ -52,10 +52,11 @@ impl Network {
     /// Starts a node, which meets the first one.
     pub(super) fn start_node(&mut self) -> Result<(), String> {
         let host = self.nodes.len();
-        let (node, effects) = Node::new(host, &mut self.rng, self.now);
+        let (node, effects) = Node::new(host, &mut self.rng);
         self.hosts.insert(node.id, host);
         self.nodes.push(node);
         self.carry_out(host, effects)?;
+        self.publish(host)?;
         self.announce(host, host)?;
         match host {
             0 => Ok(()),
@@ -144,26 +145,7 @@ impl Network {
         if self.nodes[host].links.insert(from) {
             self.announce(host, from)?;
         }
-        match frame.body {
-            Body::Failover(message)
-                if frame.cluster == self.nodes[host].machine.identity().cluster =>
-            {
-                self.step_failover(
-                    host,
-                    failover::Event::Received {
-                        from: frame.from,
-                        message: *message,
-                    },
-                )
-            }
-            _ => self.step_machine(
-                host,
-                Event::Received {
-                    frame,
-                    source_ip: Some(ip(from)),
-                },
-            ),
-        }
+        self.drive(host, Input::Received(frame, Some(ip(from))))
     }
 
     fn tick(&mut self, host: usize) -> Result<(), String> {
@@ -174,14 +156,12 @@ impl Network {
         let primary = self.nodes[host]
             .primary()
             .map(|primary| self.hosts[&primary]);
-        let activity = match primary.filter(|&it| self.nodes[it].has_lease(self.now)) {
+        self.nodes[host].activity = match primary.filter(|&it| self.nodes[it].has_lease(self.now)) {
             Some(primary) if primary == host => Activity::Serving,
             Some(_) => Activity::Replicating,
             None => Activity::Idle,
         };
-        if let Some(data) = self.nodes[host].observe(activity) {
-            self.step_failover(host, failover::Event::DataChanged(data))?;
-        }
+        self.drive(host, Input::Tick)?;
         if let Some(change) = self.nodes[host].finish_migration() {
             self.propose(
                 host,
@@ -202,14 +182,8 @@ impl Network {
         let (_, topology) = self
             .published
             .get_or_insert_with(|| (position, Arc::new(machine.topology().clone())));
-        let view = LogView {
-            topology: topology.clone(),
-            voter_sets: machine.voter_sets(),
-            leader: machine.leader(),
-            is_current: machine.is_current(),
-            pending_demotions: machine.pending_demotions(),
-        };
-        self.step_failover(host, failover::Event::LogChanged(view))
+        let changed = Input::Changed(topology.clone());
+        self.drive(host, changed)
     }
 
     fn step_machine(&mut self, host: usize, event: Event) -> Result<(), String> {
@@ -235,31 +209,33 @@ impl Network {
         Ok(())
     }
 
-    fn step_failover(&mut self, host: usize, event: failover::Event) -> Result<(), String> {
-        for effect in self.nodes[host].failover.handle(clock(self.now), event) {
-            match effect {
-                failover::Effect::Send { to, message } => {
-                    let frame = self.nodes[host]
-                        .machine
-                        .frame(Body::Failover(Box::new(message)));
-                    self.send(host, self.hosts[&to], frame);
+    fn step_failover(
+        &mut self,
+        host: usize,
+        input: impl Into<DetectorInput>,
+    ) -> Result<(), String> {
+        let node = &mut self.nodes[host];
+        let facts = Keyless(self.now, node.activity);
+        for effect in node.detector.handle(facts.now(), &facts, input.into()) {
+            self.drive(host, Input::Detector(effect))?;
+        }
+        Ok(())
+    }
+
+    fn drive(&mut self, host: usize, input: Input) -> Result<(), String> {
+        let node = &mut self.nodes[host];
+        let mut facts = Keyless(self.now, node.activity);
+        for output in node.driver.handle(&node.machine, &mut facts, input) {
+            match output {
+                Output::Machine(event) => self.step_machine(host, event)?,
+                Output::Detector(input) => self.step_failover(host, input)?,
+                Output::Send(to, body) => {
+                    self.send(host, self.hosts[&to], self.nodes[host].machine.frame(body))
                 }
-                failover::Effect::Verdicts(verdicts) => {
-                    for (node, verdict) in verdicts {
-                        self.step_machine(
-                            host,
-                            Event::Reachability {
-                                node,
-                                is_silent: verdict != Verdict::Reachable,
-                            },
-                        )?;
-                    }
-                }
-                failover::Effect::Propose(change) => self.propose(host, change)?,
-                failover::Effect::Remove(node) => {
+                Output::Log(Note::Removing(node)) => {
                     return Err(format!("{node} was forgotten within its grace period"));
                 }
-                // The remaining effects concern clients and keys.
+                // The rest concerns clients and keys.
                 _ => {}
             }
         }

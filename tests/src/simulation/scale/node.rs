@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 
-use almandine_cluster::dataset::{Activity, Contents, Dataset, Observation, Provenance};
-use almandine_cluster::failover::{DataState, Failover, Now, Settings};
+use almandine_cluster::bootstrap::LocalData;
+use almandine_cluster::dataset::{Activity, Contents, Observation};
+use almandine_cluster::driver::{DataSource, DetectorDriver, Driver, Host, NodeView};
+use almandine_cluster::failover::{Now, Settings};
 use almandine_cluster::history::{History, Id};
 use almandine_cluster::id::{NodeId, ShardId};
 use almandine_cluster::machine::{Effect, Machine, NodeOptions};
@@ -17,15 +19,14 @@ use crate::simulation::world::address;
 pub(super) struct Node {
     pub(super) id: NodeId,
     pub(super) machine: Machine,
-    pub(super) failover: Failover,
+    pub(super) driver: Driver,
+    pub(super) detector: DetectorDriver,
     pub(super) is_running: bool,
-    /// Whether `failover` has yet to receive a change of `machine`.
+    /// Whether `driver` has yet to receive a change of `machine`.
     pub(super) has_changed: bool,
     /// The hosts to which a bus link is open.
     pub(super) links: BTreeSet<usize>,
-    provenance_tracker: Dataset,
-    history: History,
-    data_state: Option<DataState>,
+    pub(super) activity: Activity,
     /// The last slot migration attempt whose end this node has proposed.
     finished: Option<Attempt>,
 }
@@ -34,15 +35,58 @@ pub(super) fn ip(host: usize) -> IpAddr {
     Ipv4Addr::from((10 << 24) + host as u32).into()
 }
 
-pub(super) fn clock(ms: u64) -> Now {
-    Now {
-        ms,
-        unix_ms: unix_ms(ms),
+/// What the drivers see of a node without keys.
+pub(super) struct Keyless(pub(super) u64, pub(super) Activity);
+
+impl Host for Keyless {
+    fn now(&self) -> Now {
+        let (ms, unix_ms) = (self.0, unix_ms(self.0));
+        Now { ms, unix_ms }
+    }
+
+    fn request_id(&mut self) -> u64 {
+        0
+    }
+
+    fn data(&self) -> Option<LocalData> {
+        Some(LocalData {
+            holds_keys: false,
+            is_linked: self.1 == Activity::Replicating,
+            position: None,
+        })
+    }
+
+    fn has_lease_and_data(&self) -> bool {
+        self.1 == Activity::Serving
+    }
+
+    fn replicates_over_tls(&self) -> bool {
+        false
+    }
+
+    fn online_replicas(&self) -> Vec<(NodeId, u64)> {
+        Vec::new()
+    }
+}
+
+impl DataSource for Keyless {
+    fn settings(&self) -> Settings {
+        Settings::default()
+    }
+
+    fn observe(&self, _: &NodeView, read: &mut dyn FnMut(Observation<'_>)) {
+        read(Observation {
+            contents: Contents::Complete,
+            activity: self.1,
+            history: &History::new(Id::new(1)),
+            offset: 0,
+            priority: 100,
+        });
     }
 }
 
 impl Node {
-    pub(super) fn new(host: usize, rng: &mut Rng, now: u64) -> (Node, Vec<Effect>) {
+    pub(super) fn new(host: usize, rng: &mut Rng) -> (Node, Vec<Effect>) {
         // The size of a frame depends on the bytes of the IDs in it.
         let (id, address) = (
             NodeId::new(std::array::from_fn(|_| rng.bits() as u8)),
@@ -62,13 +106,12 @@ impl Node {
         let node = Node {
             id,
             machine,
-            failover: Failover::new(id, 1, Settings::default(), clock(now)),
+            driver: Driver::default(),
+            detector: DetectorDriver::default(),
             is_running: true,
             has_changed: true,
             links: BTreeSet::new(),
-            provenance_tracker: Dataset::new(Provenance::Unsynced),
-            history: History::new(Id::new(1)),
-            data_state: None,
+            activity: Activity::Idle,
             finished: None,
         };
         (node, effects)
@@ -86,7 +129,8 @@ impl Node {
     }
 
     pub(super) fn has_lease(&self, now: u64) -> bool {
-        self.is_running && self.failover.authority().is_valid(now)
+        let failover = self.detector.failover().filter(|_| self.is_running);
+        failover.is_some_and(|it| it.authority().is_valid(now))
     }
 
     /// Returns the shard that this node serves, if it has slots.
@@ -98,21 +142,6 @@ impl Node {
             .shard;
         let shard = &topology.shards()[&id];
         (shard.primary == self.id && !shard.slots.is_empty()).then_some(id)
-    }
-
-    /// Returns the state of the dataset if it has changed.
-    pub(super) fn observe(&mut self, activity: Activity) -> Option<DataState> {
-        let observation = Observation {
-            contents: Contents::Complete,
-            activity,
-            history: &self.history,
-            offset: 0,
-            priority: 100,
-        };
-        let (state, _) =
-            self.provenance_tracker
-                .observe(self.id, self.machine.topology(), observation);
-        (self.data_state.replace(state) != Some(state)).then_some(state)
     }
 
     /// Returns the Raft proposal that completes the slot migration of which this node is the source, once per attempt.

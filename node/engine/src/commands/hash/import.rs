@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use almandine_catalog::events::Class;
-use almandine_catalog::{Acl, CommandError, Flags, Group, KeyFlags, KeySpec, Traits};
+use almandine_catalog::{Acl, CommandError, Flags, Group, KeyFlags, KeySpec};
 use almandine_storage::{Hash, Kind, Value};
 
 use crate::commands::{Command, CommandResult, NodeCall, Run};

@@ -2,12 +2,11 @@
 
 use almandine_catalog::{Args, CommandError};
 use almandine_protocol::Reply;
-use almandine_storage::Kind;
 
 use crate::commands::wait::deadline_after;
 use crate::commands::{CommandResult, NodeCall, Services};
 use crate::node::effects::Effect;
-use crate::registries::wait::{Acknowledgements, Deadline, Fsync, NullReply, Wait};
+use crate::registries::wait::{Acknowledgements, Deadline, Fsync, Wait};
 
 pub(super) fn wait(call: &mut NodeCall<'_>) -> CommandResult {
     if call.services.replication().is_replica() {

@@ -12,6 +12,7 @@
 use std::net::IpAddr;
 
 use almandine_catalog::CommandError;
+use almandine_cluster::failover::HandoverState;
 use almandine_cluster::id::NodeId;
 use almandine_cluster::topology::{Change, ExternalPrimary, Topology};
 
@@ -34,7 +35,7 @@ pub(super) fn replicaof(call: &mut NodeCall<'_>, target: Option<ExternalPrimary>
     let in_switchover = call
         .services
         .cluster()
-        .is_some_and(|it| !matches!(it.observations().switchover_state, "" | "no-failover"));
+        .is_some_and(|it| it.observations().switchover_state != HandoverState::Idle);
     match (topology.is_primary(node), target) {
         // After promoting a node, failover tools send `REPLICAOF <new primary>` to all other nodes. Accept it as a
         // no-op, even during the switchover, when this node may not know the new primary yet.

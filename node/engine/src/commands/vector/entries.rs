@@ -1,6 +1,6 @@
 //! Command table entries for vector sets.
 
-use almandine_catalog::{Flags, Group, KeyFlags, KeySpec, Traits};
+use almandine_catalog::{Flags, Group, KeyFlags, KeySpec};
 
 use super::{read, search, write};
 use crate::commands::{Command, Run};

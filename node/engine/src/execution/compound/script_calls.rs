@@ -10,11 +10,10 @@ use crate::acl::{Access, Context, Request};
 use crate::clients::session::Session;
 use crate::commands::{Command, table};
 use crate::execution::Caller;
+use crate::execution::Core;
 use crate::execution::admission::{check_stale_data, check_writable};
-use crate::execution::command_feeds::{self, Source};
 use crate::execution::routing::admit_slots;
 use crate::execution::routing::first_slot;
-use crate::execution::{Core, Engine, Keyspace};
 use crate::scripting::Script;
 use crate::scripting::flags::ScriptFlags;
 

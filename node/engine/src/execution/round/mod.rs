@@ -29,7 +29,7 @@ pub use self::fork::{Join, Task};
 use self::output::{Event, Output};
 use self::partition::{Context, Partition};
 use self::route::Router;
-use super::{Core, Engine, Keyspace, Requests};
+use super::{Core, Engine, Requests};
 use crate::clients::session::Session;
 use crate::execution::eviction::excess;
 use crate::journal::changes::WriteBuffer;

@@ -3,22 +3,19 @@
 //! These rules never reject a request: anything in doubt takes the ordinary path, which produces the error, the
 //! redirect or the wait.
 
-use almandine_catalog::databases::DatabaseSpec;
 use almandine_catalog::params::{Params, Policy};
 use almandine_catalog::{Flags, Group, Traits, keys};
 use almandine_cluster::slot::Slot;
 use almandine_cluster::view::{self, Presence, Routing};
 use almandine_storage::{AwaitedKeys, Db, KeyHasher};
 
-use crate::clients::session::{ReplyMode, Session, TrackingMode};
+use crate::clients::session::Session;
 use crate::commands::{Command, Run, table};
 use crate::execution::admission::{Restrictions, Rounds};
 use crate::execution::authorizer::Authorizer;
-use crate::execution::busy_keys::may_have_busy_keys;
-use crate::execution::consistency::ReadBarrier;
 use crate::execution::eviction::TOLERANCE_DIVISOR;
 use crate::execution::eviction::counted_memory;
-use crate::execution::{Core, Engine, Keyspace};
+use crate::execution::{Core, Engine};
 use crate::stats::meter::Meter;
 
 /// A replica applies the stream on one thread. While it is further behind than this, writes run on one thread too.

@@ -9,7 +9,7 @@ use almandine_cluster::topology::SettingsDigest;
 
 use super::AppliedSettings;
 use crate::acl::RuleFormat;
-use crate::execution::{Core, Engine, Keyspace};
+use crate::execution::Core;
 
 /// Each hash with the version that it was computed from.
 #[derive(Default)]

@@ -11,7 +11,7 @@ use super::{TransferError, TransferStep};
 use crate::commands::table;
 use crate::execution::slot_transfer::{may_transfer, slots_of};
 use crate::execution::snapshot::has_postponed_clients;
-use crate::execution::{Core, Engine, Keyspace, Requests};
+use crate::execution::{Core, Requests};
 use crate::process::buffers::{Account, MemoryCharge};
 use crate::replication::STREAM_LIMITS;
 use crate::scripting::Scripting;

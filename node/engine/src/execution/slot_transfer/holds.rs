@@ -9,7 +9,7 @@ use super::ExportStage;
 use super::SlotTransfers;
 use crate::clients::session::Session;
 use crate::commands::{Command, table};
-use crate::execution::{Core, Engine, Keyspace};
+use crate::execution::Core;
 
 impl SlotTransfers {
     /// Whether a request must wait. EXEC waits if any queued command would, or if the owner of a key in its conditions

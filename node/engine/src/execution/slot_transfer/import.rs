@@ -22,7 +22,7 @@ use crate::execution::prefetch::likely_hash;
 use crate::execution::replay::ReplayError;
 use crate::execution::slot_transfer::trim::trim_unowned;
 use crate::execution::slot_transfer::{may_write_migrated_keys, slots_of};
-use crate::execution::{Core, Engine, Keyspace, Requests};
+use crate::execution::{Core, Engine, Requests};
 use crate::journal::changes::WriteBuffer;
 use crate::journal::{ReplyStatus, WriteBarrier};
 use crate::node::effects::{Effect, PersistenceRequest};

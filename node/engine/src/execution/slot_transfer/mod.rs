@@ -31,7 +31,7 @@ pub use self::import::Checkpoint;
 use self::import::Import;
 use self::strays::Strays;
 use self::trim::Trim;
-use super::{Core, Engine, Keyspace};
+use super::Core;
 use crate::cluster::ClusterView;
 
 /// Why an attempt cannot continue.

@@ -10,8 +10,8 @@ use almandine_storage::SlotExport;
 use super::SlotTransfers;
 use super::{Chunk, TransferError, TransferStep};
 use crate::cluster::ClusterView;
+use crate::execution::Core;
 use crate::execution::slot_transfer::{may_transfer, may_write_migrated_keys};
-use crate::execution::{Core, Engine, Keyspace};
 
 /// Bytes of keys per step, which bounds how long a step delays clients.
 const STEP_BYTES: usize = 192 << 10;

@@ -12,8 +12,8 @@ use almandine_storage::Removed;
 
 use super::SlotTransfers;
 use crate::cluster::ClusterView;
+use crate::execution::Core;
 use crate::execution::slot_transfer::may_write_migrated_keys;
-use crate::execution::{Core, Engine, Keyspace};
 
 /// Keys per UNLINK.
 const BATCH_KEYS: usize = 128;

@@ -1,5 +1,7 @@
 //! Tests of Sentinel requests and replies.
 
+use almandine_cluster::failover::HandoverState;
+
 use super::*;
 
 /// The replies of Redis Sentinel 8.10.2, except where Almandine must differ.
@@ -299,7 +301,7 @@ fn rejects_failover_in_progress_or_without_candidate() {
         "+OK\r\n"
     );
     let cluster = port.data_node.cluster.as_ref().expect("node is in a group");
-    cluster.observations().switchover_state = "waiting-for-sync";
+    cluster.observations().switchover_state = HandoverState::WaitingForSync;
     let again = send(
         &mut port,
         &mut client,

@@ -1,11 +1,11 @@
 //! Exchanges settings that are not in the Raft log with peers: `availability-zone` and the Sentinel port.
 
+use almandine_cluster::failover;
 use almandine_cluster::frame::Body;
 use almandine_cluster::id::NodeId;
 use almandine_cluster::machine::Event;
 
 use super::ClusterDriver;
-use crate::actors::failure_detector::messages::ZoneAnnounced;
 
 /// Zone names are truncated to this many characters.
 const ZONE_MAX: usize = 255;
@@ -42,7 +42,7 @@ impl ClusterDriver {
                 });
             }
         }
-        self.detector.do_send(ZoneAnnounced(node, zone.clone()));
+        self.detect(failover::Event::Zone(node, zone.clone()));
         self.handle(Event::Zone { node, zone });
     }
 }

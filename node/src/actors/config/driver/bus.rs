@@ -2,12 +2,12 @@
 
 use std::sync::atomic::Ordering;
 
-use almandine_cluster::bootstrap::{Event as BootstrapEvent, Greeting};
+use almandine_cluster::driver::Input;
 use almandine_cluster::duplicates::ProcessId;
+use almandine_cluster::failover;
 use almandine_cluster::frame::{Body, Frame};
 use almandine_cluster::id::NodeId;
 use almandine_cluster::machine::Event;
-use almandine_cluster::switchover;
 use almandine_cluster::view::{Direction, Link};
 use almandine_engine::process::moment::now_ms;
 use tracing::{debug, info, warn};
@@ -15,9 +15,6 @@ use tracing::{debug, info, warn};
 use super::ClusterDriver;
 use crate::actors::bus::messages::BusReport;
 use crate::actors::config::links::Connection;
-use crate::actors::failure_detector::messages::{
-    LinkChanged, PeerMessage, ProcessExited, ProcessReplaced,
-};
 use crate::actors::pubsub::messages::Published;
 
 impl ClusterDriver {
@@ -59,21 +56,18 @@ impl ClusterDriver {
                 self.links.lost(peer);
                 self.record_digest(peer, None);
                 self.publish_link(peer, None);
-                self.detector.do_send(LinkChanged {
-                    node: peer,
-                    is_up: false,
-                });
+                self.detect(failover::Event::LinkLost { node: peer });
                 self.handle(Event::LinkLost { node: peer });
             }
             BusReport::ProcessExited { peer } => {
                 let node = NodeId::new(peer);
                 info!(node = %self.topology.label(node), "Peer process exited");
-                self.detector.do_send(ProcessExited { node });
+                self.detect(failover::Event::ProcessExited { node });
                 self.handle(Event::ProcessExited { node });
             }
             BusReport::ProcessReplaced { peer } => {
                 let node = NodeId::new(peer);
-                self.detector.do_send(ProcessReplaced { node });
+                self.detect(failover::Event::ProcessReplaced { node });
             }
             BusReport::Met {
                 peer,
@@ -107,7 +101,7 @@ impl ClusterDriver {
     fn link_up(&mut self, node: NodeId, connection: Connection, is_outbound: bool) {
         self.links.up(node, connection);
         self.publish_link(node, Some(is_outbound));
-        self.detector.do_send(LinkChanged { node, is_up: true });
+        self.detect(failover::Event::LinkUp { node });
         let version = connection.release.version();
         self.handle(Event::Version { node, version });
         let source_ip = connection.remote;
@@ -167,29 +161,18 @@ impl ClusterDriver {
                     self.on_hello(peer, hello);
                     self.leave_forgotten_nodes(frame.cluster, hello);
                 }
-                match frame.body {
-                    Body::Hello(_) | Body::Dataset { .. } | Body::Disband => {
-                        self.step_bootstrap(BootstrapEvent::Received(Box::new(Greeting {
-                            frame,
-                            source_ip: observed_ip,
-                        })));
+                match &frame.body {
+                    Body::Failover(message) if same_cluster => {
+                        self.clock.record_received(peer, message)
                     }
+                    Body::Switchover { .. } => self.clock.wake(),
+                    _ => {}
+                }
+                match frame.body {
                     Body::Zone(zone) => self.record_zone(peer, zone),
                     Body::SettingsDigest(digest) => self.record_digest(peer, Some(digest)),
                     Body::Moved(moved) => self.dial_moved(moved),
                     Body::SentinelPort(port) => self.record_sentinel_port(peer, port),
-                    Body::SentinelFailover if same_cluster => {
-                        self.step_switchover(switchover::Event::Forwarded)
-                    }
-                    Body::Switchover { round, step } if same_cluster => {
-                        let from = peer;
-                        self.step_switchover(switchover::Event::Received { from, round, step });
-                    }
-                    Body::Failover(message) if same_cluster => {
-                        let from = frame.from;
-                        self.clock.record_received(from, &message);
-                        self.detector.do_send(PeerMessage { from, message });
-                    }
                     Body::Publish(publish) if same_cluster => {
                         // Only earlier releases publish over this link, which must not wait for a stalled command
                         // thread.
@@ -199,10 +182,7 @@ impl ClusterDriver {
                             cluster.relay.dropped.fetch_add(1, Ordering::Relaxed);
                         }
                     }
-                    _ => self.handle(Event::Received {
-                        frame,
-                        source_ip: observed_ip,
-                    }),
+                    _ => self.drive(Input::Received(frame, observed_ip)),
                 }
             }
             Ok(frame) => {

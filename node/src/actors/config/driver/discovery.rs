@@ -58,8 +58,8 @@ impl ClusterDriver {
     /// Dials the seeds, to join them or to find moved members.
     pub(super) fn meet_seeds(&mut self, seeds: BTreeSet<SocketAddr>) {
         let is_alone = self.machine.is_unattached();
-        for seed in self.bootstrap.seeds.next_dials(seeds, self.myself) {
-            if is_alone && !self.bootstrap.may_greet(&self.machine, seed) {
+        for seed in self.driver.bootstrap.seeds.next_dials(seeds, self.myself) {
+            if is_alone && !self.driver.bootstrap.may_greet(&self.machine, seed) {
                 continue;
             }
             let (ip, bus_port) = (seed.ip(), seed.port());

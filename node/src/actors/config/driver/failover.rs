@@ -3,19 +3,14 @@
 //! Clients that are unaware of the group stay connected to their node, whatever errors it returns. Their connections
 //! are closed once the new primary accepts writes, so that they find it when they reconnect.
 
-use almandine_cluster::failover::Now;
-use almandine_cluster::id::NodeId;
-use almandine_cluster::switchover::{Effect, Event, SwitchoverRequest};
+use almandine_cluster::driver::{DataRole, Input};
+use almandine_cluster::switchover::SwitchoverRequest;
 use almandine_cluster::topology::Role;
-use almandine_cluster::view::Verdict;
 use almandine_engine::clients::Peer;
-use almandine_engine::cluster::change::Force;
-use almandine_engine::process::moment::now_ms;
-use almandine_engine::replication::{LinkState, ReplicaState};
+use almandine_engine::replication::LinkState;
 use tracing::info;
 
 use super::ClusterDriver;
-use super::role::DataRole;
 
 /// Ticks that clients of a demoted primary get to read their error replies before they are disconnected (100 ms).
 const GRACE_TICKS: u32 = 4;
@@ -37,82 +32,18 @@ impl ClusterDriver {
                 is_forced, "FAILOVER requested"
             );
         }
-        self.step_switchover(Event::Request(request_switchover));
+        self.drive(Input::Switchover(request_switchover));
         if let (SwitchoverRequest::Start { .. }, Some(cluster)) =
             (request_switchover, self.shared())
         {
             cluster.observations().switchovers_received += 1;
         }
-        self.tick_switchover();
-    }
-
-    pub(super) fn tick_switchover(&mut self) {
-        if self.switchover.is_in_progress() {
-            self.step_switchover(Event::Tick(self.online_replicas()));
-        }
-    }
-
-    pub(super) fn step_switchover(&mut self, event: Event) {
-        self.clock.wake();
-        let now = Now {
-            ms: self.node.uptime_ms(),
-            unix_ms: u64::try_from(now_ms()).unwrap_or(0),
-        };
-        for effect in self
-            .switchover
-            .handle(self.myself, &self.topology, now, event)
-        {
-            match effect {
-                Effect::Send { to, body } => self.send_to(to, body),
-                Effect::StartHandover => {
-                    let client = self.requests.internal_id();
-                    self.fail_over(client, Force::None);
-                }
-                Effect::Abort(reason) => {
-                    info!(reason, "Failover aborted");
-                    let client = self.requests.internal_id();
-                    self.abort_failover(client);
-                }
-                Effect::Propose(change) => {
-                    info!("Forcing the failover");
-                    self.propose(change);
-                }
-            }
-        }
-        if let Some(cluster) = self.shared() {
-            cluster.observations().is_switching = self.switchover.is_in_progress();
-        }
-    }
-
-    /// Returns the reachable members that replicate from this node, with their acknowledged offsets.
-    fn online_replicas(&self) -> Vec<(NodeId, u64)> {
-        let Some(observations) = self.shared().map(|cluster| cluster.observations()) else {
-            return Vec::new();
-        };
-        let is_reachable = |node: &NodeId| {
-            let peer = observations.peers.get(node);
-            self.topology.member(*node).is_some()
-                && peer.is_some_and(|peer| peer.verdict == Verdict::Reachable)
-        };
-        let replicas = self.node.replication.replicas();
-        let online = replicas
-            .iter()
-            .filter(|replica| replica.state() == ReplicaState::Online);
-        online
-            .filter_map(|replica| {
-                Some((replica.node.filter(is_reachable)?, replica.acknowledged()))
-            })
-            .collect()
     }
 
     /// Records a demotion after a role change. `before` is the previous role.
     pub(super) fn record_demotion(&mut self, before: Option<&DataRole>) {
         let was_primary = matches!(before, Some(DataRole::Primary { .. }));
-        let is_primary = matches!(
-            self.role,
-            Some(DataRole::Primary { .. } | DataRole::ExternalReplica(_))
-        );
-        if is_primary {
+        if self.driver.role().is_some_and(DataRole::is_primary) {
             self.demotion = None;
         } else if was_primary && self.is_in_group() {
             self.demotion = Some(Demotion {

@@ -2,13 +2,13 @@
 
 use std::time::{Duration, Instant};
 
+use almandine_cluster::driver::DataRole;
 use almandine_cluster::topology::Topology;
 use almandine_engine::cluster::Demotion;
 use almandine_engine::execution::role_notice::RoleNotice;
 use almandine_engine::process::moment::now_ms;
 
 use super::ClusterDriver;
-use super::role::DataRole;
 use crate::actors::shard::messages::NotifyClients;
 
 /// A new primary usually has its lease this long after its promotion is committed.
@@ -75,7 +75,7 @@ impl ClusterDriver {
         let has_lease = self
             .shared()
             .is_some_and(|cluster| cluster.may_act_as_primary(self.node.uptime_ms()));
-        if has_lease || !matches!(self.role, Some(DataRole::Primary { .. })) {
+        if has_lease || !matches!(self.driver.role(), Some(DataRole::Primary { .. })) {
             self.notices.lease_lost_due = None;
         } else if let Some(due) = self.notices.lease_lost_due {
             if now >= due {
@@ -90,8 +90,6 @@ impl ClusterDriver {
     }
 
     fn notify(&self, notice: RoleNotice) {
-        if let Some(shard) = &self.shard {
-            shard.do_send(NotifyClients(notice));
-        }
+        self.tell_shard(NotifyClients(notice));
     }
 }

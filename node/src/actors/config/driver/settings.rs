@@ -43,11 +43,6 @@ impl ClusterDriver {
         }
     }
 
-    /// Whether the cluster-wide settings may have changed while this node was down.
-    pub(super) fn may_have_stale_settings(&self) -> bool {
-        self.topology.settings().revision > 0 && !self.machine.is_current()
-    }
-
     /// Logs the settings that stopped being cluster-wide because this node joined another cluster or group.
     pub(super) fn warn_of_lost_settings(&self, previous: &Topology) {
         if previous.cluster != self.topology.cluster && self.topology.members().len() > 1 {

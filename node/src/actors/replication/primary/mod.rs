@@ -36,6 +36,7 @@ use actix::{
     Message, WrapFuture,
 };
 use almandine_cluster::dataset::Divergence;
+use almandine_cluster::driver::DetectorInput;
 use almandine_engine::journal::{History, Id};
 use almandine_engine::node::Node;
 use almandine_engine::node::effects::Effect;
@@ -52,7 +53,7 @@ use self::retry::SlowBackoff;
 use crate::actors::backoff::Backoff;
 use crate::actors::exit_guard::ExitGuard;
 use crate::actors::failure_detector::DetectorAddress;
-use crate::actors::failure_detector::messages::DataChanged;
+use crate::actors::failure_detector::messages::Detect;
 use crate::actors::handshake::Handshakes;
 use crate::actors::persistence::PersistenceActor;
 use crate::actors::replication::ReplicationActor;
@@ -445,7 +446,7 @@ impl Link {
     /// Notifies the failure detector, because the link's state decides whether this replica can be promoted.
     fn notify_detector(&self) {
         if let Some(detector) = self.detector.get() {
-            detector.do_send(DataChanged);
+            detector.do_send(Detect(DetectorInput::DataChanged));
         }
     }
 

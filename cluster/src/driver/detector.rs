@@ -1,0 +1,189 @@
+//! Runs [`Failover`], and refreshes the state of the dataset before every decision that depends on it.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::dataset::{Dataset, Observation, Provenance};
+use crate::failover::{
+    DataState, Effect, Event, Failover, LogView, Message, Now, Position, SeqNo, Settings,
+};
+use crate::id::NodeId;
+use crate::machine::Machine;
+use crate::topology::{Shard, Topology};
+use crate::view::Verdict;
+
+/// What the failure detector knows of the [`Machine`].
+#[derive(Debug, Clone)]
+pub struct NodeView {
+    pub myself: NodeId,
+    incarnation: u64,
+    provenance: Provenance,
+    pub log: LogView,
+}
+
+impl NodeView {
+    pub(super) fn of(machine: &Machine, topology: Arc<Topology>) -> Self {
+        NodeView {
+            myself: machine.identity().node,
+            incarnation: machine.identity().incarnation,
+            provenance: machine.provenance(),
+            log: LogView {
+                topology,
+                voter_sets: machine.voter_sets(),
+                leader: machine.leader(),
+                is_current: machine.is_current(),
+                pending_demotions: machine.pending_demotions(),
+            },
+        }
+    }
+
+    pub fn own_shard(&self) -> Option<&Shard> {
+        let topology = &self.log.topology;
+        topology.shards().get(&topology.member(self.myself)?.shard)
+    }
+}
+
+#[derive(Debug)]
+pub enum DetectorInput {
+    View(Box<NodeView>),
+    Event(Event),
+    /// The dataset has been loaded, or the link to the primary is up or down.
+    DataChanged,
+    /// [`Effect::PauseWrites`] is in force at this replication offset.
+    WritesPaused(SeqNo, u64),
+}
+
+impl From<Event> for DetectorInput {
+    fn from(event: Event) -> Self {
+        DetectorInput::Event(event)
+    }
+}
+
+/// The node's parameters and data.
+pub trait DataSource {
+    fn settings(&self) -> Settings;
+    /// Calls `read`, unless the node is loading its files.
+    fn observe(&self, view: &NodeView, read: &mut dyn FnMut(Observation<'_>));
+}
+
+#[derive(Debug, Default)]
+pub struct DetectorDriver {
+    /// Replaced when the node gets a new ID.
+    member: Option<Box<Member>>,
+    silent: BTreeSet<NodeId>,
+}
+
+#[derive(Debug)]
+struct Member {
+    view: NodeView,
+    failover: Failover,
+    dataset: Dataset,
+    data: Option<DataState>,
+}
+
+impl DetectorDriver {
+    pub fn failover(&self) -> Option<&Failover> {
+        Some(&self.member.as_ref()?.failover)
+    }
+
+    pub fn view(&self) -> Option<&NodeView> {
+        Some(&self.member.as_ref()?.view)
+    }
+
+    pub fn data(&self) -> Option<DataState> {
+        self.member.as_ref()?.data
+    }
+
+    pub fn is_silent(&self, node: NodeId) -> bool {
+        self.silent.contains(&node)
+    }
+
+    /// Inputs before the first view are ignored.
+    pub fn handle(
+        &mut self,
+        now: Now,
+        source: &dyn DataSource,
+        input: DetectorInput,
+    ) -> Vec<Effect> {
+        let mut effects = Vec::new();
+        if let DetectorInput::View(view) = &input {
+            let view = NodeView::clone(view);
+            match &mut self.member {
+                Some(member) if member.view.myself == view.myself => member.view = view,
+                member => {
+                    effects.push(Effect::AwaitReplicas(BTreeSet::new()));
+                    *member = Some(Box::new(Member {
+                        failover: Failover::new(
+                            view.myself,
+                            view.incarnation,
+                            source.settings(),
+                            now,
+                        ),
+                        dataset: Dataset::new(view.provenance),
+                        data: None,
+                        view,
+                    }));
+                }
+            }
+        }
+        let Some(member) = &mut self.member else {
+            return effects;
+        };
+        if !matches!(&input, DetectorInput::Event(event) if !member.depends_on_data(event)) {
+            member.refresh(now, source, &mut effects);
+        }
+        let event = match input {
+            DetectorInput::View(view) => Some(Event::LogChanged(view.log)),
+            DetectorInput::Event(event) => Some(event),
+            DetectorInput::DataChanged => None,
+            DetectorInput::WritesPaused(round, offset) => {
+                let epoch = member.data.map_or(0, |it| it.position.epoch);
+                let position = Position { epoch, offset };
+                Some(Event::Paused { round, position })
+            }
+        };
+        match event.map(|event| member.failover.handle(now, event)) {
+            Some(more) if effects.is_empty() => effects = more,
+            more => effects.extend(more.unwrap_or_default()),
+        }
+        if effects.iter().any(|it| matches!(it, Effect::Verdicts(_))) {
+            let mut peers = member.failover.peers();
+            peers.retain(|_, peer| peer.verdict != Verdict::Reachable);
+            let before = std::mem::replace(&mut self.silent, peers.into_keys().collect());
+            for &node in before.symmetric_difference(&self.silent) {
+                let is_silent = self.is_silent(node);
+                effects.push(Effect::Reachability { node, is_silent });
+            }
+        }
+        effects
+    }
+}
+
+impl Member {
+    fn depends_on_data(&self, event: &Event) -> bool {
+        match event {
+            Event::Received { from, message } => match message {
+                // It may come from a restarted member of this shard, which compares its offset with the reply's.
+                Message::Ping(ping) if ping.claim.is_none() => {
+                    let shard = self.view.own_shard();
+                    shard.is_some_and(|it| it.primary == *from || it.in_sync.contains(from))
+                }
+                _ => matches!(message, Message::Handover(_)),
+            },
+            Event::Tick | Event::LastTickOfRound | Event::Forced { .. } => true,
+            Event::RequestHandover { .. } | Event::RequestHandoverOrForce { .. } => true,
+            _ => false,
+        }
+    }
+
+    fn refresh(&mut self, now: Now, source: &dyn DataSource, effects: &mut Vec<Effect>) {
+        let NodeView { myself, log, .. } = &self.view;
+        source.observe(&self.view, &mut |observation| {
+            let (data, lineage) = self.dataset.observe(*myself, &log.topology, observation);
+            effects.extend(lineage.map(Effect::Synced));
+            if self.data.replace(data) != Some(data) {
+                effects.extend(self.failover.handle(now, Event::DataChanged(data)));
+            }
+        });
+    }
+}

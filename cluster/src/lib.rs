@@ -32,6 +32,7 @@ pub mod driver;
 pub mod duplicates;
 pub mod failover;
 pub mod frame;
+pub mod health;
 pub mod history;
 pub mod id;
 mod id_generator;

@@ -1,6 +1,7 @@
 //! Client-side reply decoder. It is strict: invalid RESP is an error and is never skipped.
 
 use std::fmt;
+use std::io::{self, BufRead};
 
 use crate::value::Value;
 
@@ -23,114 +24,148 @@ const DEPTH_MAX: usize = 64;
 
 /// Decodes one reply from the start of `input`. Returns it with its length in bytes, or `None` if it is incomplete.
 pub fn decode(input: &[u8]) -> Result<Option<(Value, usize)>, Malformed> {
-    let mut reader = Reader { input, at: 0 };
-    Ok(reader.value(0)?.map(|value| (value, reader.at)))
-}
-
-struct Reader<'a> {
-    input: &'a [u8],
-    at: usize,
+    let mut rest = input;
+    let value = ReplyDecoder::default().feed(&mut rest)?;
+    Ok(value.map(|value| (value, input.len() - rest.len())))
 }
 
 /// A decoding result; `Ok(None)` means that more bytes are needed.
 type Read<T> = Result<Option<T>, Malformed>;
 
-macro_rules! some_or_wait {
-    ($read:expr) => {
-        match $read? {
-            Some(value) => value,
-            None => return Ok(None),
-        }
-    };
+/// Decodes replies from input that arrives in pieces. It is unusable after an error.
+#[derive(Debug, Default)]
+pub struct ReplyDecoder {
+    /// Limits the length of a line.
+    pub line_max: Option<usize>,
+    /// The incomplete line or string.
+    partial: Vec<u8>,
+    /// The type and the length, with CRLF, of the string being read.
+    string: Option<(u8, usize)>,
+    /// The type, length and elements of each unfinished aggregate.
+    open: Vec<(u8, usize, Vec<Value>)>,
 }
 
-impl<'a> Reader<'a> {
-    fn value(&mut self, depth: usize) -> Read<Value> {
-        if depth > DEPTH_MAX {
-            return Err(malformed("nested too deeply"));
-        }
-        let line = some_or_wait!(self.line());
-        let Some((kind, rest)) = line.split_first() else {
-            return Err(malformed("empty line"));
+impl ReplyDecoder {
+    /// Reads once from `input` unless it has buffered bytes, and returns the reply that they complete, if any.
+    ///
+    /// # Errors
+    /// The outer error is that of `input`, after which the call can be repeated.
+    pub fn read(&mut self, input: &mut impl BufRead) -> io::Result<Read<Value>> {
+        let mut bytes = match input.fill_buf() {
+            Ok([]) => return Err(io::ErrorKind::UnexpectedEof.into()),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => &[],
+            filled => filled?,
         };
-        match kind {
-            b'+' => Ok(Some(Value::Simple(rest.to_vec()))),
-            b'-' => Ok(Some(Value::Error(rest.to_vec()))),
-            b':' => Ok(Some(Value::Integer(number(rest)?))),
-            b',' => Ok(Some(Value::Double(rest.to_vec()))),
-            b'(' => Ok(Some(Value::BigNumber(rest.to_vec()))),
-            b'#' => boolean(rest),
-            b'_' if rest.is_empty() => Ok(Some(Value::Null)),
-            b'$' if rest == b"-1" => Ok(Some(Value::NilBulk)),
-            b'*' if rest == b"-1" => Ok(Some(Value::NilArray)),
-            b'$' => self.body(rest, Value::Bulk),
-            b'!' => self.body(rest, Value::BulkError),
-            b'=' => {
-                let body = some_or_wait!(self.body(rest, Value::Bulk));
-                verbatim(body.bytes().unwrap_or_default()).map(Some)
-            }
-            b'*' => self.aggregate(rest, depth, Value::Array),
-            b'~' => self.aggregate(rest, depth, Value::Set),
-            b'>' => self.aggregate(rest, depth, Value::Push),
-            b'%' => Ok(self.pairs(rest, depth)?.map(Value::Map)),
-            b'|' => {
-                let pairs = some_or_wait!(self.pairs(rest, depth));
-                let value = some_or_wait!(self.value(depth + 1));
-                Ok(Some(Value::Attribute(pairs, Box::new(value))))
-            }
-            _ => Err(malformed(&format!("unexpected line {:?}", Lossy(line)))),
-        }
+        let (length, value) = (bytes.len(), self.feed(&mut bytes));
+        let used = length - bytes.len();
+        input.consume(used);
+        Ok(value)
     }
 
-    /// Reads a line and strips its CRLF.
-    fn line(&mut self) -> Read<&'a [u8]> {
-        let rest = &self.input[self.at..];
-        let Some(end) = memchr::memchr(b'\n', rest) else {
-            return Ok(None);
-        };
-        if end == 0 || rest[end - 1] != b'\r' {
-            return Err(malformed(&format!(
-                "missing CR after {:?}",
-                Lossy(&rest[..end])
-            )));
+    /// Consumes `input` up to the end of the next reply.
+    fn feed(&mut self, input: &mut &[u8]) -> Read<Value> {
+        while !input.is_empty() {
+            let mut complete = match self.string {
+                Some((kind, length)) => self.body(kind, length, input)?,
+                None => self.line(input)?,
+            };
+            while let Some(value) = complete {
+                let Some((.., elements)) = self.open.last_mut() else {
+                    return Ok(Some(value));
+                };
+                elements.push(value);
+                complete = self.close();
+            }
         }
-        self.at += end + 1;
-        Ok(Some(&rest[..end - 1]))
+        Ok(None)
     }
 
-    fn body(&mut self, length: &[u8], make: fn(Vec<u8>) -> Value) -> Read<Value> {
-        let length = count(length)?;
-        let Some(body) = self.input.get(self.at..self.at + length + 2) else {
-            return Ok(None);
+    fn line(&mut self, input: &mut &[u8]) -> Read<Value> {
+        let end = memchr::memchr(b'\n', input).map_or(input.len(), |at| at + 1);
+        self.partial
+            .extend(input.split_off(..end).unwrap_or_default());
+        if self.line_max.is_some_and(|max| self.partial.len() > max) {
+            return Err(malformed("line too long"));
+        }
+        let (kind, rest) = match self.partial.as_slice() {
+            b"\r\n" => return Err(malformed("empty line")),
+            [kind, rest @ .., b'\r', b'\n'] => (*kind, rest),
+            [text @ .., b'\n'] => {
+                return Err(malformed(&format!("missing CR after {:?}", Lossy(text))));
+            }
+            _ => return Ok(None),
         };
-        if !body.ends_with(b"\r\n") {
+        let value = match kind {
+            _ if self.open.len() > DEPTH_MAX => return Err(malformed("nested too deeply")),
+            b'+' => Some(Value::Simple(rest.to_vec())),
+            b'-' => Some(Value::Error(rest.to_vec())),
+            b':' => Some(Value::Integer(number(rest)?)),
+            b',' => Some(Value::Double(rest.to_vec())),
+            b'(' => Some(Value::BigNumber(rest.to_vec())),
+            b'#' => boolean(rest)?,
+            b'_' if rest.is_empty() => Some(Value::Null),
+            b'$' if rest == b"-1" => Some(Value::NilBulk),
+            b'*' if rest == b"-1" => Some(Value::NilArray),
+            b'$' | b'!' | b'=' => {
+                self.string = Some((kind, count(rest)?.saturating_add(2)));
+                None
+            }
+            b'*' | b'~' | b'>' | b'%' | b'|' => {
+                let width = 1 + usize::from(matches!(kind, b'%' | b'|'));
+                let length = count(rest)?.saturating_mul(width) | usize::from(kind == b'|');
+                self.open.push((kind, length, Vec::new()));
+                self.close()
+            }
+            _ => {
+                return Err(malformed(&format!(
+                    "unexpected line {:?}",
+                    Lossy(self.partial.trim_ascii_end())
+                )));
+            }
+        };
+        self.partial.clear();
+        Ok(value)
+    }
+
+    fn body(&mut self, kind: u8, length: usize, input: &mut &[u8]) -> Read<Value> {
+        let end = input.len().min(length - self.partial.len());
+        self.partial
+            .extend(input.split_off(..end).unwrap_or_default());
+        if self
+            .string
+            .take_if(|_| self.partial.len() == length)
+            .is_none()
+        {
+            return Ok(None);
+        }
+        let mut body = std::mem::take(&mut self.partial);
+        if !body.drain(length - 2..).eq(*b"\r\n") {
             return Err(malformed("missing CRLF after bulk string"));
         }
-        self.at += body.len();
-        Ok(Some(make(body[..length].to_vec())))
+        Ok(Some(match kind {
+            b'$' => Value::Bulk(body),
+            b'!' => Value::BulkError(body),
+            _ => verbatim(&body)?,
+        }))
     }
 
-    fn aggregate(
-        &mut self,
-        length: &[u8],
-        depth: usize,
-        make: fn(Vec<Value>) -> Value,
-    ) -> Read<Value> {
-        let mut elements = Vec::new();
-        for _ in 0..count(length)? {
-            elements.push(some_or_wait!(self.value(depth + 1)));
-        }
-        Ok(Some(make(elements)))
-    }
-
-    fn pairs(&mut self, length: &[u8], depth: usize) -> Read<Vec<(Value, Value)>> {
-        let mut pairs = Vec::new();
-        for _ in 0..count(length)? {
-            let key = some_or_wait!(self.value(depth + 1));
-            let value = some_or_wait!(self.value(depth + 1));
-            pairs.push((key, value));
-        }
-        Ok(Some(pairs))
+    /// Returns the innermost aggregate if it has all its elements.
+    fn close(&mut self) -> Option<Value> {
+        let (kind, _, mut elements) = self.open.pop_if(|(_, length, it)| it.len() == *length)?;
+        let pairs = |elements: Vec<Value>| {
+            let mut elements = elements.into_iter();
+            std::iter::from_fn(|| elements.next().zip(elements.next())).collect()
+        };
+        Some(match kind {
+            b'*' => Value::Array(elements),
+            b'~' => Value::Set(elements),
+            b'>' => Value::Push(elements),
+            b'%' => Value::Map(pairs(elements)),
+            _ => {
+                let value = Box::new(elements.pop()?);
+                Value::Attribute(pairs(elements), value)
+            }
+        })
     }
 }
 
@@ -183,6 +218,26 @@ mod tests {
     use super::*;
 
     const EVERY_KIND: &[u8] = b"%2\r\n+ok\r\n*9\r\n$3\r\na\r\n\r\n$-1\r\n*-1\r\n_\r\n,1.5\r\n#t\r\n(12\r\n!3\r\nERR\r\n=5\r\ntxt:a\r\n:-7\r\n|1\r\n+a\r\n:1\r\n~2\r\n>0\r\n-ERR x\r\n";
+
+    #[test]
+    fn truncated_or_altered_replies_are_never_misread() {
+        let bytewise = |bytes: &[u8]| {
+            let mut decoder = ReplyDecoder::default();
+            (bytes.chunks(1)).find_map(|mut byte| decoder.feed(&mut byte).transpose())
+        };
+        let reply = b"*5\r\n+OK\r\n:-12\r\n$4\r\na\r\nb\r\n*2\r\n$-1\r\n*-1\r\n-ERR no\r\n";
+        assert!(matches!(bytewise(reply), Some(Ok(_))));
+        for at in 0..reply.len() {
+            assert_eq!(bytewise(&reply[..at]), None, "cut at {at}");
+            for byte in 0..=u8::MAX {
+                let mut altered = *reply;
+                altered[at] = byte;
+                let expected = decode(&altered).map(|it| Some(it?.0)).transpose();
+                assert_eq!(bytewise(&altered), expected, "byte {at} is {byte}");
+            }
+        }
+        assert!(decode(&b"*1\r\n".repeat(100_000)).is_err());
+    }
 
     #[test]
     fn decodes_every_type_and_waits_on_prefixes() {

@@ -28,10 +28,20 @@ mod small;
 mod value;
 
 pub use c_string::before_nul;
-pub use decode::{Malformed, decode};
+pub use decode::{Malformed, ReplyDecoder, decode};
 pub use errors::ProtocolError;
 pub use limits::Limits;
 pub use reply::{Reply, Reserved, Version, write_request};
 pub use request::{Batch, Parser, PartialArgument, RequestSpan, Span};
 pub use small::peek_argument;
 pub use value::Value;
+
+/// Splits the `name:value` lines of a reply such as INFO.
+pub fn info_fields(info: &str) -> impl Iterator<Item = (&str, &str)> {
+    info.lines().filter_map(|line| line.split_once(':'))
+}
+
+/// Returns the value of one of the [`info_fields`].
+pub fn info_field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
+    info_fields(info).find_map(|(found, value)| (found == name).then_some(value))
+}

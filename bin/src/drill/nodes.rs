@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use almandine_probe::{Client, Value, free_port, wait_for};
+use almandine_probe::{Client, NodeProcess, Value, free_port, wait_for};
 
 use super::CHILD_NODE;
 
@@ -24,18 +24,18 @@ const PORT_TAKEN: &str = "in use";
 
 /// The running child processes.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Processes(Arc<Mutex<Vec<Child>>>);
+pub(crate) struct Processes(Arc<Mutex<Vec<NodeProcess>>>);
 
 impl Processes {
-    fn lock(&self) -> MutexGuard<'_, Vec<Child>> {
+    fn lock(&self) -> MutexGuard<'_, Vec<NodeProcess>> {
         // Each mutation is a single call, so a poisoned list is still consistent.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Kills all children. No new child can be spawned while the returned guard is held.
-    pub(crate) fn kill_all(&self) -> MutexGuard<'_, Vec<Child>> {
+    pub(crate) fn kill_all(&self) -> MutexGuard<'_, Vec<NodeProcess>> {
         let mut children = self.lock();
-        children.drain(..).for_each(kill);
+        children.clear();
         children
     }
 
@@ -44,29 +44,19 @@ impl Processes {
         let mut children = self.lock();
         let child = command.spawn()?;
         let pid = child.id();
-        children.push(child);
+        children.push(NodeProcess(child));
         Ok(pid)
     }
 
     fn kill(&self, pid: u32) {
-        let mut children = self.lock();
-        if let Some(index) = children.iter().position(|child| child.id() == pid) {
-            kill(children.swap_remove(index));
-        }
+        self.lock().retain(|child| child.0.id() != pid);
     }
 
     pub(crate) fn has_exited(&self, pid: u32) -> bool {
         let mut children = self.lock();
-        let child = children.iter_mut().find(|child| child.id() == pid);
-        child.is_none_or(|child| matches!(child.try_wait(), Ok(Some(_))))
+        let child = children.iter_mut().find(|child| child.0.id() == pid);
+        child.is_none_or(|child| child.exit_status().is_some())
     }
-}
-
-/// Sends SIGKILL and reaps the child.
-fn kill(mut child: Child) {
-    // The child may have exited already.
-    let _ = child.kill();
-    let _ = child.wait();
 }
 
 /// Makes this child node exit when its parent does, which it detects as EOF on stdin.
@@ -80,21 +70,9 @@ pub(crate) fn exit_with_parent() {
 
 /// Builds the command for a local child node with its files in `dir`. The caller adds the cluster or group flags.
 pub(crate) fn node_command(dir: &Path, port: u16, bus_port: u16) -> io::Result<Command> {
-    let output = File::options()
-        .create(true)
-        .append(true)
-        .open(dir.join("output"))?;
-    let mut command = Command::new(std::env::current_exe()?);
-    // Ignore configuration from the environment. A separate process group makes Ctrl-C reach only the parent, which
-    // stops the nodes.
-    let env_names = std::env::vars_os().map(|(name, _)| name);
-    let is_config_var = |name: &OsString| {
-        let name = name.to_string_lossy();
-        name.starts_with("ALMANDINE_") || name == "RUST_LOG"
-    };
-    env_names.filter(is_config_var).for_each(|name| {
-        command.env_remove(name);
-    });
+    let mut command = NodeProcess::command(std::env::current_exe()?, &[]);
+    NodeProcess::log_to(&mut command, &dir.join("output"))?;
+    // A separate process group makes Ctrl-C reach only the parent, which stops the nodes.
     command
         .args(CHILD_NODE)
         .arg("--dir")
@@ -105,8 +83,6 @@ pub(crate) fn node_command(dir: &Path, port: u16, bus_port: u16) -> io::Result<C
         .args(["--logfile", "log", "--save", "", "--appendonly", "yes"])
         .args(["--enable-debug-command", "local"])
         .stdin(Stdio::piped())
-        .stdout(output.try_clone()?)
-        .stderr(output)
         .process_group(0);
     Ok(command)
 }

@@ -9,6 +9,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use almandine_probe::{NodeProcess, wait_for};
+
 /// Timeout for every wait, generous enough for a busy host.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -53,18 +55,13 @@ pub(crate) fn run(environment: &[(&str, &str)], args: &[&str]) -> Child {
 }
 
 fn command() -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_almandine"));
-    for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("ALMANDINE_")) {
-        command.env_remove(name);
-    }
-    command
+    NodeProcess::command(env!("CARGO_BIN_EXE_almandine"), &[])
 }
 
 fn spawn(environment: &[(&str, &str)], args: &[&str], input: &str, out: Stdio) -> Child {
     let mut child = command()
         .args(args)
         .envs(environment.iter().copied())
-        .env_remove("RUST_LOG")
         .stdin(Stdio::piped())
         .stdout(out)
         .stderr(Stdio::piped())
@@ -108,20 +105,14 @@ impl Drop for TempDir {
 }
 
 /// Polls until `condition` holds. Panics on timeout.
-pub(crate) fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {
-    let started_at = Instant::now();
-    while !condition() {
-        assert!(
-            started_at.elapsed() < TIMEOUT,
-            "timed out waiting until {description}"
-        );
-        thread::sleep(Duration::from_millis(5));
-    }
+pub(crate) fn wait_until(description: &str, condition: impl FnMut() -> bool) {
+    let holds = almandine_probe::wait_until(TIMEOUT, condition);
+    assert!(holds, "timed out waiting until {description}");
 }
 
 /// A running node.
 pub(crate) struct Node {
-    child: Child,
+    child: NodeProcess,
     stream: UnixStream,
     pub(crate) dir: TempDir,
 }
@@ -166,28 +157,14 @@ impl Node {
             directory,
         ];
         let log = fs::File::create(dir.path("out")).unwrap();
-        let mut child = spawn(environment, &[&fixed, args].concat(), input, log.into());
-        let started_at = Instant::now();
-        let stream = loop {
-            if let Ok(stream) = UnixStream::connect(&socket) {
-                break stream;
-            }
-            if let Some(status) = child.try_wait().unwrap() {
-                let mut reason = String::new();
-                child
-                    .stderr
-                    .take()
-                    .unwrap()
-                    .read_to_string(&mut reason)
-                    .unwrap();
-                panic!("node exited: {status}: {reason}");
-            }
-            assert!(
-                started_at.elapsed() < TIMEOUT,
-                "node did not start listening"
-            );
-            thread::sleep(Duration::from_millis(5));
-        };
+        let child = spawn(environment, &[&fixed, args].concat(), input, log.into());
+        let mut child = NodeProcess(child);
+        let stream = child.wait_for(TIMEOUT, || UnixStream::connect(&socket).ok());
+        let stream = stream.unwrap_or_else(|status| {
+            child.kill();
+            let reason = child.0.stderr.take().map(std::io::read_to_string);
+            panic!("node did not start listening: {status:?}: {reason:?}")
+        });
         stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         let mut node = Node { child, stream, dir };
         // The socket accepts connections before the node serves them.
@@ -245,7 +222,7 @@ impl Node {
     }
 
     pub(crate) fn pid(&self) -> u32 {
-        self.child.id()
+        self.child.0.id()
     }
 
     pub(crate) fn signal(&self, name: &str) {
@@ -261,26 +238,12 @@ impl Node {
 
     /// Waits for the node to exit and returns its exit code.
     pub(crate) fn wait(&mut self) -> Option<i32> {
-        let started_at = Instant::now();
-        loop {
-            if let Some(status) = self.child.try_wait().unwrap() {
-                return status.code();
-            }
-            assert!(started_at.elapsed() < TIMEOUT, "node did not exit");
-            thread::sleep(Duration::from_millis(5));
-        }
+        let status = wait_for(TIMEOUT, || self.child.exit_status());
+        status.expect("node did not exit").code()
     }
 
     /// Returns the node's stdout so far.
     pub(crate) fn log(&self) -> String {
         fs::read_to_string(self.dir.path("out")).unwrap()
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        // The process may have exited already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }

@@ -1,11 +1,11 @@
 //! A blocking client that exposes replies exactly as sent, unlike application client libraries.
 
 use std::fmt;
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, BufReader, ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
-use almandine_protocol::{Malformed, Value, Version, decode, write_request};
+use almandine_protocol::{Malformed, ReplyDecoder, Value, Version, write_request};
 
 /// Default reply timeout; see [`Client::timeout`].
 const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
@@ -44,6 +44,7 @@ impl From<io::Error> for ClientError {
             ErrorKind::ConnectionReset | ErrorKind::BrokenPipe | ErrorKind::ConnectionAborted => {
                 ClientError::Closed
             }
+            ErrorKind::UnexpectedEof => ClientError::Closed,
             _ => ClientError::Io(error),
         }
     }
@@ -51,10 +52,8 @@ impl From<io::Error> for ClientError {
 
 /// One connection to a server.
 pub struct Client {
-    stream: TcpStream,
-    /// Received bytes. Those before `read` have been consumed.
-    buffer: Vec<u8>,
-    read: usize,
+    stream: BufReader<TcpStream>,
+    decoder: ReplyDecoder,
     timeout: Duration,
 }
 
@@ -64,9 +63,8 @@ impl Client {
         let stream = TcpStream::connect_timeout(&address, REPLY_TIMEOUT)?;
         stream.set_nodelay(true)?;
         Ok(Client {
-            stream,
-            buffer: Vec::new(),
-            read: 0,
+            stream: BufReader::with_capacity(READ_SIZE, stream),
+            decoder: ReplyDecoder::default(),
             timeout: REPLY_TIMEOUT,
         })
     }
@@ -109,8 +107,8 @@ impl Client {
 
     /// Sends arbitrary bytes.
     pub fn send_raw(&mut self, bytes: &[u8]) -> Result<(), ClientError> {
-        self.stream.set_write_timeout(Some(self.timeout))?;
-        Ok(self.stream.write_all(bytes)?)
+        self.socket().set_write_timeout(Some(self.timeout))?;
+        Ok(self.socket().write_all(bytes)?)
     }
 
     /// Sends all requests, then awaits all replies.
@@ -130,43 +128,41 @@ impl Client {
     pub fn receive(&mut self) -> Result<Value, ClientError> {
         let deadline = Instant::now() + self.timeout;
         loop {
-            if let Some(value) = self.try_decode()? {
+            if self.stream.buffer().is_empty() {
+                let remaining = deadline.saturating_duration_since(Instant::now());
+                if remaining.is_zero() {
+                    return Err(ClientError::TimedOut);
+                }
+                self.socket().set_read_timeout(Some(remaining))?;
+            }
+            if let Some(value) = self.decode_more()? {
                 return Ok(value);
             }
-            let remaining = deadline.saturating_duration_since(Instant::now());
-            if remaining.is_zero() {
-                return Err(ClientError::TimedOut);
-            }
-            self.fill(remaining)?;
         }
     }
 
     /// Returns the next reply if it is available without blocking.
     pub fn receive_now(&mut self) -> Result<Option<Value>, ClientError> {
-        if let Some(value) = self.try_decode()? {
-            return Ok(Some(value));
-        }
-        self.stream.set_nonblocking(true)?;
-        let filled = self.fill_once();
-        self.stream.set_nonblocking(false)?;
-        match filled {
-            Ok(()) => self.try_decode(),
+        self.socket().set_nonblocking(true)?;
+        let received = self.receive();
+        self.socket().set_nonblocking(false)?;
+        match received {
             Err(ClientError::TimedOut) => Ok(None),
-            Err(other) => Err(other),
+            received => received.map(Some),
         }
     }
 
     /// Returns whether there is unread data or the connection is closed.
     pub fn is_readable(&mut self) -> bool {
-        if self.read < self.buffer.len() {
+        if !self.stream.buffer().is_empty() {
             return true;
         }
         let mut byte = [0];
-        if self.stream.set_nonblocking(true).is_err() {
+        if self.socket().set_nonblocking(true).is_err() {
             return true;
         }
-        let peeked = self.stream.peek(&mut byte);
-        let blocking = self.stream.set_nonblocking(false);
+        let peeked = self.socket().peek(&mut byte);
+        let blocking = self.socket().set_nonblocking(false);
         !matches!(peeked, Err(error) if error.kind() == ErrorKind::WouldBlock) || blocking.is_err()
     }
 
@@ -182,51 +178,17 @@ impl Client {
         }
     }
 
-    /// Shuts down the write half. Replies can still be read.
-    pub fn half_close(&mut self) -> io::Result<()> {
-        self.stream.shutdown(Shutdown::Write)
-    }
-
     /// Returns the client's address as the server sees it.
     pub fn local_address(&self) -> io::Result<SocketAddr> {
-        self.stream.local_addr()
+        self.socket().local_addr()
     }
 
-    fn try_decode(&mut self) -> Result<Option<Value>, ClientError> {
-        let decoded = decode(&self.buffer[self.read..]).map_err(ClientError::Malformed)?;
-        let Some((value, length)) = decoded else {
-            return Ok(None);
-        };
-        self.read += length;
-        if self.read == self.buffer.len() {
-            self.buffer.clear();
-            self.read = 0;
-        }
-        Ok(Some(value))
+    fn socket(&self) -> &TcpStream {
+        self.stream.get_ref()
     }
 
-    fn fill(&mut self, wait: Duration) -> Result<(), ClientError> {
-        self.stream.set_read_timeout(Some(wait))?;
-        self.fill_once()
-    }
-
-    fn fill_once(&mut self) -> Result<(), ClientError> {
-        if self.read > 0 {
-            self.buffer.drain(..self.read);
-            self.read = 0;
-        }
-        // Decoding restarts after each read, so grow reads geometrically to keep the total cost linear.
-        let step = READ_SIZE.max(self.buffer.len());
-        let start = self.buffer.len();
-        self.buffer.resize(start + step, 0);
-        let received = self.stream.read(&mut self.buffer[start..]);
-        self.buffer
-            .truncate(start + *received.as_ref().unwrap_or(&0));
-        match received {
-            Ok(0) => Err(ClientError::Closed),
-            Err(error) if error.kind() != ErrorKind::Interrupted => Err(error.into()),
-            // A read with a timeout is not restarted after a signal; the caller retries.
-            Ok(_) | Err(_) => Ok(()),
-        }
+    fn decode_more(&mut self) -> Result<Option<Value>, ClientError> {
+        let decoded = self.decoder.read(&mut self.stream)?;
+        decoded.map_err(ClientError::Malformed)
     }
 }

@@ -72,10 +72,7 @@ pub trait Deployment {
     /// Returns a numeric field of CLUSTER INFO.
     fn cluster_info(&self, node: usize, field: &str) -> Option<u64> {
         let info = self.query(node, "CLUSTER INFO")?.text()?;
-        let value = info
-            .lines()
-            .find_map(|line| line.strip_prefix(field)?.strip_prefix(':'))?;
-        value.trim().parse().ok()
+        almandine_protocol::info_field(&info, field)?.parse().ok()
     }
 
     /// Parses CLUSTER VOTERS, Almandine's command that lists the Raft leader and voters.

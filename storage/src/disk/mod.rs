@@ -8,7 +8,9 @@ mod real;
 pub mod spare;
 
 use std::fmt::Debug;
+use std::fs;
 use std::io;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 pub use crash::CrashDisk;
@@ -20,6 +22,29 @@ pub use real::RealDisk;
 /// On an I/O error, or if the directory no longer exists.
 pub fn sync_parent(path: &Path) -> io::Result<()> {
     RealDisk.open_dir(parent(path))?.sync_entries()
+}
+
+/// Atomically and durably replaces the contents of a file with `parts`. A new file gets `mode`, subject to the umask.
+///
+/// # Errors
+/// Returns the first I/O error. The old file is intact unless the rename succeeded.
+pub fn replace_file(path: &Path, parts: &[&[u8]], mode: u32) -> io::Result<()> {
+    let mut temporary = path.as_os_str().to_owned();
+    // Several nodes may share one configuration or ACL file.
+    temporary.push(format!(".{}.tmp", std::process::id()));
+    let write = || {
+        let mut options = fs::OpenOptions::new();
+        options.write(true).create(true).truncate(true).mode(mode);
+        let mut file = options.open(&temporary)?;
+        if let Ok(old) = fs::metadata(path) {
+            file.set_permissions(old.permissions())?;
+        }
+        parts.iter().try_for_each(|part| file.write_all(part))?;
+        file.sync_all()?;
+        fs::rename(&temporary, path)
+    };
+    write().inspect_err(|_| drop(fs::remove_file(&temporary)))?;
+    sync_parent(path)
 }
 
 /// Returns the directory that contains `path`.

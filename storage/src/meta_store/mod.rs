@@ -22,7 +22,6 @@
 
 mod chunks;
 mod error;
-mod export;
 mod files;
 mod frame;
 #[cfg(test)]
@@ -36,7 +35,6 @@ use sled::transaction::{ConflictableTransactionError, TransactionError};
 
 use self::chunks::Chunk;
 pub use self::error::{Corruption, MetaStoreError};
-pub use self::export::export;
 pub use self::files::{archive, copy};
 use self::frame::{deframe, frame};
 use crate::disk::spare;

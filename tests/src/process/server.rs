@@ -10,7 +10,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use almandine_probe::free_port;
+use almandine_probe::{NodeProcess, free_port};
 
 use super::spawn::spawn;
 use super::{build, wait_for, wait_until};
@@ -25,7 +25,12 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 const START_ATTEMPTS: u32 = 5;
 
 /// Environment variables that apply to every node that tests start.
-const INHERITED_VARIABLES: [&str; 2] = ["ALMANDINE_IO_URING", "ALMANDINE_SHARDS"];
+const INHERITED_VARIABLES: [&str; 4] = [
+    "ALMANDINE_IO_URING",
+    "ALMANDINE_COMMAND_THREADS",
+    PLACEMENT_VARIABLE,
+    "RUST_LOG",
+];
 /// Set to 0 to distribute connections evenly over all threads.
 const PLACEMENT_VARIABLE: &str = "ALMANDINE_THREAD_BUSY_LIMIT";
 
@@ -206,8 +211,8 @@ impl ServerBuilder {
 
     fn attempt_in(&self, dir: PathBuf, port: u16) -> Result<ServerProcess, StartError> {
         let log_path = dir.join("log");
-        let log = File::options().create(true).append(true).open(&log_path)?;
-        let mut command = Command::new(self.server.program());
+        let mut command = NodeProcess::command(self.server.program(), &INHERITED_VARIABLES);
+        NodeProcess::log_to(&mut command, &log_path)?;
         command
             .args(&self.config_file)
             .arg("--port")
@@ -216,18 +221,8 @@ impl ServerBuilder {
             .arg(&dir)
             .args(["--enable-debug-command", "yes", "--save", ""])
             .current_dir(&dir)
-            .stdin(Stdio::null())
-            .stderr(log.try_clone()?)
-            .stdout(log);
-        // The node also reads parameters from the environment, which tests must not depend on. Only io_uring or epoll
-        // may be selected this way.
-        for (name, _) in std::env::vars_os() {
-            let name_text = name.to_string_lossy();
-            if name_text.starts_with("ALMANDINE_") && !INHERITED_VARIABLES.contains(&&*name_text) {
-                command.env_remove(name);
-            }
-        }
-        if !self.production_thread_placement {
+            .stdin(Stdio::null());
+        if !self.production_thread_placement && std::env::var_os(PLACEMENT_VARIABLE).is_none() {
             command.env(PLACEMENT_VARIABLE, "0");
         }
         if !self.server.is_ours() {
@@ -249,7 +244,7 @@ impl ServerBuilder {
             builder: self.clone(),
             server: self.server.clone(),
             address: SocketAddr::from((Ipv4Addr::LOCALHOST, port)),
-            child,
+            child: NodeProcess(child),
             dir,
             keeps_dir: self.dir.is_some(),
             log_path,
@@ -315,7 +310,7 @@ pub struct ServerProcess {
     builder: ServerBuilder,
     server: Server,
     address: SocketAddr,
-    child: Child,
+    child: NodeProcess,
     dir: PathBuf,
     keeps_dir: bool,
     log_path: PathBuf,
@@ -332,7 +327,7 @@ impl ServerProcess {
     }
 
     pub fn pid(&self) -> u32 {
-        self.child.id()
+        self.child.0.id()
     }
 
     /// Returns the server's stdout and stderr.
@@ -411,7 +406,7 @@ impl ServerProcess {
 
     /// Returns the exit status, or `None` if the process is still running.
     pub fn exit_status(&mut self) -> Option<ExitStatus> {
-        self.child.try_wait().ok().flatten()
+        self.child.exit_status()
     }
 
     /// Waits for the process to exit. Returns `None` on timeout.
@@ -421,9 +416,7 @@ impl ServerProcess {
 
     /// Kills the process with SIGKILL and reaps it.
     pub fn kill(&mut self) {
-        // It may already have exited.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        self.child.kill();
     }
 
     /// Suspends the process until [`ServerProcess::thaw`], and waits until all its threads have stopped.

@@ -5,6 +5,7 @@ use std::io::{ErrorKind, Read, Write};
 use std::path::Path;
 
 use almandine_cluster::slot::{SLOTS, SlotSet};
+use almandine_storage::disk::replace_file;
 use anyhow::{Context, Result, bail, ensure};
 use serde::{Deserialize, Serialize};
 
@@ -46,13 +47,9 @@ impl Manifest {
 
     /// Completes a backup whose files are fsynced.
     pub(super) fn write(&self, dir: &Path) -> Result<()> {
-        let temporary = dir.join(format!("{NAME}.tmp"));
-        let mut file = super::create_private(&temporary)?;
-        writeln!(file, "{}", serde_json::to_string_pretty(self)?)?;
-        file.sync_all()?;
+        let text = serde_json::to_vec_pretty(self)?;
         File::open(dir)?.sync_all()?;
-        fs::rename(temporary, dir.join(NAME))?;
-        Ok(File::open(dir)?.sync_all()?)
+        Ok(replace_file(&dir.join(NAME), &[&text, b"\n"], 0o600)?)
     }
 
     pub(crate) fn read(dir: &Path) -> Result<Manifest> {

@@ -5,15 +5,14 @@ use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use almandine_protocol::{Value, write_request};
+use almandine_protocol::{ReplyDecoder, Value, write_request};
 use almandine_tls::ClientTls;
-use anyhow::{Context, Error, Result, anyhow};
+use anyhow::{Context, Error, Result, anyhow, bail};
 
 use super::{Address, Fields};
 
 const READ_SIZE: usize = 64 * 1024;
-const LINE_MAX: u64 = 64 * 1024;
-const DEPTH_MAX: usize = 16;
+const LINE_MAX: usize = 64 * 1024;
 
 /// The text of an error reply.
 #[derive(Debug)]
@@ -151,7 +150,19 @@ impl Connection {
 
     /// Reads the next reply, which may be an error reply.
     pub(crate) fn receive(&mut self) -> Result<Value> {
-        read_reply(&mut self.stream, 0).map_err(|error| self.describe(&error))
+        let mut decoder = ReplyDecoder::default();
+        decoder.line_max = Some(LINE_MAX);
+        loop {
+            match decoder.read(&mut self.stream) {
+                Ok(Ok(None)) => {}
+                Ok(Ok(Some(reply))) => return Ok(reply),
+                Ok(Err(_)) => bail!(
+                    "{}: the reply is not RESP; check the port and the TLS flags",
+                    self.address
+                ),
+                Err(error) => return Err(self.describe(&error)),
+            }
+        }
     }
 
     /// Reads at least one byte of data that is not RESP, such as a snapshot. Returns how many.
@@ -173,64 +184,5 @@ impl Connection {
             }
             _ => anyhow!("{address}: {error}"),
         }
-    }
-}
-
-/// Decodes while reading. `almandine_protocol::decode` would start over after each read, which is too slow for large
-/// replies.
-fn read_reply(input: &mut impl BufRead, depth: usize) -> io::Result<Value> {
-    let invalid = || io::Error::other("the reply is not RESP; check the port and the TLS flags");
-    let mut line = Vec::new();
-    if input.take(LINE_MAX).read_until(b'\n', &mut line)? == 0 {
-        return Err(ErrorKind::UnexpectedEof.into());
-    }
-    let [kind, text @ .., b'\r', b'\n'] = line.as_slice() else {
-        return Err(invalid());
-    };
-    match (kind, almandine_protocol::number::parse_i64(text)) {
-        (b'+', _) => Ok(Value::Simple(text.to_vec())),
-        (b'-', _) => Ok(Value::Error(text.to_vec())),
-        (b':', Some(number)) => Ok(Value::Integer(number)),
-        (b'$', Some(-1)) => Ok(Value::NilBulk),
-        (b'*', Some(-1)) => Ok(Value::NilArray),
-        (b'$', Some(length @ 0..)) => {
-            let (mut bytes, mut end) = (Vec::with_capacity(READ_SIZE.min(length as usize)), [0; 2]);
-            input.take(length.unsigned_abs()).read_to_end(&mut bytes)?;
-            input.read_exact(&mut end)?;
-            (end == *b"\r\n")
-                .then_some(Value::Bulk(bytes))
-                .ok_or_else(invalid)
-        }
-        (b'*', Some(length @ 0..)) if depth < DEPTH_MAX => (0..length)
-            .map(|_| read_reply(input, depth + 1))
-            .collect::<io::Result<_>>()
-            .map(Value::Array),
-        _ => Err(invalid()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use almandine_protocol::decode;
-
-    use super::*;
-
-    #[test]
-    fn truncated_or_altered_replies_are_never_misread() {
-        let reply = b"*5\r\n+OK\r\n:-12\r\n$4\r\na\r\nb\r\n*2\r\n$-1\r\n*-1\r\n-ERR no\r\n";
-        assert!(read_reply(&mut &reply[..], 0).is_ok());
-        for at in 0..reply.len() {
-            assert!(read_reply(&mut &reply[..at], 0).is_err(), "cut at {at}");
-            for byte in 0..=u8::MAX {
-                let mut altered = *reply;
-                altered[at] = byte;
-                if let (Ok(value), Ok(Some((expected, _)))) =
-                    (read_reply(&mut &altered[..], 0), decode(&altered))
-                {
-                    assert_eq!(value, expected, "byte {at} is {byte}");
-                }
-            }
-        }
-        assert!(read_reply(&mut &b"*1\r\n".repeat(100_000)[..], 0).is_err());
     }
 }

@@ -8,7 +8,7 @@ pub(crate) struct Fields(Vec<(String, String)>);
 
 impl Fields {
     pub(crate) fn parse(text: &str) -> Fields {
-        let pairs = text.lines().filter_map(|line| line.split_once(':'));
+        let pairs = almandine_protocol::info_fields(text);
         Fields(
             pairs
                 .map(|(name, value)| (name.to_owned(), value.to_owned()))

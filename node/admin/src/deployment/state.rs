@@ -2,40 +2,10 @@
 
 use std::fmt;
 
+pub(crate) use almandine_cluster::health::State;
 use serde::Serialize;
 
 use super::{Deployment, Mode, Node, Role};
-
-/// Whether a node can do the job of its role.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub(crate) enum State {
-    /// For a primary, serving; for a replica, in sync.
-    Up,
-    Loading,
-    /// A replica in a full resync, or one that has yet to join the in-sync set.
-    Syncing,
-    /// A replica without a link to its primary.
-    Disconnected,
-    /// A replica whose key counts differ from its primary's.
-    Differs,
-    /// A primary without a lease.
-    Waiting,
-    /// A primary that refuses writes because it has too few replicas.
-    NoReplicas,
-    NoQuorum,
-    /// Its disk or its command thread has failed.
-    Impaired,
-    /// It does not reply to this program, but its peers reach it.
-    Unreachable,
-    Down,
-}
-
-impl fmt::Display for State {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.serialize(f)
-    }
-}
 
 impl Node {
     pub(crate) fn is_durable(&self) -> bool {

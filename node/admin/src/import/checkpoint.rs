@@ -5,6 +5,7 @@ use std::fs::{self, File};
 use std::io::{BufReader, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
+use almandine_storage::disk::replace_file;
 use anyhow::{Context, Result, ensure};
 use serde::{Deserialize, Serialize};
 
@@ -59,15 +60,8 @@ impl Checkpoint {
     }
 
     pub(super) fn save(&self) -> Result<()> {
-        let mut temporary = self.path.clone().into_os_string();
-        temporary.push(".tmp");
-        let replace = || {
-            let mut file = File::create(&temporary)?;
-            file.write_all(&serde_json::to_vec(self)?)?;
-            file.sync_data()?;
-            fs::rename(&temporary, &self.path)
-        };
-        replace().with_context(|| format!("cannot write the checkpoint {}", self.path.display()))
+        replace_file(&self.path, &[&serde_json::to_vec(self)?], 0o666)
+            .with_context(|| format!("cannot write the checkpoint {}", self.path.display()))
     }
 
     pub(super) fn remove(self) -> Result<()> {

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+pub(crate) use almandine_cluster::health::Health;
 use serde::Serialize;
 
 use super::tolerance::Tolerance;
@@ -9,23 +10,6 @@ use super::warnings::{self, Severity, Warning};
 use crate::client::Address;
 use crate::deployment::{Deployment, Mode, Node, Role, State, Vote};
 use crate::output::count;
-
-/// The values are exit codes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum Health {
-    Healthy = 0,
-    /// All keys are served, but something needs attention.
-    Degraded = 1,
-    /// Some keys cannot be written.
-    Unavailable = 2,
-}
-
-impl fmt::Display for Health {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.serialize(f)
-    }
-}
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Report {

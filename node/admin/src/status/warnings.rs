@@ -3,17 +3,14 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use almandine_cluster::health::{Facts, Health, NodeFacts, Subject, VOTERS_MIN, Vitals, assess};
 use almandine_cluster::slot::SLOTS;
 use serde::Serialize;
 
 use crate::deployment::{Deployment, Mode, Node, State};
 use crate::output::{count, list};
 
-/// The share of `maxmemory` or `maxclients`, in percent, above which a node is reported.
-const NEARLY_FULL: u64 = 90;
 const CERTIFICATE_MARGIN_S: u64 = 14 * 24 * 3600;
-/// Automatic failover needs this many voters.
-const VOTERS_MIN: usize = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -37,9 +34,8 @@ pub(crate) struct Warning {
     pub(crate) remedy: &'static str,
 }
 
-/// A condition that is reported once for all nodes that have it.
+/// A note that is reported once for all nodes that have it.
 struct NodeRule {
-    severity: Severity,
     message: &'static str,
     remedy: &'static str,
     applies: fn(&Node) -> bool,
@@ -47,58 +43,16 @@ struct NodeRule {
 
 const NODE_RULES: &[NodeRule] = &[
     NodeRule {
-        severity: Severity::Warning,
-        message: "memory is nearly full, and keys are not evicted,",
-        remedy: "Raise maxmemory, or add a shard with `almandine scale`.",
-        applies: |node| {
-            node.get("maxmemory_policy") == Some("noeviction")
-                && is_nearly_full(node, "used_memory", "maxmemory")
-        },
-    },
-    NodeRule {
-        severity: Severity::Warning,
-        message: "the connection limit is nearly reached",
-        remedy: "Raise maxclients, or look for leaked connections with CLIENT LIST.",
-        applies: |node| is_nearly_full(node, "connected_clients", "maxclients"),
-    },
-    NodeRule {
-        severity: Severity::Warning,
-        message: "the last snapshot or AOF rewrite failed",
-        remedy: "Check the node's log and its free disk space.",
-        applies: |node| {
-            [
-                node.get("rdb_last_bgsave_status"),
-                node.get("aof_last_bgrewrite_status"),
-            ]
-            .contains(&Some("err"))
-        },
-    },
-    NodeRule {
-        severity: Severity::Warning,
-        message: "cluster-wide settings cannot be applied",
-        remedy: "The node's log names the setting and the reason.",
-        applies: |node| node.number("settings_unapplied") > Some(0),
-    },
-    NodeRule {
-        severity: Severity::Warning,
-        message: "the last verification found data that differs from the primary's",
-        remedy: "Run `almandine verify` to see which keys differ.",
-        applies: |node| node.get("replica_mismatch") == Some("contents"),
-    },
-    NodeRule {
-        severity: Severity::Note,
         message: "a certificate expires within 14 days",
         remedy: "Replace the files; INFO tls shows which certificate it is.",
         applies: has_expiring_certificate,
     },
     NodeRule {
-        severity: Severity::Note,
         message: "there are quarantined writes",
         remedy: "Inspect them with CLUSTER QUARANTINE LIST, then apply or drop them.",
         applies: |node| node.quarantined > Some(0),
     },
     NodeRule {
-        severity: Severity::Note,
         message: "keys are not saved to disk",
         remedy: "Set `appendonly yes`, unless the data is a cache.",
         applies: |node| {
@@ -108,19 +62,11 @@ const NODE_RULES: &[NodeRule] = &[
         },
     },
     NodeRule {
-        severity: Severity::Note,
         message: "some checks were skipped, because CONFIG GET is denied",
         remedy: "Allow this user to run CONFIG GET.",
         applies: |node| node.info.is_ok() && node.config.is_none(),
     },
 ];
-
-fn is_nearly_full(node: &Node, used: &str, limit: &str) -> bool {
-    node.number(used)
-        .zip(node.number(limit))
-        .and_then(|(used, limit)| used.saturating_mul(100).checked_div(limit))
-        >= Some(NEARLY_FULL)
-}
 
 fn has_expiring_certificate(node: &Node) -> bool {
     ["server", "client", "ca"].iter().any(|kind| {
@@ -142,27 +88,78 @@ fn has_diverged(deployment: &Deployment, replica: &Node) -> bool {
 pub(super) fn collect(deployment: &Deployment) -> Vec<Warning> {
     let mut checks = Checks {
         deployment,
-        found: Vec::new(),
+        found: findings(deployment),
     };
-    checks.availability();
-    deployment
-        .nodes
-        .iter()
-        .for_each(|node| checks.node_state(node));
-    checks.redundancy();
+    if deployment.spare_voters(|_| false) == Some(0) && deployment.nodes.len() < VOTERS_MIN {
+        let message = "automatic failover needs three nodes".to_owned();
+        checks.add(message, "Add a node. With --witness it holds no data.");
+    }
     checks.consistency();
     for rule in NODE_RULES {
         let nodes = list(deployment.nodes.iter().filter(|node| (rule.applies)(node)));
         if !nodes.is_empty() {
-            checks.add(
-                rule.severity,
-                format!("{} on {nodes}", rule.message),
-                rule.remedy,
-            );
+            checks.add(format!("{} on {nodes}", rule.message), rule.remedy);
         }
     }
-    checks.found.sort_by_key(|warning| warning.severity);
     checks.found
+}
+
+fn node_facts(deployment: &Deployment, node: &Node) -> NodeFacts {
+    let (number, owns_keys) = (
+        |name| node.number(name).unwrap_or(0),
+        !node.slots.is_empty(),
+    );
+    let saves = ["rdb_last_bgsave_status", "aof_last_bgrewrite_status"];
+    let replicas = deployment.replicas_of(node).count();
+    NodeFacts {
+        name: node.to_string(),
+        state: deployment.state(node),
+        owns_keys,
+        lacks_replica: owns_keys && Some(replicas) < deployment.wanted_replicas(),
+        vitals: Vitals {
+            memory: (number("used_memory"), number("maxmemory")),
+            clients: (number("connected_clients"), number("maxclients")),
+            refuses_when_full: node.get("maxmemory_policy") == Some("noeviction"),
+            has_failed_save: saves.iter().any(|it| node.get(it) == Some("err")),
+            has_unapplied_settings: number("settings_unapplied") > 0,
+            has_failed_verification: node.get("replica_mismatch") == Some("contents"),
+        },
+    }
+}
+
+fn findings(deployment: &Deployment) -> Vec<Warning> {
+    let (nodes, owned) = (
+        &deployment.nodes,
+        deployment.primaries().map(|it| it.slots.len()),
+    );
+    let facts = Facts {
+        lacks_quorum: deployment.lacks_quorum(),
+        spare_voters: deployment.spare_voters(|_| false),
+        unowned_slots: SLOTS.saturating_sub(owned.sum()),
+        nodes: nodes.iter().map(|it| node_facts(deployment, it)).collect(),
+    };
+    let describe = |node: &Node, problem| {
+        let mut message = format!("{} {node} {problem}", node.role);
+        if let (State::Unreachable, Err(reason)) = (deployment.state(node), &node.info) {
+            message += &format!(": {reason}");
+        } else if !node.slots.is_empty() && deployment.mode == Mode::Cluster {
+            message += &format!(", which affects {}", count(node.slots.len(), "slot"));
+        }
+        message
+    };
+    let found = assess(&facts, |names| list(names)).into_iter();
+    Vec::from_iter(found.map(|it| Warning {
+        severity: match it.health {
+            Health::Unavailable => Severity::Critical,
+            _ => Severity::Warning,
+        },
+        message: match it.subject {
+            Subject::Node(index) => describe(&nodes[index], it.text),
+            Subject::Slots => format!("{} {}", it.text, count(facts.unowned_slots, "slot")),
+            Subject::Quorum | Subject::Deployment => it.text,
+        },
+        remedy: it.remedy,
+    }))
 }
 
 struct Checks<'a> {
@@ -171,131 +168,12 @@ struct Checks<'a> {
 }
 
 impl Checks<'_> {
-    fn add(&mut self, severity: Severity, message: String, remedy: &'static str) {
+    fn add(&mut self, message: String, remedy: &'static str) {
         self.found.push(Warning {
-            severity,
+            severity: Severity::Note,
             message,
             remedy,
         });
-    }
-
-    fn availability(&mut self) {
-        let deployment = self.deployment;
-        if deployment.lacks_quorum() {
-            self.add(
-                Severity::Critical,
-                "the Raft quorum is lost".to_owned(),
-                "Start the missing voters. If they are gone for good, run `almandine recover`.",
-            );
-        }
-        let unowned =
-            SLOTS.saturating_sub(deployment.primaries().map(|node| node.slots.len()).sum());
-        if unowned > 0 {
-            self.add(
-                Severity::Critical,
-                format!("no node is assigned to {}", count(unowned, "slot")),
-                "Start all nodes of a new cluster, or run `almandine scale` or CLUSTER ADDSLOTS.",
-            );
-        }
-    }
-
-    fn node_state(&mut self, node: &Node) {
-        let (deployment, owns_keys) = (self.deployment, !node.slots.is_empty());
-        let (problem, remedy) = match deployment.state(node) {
-            State::Up => return,
-            State::NoQuorum if deployment.lacks_quorum() => return,
-            State::NoQuorum => (
-                "is cut off from the quorum",
-                "Check the network between the nodes' bus ports.",
-            ),
-            State::Loading => (
-                "is loading its data",
-                "Wait; INFO persistence shows the progress.",
-            ),
-            State::Syncing => (
-                "is syncing",
-                "Wait until it is up before you stop another node.",
-            ),
-            State::Disconnected => (
-                "has no link to its primary",
-                "If the primary is up, check masterauth and the replica's log.",
-            ),
-            State::Differs => (
-                "cannot be promoted, because its number of keys differs from the primary's",
-                "Run `almandine verify` to see which keys differ.",
-            ),
-            State::Waiting => (
-                "is waiting for other nodes",
-                "Start the nodes that its log names, or run `almandine recover`.",
-            ),
-            State::NoReplicas => (
-                "has too few replicas to accept writes",
-                "Start a replica, or lower min-insync or min-replicas-to-write.",
-            ),
-            State::Impaired => (
-                "has a failing disk or a stuck command",
-                "Check its log and its free disk space.",
-            ),
-            State::Unreachable => (
-                "cannot be queried",
-                "Check that it runs, and that this host and user may connect to it.",
-            ),
-            State::Down if owns_keys => (
-                "is down",
-                "Start it. If it is gone for good, run `almandine recover`.",
-            ),
-            State::Down => (
-                "is down",
-                "Start it. If it is gone for good, replace it and run `almandine remove`.",
-            ),
-        };
-        let mut message = format!("{} {node} {problem}", node.role);
-        if let (State::Unreachable, Err(reason)) = (deployment.state(node), &node.info) {
-            message += &format!(": {reason}");
-        } else if owns_keys && deployment.mode == Mode::Cluster {
-            message += &format!(", which affects {}", count(node.slots.len(), "slot"));
-        }
-        self.add(
-            if owns_keys {
-                Severity::Critical
-            } else {
-                Severity::Warning
-            },
-            message,
-            remedy,
-        );
-    }
-
-    fn redundancy(&mut self) {
-        let deployment = self.deployment;
-        let wanted = deployment.wanted_replicas().unwrap_or(0);
-        let short = list(
-            deployment
-                .primaries()
-                .filter(|primary| deployment.replicas_of(primary).count() < wanted),
-        );
-        if !short.is_empty() {
-            self.add(
-                Severity::Warning,
-                format!("a replica is missing for {short}"),
-                "Start a node and run `almandine rebalance`, or run `almandine scale --replicas`.",
-            );
-        }
-        if deployment.spare_voters(|_| false) != Some(0) {
-            return;
-        }
-        match deployment.nodes.len() < VOTERS_MIN {
-            true => self.add(
-                Severity::Note,
-                "automatic failover needs three nodes".to_owned(),
-                "Add a node. With --witness it holds no data.",
-            ),
-            false => self.add(
-                Severity::Warning,
-                "the quorum cannot lose another voter".to_owned(),
-                "Stop no node until more voters are up.",
-            ),
-        }
     }
 
     fn consistency(&mut self) {
@@ -308,7 +186,6 @@ impl Checks<'_> {
         );
         if !diverged.is_empty() {
             self.add(
-                Severity::Note,
                 format!(
                     "the number of keys differs from the primary's, without lag, on {diverged}"
                 ),
@@ -322,7 +199,6 @@ impl Checks<'_> {
             .collect();
         if versions.len() > 1 {
             self.add(
-                Severity::Note,
                 format!("the nodes run different versions: {}", list(versions)),
                 "Finish the upgrade.",
             );
@@ -333,21 +209,18 @@ impl Checks<'_> {
             .any(|node| node.number("settings_differing_nodes") > Some(0))
         {
             self.add(
-                Severity::Note,
                 "users, functions or parameters differ between nodes".to_owned(),
                 "Share them with CLUSTER SETTINGS, so that a failover does not change them.",
             );
         }
         if deployment.plan("paused").eq(["1"]) {
             self.add(
-                Severity::Note,
                 "the planner is paused".to_owned(),
                 "Run `almandine rebalance` to resume it.",
             );
         }
         for reason in deployment.plan("blocked") {
             self.add(
-                Severity::Note,
                 reason.to_owned(),
                 "Add what is missing, or change the layout with `almandine scale`.",
             );
@@ -357,7 +230,6 @@ impl Checks<'_> {
             && slots().max() > slots().min().map(|fewest| fewest + fewest / 4)
         {
             self.add(
-                Severity::Note,
                 "the slots are divided unevenly".to_owned(),
                 "Run `almandine rebalance`, unless that is intended.",
             );

@@ -7,7 +7,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use almandine_protocol::quoting::write_word;
-use almandine_storage::disk::sync_parent;
+use almandine_storage::disk::replace_file;
 
 use crate::params::conf::split;
 use crate::params::directives::{self, DirectiveKind};
@@ -77,33 +77,7 @@ pub fn rewrite(
     let text = decoded(&old);
     let text =
         text.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error.to_string()))?;
-    replace(&path, &rewritten(&text, params, accounts, scope), 0o644)
-}
-
-/// Replaces a file by writing a temporary file, fsyncing it and renaming it. A new file gets `mode`, subject to the
-/// umask.
-///
-/// # Errors
-/// Returns the first I/O error. The old file is intact unless the rename succeeded.
-pub fn replace(path: &Path, text: &[u8], mode: u32) -> io::Result<()> {
-    let mut temp_path = path.as_os_str().to_owned();
-    temp_path.push(format!(".{}.tmp", std::process::id()));
-    let write = || {
-        let mut options = OpenOptions::new();
-        options.write(true).create(true).truncate(true).mode(mode);
-        let mut file = options.open(&temp_path)?;
-        if let Ok(old) = fs::metadata(path) {
-            file.set_permissions(old.permissions())?;
-        }
-        file.write_all(text)?;
-        file.sync_all()?;
-        fs::rename(&temp_path, path)
-    };
-    write().inspect_err(|_| {
-        // Report the original error; a leftover temporary file is harmless.
-        let _ = fs::remove_file(&temp_path);
-    })?;
-    sync_parent(path)
+    replace_file(&path, &[&rewritten(&text, params, accounts, scope)], 0o644)
 }
 
 /// Returns the new file contents, given the [`decoded`] old contents.

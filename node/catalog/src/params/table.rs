@@ -29,6 +29,7 @@ const U32: i64 = u32::MAX as i64;
 const I64: i64 = i64::MAX;
 
 const CLUSTER: Support = Inert("Almandine's Raft-based cluster does not implement this setting");
+const LAZYFREE: Support = Inert("only UNLINK, flushes and eviction free values in the background");
 const ALLOCATOR: Support = Inert("active defragmentation is not implemented");
 const TITLE: Support = Inert("the process title is never changed");
 const NO_CPU_LIST: Support = Inert("threads are not pinned to CPUs; use taskset");
@@ -137,11 +138,11 @@ parameters! {
         maxmemory_scripts: MemoryOrPercent = "0", MemoryShare, Live, Inert("the EVAL cache is limited to 500 scripts instead"), "Memory limit for cached EVAL scripts, in bytes or as a percentage of `maxmemory`. 0 means no limit.";
         lfu_log_factor: u32 = "10", Int::new(0, I32), Live, Works, "Logarithmic factor of the LFU access counter. Higher values need more accesses to increment it.";
         lfu_decay_time: u32 = "1", Int::new(0, I32), Live, Works, "Idle minutes per decrement of a key's LFU counter. 0 disables decay.";
-        active_expire_effort: u32 = "1", Int::new(1, 10), Live, Works, "Effort spent on active expiration, from 1 to 10. Currently ignored: expiration paces itself.";
+        active_expire_effort: u32 = "1", Int::new(1, 10), Live, Inert("active expiry paces itself"), "Effort spent on active expiration, from 1 to 10.";
         lazyfree_lazy_eviction: bool = "yes", YesNo, Live, Works, "Free large evicted collections on a background thread.";
-        lazyfree_lazy_expire: bool = "yes", YesNo, Live, Works, "Free expired values on a background thread. Currently ignored.";
-        lazyfree_lazy_server_del: bool = "yes", YesNo, Live, Works, "Free overwritten or implicitly deleted values on a background thread. Currently ignored.";
-        lazyfree_lazy_user_del: bool = "yes", YesNo, Live, Works, "Make DEL free values on a background thread. Currently ignored: use UNLINK.";
+        lazyfree_lazy_expire: bool = "yes", YesNo, Live, LAZYFREE, "Free expired values on a background thread.";
+        lazyfree_lazy_server_del: bool = "yes", YesNo, Live, LAZYFREE, "Free overwritten or implicitly deleted values on a background thread.";
+        lazyfree_lazy_user_del: bool = "yes", YesNo, Live, LAZYFREE, "Make DEL free values on a background thread.";
         lazyfree_lazy_user_flush: bool = "yes", YesNo, Live, Works, "Make FLUSHALL and FLUSHDB default to ASYNC.";
         activerehashing: bool = "yes", YesNo, Live, Inert("hash tables grow one bucket at a time"), "Rehash tables incrementally while the server is idle.";
         activedefrag: bool = "no", YesNo, Live, ALLOCATOR, "Enable active memory defragmentation.";

@@ -12,6 +12,7 @@ use almandine_catalog::params::layers::Account;
 use almandine_catalog::params::rewrite::{self, AccountLine};
 use almandine_catalog::params::{Params, text};
 use almandine_protocol::quoting;
+use almandine_storage::disk::replace_file;
 
 use super::rules::{join_selectors, redact_passwords};
 use super::selector::RuleFormat;
@@ -296,7 +297,7 @@ pub fn save(params: &Params, acl: &AclSnapshot) -> io::Result<()> {
     if fs::metadata(&path).is_ok_and(|file| file.permissions().readonly()) {
         return Err(io::ErrorKind::PermissionDenied.into());
     }
-    rewrite::replace(&path, &lines.collect::<Vec<u8>>(), FILE_MODE)
+    replace_file(&path, &[&Vec::from_iter(lines)], FILE_MODE)
 }
 
 /// Rewrites the config file, including the users unless `aclfile` is set.

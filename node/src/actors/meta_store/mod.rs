@@ -16,7 +16,8 @@ use std::mem;
 use std::time::{Duration, Instant};
 
 use actix::{Actor, AsyncContext, Context, Handler, Message, Recipient};
-use almandine_storage::meta_store::{Change, MetaStore, MetaStoreError, export};
+use almandine_storage::disk::replace_file;
+use almandine_storage::meta_store::{Change, MetaStore, MetaStoreError};
 use tracing::{error, warn};
 
 use self::messages::{Commit, Export, Persisted};
@@ -138,7 +139,7 @@ impl Handler<Export> for MetaStoreActor {
     fn handle(&mut self, Export { path, text }: Export, _: &mut Context<Self>) {
         // The export must not be ahead of the metadata store.
         self.write_pending();
-        if let Err(error) = export(&path, &text) {
+        if let Err(error) = replace_file(&path, &[text.as_bytes()], 0o666) {
             let path = path.display();
             warn!(%error, %path, "Cannot write cluster-config-file");
         }

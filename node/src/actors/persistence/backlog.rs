@@ -8,6 +8,7 @@ use std::io::{self, Write};
 
 use almandine_engine::journal::Id;
 use almandine_engine::node::Node;
+use almandine_storage::disk::replace_file;
 use almandine_storage::disk::sync_parent;
 
 fn path(node: &Node) -> String {
@@ -23,13 +24,8 @@ pub(super) fn save(node: &Node) -> io::Result<()> {
         return Ok(());
     }
     journal.read(start, length, &mut bytes);
-    let temporary = format!("temp-backlog-{}", std::process::id());
-    let mut file = File::create(&temporary)?;
-    writeln!(file, "{} {start} {}", journal.history().id(), bytes.len())?;
-    file.write_all(&bytes)?;
-    file.sync_data()?;
-    fs::rename(temporary, path(node))?;
-    sync_parent(path(node).as_ref())
+    let header = format!("{} {start} {}\n", journal.history().id(), bytes.len());
+    replace_file(path(node).as_ref(), &[header.as_bytes(), &bytes], 0o666)
 }
 
 /// Refills the backlog if the file belongs to the snapshot that was loaded, and removes the file.

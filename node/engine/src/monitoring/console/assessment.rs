@@ -1,22 +1,14 @@
 //! The health of the whole deployment, as seen from this node.
 
-use almandine_cluster::slot::SlotSet;
+pub(super) use almandine_cluster::health::Health;
+use almandine_cluster::health::{self, Facts, NodeFacts, Subject};
+use almandine_cluster::slot::SLOTS;
+use almandine_cluster::view::Verdict;
 use serde::Serialize;
 
 use super::NodeStatus;
 use crate::monitoring::shards::State;
 use crate::report::NodeReport;
-
-/// Ordered from best to worst.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub(super) enum Health {
-    Healthy,
-    /// All keys are served, but a node is down or cannot do the work of its role.
-    Degraded,
-    /// Some slots or the quorum are down.
-    Unavailable,
-}
 
 #[derive(Debug, Serialize)]
 pub(super) struct Assessment {
@@ -29,39 +21,29 @@ pub(super) struct Assessment {
 pub(super) struct Problem {
     health: Health,
     pub(super) text: String,
-    remedy: Option<&'static str>,
+    remedy: Option<String>,
 }
 
-const RESTORE_QUORUM: &str =
-    "Restart or reconnect the voters. If they are lost for good, run almandine recover.";
-const ASSIGN_SLOTS: &str =
-    "Start the remaining nodes, or assign the slots with CLUSTER ADDSLOTSRANGE.";
-const RESTORE_PRIMARY: &str = "Restart or reconnect the primary, unless a replica takes over.";
+const NO_QUORUM: &str = "This node cannot reach a quorum of voters, so its view may be out of date";
 const ALLOW_PARTIAL: &str = "With cluster-require-full-coverage no, the other shards would serve.";
-const RESTORE_NODE: &str =
-    "Restart or reconnect the node. If it is lost for good, run almandine remove.";
 
 pub(super) fn assess(report: &NodeReport, nodes: &[NodeStatus]) -> Assessment {
-    let mut problems = Vec::new();
-    if let Some(members) = &report.members {
-        let mut unavailable = |text, remedy| {
-            problems.push(Problem {
-                health: Health::Unavailable,
-                text,
-                remedy: Some(remedy),
-            })
-        };
-        if !members.has_quorum {
-            let text = "This node cannot reach a quorum of voters, so its view may be out of date";
-            unavailable(text.to_owned(), RESTORE_QUORUM);
-        }
-        let assigned = members.shards.iter().map(|shard| shard.slots).sum();
-        let unassigned = (SlotSet::full().len() as u64).saturating_sub(assigned);
-        if report.server.is_cluster && unassigned > 0 {
-            unavailable(format!("No shard owns {}", slots(unassigned)), ASSIGN_SLOTS);
-        }
-    }
-    problems.extend(nodes.iter().filter_map(problem));
+    let facts = facts(report, nodes);
+    let found = health::assess(&facts, |names| names.join(", ")).into_iter();
+    let mut problems = Vec::from_iter(found.map(|it| Problem {
+        health: it.health,
+        // A node's own report is more specific than the remedy for its state.
+        remedy: match it.subject {
+            Subject::Node(index) if reported(&nodes[index]).is_some() => None,
+            _ => Some(it.remedy.replace('`', "")),
+        },
+        text: match it.subject {
+            Subject::Quorum => NO_QUORUM.to_owned(),
+            Subject::Slots => format!("No shard owns {}", slots(facts.unowned_slots as u64)),
+            Subject::Node(index) => describe(&nodes[index]),
+            Subject::Deployment => it.text[..1].to_uppercase() + &it.text[1..],
+        },
+    }));
     let is_cluster_down = report.members.as_ref().is_some_and(|it| {
         it.has_quorum && !it.is_up && (it.may_act_as_primary || !it.topology.is_primary(it.myself))
     });
@@ -69,7 +51,7 @@ pub(super) fn assess(report: &NodeReport, nodes: &[NodeStatus]) -> Assessment {
         problems.push(Problem {
             health: Health::Unavailable,
             text: "All slots reply CLUSTERDOWN".to_owned(),
-            remedy: Some(ALLOW_PARTIAL),
+            remedy: Some(ALLOW_PARTIAL.to_owned()),
         });
     }
     problems.sort_by_key(|problem| std::cmp::Reverse(problem.health));
@@ -81,35 +63,64 @@ pub(super) fn assess(report: &NodeReport, nodes: &[NodeStatus]) -> Assessment {
     }
 }
 
-fn problem(node: &NodeStatus) -> Option<Problem> {
+fn facts(report: &NodeReport, nodes: &[NodeStatus]) -> Facts {
+    let (members, params) = (report.members.as_ref(), &report.params);
+    let cluster = members.filter(|_| report.server.is_cluster);
+    let wanted = cluster.and_then(|it| match it.topology.goal() {
+        Some(goal) => Some(goal.layout.replicas as usize),
+        None => (params.cluster_primaries > 0).then_some(params.cluster_replicas as usize),
+    });
+    let node_facts = |node: &NodeStatus| {
+        let owns_keys = node.member.is_primary && node.slots != Some(0);
+        let in_shard = || nodes.iter().filter(|it| it.shard == node.shard).count();
+        let vitals = node.summary.as_ref().and_then(|it| it.vitals);
+        NodeFacts {
+            name: node.member.address.clone(),
+            state: match node.member.state {
+                _ if reported(node).is_some() => health::State::Impaired,
+                State::Down | State::Suspected => health::State::Down,
+                State::Copying => health::State::Syncing,
+                State::Up => health::State::Up,
+            },
+            owns_keys,
+            lacks_replica: owns_keys && Some(in_shard() - 1) < wanted,
+            vitals: vitals.unwrap_or_default(),
+        }
+    };
+    let owned = cluster.map(|it| it.shards.iter().map(|it| it.slots as usize).sum());
+    Facts {
+        lacks_quorum: members.is_some_and(|it| !it.has_quorum),
+        spare_voters: members.and_then(|it| {
+            let (voters, data) = (
+                &it.voters.voters,
+                it.shards.iter().flat_map(|it| &it.members),
+            );
+            let all = data.chain(&it.witnesses);
+            let up = all.filter(|it| it.verdict == Verdict::Reachable && voters.contains(&it.id));
+            up.count().checked_sub(voters.len() / 2 + 1)
+        }),
+        unowned_slots: SLOTS.saturating_sub(owned.unwrap_or(SLOTS)),
+        nodes: nodes.iter().map(node_facts).collect(),
+    }
+}
+
+fn reported(node: &NodeStatus) -> Option<&String> {
+    node.summary.as_ref()?.problem.as_ref()
+}
+
+fn describe(node: &NodeStatus) -> String {
     let (member, address) = (&node.member, &node.member.address);
-    let reported = node.summary.as_ref().and_then(|it| it.problem.as_ref());
-    let cause = match (reported, member.state) {
+    let cause = match (reported(node), member.state) {
         (Some(problem), _) => format!("{address} reports: {problem}"),
         (None, State::Down) => format!("{address} is down"),
-        (None, State::Suspected) => format!("{address} is unreachable"),
         (None, State::Copying) => format!("{address} is in a full resync"),
-        (None, State::Up) => return None,
+        (None, _) => format!("{address} is unreachable"),
     };
-    let (health, text, remedy) = match (member.is_primary, node.slots) {
-        (false, _) | (true, Some(0)) => (Health::Degraded, cause, RESTORE_NODE),
-        (true, Some(count)) => (
-            Health::Unavailable,
-            format!("No primary serves {}. {cause}", slots(count)),
-            RESTORE_PRIMARY,
-        ),
-        (true, None) => (
-            Health::Unavailable,
-            format!("No primary accepts writes. {cause}"),
-            RESTORE_PRIMARY,
-        ),
-    };
-    let is_lost = reported.is_none() && !member.state.is_reachable();
-    Some(Problem {
-        health,
-        text,
-        remedy: is_lost.then_some(remedy),
-    })
+    match (member.is_primary, node.slots) {
+        (false, _) | (true, Some(0)) => cause,
+        (true, Some(count)) => format!("No primary serves {}. {cause}", slots(count)),
+        (true, None) => format!("No primary accepts writes. {cause}"),
+    }
 }
 
 /// Formats a number of slots.

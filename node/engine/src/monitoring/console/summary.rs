@@ -6,6 +6,8 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use almandine_catalog::VERSION;
+use almandine_catalog::params::Policy;
+use almandine_cluster::health::Vitals;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -14,6 +16,7 @@ use super::millis;
 use crate::monitoring::health::{self, Phase};
 use crate::monitoring::history::History;
 use crate::monitoring::usage::{self, Keys, Load, Memory};
+use crate::replication::verification::Cause;
 use crate::replication::{LinkState, Upstream};
 use crate::report::members::Members;
 use crate::report::{CommandThreadReport, NodeReport};
@@ -64,6 +67,8 @@ pub struct Summary {
     load: Option<Load>,
     memory: Option<Memory>,
     keys: Option<Keys>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) vitals: Option<Vitals>,
 }
 
 /// A replica's progress in a full resync.
@@ -99,7 +104,20 @@ impl Summary {
             load: report.map(usage::load),
             memory: report.map(usage::memory),
             keys: report.map(usage::keys),
+            vitals: report.map(|it| vitals(node, it)),
         }
+    }
+}
+
+fn vitals(node: &NodeReport, thread: &CommandThreadReport) -> Vitals {
+    let (saves, mismatch) = (&node.persistence.state, node.replication.mismatch.as_ref());
+    Vitals {
+        memory: (thread.memory.used, node.params.maxmemory),
+        clients: (thread.clients.connected, thread.clients.limit),
+        refuses_when_full: node.params.maxmemory_policy == Policy::NoEviction,
+        has_failed_save: saves.snapshot.has_failed || saves.rewrite.has_failed,
+        has_unapplied_settings: node.settings.as_ref().is_some_and(|it| it.unapplied > 0),
+        has_failed_verification: mismatch.is_some_and(|it| it.cause == Cause::Contents),
     }
 }
 

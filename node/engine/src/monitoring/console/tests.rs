@@ -68,6 +68,16 @@ fn a_peers_problem_counts_until_its_summary_expires() {
 }
 
 #[test]
+fn a_peer_near_its_connection_limit_degrades_the_deployment() {
+    let (mut console, now) = (Console::default(), Instant::now());
+    for (clients, health) in [(89, Health::Healthy), (90, Health::Degraded)] {
+        let message = format!(r#"{{"summary":{{"vitals":{{"clients":[{clients},100]}}}}}}"#);
+        console.record_reply(now, id(2), reply(&message));
+        assert_eq!(view(&console, now, &report(&[])).assessment.health, health);
+    }
+}
+
+#[test]
 fn totals_include_the_history_from_before_the_first_poll() {
     let (mut console, mut remote, start) = (Console::default(), History::default(), Instant::now());
     for second in 0..=12 {

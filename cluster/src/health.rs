@@ -1,0 +1,244 @@
+//! Judges the health of a deployment, for `almandine status` and the console.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// The share of `maxmemory` or `maxclients`, in percent, above which a node is reported.
+const NEARLY_FULL: u64 = 90;
+/// Automatic failover needs this many voters.
+pub const VOTERS_MIN: usize = 3;
+
+/// The values are exit codes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Health {
+    Healthy = 0,
+    /// All keys are served, but something needs attention.
+    Degraded = 1,
+    /// Some keys cannot be written.
+    Unavailable = 2,
+}
+
+impl fmt::Display for Health {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(f)
+    }
+}
+
+/// Whether a node can do the job of its role.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum State {
+    /// For a primary, serving; for a replica, in sync.
+    Up,
+    Loading,
+    /// A replica in a full resync, or one that has yet to join the in-sync set.
+    Syncing,
+    /// A replica without a link to its primary.
+    Disconnected,
+    /// A replica whose key counts differ from its primary's.
+    Differs,
+    /// A primary without a lease.
+    Waiting,
+    /// A primary that refuses writes because it has too few replicas.
+    NoReplicas,
+    NoQuorum,
+    /// Its disk or its command thread has failed.
+    Impaired,
+    /// It does not reply to this program, but its peers reach it.
+    Unreachable,
+    Down,
+}
+
+impl fmt::Display for State {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(f)
+    }
+}
+
+/// What a node reports about its limits and its background work.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Vitals {
+    /// The amount in use and its limit, which is 0 if there is none.
+    pub memory: (u64, u64),
+    pub clients: (u64, u64),
+    /// `maxmemory-policy noeviction`.
+    pub refuses_when_full: bool,
+    pub has_failed_save: bool,
+    pub has_unapplied_settings: bool,
+    pub has_failed_verification: bool,
+}
+
+pub struct NodeFacts {
+    pub name: String,
+    pub state: State,
+    pub owns_keys: bool,
+    pub lacks_replica: bool,
+    pub vitals: Vitals,
+}
+
+pub struct Facts {
+    pub lacks_quorum: bool,
+    pub spare_voters: Option<usize>,
+    pub unowned_slots: usize,
+    pub nodes: Vec<NodeFacts>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Subject {
+    Quorum,
+    Slots,
+    /// The index of the node that the text continues from.
+    Node(usize),
+    Deployment,
+}
+
+pub struct Finding {
+    pub health: Health,
+    pub subject: Subject,
+    pub text: String,
+    pub remedy: &'static str,
+}
+
+/// A condition that is reported once for all nodes that have it, with its text and its remedy.
+type Risk = (fn(&NodeFacts) -> bool, &'static str, &'static str);
+
+const RISKS: &[Risk] = &[
+    (
+        |it| it.lacks_replica,
+        "a replica is missing for",
+        "Start a node and run `almandine rebalance`, or run `almandine scale --replicas`.",
+    ),
+    (
+        |it| it.vitals.refuses_when_full && is_nearly_full(it.vitals.memory),
+        "memory is nearly full, and keys are not evicted, on",
+        "Raise maxmemory, or add a shard with `almandine scale`.",
+    ),
+    (
+        |it| is_nearly_full(it.vitals.clients),
+        "the connection limit is nearly reached on",
+        "Raise maxclients, or look for leaked connections with CLIENT LIST.",
+    ),
+    (
+        |it| it.vitals.has_failed_save,
+        "the last snapshot or AOF rewrite failed on",
+        "Check the node's log and its free disk space.",
+    ),
+    (
+        |it| it.vitals.has_unapplied_settings,
+        "cluster-wide settings cannot be applied on",
+        "The node's log names the setting and the reason.",
+    ),
+    (
+        |it| it.vitals.has_failed_verification,
+        "the last verification found data that differs from the primary's on",
+        "Run `almandine verify` to see which keys differ.",
+    ),
+];
+
+fn is_nearly_full((used, limit): (u64, u64)) -> bool {
+    used.saturating_mul(100).checked_div(limit) >= Some(NEARLY_FULL)
+}
+
+/// Returns the findings, the worst first. `list` joins the names of nodes.
+pub fn assess(facts: &Facts, list: fn(Vec<&str>) -> String) -> Vec<Finding> {
+    let mut found = Vec::new();
+    let mut add = |health, subject, text: &str, remedy| {
+        found.push(Finding {
+            health,
+            subject,
+            text: text.to_owned(),
+            remedy,
+        })
+    };
+    if facts.lacks_quorum {
+        let text = "the Raft quorum is lost";
+        let remedy =
+            "Start the missing voters. If they are gone for good, run `almandine recover`.";
+        add(Health::Unavailable, Subject::Quorum, text, remedy);
+    }
+    if facts.unowned_slots > 0 {
+        let text = "no node is assigned to";
+        let remedy =
+            "Start all nodes of a new cluster, or run `almandine scale` or CLUSTER ADDSLOTS.";
+        add(Health::Unavailable, Subject::Slots, text, remedy);
+    }
+    for (index, node) in facts.nodes.iter().enumerate() {
+        if let Some((text, remedy)) = diagnose(node, facts.lacks_quorum) {
+            let health = if node.owns_keys {
+                Health::Unavailable
+            } else {
+                Health::Degraded
+            };
+            add(health, Subject::Node(index), text, remedy);
+        }
+    }
+    for (applies, text, remedy) in RISKS {
+        let nodes = facts.nodes.iter().filter(|it| applies(it));
+        let names = Vec::from_iter(nodes.map(|it| it.name.as_str()));
+        if !names.is_empty() {
+            let text = format!("{text} {}", list(names));
+            add(Health::Degraded, Subject::Deployment, &text, remedy);
+        }
+    }
+    if facts.spare_voters == Some(0) && facts.nodes.len() >= VOTERS_MIN {
+        let text = "the quorum cannot lose another voter";
+        let remedy = "Stop no node until more voters are up.";
+        add(Health::Degraded, Subject::Deployment, text, remedy);
+    }
+    found.sort_by_key(|it| std::cmp::Reverse(it.health));
+    found
+}
+
+fn diagnose(node: &NodeFacts, lacks_quorum: bool) -> Option<(&'static str, &'static str)> {
+    Some(match node.state {
+        State::Up => return None,
+        State::NoQuorum if lacks_quorum => return None,
+        State::NoQuorum => (
+            "is cut off from the quorum",
+            "Check the network between the nodes' bus ports.",
+        ),
+        State::Loading => (
+            "is loading its data",
+            "Wait; INFO persistence shows the progress.",
+        ),
+        State::Syncing => (
+            "is syncing",
+            "Wait until it is up before you stop another node.",
+        ),
+        State::Disconnected => (
+            "has no link to its primary",
+            "If the primary is up, check masterauth and the replica's log.",
+        ),
+        State::Differs => (
+            "cannot be promoted, because its number of keys differs from the primary's",
+            "Run `almandine verify` to see which keys differ.",
+        ),
+        State::Waiting => (
+            "is waiting for other nodes",
+            "Start the nodes that its log names, or run `almandine recover`.",
+        ),
+        State::NoReplicas => (
+            "has too few replicas to accept writes",
+            "Start a replica, or lower min-insync or min-replicas-to-write.",
+        ),
+        State::Impaired => (
+            "has a failing disk or a stuck command",
+            "Check its log and its free disk space.",
+        ),
+        State::Unreachable => (
+            "cannot be queried",
+            "Check that it runs, and that this host and user may connect to it.",
+        ),
+        State::Down if node.owns_keys => (
+            "is down",
+            "Start it. If it is gone for good, run `almandine recover`.",
+        ),
+        State::Down => (
+            "is down",
+            "Start it. If it is gone for good, replace it and run `almandine remove`.",
+        ),
+    })
+}

@@ -34,7 +34,7 @@ macro_rules! ids {
                 self.to_string()
             }
 
-            /// Returns the first eight digits, for logs and the status page.
+            /// Returns the first eight digits, for logs and the console.
             pub fn short(self) -> String {
                 self.to_hex()[..8].to_owned()
             }

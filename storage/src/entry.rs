@@ -36,7 +36,7 @@ const REPR_SHIFT: u32 = 24;
 const REPR_MASK: u8 = 0x1f;
 /// Set if the key is exempt from eviction.
 const NO_EVICT: u32 = 1 << 29;
-/// The bit by which a running snapshot distinguishes saved entries from unsaved ones; see `db/walk.rs`.
+/// The bit by which a running snapshot distinguishes saved entries from unsaved ones; see `db/walk/mod.rs`.
 pub(crate) const GENERATION: u32 = 1 << 30;
 const ACCESS: u32 = (1 << REPR_SHIFT) - 1;
 /// Header bits that carry over when an entry is replaced.

@@ -28,7 +28,7 @@
 //!   load.rs          background load for tests
 //!   flags.rs         command-line flags of the tools and benchmarks
 //!   facts.rs         command metadata as reported by a server
-//!   sys.rs           system calls that the standard library does not offer
+//!   sys/             system calls that the standard library does not offer
 //! ```
 
 pub mod authority;

@@ -2,7 +2,7 @@
 //! this module tracks time and proposes changes to that log.
 //!
 //! ```text
-//!                       ┌─ detector.rs      suspects silent peers; a peer that a quorum suspects has failed
+//!                       ┌─ detector/        suspects silent peers; a peer that a quorum suspects has failed
 //!   pings, pongs, links │
 //!   topology, ticks ──▶ ├─ process_exit.rs  fast path for processes that are known to have exited
 //!                       ├─ grants.rs        voter: the leases that it has granted

@@ -213,7 +213,7 @@ impl Failover {
         match (has_replicas, shutdown.offered.is_empty()) {
             (false, _) => "the shard has no replica",
             (true, true) => "no replica is in sync and eligible for promotion",
-            (true, false) => "no replica completed the handover",
+            (true, false) => "no replica completed the switchover",
         }
     }
 }

@@ -3,7 +3,7 @@
 //! ```text
 //!   command.rs   table entry types: flags, key specs, ACL categories
 //!   args.rs      request arguments                keys.rs        key extraction
-//!   index.rs     command lookup by name and ID    databases.rs   databases that a request accesses
+//!   index/       command lookup by name and ID    databases.rs   databases that a request accesses
 //!   channels.rs  subscription kinds               conditions.rs  Valkey's `EXEC IFEQ key value` and the like
 //!   docs.rs      synopses, COMMAND DOCS           renames.rs     `rename-command`
 //!   error.rs     error replies                    events.rs      keyspace event classes

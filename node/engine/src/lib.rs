@@ -6,7 +6,7 @@
 //!                  │ changes
 //!                  └──▶ journal/ ──▶ AOF and replicas
 //!
-//!   sentinel/     Sentinel protocol for primary discovery         monitoring/   status page and Prometheus metrics
+//!   sentinel/     Sentinel protocol for primary discovery         monitoring/   console and Prometheus metrics
 //!   report/       node state for INFO and monitoring              node/         shared state; effects for the actors
 //!   registries/   blocking, WATCH, tracking, subscriptions        cluster/      the node's view of the cluster
 //!   scripting/    scripts and functions                           stats/        counters and histograms

@@ -1,7 +1,7 @@
 //! Sans-I/O TLS: certificates, trust configuration and sessions that work on byte buffers.
 //!
 //! ```text
-//!   parameters ──▶ credentials.rs ──▶ Session::accept, Session::dial ──▶ session.rs: records in and out
+//!   parameters ──▶ credentials.rs ──▶ Session::accept, Session::dial ──▶ session/: records in and out
 //!                    ├── files.rs          PEM certificates and keys
 //!                    ├── certificate.rs    validity periods and subject names
 //!                    ├── algorithms.rs     versions, ciphers and groups by OpenSSL name

@@ -5,7 +5,7 @@
 //!   appendonlydir/
 //!     appendonly.aof.manifest        manifest.rs   the live files, in load order
 //!     appendonly.aof.1.base.rdb                    snapshot taken at the start of the first increment
-//!     appendonly.aof.1.incr.aof      log.rs        appends requests in RESP
+//!     appendonly.aof.1.incr.aof      log/          appends requests in RESP
 //!     appendonly.aof.2.incr.aof      read.rs       parses requests and detects torn tails
 //! ```
 //!

@@ -35,7 +35,7 @@ pub fn replace_file(path: &Path, parts: &[&[u8]], mode: u32) -> io::Result<()> {
     let write = || {
         let mut options = fs::OpenOptions::new();
         options.write(true).create(true).truncate(true).mode(mode);
-        let mut file = options.open(&temporary)?;
+        let file = options.open(&temporary)?;
         if let Ok(old) = fs::metadata(path) {
             file.set_permissions(old.permissions())?;
         }

@@ -1,12 +1,12 @@
 //! A cluster or replication group of real processes.
 //!
 //! ```text
-//!   nodes.rs        starts, kills, freezes, restarts and queries nodes
+//!   nodes/          starts, kills, freezes, restarts and queries nodes
 //!   links.rs        proxies between nodes, for network faults
 //!   convergence.rs  waits until all nodes report the same topology
 //!   barrier.rs      waits until every node has committed a Raft entry
 //!   topology.rs     the topology that a node reports, without node-local details
-//!   kills.rs        kills nodes during topology changes and checks that acknowledged ones survive
+//!   kills/          kills nodes during topology changes and checks that acknowledged ones survive
 //!   keys.rs         writes and verifies keys across all slots
 //! ```
 

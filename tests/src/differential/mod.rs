@@ -13,7 +13,7 @@
 //!   difference.rs   kinds of differences and their display
 //!   compare.rs      reply equivalence
 //!   state.rs        keyspace dumps
-//!   tolerated.rs    known, accepted differences
+//!   tolerated/      known, accepted differences
 //!   shrink.rs       minimizes a failing command sequence
 //!   access.rs       compares ACL decisions for random users
 //!   forbidden.rs    checks that random commands cannot reach keys that ACLs deny

@@ -8,16 +8,16 @@
 //!     group.rs        seeds and group invariants
 //!   maintenance.rs  replacements, zone outages, impaired primaries and merges, with no operator to repair anything
 //!   procedures.rs   switchovers and restores
-//!   reshaping.rs    slot migrations and CLUSTER LAYOUT
+//!   reshaping/      slot migrations and CLUSTER LAYOUT
 //!     transfer.rs     the data plane of a migration
 //!     keyspace.rs     keys keep their acknowledged writes when they move
-//!   scale.rs        a large cluster grows and loses a zone
+//!   scale/          a large cluster grows and loses a zone
 //!   world.rs        time, hosts, disks that lose unsynced writes, a network that drops, delays and duplicates
 //!   faults.rs       fault injection
 //!   invariants.rs   safety checks on the cluster state machine after every event
 //!     registers.rs    acknowledged topology changes must stay visible
 //!     promotions.rs   in durable mode, only in-sync replicas may be promoted
-//!   service.rs      runs the failover state machines, replication and clients
+//!   service/        runs the failover state machines, replication and clients
 //!     host.rs         the server's drivers
 //!     runtime.rs      a node's state outside the cluster state machine
 //!     data.rs         a node's dataset and replication links

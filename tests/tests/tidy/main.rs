@@ -29,7 +29,7 @@ const DEPENDENCIES: &[Dependency] = &[
         "actix_rt",
         &["node/src/actors/", "node/src/lib.rs", "bin/src/signals.rs"],
     ),
-    dependency("anyhow", &["node/admin/src/"]),
+    dependency("anyhow", &["bin/admin/src/"]),
     dependency(
         "arc_swap",
         &[
@@ -54,7 +54,7 @@ const DEPENDENCIES: &[Dependency] = &[
             "bin/src/garnet.rs",
             "bin/src/subcommands.rs",
             "bin/src/check/",
-            "node/admin/src/",
+            "bin/admin/src/",
             "bin/src/manual.rs",
             "bin/src/dev/flags.rs",
             "bin/src/drill/flags.rs",
@@ -62,10 +62,10 @@ const DEPENDENCIES: &[Dependency] = &[
     ),
     dependency("clap_complete", &["bin/src/manual.rs"]),
     dependency("clap_mangen", &["bin/src/manual.rs"]),
-    dependency("comfy_table", &["node/admin/src/output.rs"]),
-    dependency("indicatif", &["node/admin/src/"]),
-    dependency("ratatui", &["node/admin/src/top/"]),
-    dependency("signal_hook", &["node/admin/src/top/"]),
+    dependency("comfy_table", &["bin/admin/src/output.rs"]),
+    dependency("indicatif", &["bin/admin/src/"]),
+    dependency("ratatui", &["bin/admin/src/top/"]),
+    dependency("signal_hook", &["bin/admin/src/top/"]),
     dependency(
         "crc",
         &[
@@ -80,7 +80,7 @@ const DEPENDENCIES: &[Dependency] = &[
             "node/engine/src/registries/outgoing.rs",
             "node/engine/src/scripting/scripts.rs",
             "storage/src/table/hashing.rs",
-            "storage/src/db.rs",
+            "storage/src/db/mod.rs",
             "storage/src/db/waiters.rs",
             "storage/src/listpack/import.rs",
             "storage/src/vector/loader.rs",
@@ -99,7 +99,7 @@ const DEPENDENCIES: &[Dependency] = &[
     dependency(
         "sha2",
         &[
-            "node/admin/src/",
+            "bin/admin/src/",
             "node/src/actors/bus/",
             "node/catalog/src/params/password.rs",
             "node/engine/src/monitoring/page.rs",
@@ -155,7 +155,7 @@ const DEPENDENCIES: &[Dependency] = &[
         "multiversion",
         &[
             "storage/src/vector/kernels.rs",
-            "storage/src/bits.rs",
+            "storage/src/bits/mod.rs",
             "storage/src/bits/",
         ],
     ),
@@ -180,14 +180,14 @@ const DEPENDENCIES: &[Dependency] = &[
     dependency(
         "serde",
         &[
-            "node/admin/src/",
+            "bin/admin/src/",
             "cluster/src/",
             "node/engine/src/monitoring/",
         ],
     ),
     dependency(
         "serde_json",
-        &["node/admin/src/", "node/engine/src/monitoring/"],
+        &["bin/admin/src/", "node/engine/src/monitoring/"],
     ),
     dependency(
         "sha1_smol",
@@ -216,7 +216,7 @@ const DEPENDENCIES: &[Dependency] = &[
         &[
             "node/engine/src/commands/string/condition.rs",
             "node/engine/src/shard/loader/fingerprint.rs",
-            "storage/src/digest.rs",
+            "storage/src/digest/mod.rs",
         ],
     ),
 ];
@@ -276,8 +276,8 @@ const LINES_MAX: usize = 600;
 const SLACK: usize = 100;
 const LONG_FILES: &[(&str, usize)] = &[
     ("storage/src/entry.rs", 700),
-    ("storage/src/listpack.rs", 750),
-    ("tests/src/differential/tolerated.rs", 700),
+    ("storage/src/listpack/mod.rs", 750),
+    ("tests/src/differential/tolerated/mod.rs", 700),
 ];
 
 /// Where tests and benches may sleep, and why.
@@ -329,11 +329,11 @@ const PACKAGES: &[&str] = &[
     "bin",
     "cluster",
     "node",
-    "node/admin",
+    "bin/admin",
     "node/catalog",
     "node/engine",
     "node/lua",
-    "node/probe",
+    "bin/probe",
     "node/tls",
     "protocol",
     "storage",

@@ -302,7 +302,7 @@ impl World {
                 self.hosts[number].authority = authority;
                 self.check_single_primary(number);
             }
-            // Acknowledgements are not modelled here; see tests/in_sync.rs.
+            // Acknowledgements are not modelled here; see tests/in_sync/mod.rs.
             Effect::AbandonPendingWrites
             | Effect::AwaitReplicas(_)
             | Effect::Lagging(_)

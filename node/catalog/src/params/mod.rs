@@ -12,8 +12,6 @@
 //! ```
 //!
 //! Every source uses the same parser for a parameter, so CONFIG SET accepts whatever CONFIG GET prints.
-//!
-//! The `shards` parameter limits the threads that execute commands on this node, not a number of cluster shards.
 
 pub mod compound;
 pub mod conf;
@@ -242,7 +240,7 @@ impl Params {
 
     /// Returns the most threads that may execute commands at once.
     pub fn shard_limit(&self) -> usize {
-        let limit = match self.shards {
+        let limit = match self.command_threads {
             0 => self.worker_threads(),
             shards => shards,
         };

@@ -1,9 +1,8 @@
 //! CONFIG REWRITE: writes the current parameters to the config file, preserving comments, line order and lines that are
 //! still accurate.
 
-use std::fs::{self, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs::{self};
+use std::io;
 use std::path::Path;
 
 use almandine_protocol::quoting::write_word;

@@ -71,14 +71,15 @@ parameters! {
         priority_preemptive_poll_interval_us: u64 = "2000", Int::new(0, I64), Live, NO_PRIORITY, "Interval in microseconds between polls of priority clients.";
     }
     "Monitoring" {
-        http_port: u16 = "0", Int::new(0, 65535), Startup, Works, "HTTP port for the status page, health checks and Prometheus metrics. 0 disables it.";
+        http_port: u16 = "0", Int::new(0, 65535), Startup, Works, "HTTP port for the console, health checks and Prometheus metrics. 0 disables it.";
         http_bind: Vec<String> = "127.0.0.1", Addresses, Startup, Works, "Addresses that `http-port` listens on, in the same syntax as `bind`.";
         http_hosts: Vec<String> = "", HostNames, Live, Works, "Host names accepted in HTTP requests, in addition to the node's addresses, `localhost` and its announced names. `*.example.com` matches any subdomain, and `*` any name.";
     }
     "General" {
         databases ~ "max-databases": usize = "16", Int::new(1, I32), Startup, Works, "Number of databases. Cluster mode uses only database 0.";
         threads | "io-threads": usize = "0", Int::new(0, 128), Startup, Works, "Number of worker threads that serve connections. 0 starts one per CPU.";
-        thread_busy_limit: u32 = "90", Int::new(0, 100), Live, Works, "CPU utilization, in percent, at which a worker thread hands connections to the next thread, provided that a CPU has that much spare capacity. 0 distributes connections evenly, and always executes commands on `shards` threads (one if that is 0).";
+        command_threads | "shards": usize = "0", Int::new(0, 128), Startup, Works, "Upper limit on the threads that execute commands in parallel under load; at most 64 are used. 0 means `threads`.";
+        thread_busy_limit: u32 = "90", Int::new(0, 100), Live, Works, "CPU utilization, in percent, at which a worker thread hands connections to the next thread, provided that a CPU has that much spare capacity. 0 distributes connections evenly, and always executes commands on `command-threads` threads (one if that is 0).";
         busy_poll_us: u64 = "100", Int::new(0, 100_000), Live, Works, "Busy-poll instead of sleeping while a thread's only active client sends requests at most this many microseconds apart. Lowers latency but occupies a full CPU. 0 disables polling.";
         io_uring: IoUring = "auto", OneOf::ANY, Startup, Works, "Use io_uring for client connections. `auto` uses it, if the kernel allows, for all but each thread's first two connections; `yes` uses it for all and refuses to start without it; `no` uses epoll.";
         hz: u32 = "10", Int::new(0, I32).clamped(1, 500), Live, Works, "Number of times per second that periodic housekeeping runs.";
@@ -258,7 +259,7 @@ parameters! {
         replica_ignore_maxmemory | "slave-ignore-maxmemory": bool = "yes", YesNo, Live, Works, "Do not evict keys on a replica; it applies the primary's evictions instead.";
         replica_ignore_disk_write_errors: bool = "no", YesNo, Live, Inert("a replica with a full disk waits for free space"), "Keep applying replicated writes when a replica cannot write to disk.";
         replica_lazy_flush | "slave-lazy-flush": bool = "yes", YesNo, Live, Inert("the old dataset is always freed in the background"), "Free a replica's old dataset in the background during a full resync.";
-        replica_full_sync_buffer_limit: u64 = "0", Int::memory(), Live, Inert("the primary buffers the replication stream during a full resync"), "Maximum bytes of the replication stream that a replica buffers during a full resync. 0 uses the replica output buffer limit.";
+        replica_full_resync_buffer_limit: u64 = "0", Int::memory(), Live, Inert("the primary buffers the replication stream during a full resync"), "Maximum bytes of the replication stream that a replica buffers during a full resync. 0 uses the replica output buffer limit.";
         repl_backlog_size: u64 = "10485760", Int::memory_from(1), Live, Works, "Size in bytes of the replication backlog, which lets reconnecting replicas do a partial resync.";
         repl_backlog_ttl: u64 = "3600", Int::new(0, I64), Live, Works, "Seconds without any replica after which the replication backlog is freed. 0 keeps it indefinitely.";
         repl_spill_limit: u64 = "17179869184", Int::memory_from(0), Live, Works, "Maximum disk space in bytes for buffering one replica's full resync. Applies separately to the unsent snapshot and, without an AOF, to the writes that follow it. 0 disables spilling to disk.";
@@ -280,7 +281,6 @@ parameters! {
     "Cluster" {
         replication_group: String = "", GroupName, Startup, Works, "Name of the replication group to join: one primary and its replicas with automatic failover, which clients use like a standalone server. Given without a value, the name is `mymaster`. Empty means no group.";
         cluster_enabled ~ "cluster": bool = "no", YesNo, Startup, Works, "Run in cluster mode, with keys partitioned across nodes by hash slot.";
-        shards: usize = "0", Int::new(0, 128), Startup, Works, "Upper limit on the threads that execute commands in parallel under load; at most 64 are used. 0 means `threads`.";
         cluster_config_file: String = "nodes.conf", Text::FILE_PATH, Startup, Works, "Path of the human-readable copy of the cluster state, absolute or relative to `dir`. The authoritative state is in a `.db` directory next to it. If that directory is missing, an existing Redis or Valkey file with this name is imported.";
         cluster_port | "bus-port": u16 = "0", Int::new(0, 65535), Startup, Works, "Port of the cluster bus, used between nodes. 0 uses the client port + 10000.";
         cluster_secret: Bytes = "", AnyBytes, Live, Works, "Shared secret that authenticates nodes on the cluster bus. If unset, protected mode rejects nodes on other hosts. If explicitly set to empty, any host that can reach the bus can join.";

@@ -241,10 +241,10 @@ fn rejects_unsupported_and_reports_inert_parameters() {
 
 #[test]
 fn shard_limit_follows_threads_unless_it_is_set() {
-    let limit = |shards| {
+    let limit = |command_threads| {
         Params {
             threads: 3,
-            shards,
+            command_threads,
             ..Params::default()
         }
         .shard_limit()

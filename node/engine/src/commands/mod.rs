@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   string/ list/ ...  one family each; table entries follow the handlers or are in entries.rs
-//!   table.rs           the combined command table and its index
+//!   table/             the combined command table and its index
 //!   call.rs            the context passed to a handler
 //!   services.rs        node-wide services available to handlers
 //!   scan.rs            code shared by the SCAN commands

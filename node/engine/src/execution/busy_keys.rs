@@ -10,7 +10,7 @@ use crate::commands::{Command, table};
 /// Whether a snapshot or a MIGRATE is in progress.
 #[inline]
 pub(super) fn may_have_busy_keys(core: &Core) -> bool {
-    core.is_saving() || !core.registries.migrations.is_empty()
+    core.is_saving() || !core.registries.migrating_keys.is_empty()
 }
 
 /// Whether a request must wait because a key that it writes is migrating or not yet saved. An unsaved key delays it
@@ -45,8 +45,8 @@ fn writes_busy_key(core: &mut Core, command: &Command, args: Args<'_>, db: usize
         return false;
     }
     // FLUSHALL and SWAPDB change every key.
-    let mut is_busy = command.keys.is_empty() && !core.registries.migrations.is_empty();
-    let (keyspace, migrations) = (&mut core.keyspace.dbs[db], &core.registries.migrations);
+    let mut is_busy = command.keys.is_empty() && !core.registries.migrating_keys.is_empty();
+    let (keyspace, migrations) = (&mut core.keyspace.dbs[db], &core.registries.migrating_keys);
     // If the keys cannot be extracted, the handler rejects the request.
     let _ = keys::for_each(command, args, |key| {
         let Some(key) = args.get(key.at) else { return };

@@ -304,7 +304,7 @@ impl Engine {
                 .submit_cluster_changes(&mut self.core, session, out, start)
                 .or(wait);
         }
-        if wait.is_some() && !self.core.registries.migrations.is_empty() {
+        if wait.is_some() && !self.core.registries.migrating_keys.is_empty() {
             watch_migration(&mut self.core);
         }
         self.core.finish_command(db, args);

@@ -21,7 +21,7 @@ impl Core {
     /// Deletes the keys that the target accepted and replies to the client. Called when the transfer has finished or
     /// failed.
     pub fn finish_migration(&mut self, ticket: u64, result: MigrationResult) {
-        let Some(migration) = self.registries.migrations.finish(ticket) else {
+        let Some(migration) = self.registries.migrating_keys.finish(ticket) else {
             return;
         };
         let has_changed = self
@@ -59,7 +59,7 @@ impl Core {
 /// Watches the keys of the migration that has just started. Client writes to them wait, but expiry or an unblocked
 /// command can still change one. The watch detects that, and the local keys are then kept.
 pub(super) fn watch_migration(core: &mut Core) {
-    if let Some((ticket, migration)) = core.registries.migrations.latest() {
+    if let Some((ticket, migration)) = core.registries.migrating_keys.latest() {
         for key in &migration.keys {
             core.registries.watches.watch(
                 MIGRATION_WATCHER_BIT | ticket,

@@ -16,7 +16,7 @@ impl Core {
         match plan.step(&replication.replicas(), offset, self.keyspace.now_ms) {
             Step::Wait => {}
             // Wait for running migrations, whose final deletions must be in the stream.
-            Step::Promote(..) if !self.registries.migrations.is_empty() => {}
+            Step::Promote(..) if !self.registries.migrating_keys.is_empty() => {}
             Step::Promote(host, port) => self.role_change().switch_over(host, port),
             Step::Abort => self
                 .role_change()
@@ -48,7 +48,7 @@ impl Core {
             self.keyspace.now_ms,
         );
         self.publish_has_keys();
-        self.registries.migrations.is_empty()
+        self.registries.migrating_keys.is_empty()
     }
 
     pub(super) fn role_change(&mut self) -> RoleChange<'_> {
@@ -74,7 +74,7 @@ impl Engine {
         {
             return;
         }
-        self.abort_pending_full_sync();
+        self.abort_pending_full_resync();
         self.core.role_change().apply(message);
     }
 }

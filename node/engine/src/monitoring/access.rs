@@ -1,4 +1,4 @@
-//! HTTP access control. Health checks are public. Metrics and the status page require permission to run INFO and
+//! HTTP access control. Health checks are public. Metrics and the console require permission to run INFO and
 //! SLOWLOG GET, whose data they expose.
 
 use std::net::IpAddr;

@@ -40,7 +40,8 @@ pub(super) struct MemberStatus {
 pub(super) enum State {
     Up,
     /// In a full resync.
-    Copying,
+    #[serde(rename = "copying")]
+    Syncing,
     /// Unreachable from this node.
     Suspected,
     /// Unreachable from a quorum.
@@ -49,7 +50,7 @@ pub(super) enum State {
 
 impl State {
     pub(super) fn is_reachable(self) -> bool {
-        matches!(self, State::Up | State::Copying)
+        matches!(self, State::Up | State::Syncing)
     }
 }
 
@@ -143,7 +144,7 @@ fn standalone_shard(node: &NodeReport) -> Shard {
         is_primary: upstream.is_none(),
         state: match link {
             LinkState::Connected => State::Up,
-            LinkState::Sync => State::Copying,
+            LinkState::Sync => State::Syncing,
             _ => State::Suspected,
         },
         lag: None,
@@ -187,7 +188,7 @@ fn replica_status(replica: &ReplicaInfo, offset: u64) -> MemberStatus {
         id: None,
         is_self: false,
         is_primary: false,
-        state: if is_online { State::Up } else { State::Copying },
+        state: if is_online { State::Up } else { State::Syncing },
         lag: is_online.then(|| offset.saturating_sub(replica.offset)),
         is_awaited: false,
     }

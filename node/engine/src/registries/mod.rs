@@ -3,7 +3,7 @@
 
 pub mod blocking;
 pub mod local_ttls;
-pub mod migrations;
+pub mod migrate_command;
 pub mod monitors;
 mod observers;
 pub mod outgoing;
@@ -22,7 +22,7 @@ use almandine_catalog::channels::Kind;
 
 pub use self::blocking::{Blocked, Waiter};
 use self::local_ttls::LocalTtls;
-pub use self::migrations::Migrations;
+pub use self::migrate_command::MigratingKeys;
 pub use self::monitors::Monitors;
 pub(crate) use self::observers::{KeyChange, KeyObserver};
 pub use self::outgoing::{Delivery, Outgoing};
@@ -45,7 +45,7 @@ pub struct ClientRegistries {
     /// Clients in blocking commands.
     pub blocked: Blocked,
     /// MIGRATE transfers in progress.
-    pub migrations: Migrations,
+    pub migrating_keys: MigratingKeys,
     /// Pub/sub subscriptions.
     pub pubsub: Rc<RefCell<Subscriptions>>,
     /// Suspended vector set searches.

@@ -94,7 +94,7 @@ impl Membership {
                 let (mut machine, effects) = recovered.map_err(|error| error.to_string())?;
                 let effects = persist_initial_writes(&mut machine, effects, &mut meta_store)
                     .map_err(|error| describe(&error))?;
-                legacy::set_aside_unless_newer(
+                nodes_conf_import::set_aside_unless_newer(
                     &config_file(params),
                     machine.logged_epoch(),
                     &timestamp(),
@@ -206,10 +206,10 @@ fn initialize(params: &Params, seed: u64) -> Result<(Machine, Vec<Effect>), Stri
     };
     let file = config_file(params);
     if params.clean_cluster_config {
-        legacy::set_aside(&file, &timestamp())?;
+        nodes_conf_import::set_aside(&file, &timestamp())?;
         return Ok(Machine::create(options));
     }
-    match legacy::import(&file)? {
+    match nodes_conf_import::import(&file)? {
         Some(_) if params.is_in_group() => Err(format!(
             "{} belongs to a cluster node: a member of a replication group needs a separate directory",
             file.display()

@@ -7,30 +7,30 @@
 //! for every batch.
 //!
 //! ```text
-//!   messages.rs ──▶ mod.rs ──▶ driver.rs   steps the state machine and carries out its effects
+//!   messages.rs ──▶ mod.rs ──▶ driver/     steps the state machine and carries out its effects
 //!                                 │     ├── role.rs        assigns the command thread's replication role
 //!                                 │     ├── detector.rs    exchanges messages with the failure detector
 //!                                 │     ├── bootstrap.rs   joins a new node to its peers
 //!                                 │     ├── discovery.rs   finds members whose address has changed
 //!                                 │     └── failover.rs    FAILOVER in a group; clients of a demoted primary
 //!                                 ├── membership.rs   loads the cluster state at startup
-//!                                 │     └── legacy.rs      imports a nodes.conf written by Redis
+//!                                 │     └── nodes_conf_import.rs      imports a nodes.conf written by Redis
 //!                                 ├── requests.rs     pending CLUSTER commands
 //!                                 ├── links.rs        chooses the peers to connect to
 //!                                 ├── seeds.rs, names.rs   DNS lookups
 //!                                 └── cluster_view.rs the view published to all threads
 //! ```
 //!
-//! Architecture invariant: the role of the node changes only by the messages that driver.rs sends to the command
+//! Architecture invariant: the role of the node changes only by the messages that driver/   sends to the command
 //! thread.
 
 mod cluster_view;
 mod driver;
-mod legacy;
 mod links;
 pub mod membership;
 pub mod messages;
 mod names;
+mod nodes_conf_import;
 mod requests;
 mod seeds;
 

@@ -255,7 +255,7 @@ impl Handler<ShutdownReady> for NodeActor {
             ShutdownOutcome::Failed(reason) => {
                 warn!(
                     reason,
-                    "Handover failed; the shard is left without a primary"
+                    "Switchover failed; the shard is left without a primary"
                 );
                 self.catch_up(ctx);
             }

@@ -16,7 +16,7 @@
 
 mod disk;
 pub mod messages;
-mod migration;
+mod migrate_command;
 mod mismatch_file;
 mod primary;
 mod replica;
@@ -39,7 +39,7 @@ use self::messages::{
     AnnounceShutdown, FailOver, MoveKeys, ReplicationIdChanged, RequestAcks, RoleChanged,
     VerificationChanged,
 };
-use self::migration::ConnectionPool;
+use self::migrate_command::ConnectionPool;
 use self::primary::{PrimaryLinkActor, Stop};
 use self::replica::{Disconnect, ReplicaLinkActor};
 use super::exit_guard::{Child, ChildExited, Exit, ExitGuard};
@@ -299,7 +299,7 @@ impl Handler<MoveKeys> for ReplicationActor {
             .tls_cluster
             .then(|| self.handshakes.clone());
         actix_rt::spawn(async move {
-            let result = migration::migrate(migrate_pool, request, handshakes).await;
+            let result = migrate_command::migrate(migrate_pool, request, handshakes).await;
             shard.do_send(Migrated { ticket, result });
         });
     }

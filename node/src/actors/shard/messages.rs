@@ -9,7 +9,7 @@ use almandine_cluster::slot::SlotSet;
 use almandine_cluster::topology::Applied;
 use almandine_engine::clients::session::Session;
 use almandine_engine::execution::migrate_command::MigrationResult;
-use almandine_engine::execution::replica_stream::FullSync;
+use almandine_engine::execution::replica_stream::FullResync;
 use almandine_engine::execution::role_notice::RoleNotice;
 use almandine_engine::execution::snapshot::Purpose;
 use almandine_engine::execution::{Progress, Stop, loader};
@@ -280,7 +280,7 @@ pub enum Undone {
 }
 
 /// Discards the dataset before a snapshot is loaded, and replies whether it did. Sent by `PrimaryLinkActor`, which
-/// follows with [`InstallDataset`] or [`CancelFullSync`].
+/// follows with [`InstallDataset`] or [`CancelFullResync`].
 #[derive(Debug, Message)]
 #[rtype(result = "Result<bool, ReplicaError>")]
 pub struct DiscardDataset {
@@ -308,13 +308,13 @@ pub struct InstallDataset {
     pub role_epoch: u64,
     /// Required in a cluster or group.
     pub preserved: Option<Preserved>,
-    pub dataset: Box<FullSync>,
+    pub dataset: Box<FullResync>,
 }
 
 /// The full resync has failed after the dataset was discarded. Sent by `PrimaryLinkActor`.
 #[derive(Debug, Message)]
 #[rtype(result = "Result<(), ReplicaError>")]
-pub struct CancelFullSync {
+pub struct CancelFullResync {
     /// The node's count of role changes when the link was created.
     pub role_epoch: u64,
 }

@@ -56,7 +56,7 @@ impl Parallelism {
         (calls, took): (u64, Duration),
     ) {
         let params = node.params();
-        let threads = match (params.thread_busy_limit, params.shards, available) {
+        let threads = match (params.thread_busy_limit, params.command_threads, available) {
             (0, 2.., _) => Threads::Exactly(params.shard_limit()),
             (1.., _, 2..) => Threads::UpTo(available),
             _ => Threads::One,

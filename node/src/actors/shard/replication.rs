@@ -12,7 +12,7 @@ use almandine_engine::process::moment::Moment;
 use super::ShardActor;
 use super::handle::LocalEngine;
 use super::messages::{
-    AcceptData, Acknowledged, AdvanceFailover, CancelFullSync, ChangeRole, ContinueStream,
+    AcceptData, Acknowledged, AdvanceFailover, CancelFullResync, ChangeRole, ContinueStream,
     DiscardDataset, DiscardMode, EndFailover, EndStartup, HasData, InstallDataset, NotifyClients,
     PauseWrites, Preserved, ReplicaError, ResumeWrites, WritesPaused,
 };
@@ -118,7 +118,7 @@ impl Handler<DiscardDataset> for ShardActor {
             self.check_preserved(preserved)?;
             let may_discard = mode == DiscardMode::Always || engine.core.keyspace.key_count() == 0;
             if may_discard {
-                engine.clear_for_full_sync();
+                engine.clear_for_full_resync();
             }
             Ok(may_discard)
         })
@@ -140,23 +140,23 @@ impl Handler<InstallDataset> for ShardActor {
         self.engine.if_role_unchanged(role_epoch, |engine| {
             self.check_preserved(preserved)?;
             engine.start_batch(Moment::now());
-            engine.install_full_sync(*dataset);
+            engine.install_full_resync(*dataset);
             Ok(())
         })
     }
 }
 
-impl Handler<CancelFullSync> for ShardActor {
+impl Handler<CancelFullResync> for ShardActor {
     type Result = Result<(), ReplicaError>;
 
     fn handle(
         &mut self,
-        CancelFullSync { role_epoch }: CancelFullSync,
+        CancelFullResync { role_epoch }: CancelFullResync,
         _: &mut Context<Self>,
     ) -> Self::Result {
         self.engine.if_role_unchanged(role_epoch, |engine| {
             engine.start_batch(Moment::now());
-            engine.abort_full_sync();
+            engine.abort_full_resync();
             Ok(())
         })
     }

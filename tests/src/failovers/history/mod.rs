@@ -7,7 +7,7 @@
 //! ```text
 //!   mod.rs         the rounds
 //!   deployment.rs  the nodes, and waiting for their recovery
-//!   actions.rs     faults and operator actions
+//!   actions/       faults and operator actions
 //!   clients.rs     the client threads
 //!   operation.rs   the requests, and what their replies show
 //!   checker.rs     runs the Porcupine linearizability checker (tests/data/porcupine)

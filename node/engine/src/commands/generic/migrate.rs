@@ -14,7 +14,7 @@ use almandine_storage::rdb;
 use crate::commands::cluster::migration::garnet;
 use crate::commands::{Command, CommandResult, NodeCall, Run};
 use crate::node::effects::{Effect, Migrate};
-use crate::registries::migrations::Migration;
+use crate::registries::migrate_command::Migration;
 use crate::registries::wait::Wait;
 
 const IN_TRANSACTION: CommandError =
@@ -103,7 +103,7 @@ fn migrate(call: &mut NodeCall<'_>) -> CommandResult {
         write_restore(call, name, options.replaces, &mut requests);
     }
     let count = names.len();
-    let ticket = call.registries.migrations.start(Migration {
+    let ticket = call.registries.migrating_keys.start(Migration {
         client: call.session.id(),
         db,
         keys: names,
@@ -122,7 +122,7 @@ fn migrate(call: &mut NodeCall<'_>) -> CommandResult {
         keys: count,
     }));
     if !started {
-        call.registries.migrations.finish(ticket);
+        call.registries.migrating_keys.finish(ticket);
         return Err(CommandError::new(
             "IOERR error or timeout connecting to the client",
         ));

@@ -249,17 +249,17 @@ fn client_writes_need_writable_replica_and_stay_local() {
 }
 
 #[test]
-fn full_sync_replaces_dataset() {
+fn full_resync_replaces_dataset() {
     let mut fixture = Fixture::new();
     fixture
         .apply("set old v;")
         .expect("apply replication stream");
-    fixture.engine.clear_for_full_sync();
+    fixture.engine.clear_for_full_resync();
     assert!(fixture.run("get old").starts_with("-LOADING "));
     let mut dbs = fixture.engine.core.node.empty_databases(5);
     dbs[2].set_string(b"new", b"w", almandine_storage::Ttl::Clear);
     let id = Id::new(9);
-    fixture.engine.install_full_sync(FullSync {
+    fixture.engine.install_full_resync(FullResync {
         functions: Vec::new(),
         scripts: Vec::new(),
         dbs,
@@ -279,13 +279,13 @@ fn full_sync_replaces_dataset() {
 
 /// Sub-replicas and files keep the old data until the node is promoted or resynced.
 #[test]
-fn promotion_after_aborted_full_sync_journals_flushall() {
+fn promotion_after_aborted_full_resync_journals_flushall() {
     let mut fixture = Fixture::new();
     fixture
         .apply("set old v;")
         .expect("apply replication stream");
     let id = fixture.engine.core.node.journal.history().id();
-    fixture.engine.clear_for_full_sync();
+    fixture.engine.clear_for_full_resync();
     fixture
         .engine
         .start_batch(Moment::with_unix_ms(fixture.now_ms));

@@ -162,7 +162,7 @@ impl SlotTransfers {
         let slots = slots_of(core, attempt)?;
         // A running MIGRATE and blocked commands that wait for a snapshot would still write during the pause.
         let has_pending_writes =
-            !core.registries.migrations.is_empty() || has_postponed_clients(core);
+            !core.registries.migrating_keys.is_empty() || has_postponed_clients(core);
         if !may_transfer(core) || (stage == ExportStage::Paused && has_pending_writes) {
             return Ok(None);
         }

@@ -79,7 +79,7 @@ fn facts(report: &NodeReport, nodes: &[NodeStatus]) -> Facts {
             state: match node.member.state {
                 _ if reported(node).is_some() => health::State::Impaired,
                 State::Down | State::Suspected => health::State::Down,
-                State::Copying => health::State::Syncing,
+                State::Syncing => health::State::Syncing,
                 State::Up => health::State::Up,
             },
             owns_keys,
@@ -113,7 +113,7 @@ fn describe(node: &NodeStatus) -> String {
     let cause = match (reported(node), member.state) {
         (Some(problem), _) => format!("{address} reports: {problem}"),
         (None, State::Down) => format!("{address} is down"),
-        (None, State::Copying) => format!("{address} is in a full resync"),
+        (None, State::Syncing) => format!("{address} is in a full resync"),
         (None, _) => format!("{address} is unreachable"),
     };
     match (member.is_primary, node.slots) {

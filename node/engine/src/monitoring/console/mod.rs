@@ -250,7 +250,7 @@ impl Console {
         if let Some((summary, ..)) = metrics.filter(|_| !member.is_primary) {
             member.lag = member.lag.or(summary.lag);
             if summary.resync.is_some() {
-                member.state = State::Copying;
+                member.state = State::Syncing;
             }
         }
         let reported = peer.and_then(|peer| Some(&peer.summary.as_ref()?.1.zone));

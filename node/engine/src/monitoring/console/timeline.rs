@@ -109,8 +109,8 @@ fn transition(old: Option<State>, new: State) -> Option<(Severity, &'static str)
         return Some((Severity::Info, "joined"));
     };
     Some(match (old, new) {
-        (State::Copying, State::Up) => (Severity::Good, "ended its full resync"),
-        (_, State::Copying) if old != new => (Severity::Warn, "started a full resync"),
+        (State::Syncing, State::Up) => (Severity::Good, "ended its full resync"),
+        (_, State::Syncing) if old != new => (Severity::Warn, "started a full resync"),
         _ if old.is_reachable() == new.is_reachable() => return None,
         (_, State::Up) => (Severity::Good, "is connected again"),
         _ => (Severity::Bad, "lost its connection"),

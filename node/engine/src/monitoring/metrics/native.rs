@@ -101,7 +101,9 @@ fn progress(progress: &Progress, out: &mut Exposition) {
 fn failovers(node: &NodeReport, members: &Members, out: &mut Exposition) {
     let may_act_as_primary = f64::from(u8::from(members.may_act_as_primary));
     let help = "Whether the node may act as primary if it has that role.";
-    out.single("almandine_may_lead", Kind::Gauge, help, may_act_as_primary);
+    for name in ["almandine_has_lease", "almandine_may_lead"] {
+        out.single(name, Kind::Gauge, help, may_act_as_primary);
+    }
     let name = "almandine_failovers_total";
     let help = "Failovers observed by this node, by cause.";
     out.family(name, Kind::Counter, help);

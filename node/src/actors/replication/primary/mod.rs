@@ -6,7 +6,7 @@
 //!
 //! ```text
 //!   connect ──▶ handshake.rs ─▶ quarantine.rs ▶ PSYNC ──+CONTINUE──▶ stream.rs
-//!      ▲                         rewind.rs        └──+FULLRESYNC──▶ full_sync.rs ──▶ stream.rs
+//!      ▲                         rewind.rs        └──+FULLRESYNC──▶ full_resync.rs ──▶ stream.rs
 //!      └───────────────────────────── any error ─────────────────────────────────────────┘
 //! ```
 //!
@@ -14,7 +14,7 @@
 //! truncating and reloading the AOF (a rewind).
 
 mod connection;
-mod full_sync;
+mod full_resync;
 mod full_volume;
 mod handshake;
 mod load;
@@ -348,7 +348,7 @@ impl Link {
                 let history = history.filter(|history| history.id() == id);
                 let history = history.unwrap_or_else(|| History::new(id));
                 let preserved = compared.map(|(preserved, _)| preserved);
-                full_sync::receive(self, &mut connection, (history, offset), preserved).await?;
+                full_resync::receive(self, &mut connection, (history, offset), preserved).await?;
                 info!("MASTER <-> REPLICA sync: Finished with success");
                 self.node.effects.emit(Effect::VerificationChanged);
                 (offset, true)

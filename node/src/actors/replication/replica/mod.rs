@@ -6,12 +6,12 @@
 //!
 //! ```text
 //!   PSYNC ──offset is available──▶ +CONTINUE ─────────────────────────┐
-//!     └──otherwise──▶ +FULLRESYNC ──▶ full_sync.rs ──first ACK──▶ stream.rs
+//!     └──otherwise──▶ +FULLRESYNC ──▶ full_resync.rs ──first ACK──▶ stream.rs
 //! ```
 //!
 //! `lag.rs` handles replicas that fall behind in either phase, and `probes.rs` a replica's comparisons.
 
-mod full_sync;
+mod full_resync;
 mod lag;
 mod probes;
 mod spool;
@@ -53,7 +53,7 @@ pub(super) struct Disconnect;
 /// Serves one replica.
 pub(super) struct ReplicaLinkActor {
     link: Option<Link>,
-    parts: full_sync::Sender,
+    parts: full_resync::Sender,
     _exit_guard: ExitGuard,
 }
 
@@ -73,7 +73,7 @@ pub(super) struct Link {
     /// The replication ID that the replica was given.
     stream_id: Id,
     probe: PendingProbe,
-    parts: full_sync::Receiver,
+    parts: full_resync::Receiver,
     /// Where the command thread sends a snapshot.
     snapshots: Recipient<SnapshotPart>,
     _permit: ConnectionPermit,
@@ -145,7 +145,7 @@ impl ReplicaLinkActor {
             replica.set_standing(Standing::Unproven);
         }
         node.replication.add(replica.clone());
-        let (sender, parts) = full_sync::channel();
+        let (sender, parts) = full_resync::channel();
         Ok(ReplicaLinkActor::create(|ctx| {
             let mailbox = ActorMailbox::for_link(&ctx.address());
             let client = Arc::new(Client::new(identity, Some(mailbox)));
@@ -242,7 +242,7 @@ impl Link {
             .counters
             .full
             .fetch_add(1, Ordering::Relaxed);
-        let (offset, lag) = full_sync::send(self).await?;
+        let (offset, lag) = full_resync::send(self).await?;
         self.replica.set_state(ReplicaState::Online);
         info!(
             replica = %self.replica.label(),

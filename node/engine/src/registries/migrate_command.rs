@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 /// Running migrations by ticket, a sequential ID.
 #[derive(Debug, Default)]
-pub struct Migrations {
+pub struct MigratingKeys {
     running: HashMap<u64, Migration>,
     last_ticket: u64,
 }
@@ -20,7 +20,7 @@ pub struct Migration {
     pub keeps_local_keys: bool,
 }
 
-impl Migrations {
+impl MigratingKeys {
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.running.is_empty()

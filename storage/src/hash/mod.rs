@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! listpack ──(too many fields, or a field or value too long)──▶ hashtable
-//!     └───────────(a field gets a TTL)───────────────────────────────┴─────▶ TtlHash (see ttl.rs)
+//!     └───────────(a field gets a TTL)───────────────────────────────┴─────▶ TtlHash (see ttl/)
 //! ```
 //!
 //! The 2 passed to a listpack's `find` and `all_distinct` is a stride: they check the fields and skip the values.

@@ -1,8 +1,8 @@
 //! A blocking client that exposes replies exactly as sent, unlike application client libraries.
 
 use std::fmt;
-use std::io::{self, BufReader, ErrorKind, Read, Write};
-use std::net::{Shutdown, SocketAddr, TcpStream};
+use std::io::{self, BufReader, ErrorKind, Write};
+use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use almandine_protocol::{Malformed, ReplyDecoder, Value, Version, write_request};

@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use actix::Addr;
-use almandine_engine::execution::replica_stream::FullSync;
+use almandine_engine::execution::replica_stream::FullResync;
 use almandine_engine::journal::History;
 use almandine_engine::node::Node;
 use almandine_engine::replication::{LinkState, RdbFraming};
@@ -39,7 +39,7 @@ use crate::actors::persistence::messages::{Replace, Resume, Suspend};
 use crate::actors::replication::disk::close_in_background;
 use crate::actors::shard::ShardActor;
 use crate::actors::shard::messages::{
-    CancelFullSync, DiscardDataset, DiscardMode, HasData, InstallDataset, Preserved,
+    CancelFullResync, DiscardDataset, DiscardMode, HasData, InstallDataset, Preserved,
 };
 
 /// The number of chunks queued between the socket and the loader thread.
@@ -142,7 +142,7 @@ impl Replacement {
             Err(error) => Err(error),
         };
         if installed.is_err() {
-            shard.send(CancelFullSync { role_epoch }).await??;
+            shard.send(CancelFullResync { role_epoch }).await??;
         }
         installed
     }
@@ -151,7 +151,7 @@ impl Replacement {
     async fn install(self, loaded: Loaded) -> Result<(), LinkError> {
         let (role_epoch, preserved, offset) = (self.role_epoch, self.preserved, self.offset);
         let db = loaded.stream_db.min(loaded.dbs.count() - 1);
-        let dataset = Box::new(FullSync {
+        let dataset = Box::new(FullResync {
             dbs: loaded.dbs,
             history: self.history,
             offset,

@@ -44,7 +44,7 @@ pub struct StreamOutcome {
 
 /// The dataset received in a full resync.
 #[derive(Debug)]
-pub struct FullSync {
+pub struct FullResync {
     pub dbs: Databases,
     /// The replication IDs of the primary's stream.
     pub history: History,
@@ -243,7 +243,7 @@ impl Engine {
 
     /// Drops all keys to free memory for a full resync. Clients get `-LOADING` meanwhile. Files on disk are not
     /// changed.
-    pub fn clear_for_full_sync(&mut self) {
+    pub fn clear_for_full_resync(&mut self) {
         self.abort_script();
         // Marking the dataset incomplete would get a replica with the old data promoted. Skip that if the group
         // replicates from a server outside it, because the old data is then discarded on purpose.
@@ -263,9 +263,9 @@ impl Engine {
     }
 
     /// Replaces all keys, functions and the replication history with those of a full resync.
-    pub fn install_full_sync(&mut self, sync: FullSync) {
+    pub fn install_full_resync(&mut self, sync: FullResync) {
         self.abort_script();
-        let FullSync {
+        let FullResync {
             dbs,
             history,
             offset,
@@ -288,7 +288,7 @@ impl Engine {
 
     /// Resumes serving with an empty dataset after a failed full resync. If the node is promoted before another one
     /// succeeds, its stream starts with FLUSHALL.
-    pub fn abort_full_sync(&mut self) {
+    pub fn abort_full_resync(&mut self) {
         self.core.phase = Phase::Serving;
         self.core
             .node
@@ -298,9 +298,9 @@ impl Engine {
     }
 
     /// Aborts the full resync for which the keyspace was emptied, if any. Called when the primary changes.
-    pub(super) fn abort_pending_full_sync(&mut self) {
+    pub(super) fn abort_pending_full_resync(&mut self) {
         if self.core.phase == Phase::Emptied {
-            self.abort_full_sync();
+            self.abort_full_resync();
         }
     }
 }

@@ -52,7 +52,7 @@ impl Handler<SnapshotPart> for ReplicaLinkActor {
 
 /// Sends a snapshot. Returns the offset at which the stream continues, and the source of that stream.
 pub(super) async fn send(link: &mut Link) -> Result<(u64, StreamSource), LinkError> {
-    let mut sync = FullSync::start(link);
+    let mut sync = FullResync::start(link);
     while sync.stage == Stage::Queued {
         sync.wait(link).await?;
     }
@@ -106,7 +106,7 @@ enum Spilling {
 }
 
 /// A snapshot transfer in progress.
-struct FullSync {
+struct FullResync {
     snapshot: u64,
     shard: Addr<ShardActor>,
     stage: Stage,
@@ -125,7 +125,7 @@ struct FullSync {
     stream_source: StreamSource,
 }
 
-impl FullSync {
+impl FullResync {
     fn start(link: &Link) -> Self {
         let (node, options) = (&link.node, &link.sync_request.replconf);
         let snapshot = node.next_snapshot_id();
@@ -136,7 +136,7 @@ impl FullSync {
         });
         let mut clock = interval(KEEPALIVE_INTERVAL);
         clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        FullSync {
+        FullResync {
             snapshot,
             shard: link.shard.clone(),
             stage: Stage::Queued,
@@ -293,7 +293,7 @@ impl FullSync {
     }
 }
 
-impl Drop for FullSync {
+impl Drop for FullResync {
     fn drop(&mut self) {
         if self.stage != Stage::Ended {
             self.shard.do_send(AbortSnapshot { id: self.snapshot });

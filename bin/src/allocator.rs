@@ -20,7 +20,9 @@ unsafe impl GlobalAlloc for Mimalloc {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let block = match layout.align() <= NATURAL_ALIGN {
+            // SAFETY: mimalloc aligns a plain allocation well enough for this layout.
             true => unsafe { mimalloc::mi_malloc(layout.size()) },
+            // SAFETY: the alignment of a layout is a power of two.
             false => unsafe { mimalloc::mi_malloc_aligned(layout.size(), layout.align()) },
         };
         block.cast()
@@ -29,7 +31,9 @@ unsafe impl GlobalAlloc for Mimalloc {
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         let block = match layout.align() <= NATURAL_ALIGN {
+            // SAFETY: mimalloc aligns a plain allocation well enough for this layout.
             true => unsafe { mimalloc::mi_zalloc(layout.size()) },
+            // SAFETY: the alignment of a layout is a power of two.
             false => unsafe { mimalloc::mi_zalloc_aligned(layout.size(), layout.align()) },
         };
         block.cast()
@@ -37,6 +41,7 @@ unsafe impl GlobalAlloc for Mimalloc {
 
     #[inline]
     unsafe fn dealloc(&self, block: *mut u8, _: Layout) {
+        // SAFETY: the caller guarantees that the block came from this allocator.
         unsafe { mimalloc::mi_free(block.cast()) }
     }
 
@@ -44,7 +49,9 @@ unsafe impl GlobalAlloc for Mimalloc {
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         let block = block.cast();
         let block = match layout.align() <= NATURAL_ALIGN {
+            // SAFETY: the caller guarantees that the block came from this allocator.
             true => unsafe { mimalloc::mi_realloc(block, size) },
+            // SAFETY: as above, with the same alignment.
             false => unsafe { mimalloc::mi_realloc_aligned(block, size, layout.align()) },
         };
         block.cast()

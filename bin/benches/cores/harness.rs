@@ -79,7 +79,7 @@ pub(crate) struct Harness {
 impl Harness {
     pub(crate) fn start(shards: usize) -> Self {
         let mut params = Params {
-            shards,
+            command_threads: shards,
             ..Params::default()
         };
         params

@@ -1,12 +1,11 @@
 //! Node child processes. They exit with their parent, even if it is killed.
 
-use std::ffi::OsString;
-use std::fs::{self, File};
+use std::fs::{self};
 use std::io::{self, Read};
 use std::net::SocketAddr;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{self, Child, Command, Stdio};
+use std::process::{self, Command, Stdio};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;

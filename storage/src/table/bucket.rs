@@ -108,12 +108,14 @@ impl<R> Location<R> {
     /// # Safety
     /// The cell must hold a record, and the table must not change during `'a`.
     pub(super) unsafe fn record<'a>(self) -> &'a R {
+        // SAFETY: the caller guarantees a live record.
         unsafe { &(*self.bucket.as_ptr()).cells[self.cell].record }
     }
 
     /// # Safety
     /// As for [`Location::record`], and the record must have no other borrows during `'a`.
     pub(super) unsafe fn record_mut<'a>(&mut self) -> &'a mut R {
+        // SAFETY: the caller guarantees a live record and exclusive access.
         unsafe { &mut *(&raw mut (*self.bucket.as_ptr()).cells[self.cell].record).cast::<R>() }
     }
 }

@@ -35,10 +35,11 @@ impl<'a, R: Record> Iterator for Iter<'a, R> {
     #[inline]
     fn next(&mut self) -> Option<&'a R> {
         loop {
-            // SAFETY: the table is borrowed for 'a, and cells with a nonzero tag hold a record.
+            // SAFETY: the table is borrowed for 'a.
             let this: &'a Bucket<R> = unsafe { &*self.bucket?.as_ptr() };
             if let Some(cell) = this.next_occupied(self.cell) {
                 self.cell = cell + 1;
+                // SAFETY: a cell with a nonzero tag holds a record.
                 return Some(unsafe { &this.cells[cell].record });
             }
             self.cell = 0;

@@ -68,9 +68,10 @@ impl<R: Record> Table<R> {
     ) -> Option<Location<R>> {
         let mut bucket = head;
         loop {
-            // SAFETY: the bucket chain belongs to the table, which is borrowed, and marked cells hold a record.
+            // SAFETY: the bucket chain belongs to the table, which is borrowed.
             let this = unsafe { bucket.as_ref() };
             for cell in 0..CELLS {
+                // SAFETY: a marked cell holds a record.
                 if this.is_marked(cell) && should_remove(unsafe { &this.cells[cell].record }) {
                     return Some(Location { bucket, cell });
                 }

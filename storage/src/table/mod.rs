@@ -315,11 +315,12 @@ impl<R: Record> Table<R> {
         let tag = tag(hash);
         let mut bucket = self.bucket(self.index(hash));
         loop {
-            // SAFETY: the bucket belongs to the table, and cells with a nonzero tag hold a live record.
+            // SAFETY: the bucket belongs to the table.
             let this = unsafe { bucket.as_ref() };
             let mut hits = matches(this.meta, tag);
             while hits != 0 {
                 let cell = (hits.trailing_zeros() / 8) as usize;
+                // SAFETY: a cell with a nonzero tag holds a record.
                 if is_match(unsafe { &this.cells[cell].record }) {
                     return Some(Location { bucket, cell });
                 }
@@ -376,6 +377,7 @@ impl<R: Record> Table<R> {
             // SAFETY: the chain is borrowed exclusively, and an empty child is unlinked before it is freed.
             let this = unsafe { bucket.as_mut() };
             let Some(child) = this.child() else { return };
+            // SAFETY: the child belongs to the same chain.
             let below = unsafe { child.as_ref() };
             if below.meta & TAGS != 0 || below.child().is_some() {
                 bucket = child;
@@ -383,6 +385,7 @@ impl<R: Record> Table<R> {
             }
             this.meta &= !CHAINED;
             self.chained -= 1;
+            // SAFETY: the child is empty and has just been unlinked.
             unsafe { release(child, 1) };
             return;
         }

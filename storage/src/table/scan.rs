@@ -30,10 +30,11 @@ impl<R: Record> Table<R> {
         let index = self.index(cursor);
         let mut bucket = Some(self.bucket(index));
         while let Some(mut this) = bucket {
-            // SAFETY: the table is borrowed exclusively, and cells with a nonzero tag hold a record.
+            // SAFETY: the table is borrowed exclusively.
             let this = unsafe { this.as_mut() };
             for cell in 0..CELLS {
                 if this.tag(cell) != 0 {
+                    // SAFETY: a cell with a nonzero tag holds a record.
                     let record: &mut R = unsafe { &mut this.cells[cell].record };
                     self.sharing.unshare(record);
                     visit(record);
@@ -48,10 +49,11 @@ impl<R: Record> Table<R> {
     pub(crate) fn visit_bucket(&self, index: usize, mut visit: impl FnMut(&R, bool)) {
         let mut bucket = Some(self.bucket(index));
         while let Some(this) = bucket {
-            // SAFETY: the table is borrowed, and cells with a nonzero tag hold a record.
+            // SAFETY: the table is borrowed.
             let this = unsafe { this.as_ref() };
             let mut from = 0;
             while let Some(cell) = this.next_occupied(from) {
+                // SAFETY: a cell with a nonzero tag holds a record.
                 visit(unsafe { &this.cells[cell].record }, this.is_marked(cell));
                 from = cell + 1;
             }

@@ -192,8 +192,8 @@ impl Interceptor {
             if poll.revents & libc::POLLHUP != 0 {
                 return;
             }
-            // SAFETY: `request` is writable for the call, which fails if the caller has been killed meanwhile.
             if poll.revents & libc::POLLIN == 0
+                // SAFETY: `request` is writable for the call, which fails if the caller has been killed meanwhile.
                 || unsafe { libc::ioctl(fd, libc::SECCOMP_IOCTL_NOTIF_RECV, &raw mut request) } != 0
             {
                 continue;

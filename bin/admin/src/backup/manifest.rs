@@ -1,7 +1,7 @@
 //! `manifest.json`, which lists the files of a backup. A directory without it is not a complete backup.
 
-use std::fs::{self, File};
-use std::io::{ErrorKind, Read, Write};
+use std::fs::File;
+use std::io::{ErrorKind, Read};
 use std::path::Path;
 
 use almandine_cluster::slot::{SLOTS, SlotSet};

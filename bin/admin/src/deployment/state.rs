@@ -1,9 +1,6 @@
 //! Interprets what the nodes report.
 
-use std::fmt;
-
 pub(crate) use almandine_cluster::health::State;
-use serde::Serialize;
 
 use super::{Deployment, Mode, Node, Role};
 

@@ -1,7 +1,5 @@
 //! The assessment of a deployment. Its serialized form is the output of `status --json`.
 
-use std::fmt;
-
 pub(crate) use almandine_cluster::health::Health;
 use serde::Serialize;
 

@@ -44,13 +44,16 @@ const COMPLETE: u8 = 2;
 /// The current cluster view, this node's lease and its local observations of peers.
 #[derive(Debug)]
 pub struct Cluster {
+    /// Replaced by `ConfigActor`. Every batch routes by it.
     cluster_view: ArcSwap<ClusterView>,
+    /// Shared, so that client queries stay out of the config thread's mailboxes.
     observations: Mutex<Observations>,
+    /// Set by the engine. Bootstrap decisions cannot wait for a busy command thread.
     holds_keys: AtomicBool,
     /// How many FAILOVER commands the command thread has sent to `ConfigActor`.
     switchovers_requested: AtomicU64,
     /// Expiry of this node's primary lease on the [`Node::uptime_ms`](crate::node::Node::uptime_ms) clock, or 0 without
-    /// a lease.
+    /// a lease. The failure detector writes it directly: a revocation must not queue behind requests.
     lease_until_ms: AtomicU64,
     /// See [`Cluster::set_awaits_bootstrap`].
     awaits_bootstrap: AtomicBool,
@@ -60,7 +63,7 @@ pub struct Cluster {
     pub is_new: bool,
     /// Cluster bus traffic and drop counters.
     pub bus: Arc<BusCounters>,
-    /// Pub/sub messages between nodes.
+    /// Pub/sub messages between nodes. Shared, because backpressure must apply before a message is queued.
     pub relay: Arc<Relay>,
 }
 

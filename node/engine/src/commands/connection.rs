@@ -245,6 +245,12 @@ fn select(call: &mut NodeCall<'_>) -> CommandResult {
     Ok(())
 }
 
+const FAMILY: Command = Command {
+    acl: Acl::CONNECTION,
+    group: Group::Connection,
+    ..Command::DEFAULTS
+};
+
 pub static COMMANDS: &[Command] = &[
     Command {
         name: "auth",
@@ -255,8 +261,6 @@ pub static COMMANDS: &[Command] = &[
             .union(Flags::NO_AUTH)
             .union(Flags::NOSCRIPT)
             .union(Flags::STALE),
-        acl: Acl::CONNECTION,
-        group: Group::Connection,
         since: "1.0.0",
         summary: "Authenticates the connection.",
         complexity: "O(N) where N is the length of the password",
@@ -264,21 +268,19 @@ pub static COMMANDS: &[Command] = &[
         secrets: Secrets::All,
         notes: &[ArgNote::on("username").since("6.0.0")],
         run: Run::Node(auth),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     client::CLIENT,
     Command {
         name: "echo",
         arity: 2,
         flags: Flags::FAST.union(Flags::LOADING).union(Flags::STALE),
-        acl: Acl::CONNECTION,
-        group: Group::Connection,
         since: "1.0.0",
         summary: "Returns its argument.",
         complexity: "O(1)",
         args: "message",
         run: Run::Node(echo),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "hello",
@@ -289,22 +291,18 @@ pub static COMMANDS: &[Command] = &[
             .union(Flags::NO_AUTH)
             .union(Flags::NOSCRIPT)
             .union(Flags::STALE),
-        acl: Acl::CONNECTION,
-        group: Group::Connection,
         since: "6.0.0",
         summary: "Selects the protocol version and optionally authenticates and names the connection.",
         complexity: "O(1)",
         args: "[arguments=(protover:integer [AUTH auth=(username password)] [SETNAME clientname])]",
         secrets: Secrets::AfterAuth,
         run: Run::Node(hello),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "ping",
         arity: -1,
         flags: Flags::FAST,
-        acl: Acl::CONNECTION,
-        group: Group::Connection,
         since: "1.0.0",
         summary: "Checks that the server is responding.",
         complexity: "O(1)",
@@ -312,7 +310,7 @@ pub static COMMANDS: &[Command] = &[
         traits: Traits::FOR_SUBSCRIBERS.union(Traits::HEALTH_CHECK),
         tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
         run: Run::Node(ping),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "quit",
@@ -323,15 +321,13 @@ pub static COMMANDS: &[Command] = &[
             .union(Flags::NO_AUTH)
             .union(Flags::NOSCRIPT)
             .union(Flags::STALE),
-        acl: Acl::CONNECTION,
-        group: Group::Connection,
         since: "1.0.0",
         summary: "Closes the connection.",
         complexity: "O(1)",
         traits: Traits::NEVER_QUEUED.union(Traits::FOR_SUBSCRIBERS),
         deprecated: Deprecated::since("7.2.0", "just closing the connection"),
         run: Run::Node(quit),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "reset",
@@ -342,27 +338,23 @@ pub static COMMANDS: &[Command] = &[
             .union(Flags::NO_AUTH)
             .union(Flags::NOSCRIPT)
             .union(Flags::STALE),
-        acl: Acl::CONNECTION,
-        group: Group::Connection,
         since: "6.2.0",
         summary: "Resets the connection to its initial state.",
         complexity: "O(1)",
         traits: Traits::NEVER_QUEUED.union(Traits::FOR_SUBSCRIBERS),
         run: Run::Node(reset),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "select",
         arity: 2,
         flags: Flags::FAST.union(Flags::LOADING).union(Flags::STALE),
-        acl: Acl::CONNECTION,
         databases: DatabaseSpec::Selects,
-        group: Group::Connection,
         since: "1.0.0",
         summary: "Selects the database for the connection.",
         complexity: "O(1)",
         args: "index:integer",
         run: Run::Node(select),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
 ];

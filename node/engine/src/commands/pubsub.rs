@@ -255,6 +255,11 @@ const HELP: &[(&str, &[&str])] = &[
     ),
 ];
 
+const FAMILY: Command = Command {
+    group: Group::Pubsub,
+    ..Command::DEFAULTS
+};
+
 pub static COMMANDS: &[Command] = &[
     Command {
         name: "psubscribe",
@@ -265,14 +270,13 @@ pub static COMMANDS: &[Command] = &[
             .union(Flags::PUBSUB)
             .union(Flags::STALE),
         channels: Channels::Patterns,
-        group: Group::Pubsub,
         since: "2.0.0",
         summary: "Subscribes to the channels that match the given patterns.",
         complexity: "O(N) where N is the number of patterns",
         args: "pattern:pattern...",
         traits: Traits::FOR_SUBSCRIBERS,
         run: Run::Node(psubscribe),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "publish",
@@ -283,19 +287,17 @@ pub static COMMANDS: &[Command] = &[
             .union(Flags::PUBSUB)
             .union(Flags::STALE),
         channels: Channels::First,
-        group: Group::Pubsub,
         since: "2.0.0",
         summary: "Sends a message to a channel.",
         complexity: "O(N+M) where N is the number of subscribers and M the number of patterns",
         args: "channel message",
         run: Run::Node(publish),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "pubsub",
         arity: -2,
         flags: Flags::empty(),
-        group: Group::Pubsub,
         since: "2.8.0",
         summary: "Groups the subcommands that inspect pub/sub subscriptions.",
         complexity: "Depends on the subcommand.",
@@ -304,74 +306,68 @@ pub static COMMANDS: &[Command] = &[
                 name: "pubsub|channels",
                 arity: -2,
                 flags: Flags::LOADING.union(Flags::PUBSUB).union(Flags::STALE),
-                group: Group::Pubsub,
                 since: "2.8.0",
                 summary: "Lists the channels with subscribers.",
                 complexity: "O(N) where N is the number of channels",
                 args: "[pattern:pattern]",
                 run: Run::Node(pubsub_channels),
-                ..Command::DEFAULTS
+                ..FAMILY
             },
             Command {
                 name: "pubsub|help",
                 arity: 2,
                 flags: Flags::LOADING.union(Flags::STALE),
-                group: Group::Pubsub,
                 since: "6.2.0",
                 summary: "Describes the subcommands.",
                 complexity: "O(1)",
                 run: Run::Node(pubsub_help),
-                ..Command::DEFAULTS
+                ..FAMILY
             },
             Command {
                 name: "pubsub|numpat",
                 arity: 2,
                 flags: Flags::LOADING.union(Flags::PUBSUB).union(Flags::STALE),
-                group: Group::Pubsub,
                 since: "2.8.0",
                 summary: "Counts the subscribed patterns.",
                 complexity: "O(1)",
                 run: Run::Node(pubsub_numpat),
-                ..Command::DEFAULTS
+                ..FAMILY
             },
             Command {
                 name: "pubsub|numsub",
                 arity: -2,
                 flags: Flags::LOADING.union(Flags::PUBSUB).union(Flags::STALE),
-                group: Group::Pubsub,
                 since: "2.8.0",
                 summary: "Counts the subscribers of channels.",
                 complexity: "O(N) for N channels",
                 args: "[channel...]",
                 run: Run::Node(pubsub_numsub),
-                ..Command::DEFAULTS
+                ..FAMILY
             },
             Command {
                 name: "pubsub|shardchannels",
                 arity: -2,
                 flags: Flags::LOADING.union(Flags::PUBSUB).union(Flags::STALE),
-                group: Group::Pubsub,
                 since: "7.0.0",
                 summary: "Lists the shard channels with subscribers.",
                 complexity: "O(N) where N is the number of shard channels",
                 args: "[pattern:pattern]",
                 run: Run::Node(pubsub_shardchannels),
-                ..Command::DEFAULTS
+                ..FAMILY
             },
             Command {
                 name: "pubsub|shardnumsub",
                 arity: -2,
                 flags: Flags::LOADING.union(Flags::PUBSUB).union(Flags::STALE),
-                group: Group::Pubsub,
                 since: "7.0.0",
                 summary: "Counts the subscribers of shard channels.",
                 complexity: "O(N) for N shard channels",
                 args: "[shardchannel...]",
                 run: Run::Node(pubsub_shardnumsub),
-                ..Command::DEFAULTS
+                ..FAMILY
             },
         ]),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "punsubscribe",
@@ -380,14 +376,13 @@ pub static COMMANDS: &[Command] = &[
             .union(Flags::NOSCRIPT)
             .union(Flags::PUBSUB)
             .union(Flags::STALE),
-        group: Group::Pubsub,
         since: "2.0.0",
         summary: "Unsubscribes from patterns.",
         complexity: "O(N) where N is the number of patterns",
         args: "[pattern:pattern...]",
         traits: Traits::FOR_SUBSCRIBERS,
         run: Run::Node(punsubscribe),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "spublish",
@@ -399,13 +394,12 @@ pub static COMMANDS: &[Command] = &[
             .union(Flags::STALE),
         keys: &[KeySpec::key(1, KeyFlags::NOT_KEY)],
         channels: Channels::First,
-        group: Group::Pubsub,
         since: "7.0.0",
         summary: "Sends a message to a shard channel.",
         complexity: "O(N) where N is the number of subscribers",
         args: "shardchannel message",
         run: Run::Node(spublish),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "ssubscribe",
@@ -417,14 +411,13 @@ pub static COMMANDS: &[Command] = &[
             .union(Flags::STALE),
         keys: &[KeySpec::keys(1, -1, KeyFlags::NOT_KEY)],
         channels: Channels::All,
-        group: Group::Pubsub,
         since: "7.0.0",
         summary: "Subscribes to shard channels.",
         complexity: "O(N) where N is the number of channels",
         args: "shardchannel...",
         traits: Traits::FOR_SUBSCRIBERS,
         run: Run::Node(ssubscribe),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "subscribe",
@@ -435,14 +428,13 @@ pub static COMMANDS: &[Command] = &[
             .union(Flags::PUBSUB)
             .union(Flags::STALE),
         channels: Channels::All,
-        group: Group::Pubsub,
         since: "2.0.0",
         summary: "Subscribes to channels.",
         complexity: "O(N) where N is the number of channels",
         args: "channel...",
         traits: Traits::FOR_SUBSCRIBERS,
         run: Run::Node(subscribe),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "sunsubscribe",
@@ -452,14 +444,13 @@ pub static COMMANDS: &[Command] = &[
             .union(Flags::PUBSUB)
             .union(Flags::STALE),
         keys: &[KeySpec::keys(1, -1, KeyFlags::NOT_KEY)],
-        group: Group::Pubsub,
         since: "7.0.0",
         summary: "Unsubscribes from shard channels.",
         complexity: "O(N) where N is the number of channels",
         args: "[shardchannel...]",
         traits: Traits::FOR_SUBSCRIBERS,
         run: Run::Node(sunsubscribe),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "unsubscribe",
@@ -468,13 +459,12 @@ pub static COMMANDS: &[Command] = &[
             .union(Flags::NOSCRIPT)
             .union(Flags::PUBSUB)
             .union(Flags::STALE),
-        group: Group::Pubsub,
         since: "2.0.0",
         summary: "Unsubscribes from channels.",
         complexity: "O(N) where N is the number of channels",
         args: "[channel...]",
         traits: Traits::FOR_SUBSCRIBERS,
         run: Run::Node(unsubscribe),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
 ];

@@ -113,6 +113,12 @@ pub(super) fn unwatch_all(call: &mut NodeCall<'_>) -> bool {
     call.registries.watches.unwatch(call.session.id())
 }
 
+const FAMILY: Command = Command {
+    acl: Acl::TRANSACTION,
+    group: Group::Transactions,
+    ..Command::DEFAULTS
+};
+
 pub static COMMANDS: &[Command] = &[
     Command {
         name: "discard",
@@ -122,14 +128,12 @@ pub static COMMANDS: &[Command] = &[
             .union(Flags::LOADING)
             .union(Flags::NOSCRIPT)
             .union(Flags::STALE),
-        acl: Acl::TRANSACTION,
-        group: Group::Transactions,
         since: "2.0.0",
         summary: "Cancels a transaction and discards its queued commands.",
         complexity: "O(N) where N is the number of queued commands",
         traits: Traits::NEVER_QUEUED.union(Traits::ENDS_TRANSACTION),
         run: Run::Node(discard),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "exec",
@@ -138,8 +142,6 @@ pub static COMMANDS: &[Command] = &[
             .union(Flags::NOSCRIPT)
             .union(Flags::SKIP_SLOWLOG)
             .union(Flags::STALE),
-        acl: Acl::TRANSACTION,
-        group: Group::Transactions,
         since: "1.2.0",
         summary: "Runs the queued commands of a transaction atomically.",
         complexity: "Depends on the commands.",
@@ -148,7 +150,7 @@ pub static COMMANDS: &[Command] = &[
             .union(Traits::ENDS_TRANSACTION)
             .union(Traits::RUNS_TRANSACTION),
         run: Run::Node(exec),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "multi",
@@ -158,14 +160,12 @@ pub static COMMANDS: &[Command] = &[
             .union(Flags::LOADING)
             .union(Flags::NOSCRIPT)
             .union(Flags::STALE),
-        acl: Acl::TRANSACTION,
-        group: Group::Transactions,
         since: "1.2.0",
         summary: "Starts a transaction; later commands are queued until EXEC.",
         complexity: "O(1)",
         traits: Traits::NEVER_QUEUED.union(Traits::BEGINS_TRANSACTION),
         run: Run::Node(multi),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "unwatch",
@@ -175,13 +175,11 @@ pub static COMMANDS: &[Command] = &[
             .union(Flags::LOADING)
             .union(Flags::NOSCRIPT)
             .union(Flags::STALE),
-        acl: Acl::TRANSACTION,
-        group: Group::Transactions,
         since: "2.2.0",
         summary: "Stops watching all keys.",
         complexity: "O(1)",
         run: Run::Node(unwatch),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "watch",
@@ -191,15 +189,13 @@ pub static COMMANDS: &[Command] = &[
             .union(Flags::LOADING)
             .union(Flags::NOSCRIPT)
             .union(Flags::STALE),
-        acl: Acl::TRANSACTION,
         keys: &[KeySpec::keys(1, -1, KeyFlags::RO)],
-        group: Group::Transactions,
         since: "2.2.0",
         summary: "Watches keys so that the next transaction aborts if any of them changes.",
         complexity: "O(1) for each key",
         args: "key:key...",
         traits: Traits::NEVER_QUEUED,
         run: Run::Node(watch),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
 ];

@@ -9,7 +9,7 @@ use crate::clients::session::Session;
 use crate::commands::client::describe;
 use crate::commands::table;
 
-/// The part of a `Engine`, the state of one command thread, that ACL checks read.
+/// The part of an `Engine`, the state of one command thread, that ACL checks read.
 pub(super) struct Authorizer<'a> {
     accounts: &'a Accounts,
     params: &'a Params,

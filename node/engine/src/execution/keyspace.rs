@@ -12,6 +12,7 @@ use super::victim_pool::VictimPool;
 use crate::clients::session::{LargeRequest, SplicedValues};
 use crate::commands::{Call, Command, CommandResult, KeyHandler, Memory};
 use crate::journal::Changes;
+use crate::journal::Origin;
 use crate::node::lazyfree::Lazyfree;
 use crate::process::memory;
 use crate::stats::Stats;
@@ -19,25 +20,6 @@ use crate::stats::Stats;
 /// Evicted values with more elements go to the lazy-free thread. The threshold is high because eviction pauses while
 /// that thread works.
 const LAZYFREE_THRESHOLD: usize = 4096;
-
-/// Where the running commands come from.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Origin {
-    /// A client, or the node itself.
-    Local,
-    Primary,
-    Aof,
-    /// The source of a slot migration. Clients cannot see these keys yet.
-    Migration,
-}
-
-impl Origin {
-    /// Whether the commands have run before, so that their nondeterministic parts are resolved.
-    #[inline]
-    pub fn is_replay(self) -> bool {
-        self != Origin::Local
-    }
-}
 
 pub struct Keyspace {
     pub(crate) dbs: Databases,

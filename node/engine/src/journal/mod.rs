@@ -20,6 +20,7 @@ pub mod changes;
 mod checkpoints;
 mod files;
 pub mod import;
+mod origin;
 mod readers;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -38,6 +39,7 @@ pub use readers::OffsetUnavailable;
 use readers::Readers;
 
 pub use self::changes::Changes;
+pub use self::origin::Origin;
 use crate::process::buffers::Account;
 
 /// The stream of writes that feeds the AOF and the replicas.

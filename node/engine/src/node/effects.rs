@@ -5,7 +5,7 @@
 //! ```
 //!
 //! Effects are asynchronous: any result is delivered later to the command thread, whose state is a
-//! [`Engine`](crate::execution::Engine).
+//! `Engine`.
 
 use std::any::Any;
 use std::fmt;
@@ -29,7 +29,7 @@ pub enum Effect {
     /// FLUSHALL has run with save points set: replace the snapshot file.
     SaveFlushed(EmptySnapshot),
     /// The values flushed by this client have been freed; reply via
-    /// [`Core::finish_flush`](crate::execution::Engine::finish_flush).
+    /// `Engine::finish_flush`.
     FlushDone { client: u64 },
     /// Start the lazy-free thread for this queue.
     StartLazyfree(LazyfreeWorker),
@@ -39,7 +39,7 @@ pub enum Effect {
     Rebind(Rebind),
     /// Reload the TLS certificates and keys if their files have changed.
     ReloadCertificates,
-    /// Propose a cluster change. The result goes to [`Engine::finish_cluster_request`](crate::execution::Engine::finish_cluster_request).
+    /// Propose a cluster change. The result goes to `Engine::finish_cluster_request`.
     ChangeCluster(ClusterRequest),
     /// Send these messages to the subscribers of other nodes. The `Reservation` counts their bytes as queued.
     Broadcast(Vec<Publish>, Reservation),
@@ -57,7 +57,7 @@ pub enum Effect {
     /// The cluster view has changed: publish the resulting events to Sentinel clients.
     GroupViewChanged,
     /// Move keys to another server. The result goes to
-    /// [`Core::finish_migration`](crate::execution::Engine::finish_migration).
+    /// `Engine::finish_migration`.
     Migrate(Migrate),
     /// Start or abort a shutdown.
     Shutdown(Shutdown),

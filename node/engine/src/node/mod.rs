@@ -6,6 +6,7 @@ pub mod lazyfree;
 pub mod persistence;
 mod progress;
 pub mod role;
+pub(crate) mod role_state;
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -37,22 +38,26 @@ use crate::replication::Replication;
 use crate::stats::traffic::Traffic;
 
 pub struct Node {
+    /// Replaced by CONFIG SET, because the next command must see the change. `ConfigActor` is notified afterwards.
     params: ArcSwap<Params>,
+    /// Shared, because CLIENT LIST and KILL cover all threads within one command.
     pub clients: Clients,
     /// ACL users and roles.
     pub accounts: Accounts,
     /// How the process was started.
     pub process: ProcessContext,
+    /// Applies to the next batch on every thread. `ConfigActor` starts the promotion pause before it publishes the
+    /// view, because a message could arrive after a rejected write; the engine ends it once it has applied the role.
     pub pause: Arc<Pause>,
     /// Frees large values in the background.
     pub lazyfree: Lazyfree,
-    /// The stream of writes that feeds the AOF and the replicas.
+    /// The queue between the engine, the AOF writer and the replica links. One watermark releases many replies.
     pub journal: Journal,
     /// Sends effects (requests for I/O) to the actors (background tasks).
     pub effects: EffectSink,
-    /// Snapshot and AOF status.
+    /// A command checks and claims a job in one step; `PersistenceActor` starts automatic jobs and records results.
     pub persistence: PersistenceStatus,
-    /// The locks of the files that the node writes.
+    /// Shared, because CONFIG SET, BACKUP and DEBUG RELOAD report a lock conflict in their reply.
     pub file_locks: FileLocks,
     write_errors: WriteErrors,
     /// Network and connection counters.
@@ -65,7 +70,7 @@ pub struct Node {
     pub seed: u64,
     /// 40 random hex digits, new at every start.
     pub run_id: String,
-    /// The replication role and links.
+    /// The engine sets the role, and the links report their state. Admission checks both synchronously.
     pub replication: Replication,
     /// Start time of the process.
     pub started: Instant,
@@ -76,12 +81,12 @@ pub struct Node {
     mode: Mode,
     /// Cluster or replication group state, or `None` on a standalone node.
     pub cluster: Option<Cluster>,
-    /// When the command thread and the AOF last advanced, to detect stalls.
+    /// When the command thread and the AOF last advanced. Shared, because a stuck thread answers no message.
     progress: Progress,
     is_shutting_down: AtomicBool,
     /// Whether clients are served by io_uring rather than epoll.
     pub uses_io_uring: AtomicBool,
-    /// Certificates and keys.
+    /// CONFIG SET and `HandshakeActor` both replace the complete credentials; the last one wins.
     pub tls: Tls,
 }
 

@@ -8,8 +8,8 @@ use super::local_ttls::LocalTtls;
 use super::watch::KeyState;
 use super::{ClientRegistries, Outgoing, Tracking, Watches};
 use crate::clients::Clients;
-use crate::execution::Origin;
 use crate::journal::Changes;
+use crate::journal::Origin;
 
 /// Database index and key.
 type Key = (usize, Vec<u8>);

@@ -9,8 +9,8 @@ use super::ClientRegistries;
 use super::tracking::Options;
 use super::watch::KeyState;
 use crate::clients::{Client, Clients};
-use crate::execution::Origin;
 use crate::journal::Changes;
+use crate::journal::Origin;
 
 /// Returns two databases. The first has the key `k`, which expires at 100.
 fn databases() -> Databases {

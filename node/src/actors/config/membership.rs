@@ -17,7 +17,7 @@ use almandine_storage::disk;
 use almandine_storage::meta_store::{self, MetaStore};
 use tracing::info;
 
-use super::{cluster_view, legacy};
+use super::{cluster_view, nodes_conf_import};
 use crate::actors::listener;
 
 /// The cluster state of a node that has not contacted any peer yet.

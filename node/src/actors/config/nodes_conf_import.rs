@@ -6,7 +6,7 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use almandine_cluster::nodes_conf::{self, NodesConf, ParsedFile};
-use almandine_storage::meta_store::export;
+use almandine_storage::disk::replace_file;
 use tracing::info;
 
 /// Maximum file size. It must fit in a bus frame; a file with a thousand nodes is about 200 KB.
@@ -29,7 +29,8 @@ pub(super) fn import(path: &Path) -> Result<Option<NodesConf>, String> {
     match found {
         Some((conf, text)) => {
             let backup = with_suffix(path, BACKUP_SUFFIX);
-            export(&backup, &text).map_err(|error| format!("{}: {error}", backup.display()))?;
+            replace_file(&backup, &[text.as_bytes()], 0o666)
+                .map_err(|error| format!("{}: {error}", backup.display()))?;
             info!(node = %conf.myself, nodes = conf.nodes.len(), "Importing the cluster from nodes.conf");
             Ok(Some(conf))
         }

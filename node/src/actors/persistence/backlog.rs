@@ -3,13 +3,12 @@
 //! The file `DBFILENAME.backlog` holds the line `ID START LENGTH` and then that many bytes of the replication stream
 //! (the journal).
 
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::fs::{self};
+use std::io::{self};
 
 use almandine_engine::journal::Id;
 use almandine_engine::node::Node;
 use almandine_storage::disk::replace_file;
-use almandine_storage::disk::sync_parent;
 
 fn path(node: &Node) -> String {
     format!("{}.backlog", node.params().dbfilename)

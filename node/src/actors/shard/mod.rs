@@ -1,6 +1,6 @@
 //! The actor that owns the node's keyspace.
 //!
-//! `NodeActor` starts `ShardActor` on worker 0, the command thread. It owns a [`Engine`], which connections on that thread
+//! `NodeActor` starts `ShardActor` on worker 0, the command thread. It owns an [`Engine`], which connections on that thread
 //! borrow and other connections reach by message, and runs its periodic maintenance. Under load it executes commands on a
 //! thread pool (`batches.rs`). It accepts the messages in `messages.rs` and `slot_transfer.rs`, `Evict` and `Published`.
 //! If it stops or panics, the process exits.

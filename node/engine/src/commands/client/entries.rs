@@ -7,11 +7,15 @@ use almandine_catalog::{Acl, ArgNote, Flags, Group, Traits};
 use super::{kill, list, tracking};
 use crate::commands::{Command, Run};
 
+const FAMILY: Command = Command {
+    group: Group::Connection,
+    ..Command::DEFAULTS
+};
+
 pub(in crate::commands) const CLIENT: Command = Command {
     name: "client",
     arity: -2,
     flags: Flags::empty(),
-    group: Group::Connection,
     since: "2.4.0",
     summary: "Groups the subcommands that inspect and control connections.",
     complexity: "Depends on the subcommand.",
@@ -21,14 +25,13 @@ pub(in crate::commands) const CLIENT: Command = Command {
             arity: 3,
             flags: Flags::LOADING.union(Flags::NOSCRIPT).union(Flags::STALE),
             acl: Acl::CONNECTION,
-            group: Group::Connection,
             since: "6.0.0",
             summary: "Sets whether the keys of the next command are tracked.",
             complexity: "O(1)",
             args: "mode=<YES|NO>",
             traits: Traits::KEEPS_CLIENT_CACHING,
             run: Run::Node(tracking::caching),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
         Command {
             name: "client|capa",
@@ -38,94 +41,87 @@ pub(in crate::commands) const CLIENT: Command = Command {
                 .union(Flags::NOSCRIPT)
                 .union(Flags::STALE),
             acl: Acl::CONNECTION,
-            group: Group::Connection,
             since: "8.0.0",
             summary: "Declares the client's capabilities.",
             complexity: "O(1)",
             args: "capability...",
             traits: Traits::KEEPS_CLIENT_CACHING,
             run: Run::Node(super::capa),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
         Command {
             name: "client|getname",
             arity: 2,
             flags: Flags::LOADING.union(Flags::NOSCRIPT).union(Flags::STALE),
             acl: Acl::CONNECTION,
-            group: Group::Connection,
             since: "2.6.9",
             summary: "Returns the name of the connection.",
             complexity: "O(1)",
             traits: Traits::KEEPS_CLIENT_CACHING,
             run: Run::Node(super::getname),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
         Command {
             name: "client|getredir",
             arity: 2,
             flags: Flags::LOADING.union(Flags::NOSCRIPT).union(Flags::STALE),
             acl: Acl::CONNECTION,
-            group: Group::Connection,
             since: "6.0.0",
             summary: "Returns the ID of the client that receives this connection's invalidation messages.",
             complexity: "O(1)",
             traits: Traits::KEEPS_CLIENT_CACHING,
             run: Run::Node(tracking::getredir),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
         Command {
             name: "client|help",
             arity: 2,
             flags: Flags::LOADING.union(Flags::STALE),
             acl: Acl::CONNECTION,
-            group: Group::Connection,
             since: "5.0.0",
             summary: "Describes the subcommands.",
             complexity: "O(1)",
             traits: Traits::KEEPS_CLIENT_CACHING,
             run: Run::Node(super::client_help),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
         Command {
             name: "client|id",
             arity: 2,
             flags: Flags::LOADING.union(Flags::NOSCRIPT).union(Flags::STALE),
             acl: Acl::CONNECTION,
-            group: Group::Connection,
             since: "5.0.0",
             summary: "Returns the ID of the connection.",
             complexity: "O(1)",
             traits: Traits::KEEPS_CLIENT_CACHING,
             run: Run::Node(super::id),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
         Command {
             name: "client|import-source",
             arity: 3,
             flags: Flags::LOADING.union(Flags::NOSCRIPT).union(Flags::STALE),
             acl: Acl::CONNECTION,
-            group: Group::Connection,
             since: "8.1.0",
             summary: "Sets whether the connection is an import source. Only OFF is supported.",
             complexity: "O(1)",
             args: "enabled=<ON|OFF>",
             traits: Traits::KEEPS_CLIENT_CACHING,
             run: Run::Node(super::import_source),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
         Command {
             name: "client|info",
             arity: 2,
             flags: Flags::LOADING.union(Flags::NOSCRIPT).union(Flags::STALE),
             acl: Acl::CONNECTION,
-            group: Group::Connection,
             since: "6.2.0",
             summary: "Returns the state and statistics of the connection.",
             complexity: "O(1)",
             traits: Traits::KEEPS_CLIENT_CACHING,
             tips: &["nondeterministic_output"],
             run: Run::Node(list::info),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
         Command {
             name: "client|kill",
@@ -135,7 +131,6 @@ pub(in crate::commands) const CLIENT: Command = Command {
                 .union(Flags::NOSCRIPT)
                 .union(Flags::STALE),
             acl: Acl::CONNECTION,
-            group: Group::Connection,
             since: "2.4.0",
             summary: "Closes connections.",
             complexity: "O(N) where N is the number of connections",
@@ -156,7 +151,7 @@ pub(in crate::commands) const CLIENT: Command = Command {
             ],
             traits: Traits::KEEPS_CLIENT_CACHING,
             run: Run::Node(kill::kill),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
         Command {
             name: "client|list",
@@ -166,7 +161,6 @@ pub(in crate::commands) const CLIENT: Command = Command {
                 .union(Flags::NOSCRIPT)
                 .union(Flags::STALE),
             acl: Acl::CONNECTION,
-            group: Group::Connection,
             since: "2.4.0",
             summary: "Lists connections.",
             complexity: "O(N) where N is the number of connections",
@@ -178,7 +172,7 @@ pub(in crate::commands) const CLIENT: Command = Command {
                 ArgNote::on("client-id").since("6.2.0"),
             ],
             run: Run::Node(list::list),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
         Command {
             name: "client|no-evict",
@@ -188,28 +182,26 @@ pub(in crate::commands) const CLIENT: Command = Command {
                 .union(Flags::NOSCRIPT)
                 .union(Flags::STALE),
             acl: Acl::CONNECTION,
-            group: Group::Connection,
             since: "7.0.0",
             summary: "Sets whether the connection is exempt from client eviction.",
             complexity: "O(1)",
             args: "enabled=<ON|OFF>",
             traits: Traits::KEEPS_CLIENT_CACHING,
             run: Run::Node(super::no_evict),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
         Command {
             name: "client|no-touch",
             arity: 3,
             flags: Flags::LOADING.union(Flags::NOSCRIPT).union(Flags::STALE),
             acl: Acl::CONNECTION,
-            group: Group::Connection,
             since: "7.2.0",
             summary: "Sets whether the connection's commands leave LRU and LFU data unchanged.",
             complexity: "O(1)",
             args: "enabled=<ON|OFF>",
             traits: Traits::KEEPS_CLIENT_CACHING,
             run: Run::Node(super::no_touch),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
         Command {
             name: "client|pause",
@@ -219,7 +211,6 @@ pub(in crate::commands) const CLIENT: Command = Command {
                 .union(Flags::NOSCRIPT)
                 .union(Flags::STALE),
             acl: Acl::CONNECTION,
-            group: Group::Connection,
             since: "3.0.0",
             summary: "Pauses all client commands, or only writes, for a given time.",
             complexity: "O(1)",
@@ -227,28 +218,26 @@ pub(in crate::commands) const CLIENT: Command = Command {
             notes: &[ArgNote::on("mode").since("6.2.0")],
             traits: Traits::KEEPS_CLIENT_CACHING,
             run: Run::Node(super::pause),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
         Command {
             name: "client|reply",
             arity: 3,
             flags: Flags::LOADING.union(Flags::NOSCRIPT).union(Flags::STALE),
             acl: Acl::CONNECTION,
-            group: Group::Connection,
             since: "3.2.0",
             summary: "Turns replies on or off, or skips the next reply.",
             complexity: "O(1)",
             args: "action=<ON|OFF|SKIP>",
             traits: Traits::KEEPS_CLIENT_CACHING,
             run: Run::Node(super::reply),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
         Command {
             name: "client|setinfo",
             arity: 4,
             flags: Flags::LOADING.union(Flags::NOSCRIPT).union(Flags::STALE),
             acl: Acl::CONNECTION,
-            group: Group::Connection,
             since: "7.2.0",
             summary: "Sets the client library name or version of the connection.",
             complexity: "O(1)",
@@ -256,14 +245,13 @@ pub(in crate::commands) const CLIENT: Command = Command {
             traits: Traits::KEEPS_CLIENT_CACHING,
             tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
             run: Run::Node(super::setinfo),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
         Command {
             name: "client|setname",
             arity: 3,
             flags: Flags::LOADING.union(Flags::NOSCRIPT).union(Flags::STALE),
             acl: Acl::CONNECTION,
-            group: Group::Connection,
             since: "2.6.9",
             summary: "Sets the name of the connection.",
             complexity: "O(1)",
@@ -271,34 +259,32 @@ pub(in crate::commands) const CLIENT: Command = Command {
             traits: Traits::KEEPS_CLIENT_CACHING,
             tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
             run: Run::Node(super::setname),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
         Command {
             name: "client|tracking",
             arity: -3,
             flags: Flags::LOADING.union(Flags::NOSCRIPT).union(Flags::STALE),
             acl: Acl::CONNECTION,
-            group: Group::Connection,
             since: "6.0.0",
             summary: "Enables or disables key tracking for client-side caching.",
             complexity: "O(1), or O(N) for N prefixes",
             args: "status=<ON|OFF> [REDIRECT client-id:integer] [{PREFIX prefix}...] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]",
             traits: Traits::KEEPS_CLIENT_CACHING,
             run: Run::Node(tracking::tracking),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
         Command {
             name: "client|trackinginfo",
             arity: 2,
             flags: Flags::LOADING.union(Flags::NOSCRIPT).union(Flags::STALE),
             acl: Acl::CONNECTION,
-            group: Group::Connection,
             since: "6.2.0",
             summary: "Returns the key tracking settings of the connection.",
             complexity: "O(1)",
             traits: Traits::KEEPS_CLIENT_CACHING,
             run: Run::Node(tracking::trackinginfo),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
         Command {
             name: "client|unblock",
@@ -308,14 +294,13 @@ pub(in crate::commands) const CLIENT: Command = Command {
                 .union(Flags::NOSCRIPT)
                 .union(Flags::STALE),
             acl: Acl::CONNECTION,
-            group: Group::Connection,
             since: "5.0.0",
             summary: "Releases a client that is waiting in a blocking command.",
             complexity: "O(log N) where N is the number of blocked clients",
             args: "client-id:integer [unblock-type=<TIMEOUT|ERROR>]",
             traits: Traits::KEEPS_CLIENT_CACHING,
             run: Run::Node(super::unblock),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
         Command {
             name: "client|unpause",
@@ -325,14 +310,13 @@ pub(in crate::commands) const CLIENT: Command = Command {
                 .union(Flags::NOSCRIPT)
                 .union(Flags::STALE),
             acl: Acl::CONNECTION,
-            group: Group::Connection,
             since: "6.2.0",
             summary: "Resumes clients paused by CLIENT PAUSE.",
             complexity: "O(N) where N is the number of paused connections",
             traits: Traits::KEEPS_CLIENT_CACHING,
             run: Run::Node(super::unpause),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
     ]),
-    ..Command::DEFAULTS
+    ..FAMILY
 };

@@ -7,6 +7,11 @@ use almandine_catalog::{Acl, ArgNote, BeginSearch, FindKeys, Flags, Group, KeyFl
 use super::{bless, dump, expire, migrate, sort};
 use crate::commands::{Command, Run};
 
+const FAMILY: Command = Command {
+    group: Group::Generic,
+    ..Command::DEFAULTS
+};
+
 pub static COMMANDS: &[Command] = &[
     bless::BLESS,
     Command {
@@ -19,13 +24,12 @@ pub static COMMANDS: &[Command] = &[
             KeySpec::key(2, KeyFlags::OW.union(KeyFlags::UPDATE)),
         ],
         databases: DatabaseSpec::TargetOption,
-        group: Group::Generic,
         since: "6.2.0",
         summary: "Copies a value to another key.",
         complexity: "O(N) where N is the size of the value",
         args: "source:key destination:key [DB destination-db:integer] [REPLACE]",
         run: Run::Node(super::copy),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "del",
@@ -33,14 +37,13 @@ pub static COMMANDS: &[Command] = &[
         flags: Flags::WRITE,
         acl: Acl::KEYSPACE,
         keys: &[KeySpec::keys(1, -1, KeyFlags::RM.union(KeyFlags::DELETE))],
-        group: Group::Generic,
         since: "1.0.0",
         summary: "Deletes keys.",
         complexity: "O(N) for N keys and their members",
         args: "key:key...",
         tips: &["request_policy:multi_shard", "response_policy:agg_sum"],
         run: Run::Keyspace(super::del),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "dump",
@@ -48,14 +51,13 @@ pub static COMMANDS: &[Command] = &[
         flags: Flags::READONLY,
         acl: Acl::KEYSPACE,
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        group: Group::Generic,
         since: "2.6.0",
         summary: "Serializes a value for RESTORE.",
         complexity: "O(N) where N is the size of the value",
         args: "key:key",
         tips: &["nondeterministic_output"],
         run: Run::Keyspace(dump::dump),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "exists",
@@ -63,14 +65,13 @@ pub static COMMANDS: &[Command] = &[
         flags: Flags::FAST.union(Flags::READONLY),
         acl: Acl::KEYSPACE,
         keys: &[KeySpec::keys(1, -1, KeyFlags::RO)],
-        group: Group::Generic,
         since: "1.0.0",
         summary: "Counts how many of the given keys exist.",
         complexity: "O(N) for N keys",
         args: "key:key...",
         tips: &["request_policy:multi_shard", "response_policy:agg_sum"],
         run: Run::Keyspace(super::exists),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "expire",
@@ -78,14 +79,13 @@ pub static COMMANDS: &[Command] = &[
         flags: Flags::FAST.union(Flags::WRITE),
         acl: Acl::KEYSPACE,
         keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::UPDATE))],
-        group: Group::Generic,
         since: "1.0.0",
         summary: "Sets a key's TTL in seconds.",
         complexity: "O(1)",
         args: "key:key seconds:integer [condition=<NX|XX|GT|LT>]",
         notes: &[ArgNote::on("condition").since("7.0.0")],
         run: Run::Keyspace(expire::expire),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "expireat",
@@ -93,14 +93,13 @@ pub static COMMANDS: &[Command] = &[
         flags: Flags::FAST.union(Flags::WRITE),
         acl: Acl::KEYSPACE,
         keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::UPDATE))],
-        group: Group::Generic,
         since: "1.2.0",
         summary: "Sets a key to expire at a Unix time in seconds.",
         complexity: "O(1)",
         args: "key:key unix-time-seconds:unix-time [condition=<NX|XX|GT|LT>]",
         notes: &[ArgNote::on("condition").since("7.0.0")],
         run: Run::Keyspace(expire::expireat),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "expiretime",
@@ -108,27 +107,25 @@ pub static COMMANDS: &[Command] = &[
         flags: Flags::FAST.union(Flags::READONLY),
         acl: Acl::KEYSPACE,
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        group: Group::Generic,
         since: "7.0.0",
         summary: "Returns the Unix time, in seconds, at which a key expires.",
         complexity: "O(1)",
         args: "key:key",
         run: Run::Keyspace(expire::expiretime),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "keys",
         arity: 2,
         flags: Flags::READONLY,
         acl: Acl::DANGEROUS.union(Acl::KEYSPACE),
-        group: Group::Generic,
         since: "1.0.0",
         summary: "Lists the keys that match a pattern.",
         complexity: "O(N) where N is the number of keys",
         args: "pattern:pattern",
         tips: &["request_policy:all_shards", "nondeterministic_output_order"],
         run: Run::Keyspace(super::keys),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     migrate::MIGRATE,
     Command {
@@ -141,19 +138,17 @@ pub static COMMANDS: &[Command] = &[
             KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::UPDATE),
         )],
         databases: DatabaseSpec::TargetArgument,
-        group: Group::Generic,
         since: "1.0.0",
         summary: "Moves a key to another database.",
         complexity: "O(1)",
         args: "key:key db:integer [REPLACE]",
         run: Run::Node(super::move_),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "object",
         arity: -2,
         flags: Flags::empty(),
-        group: Group::Generic,
         since: "2.2.3",
         summary: "Groups the subcommands that inspect how values are stored and accessed.",
         complexity: "Depends on the subcommand.",
@@ -164,14 +159,13 @@ pub static COMMANDS: &[Command] = &[
                 flags: Flags::READONLY,
                 acl: Acl::KEYSPACE,
                 keys: &[KeySpec::key(2, KeyFlags::RO)],
-                group: Group::Generic,
                 since: "2.2.3",
                 summary: "Returns the internal encoding of a value.",
                 complexity: "O(1)",
                 args: "key:key",
                 tips: &["nondeterministic_output"],
                 run: Run::Keyspace(super::object_encoding),
-                ..Command::DEFAULTS
+                ..FAMILY
             },
             Command {
                 name: "object|freq",
@@ -179,26 +173,24 @@ pub static COMMANDS: &[Command] = &[
                 flags: Flags::READONLY,
                 acl: Acl::KEYSPACE,
                 keys: &[KeySpec::key(2, KeyFlags::RO)],
-                group: Group::Generic,
                 since: "4.0.0",
                 summary: "Returns a key's LFU access counter.",
                 complexity: "O(1)",
                 args: "key:key",
                 tips: &["nondeterministic_output"],
                 run: Run::Keyspace(super::object_freq),
-                ..Command::DEFAULTS
+                ..FAMILY
             },
             Command {
                 name: "object|help",
                 arity: 2,
                 flags: Flags::LOADING.union(Flags::STALE),
                 acl: Acl::KEYSPACE,
-                group: Group::Generic,
                 since: "6.2.0",
                 summary: "Describes the subcommands.",
                 complexity: "O(1)",
                 run: Run::Keyspace(super::object_help),
-                ..Command::DEFAULTS
+                ..FAMILY
             },
             Command {
                 name: "object|idletime",
@@ -206,14 +198,13 @@ pub static COMMANDS: &[Command] = &[
                 flags: Flags::READONLY,
                 acl: Acl::KEYSPACE,
                 keys: &[KeySpec::key(2, KeyFlags::RO)],
-                group: Group::Generic,
                 since: "2.2.3",
                 summary: "Returns the number of seconds since a key was last accessed.",
                 complexity: "O(1)",
                 args: "key:key",
                 tips: &["nondeterministic_output"],
                 run: Run::Keyspace(super::object_idletime),
-                ..Command::DEFAULTS
+                ..FAMILY
             },
             Command {
                 name: "object|refcount",
@@ -221,17 +212,16 @@ pub static COMMANDS: &[Command] = &[
                 flags: Flags::READONLY,
                 acl: Acl::KEYSPACE,
                 keys: &[KeySpec::key(2, KeyFlags::RO)],
-                group: Group::Generic,
                 since: "2.2.3",
                 summary: "Returns the reference count of a value, which is always 1.",
                 complexity: "O(1)",
                 args: "key:key",
                 tips: &["nondeterministic_output"],
                 run: Run::Keyspace(super::object_refcount),
-                ..Command::DEFAULTS
+                ..FAMILY
             },
         ]),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "persist",
@@ -239,13 +229,12 @@ pub static COMMANDS: &[Command] = &[
         flags: Flags::FAST.union(Flags::WRITE),
         acl: Acl::KEYSPACE,
         keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::UPDATE))],
-        group: Group::Generic,
         since: "2.2.0",
         summary: "Removes a key's TTL.",
         complexity: "O(1)",
         args: "key:key",
         run: Run::Keyspace(expire::persist),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "pexpire",
@@ -253,14 +242,13 @@ pub static COMMANDS: &[Command] = &[
         flags: Flags::FAST.union(Flags::WRITE),
         acl: Acl::KEYSPACE,
         keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::UPDATE))],
-        group: Group::Generic,
         since: "2.6.0",
         summary: "Sets a key's TTL in milliseconds.",
         complexity: "O(1)",
         args: "key:key milliseconds:integer [condition=<NX|XX|GT|LT>]",
         notes: &[ArgNote::on("condition").since("7.0.0")],
         run: Run::Keyspace(expire::pexpire),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "pexpireat",
@@ -268,14 +256,13 @@ pub static COMMANDS: &[Command] = &[
         flags: Flags::FAST.union(Flags::WRITE),
         acl: Acl::KEYSPACE,
         keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::UPDATE))],
-        group: Group::Generic,
         since: "2.6.0",
         summary: "Sets a key to expire at a Unix time in milliseconds.",
         complexity: "O(1)",
         args: "key:key unix-time-milliseconds:unix-time [condition=<NX|XX|GT|LT>]",
         notes: &[ArgNote::on("condition").since("7.0.0")],
         run: Run::Keyspace(expire::pexpireat),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "pexpiretime",
@@ -283,13 +270,12 @@ pub static COMMANDS: &[Command] = &[
         flags: Flags::FAST.union(Flags::READONLY),
         acl: Acl::KEYSPACE,
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        group: Group::Generic,
         since: "7.0.0",
         summary: "Returns the Unix time, in milliseconds, at which a key expires.",
         complexity: "O(1)",
         args: "key:key",
         run: Run::Keyspace(expire::pexpiretime),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "pttl",
@@ -297,21 +283,19 @@ pub static COMMANDS: &[Command] = &[
         flags: Flags::FAST.union(Flags::READONLY),
         acl: Acl::KEYSPACE,
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        group: Group::Generic,
         since: "2.6.0",
         summary: "Returns a key's remaining TTL in milliseconds.",
         complexity: "O(1)",
         args: "key:key",
         tips: &["nondeterministic_output"],
         run: Run::Keyspace(expire::pttl),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "randomkey",
         arity: 1,
         flags: Flags::READONLY,
         acl: Acl::KEYSPACE,
-        group: Group::Generic,
         since: "1.0.0",
         summary: "Returns a random key.",
         complexity: "O(1)",
@@ -321,7 +305,7 @@ pub static COMMANDS: &[Command] = &[
             "nondeterministic_output",
         ],
         run: Run::Keyspace(super::randomkey),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "rename",
@@ -335,13 +319,12 @@ pub static COMMANDS: &[Command] = &[
             ),
             KeySpec::key(2, KeyFlags::OW.union(KeyFlags::UPDATE)),
         ],
-        group: Group::Generic,
         since: "1.0.0",
         summary: "Renames a key, replacing any key with the new name.",
         complexity: "O(1)",
         args: "key:key newkey:key",
         run: Run::Keyspace(super::rename),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "renamenx",
@@ -355,13 +338,12 @@ pub static COMMANDS: &[Command] = &[
             ),
             KeySpec::key(2, KeyFlags::OW.union(KeyFlags::INSERT)),
         ],
-        group: Group::Generic,
         since: "1.0.0",
         summary: "Renames a key unless the new name exists.",
         complexity: "O(1)",
         args: "key:key newkey:key",
         run: Run::Keyspace(super::renamenx),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     dump::RESTORE,
     dump::RESTORE_ASKING,
@@ -370,7 +352,6 @@ pub static COMMANDS: &[Command] = &[
         arity: -2,
         flags: Flags::READONLY,
         acl: Acl::KEYSPACE,
-        group: Group::Generic,
         since: "2.8.0",
         summary: "Iterates over the keys of the selected database.",
         complexity: "O(1) for every call",
@@ -382,7 +363,7 @@ pub static COMMANDS: &[Command] = &[
         ],
         notes: &[ArgNote::on("type").since("6.0.0")],
         run: Run::Keyspace(super::scan),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "sort",
@@ -406,7 +387,6 @@ pub static COMMANDS: &[Command] = &[
             },
         ],
         key_parser: Some(KeyParser::Sort),
-        group: Group::Generic,
         since: "1.0.0",
         summary: "Sorts a list, set or sorted set and returns or stores the result.",
         complexity: "O(N+M*log(M)) for N elements and M results",
@@ -417,7 +397,7 @@ pub static COMMANDS: &[Command] = &[
             ArgNote::on("destination").key_spec(2),
         ],
         run: Run::Node(sort::sort),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "sort_ro",
@@ -436,7 +416,6 @@ pub static COMMANDS: &[Command] = &[
             },
         ],
         key_parser: Some(KeyParser::SortReadOnly),
-        group: Group::Generic,
         since: "7.0.0",
         summary: "Sorts a list, set or sorted set and returns the result.",
         complexity: "O(N+M*log(M)) for N elements and M results",
@@ -446,7 +425,7 @@ pub static COMMANDS: &[Command] = &[
             ArgNote::on("get-pattern").display("pattern").key_spec(1),
         ],
         run: Run::Node(sort::sort_ro),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "touch",
@@ -454,14 +433,13 @@ pub static COMMANDS: &[Command] = &[
         flags: Flags::FAST.union(Flags::READONLY),
         acl: Acl::KEYSPACE,
         keys: &[KeySpec::keys(1, -1, KeyFlags::RO)],
-        group: Group::Generic,
         since: "3.2.1",
         summary: "Updates the last access time of keys.",
         complexity: "O(N) for N keys",
         args: "key:key...",
         tips: &["request_policy:multi_shard", "response_policy:agg_sum"],
         run: Run::Keyspace(super::touch),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "ttl",
@@ -469,14 +447,13 @@ pub static COMMANDS: &[Command] = &[
         flags: Flags::FAST.union(Flags::READONLY),
         acl: Acl::KEYSPACE,
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        group: Group::Generic,
         since: "1.0.0",
         summary: "Returns a key's remaining TTL in seconds.",
         complexity: "O(1)",
         args: "key:key",
         tips: &["nondeterministic_output"],
         run: Run::Keyspace(expire::ttl),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "type",
@@ -484,13 +461,12 @@ pub static COMMANDS: &[Command] = &[
         flags: Flags::FAST.union(Flags::READONLY),
         acl: Acl::KEYSPACE,
         keys: &[KeySpec::key(1, KeyFlags::RO)],
-        group: Group::Generic,
         since: "1.0.0",
         summary: "Returns the type of a key's value.",
         complexity: "O(1)",
         args: "key:key",
         run: Run::Keyspace(super::type_),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "unlink",
@@ -498,13 +474,12 @@ pub static COMMANDS: &[Command] = &[
         flags: Flags::FAST.union(Flags::WRITE),
         acl: Acl::KEYSPACE,
         keys: &[KeySpec::keys(1, -1, KeyFlags::RM.union(KeyFlags::DELETE))],
-        group: Group::Generic,
         since: "4.0.0",
         summary: "Deletes keys and frees large values in the background.",
         complexity: "O(1) for each key",
         args: "key:key...",
         tips: &["request_policy:multi_shard", "response_policy:agg_sum"],
         run: Run::Keyspace(super::unlink),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
 ];

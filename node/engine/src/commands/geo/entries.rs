@@ -26,14 +26,18 @@ const fn store_key_spec(word: &'static str, from: i32) -> KeySpec {
     }
 }
 
+const FAMILY: Command = Command {
+    acl: Acl::GEO,
+    group: Group::Geo,
+    ..Command::DEFAULTS
+};
+
 pub static COMMANDS: &[Command] = &[
     Command {
         name: "geoadd",
         arity: -5,
         flags: Flags::DENYOOM.union(Flags::WRITE),
-        acl: Acl::GEO,
         keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::UPDATE))],
-        group: Group::Geo,
         since: "3.2.0",
         summary: "Adds members to a geospatial index or updates their coordinates.",
         complexity: "O(log(N)) for each member",
@@ -43,62 +47,54 @@ pub static COMMANDS: &[Command] = &[
             ArgNote::on("change").since("6.2.0"),
         ],
         run: Run::Keyspace(members::geoadd),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "geodist",
         arity: -4,
         flags: Flags::READONLY,
-        acl: Acl::GEO,
         keys: &[SOURCE],
-        group: Group::Geo,
         since: "3.2.0",
         summary: "Returns the distance between two members.",
         complexity: "O(1)",
         args: "key:key member1 member2 [unit=<M|KM|FT|MI>]",
         run: Run::Keyspace(members::geodist),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "geohash",
         arity: -2,
         flags: Flags::READONLY,
-        acl: Acl::GEO,
         keys: &[SOURCE],
-        group: Group::Geo,
         since: "3.2.0",
         summary: "Returns the coordinates of members as geohashes.",
         complexity: "O(1) for each member",
         args: "key:key [member...]",
         run: Run::Keyspace(members::geohash),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "geopos",
         arity: -2,
         flags: Flags::READONLY,
-        acl: Acl::GEO,
         keys: &[SOURCE],
-        group: Group::Geo,
         since: "3.2.0",
         summary: "Returns longitude and latitude of members.",
         complexity: "O(1) for each member",
         args: "key:key [member...]",
         run: Run::Keyspace(members::geopos),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "georadius",
         arity: -6,
         flags: Flags::DENYOOM.union(Flags::MOVABLEKEYS).union(Flags::WRITE),
-        acl: Acl::GEO,
         keys: &[
             SOURCE,
             store_key_spec("STORE", 6),
             store_key_spec("STOREDIST", 6),
         ],
         key_parser: Some(KeyParser::Georadius),
-        group: Group::Geo,
         since: "3.2.0",
         summary: "Returns or stores the members within a radius of a point.",
         complexity: SEARCH_COMPLEXITY,
@@ -110,15 +106,13 @@ pub static COMMANDS: &[Command] = &[
         ),
         notes: &[ArgNote::on("count-block/any").since("6.2.0")],
         run: Run::Keyspace(search::georadius),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "georadius_ro",
         arity: -6,
         flags: Flags::READONLY,
-        acl: Acl::GEO,
         keys: &[SOURCE],
-        group: Group::Geo,
         since: "3.2.10",
         summary: "Returns the members within a radius of a point.",
         complexity: SEARCH_COMPLEXITY,
@@ -127,20 +121,18 @@ pub static COMMANDS: &[Command] = &[
         deprecated: Deprecated::since("6.2.0", "`GEOSEARCH` with the `BYRADIUS` argument"),
         notes: &[ArgNote::on("count-block/any").since("6.2.0")],
         run: Run::Keyspace(search::georadius_ro),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "georadiusbymember",
         arity: -5,
         flags: Flags::DENYOOM.union(Flags::MOVABLEKEYS).union(Flags::WRITE),
-        acl: Acl::GEO,
         keys: &[
             SOURCE,
             store_key_spec("STORE", 5),
             store_key_spec("STOREDIST", 5),
         ],
         key_parser: Some(KeyParser::Georadius),
-        group: Group::Geo,
         since: "3.2.0",
         summary: "Returns or stores the members within a radius of a given member.",
         complexity: SEARCH_COMPLEXITY,
@@ -151,15 +143,13 @@ pub static COMMANDS: &[Command] = &[
             "`GEOSEARCH` and `GEOSEARCHSTORE` with the `BYRADIUS` and `FROMMEMBER` arguments",
         ),
         run: Run::Keyspace(search::georadiusbymember),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "georadiusbymember_ro",
         arity: -5,
         flags: Flags::READONLY,
-        acl: Acl::GEO,
         keys: &[SOURCE],
-        group: Group::Geo,
         since: "3.2.10",
         summary: "Returns the members within a radius of a given member.",
         complexity: SEARCH_COMPLEXITY,
@@ -170,15 +160,13 @@ pub static COMMANDS: &[Command] = &[
             "`GEOSEARCH` with the `BYRADIUS` and `FROMMEMBER` arguments",
         ),
         run: Run::Keyspace(search::georadiusbymember_ro),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "geosearch",
         arity: -7,
         flags: Flags::READONLY,
-        acl: Acl::GEO,
         keys: &[SOURCE],
-        group: Group::Geo,
         since: "6.2.0",
         summary: "Returns the members in a circle, a rectangle or a polygon.",
         complexity: SEARCH_COMPLEXITY,
@@ -189,18 +177,16 @@ pub static COMMANDS: &[Command] = &[
         // BYPOLYGON is a Valkey extension, so this is a Valkey version.
         notes: &[ArgNote::on("by/polygon").since("9.0.0")],
         run: Run::Keyspace(search::geosearch),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "geosearchstore",
         arity: -8,
         flags: Flags::DENYOOM.union(Flags::WRITE),
-        acl: Acl::GEO,
         keys: &[
             KeySpec::key(1, KeyFlags::OW.union(KeyFlags::UPDATE)),
             KeySpec::key(2, KeyFlags::RO.union(KeyFlags::ACCESS)),
         ],
-        group: Group::Geo,
         since: "6.2.0",
         summary: "Stores the members in a circle, a rectangle or a polygon.",
         complexity: SEARCH_COMPLEXITY,
@@ -211,6 +197,6 @@ pub static COMMANDS: &[Command] = &[
         // BYPOLYGON is a Valkey extension, so this is a Valkey version.
         notes: &[ArgNote::on("by/polygon").since("9.0.0")],
         run: Run::Keyspace(search::geosearchstore),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
 ];

@@ -20,258 +20,230 @@ use super::{Command, Run};
 use read::{hexists, hget, hgetall, hkeys, hlen, hmget, hrandfield, hscan, hstrlen, hvals};
 use write::{hdel, hgetdel, hincrby, hincrbyfloat, hmset, hset, hsetnx};
 
+const FAMILY: Command = Command {
+    acl: Acl::HASH,
+    group: Group::Hash,
+    ..Command::DEFAULTS
+};
+
 pub static COMMANDS: &[Command] = &[
     Command {
         name: "hdel",
         arity: -3,
         flags: Flags::FAST.union(Flags::WRITE),
-        acl: Acl::HASH,
         keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::DELETE))],
-        group: Group::Hash,
         since: "2.0.0",
         summary: "Deletes fields from a hash, and the key if none remain.",
         complexity: "O(N) where N is the number of fields to delete",
         args: "key:key field...",
         run: Run::Keyspace(hdel),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "hexists",
         arity: 3,
         flags: Flags::FAST.union(Flags::READONLY),
-        acl: Acl::HASH,
         keys: &[KeySpec::key(1, KeyFlags::RO)],
-        group: Group::Hash,
         since: "2.0.0",
         summary: "Returns whether a hash has a field.",
         complexity: "O(1)",
         args: "key:key field",
         run: Run::Keyspace(hexists),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "hget",
         arity: 3,
         flags: Flags::FAST.union(Flags::READONLY),
-        acl: Acl::HASH,
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        group: Group::Hash,
         since: "2.0.0",
         summary: "Returns the value of a field of a hash.",
         complexity: "O(1)",
         args: "key:key field",
         run: Run::Keyspace(hget),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "hgetall",
         arity: 2,
         flags: Flags::READONLY,
-        acl: Acl::HASH,
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        group: Group::Hash,
         since: "2.0.0",
         summary: "Returns all fields of a hash with their values.",
         complexity: "O(N) where N is the size of the hash",
         args: "key:key",
         tips: &["nondeterministic_output_order"],
         run: Run::Keyspace(hgetall),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "hgetdel",
         arity: -5,
         flags: Flags::FAST.union(Flags::WRITE),
-        acl: Acl::HASH,
         keys: &[KeySpec::key(
             1,
             KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE),
         )],
-        group: Group::Hash,
         since: "8.0.0",
         summary: "Deletes fields from a hash and returns their values.",
         complexity: "O(N) where N is the number of fields",
         args: "key:key FIELDS fields=(numfields:integer field...)",
         run: Run::Keyspace(hgetdel),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "hincrby",
         arity: 4,
         flags: Flags::DENYOOM.union(Flags::FAST).union(Flags::WRITE),
-        acl: Acl::HASH,
         keys: &[KeySpec::key(
             1,
             KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::UPDATE),
         )],
-        group: Group::Hash,
         since: "2.0.0",
         summary: "Adds an integer to the value of a field.",
         complexity: "O(1)",
         args: "key:key field increment:integer",
         run: Run::Keyspace(hincrby),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "hincrbyfloat",
         arity: 4,
         flags: Flags::DENYOOM.union(Flags::FAST).union(Flags::WRITE),
-        acl: Acl::HASH,
         keys: &[KeySpec::key(
             1,
             KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::UPDATE),
         )],
-        group: Group::Hash,
         since: "2.6.0",
         summary: "Adds a floating point number to the value of a field.",
         complexity: "O(1)",
         args: "key:key field increment:double",
         run: Run::Keyspace(hincrbyfloat),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "hkeys",
         arity: 2,
         flags: Flags::READONLY,
-        acl: Acl::HASH,
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        group: Group::Hash,
         since: "2.0.0",
         summary: "Returns all fields of a hash.",
         complexity: "O(N) where N is the size of the hash",
         args: "key:key",
         tips: &["nondeterministic_output_order"],
         run: Run::Keyspace(hkeys),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "hlen",
         arity: 2,
         flags: Flags::FAST.union(Flags::READONLY),
-        acl: Acl::HASH,
         keys: &[KeySpec::key(1, KeyFlags::RO)],
-        group: Group::Hash,
         since: "2.0.0",
         summary: "Counts the fields of a hash.",
         complexity: "O(1)",
         args: "key:key",
         run: Run::Keyspace(hlen),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "hmget",
         arity: -3,
         flags: Flags::FAST.union(Flags::READONLY),
-        acl: Acl::HASH,
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        group: Group::Hash,
         since: "2.0.0",
         summary: "Returns the values of several fields of a hash.",
         complexity: "O(N) where N is the number of fields requested",
         args: "key:key field...",
         run: Run::Keyspace(hmget),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "hmset",
         arity: -4,
         flags: Flags::DENYOOM.union(Flags::FAST).union(Flags::WRITE),
-        acl: Acl::HASH,
         keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::UPDATE))],
-        group: Group::Hash,
         since: "2.0.0",
         summary: "Sets fields of a hash.",
         complexity: "O(N) where N is the number of fields set",
         args: "key:key data=(field value)...",
         deprecated: Deprecated::since("4.0.0", "`HSET` with multiple field-value pairs"),
         run: Run::Keyspace(hmset),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "hrandfield",
         arity: -2,
         flags: Flags::READONLY,
-        acl: Acl::HASH,
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        group: Group::Hash,
         since: "6.2.0",
         summary: "Returns random fields of a hash.",
         complexity: "O(N) where N is the number of fields returned",
         args: "key:key [options=(count:integer [WITHVALUES])]",
         tips: &["nondeterministic_output"],
         run: Run::Keyspace(hrandfield),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "hscan",
         arity: -3,
         flags: Flags::READONLY,
-        acl: Acl::HASH,
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        group: Group::Hash,
         since: "2.8.0",
         summary: "Iterates over the fields of a hash.",
         complexity: "O(1) for each call, O(N) for a full iteration over N fields",
         args: "key:key cursor:integer [MATCH pattern:pattern] [COUNT count:integer] [NOVALUES]",
         tips: &["nondeterministic_output"],
         run: Run::Keyspace(hscan),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "hset",
         arity: -4,
         flags: Flags::DENYOOM.union(Flags::FAST).union(Flags::WRITE),
-        acl: Acl::HASH,
         keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::UPDATE))],
-        group: Group::Hash,
         since: "2.0.0",
         summary: "Sets fields of a hash, creating the hash if needed.",
         complexity: "O(1) for each field",
         args: "key:key data=(field value)...",
         run: Run::Keyspace(hset),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "hsetnx",
         arity: 4,
         flags: Flags::DENYOOM.union(Flags::FAST).union(Flags::WRITE),
-        acl: Acl::HASH,
         keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::INSERT))],
-        group: Group::Hash,
         since: "2.0.0",
         summary: "Sets a field of a hash unless it already exists.",
         complexity: "O(1)",
         args: "key:key field value",
         run: Run::Keyspace(hsetnx),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "hstrlen",
         arity: 3,
         flags: Flags::FAST.union(Flags::READONLY),
-        acl: Acl::HASH,
         keys: &[KeySpec::key(1, KeyFlags::RO)],
-        group: Group::Hash,
         since: "3.2.0",
         summary: "Returns the length of the value of a field.",
         complexity: "O(1)",
         args: "key:key field",
         run: Run::Keyspace(hstrlen),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "hvals",
         arity: 2,
         flags: Flags::READONLY,
-        acl: Acl::HASH,
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        group: Group::Hash,
         since: "2.0.0",
         summary: "Returns all values of a hash.",
         complexity: "O(N) where N is the size of the hash",
         args: "key:key",
         tips: &["nondeterministic_output_order"],
         run: Run::Keyspace(hvals),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
 ];

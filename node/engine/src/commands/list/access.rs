@@ -142,103 +142,95 @@ fn ltrim(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
+const FAMILY: Command = Command {
+    acl: Acl::LIST,
+    group: Group::List,
+    ..Command::DEFAULTS
+};
+
 pub(in crate::commands) static COMMANDS: &[Command] = &[
     Command {
         name: "lindex",
         arity: 3,
         flags: Flags::READONLY,
-        acl: Acl::LIST,
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        group: Group::List,
         since: "1.0.0",
         summary: "Returns the list element at an index.",
         complexity: "O(N) where N is the number of elements before it",
         args: "key:key index:integer",
         run: Run::Keyspace(lindex),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "linsert",
         arity: 5,
         flags: Flags::DENYOOM.union(Flags::WRITE),
-        acl: Acl::LIST,
         keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::INSERT))],
-        group: Group::List,
         since: "2.2.0",
         summary: "Inserts an element before or after a given element of a list.",
         complexity: "O(N) where N is the number of elements before it",
         args: "key:key where=<BEFORE|AFTER> pivot element",
         run: Run::Keyspace(linsert),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "llen",
         arity: 2,
         flags: Flags::FAST.union(Flags::READONLY),
-        acl: Acl::LIST,
         keys: &[KeySpec::key(1, KeyFlags::RO)],
-        group: Group::List,
         since: "1.0.0",
         summary: "Returns the length of a list.",
         complexity: "O(1)",
         args: "key:key",
         run: Run::Keyspace(llen),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "lrange",
         arity: 4,
         flags: Flags::READONLY,
-        acl: Acl::LIST,
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        group: Group::List,
         since: "1.0.0",
         summary: "Returns the list elements in an index range.",
         complexity: "O(S+N) where S is the offset from the nearer end and N is the number of elements returned",
         args: "key:key start:integer stop:integer",
         run: Run::Keyspace(lrange),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "lrem",
         arity: 4,
         flags: Flags::WRITE,
-        acl: Acl::LIST,
         keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::DELETE))],
-        group: Group::List,
         since: "1.0.0",
         summary: "Removes occurrences of a value from a list.",
         complexity: "O(N) where N is the length of the list",
         args: "key:key count:integer element",
         run: Run::Keyspace(lrem),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "lset",
         arity: 4,
         flags: Flags::DENYOOM.union(Flags::WRITE),
-        acl: Acl::LIST,
         keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::UPDATE))],
-        group: Group::List,
         since: "1.0.0",
         summary: "Replaces the list element at an index.",
         complexity: "O(N) where N is the number of elements before it",
         args: "key:key index:integer element",
         run: Run::Keyspace(lset),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "ltrim",
         arity: 4,
         flags: Flags::WRITE,
-        acl: Acl::LIST,
         keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::DELETE))],
-        group: Group::List,
         since: "1.0.0",
         summary: "Trims a list to an index range.",
         complexity: "O(N) where N is the number of elements removed",
         args: "key:key start:integer stop:integer",
         run: Run::Keyspace(ltrim),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
 ];

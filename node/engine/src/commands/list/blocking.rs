@@ -126,12 +126,17 @@ fn pop_from_first(call: &mut Call<'_>, query: PopQuery<End>) -> Result<bool, Com
     Ok(false)
 }
 
+const FAMILY: Command = Command {
+    acl: Acl::LIST,
+    group: Group::List,
+    ..Command::DEFAULTS
+};
+
 pub(in crate::commands) static COMMANDS: &[Command] = &[
     Command {
         name: "blmove",
         arity: 6,
         flags: Flags::BLOCKING.union(Flags::DENYOOM).union(Flags::WRITE),
-        acl: Acl::LIST,
         keys: &[
             KeySpec::key(
                 1,
@@ -139,13 +144,12 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
             ),
             KeySpec::key(2, KeyFlags::RW.union(KeyFlags::INSERT)),
         ],
-        group: Group::List,
         since: "6.2.0",
         summary: "Moves an element from one list to another, blocking while the source is empty.",
         complexity: "O(1)",
         args: "source:key destination:key wherefrom=<LEFT|RIGHT> whereto=<LEFT|RIGHT> timeout:double",
         run: Run::Node(blmove),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "blmpop",
@@ -153,60 +157,53 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         flags: Flags::BLOCKING
             .union(Flags::MOVABLEKEYS)
             .union(Flags::WRITE),
-        acl: Acl::LIST,
         keys: &[KeySpec::counted(
             2,
             KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE),
         )],
-        group: Group::List,
         since: "7.0.0",
         summary: "Pops elements from the first non-empty list, blocking while all are empty.",
         complexity: "O(N+M) for N keys and M elements",
         args: "timeout:double numkeys:integer key:key... where=<LEFT|RIGHT> [COUNT count:integer]",
         run: Run::Node(blmpop),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "blpop",
         arity: -3,
         flags: Flags::BLOCKING.union(Flags::WRITE),
-        acl: Acl::LIST,
         keys: &[KeySpec::keys(
             1,
             -2,
             KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE),
         )],
-        group: Group::List,
         since: "2.0.0",
         summary: "Pops the head of the first non-empty list, blocking while all are empty.",
         complexity: "O(N) for N keys",
         args: "key:key... timeout:double",
         run: Run::Node(blpop),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "brpop",
         arity: -3,
         flags: Flags::BLOCKING.union(Flags::WRITE),
-        acl: Acl::LIST,
         keys: &[KeySpec::keys(
             1,
             -2,
             KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE),
         )],
-        group: Group::List,
         since: "2.0.0",
         summary: "Pops the tail of the first non-empty list, blocking while all are empty.",
         complexity: "O(N) for N keys",
         args: "key:key... timeout:double",
         run: Run::Node(brpop),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "brpoplpush",
         arity: 4,
         flags: Flags::BLOCKING.union(Flags::DENYOOM).union(Flags::WRITE),
-        acl: Acl::LIST,
         keys: &[
             KeySpec::key(
                 1,
@@ -214,30 +211,27 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
             ),
             KeySpec::key(2, KeyFlags::RW.union(KeyFlags::INSERT)),
         ],
-        group: Group::List,
         since: "2.2.0",
         summary: "Moves the tail of a list to the head of another, blocking while the source is empty.",
         complexity: "O(1)",
         args: "source:key destination:key timeout:double",
         deprecated: Deprecated::since("6.2.0", "`BLMOVE` with the `RIGHT` and `LEFT` arguments"),
         run: Run::Node(brpoplpush),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "lmpop",
         arity: -4,
         flags: Flags::MOVABLEKEYS.union(Flags::WRITE),
-        acl: Acl::LIST,
         keys: &[KeySpec::counted(
             1,
             KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE),
         )],
-        group: Group::List,
         since: "7.0.0",
         summary: "Pops elements from the first non-empty list.",
         complexity: "O(N+M) for N keys and M elements",
         args: "numkeys:integer key:key... where=<LEFT|RIGHT> [COUNT count:integer]",
         run: Run::Keyspace(lmpop),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
 ];

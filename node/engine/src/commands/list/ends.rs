@@ -147,12 +147,17 @@ pub(super) fn move_element(call: &mut Call<'_>, from: End, to: End) -> Result<bo
     Ok(true)
 }
 
+const FAMILY: Command = Command {
+    acl: Acl::LIST,
+    group: Group::List,
+    ..Command::DEFAULTS
+};
+
 pub(in crate::commands) static COMMANDS: &[Command] = &[
     Command {
         name: "lmove",
         arity: 5,
         flags: Flags::DENYOOM.union(Flags::WRITE),
-        acl: Acl::LIST,
         keys: &[
             KeySpec::key(
                 1,
@@ -160,83 +165,73 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
             ),
             KeySpec::key(2, KeyFlags::RW.union(KeyFlags::INSERT)),
         ],
-        group: Group::List,
         since: "6.2.0",
         summary: "Moves an element from one list to another.",
         complexity: "O(1)",
         args: "source:key destination:key wherefrom=<LEFT|RIGHT> whereto=<LEFT|RIGHT>",
         run: Run::Keyspace(lmove),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "lpop",
         arity: -2,
         flags: Flags::FAST.union(Flags::WRITE),
-        acl: Acl::LIST,
         keys: &[KeySpec::key(
             1,
             KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE),
         )],
-        group: Group::List,
         since: "1.0.0",
         summary: "Pops elements from the head of a list.",
         complexity: "O(N) for N elements",
         args: "key:key [count:integer]",
         notes: &[ArgNote::on("count").since("6.2.0")],
         run: Run::Keyspace(lpop),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "lpush",
         arity: -3,
         flags: Flags::DENYOOM.union(Flags::FAST).union(Flags::WRITE),
-        acl: Acl::LIST,
         keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::INSERT))],
-        group: Group::List,
         since: "1.0.0",
         summary: "Pushes elements to the head of a list.",
         complexity: "O(N) for N elements",
         args: "key:key element...",
         run: Run::Keyspace(lpush),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "lpushx",
         arity: -3,
         flags: Flags::DENYOOM.union(Flags::FAST).union(Flags::WRITE),
-        acl: Acl::LIST,
         keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::INSERT))],
-        group: Group::List,
         since: "2.2.0",
         summary: "Pushes elements to the head of a list that exists.",
         complexity: "O(N) for N elements",
         args: "key:key element...",
         run: Run::Keyspace(lpushx),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "rpop",
         arity: -2,
         flags: Flags::FAST.union(Flags::WRITE),
-        acl: Acl::LIST,
         keys: &[KeySpec::key(
             1,
             KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE),
         )],
-        group: Group::List,
         since: "1.0.0",
         summary: "Pops elements from the tail of a list.",
         complexity: "O(N) for N elements",
         args: "key:key [count:integer]",
         notes: &[ArgNote::on("count").since("6.2.0")],
         run: Run::Keyspace(rpop),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "rpoplpush",
         arity: 3,
         flags: Flags::DENYOOM.union(Flags::WRITE),
-        acl: Acl::LIST,
         keys: &[
             KeySpec::key(
                 1,
@@ -244,41 +239,36 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
             ),
             KeySpec::key(2, KeyFlags::RW.union(KeyFlags::INSERT)),
         ],
-        group: Group::List,
         since: "1.2.0",
         summary: "Moves the tail of a list to the head of another.",
         complexity: "O(1)",
         args: "source:key destination:key",
         deprecated: Deprecated::since("6.2.0", "`LMOVE` with the `RIGHT` and `LEFT` arguments"),
         run: Run::Keyspace(rpoplpush),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "rpush",
         arity: -3,
         flags: Flags::DENYOOM.union(Flags::FAST).union(Flags::WRITE),
-        acl: Acl::LIST,
         keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::INSERT))],
-        group: Group::List,
         since: "1.0.0",
         summary: "Pushes elements to the tail of a list.",
         complexity: "O(N) for N elements",
         args: "key:key element...",
         run: Run::Keyspace(rpush),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "rpushx",
         arity: -3,
         flags: Flags::DENYOOM.union(Flags::FAST).union(Flags::WRITE),
-        acl: Acl::LIST,
         keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::INSERT))],
-        group: Group::List,
         since: "2.2.0",
         summary: "Pushes elements to the tail of a list that exists.",
         complexity: "O(N) for N elements",
         args: "key:key element...",
         run: Run::Keyspace(rpushx),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
 ];

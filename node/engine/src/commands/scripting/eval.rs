@@ -147,89 +147,83 @@ const KEYS: &[KeySpec] = &[keys(
 const READ_KEYS: &[KeySpec] = &[keys(KeyFlags::RO.union(KeyFlags::ACCESS))];
 const COMPLEXITY: &str = "Depends on the script or function.";
 
+const FAMILY: Command = Command {
+    acl: Acl::SCRIPTING,
+    group: Group::Scripting,
+    ..Command::DEFAULTS
+};
+
 pub static COMMANDS: &[Command] = &[
     Command {
         name: "eval",
         arity: -3,
         flags: FLAGS.union(Flags::MAY_REPLICATE),
-        acl: Acl::SCRIPTING,
         keys: KEYS,
-        group: Group::Scripting,
         since: "2.6.0",
         summary: "Runs a Lua script.",
         complexity: COMPLEXITY,
         args: "script numkeys:integer [key:key...] [arg...]",
         run: Run::Node(eval),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "eval_ro",
         arity: -3,
         flags: FLAGS.union(Flags::READONLY),
-        acl: Acl::SCRIPTING,
         keys: READ_KEYS,
-        group: Group::Scripting,
         since: "7.0.0",
         summary: "Runs a read-only Lua script.",
         complexity: COMPLEXITY,
         args: "script numkeys:integer [key:key...] [arg...]",
         run: Run::Node(eval_ro),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "evalsha",
         arity: -3,
         flags: FLAGS.union(Flags::MAY_REPLICATE),
-        acl: Acl::SCRIPTING,
         keys: KEYS,
-        group: Group::Scripting,
         since: "2.6.0",
         summary: "Runs a cached script by its SHA1 digest.",
         complexity: COMPLEXITY,
         args: "sha1 numkeys:integer [key:key...] [arg...]",
         run: Run::Node(evalsha),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "evalsha_ro",
         arity: -3,
         flags: FLAGS.union(Flags::READONLY),
-        acl: Acl::SCRIPTING,
         keys: READ_KEYS,
-        group: Group::Scripting,
         since: "7.0.0",
         summary: "Runs a cached read-only script by its SHA1 digest.",
         complexity: COMPLEXITY,
         args: "sha1 numkeys:integer [key:key...] [arg...]",
         run: Run::Node(evalsha_ro),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "fcall",
         arity: -3,
         flags: FLAGS.union(Flags::MAY_REPLICATE),
-        acl: Acl::SCRIPTING,
         keys: KEYS,
-        group: Group::Scripting,
         since: "7.0.0",
         summary: "Calls a function.",
         complexity: COMPLEXITY,
         args: "function numkeys:integer [key:key...] [arg...]",
         run: Run::Node(fcall),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "fcall_ro",
         arity: -3,
         flags: FLAGS.union(Flags::READONLY),
-        acl: Acl::SCRIPTING,
         keys: READ_KEYS,
-        group: Group::Scripting,
         since: "7.0.0",
         summary: "Calls a read-only function.",
         complexity: COMPLEXITY,
         args: "function numkeys:integer [key:key...] [arg...]",
         run: Run::Node(fcall_ro),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
 ];

@@ -324,12 +324,16 @@ const HELP: &[(&str, &[&str])] = &[
     ),
 ];
 
+const FAMILY: Command = Command {
+    acl: Acl::CONNECTION,
+    group: Group::Server,
+    ..Command::DEFAULTS
+};
+
 pub(super) const COMMAND: Command = Command {
     name: "command",
     arity: -1,
     flags: Flags::LOADING.union(Flags::STALE),
-    acl: Acl::CONNECTION,
-    group: Group::Server,
     since: "2.8.13",
     summary: "Describes all commands.",
     complexity: "O(N) with N commands",
@@ -341,97 +345,83 @@ pub(super) const COMMAND: Command = Command {
                 name: "command|count",
                 arity: 2,
                 flags: Flags::LOADING.union(Flags::STALE),
-                acl: Acl::CONNECTION,
-                group: Group::Server,
                 since: "2.8.13",
                 summary: "Counts the commands.",
                 complexity: "O(1)",
                 run: Run::Node(command_count),
-                ..Command::DEFAULTS
+                ..FAMILY
             },
             Command {
                 name: "command|docs",
                 arity: -2,
                 flags: Flags::LOADING.union(Flags::STALE),
-                acl: Acl::CONNECTION,
-                group: Group::Server,
                 since: "7.0.0",
                 summary: "Returns the documentation of one, several or all commands.",
                 complexity: "O(N) with N commands described",
                 args: "[command-name...]",
                 tips: &["nondeterministic_output_order"],
                 run: Run::Node(command_docs),
-                ..Command::DEFAULTS
+                ..FAMILY
             },
             Command {
                 name: "command|getkeys",
                 arity: -3,
                 flags: Flags::LOADING.union(Flags::STALE),
-                acl: Acl::CONNECTION,
-                group: Group::Server,
                 since: "2.8.13",
                 summary: "Returns the keys that a command would access.",
                 complexity: "O(N) with N arguments of the request",
                 args: "command [arg...]",
                 run: Run::Node(command_getkeys),
-                ..Command::DEFAULTS
+                ..FAMILY
             },
             Command {
                 name: "command|getkeysandflags",
                 arity: -3,
                 flags: Flags::LOADING.union(Flags::STALE),
-                acl: Acl::CONNECTION,
-                group: Group::Server,
                 since: "7.0.0",
                 summary: "Returns the keys that a command would access, with their access flags.",
                 complexity: "O(N) with N arguments of the request",
                 args: "command [arg...]",
                 run: Run::Node(command_getkeysandflags),
-                ..Command::DEFAULTS
+                ..FAMILY
             },
             Command {
                 name: "command|help",
                 arity: 2,
                 flags: Flags::LOADING.union(Flags::STALE),
-                acl: Acl::CONNECTION,
-                group: Group::Server,
                 since: "5.0.0",
                 summary: "Describes the subcommands.",
                 complexity: "O(1)",
                 run: Run::Node(command_help),
-                ..Command::DEFAULTS
+                ..FAMILY
             },
             Command {
                 name: "command|info",
                 arity: -2,
                 flags: Flags::LOADING.union(Flags::STALE),
-                acl: Acl::CONNECTION,
-                group: Group::Server,
                 since: "2.8.13",
                 summary: "Describes one, several or all commands.",
                 complexity: "O(N) with N commands described",
                 args: "[command-name...]",
                 tips: &["nondeterministic_output_order"],
                 run: Run::Node(command_info),
-                ..Command::DEFAULTS
+                ..FAMILY
             },
             Command {
                 name: "command|list",
                 arity: -2,
                 flags: Flags::LOADING.union(Flags::STALE),
-                acl: Acl::CONNECTION,
-                group: Group::Server,
                 since: "7.0.0",
                 summary: "Lists command names, optionally filtered.",
                 complexity: "O(N) with N commands",
                 args: "[FILTERBY filterby=<MODULE module-name|ACLCAT category|PATTERN pattern:pattern>]",
                 tips: &["nondeterministic_output_order"],
                 run: Run::Node(command_list),
-                ..Command::DEFAULTS
+                ..FAMILY
             },
         ],
     ),
-    ..Command::DEFAULTS
+    ..FAMILY
 };
 
 #[cfg(test)]

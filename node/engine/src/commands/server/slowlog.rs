@@ -134,11 +134,15 @@ fn write_entries(call: &mut NodeCall<'_>, kind: Kind, count: usize) {
     }
 }
 
+const FAMILY: Command = Command {
+    group: Group::Server,
+    ..Command::DEFAULTS
+};
+
 pub(super) const COMMANDLOG: Command = Command {
     name: "commandlog",
     arity: -2,
     flags: Flags::empty(),
-    group: Group::Server,
     since: "8.1.0",
     summary: "Groups the subcommands for the logs of slow commands, large requests and large replies.",
     complexity: "Depends on the subcommand.",
@@ -147,31 +151,28 @@ pub(super) const COMMANDLOG: Command = Command {
             name: "commandlog|get",
             arity: 4,
             flags: Flags::ADMIN.union(Flags::LOADING).union(Flags::STALE),
-            group: Group::Server,
             since: "8.1.0",
             summary: "Returns the newest entries of one log: slow commands, large requests or large replies.",
             complexity: "O(N) with N entries returned",
             args: "count:integer type=<SLOW|LARGE-REQUEST|LARGE-REPLY>",
             tips: &["request_policy:all_nodes", "nondeterministic_output"],
             run: Run::Node(commandlog_get),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
         Command {
             name: "commandlog|help",
             arity: 2,
             flags: Flags::LOADING.union(Flags::STALE),
-            group: Group::Server,
             since: "8.1.0",
             summary: "Describes the subcommands.",
             complexity: "O(1)",
             run: Run::Node(commandlog_help),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
         Command {
             name: "commandlog|len",
             arity: 3,
             flags: Flags::ADMIN.union(Flags::LOADING).union(Flags::STALE),
-            group: Group::Server,
             since: "8.1.0",
             summary: "Returns the number of entries in a command log.",
             complexity: "O(1)",
@@ -182,30 +183,28 @@ pub(super) const COMMANDLOG: Command = Command {
                 "nondeterministic_output",
             ],
             run: Run::Node(commandlog_len),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
         Command {
             name: "commandlog|reset",
             arity: 3,
             flags: Flags::ADMIN.union(Flags::LOADING).union(Flags::STALE),
-            group: Group::Server,
             since: "8.1.0",
             summary: "Clears a command log.",
             complexity: "O(N) with N entries in the log",
             args: "type=<SLOW|LARGE-REQUEST|LARGE-REPLY>",
             tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
             run: Run::Node(commandlog_reset),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
     ]),
-    ..Command::DEFAULTS
+    ..FAMILY
 };
 
 pub(super) const SLOWLOG: Command = Command {
     name: "slowlog",
     arity: -2,
     flags: Flags::empty(),
-    group: Group::Server,
     since: "2.2.12",
     summary: "Groups the subcommands for the slow log.",
     complexity: "Depends on the subcommand.",
@@ -214,31 +213,28 @@ pub(super) const SLOWLOG: Command = Command {
             name: "slowlog|get",
             arity: -2,
             flags: Flags::ADMIN.union(Flags::LOADING).union(Flags::STALE),
-            group: Group::Server,
             since: "2.2.12",
             summary: "Returns the newest entries of the slow log.",
             complexity: "O(N) with N entries returned",
             args: "[count:integer]",
             tips: &["request_policy:all_nodes", "nondeterministic_output"],
             run: Run::Node(slowlog_get),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
         Command {
             name: "slowlog|help",
             arity: 2,
             flags: Flags::LOADING.union(Flags::STALE),
-            group: Group::Server,
             since: "6.2.0",
             summary: "Describes the subcommands.",
             complexity: "O(1)",
             run: Run::Node(slowlog_help),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
         Command {
             name: "slowlog|len",
             arity: 2,
             flags: Flags::ADMIN.union(Flags::LOADING).union(Flags::STALE),
-            group: Group::Server,
             since: "2.2.12",
             summary: "Returns the number of entries in the slow log.",
             complexity: "O(1)",
@@ -248,20 +244,19 @@ pub(super) const SLOWLOG: Command = Command {
                 "nondeterministic_output",
             ],
             run: Run::Node(slowlog_len),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
         Command {
             name: "slowlog|reset",
             arity: 2,
             flags: Flags::ADMIN.union(Flags::LOADING).union(Flags::STALE),
-            group: Group::Server,
             since: "2.2.12",
             summary: "Clears the slow log.",
             complexity: "O(N) with N entries in the log",
             tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
             run: Run::Node(slowlog_reset),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
     ]),
-    ..Command::DEFAULTS
+    ..FAMILY
 };

@@ -23,175 +23,158 @@ use algebra::{
 use members::{sadd, scard, sismember, smembers, smismember, smove, srem, sscan};
 use random::{spop, srandmember};
 
+const FAMILY: Command = Command {
+    acl: Acl::SET,
+    group: Group::Set,
+    ..Command::DEFAULTS
+};
+
 pub static COMMANDS: &[Command] = &[
     Command {
         name: "sadd",
         arity: -3,
         flags: Flags::DENYOOM.union(Flags::FAST).union(Flags::WRITE),
-        acl: Acl::SET,
         keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::INSERT))],
-        group: Group::Set,
         since: "1.0.0",
         summary: "Adds members to a set, creating the set if needed.",
         complexity: "O(1) for each member",
         args: "key:key member...",
         run: Run::Keyspace(sadd),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "scard",
         arity: 2,
         flags: Flags::FAST.union(Flags::READONLY),
-        acl: Acl::SET,
         keys: &[KeySpec::key(1, KeyFlags::RO)],
-        group: Group::Set,
         since: "1.0.0",
         summary: "Counts the members of a set.",
         complexity: "O(1)",
         args: "key:key",
         run: Run::Keyspace(scard),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "sdiff",
         arity: -2,
         flags: Flags::READONLY,
-        acl: Acl::SET,
         keys: &[KeySpec::keys(1, -1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        group: Group::Set,
         since: "1.0.0",
         summary: "Returns the difference between the first set and the remaining sets.",
         complexity: "O(N) where N is the number of members of all sets",
         args: "key:key...",
         tips: &["nondeterministic_output_order"],
         run: Run::Keyspace(sdiff),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "sdiffcard",
         arity: -3,
         flags: Flags::MOVABLEKEYS.union(Flags::READONLY),
-        acl: Acl::SET,
         keys: &[KeySpec::counted(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        group: Group::Set,
         since: "8.10.0",
         summary: "Returns the size of the difference between the first set and the remaining sets.",
         complexity: "O(N) where N is the number of members of all sets",
         args: "numkeys:integer key:key... [LIMIT limit:integer]",
         run: Run::Keyspace(sdiffcard),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "sdiffstore",
         arity: -3,
         flags: Flags::DENYOOM.union(Flags::WRITE),
-        acl: Acl::SET,
         keys: &[
             KeySpec::key(1, KeyFlags::OW.union(KeyFlags::UPDATE)),
             KeySpec::keys(2, -1, KeyFlags::RO.union(KeyFlags::ACCESS)),
         ],
-        group: Group::Set,
         since: "1.0.0",
         summary: "Stores the difference between the first set and the remaining sets.",
         complexity: "O(N) where N is the number of members of all sets",
         args: "destination:key key:key...",
         run: Run::Keyspace(sdiffstore),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "sinter",
         arity: -2,
         flags: Flags::READONLY,
-        acl: Acl::SET,
         keys: &[KeySpec::keys(1, -1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        group: Group::Set,
         since: "1.0.0",
         summary: "Returns the intersection of the given sets.",
         complexity: "O(N*M) at worst where N is the size of the smallest set and M is the number of sets",
         args: "key:key...",
         tips: &["nondeterministic_output_order"],
         run: Run::Keyspace(sinter),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "sintercard",
         arity: -3,
         flags: Flags::MOVABLEKEYS.union(Flags::READONLY),
-        acl: Acl::SET,
         keys: &[KeySpec::counted(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        group: Group::Set,
         since: "7.0.0",
         summary: "Returns the size of the intersection of the given sets.",
         complexity: "O(N*M) at worst where N is the size of the smallest set and M is the number of sets",
         args: "numkeys:integer key:key... [LIMIT limit:integer]",
         run: Run::Keyspace(sintercard),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "sinterstore",
         arity: -3,
         flags: Flags::DENYOOM.union(Flags::WRITE),
-        acl: Acl::SET,
         keys: &[
             KeySpec::key(1, KeyFlags::OW.union(KeyFlags::UPDATE)),
             KeySpec::keys(2, -1, KeyFlags::RO.union(KeyFlags::ACCESS)),
         ],
-        group: Group::Set,
         since: "1.0.0",
         summary: "Stores the intersection of the given sets.",
         complexity: "O(N*M) at worst where N is the size of the smallest set and M is the number of sets",
         args: "destination:key key:key...",
         run: Run::Keyspace(sinterstore),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "sismember",
         arity: -3,
         flags: Flags::FAST.union(Flags::READONLY),
-        acl: Acl::SET,
         keys: &[KeySpec::key(1, KeyFlags::RO)],
-        group: Group::Set,
         since: "1.0.0",
         summary: "Returns whether a set contains a member.",
         complexity: "O(1)",
         args: "key:key member [XX]",
         run: Run::Keyspace(sismember),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "smembers",
         arity: 2,
         flags: Flags::READONLY,
-        acl: Acl::SET,
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        group: Group::Set,
         since: "1.0.0",
         summary: "Returns all members of a set.",
         complexity: "O(N) where N is the size of the set",
         args: "key:key",
         tips: &["nondeterministic_output_order"],
         run: Run::Keyspace(smembers),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "smismember",
         arity: -3,
         flags: Flags::FAST.union(Flags::READONLY),
-        acl: Acl::SET,
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        group: Group::Set,
         since: "6.2.0",
         summary: "Returns whether a set contains each of the given members.",
         complexity: "O(N) where N is the number of members checked",
         args: "key:key member...",
         run: Run::Keyspace(smismember),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "smove",
         arity: 4,
         flags: Flags::FAST.union(Flags::WRITE),
-        acl: Acl::SET,
         keys: &[
             KeySpec::key(
                 1,
@@ -199,24 +182,21 @@ pub static COMMANDS: &[Command] = &[
             ),
             KeySpec::key(2, KeyFlags::RW.union(KeyFlags::INSERT)),
         ],
-        group: Group::Set,
         since: "1.0.0",
         summary: "Moves a member from one set to another.",
         complexity: "O(1)",
         args: "source:key destination:key member",
         run: Run::Keyspace(smove),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "spop",
         arity: -2,
         flags: Flags::FAST.union(Flags::WRITE),
-        acl: Acl::SET,
         keys: &[KeySpec::key(
             1,
             KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE),
         )],
-        group: Group::Set,
         since: "1.0.0",
         summary: "Removes and returns random members of a set.",
         complexity: "O(N) where N is the number of members removed",
@@ -224,15 +204,13 @@ pub static COMMANDS: &[Command] = &[
         tips: &["nondeterministic_output"],
         notes: &[ArgNote::on("count").since("3.2.0")],
         run: Run::Keyspace(spop),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "srandmember",
         arity: -2,
         flags: Flags::READONLY,
-        acl: Acl::SET,
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        group: Group::Set,
         since: "1.0.0",
         summary: "Returns random members of a set.",
         complexity: "O(N) where N is the number of members returned",
@@ -240,81 +218,71 @@ pub static COMMANDS: &[Command] = &[
         tips: &["nondeterministic_output"],
         notes: &[ArgNote::on("count").since("2.6.0")],
         run: Run::Keyspace(srandmember),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "srem",
         arity: -3,
         flags: Flags::FAST.union(Flags::WRITE),
-        acl: Acl::SET,
         keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::DELETE))],
-        group: Group::Set,
         since: "1.0.0",
         summary: "Removes members from a set, and deletes the key if none remain.",
         complexity: "O(N) where N is the number of members to remove",
         args: "key:key member...",
         run: Run::Keyspace(srem),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "sscan",
         arity: -3,
         flags: Flags::READONLY,
-        acl: Acl::SET,
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        group: Group::Set,
         since: "2.8.0",
         summary: "Iterates over the members of a set.",
         complexity: "O(1) for each call, O(N) for a full iteration over N members",
         args: "key:key cursor:integer [MATCH pattern:pattern] [COUNT count:integer]",
         tips: &["nondeterministic_output"],
         run: Run::Keyspace(sscan),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "sunion",
         arity: -2,
         flags: Flags::READONLY,
-        acl: Acl::SET,
         keys: &[KeySpec::keys(1, -1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        group: Group::Set,
         since: "1.0.0",
         summary: "Returns the union of the given sets.",
         complexity: "O(N) where N is the number of members of all sets",
         args: "key:key...",
         tips: &["nondeterministic_output_order"],
         run: Run::Keyspace(sunion),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "sunioncard",
         arity: -3,
         flags: Flags::MOVABLEKEYS.union(Flags::READONLY),
-        acl: Acl::SET,
         keys: &[KeySpec::counted(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        group: Group::Set,
         since: "8.10.0",
         summary: "Returns the size of the union of the given sets.",
         complexity: "O(N) where N is the number of members of all sets",
         args: "numkeys:integer key:key... [APPROX] [LIMIT limit:integer]",
         run: Run::Keyspace(sunioncard),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "sunionstore",
         arity: -3,
         flags: Flags::DENYOOM.union(Flags::WRITE),
-        acl: Acl::SET,
         keys: &[
             KeySpec::key(1, KeyFlags::OW.union(KeyFlags::UPDATE)),
             KeySpec::keys(2, -1, KeyFlags::RO.union(KeyFlags::ACCESS)),
         ],
-        group: Group::Set,
         since: "1.0.0",
         summary: "Stores the union of the given sets.",
         complexity: "O(N) where N is the number of members of all sets",
         args: "destination:key key:key...",
         run: Run::Keyspace(sunionstore),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
 ];

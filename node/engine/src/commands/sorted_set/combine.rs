@@ -240,116 +240,108 @@ fn union<'d>(db: &'d Db, query: &Query<'_>) -> Scores<'d> {
     result
 }
 
+const FAMILY: Command = Command {
+    acl: Acl::SORTEDSET,
+    group: Group::SortedSet,
+    ..Command::DEFAULTS
+};
+
 pub(in crate::commands) static COMMANDS: &[Command] = &[
     Command {
         name: "zdiff",
         arity: -3,
         flags: Flags::MOVABLEKEYS.union(Flags::READONLY),
-        acl: Acl::SORTEDSET,
         keys: &[KeySpec::counted(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        group: Group::SortedSet,
         since: "6.2.0",
         summary: "Returns the difference between the first sorted set and the remaining ones.",
         complexity: "O(N) for N members in total",
         args: "numkeys:integer key:key... [WITHSCORES]",
         run: Run::Keyspace(zdiff),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "zdiffstore",
         arity: -4,
         flags: Flags::DENYOOM.union(Flags::MOVABLEKEYS).union(Flags::WRITE),
-        acl: Acl::SORTEDSET,
         keys: &[
             KeySpec::key(1, KeyFlags::OW.union(KeyFlags::UPDATE)),
             KeySpec::counted(2, KeyFlags::RO.union(KeyFlags::ACCESS)),
         ],
-        group: Group::SortedSet,
         since: "6.2.0",
         summary: "Stores the difference between the first sorted set and the remaining ones.",
         complexity: "O(N*log(N)) for N members in total",
         args: "destination:key numkeys:integer key:key...",
         run: Run::Keyspace(zdiffstore),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "zinter",
         arity: -3,
         flags: Flags::MOVABLEKEYS.union(Flags::READONLY),
-        acl: Acl::SORTEDSET,
         keys: &[KeySpec::counted(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        group: Group::SortedSet,
         since: "6.2.0",
         summary: "Returns the intersection of the given sorted sets.",
         complexity: "O(N*K) for N members of the smallest of K sets",
         args: "numkeys:integer key:key... [WEIGHTS weight:integer...] [AGGREGATE aggregate=<SUM|MIN|MAX|COUNT>] [WITHSCORES]",
         notes: &[ArgNote::on("aggregate/count").since("8.8.0")],
         run: Run::Keyspace(zinter),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "zintercard",
         arity: -3,
         flags: Flags::MOVABLEKEYS.union(Flags::READONLY),
-        acl: Acl::SORTEDSET,
         keys: &[KeySpec::counted(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        group: Group::SortedSet,
         since: "7.0.0",
         summary: "Returns the size of the intersection of the given sorted sets.",
         complexity: "O(N*K) for N members of the smallest of K sets",
         args: "numkeys:integer key:key... [LIMIT limit:integer]",
         run: Run::Keyspace(zintercard),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "zinterstore",
         arity: -4,
         flags: Flags::DENYOOM.union(Flags::MOVABLEKEYS).union(Flags::WRITE),
-        acl: Acl::SORTEDSET,
         keys: &[
             KeySpec::key(1, KeyFlags::OW.union(KeyFlags::UPDATE)),
             KeySpec::counted(2, KeyFlags::RO.union(KeyFlags::ACCESS)),
         ],
-        group: Group::SortedSet,
         since: "2.0.0",
         summary: "Stores the intersection of the given sorted sets.",
         complexity: "O(N*K)+O(M*log(M)) for N members of the smallest of K sets and M results",
         args: "destination:key numkeys:integer key:key... [WEIGHTS weight:integer...] [AGGREGATE aggregate=<SUM|MIN|MAX|COUNT>]",
         notes: &[ArgNote::on("aggregate/count").since("8.8.0")],
         run: Run::Keyspace(zinterstore),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "zunion",
         arity: -3,
         flags: Flags::MOVABLEKEYS.union(Flags::READONLY),
-        acl: Acl::SORTEDSET,
         keys: &[KeySpec::counted(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        group: Group::SortedSet,
         since: "6.2.0",
         summary: "Returns the union of the given sorted sets.",
         complexity: "O(N)+O(M*log(M)) for N members in total and M results",
         args: "numkeys:integer key:key... [WEIGHTS weight:integer...] [AGGREGATE aggregate=<SUM|MIN|MAX|COUNT>] [WITHSCORES]",
         notes: &[ArgNote::on("aggregate/count").since("8.8.0")],
         run: Run::Keyspace(zunion),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "zunionstore",
         arity: -4,
         flags: Flags::DENYOOM.union(Flags::MOVABLEKEYS).union(Flags::WRITE),
-        acl: Acl::SORTEDSET,
         keys: &[
             KeySpec::key(1, KeyFlags::OW.union(KeyFlags::UPDATE)),
             KeySpec::counted(2, KeyFlags::RO.union(KeyFlags::ACCESS)),
         ],
-        group: Group::SortedSet,
         since: "2.0.0",
         summary: "Stores the union of the given sorted sets.",
         complexity: "O(N)+O(M*log(M)) for N members in total and M results",
         args: "destination:key numkeys:integer key:key... [WEIGHTS weight:integer...] [AGGREGATE aggregate=<SUM|MIN|MAX|COUNT>]",
         notes: &[ArgNote::on("aggregate/count").since("8.8.0")],
         run: Run::Keyspace(zunionstore),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
 ];

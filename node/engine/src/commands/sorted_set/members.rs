@@ -114,104 +114,96 @@ fn zscan(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
+const FAMILY: Command = Command {
+    acl: Acl::SORTEDSET,
+    group: Group::SortedSet,
+    ..Command::DEFAULTS
+};
+
 pub(in crate::commands) static COMMANDS: &[Command] = &[
     Command {
         name: "zcard",
         arity: 2,
         flags: Flags::FAST.union(Flags::READONLY),
-        acl: Acl::SORTEDSET,
         keys: &[KeySpec::key(1, KeyFlags::RO)],
-        group: Group::SortedSet,
         since: "1.2.0",
         summary: "Counts the members of a sorted set.",
         complexity: "O(1)",
         args: "key:key",
         run: Run::Keyspace(zcard),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "zmscore",
         arity: -3,
         flags: Flags::FAST.union(Flags::READONLY),
-        acl: Acl::SORTEDSET,
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        group: Group::SortedSet,
         since: "6.2.0",
         summary: "Returns the scores of several sorted set members.",
         complexity: "O(N) for N members",
         args: "key:key member...",
         run: Run::Keyspace(zmscore),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "zrank",
         arity: -3,
         flags: Flags::FAST.union(Flags::READONLY),
-        acl: Acl::SORTEDSET,
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        group: Group::SortedSet,
         since: "2.0.0",
         summary: "Returns the rank of a member, counting from the lowest score.",
         complexity: "O(log(N))",
         args: "key:key member [WITHSCORE]",
         run: Run::Keyspace(zrank),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "zrem",
         arity: -3,
         flags: Flags::FAST.union(Flags::WRITE),
-        acl: Acl::SORTEDSET,
         keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::DELETE))],
-        group: Group::SortedSet,
         since: "1.2.0",
         summary: "Removes members from a sorted set.",
         complexity: "O(M*log(N)) for M members",
         args: "key:key member...",
         run: Run::Keyspace(zrem),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "zrevrank",
         arity: -3,
         flags: Flags::FAST.union(Flags::READONLY),
-        acl: Acl::SORTEDSET,
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        group: Group::SortedSet,
         since: "2.0.0",
         summary: "Returns the rank of a member, counting from the highest score.",
         complexity: "O(log(N))",
         args: "key:key member [WITHSCORE]",
         run: Run::Keyspace(zrevrank),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "zscan",
         arity: -3,
         flags: Flags::READONLY,
-        acl: Acl::SORTEDSET,
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        group: Group::SortedSet,
         since: "2.8.0",
         summary: "Iterates over the members and scores of a sorted set.",
         complexity: "O(1) for every call",
         args: "key:key cursor:integer [MATCH pattern:pattern] [COUNT count:integer]",
         tips: &["nondeterministic_output"],
         run: Run::Keyspace(zscan),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "zscore",
         arity: 3,
         flags: Flags::FAST.union(Flags::READONLY),
-        acl: Acl::SORTEDSET,
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        group: Group::SortedSet,
         since: "1.2.0",
         summary: "Returns the score of a sorted set member.",
         complexity: "O(1)",
         args: "key:key member",
         run: Run::Keyspace(zscore),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
 ];

@@ -186,6 +186,12 @@ fn pop_command(end: End) -> &'static [u8] {
     }
 }
 
+const FAMILY: Command = Command {
+    acl: Acl::SORTEDSET,
+    group: Group::SortedSet,
+    ..Command::DEFAULTS
+};
+
 pub(in crate::commands) static COMMANDS: &[Command] = &[
     Command {
         name: "bzmpop",
@@ -193,104 +199,92 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         flags: Flags::BLOCKING
             .union(Flags::MOVABLEKEYS)
             .union(Flags::WRITE),
-        acl: Acl::SORTEDSET,
         keys: &[KeySpec::counted(
             2,
             KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE),
         )],
-        group: Group::SortedSet,
         since: "7.0.0",
         summary: "Pops members from the first non-empty sorted set, blocking while all are empty.",
         complexity: "O(K)+O(M*log(N)) for K keys and M members",
         args: "timeout:double numkeys:integer key:key... where=<MIN|MAX> [COUNT count:integer]",
         run: Run::Node(bzmpop),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "bzpopmax",
         arity: -3,
         flags: Flags::BLOCKING.union(Flags::FAST).union(Flags::WRITE),
-        acl: Acl::SORTEDSET,
         keys: &[KeySpec::keys(
             1,
             -2,
             KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE),
         )],
-        group: Group::SortedSet,
         since: "5.0.0",
         summary: "Pops the highest-scoring member of the first non-empty sorted set, blocking while all are empty.",
         complexity: "O(log(N))",
         args: "key:key... timeout:double",
         run: Run::Node(bzpopmax),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "bzpopmin",
         arity: -3,
         flags: Flags::BLOCKING.union(Flags::FAST).union(Flags::WRITE),
-        acl: Acl::SORTEDSET,
         keys: &[KeySpec::keys(
             1,
             -2,
             KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE),
         )],
-        group: Group::SortedSet,
         since: "5.0.0",
         summary: "Pops the lowest-scoring member of the first non-empty sorted set, blocking while all are empty.",
         complexity: "O(log(N))",
         args: "key:key... timeout:double",
         run: Run::Node(bzpopmin),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "zmpop",
         arity: -4,
         flags: Flags::MOVABLEKEYS.union(Flags::WRITE),
-        acl: Acl::SORTEDSET,
         keys: &[KeySpec::counted(
             1,
             KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE),
         )],
-        group: Group::SortedSet,
         since: "7.0.0",
         summary: "Pops members from the first non-empty sorted set.",
         complexity: "O(K)+O(M*log(N)) for K keys and M members",
         args: "numkeys:integer key:key... where=<MIN|MAX> [COUNT count:integer]",
         run: Run::Keyspace(zmpop),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "zpopmax",
         arity: -2,
         flags: Flags::FAST.union(Flags::WRITE),
-        acl: Acl::SORTEDSET,
         keys: &[KeySpec::key(
             1,
             KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE),
         )],
-        group: Group::SortedSet,
         since: "5.0.0",
         summary: "Pops the highest-scoring members of a sorted set.",
         complexity: "O(log(N)*M) for M members",
         args: "key:key [count:integer]",
         run: Run::Keyspace(zpopmax),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "zpopmin",
         arity: -2,
         flags: Flags::FAST.union(Flags::WRITE),
-        acl: Acl::SORTEDSET,
         keys: &[KeySpec::key(
             1,
             KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE),
         )],
-        group: Group::SortedSet,
         since: "5.0.0",
         summary: "Pops the lowest-scoring members of a sorted set.",
         complexity: "O(log(N)*M) for M members",
         args: "key:key [count:integer]",
         run: Run::Keyspace(zpopmin),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
 ];

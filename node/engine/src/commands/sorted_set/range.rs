@@ -270,14 +270,18 @@ impl Query<'_> {
     }
 }
 
+const FAMILY: Command = Command {
+    acl: Acl::SORTEDSET,
+    group: Group::SortedSet,
+    ..Command::DEFAULTS
+};
+
 pub(in crate::commands) static COMMANDS: &[Command] = &[
     Command {
         name: "zrange",
         arity: -4,
         flags: Flags::READONLY,
-        acl: Acl::SORTEDSET,
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        group: Group::SortedSet,
         since: "1.2.0",
         summary: "Returns a range of members by rank, score or lexicographic order.",
         complexity: "O(log(N)+M) where N is the size of the set and M that of the range",
@@ -288,30 +292,26 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
             ArgNote::on("limit").since("6.2.0"),
         ],
         run: Run::Keyspace(zrange),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "zrangebylex",
         arity: -4,
         flags: Flags::READONLY,
-        acl: Acl::SORTEDSET,
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        group: Group::SortedSet,
         since: "2.8.9",
         summary: "Returns the members in a lexicographic range.",
         complexity: "O(log(N)+M) where N is the size of the set and M that of the range",
         args: "key:key min max [LIMIT limit=(offset:integer count:integer)]",
         deprecated: Deprecated::since("6.2.0", "`ZRANGE` with the `BYLEX` argument"),
         run: Run::Keyspace(zrangebylex),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "zrangebyscore",
         arity: -4,
         flags: Flags::READONLY,
-        acl: Acl::SORTEDSET,
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        group: Group::SortedSet,
         since: "1.0.5",
         summary: "Returns the members in a range of scores.",
         complexity: "O(log(N)+M) where N is the size of the set and M that of the range",
@@ -319,69 +319,61 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         deprecated: Deprecated::since("6.2.0", "`ZRANGE` with the `BYSCORE` argument"),
         notes: &[ArgNote::on("withscores").since("2.0.0")],
         run: Run::Keyspace(zrangebyscore),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "zrangestore",
         arity: -5,
         flags: Flags::DENYOOM.union(Flags::WRITE),
-        acl: Acl::SORTEDSET,
         keys: &[
             KeySpec::key(1, KeyFlags::OW.union(KeyFlags::UPDATE)),
             KeySpec::key(2, KeyFlags::RO.union(KeyFlags::ACCESS)),
         ],
-        group: Group::SortedSet,
         since: "6.2.0",
         summary: "Stores a range of a sorted set in another key.",
         complexity: "O(log(N)+M) where N is the size of the set and M that of the range",
         args: "dst:key src:key min max [sortby=<BYSCORE|BYLEX>] [REV] [LIMIT limit=(offset:integer count:integer)]",
         run: Run::Keyspace(zrangestore),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "zrevrange",
         arity: -4,
         flags: Flags::READONLY,
-        acl: Acl::SORTEDSET,
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        group: Group::SortedSet,
         since: "1.2.0",
         summary: "Returns the members in a range of ranks, highest score first.",
         complexity: "O(log(N)+M) where N is the size of the set and M that of the range",
         args: "key:key start:integer stop:integer [WITHSCORES]",
         deprecated: Deprecated::since("6.2.0", "`ZRANGE` with the `REV` argument"),
         run: Run::Keyspace(zrevrange),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "zrevrangebylex",
         arity: -4,
         flags: Flags::READONLY,
-        acl: Acl::SORTEDSET,
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        group: Group::SortedSet,
         since: "2.8.9",
         summary: "Returns the members in a lexicographic range, in descending order.",
         complexity: "O(log(N)+M) where N is the size of the set and M that of the range",
         args: "key:key max min [LIMIT limit=(offset:integer count:integer)]",
         deprecated: Deprecated::since("6.2.0", "`ZRANGE` with the `REV` and `BYLEX` arguments"),
         run: Run::Keyspace(zrevrangebylex),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "zrevrangebyscore",
         arity: -4,
         flags: Flags::READONLY,
-        acl: Acl::SORTEDSET,
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        group: Group::SortedSet,
         since: "2.2.0",
         summary: "Returns the members in a range of scores, highest first.",
         complexity: "O(log(N)+M) where N is the size of the set and M that of the range",
         args: "key:key max:double min:double [WITHSCORES] [LIMIT limit=(offset:integer count:integer)]",
         deprecated: Deprecated::since("6.2.0", "`ZRANGE` with the `REV` and `BYSCORE` arguments"),
         run: Run::Keyspace(zrevrangebyscore),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
 ];
 

@@ -54,75 +54,71 @@ fn remove(call: &mut Call<'_>, bounds: Bounds<'_>, event: &'static str) -> Comma
     Ok(())
 }
 
+const FAMILY: Command = Command {
+    acl: Acl::SORTEDSET,
+    group: Group::SortedSet,
+    ..Command::DEFAULTS
+};
+
 pub(in crate::commands) static COMMANDS: &[Command] = &[
     Command {
         name: "zcount",
         arity: 4,
         flags: Flags::FAST.union(Flags::READONLY),
-        acl: Acl::SORTEDSET,
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        group: Group::SortedSet,
         since: "2.0.0",
         summary: "Counts the members in a range of scores.",
         complexity: "O(log(N))",
         args: "key:key min:double max:double",
         run: Run::Keyspace(zcount),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "zlexcount",
         arity: 4,
         flags: Flags::FAST.union(Flags::READONLY),
-        acl: Acl::SORTEDSET,
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        group: Group::SortedSet,
         since: "2.8.9",
         summary: "Counts the members in a lexicographic range.",
         complexity: "O(log(N))",
         args: "key:key min max",
         run: Run::Keyspace(zlexcount),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "zremrangebylex",
         arity: 4,
         flags: Flags::WRITE,
-        acl: Acl::SORTEDSET,
         keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::DELETE))],
-        group: Group::SortedSet,
         since: "2.8.9",
         summary: "Removes the members in a lexicographic range.",
         complexity: "O(log(N)+M) where N is the size of the set and M that of the range",
         args: "key:key min max",
         run: Run::Keyspace(zremrangebylex),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "zremrangebyrank",
         arity: 4,
         flags: Flags::WRITE,
-        acl: Acl::SORTEDSET,
         keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::DELETE))],
-        group: Group::SortedSet,
         since: "2.0.0",
         summary: "Removes the members in a range of ranks.",
         complexity: "O(log(N)+M) where N is the size of the set and M that of the range",
         args: "key:key start:integer stop:integer",
         run: Run::Keyspace(zremrangebyrank),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "zremrangebyscore",
         arity: 4,
         flags: Flags::WRITE,
-        acl: Acl::SORTEDSET,
         keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::DELETE))],
-        group: Group::SortedSet,
         since: "1.2.0",
         summary: "Removes the members in a range of scores.",
         complexity: "O(log(N)+M) where N is the size of the set and M that of the range",
         args: "key:key min:double max:double",
         run: Run::Keyspace(zremrangebyscore),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
 ];

@@ -204,13 +204,18 @@ const HELP: &[(&str, &[&str])] = &[
     ),
 ];
 
+const FAMILY: Command = Command {
+    acl: Acl::STREAM,
+    group: Group::Stream,
+    ..Command::DEFAULTS
+};
+
 pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
     name: "xgroup",
     arity: -2,
     flags: Flags::empty(),
     acl: Acl::empty(),
     keys: &[],
-    group: Group::Stream,
     since: "5.0.0",
     summary: "Groups the subcommands that manage consumer groups.",
     complexity: "Depends on subcommand.",
@@ -220,86 +225,74 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
             name: "xgroup|create",
             arity: -5,
             flags: Flags::DENYOOM.union(Flags::WRITE),
-            acl: Acl::STREAM,
             keys: &[KeySpec::key(2, KeyFlags::RW.union(KeyFlags::INSERT))],
-            group: Group::Stream,
             since: "5.0.0",
             summary: "Creates a consumer group.",
             complexity: "O(1)",
             args: "key:key group id-selector=<id|new-id=$> [MKSTREAM] [ENTRIESREAD entriesread:integer]",
             run: Run::Keyspace(create),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
         Command {
             name: "xgroup|createconsumer",
             arity: 5,
             flags: Flags::DENYOOM.union(Flags::WRITE),
-            acl: Acl::STREAM,
             keys: &[KeySpec::key(2, KeyFlags::RW.union(KeyFlags::INSERT))],
-            group: Group::Stream,
             since: "6.2.0",
             summary: "Adds a consumer to a group.",
             complexity: "O(1)",
             args: "key:key group consumer",
             run: Run::Keyspace(createconsumer),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
         Command {
             name: "xgroup|delconsumer",
             arity: 5,
             flags: Flags::WRITE,
-            acl: Acl::STREAM,
             keys: &[KeySpec::key(2, KeyFlags::RW.union(KeyFlags::DELETE))],
-            group: Group::Stream,
             since: "5.0.0",
             summary: "Deletes a consumer and discards its pending entries.",
             complexity: "O(N) with N being the number of its pending entries",
             args: "key:key group consumer",
             run: Run::Keyspace(delconsumer),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
         Command {
             name: "xgroup|destroy",
             arity: 4,
             flags: Flags::WRITE,
-            acl: Acl::STREAM,
             keys: &[KeySpec::key(2, KeyFlags::RW.union(KeyFlags::DELETE))],
-            group: Group::Stream,
             since: "5.0.0",
             summary: "Deletes a consumer group.",
             complexity: "O(N) with N being the number of its pending entries",
             args: "key:key group",
             run: Run::Keyspace(destroy),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
         Command {
             name: "xgroup|help",
             arity: 2,
             flags: Flags::LOADING.union(Flags::STALE),
-            acl: Acl::STREAM,
             keys: &[],
-            group: Group::Stream,
             since: "5.0.0",
             summary: "Describes the subcommands.",
             complexity: "O(1)",
             args: "",
             run: Run::Keyspace(xgroup_help),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
         Command {
             name: "xgroup|setid",
             arity: -5,
             flags: Flags::WRITE,
-            acl: Acl::STREAM,
             keys: &[KeySpec::key(2, KeyFlags::RW.union(KeyFlags::UPDATE))],
-            group: Group::Stream,
             since: "5.0.0",
             summary: "Sets the last-delivered ID of a consumer group.",
             complexity: "O(1)",
             args: "key:key group id-selector=<id|new-id=$> [ENTRIESREAD entriesread:integer]",
             run: Run::Keyspace(setid),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
     ]),
-    ..Command::DEFAULTS
+    ..FAMILY
 }];

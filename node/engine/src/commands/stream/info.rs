@@ -263,14 +263,19 @@ const HELP: &[(&str, &[&str])] = &[
     ),
 ];
 
+const FAMILY: Command = Command {
+    acl: Acl::STREAM,
+    group: Group::Stream,
+    since: "5.0.0",
+    ..Command::DEFAULTS
+};
+
 pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
     name: "xinfo",
     arity: -2,
     flags: Flags::empty(),
     acl: Acl::empty(),
     keys: &[],
-    group: Group::Stream,
-    since: "5.0.0",
     summary: "Groups the subcommands that inspect streams, consumer groups and consumers.",
     complexity: "Depends on subcommand.",
     args: "",
@@ -279,59 +284,47 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
             name: "xinfo|consumers",
             arity: 4,
             flags: Flags::READONLY,
-            acl: Acl::STREAM,
             keys: &[KeySpec::key(2, KeyFlags::RO.union(KeyFlags::ACCESS))],
-            group: Group::Stream,
-            since: "5.0.0",
             summary: "Lists the consumers of a group.",
             complexity: "O(1)",
             args: "key:key group",
             tips: &["nondeterministic_output"],
             run: Run::Keyspace(xinfo_consumers),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
         Command {
             name: "xinfo|groups",
             arity: 3,
             flags: Flags::READONLY,
-            acl: Acl::STREAM,
             keys: &[KeySpec::key(2, KeyFlags::RO.union(KeyFlags::ACCESS))],
-            group: Group::Stream,
-            since: "5.0.0",
             summary: "Lists the groups of a stream.",
             complexity: "O(1)",
             args: "key:key",
             run: Run::Keyspace(xinfo_groups),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
         Command {
             name: "xinfo|help",
             arity: 2,
             flags: Flags::LOADING.union(Flags::STALE),
-            acl: Acl::STREAM,
             keys: &[],
-            group: Group::Stream,
-            since: "5.0.0",
             summary: "Describes the subcommands.",
             complexity: "O(1)",
             args: "",
             run: Run::Keyspace(xinfo_help),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
         Command {
             name: "xinfo|stream",
             arity: -3,
             flags: Flags::READONLY,
-            acl: Acl::STREAM,
             keys: &[KeySpec::key(2, KeyFlags::RO.union(KeyFlags::ACCESS))],
-            group: Group::Stream,
-            since: "5.0.0",
             summary: "Describes a stream.",
             complexity: "O(1)",
             args: "key:key [full-block=(FULL [COUNT count:integer])]",
             run: Run::Keyspace(xinfo_stream),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
     ]),
-    ..Command::DEFAULTS
+    ..FAMILY
 }];

@@ -1,7 +1,7 @@
 //! Tests of behaviour that recorded requests and replies cannot show: propagation and timing.
 
 use super::super::testing::Fixture;
-use crate::execution::Origin;
+use crate::journal::Origin;
 
 fn fixture_with(lines: &[&str]) -> Fixture {
     let mut fixture = Fixture::new();

@@ -8,60 +8,59 @@ use almandine_catalog::{
 use super::{condition, increx, lcs, set};
 use crate::commands::{Command, Run};
 
+const FAMILY: Command = Command {
+    acl: Acl::STRING,
+    group: Group::String,
+    ..Command::DEFAULTS
+};
+
 pub static COMMANDS: &[Command] = &[
     Command {
         name: "append",
         arity: 3,
         flags: Flags::DENYOOM.union(Flags::FAST).union(Flags::WRITE),
-        acl: Acl::STRING,
         keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::INSERT))],
-        group: Group::String,
         since: "2.0.0",
         summary: "Appends bytes to a string.",
         complexity: "O(1) amortized",
         args: "key:key value",
         run: Run::Keyspace(super::append),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "decr",
         arity: 2,
         flags: Flags::DENYOOM.union(Flags::FAST).union(Flags::WRITE),
-        acl: Acl::STRING,
         keys: &[KeySpec::key(
             1,
             KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::UPDATE),
         )],
-        group: Group::String,
         since: "1.0.0",
         summary: "Decrements a key's integer value by one.",
         complexity: "O(1)",
         args: "key:key",
         run: Run::Keyspace(super::decr),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "decrby",
         arity: 3,
         flags: Flags::DENYOOM.union(Flags::FAST).union(Flags::WRITE),
-        acl: Acl::STRING,
         keys: &[KeySpec::key(
             1,
             KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::UPDATE),
         )],
-        group: Group::String,
         since: "1.0.0",
         summary: "Decrements a key's integer value by a given amount.",
         complexity: "O(1)",
         args: "key:key decrement:integer",
         run: Run::Keyspace(super::decrby),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "delex",
         arity: -2,
         flags: Flags::FAST.union(Flags::WRITE),
-        acl: Acl::STRING,
         keys: &[KeySpec::key(
             1,
             KeyFlags::RW
@@ -69,211 +68,184 @@ pub static COMMANDS: &[Command] = &[
                 .union(KeyFlags::VARIABLE_FLAGS),
         )],
         key_parser: Some(KeyParser::Delex),
-        group: Group::String,
         since: "8.4.0",
         summary: "Deletes a key, optionally only if its value or digest meets a condition.",
         complexity: "O(1), with a digest O(N) where N is the length of the value",
         args: "key:key [condition=<IFEQ ifeq-value|IFNE ifne-value|IFDEQ ifdeq-digest|IFDNE ifdne-digest>]",
         run: Run::Keyspace(condition::delex),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "delifeq",
         arity: 3,
         flags: Flags::FAST.union(Flags::WRITE),
-        acl: Acl::STRING,
         keys: &[KeySpec::key(1, KeyFlags::RM.union(KeyFlags::DELETE))],
-        group: Group::String,
         since: "9.0.0",
         summary: "Deletes a string key if it has the given value.",
         complexity: "O(1)",
         args: "key:key value",
         run: Run::Keyspace(condition::delifeq),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "digest",
         arity: 2,
         flags: Flags::FAST.union(Flags::READONLY),
-        acl: Acl::STRING,
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        group: Group::String,
         since: "8.4.0",
         summary: "Returns the XXH3 hash of a string.",
         complexity: "O(N) where N is the length of the string",
         args: "key:key",
         run: Run::Keyspace(condition::digest),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "get",
         arity: 2,
         flags: Flags::FAST.union(Flags::READONLY),
-        acl: Acl::STRING,
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        group: Group::String,
         since: "1.0.0",
         summary: "Returns the value of a key.",
         complexity: "O(1)",
         args: "key:key",
         run: Run::Keyspace(super::get),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "getdel",
         arity: 2,
         flags: Flags::FAST.union(Flags::WRITE),
-        acl: Acl::STRING,
         keys: &[KeySpec::key(
             1,
             KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE),
         )],
-        group: Group::String,
         since: "6.2.0",
         summary: "Returns the value of a key and removes the key.",
         complexity: "O(1)",
         args: "key:key",
         run: Run::Keyspace(set::getdel),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "getex",
         arity: -2,
         flags: Flags::FAST.union(Flags::WRITE),
-        acl: Acl::STRING,
         keys: &[KeySpec::key(
             1,
             KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::UPDATE),
         )],
-        group: Group::String,
         since: "6.2.0",
         summary: "Returns the value of a key and optionally changes its TTL.",
         complexity: "O(1)",
         args: "key:key [expiration=<EX seconds:integer|PX milliseconds:integer|EXAT unix-time-seconds:unix-time|PXAT unix-time-milliseconds:unix-time|PERSIST>]",
         run: Run::Keyspace(set::getex),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "getrange",
         arity: 4,
         flags: Flags::READONLY,
-        acl: Acl::STRING,
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        group: Group::String,
         since: "2.4.0",
         summary: "Returns a byte range of a string.",
         complexity: "O(N) where N is the length of the range",
         args: "key:key start:integer end:integer",
         run: Run::Keyspace(super::getrange),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "getset",
         arity: 3,
         flags: Flags::DENYOOM.union(Flags::FAST).union(Flags::WRITE),
-        acl: Acl::STRING,
         keys: &[KeySpec::key(
             1,
             KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::UPDATE),
         )],
-        group: Group::String,
         since: "1.0.0",
         summary: "Sets a key and returns its old value.",
         complexity: "O(1)",
         args: "key:key value",
         deprecated: Deprecated::since("6.2.0", "`SET` with the `!GET` argument"),
         run: Run::Keyspace(set::getset),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "incr",
         arity: 2,
         flags: Flags::DENYOOM.union(Flags::FAST).union(Flags::WRITE),
-        acl: Acl::STRING,
         keys: &[KeySpec::key(
             1,
             KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::UPDATE),
         )],
-        group: Group::String,
         since: "1.0.0",
         summary: "Increments a key's integer value by one.",
         complexity: "O(1)",
         args: "key:key",
         run: Run::Keyspace(super::incr),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "incrby",
         arity: 3,
         flags: Flags::DENYOOM.union(Flags::FAST).union(Flags::WRITE),
-        acl: Acl::STRING,
         keys: &[KeySpec::key(
             1,
             KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::UPDATE),
         )],
-        group: Group::String,
         since: "1.0.0",
         summary: "Increments a key's integer value by a given amount.",
         complexity: "O(1)",
         args: "key:key increment:integer",
         run: Run::Keyspace(super::incrby),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "incrbyfloat",
         arity: 3,
         flags: Flags::DENYOOM.union(Flags::FAST).union(Flags::WRITE),
-        acl: Acl::STRING,
         keys: &[KeySpec::key(
             1,
             KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::UPDATE),
         )],
-        group: Group::String,
         since: "2.6.0",
         summary: "Increments a key's numeric value by a floating-point amount.",
         complexity: "O(1)",
         args: "key:key increment:double",
         run: Run::Keyspace(super::incrbyfloat),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "increx",
         arity: -2,
         flags: Flags::DENYOOM.union(Flags::FAST).union(Flags::WRITE),
-        acl: Acl::STRING,
         keys: &[KeySpec::key(
             1,
             KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::UPDATE),
         )],
-        group: Group::String,
         since: "8.8.0",
         summary: "Increments a key's numeric value, with optional bounds and TTL.",
         complexity: "O(1)",
         args: "key:key [increment=<BYFLOAT float:double|BYINT integer:integer>] [condition=<NX|XX>] [SATURATE] [LBOUND lowerbound] [UBOUND upperbound] [expiration=<EX seconds:integer|PX milliseconds:integer|EXAT unix-time-seconds:unix-time|PXAT unix-time-milliseconds:unix-time|PERSIST>] [ENX]",
         run: Run::Keyspace(increx::increx),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "lcs",
         arity: -3,
         flags: Flags::READONLY,
-        acl: Acl::STRING,
         keys: &[KeySpec::keys(1, 1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        group: Group::String,
         since: "7.0.0",
         summary: "Finds the longest common subsequence of two strings.",
         complexity: "O(N*M) where N and M are the lengths",
         args: "key1:key key2:key [LEN] [IDX] [MINMATCHLEN min-match-len:integer] [WITHMATCHLEN]",
         run: Run::Keyspace(lcs::lcs),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "mget",
         arity: -2,
         flags: Flags::FAST.union(Flags::READONLY),
-        acl: Acl::STRING,
         keys: &[KeySpec::keys(1, -1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        group: Group::String,
         since: "1.0.0",
         summary: "Returns the values of keys.",
         complexity: "O(N) for N keys",
@@ -281,13 +253,12 @@ pub static COMMANDS: &[Command] = &[
         tips: &["request_policy:multi_shard"],
         traits: Traits::GETS_STRINGS,
         run: Run::Keyspace(super::mget),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "mset",
         arity: -3,
         flags: Flags::DENYOOM.union(Flags::WRITE),
-        acl: Acl::STRING,
         keys: &[KeySpec {
             flags: KeyFlags::OW.union(KeyFlags::UPDATE),
             begin: BeginSearch::Index(1),
@@ -297,7 +268,6 @@ pub static COMMANDS: &[Command] = &[
                 limit: 0,
             },
         }],
-        group: Group::String,
         since: "1.0.1",
         summary: "Sets the values of several keys.",
         complexity: "O(N) for N keys",
@@ -307,13 +277,12 @@ pub static COMMANDS: &[Command] = &[
             "response_policy:all_succeeded",
         ],
         run: Run::Keyspace(set::mset),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "msetex",
         arity: -4,
         flags: Flags::DENYOOM.union(Flags::MOVABLEKEYS).union(Flags::WRITE),
-        acl: Acl::STRING,
         keys: &[KeySpec {
             flags: KeyFlags::OW.union(KeyFlags::UPDATE),
             begin: BeginSearch::Index(1),
@@ -323,7 +292,6 @@ pub static COMMANDS: &[Command] = &[
                 step: 2,
             },
         }],
-        group: Group::String,
         since: "8.4.0",
         summary: "Sets the values of several keys, optionally with a shared TTL.",
         complexity: "O(N) for N keys",
@@ -333,13 +301,12 @@ pub static COMMANDS: &[Command] = &[
             "response_policy:all_succeeded",
         ],
         run: Run::Keyspace(set::msetex),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "msetnx",
         arity: -3,
         flags: Flags::DENYOOM.union(Flags::WRITE),
-        acl: Acl::STRING,
         keys: &[KeySpec {
             flags: KeyFlags::OW.union(KeyFlags::INSERT),
             begin: BeginSearch::Index(1),
@@ -349,34 +316,30 @@ pub static COMMANDS: &[Command] = &[
                 limit: 0,
             },
         }],
-        group: Group::String,
         since: "1.0.1",
         summary: "Sets keys if none of them exists.",
         complexity: "O(N) for N keys",
         args: "data=(key:key value)...",
         run: Run::Keyspace(set::msetnx),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "psetex",
         arity: 4,
         flags: Flags::DENYOOM.union(Flags::WRITE),
-        acl: Acl::STRING,
         keys: &[KeySpec::key(1, KeyFlags::OW.union(KeyFlags::UPDATE))],
-        group: Group::String,
         since: "2.6.0",
         summary: "Sets a key's value with a TTL in milliseconds.",
         complexity: "O(1)",
         args: "key:key milliseconds:integer value",
         deprecated: Deprecated::since("2.6.12", "`SET` with the `PX` argument"),
         run: Run::Keyspace(set::psetex),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "set",
         arity: -3,
         flags: Flags::DENYOOM.union(Flags::WRITE),
-        acl: Acl::STRING,
         keys: &[KeySpec::key(
             1,
             KeyFlags::RW
@@ -385,7 +348,6 @@ pub static COMMANDS: &[Command] = &[
                 .union(KeyFlags::VARIABLE_FLAGS),
         )],
         key_parser: Some(KeyParser::Set),
-        group: Group::String,
         since: "1.0.0",
         summary: "Sets a key to a string, replacing any existing value.",
         complexity: "O(1)",
@@ -404,80 +366,70 @@ pub static COMMANDS: &[Command] = &[
             ArgNote::on("condition/ifdne-digest").since("8.4.0"),
         ],
         run: Run::Keyspace(set::set),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "setex",
         arity: 4,
         flags: Flags::DENYOOM.union(Flags::WRITE),
-        acl: Acl::STRING,
         keys: &[KeySpec::key(1, KeyFlags::OW.union(KeyFlags::UPDATE))],
-        group: Group::String,
         since: "2.0.0",
         summary: "Sets a key's value with a TTL in seconds.",
         complexity: "O(1)",
         args: "key:key seconds:integer value",
         deprecated: Deprecated::since("2.6.12", "`SET` with the `EX` argument"),
         run: Run::Keyspace(set::setex),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "setnx",
         arity: 3,
         flags: Flags::DENYOOM.union(Flags::FAST).union(Flags::WRITE),
-        acl: Acl::STRING,
         keys: &[KeySpec::key(1, KeyFlags::OW.union(KeyFlags::INSERT))],
-        group: Group::String,
         since: "1.0.0",
         summary: "Sets a key if it does not exist.",
         complexity: "O(1)",
         args: "key:key value",
         deprecated: Deprecated::since("2.6.12", "`SET` with the `NX` argument"),
         run: Run::Keyspace(set::setnx),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "setrange",
         arity: 4,
         flags: Flags::DENYOOM.union(Flags::WRITE),
-        acl: Acl::STRING,
         keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::UPDATE))],
-        group: Group::String,
         since: "2.2.0",
         summary: "Overwrites part of a string, starting at an offset.",
         complexity: "O(N) where N is the number of bytes written",
         args: "key:key offset:integer value",
         traits: Traits::PADS_VALUE,
         run: Run::Keyspace(super::setrange),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "strlen",
         arity: 2,
         flags: Flags::FAST.union(Flags::READONLY),
-        acl: Acl::STRING,
         keys: &[KeySpec::key(1, KeyFlags::RO)],
-        group: Group::String,
         since: "2.2.0",
         summary: "Returns the length of a string.",
         complexity: "O(1)",
         args: "key:key",
         run: Run::Keyspace(super::strlen),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
     Command {
         name: "substr",
         arity: 4,
         flags: Flags::READONLY,
-        acl: Acl::STRING,
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        group: Group::String,
         since: "1.0.0",
         summary: "Returns a byte range of a string.",
         complexity: "O(N) where N is the length of the range",
         args: "key:key start:integer end:integer",
         deprecated: Deprecated::since("2.0.0", "`GETRANGE`"),
         run: Run::Keyspace(super::getrange),
-        ..Command::DEFAULTS
+        ..FAMILY
     },
 ];

@@ -9,7 +9,6 @@ use std::mem;
 use almandine_catalog::{Args, CommandId, OwnedRequest};
 use almandine_storage::Databases;
 
-use super::Origin;
 use super::command_feeds::{self, Source};
 use super::replay::ReplayError;
 use super::replay::check_replayable;
@@ -18,6 +17,7 @@ use super::{Core, Engine, Phase};
 use crate::clients::session::Session;
 use crate::commands::table;
 use crate::execution::prefetch::likely_hash;
+use crate::journal::Origin;
 use crate::journal::changes::WriteBuffer;
 use crate::journal::{History, Id};
 use crate::process::moment::Moment;

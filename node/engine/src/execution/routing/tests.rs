@@ -27,7 +27,7 @@ const REMOTE_KEY: &str = "foo";
 const LOCAL_KEY: &str = "bar";
 const NOW_MS: i64 = 1_000_000_000_000;
 
-/// A `Engine`, the keyspace of one cluster node's command thread, with three clients.
+/// An `Engine`, the keyspace of one cluster node's command thread, with three clients.
 struct Fixture {
     engine: Engine,
     sessions: Vec<Session>,

@@ -1,5 +1,5 @@
 //! Applies the cluster-wide settings: the parameters, ACL users and roles, and function libraries in the Raft log. This
-//! runs on the command thread; a `Engine` is the state of one command thread.
+//! runs on the command thread; an `Engine` is the state of one command thread.
 //!
 //! An entry is applied once each time it is written, so a per-node command can override it afterwards. Function
 //! libraries are part of the dataset: the primary applies them as journalled writes, and again whenever it starts to

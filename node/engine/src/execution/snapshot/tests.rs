@@ -21,7 +21,7 @@ use crate::registries::pubsub::Subscriptions;
 /// The DEBUG DIGEST of a dataset, and the database, name and expiry time of each key.
 type DatasetDigest = (String, Vec<(usize, Vec<u8>, Option<i64>)>);
 
-/// A `Engine`, the keyspace of one command thread, with two clients.
+/// An `Engine`, the keyspace of one command thread, with two clients.
 struct Fixture {
     engine: Engine,
     sessions: Vec<Session>,

@@ -147,11 +147,15 @@ fn latency_reset(call: &mut NodeCall<'_>) -> CommandResult {
     Ok(())
 }
 
+const FAMILY: Command = Command {
+    group: Group::Server,
+    ..Command::DEFAULTS
+};
+
 pub(super) const LATENCY: Command = Command {
     name: "latency",
     arity: -2,
     flags: Flags::empty(),
-    group: Group::Server,
     since: "2.8.13",
     summary: "Groups the subcommands of the latency monitor.",
     complexity: "Depends on the subcommand.",
@@ -163,7 +167,6 @@ pub(super) const LATENCY: Command = Command {
                 .union(Flags::LOADING)
                 .union(Flags::NOSCRIPT)
                 .union(Flags::STALE),
-            group: Group::Server,
             since: "2.8.13",
             summary: "Returns a readable analysis of latency spikes, with advice.",
             complexity: "O(1)",
@@ -173,7 +176,7 @@ pub(super) const LATENCY: Command = Command {
                 "response_policy:special",
             ],
             run: Run::Node(latency_doctor),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
         Command {
             name: "latency|graph",
@@ -182,7 +185,6 @@ pub(super) const LATENCY: Command = Command {
                 .union(Flags::LOADING)
                 .union(Flags::NOSCRIPT)
                 .union(Flags::STALE),
-            group: Group::Server,
             since: "2.8.13",
             summary: "Draws the latency of an event over time.",
             complexity: "O(1)",
@@ -193,18 +195,17 @@ pub(super) const LATENCY: Command = Command {
                 "response_policy:special",
             ],
             run: Run::Node(latency_graph),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
         Command {
             name: "latency|help",
             arity: 2,
             flags: Flags::LOADING.union(Flags::STALE),
-            group: Group::Server,
             since: "2.8.13",
             summary: "Describes the subcommands.",
             complexity: "O(1)",
             run: Run::Node(latency_help),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
         Command {
             name: "latency|histogram",
@@ -213,7 +214,6 @@ pub(super) const LATENCY: Command = Command {
                 .union(Flags::LOADING)
                 .union(Flags::NOSCRIPT)
                 .union(Flags::STALE),
-            group: Group::Server,
             since: "7.0.0",
             summary: "Returns the distribution of the run time of one, several or all commands.",
             complexity: "O(N) with N commands",
@@ -224,7 +224,7 @@ pub(super) const LATENCY: Command = Command {
                 "response_policy:special",
             ],
             run: Run::Node(latency_histogram),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
         Command {
             name: "latency|history",
@@ -233,7 +233,6 @@ pub(super) const LATENCY: Command = Command {
                 .union(Flags::LOADING)
                 .union(Flags::NOSCRIPT)
                 .union(Flags::STALE),
-            group: Group::Server,
             since: "2.8.13",
             summary: "Returns the latest samples of an event.",
             complexity: "O(1)",
@@ -244,7 +243,7 @@ pub(super) const LATENCY: Command = Command {
                 "response_policy:special",
             ],
             run: Run::Node(latency_history),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
         Command {
             name: "latency|latest",
@@ -253,7 +252,6 @@ pub(super) const LATENCY: Command = Command {
                 .union(Flags::LOADING)
                 .union(Flags::NOSCRIPT)
                 .union(Flags::STALE),
-            group: Group::Server,
             since: "2.8.13",
             summary: "Returns the latest sample of every event.",
             complexity: "O(1)",
@@ -263,7 +261,7 @@ pub(super) const LATENCY: Command = Command {
                 "response_policy:special",
             ],
             run: Run::Node(latency_latest),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
         Command {
             name: "latency|reset",
@@ -272,15 +270,14 @@ pub(super) const LATENCY: Command = Command {
                 .union(Flags::LOADING)
                 .union(Flags::NOSCRIPT)
                 .union(Flags::STALE),
-            group: Group::Server,
             since: "2.8.13",
             summary: "Discards the latency samples of the given events, or of all events.",
             complexity: "O(1)",
             args: "[event...]",
             tips: &["request_policy:all_nodes", "response_policy:agg_sum"],
             run: Run::Node(latency_reset),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
     ]),
-    ..Command::DEFAULTS
+    ..FAMILY
 };

@@ -69,12 +69,16 @@ fn memory_stats(call: &mut NodeCall<'_>) -> CommandResult {
     Ok(())
 }
 
+const FAMILY: Command = Command {
+    group: Group::Server,
+    since: "4.0.0",
+    ..Command::DEFAULTS
+};
+
 pub(super) const MEMORY: Command = Command {
     name: "memory",
     arity: -2,
     flags: Flags::empty(),
-    group: Group::Server,
-    since: "4.0.0",
     summary: "Groups the subcommands that report on memory usage.",
     complexity: "Depends on the subcommand.",
     run: Run::Container(&[
@@ -82,8 +86,6 @@ pub(super) const MEMORY: Command = Command {
             name: "memory|doctor",
             arity: 2,
             flags: Flags::empty(),
-            group: Group::Server,
-            since: "4.0.0",
             summary: "Returns a readable analysis of memory problems.",
             complexity: "O(1)",
             tips: &[
@@ -92,25 +94,21 @@ pub(super) const MEMORY: Command = Command {
                 "response_policy:special",
             ],
             run: Run::Node(memory_doctor),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
         Command {
             name: "memory|help",
             arity: 2,
             flags: Flags::LOADING.union(Flags::STALE),
-            group: Group::Server,
-            since: "4.0.0",
             summary: "Describes the subcommands.",
             complexity: "O(1)",
             run: Run::Node(memory_help),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
         Command {
             name: "memory|malloc-stats",
             arity: 2,
             flags: Flags::empty(),
-            group: Group::Server,
-            since: "4.0.0",
             summary: "Returns the allocator's internal statistics.",
             complexity: "Depends on the allocator.",
             tips: &[
@@ -119,26 +117,22 @@ pub(super) const MEMORY: Command = Command {
                 "response_policy:special",
             ],
             run: Run::Node(memory_malloc_stats),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
         Command {
             name: "memory|purge",
             arity: 2,
             flags: Flags::empty(),
-            group: Group::Server,
-            since: "4.0.0",
             summary: "Releases unused allocator memory to the operating system.",
             complexity: "Depends on the allocator.",
             tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
             run: Run::Node(memory_purge),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
         Command {
             name: "memory|stats",
             arity: 2,
             flags: Flags::empty(),
-            group: Group::Server,
-            since: "4.0.0",
             summary: "Returns a breakdown of memory usage.",
             complexity: "O(1)",
             tips: &[
@@ -147,21 +141,19 @@ pub(super) const MEMORY: Command = Command {
                 "response_policy:special",
             ],
             run: Run::Node(memory_stats),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
         Command {
             name: "memory|usage",
             arity: -3,
             flags: Flags::READONLY,
             keys: &[KeySpec::key(2, KeyFlags::RO)],
-            group: Group::Server,
-            since: "4.0.0",
             summary: "Estimates the memory of a key and its value.",
             complexity: "O(N) with N elements sampled",
             args: "key:key [SAMPLES count:integer]",
             run: Run::Keyspace(super::usage::memory_usage),
-            ..Command::DEFAULTS
+            ..FAMILY
         },
     ]),
-    ..Command::DEFAULTS
+    ..FAMILY
 };

@@ -19,7 +19,7 @@ pub(crate) struct RoleState {
 
 impl RoleState {
     #[inline]
-    pub(super) fn read(node: &Node, params: &Params, state: &ClusterState, now: Moment) -> Self {
+    pub(crate) fn read(node: &Node, params: &Params, state: &ClusterState, now: Moment) -> Self {
         let (replication, required) = (&node.replication, params.min_replicas_to_write as usize);
         let status = replication.role_status();
         let is_primary = !status.is_replica;
@@ -58,36 +58,36 @@ impl RoleState {
 
     /// Whether the node owns slots but may not serve them, because another node may have been promoted.
     #[inline]
-    pub(super) fn is_fenced(&self) -> bool {
+    pub(crate) fn is_fenced(&self) -> bool {
         self.is_fenced
     }
 
     /// Whether this group member has neither a lease nor a primary, as after a restart. It cannot redirect writes.
     #[inline]
-    pub(super) fn rejects_writes(&self) -> bool {
+    pub(crate) fn rejects_writes(&self) -> bool {
         self.rejects_writes
     }
 
     #[inline]
-    pub(super) fn is_replica(&self) -> bool {
+    pub(crate) fn is_replica(&self) -> bool {
         self.status.is_replica
     }
 
     /// Whether this is a replica whose link to the primary is down.
     #[inline]
-    pub(super) fn is_link_down(&self) -> bool {
+    pub(crate) fn is_link_down(&self) -> bool {
         self.status.is_link_down
     }
 
     /// Whether this primary has too few replicas to accept writes.
     #[inline]
-    pub(super) fn lacks_replicas(&self) -> bool {
+    pub(crate) fn lacks_replicas(&self) -> bool {
         self.lacks_replicas
     }
 
     /// Whether writes need the slower checks, which may refuse them.
     #[inline]
-    pub(super) fn limits_writes(&self) -> bool {
+    pub(crate) fn limits_writes(&self) -> bool {
         self.is_replica() || self.lacks_replicas || self.rejects_writes
     }
 }

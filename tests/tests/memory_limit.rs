@@ -1,5 +1,7 @@
 //! `maxmemory` is enforced for all value sizes and workloads.
 
+use std::io::Write;
+use std::net::TcpStream;
 use std::panic::resume_unwind;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -250,6 +252,27 @@ fn slow_subscribers_are_closed_before_any_key_is_evicted() {
             }
         }
         assert_eq!(number(&mut client, "evicted_keys"), 0, "{length} bytes");
+    }
+}
+
+#[test]
+fn replies_arguments_and_transactions_count_toward_the_client_limit() {
+    let value = "x".repeat(50_000);
+    let replies = "HGET h f\r\n".repeat(2000);
+    let argument = format!("*2\r\n$4\r\nECHO\r\n$20000000\r\n{}", value.repeat(200));
+    let queue = format!("MULTI\r\n{}", format!("ECHO {value}\r\n").repeat(200));
+    for threads in ["1", "3"] {
+        let node = start(&["--maxmemory-clients", "3mb", "--command-threads", threads]);
+        let mut client = node.client();
+        ok(&mut client, &["HSET", "h", "f", &value]);
+        for (count, bytes) in (1..).zip([&replies, &replies, &argument, &queue]) {
+            let mut socket = TcpStream::connect(node.address()).expect("a connection");
+            // The node may close the connection before it has read everything.
+            let _ = socket.write_all(bytes.as_bytes());
+            let is_evicted = || number(&mut client, "evicted_clients") == count;
+            assert!(wait_until(TIMEOUT, is_evicted), "{threads}: case {count}");
+        }
+        assert_eq!(number(&mut client, "evicted_keys"), 0);
     }
 }
 

@@ -210,12 +210,12 @@ const DEPENDENCIES: &[Dependency] = &[
     dependency("tokio_util", &["node/src/actors/bus/"]),
     dependency("tracing", &["node/src/", "node/engine/src/", "bin/src/"]),
     dependency("tracing_subscriber", &["bin/src/logging.rs"]),
-    dependency("x509_cert", &["node/tls/src/certificate.rs"]),
+    dependency("x509_cert", &["node/tls/src/certificate/mod.rs"]),
     dependency(
         "xxhash_rust",
         &[
             "node/engine/src/commands/string/condition.rs",
-            "node/engine/src/shard/loader/fingerprint.rs",
+            "node/engine/src/execution/loader/fingerprint.rs",
             "storage/src/digest/mod.rs",
         ],
     ),

@@ -259,7 +259,7 @@ parameters! {
         replica_ignore_maxmemory | "slave-ignore-maxmemory": bool = "yes", YesNo, Live, Works, "Do not evict keys on a replica; it applies the primary's evictions instead.";
         replica_ignore_disk_write_errors: bool = "no", YesNo, Live, Inert("a replica with a full disk waits for free space"), "Keep applying replicated writes when a replica cannot write to disk.";
         replica_lazy_flush | "slave-lazy-flush": bool = "yes", YesNo, Live, Inert("the old dataset is always freed in the background"), "Free a replica's old dataset in the background during a full resync.";
-        replica_full_resync_buffer_limit: u64 = "0", Int::memory(), Live, Inert("the primary buffers the replication stream during a full resync"), "Maximum bytes of the replication stream that a replica buffers during a full resync. 0 uses the replica output buffer limit.";
+        replica_full_sync_buffer_limit: u64 = "0", Int::memory(), Live, Inert("the primary buffers the replication stream during a full resync"), "Maximum bytes of the replication stream that a replica buffers during a full resync. 0 uses the replica output buffer limit.";
         repl_backlog_size: u64 = "10485760", Int::memory_from(1), Live, Works, "Size in bytes of the replication backlog, which lets reconnecting replicas do a partial resync.";
         repl_backlog_ttl: u64 = "3600", Int::new(0, I64), Live, Works, "Seconds without any replica after which the replication backlog is freed. 0 keeps it indefinitely.";
         repl_spill_limit: u64 = "17179869184", Int::memory_from(0), Live, Works, "Maximum disk space in bytes for buffering one replica's full resync. Applies separately to the unsent snapshot and, without an AOF, to the writes that follow it. 0 disables spilling to disk.";

@@ -63,7 +63,6 @@ struct Restriction {
 macro_rules! restrictions {
     ($({ $($field:ident: $value:expr),+ $(,)? })+) => {
         const DEFAULT: Restriction = Restriction { node: |_| true, session: |_| true, check: |_| Ok(()), rounds: Rounds::Off };
-        #[allow(clippy::needless_update)]
         const TABLE: &[Restriction] = &[$(Restriction { $($field: $value),+, ..DEFAULT }),+];
 
         #[inline(always)]
@@ -133,7 +132,8 @@ restrictions! {
 
 const _: () = assert!(TABLE.len() <= u32::BITS as usize);
 
-/// A set of entries of the table. Within a batch, only a node command can add to it.
+/// A set of entries of the table. It is computed per batch and after each node command, so a pause or a disk error
+/// from another thread applies from then on.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Restrictions(u32);
 

@@ -30,6 +30,8 @@ pub(crate) enum KeyChange<'a> {
     },
     /// All databases were loaded from files or from a primary.
     Replaced,
+    /// DEBUG RELOAD read the same dataset back.
+    Reloaded,
 }
 
 /// What an observer may use.
@@ -106,7 +108,9 @@ impl KeyObserver for Tracking {
     fn observe(&mut self, change: &KeyChange<'_>, it: &mut Context<'_>) {
         match *change {
             KeyChange::Key { key, writer } => self.changed(&key.1, writer, it.clients, it.outgoing),
-            KeyChange::Emptied(_) | KeyChange::Replaced => self.flushed(it.clients, it.outgoing),
+            KeyChange::Emptied(_) | KeyChange::Replaced | KeyChange::Reloaded => {
+                self.flushed(it.clients, it.outgoing)
+            }
             // As in Redis, tracking does not distinguish databases.
             KeyChange::Swapped { .. } | KeyChange::Imported(_) => {}
         }
@@ -126,6 +130,7 @@ impl KeyObserver for LocalTtls {
             KeyChange::Emptied(dbs) => dbs.clone().for_each(|db| self.clear_db(db)),
             KeyChange::Swapped { dbs, .. } => self.swap(dbs[0], dbs[1]),
             KeyChange::Replaced => self.clear(),
+            KeyChange::Reloaded => {}
         }
     }
 }
@@ -151,7 +156,7 @@ impl KeyObserver for Watches {
             KeyChange::Imported(_) => return,
             KeyChange::Emptied(ref dbs) => (dbs.clone(), KeyState::Missing),
             // Any key may have been written and deleted in a part of the stream that was skipped.
-            KeyChange::Replaced => (0..it.dbs.count(), KeyState::Live),
+            KeyChange::Replaced | KeyChange::Reloaded => (0..it.dbs.count(), KeyState::Live),
         };
         dbs.for_each(|db| self.replace_db(db, |_| state));
     }

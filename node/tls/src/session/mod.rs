@@ -24,7 +24,7 @@ use rustls::server::{ServerConnectionData, UnbufferedServerConnection};
 use rustls::unbuffered::{ConnectionState, EncodeError, EncodeTlsData, UnbufferedStatus};
 use rustls::{ClientConfig, CommonState, Error, ServerConfig, SupportedCipherSuite};
 
-use crate::SubjectNames;
+use crate::certificate::SubjectNames;
 
 /// Maximum plaintext bytes per record.
 const MAX_RECORD: usize = 16 * 1024;

@@ -4,6 +4,7 @@ use almandine_cluster::bootstrap::{IncompatiblePeer, LocalData};
 use almandine_cluster::driver::{DataRole, Host, Input, Note, Output, SyncSource};
 use almandine_cluster::failover::{Now, SeqNo};
 use almandine_cluster::id::NodeId;
+use almandine_cluster::topology::Topology;
 use almandine_cluster::view::Verdict;
 use almandine_engine::node::Node;
 use almandine_engine::node::role::RoleMessage;
@@ -22,6 +23,7 @@ const PAUSE_MS: i64 = 2000;
 
 struct NodeHost<'a> {
     node: &'a Node,
+    topology: &'a Topology,
     requests: &'a mut PendingRequests,
     is_loaded: bool,
 }
@@ -71,6 +73,7 @@ impl Host for NodeHost<'_> {
         let is_reachable = |node: &NodeId| {
             let peer = observations.peers.get(node);
             peer.is_some_and(|peer| peer.verdict == Verdict::Reachable)
+                && self.topology.member(*node).is_some()
         };
         let replicas = self.node.replication.replicas();
         let online = replicas
@@ -88,11 +91,14 @@ impl ClusterDriver {
     pub(in super::super) fn drive(&mut self, input: Input) {
         let mut host = NodeHost {
             node: &self.node,
+            topology: self.machine.topology(),
             requests: &mut self.requests,
             is_loaded: self.shard.is_some(),
         };
         let was_switching = self.driver.is_switching();
-        for output in self.driver.handle(&self.machine, &mut host, input) {
+        let outputs = self.driver.handle(&self.machine, &mut host, input);
+        self.outputs.extend(outputs);
+        while let Some(output) = self.outputs.pop_front() {
             match output {
                 Output::Machine(event) => self.handle(event),
                 Output::Detector(input) => self.detect(input),

@@ -28,7 +28,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use actix::Addr;
-use almandine_cluster::driver::{DataRole, DetectorInput, Driver, Input};
+use almandine_cluster::driver::{DataRole, DetectorInput, Driver, Input, Output};
 use almandine_cluster::failover::Event as DetectorEvent;
 use almandine_cluster::frame::{Body, Frame};
 use almandine_cluster::id::{ClusterId, NodeId};
@@ -93,6 +93,8 @@ pub(super) struct ClusterDriver {
     /// Notifies `MigrationActor` of each published view.
     views: Option<watch::Sender<Arc<ClusterView>>>,
     driver: Driver,
+    /// An output can cause another input, whose outputs must not overtake the remaining ones.
+    outputs: VecDeque<Output>,
     /// The seeds that the node waits for, as last logged; `None` if it does not wait.
     missing_seeds: Option<String>,
     config_export: ConfigExport,
@@ -146,6 +148,7 @@ impl ClusterDriver {
             voter_status: None,
             leaderless_ticks: 0,
             driver,
+            outputs: VecDeque::new(),
             missing_seeds: None,
             config_export,
             discovery: Discovery::default(),

@@ -102,7 +102,7 @@ fn load(call: &mut NodeCall<'_>, flushes: bool, replaces: bool) -> Result<(), St
     let (validator, mut importer) = (importer(flushes || replaces), importer(true));
     let mut file = read(call, file, |item, dbs| validator.validate(&item, dbs))?;
     file.rewind().map_err(|error| error.to_string())?;
-    call.change_databases(&KeyChange::Replaced, |call| {
+    call.change_databases(&KeyChange::Reloaded, |call| {
         if flushes {
             for db in call.dbs.iter_mut() {
                 drop(db.take_all());

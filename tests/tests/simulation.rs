@@ -44,16 +44,20 @@ fn earlier_faults_do_not_slow_a_failover() {
 /// A disabled rule must cause a failure within this many schedules.
 const MAX_SCHEDULES: u64 = 10_000;
 const BATCH_SIZE: u64 = 50;
-/// Seeds known to exercise rarely needed rules. They only save time: the regular search follows them.
-const RARE_SEEDS: [u64; 13] = [
-    1161, 1166, 1229, 1263, 1436, 1674, 1834, 2205, 3373, 3397, 5190, 1311, 2254,
+/// For each of [`RULES`], a seed that fails without it. They only save time: the regular search follows them.
+const KNOWN_SEEDS: [u64; RULES.len()] = [
+    1100, 5331, 1262, 1674, 1001, 1036, 1017, 1161, 1263, 1674, 1436, 1120, 1161, 1010, 1229, 1229,
+    1311, 4486, 1054, 3298, 4236, 2504, 1243, 3373, 1229, 2205, 3373, 1069, 1029, 3373, 3373, 1229,
+    1085, 1037, 1292, 1207, 1003, 1071, 1449, 1587,
 ];
 
 /// Returns whether any schedule fails with `rule` disabled.
 fn is_detected(rule: Rule) -> bool {
     let batches = (0..MAX_SCHEDULES / BATCH_SIZE).map(|batch| SEEDS.start + batch * BATCH_SIZE);
-    let rare = RARE_SEEDS.into_iter().map(|seed| seed..seed + 1);
-    rare.chain(batches.map(|start| start..start + BATCH_SIZE))
+    let known = RULES.into_iter().zip(KNOWN_SEEDS).filter(|it| it.0 == rule);
+    known
+        .map(|(_, seed)| seed..seed + 1)
+        .chain(batches.map(|start| start..start + BATCH_SIZE))
         .map(|seeds| run_many(seeds, Some(rule)))
         .any(|summary| !summary.failures.is_empty())
 }

@@ -96,6 +96,30 @@ pub(super) fn run(seed: u64, mut rng: Rng, prepare: fn(&mut World)) -> Result<Wo
     Ok(world)
 }
 
+/// Cuts off the primary until about when it is suspected, and then lets it reach one voter, which may renew its lease.
+pub(super) fn run_late_renewal(seed: u64, mut rng: Rng) -> Result<World, String> {
+    let plan = Plan {
+        shards: &[3],
+        witnesses: 0,
+        takes_over: false,
+    };
+    let mut world = World::new(seed, &plan.kinds());
+    form_cluster(&mut world, &plan)?;
+    world.serve_clients(settings(&mut rng))?;
+    for _ in 0..8 {
+        world.run_for(3_000)?;
+        let primary = (0..3).find(|&it| world.is_serving(it)).unwrap_or(0);
+        let step = 1 + rng.below(2);
+        for (step, ms) in [(step, 1_500), (3 - step, 300 + rng.below(300) as u64)] {
+            world.partition(primary, (primary + step) % 3, ms);
+            world.partition((primary + step) % 3, primary, ms);
+        }
+    }
+    world.heal();
+    converge(&mut world)?;
+    Ok(world)
+}
+
 fn form_cluster(world: &mut World, plan: &Plan) -> Result<(), String> {
     let assignments = plan.assignments();
     for host in 1..world.len() {

@@ -199,6 +199,9 @@ fn run_schedule(seed: u64) -> Result<Stats, String> {
     if seed.is_multiple_of(19) {
         return procedures::run(seed, rng).map(|world| world.stats());
     }
+    if seed.is_multiple_of(97) {
+        return failovers::run_late_renewal(seed, rng).map(|world| world.stats());
+    }
     let scenario = match rng.below(12) {
         0..=2 => Scenario::Membership,
         3 | 4 => Scenario::Shard,

@@ -212,8 +212,12 @@ fn replaces_primary_that_is_loading() {
         world.hosts[0].is_loading = true;
         world.start(0);
         world.leader = Some([0, 2][case]);
-        let took = world.run_until(4000, |world| world.primary(0) == 1);
-        assert_eq!(reason(&world, 0), Some(Reason::Recovering));
+        world.replicate_log(0);
+        let took = world.run_until(4000, |world| {
+            let is_replaced = world.primary(0) == 1;
+            assert!(is_replaced || reason(world, 0) == Some(Reason::Recovering));
+            is_replaced
+        });
         // A restarted Raft leader has no record of its earlier claim, so it waits for the node timeout.
         assert_eq!(took < 300, case == 1, "{took}");
         world.run_until(300, |world| world.serves(1).is_some());

@@ -62,7 +62,7 @@ impl World {
     }
 
     /// Replicates the leader's log to a host. A partitioned former leader still believes that it is the leader.
-    fn replicate_log(&mut self, number: usize) {
+    pub(super) fn replicate_log(&mut self, number: usize) {
         let Some(leader) = self.leader else { return };
         if !self.hosts[number].is_running() || !self.is_connected(leader, number) {
             return;

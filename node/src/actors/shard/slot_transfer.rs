@@ -14,17 +14,17 @@ use almandine_protocol::Batch;
 
 use super::ShardActor;
 
-/// Returns the next commands for the target of a slot migration ([`SlotTransfers::export_step`]).
+/// Returns the next commands for the target of a slot migration (`SlotTransfers::export_step`).
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "TransferStep<Chunk>")]
 pub struct Export(pub Attempt, pub ExportStage);
 
-/// Stops forwarding and throttling writes on the source after a failed attempt ([`SlotTransfers::abandon_export`]).
+/// Stops forwarding and throttling writes on the source after a failed attempt (`SlotTransfers::abandon_export`).
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "()")]
 pub struct AbandonExport(pub Attempt);
 
-/// Empties the migrating slots on the target before their keys arrive ([`SlotTransfers::prepare_import`]).
+/// Empties the migrating slots on the target before their keys arrive (`SlotTransfers::prepare_import`).
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "TransferStep<()>")]
 pub struct PrepareImport(pub Attempt);
@@ -34,12 +34,12 @@ pub struct PrepareImport(pub Attempt);
 #[rtype(result = "TransferStep<()>")]
 pub struct Import(pub Attempt, pub Arc<(Vec<u8>, Batch)>);
 
-/// Checks that the imported keys are durable ([`SlotTransfers::confirm_import`]).
+/// Checks that the imported keys are durable (`SlotTransfers::confirm_import`).
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "TransferStep<Confirmed>")]
 pub struct ConfirmImport(pub Attempt, pub Checkpoint);
 
-/// Returns the next commands for the quarantine file of a migration's target ([`SlotTransfers::export_strays`]).
+/// Returns the next commands for the quarantine file of a migration's target (`SlotTransfers::export_strays`).
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "TransferStep<Chunk>")]
 pub struct ExportStrays {
@@ -48,7 +48,7 @@ pub struct ExportStrays {
     pub started: Vec<MigrationId>,
 }
 
-/// Reports that the quarantine file is on disk ([`SlotTransfers::release_strays`]).
+/// Reports that the quarantine file is on disk (`SlotTransfers::release_strays`).
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "TransferStep<()>")]
 pub struct ReleaseStrays;

@@ -128,7 +128,11 @@ fn setid(call: &mut Call<'_>) -> CommandResult {
     check_length(args, 7)?;
     let stream = call.keys.stream_mut(key)?;
     let id = last_id(args.at(4), stream.as_deref(), ids::parse_any)?;
-    let read = clamp_entries_read(options.entries_read, stream.as_deref());
+    // Reads can take a counter that was set too high past the cap, and they propagate it with this command.
+    let read = match call.origin.is_replay() {
+        true => options.entries_read,
+        false => clamp_entries_read(options.entries_read, stream.as_deref()),
+    };
     let group = find_group(call)?;
     (group.last_id, group.entries_read) = (id, read);
     metadata_changed(call.changes, call.db, key, "xgroup-setid");

@@ -108,6 +108,8 @@ fn replay_reproduces_groups() {
         "XDEL s 1-1",
         "XAUTOCLAIM s g f 0 0 COUNT 1",
         "XADD s MINID ~ 5 * d 4",
+        "XGROUP SETID s g 1000000000000-1 ENTRIESREAD 99",
+        "XREADGROUP GROUP g c NOACK STREAMS s >",
     ] {
         fixture.side_effects(line);
         let rewritten = fixture.journalled();

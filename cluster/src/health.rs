@@ -234,7 +234,7 @@ fn diagnose(node: &NodeFacts, lacks_quorum: bool) -> Option<(&'static str, &'sta
         ),
         State::Down if node.owns_keys => (
             "is down",
-            "Start it. If it is gone for good, run `almandine recover`.",
+            "Start it. If it is gone for good and no replica takes over, run `almandine recover`.",
         ),
         State::Down => (
             "is down",

@@ -15,6 +15,7 @@ const SEEDS: std::ops::Range<u64> = 1000..3_000;
 fn every_schedule_is_safe_and_converges() {
     let Summary { failures, stats } = run_many(SEEDS, None);
     assert!(stats.failovers > 1000, "{stats:?}");
+    assert!(stats.planned > 20 && stats.freezes > 500, "{stats:?}");
     if let Some((seed, reason)) = failures.first() {
         panic!(
             "{} schedules failed, the first: {reason}\nto reproduce: cargo run -p almandine-tests -- simulate --schedules 1 --seed {seed}",

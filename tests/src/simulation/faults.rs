@@ -191,6 +191,7 @@ impl World {
         if self.hosts[host].machine.is_some() {
             self.record_fault(host, time);
             let until = self.now + time;
+            self.stats.freezes += 1;
             let frozen_until = &mut self.hosts[host].frozen_until;
             *frozen_until = until.max(*frozen_until);
         }

@@ -75,6 +75,9 @@ pub struct Stats {
     pub generations: u64,
     /// Completed failovers.
     pub failovers: u64,
+    /// Those of them that CLUSTER FAILOVER started.
+    pub planned: u64,
+    pub freezes: u64,
     /// Acknowledged writes. `lost` counts those whose loss was permitted.
     pub acknowledged: u64,
     pub lost: u64,
@@ -92,6 +95,8 @@ impl std::ops::AddAssign for Stats {
         self.done += other.done;
         self.generations += other.generations;
         self.failovers += other.failovers;
+        self.planned += other.planned;
+        self.freezes += other.freezes;
         self.acknowledged += other.acknowledged;
         self.lost += other.lost;
         self.operations += other.operations;

@@ -346,6 +346,7 @@ impl Clients {
     /// Closes a connection because of `maxmemory-clients`.
     pub fn evict(&self, client: &Client) {
         if !client.is_evicted.swap(true, Ordering::Relaxed) {
+            tracing::debug!(client = client.id, "Evicting client for maxmemory-clients");
             self.evictions.fetch_add(1, Ordering::Relaxed);
             client.kill();
         }

@@ -263,7 +263,9 @@ impl World {
             }
             Effect::ShutdownReady(ShutdownOutcome::Replaced(_)) => self.crash(host, 1_000),
             Effect::Step(step) => {
-                self.stats.failovers += u64::from(step.stage == Stage::Serving);
+                let is_complete = step.stage == Stage::Serving;
+                self.stats.failovers += u64::from(is_complete);
+                self.stats.planned += u64::from(is_complete && step.reason == "planned");
             }
             Effect::Force {
                 client,

@@ -1,12 +1,4 @@
 //! Commands for sparse arrays of strings.
-//!
-//! ```text
-//!   access.rs     access by index: ARSET, ARGET, ARSCAN, ARDEL, ...
-//!   insert.rs     sequential insertion: ARINSERT, ARRING, ...
-//!   aggregate.rs  AROP
-//!   search.rs     ARGREP
-//!   pattern.rs    regular expressions for ARGREP
-//! ```
 
 mod access;
 mod aggregate;

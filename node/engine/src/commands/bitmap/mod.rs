@@ -1,14 +1,4 @@
 //! Bit operations on strings. Bit 0 is the most significant bit of the first byte; bits past the end read as 0.
-//!
-//! ```text
-//!   count.rs     BITCOUNT
-//!   position.rs  BITPOS
-//!   list.rs      BITRANGEINTARRAY
-//!   range.rs     range arguments of the commands above
-//!   combine.rs   BITOP
-//!   fields.rs    BITFIELD
-//!   integer.rs   variable-width integers for BITFIELD
-//! ```
 
 mod combine;
 mod count;

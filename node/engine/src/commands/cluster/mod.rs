@@ -1,19 +1,5 @@
 //! Commands that inspect and change the cluster.
 //!
-//! ```text
-//!   show.rs        NODES, SLOTS, SHARDS, INFO, ..., served from the local view
-//!   lettuce.rs     the nodes that NODES omits for the topology refresh of Lettuce
-//!   usage.rs       COUNTKEYSINSLOT, GETKEYSINSLOT, SLOT-STATS
-//!   scan.rs        CLUSTERSCAN
-//!   slots.rs       ADDSLOTS, DELSLOTS, SETSLOT, ...
-//!   migration/     MIGRATION, MIGRATESLOTS, FLUSHSLOT, TRIMSLOTS, ...
-//!   layout.rs      LAYOUT: target numbers of shards and replicas
-//!   members.rs     MEET, FORGET, REPLICATE, RESET, epochs
-//!   quarantine.rs  QUARANTINE: unreplicated writes saved before a resync
-//!   client.rs      READONLY, READWRITE, ASKING
-//!   entries.rs     command table entries
-//! ```
-//!
 //! A handler proposes changes through [`ClusterState`](crate::cluster::ClusterState). Its reply is held until they are
 //! committed.
 

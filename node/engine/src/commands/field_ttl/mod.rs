@@ -1,10 +1,4 @@
 //! TTLs of hash fields and set members, together called elements here.
-//!
-//! ```text
-//!   expire.rs   HEXPIRE, SEXPIRE and their variants; HPERSIST, SPERSIST
-//!   query.rs    HTTL, STTL and their variants
-//!   options.rs  option parsing
-//! ```
 
 pub(super) mod expire;
 pub(super) mod options;

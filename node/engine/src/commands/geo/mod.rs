@@ -1,13 +1,4 @@
 //! Geospatial commands. Coordinates are stored as geohash scores in a sorted set.
-//!
-//! ```text
-//!   members.rs  GEOADD and lookups by member
-//!   search.rs   GEOSEARCH, GEORADIUS and their variants
-//!   query.rs    parsing of search options
-//!   area.rs     search areas and the cells that cover them
-//!   polygon.rs  polygonal areas
-//!   point.rs    points, cells, scores and distances
-//! ```
 
 mod area;
 mod entries;

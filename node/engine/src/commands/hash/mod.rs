@@ -1,11 +1,4 @@
 //! Hash commands.
-//!
-//! ```text
-//!   write.rs   setting, incrementing and deleting fields
-//!   read.rs    lookups, HSCAN, HRANDFIELD
-//!   ttl/       field TTLs
-//!   import.rs  HIMPORT
-//! ```
 
 pub mod import;
 mod read;

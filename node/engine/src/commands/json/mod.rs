@@ -1,13 +1,4 @@
 //! JSON commands, compatible with RedisJSON.
-//!
-//! ```text
-//!   read.rs    JSON.GET and the other commands that read values of any type
-//!   write.rs   JSON.SET and the other commands that write values of any type
-//!   scalar.rs  strings, numbers and booleans
-//!   array.rs   arrays
-//!   typed.rs   runs a command on those matches of a path that have its type
-//!   output.rs  values as JSON text and as RESP
-//! ```
 
 mod array;
 mod entries;

@@ -1,12 +1,4 @@
 //! List commands.
-//!
-//! ```text
-//!   ends.rs        push, pop and move
-//!   access.rs      read, replace, insert and remove by index or value
-//!   search.rs      LPOS
-//!   multi_move.rs  LMOVEM and BLMOVEM
-//!   blocking.rs    blocking pops and moves; LMPOP
-//! ```
 
 pub(super) mod access;
 pub(super) mod blocking;

@@ -1,11 +1,4 @@
 //! Path hash commands from Valkey 9.2. A path hash maps each of its paths to a hash of fields.
-//!
-//! ```text
-//!   write.rs     PHSET, PHMSET, PHDEL, PHPATHDEL
-//!   read.rs      lookups by path
-//!   prefixes.rs  PHPREFIXES
-//!   scan.rs      PHSCAN, PHPATHSCAN
-//! ```
 
 mod entries;
 mod prefixes;

@@ -1,9 +1,4 @@
 //! Commands for filters and sketches. As in Redis, they raise no keyspace events, and many errors lack the ERR prefix.
-//!
-//! ```text
-//!   bloom.rs   BF.*     count_min.rs  CMS.*     t_digest.rs  TDIGEST.*
-//!   cuckoo.rs  CF.*     top_k.rs      TOPK.*    filter.rs    code shared by BF.* and CF.*
-//! ```
 
 pub mod bloom;
 pub mod count_min;

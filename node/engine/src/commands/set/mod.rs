@@ -1,11 +1,4 @@
 //! Set commands.
-//!
-//! ```text
-//!   members.rs  adding, removing and testing members; SSCAN
-//!   ttl.rs      member TTLs
-//!   random.rs   SPOP, SRANDMEMBER
-//!   algebra.rs  intersection, union, difference
-//! ```
 
 mod algebra;
 mod members;

@@ -1,10 +1,5 @@
 //! CLUSTER SETTINGS: users, roles, function libraries and parameters that are stored in the Raft log.
 //!
-//! ```text
-//!   rights.rs   ACL checks for the nested command      drafts.rs   validates a command and computes its log entry
-//!   show.rs     LIST and DIFF                          apply.rs    puts committed users and parameters into effect
-//! ```
-//!
 //! A handler only proposes. `shard/settings.rs` applies the committed entry, in the same way on every node.
 
 mod apply;

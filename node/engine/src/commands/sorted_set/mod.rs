@@ -1,17 +1,4 @@
 //! Sorted set commands.
-//!
-//! ```text
-//!   add.rs        ZADD, ZINCRBY
-//!   members.rs    ZREM, lookups by member, ZSCAN
-//!   pop.rs        blocking and non-blocking pops
-//!   random.rs     ZRANDMEMBER
-//!   moves.rs      moving members to another sorted set
-//!   range.rs      reading and storing ranges
-//!   range_ops.rs  counting and removing ranges
-//!   bounds.rs     rank, score and lexicographic bounds
-//!   combine.rs    union, intersection, difference
-//!   inputs.rs     operands of those operations
-//! ```
 
 pub(super) mod add;
 mod bounds;

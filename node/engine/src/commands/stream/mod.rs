@@ -1,20 +1,4 @@
 //! Stream commands.
-//!
-//! ```text
-//!   add.rs          XADD, XSETID, XIDMPRECORD, XCFGSET
-//!   trim.rs         XTRIM and the options it shares with XADD
-//!   delete.rs       XDEL, XDELEX, XACKDEL
-//!   range.rs        XLEN, XRANGE, XREVRANGE
-//!   read.rs         XREAD, XREADGROUP
-//!   query.rs        arguments of XREAD and XREADGROUP
-//!   group.rs        XGROUP
-//!   pending.rs      XACK, XNACK, XPENDING
-//!   claim.rs        XCLAIM, XAUTOCLAIM
-//!   info.rs         XINFO
-//!   ids.rs          parsing of stream IDs
-//!   entries.rs      encoding of stream entries in replies
-//!   propagation.rs  propagation of consumer group changes
-//! ```
 
 pub(super) mod add;
 pub(super) mod claim;

@@ -1,11 +1,4 @@
 //! Vector set commands, for similarity search.
-//!
-//! ```text
-//!   write.rs   VADD, VREM, VSETATTR
-//!   search.rs  VSIM
-//!   filter/    FILTER expressions of VSIM
-//!   read.rs    the other read-only commands
-//! ```
 
 mod entries;
 mod filter;

@@ -1,12 +1,4 @@
 //! DEBUG: tools for testing the server, guarded by `enable-debug-command`.
-//!
-//! ```text
-//!   inspect.rs   internal layout of keys and tables
-//!   digest.rs    encoding-independent digests of values
-//!   control.rs   sleeping, crashing, debug flags and test data
-//!   reload.rs    round trip through an RDB file
-//!   protocol.rs  a sample of each reply type
-//! ```
 
 mod control;
 mod digest;

@@ -1,12 +1,5 @@
 //! FILTER expressions such as `.year > 1980 and "action" in .genres`, evaluated against an element's JSON attributes.
 //!
-//! ```text
-//!   tokens.rs  the lexer
-//!   mod.rs     compilation to postfix form, and evaluation
-//!   json.rs    extraction of the referenced fields
-//!   value.rs   values and operators
-//! ```
-//!
 //! Syntax errors, their positions and quirks match Redis. For example, a reference to a missing field rejects the
 //! element regardless of the rest of the expression.
 

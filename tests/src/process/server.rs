@@ -222,7 +222,15 @@ impl ServerBuilder {
             .args(["--enable-debug-command", "yes", "--save", ""])
             .current_dir(&dir)
             .stdin(Stdio::null());
-        if !self.production_thread_placement && std::env::var_os(PLACEMENT_VARIABLE).is_none() {
+        // A test that sets the number of threads needs them in use, whatever the environment says.
+        let sets_threads = self.args.iter().any(|it| {
+            ["--threads", "--command-threads", "--shards"]
+                .iter()
+                .any(|flag| it == flag)
+        });
+        if !self.production_thread_placement
+            && (sets_threads || std::env::var_os(PLACEMENT_VARIABLE).is_none())
+        {
             command.env(PLACEMENT_VARIABLE, "0");
         }
         if !self.server.is_ours() {

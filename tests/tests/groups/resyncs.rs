@@ -134,17 +134,18 @@ fn a_slow_or_large_write_keeps_the_replicas_in_sync() {
         vec!["MULTI"],
         vec!["DEBUG", "SLEEP", "1.5"],
         vec!["SET", "k", "v"],
-        vec!["EXEC"],
     ];
-    for requests in [slow.to_vec(), vec![vec!["SET", "k", &large]]] {
+    for requests in [slow.to_vec(), vec![vec!["MULTI"], vec!["SET", "k", &large]]] {
+        // A replica that slept during a slow upload would lag before the write.
+        client.pipeline(&requests).expect("the commands are queued");
         // The replica takes longer than `isr-timeout`, as if it were slow to apply this write.
         let mut sleeper = group.client((primary + 1) % 3);
         sleeper
             .send(&["DEBUG", "SLEEP", "3.5"])
             .expect("the write to the socket succeeds");
-        let replies = client.pipeline(&requests);
+        let replies = client.line("EXEC");
         let replies = replies.unwrap_or_else(|error| panic!("{error}\n{}", group.logs()));
-        assert!(!replies.iter().any(Value::is_error), "{replies:?}");
+        assert_eq!(replies, Value::Array(vec![Value::ok(); requests.len() - 1]));
         assert_eq!(client.line("SET next v").expect("a reply"), Value::ok());
     }
 }

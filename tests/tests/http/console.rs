@@ -227,3 +227,18 @@ fn console_tracks_failover() {
     let failovers = metrics.series[r#"almandine_failovers_total{cause="automatic"}"#];
     assert!(failovers >= 1.0, "{failovers}");
 }
+
+/// The HTTP thread and the command thread both need the peers' state and that of the replication link.
+#[test]
+fn reports_do_not_deadlock_with_cluster_commands() {
+    let (cluster, http) = three_shards();
+    let mut client = cluster.client(0);
+    std::thread::scope(|scope| {
+        let reports = scope.spawn(|| (0..500).for_each(|_| drop(get(http, "/healthz", ""))));
+        while !reports.is_finished() {
+            client
+                .pipeline(&vec![vec!["CLUSTER", "INFO"]; 200])
+                .expect("replies");
+        }
+    });
+}

@@ -340,7 +340,7 @@ fn close_if_demoted(core: &Core, session: &mut Session) {
 
 /// Returns the REDIRECT error that names this replica's primary, if that is known.
 pub(super) fn redirect_to_primary(core: &Core) -> Option<CommandError> {
-    match &*core.node.replication.upstream() {
+    match &core.node.replication.upstream() {
         Some(primary) if primary.host != Upstream::UNKNOWN => Some(CommandError::text(format!(
             "REDIRECT {}:{}",
             primary.host, primary.port

@@ -69,7 +69,7 @@ impl Engine {
     pub fn change_role(&mut self, message: &RoleMessage) {
         self.abort_script();
         if let RoleMessage::FollowPrimary { host, port } = message
-            && let Some(current) = &*self.core.node.replication.upstream()
+            && let Some(current) = &self.core.node.replication.upstream()
             && (&current.host, current.port) == (host, *port)
         {
             return;

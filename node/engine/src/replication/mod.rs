@@ -118,14 +118,14 @@ impl Replication {
 
     /// Makes the node a replica of `host:port`.
     pub fn become_replica(&self, host: &str, port: u16, now_ms: i64) {
-        let mut upstream = self.upstream();
+        let mut upstream = lock(&self.upstream);
         *upstream = Some(Upstream::new(host, port, now_ms));
         self.set_role(true);
     }
 
     /// Makes the node a primary. Returns `false` if it already was one.
     pub fn promote(&self) -> bool {
-        let mut upstream = self.upstream();
+        let mut upstream = lock(&self.upstream);
         let was_replica = upstream.take().is_some();
         if was_replica {
             self.set_role(false);
@@ -157,14 +157,22 @@ impl Replication {
         self.role_epoch.load(Ordering::Acquire)
     }
 
-    /// Locks the state of the link to the primary, which is `None` on a primary.
-    pub fn upstream(&self) -> MutexGuard<'_, Option<Upstream>> {
-        lock(&self.upstream)
+    /// Returns the state of the link to the primary, which is `None` on a primary. It is a copy, so that no caller can
+    /// take another lock while it holds this one.
+    pub fn upstream(&self) -> Option<Upstream> {
+        lock(&self.upstream).clone()
+    }
+
+    /// Changes the state of the link, on a replica. `change` must not take a lock.
+    pub fn update_upstream(&self, change: impl FnOnce(&mut Upstream)) {
+        if let Some(upstream) = lock(&self.upstream).as_mut() {
+            change(upstream);
+        }
     }
 
     /// Updates the link state, unless the link belongs to an outdated `role_epoch`.
     pub fn set_link_state(&self, role_epoch: u64, state: LinkState, now_ms: i64) {
-        let mut upstream = self.upstream();
+        let mut upstream = lock(&self.upstream);
         let Some(upstream) = upstream
             .as_mut()
             .filter(|_| self.role_epoch() == role_epoch)

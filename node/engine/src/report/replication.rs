@@ -130,7 +130,7 @@ impl Replication {
         };
         Replication {
             now_ms,
-            upstream: replication.upstream().clone(),
+            upstream: replication.upstream(),
             mismatch: (replication.verification.mismatch()).filter(|_| replication.is_replica()),
             replicas: replicas.collect(),
             good_replicas: needs_replicas

@@ -118,7 +118,7 @@ impl ReplicationActor {
         if let Some(link) = self.primary.take() {
             link.do_send(Stop);
         }
-        let upstream = self.node.replication.upstream().clone();
+        let upstream = self.node.replication.upstream();
         let upstream = upstream.filter(|upstream| upstream.host != Upstream::UNKNOWN);
         let Some(upstream) = upstream else { return };
         info!(

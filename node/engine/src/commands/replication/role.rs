@@ -4,7 +4,7 @@ use crate::commands::{CommandResult, NodeCall};
 use crate::replication::{LinkState, ReplicaState};
 
 pub(super) fn role(call: &mut NodeCall<'_>) -> CommandResult {
-    let upstream = call.services.replication().upstream().clone();
+    let upstream = call.services.replication().upstream();
     let offset = call.services.journal().offset() as i64;
     let Some(upstream) = upstream else {
         let replicas = call.services.replication().replicas();

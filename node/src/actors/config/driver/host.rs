@@ -29,7 +29,7 @@ struct NodeHost<'a> {
 }
 
 pub(super) fn local_data(node: &Node) -> Option<LocalData> {
-    let (journal, upstream) = (&node.journal, node.replication.upstream().clone());
+    let (journal, upstream) = (&node.journal, node.replication.upstream());
     Some(LocalData {
         holds_keys: node.cluster.as_ref()?.holds_keys(),
         is_linked: upstream.is_some_and(|upstream| upstream.state == LinkState::Connected),

@@ -67,7 +67,7 @@ impl Connection {
     pub(super) async fn open(node: &Arc<Node>, handshakes: &Handshakes) -> Result<Self, LinkError> {
         let params = node.params();
         let io_timeout = Duration::from_secs(u64::from(params.repl_timeout));
-        let upstream = node.replication.upstream().clone();
+        let upstream = node.replication.upstream();
         let upstream = upstream.ok_or(LinkError::RoleChanged)?;
         let address = (upstream.host.as_str(), upstream.port);
         let stream = timeout(io_timeout, connect(address, &params.bind_source_addr)).await;

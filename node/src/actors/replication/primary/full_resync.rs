@@ -58,10 +58,10 @@ pub(super) async fn receive(
     let line = connection.line().await?;
     let framing = RdbFraming::parse(&line)
         .ok_or_else(|| LinkError::Refused(format!("invalid snapshot header: {line}")))?;
-    if let (Some(upstream), RdbFraming::Length(length)) =
-        (link.node.replication.upstream().as_mut(), &framing)
-    {
-        upstream.transfer = (Some(*length), 0);
+    if let RdbFraming::Length(length) = &framing {
+        link.node
+            .replication
+            .update_upstream(|it| it.transfer = (Some(*length), 0));
     }
     let replacement = Replacement {
         node: link.node.clone(),
@@ -223,9 +223,9 @@ async fn transfer(
             // The thread has stopped early; return its error.
             return thread.join().await;
         }
-        if let Some(upstream) = link.node.replication.upstream().as_mut() {
-            upstream.transfer.1 = received;
-        }
+        link.node
+            .replication
+            .update_upstream(|it| it.transfer.1 = received);
         if is_last {
             return wait(link, connection, thread.join()).await;
         }

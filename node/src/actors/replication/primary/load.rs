@@ -158,9 +158,8 @@ fn load(source: impl Read, node: &Node, is_validated: bool) -> Result<Loaded, Li
             import.declared_keys,
             "Loading the primary's snapshot",
         );
-        if let Some(upstream) = node.replication.upstream().as_mut() {
-            upstream.keys = Some(progress);
-        }
+        node.replication
+            .update_upstream(|it| it.keys = Some(progress));
     }
     check_end(reader)?;
     Ok(Loaded {

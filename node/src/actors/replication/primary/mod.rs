@@ -299,12 +299,12 @@ impl Link {
             error!(primary = self.address(), %reason, next_attempt_s, "Cannot replicate from the primary");
         }
         let replication = &self.node.replication;
-        if let Some(upstream) = replication.upstream().as_mut()
-            && replication.role_epoch() == self.role_epoch
-        {
-            let next_ms = now_ms() + next_attempt_s as i64 * 1000;
-            upstream.failure = Some((reason.to_string(), next_ms));
-        }
+        replication.update_upstream(|upstream| {
+            if replication.role_epoch() == self.role_epoch {
+                let next_ms = now_ms() + next_attempt_s as i64 * 1000;
+                upstream.failure = Some((reason.to_string(), next_ms));
+            }
+        });
         delay
     }
 
@@ -458,9 +458,9 @@ impl Link {
 
     /// Records that data was received from the primary.
     fn record_activity(&self) {
-        if let Some(upstream) = self.node.replication.upstream().as_mut() {
-            upstream.last_io_ms = now_ms();
-        }
+        self.node
+            .replication
+            .update_upstream(|it| it.last_io_ms = now_ms());
     }
 
     fn timeout(&self) -> Duration {

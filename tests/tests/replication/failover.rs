@@ -354,3 +354,16 @@ fn a_failover_in_progress_can_be_aborted() {
     assert_eq!(call(&primary, "SET k v"), "OK");
     assert_ne!(field(&mut primary.client(), "master_replid"), id);
 }
+
+#[test]
+fn every_promotion_has_a_new_replication_id() {
+    let mut node = TestNode::start();
+    node.allow_lost_links();
+    let closed_port = almandine_probe::free_port().expect("a free port");
+    let mut ids = std::collections::BTreeSet::new();
+    for _ in 0..10 {
+        assert!(ids.insert(field(&mut node.client(), "master_replid")));
+        call(&node, &format!("REPLICAOF 127.0.0.1 {closed_port}"));
+        call(&node, "REPLICAOF NO ONE");
+    }
+}

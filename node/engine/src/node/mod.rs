@@ -199,7 +199,8 @@ pub struct DebugFlags {
 impl Node {
     /// Creates a standalone node. The run ID is derived from `seed`.
     pub fn new(params: Params, commands: &'static CommandIndex, seed: u64) -> Self {
-        let mut rng = Rng::new(seed);
+        // The engine draws later replication IDs from `seed`, and must not draw the first one again.
+        let mut rng = Rng::new(!seed);
         let limits = params.journal_limits();
         let effects = EffectSink::default();
         Node {

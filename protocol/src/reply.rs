@@ -136,6 +136,17 @@ impl<'a> Reply<'a> {
         position
     }
 
+    /// Writes a bulk string whose `length` bytes `write` appends to the output buffer.
+    pub fn bulk_with<T>(&mut self, length: usize, write: impl FnOnce(&mut Vec<u8>) -> T) -> T {
+        /// The next short replies must not double a buffer that holds a long one.
+        const MARGIN: usize = 256;
+        self.count(b'$', length);
+        self.out.reserve(length + MARGIN);
+        let result = write(self.out);
+        self.out.extend_from_slice(b"\r\n");
+        result
+    }
+
     /// Writes an integer as a bulk string.
     pub fn bulk_integer(&mut self, n: i64) {
         let mut digits = Itoa::new();

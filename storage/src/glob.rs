@@ -3,6 +3,8 @@
 use std::borrow::Cow;
 use std::ops::RangeInclusive;
 
+use crate::work::{Budget, ELEMENT, Exhausted};
+
 /// Length above which a `[...]` class is normalized: all 256 bytes, escaped, plus the brackets.
 const CLASS_MAX: usize = 2 * 256 + 2;
 
@@ -52,22 +54,77 @@ impl<'a> Glob<'a> {
     /// Returns whether `text` matches; see [`matches()`].
     #[inline]
     pub fn matches(&self, text: &[u8]) -> bool {
+        self.matches_within(text, &mut { Budget::UNLIMITED }) == Ok(true)
+    }
+
+    /// Like [`Glob::matches`], and charges for the work.
+    #[inline]
+    pub fn matches_within(&self, text: &[u8], budget: &mut Budget) -> Result<bool, Exhausted> {
         let (prefix, rest) = self.pattern.split_at(self.prefix_len);
         match text.strip_prefix(prefix) {
-            None => false,
+            None => Ok(false),
             // A star matches an empty remainder, but not an empty text.
-            Some([]) => matches(&self.pattern, text),
-            Some(remainder) => matches(rest, remainder),
+            Some([]) => matches_within(&self.pattern, text, budget),
+            Some(remainder) => matches_within(rest, remainder, budget),
         }
+    }
+
+    /// Returns the length of the longest part that follows a star. A match may compare it at each byte of the text.
+    pub fn longest_retried_part(&self) -> usize {
+        let (mut at, mut star, mut longest) = (0, None, 0);
+        while at < self.pattern.len() {
+            if self.pattern[at] == b'*' {
+                star = Some(at + 1);
+            }
+            at += element(&self.pattern[at..], 0).0;
+            longest = longest.max(star.map_or(0, |start| at - start));
+        }
+        longest
+    }
+}
+
+/// Tests the names that one command lists, within the work limit.
+#[derive(Debug)]
+pub struct NameFilter<'a> {
+    glob: Option<Glob<'a>>,
+    budget: Budget,
+}
+
+impl<'a> NameFilter<'a> {
+    /// Without a pattern, every name passes.
+    pub fn new(pattern: Option<&'a [u8]>) -> Self {
+        NameFilter {
+            glob: pattern.map(Glob::new),
+            budget: Budget::default(),
+        }
+    }
+
+    /// Returns whether the name matches. Once the limit is exceeded, none does, and [`NameFilter::finish`] fails.
+    #[inline]
+    pub fn passes(&mut self, name: &[u8]) -> bool {
+        self.glob.as_ref().is_none_or(|glob| {
+            self.budget.check().is_ok() && {
+                self.budget.earn(ELEMENT + name.len());
+                glob.matches_within(name, &mut self.budget) == Ok(true)
+            }
+        })
+    }
+
+    pub fn finish(self) -> Result<(), Exhausted> {
+        self.budget.check()
     }
 }
 
 /// Matches `text` against `pattern` like Redis's `stringmatchlen`: `*`, `?`, `[a-z]`, `[^a]`, `\x`. Does not recurse
 /// and takes at most `pattern.len() * text.len()` steps.
 pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
+    matches_within(pattern, text, &mut { Budget::UNLIMITED }) == Ok(true)
+}
+
+fn matches_within(pattern: &[u8], text: &[u8], budget: &mut Budget) -> Result<bool, Exhausted> {
     // In Redis, only the empty pattern matches the empty string. Commands special-case `*` themselves.
     if text.is_empty() {
-        return pattern.is_empty();
+        return Ok(pattern.is_empty());
     }
     let (mut p, mut t) = (0, 0);
     // Backtracking point: the pattern and text positions after the last star.
@@ -77,14 +134,15 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
             Some(b'*') => {
                 p += 1;
                 if p == pattern.len() {
-                    return true;
+                    return Ok(true);
                 }
                 star = Some((p, t));
                 continue;
             }
-            None if t == text.len() => return true,
+            None if t == text.len() => return Ok(true),
             Some(_) if t < text.len() => {
                 let (length, is_match) = element(&pattern[p..], text[t]);
+                budget.spend(1 + length)?;
                 if is_match {
                     p += length;
                     t += 1;
@@ -99,7 +157,7 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
                 star = Some((after, taken + 1));
                 (p, t) = (after, taken + 1);
             }
-            _ => return false,
+            _ => return Ok(false),
         }
     }
 }

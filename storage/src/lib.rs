@@ -46,6 +46,7 @@ pub mod path_hash;
 pub mod prefetch;
 pub mod probabilistic;
 pub mod rdb;
+pub mod regex;
 pub mod rng;
 pub mod serialized;
 pub mod set;
@@ -59,6 +60,7 @@ pub mod tree;
 pub mod value;
 mod varint;
 pub mod vector;
+pub mod work;
 pub mod zset;
 
 pub use access::{Access, Usage};

@@ -144,7 +144,7 @@ impl<'a> ValueRef<'a> {
     }
 
     /// Returns a collection's heap usage in bytes, estimated from `samples` members (0 means all).
-    pub(crate) fn memory(self, samples: usize) -> usize {
+    pub fn memory(self, samples: usize) -> usize {
         self.collection().map_or(0, |value| value.memory(samples))
     }
 

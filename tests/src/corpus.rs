@@ -6,7 +6,9 @@ use almandine_cluster::frame::Frame;
 use almandine_storage::rdb::{Compression, Item, Reader, Verify, dump};
 use almandine_storage::{Rng, Thresholds};
 
-use crate::contents::{LIBRARY, json_documents, newer_samples, samples, write_file};
+use crate::contents::{
+    LIBRARY, filters_and_sketches, json_documents, newer_samples, samples, write_file,
+};
 use crate::differential::Requests;
 use crate::process::Identity;
 use crate::resp::encode_request;
@@ -16,7 +18,13 @@ use crate::simulation;
 pub type Inputs = fn() -> Vec<Vec<u8>>;
 
 /// Input generators by fuzz target name.
-pub const TARGETS: [(&str, Inputs); 5] = [
+pub const TARGETS: [(&str, Inputs); 7] = [
+    ("json", || {
+        path_cases(|line| (!line.contains(" => ")).then_some(line))
+    }),
+    ("json_paths", || {
+        path_cases(|line| Some(line.split_once(" => ")?.0))
+    }),
     ("requests", requests),
     ("append_only_files", append_only_files),
     ("snapshots", snapshots),
@@ -38,6 +46,15 @@ fn newest_redis() -> Identity {
 fn requests() -> Vec<Vec<u8>> {
     let with_split = |(split, stream)| [vec![split], stream].concat();
     (0..=u8::MAX).zip(streams()).map(with_split).collect()
+}
+
+/// Returns a part of each line of the JSONPath tests.
+fn path_cases(part: fn(&str) -> Option<&str>) -> Vec<Vec<u8>> {
+    include_str!("../../node/engine/src/commands/json/paths.txt")
+        .lines()
+        .filter_map(part)
+        .map(Vec::from)
+        .collect()
 }
 
 fn append_only_files() -> Vec<Vec<u8>> {
@@ -65,6 +82,7 @@ fn snapshots() -> Vec<Vec<u8>> {
     let keys = samples().into_iter().chain(newer_samples(&newest_redis()));
     let files = keys
         .chain(json_documents())
+        .chain(filters_and_sketches())
         .map(|key| write_file(&[key].into(), &[LIBRARY]));
     files.filter(|file| file.len() <= MAX_INPUT_LEN).collect()
 }

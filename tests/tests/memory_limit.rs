@@ -277,6 +277,27 @@ fn replies_arguments_and_transactions_count_toward_the_client_limit() {
 }
 
 #[test]
+fn a_transaction_finishes_without_its_replies_above_the_client_limit() {
+    let node = start(&["--maxmemory-clients", "3mb", "--threads", "2"]);
+    almandine_tests::sys::limit_address_space(node.pid(), 3 << 30).expect("a lower limit");
+    let mut client = node.client();
+    ok(&mut client, &["HSET", "h", "f", &"x".repeat(1 << 20)]);
+    let requests = format!("MULTI\r\n{}DEL h\r\nEXEC\r\n", "HGET h f\r\n".repeat(4000));
+    let mut socket = TcpStream::connect(node.address()).expect("a connection");
+    socket
+        .write_all(requests.as_bytes())
+        .expect("the requests are sent");
+    assert!(wait_until(TIMEOUT, || number(
+        &mut client,
+        "evicted_clients"
+    ) == 1));
+    assert_eq!(
+        client.call(&["DBSIZE"]).expect("a reply"),
+        Value::Integer(0)
+    );
+}
+
+#[test]
 fn buffers_of_clients_that_cannot_be_closed_count_toward_the_limit() {
     let node = start(&["--maxmemory-clients", "1mb"]);
     let (mut client, mut subscriber) = (node.client(), node.client());

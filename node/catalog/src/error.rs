@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use almandine_protocol::before_nul;
+use almandine_storage::work::Exhausted;
 use almandine_storage::{WrongType, json};
 
 /// An error reply, starting with its code and without the leading dash. Stored as bytes because it may quote the
@@ -112,6 +113,12 @@ impl CommandError {
 impl From<WrongType> for CommandError {
     fn from(WrongType: WrongType) -> Self {
         CommandError::WRONG_TYPE
+    }
+}
+
+impl From<Exhausted> for CommandError {
+    fn from(error: Exhausted) -> Self {
+        CommandError::text(format!("ERR {error}"))
     }
 }
 

@@ -37,9 +37,13 @@ pub fn combine(operation: Operation, sources: &[Cow<'_, [u8]>]) -> Vec<u8> {
     let len = sources.iter().map(|source| source.len()).max();
     let len = len.unwrap_or_default();
     let mut result = Vec::with_capacity(len);
+    let mut rest = Vec::from_iter(rest);
     while result.len() < len {
         let start = result.len();
         let end = len.min(start + BLOCK);
+        // A source that has ended consists of zeros, and one such source has the effect of any number of them.
+        let mut has_ended = false;
+        rest.retain(|source| source.len() > start || !std::mem::replace(&mut has_ended, true));
         let part = |source: &'_ Cow<'_, [u8]>| {
             let end = end.min(source.len());
             start.min(end)..end

@@ -49,7 +49,7 @@ macro_rules! collection {
             }
 
             fn write_rdb(&self, part_writer: &mut PartWriter<'_>) -> bool {
-                write_items(self.rdb_items(), part_writer)
+                write_items(self.rdb_items(part_writer.at.step), part_writer)
             }
 
             fn aof_request(&self, builder: &mut RequestBuilder<'_>, at: &mut EncodeCursor) -> bool {
@@ -77,9 +77,9 @@ collection!(
     restore(ValueRef::TDigest)
 );
 
-/// Continues writing `items`. Returns `true` when done.
+/// Writes the remaining `items`. Returns `true` when done.
 fn write_items<'a>(items: impl Iterator<Item = RdbItem<'a>>, writer: &mut PartWriter<'_>) -> bool {
-    for item in items.skip(writer.at.step) {
+    for item in items {
         match item {
             _ if writer.is_out_of_budget() => return false,
             RdbItem::Uint(number) => writer.module_uint(number),

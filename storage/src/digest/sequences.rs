@@ -21,11 +21,11 @@ pub(super) fn add_part(
         ValueRef::Array(array) => add_array(array, at, hasher),
         ValueRef::Json(json) => add_json(json, at, hasher),
         ValueRef::VectorSet(set) => add_vectors(set, at, hasher),
-        ValueRef::Bloom(it) => add_items(it.rdb_items(), at, hasher),
-        ValueRef::Cuckoo(it) => add_items(it.rdb_items(), at, hasher),
-        ValueRef::CountMin(it) => add_items(it.rdb_items(), at, hasher),
-        ValueRef::TopK(it) => add_items(it.rdb_items(), at, hasher),
-        ValueRef::TDigest(it) => add_items(it.rdb_items(), at, hasher),
+        ValueRef::Bloom(it) => add_items(it.rdb_items(to_usize(at.section)), at, hasher),
+        ValueRef::Cuckoo(it) => add_items(it.rdb_items(to_usize(at.section)), at, hasher),
+        ValueRef::CountMin(it) => add_items(it.rdb_items(to_usize(at.section)), at, hasher),
+        ValueRef::TopK(it) => add_items(it.rdb_items(to_usize(at.section)), at, hasher),
+        ValueRef::TDigest(it) => add_items(it.rdb_items(to_usize(at.section)), at, hasher),
         ValueRef::Set(_) | ValueRef::Hash(_) | ValueRef::Zset(_) | ValueRef::PathHash(_) => None,
     }
 }
@@ -129,7 +129,7 @@ fn add_items<'a>(
     hasher: &mut Hasher,
 ) -> Option<Position> {
     let mut start = to_usize(at.index);
-    for (section, item) in items.enumerate().skip(to_usize(at.section)) {
+    for (section, item) in (to_usize(at.section)..).zip(items) {
         if !hasher.next_element() {
             return Some(position(section, 0));
         }

@@ -1,10 +1,9 @@
 //! An array or object in pieces. Large ones are stored in this form; a packed one takes it while it is changed.
 
-use std::ops::Range;
-
 use super::names::Names;
-use super::rope::{Entry, Node, Rope};
-use super::text::{self, Window};
+use super::rope::{Entry, Rope, leaves};
+use super::text::Window;
+use super::view::Child;
 use super::{Json, JsonRef, PACKED_MAX, Repr};
 
 #[derive(Debug, Clone)]
@@ -42,34 +41,9 @@ impl Json {
 impl Container {
     /// Splits the array or object at the start of `text`.
     pub(super) fn from_canonical(text: &[u8]) -> Container {
-        let is_end = |at: usize| matches!(text[at], b']' | b'}');
-        // The first entry follows a bracket, but needs a comma like the rest.
-        let leaf =
-            |count, run: Range<usize>| Node::run(count, [b",", &text[run][1..]].concat().into());
-        let (mut leaves, mut run, mut count) = (Vec::new(), 0..0, 0);
-        while !is_end(run.end) && !is_end(run.end + 1) {
-            let (name, value) = text::split_name(&text[run.end + 1..]);
-            let value_start = text.len() - value.len();
-            let end = text::packed_len(value).map_or(usize::MAX, |len| value_start + len);
-            if count > 0 && end - run.start > PACKED_MAX {
-                leaves.push(leaf(count, run.clone()));
-                (run.start, count) = (run.end, 0);
-            }
-            if end - run.start <= PACKED_MAX {
-                (run.end, count) = (end, count + 1);
-            } else {
-                let (name, value) = (name.into(), Json::from_canonical(value));
-                let end = value_start + value.view().text_len();
-                leaves.push(Entry { name, value }.into());
-                run = end..end;
-            }
-        }
-        if count > 0 {
-            leaves.push(leaf(count, run));
-        }
         Container {
             is_object: text[0] == b'{',
-            rope: Rope::new(leaves),
+            rope: Rope::new(leaves(text)),
             names: None,
         }
     }
@@ -95,11 +69,9 @@ impl Container {
     }
 
     /// Looks up a quoted name in a stored object.
-    pub(super) fn member(&self, name: &[u8]) -> Option<(usize, JsonRef<'_>)> {
-        self.names.as_ref()?.candidates(name).find_map(|position| {
-            let (found, value) = self.rope.get(position)?;
-            (found == name).then_some((position, value))
-        })
+    pub(super) fn member(&self, name: &[u8]) -> Option<Child<'_>> {
+        let mut candidates = self.names.as_ref()?.candidates(name);
+        candidates.find_map(|position| self.rope.get(position).filter(|it| it.name == name))
     }
 
     pub(super) fn update(&mut self, position: usize, change: impl FnOnce(Json) -> Json) {

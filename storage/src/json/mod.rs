@@ -30,14 +30,22 @@ use std::fmt;
 use self::container::Container;
 pub use self::edit::{Edit, Edits};
 pub use self::number::{Number, Precision};
-pub use self::path::{Budget, Location, Match, Path, Target};
+pub use self::path::{Dialect, Evaluator, Lookup, Match, Path, Projection, Query, Target, Values};
 pub use self::text::{quote, unquote};
 pub use self::view::{JsonRef, Type};
+use crate::work::Exhausted;
 
 /// Maximum nesting of arrays and objects. RedisJSON cannot load deeper documents.
 pub const DEPTH_MAX: usize = 127;
 /// Maximum length of a document's text, so that it fits in one argument of a request.
 pub const TEXT_MAX: usize = 512 << 20;
+/// Maximum length of a path in bytes.
+const PATH_MAX: usize = 128 << 10;
+/// Maximum nesting of filters, parentheses, functions and literals.
+const NESTING_MAX: usize = 32;
+/// Maximum length of a regular expression, and maximum size of its compiled form, in bytes.
+const PATTERN_MAX: usize = 4 << 10;
+const COMPILED_MAX: usize = 10 << 20;
 /// Maximum length of text that is scanned to find an element or a member.
 pub(crate) const PACKED_MAX: usize = 1024;
 
@@ -70,8 +78,18 @@ pub enum Error {
     Cbor,
     TooDeep,
     TooLarge,
-    /// The [`Budget`] ran out, or a path or regular expression is too large.
-    TooComplex,
+    PathTooLong,
+    PathTooDeep,
+    PatternTooLarge,
+    Exhausted,
+    /// A [`Projection`] where a [`Path`] is needed.
+    Projection,
+}
+
+impl From<Exhausted> for Error {
+    fn from(_: Exhausted) -> Self {
+        Error::Exhausted
+    }
 }
 
 impl fmt::Display for Error {
@@ -89,9 +107,22 @@ impl fmt::Display for Error {
             Error::Cbor => f.write_str("invalid CBOR"),
             Error::TooDeep => write!(f, "JSON document would exceed {DEPTH_MAX} levels"),
             Error::TooLarge => write!(f, "JSON text would exceed {} MiB", TEXT_MAX >> 20),
-            Error::TooComplex => {
-                f.write_str("JSON path is too long, too deeply nested or too expensive")
-            }
+            Error::PathTooLong => write!(f, "JSON path is longer than {} KiB", PATH_MAX >> 10),
+            Error::PathTooDeep => write!(
+                f,
+                "JSON path has more than {NESTING_MAX} levels of expressions or {} selectors",
+                3 * DEPTH_MAX
+            ),
+            Error::PatternTooLarge => write!(
+                f,
+                "regular expression is longer than {} KiB or compiles to more than {} MiB",
+                PATTERN_MAX >> 10,
+                COMPILED_MAX >> 20
+            ),
+            Error::Exhausted => Exhausted.fmt(f),
+            Error::Projection => f.write_str(
+                "only JSON.GET, JSON.MGET and JSON.RESP accept a path that computes values",
+            ),
         }
     }
 }
@@ -112,7 +143,7 @@ impl From<bool> for Json {
 
 impl From<Number> for Json {
     fn from(number: Number) -> Self {
-        Json::packed(number.to_string().as_bytes())
+        number.with_text(Json::packed)
     }
 }
 
@@ -122,9 +153,13 @@ impl Json {
         Json::parse_rounded(text, None)
     }
 
-    /// Like [`Json::parse`], and converts arrays that hold only numbers, including a float, to floats of `precision`.
-    pub fn parse_rounded(text: &[u8], precision: Option<Precision>) -> Result<Json, Error> {
-        Ok(Json::from_canonical(&parse::canonical(text, precision)?))
+    /// Like [`Json::parse`], and converts arrays that hold only numbers, including a float, to floats of a precision.
+    /// A client gets the shortest decimals that identify them, and the journal their exact values.
+    pub fn parse_rounded(
+        text: &[u8],
+        rounding: Option<(Precision, Dialect)>,
+    ) -> Result<Json, Error> {
+        Ok(Json::from_canonical(&parse::canonical(text, rounding)?))
     }
 
     /// Decodes CBOR, as Redis 8.8 and later save it.

@@ -30,8 +30,8 @@ impl Names {
         let mut names = Names {
             buckets: vec![Box::default(); members.len() / LOAD + 1],
         };
-        for (position, (name, _)) in members.entries_from(0).enumerate() {
-            names.insert(name, position);
+        for member in members.entries_from(0) {
+            names.insert(member.name, member.position);
         }
         names
     }
@@ -89,8 +89,8 @@ impl Names {
             self.buckets.push(Box::default());
             for slot in mem::take(&mut self.buckets[parent(count)]) {
                 let position = slot.position as usize;
-                let (name, _) = members.get(position).expect("indexed member exists");
-                self.insert(name, position);
+                let member = members.get(position).expect("indexed member exists");
+                self.insert(member.name, position);
             }
         } else if members.len() < (count - 1) * LOAD / 2 {
             let slots = self.buckets.remove(count - 1);

@@ -40,6 +40,31 @@ impl Number {
         }
     }
 
+    /// Returns the integer with the same value, if there is one.
+    pub(super) fn to_integer(self) -> Option<Number> {
+        match self {
+            Number::Integer(_) => Some(self),
+            Number::Float(value) => Number::integer(value as i128).filter(|_| value.fract() == 0.0),
+        }
+    }
+
+    /// Passes the canonical text to `consume`. It is that of `Display`, which is several times slower.
+    #[inline]
+    pub(super) fn with_text<T>(self, consume: impl FnOnce(&[u8]) -> T) -> T {
+        match self {
+            Number::Integer(value) => consume(itoa::Buffer::new().format(value).as_bytes()),
+            Number::Float(value) if has_one_shortest_form(value) => {
+                consume(zmij::Buffer::new().format_finite(value).as_bytes())
+            }
+            Number::Float(_) => consume(self.to_string().as_bytes()),
+        }
+    }
+
+    /// Appends the canonical text.
+    pub fn write(self, out: &mut Vec<u8>) {
+        self.with_text(|text| out.extend_from_slice(text));
+    }
+
     /// Compares by numeric value, regardless of the type.
     pub(super) fn compare(self, other: Number) -> Option<Ordering> {
         match (self, other) {
@@ -47,6 +72,14 @@ impl Number {
             _ => self.to_f64().partial_cmp(&other.to_f64()),
         }
     }
+}
+
+/// Whether all formatters print `value` alike. They differ in positive exponents, and where the exact decimal has 16 to
+/// 18 digits, so that it can lie halfway between two shorter ones.
+fn has_one_shortest_form(value: f64) -> bool {
+    let bits = value.abs().to_bits();
+    let decimals = 1075 - (bits >> 52) as i32 - bits.trailing_zeros().min(52) as i32;
+    decimals > 25 || value.abs() * 10_f64.powi(decimals.max(0)) < 1e15
 }
 
 impl fmt::Display for Number {
@@ -82,6 +115,19 @@ impl Precision {
         let unit = power_of_two(exponent.max(1 - exponent_max) - fraction_bits);
         let rounded = (value / unit).round_ties_even() * unit;
         (rounded.abs() < power_of_two(exponent_max + 1)).then_some(rounded)
+    }
+
+    /// Returns the shortest decimal that rounds to `value`, which must have this format. Integers stay exact in the
+    /// 16-bit formats.
+    pub(super) fn shorten(self, value: f64) -> f64 {
+        let shortest = match self {
+            Precision::Fp32 => zmij::Buffer::new().format_finite(value as f32).parse().ok(),
+            Precision::Fp16 | Precision::Bf16 if value.fract() != 0.0 => (0..5)
+                .filter_map(|decimals| format!("{value:.decimals$e}").parse().ok())
+                .find(|candidate| self.round(*candidate) == Some(value)),
+            _ => None,
+        };
+        shortest.unwrap_or(value)
     }
 
     /// Returns the exact value that `bits` have in this format.

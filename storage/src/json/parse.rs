@@ -1,8 +1,6 @@
 //! Validates JSON (RFC 8259) and rewrites it as canonical text. The error messages are those of RedisJSON.
 
-use std::io::Write;
-
-use super::{DEPTH_MAX, Error, Number, Precision, TEXT_MAX, text};
+use super::{DEPTH_MAX, Dialect, Error, Number, Precision, TEXT_MAX, text};
 
 const EOF_IN_VALUE: &str = "EOF while parsing a value";
 const EOF_IN_STRING: &str = "EOF while parsing a string";
@@ -19,7 +17,7 @@ struct Parser<'a> {
     out: Vec<u8>,
     /// The members of the objects that are still open.
     members: Vec<Member>,
-    precision: Option<Precision>,
+    rounding: Option<(Precision, Dialect)>,
 }
 
 /// Offsets of a member in the output.
@@ -30,13 +28,16 @@ struct Member {
     end: u32,
 }
 
-pub(super) fn canonical(input: &[u8], precision: Option<Precision>) -> Result<Vec<u8>, Error> {
+pub(super) fn canonical(
+    input: &[u8],
+    rounding: Option<(Precision, Dialect)>,
+) -> Result<Vec<u8>, Error> {
     let mut parser = Parser {
         input,
         at: 0,
         out: Vec::with_capacity(input.len()),
         members: Vec::new(),
-        precision,
+        rounding,
     };
     if let Err(error) = str::from_utf8(input) {
         parser.at = error.valid_up_to() + 1;
@@ -68,6 +69,7 @@ impl Parser<'_> {
     }
 
     /// Consumes the next byte if it is one of `choices`.
+    #[inline(always)]
     fn take(&mut self, choices: &[u8]) -> bool {
         let is_next = self
             .input
@@ -78,9 +80,11 @@ impl Parser<'_> {
     }
 
     fn skip_while(&mut self, is_skipped: impl Fn(u8) -> bool) {
-        while self.at < self.input.len() && is_skipped(self.input[self.at]) {
-            self.at += 1;
-        }
+        let rest = &self.input[self.at..];
+        self.at += rest
+            .iter()
+            .position(|byte| !is_skipped(*byte))
+            .unwrap_or(rest.len());
     }
 
     fn skip_whitespace(&mut self) {
@@ -144,23 +148,23 @@ impl Parser<'_> {
         if self.take(b".") {
             self.digits()?;
         }
+        let fraction_end = self.at;
         if self.take(b"eE") {
             self.take(b"+-");
             self.digits()?;
         }
         let text = &self.input[start..self.at];
-        if self.at == integer_end && text.len() <= SHORT_INTEGER && text != b"-0" {
+        let is_canonical = match self.at == integer_end {
+            true => text.len() <= SHORT_INTEGER && text != b"-0",
+            false => self.at == fraction_end && is_shortest_decimal(text),
+        };
+        if is_canonical {
             self.out.extend_from_slice(text);
         } else {
             let number = Number::parse(text).ok_or_else(|| self.error("number out of range"))?;
-            self.write_number(number);
+            number.write(&mut self.out);
         }
         Ok(())
-    }
-
-    fn write_number(&mut self, number: Number) {
-        // Writing to memory cannot fail.
-        let _ = write!(self.out, "{number}");
     }
 
     fn string(&mut self) -> Result<(), Error> {
@@ -245,15 +249,15 @@ impl Parser<'_> {
         self.out.push(b'[');
         let start = self.out.len();
         self.entries(b']', |parser| parser.value(depth))?;
-        if let Some(precision) = self.precision {
-            self.round(start, precision)?;
+        if let Some((precision, dialect)) = self.rounding {
+            self.round(start, precision, dialect)?;
         }
         self.out.push(b']');
         Ok(())
     }
 
     /// Rounds the elements from `start` on, if all are numbers and one is a float.
-    fn round(&mut self, start: usize, precision: Precision) -> Result<(), Error> {
+    fn round(&mut self, start: usize, precision: Precision, dialect: Dialect) -> Result<(), Error> {
         let elements = &self.out[start..];
         let is_numeric = elements.iter().all(|byte| b"0123456789-.e,".contains(byte));
         if !is_numeric || !elements.iter().any(|byte| b".e".contains(byte)) {
@@ -263,7 +267,11 @@ impl Parser<'_> {
             let rounded =
                 Number::parse(element).and_then(|number| precision.round(number.to_f64()));
             let rounded = rounded.ok_or_else(|| self.error("value out of range for FPHA type"))?;
-            self.write_number(Number::Float(rounded));
+            let stored = match dialect {
+                Dialect::Client => precision.shorten(rounded),
+                Dialect::Journal => rounded,
+            };
+            Number::Float(stored).write(&mut self.out);
             self.out.push(b',');
         }
         self.out.pop();
@@ -296,6 +304,15 @@ impl Parser<'_> {
         self.members.push(Member { start, colon, end });
         Ok(())
     }
+}
+
+/// Returns whether a number with a fraction and no exponent is known to be printed just as it is written.
+fn is_shortest_decimal(text: &[u8]) -> bool {
+    let digits = text.strip_prefix(b"-").unwrap_or(text);
+    // No two decimals of this length have the same double.
+    digits.len() <= 1 + f64::DIGITS as usize
+        && (!digits.ends_with(b"0") || digits.ends_with(b".0"))
+        && !digits.starts_with(b"0.00000")
 }
 
 /// Rewrites the members at the end of `out` so that a repeated name has its first position and its last value.

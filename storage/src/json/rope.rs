@@ -6,7 +6,8 @@
 use std::ops::Range;
 use std::{mem, slice};
 
-use super::text::{PackedEntries, Window};
+use super::text::{self, PackedEntries, Window, split_entries};
+use super::view::Child;
 use super::{Json, JsonRef, PACKED_MAX};
 
 /// Maximum number of nodes in a branch.
@@ -40,6 +41,17 @@ enum Content {
     /// An entry that is too long for a run.
     Long(Entry),
     Branch(Rope),
+}
+
+/// A leaf that is being changed.
+pub(super) enum Leaf<'a> {
+    /// The text may take any length. `entries` must be kept up to date.
+    Run {
+        text: &'a mut Vec<u8>,
+        entries: &'a mut u32,
+    },
+    /// The value of a long entry.
+    Long(&'a mut Json),
 }
 
 impl Entry {
@@ -109,6 +121,34 @@ impl Node {
         true
     }
 
+    /// Changes a leaf. `change` also gets the offset at which the [`Leaf`] starts in this node.
+    fn change(&mut self, change: impl FnOnce(Leaf<'_>, usize)) -> Vec<Node> {
+        match mem::replace(&mut self.content, Content::Run(Box::default())) {
+            Content::Run(text) => {
+                let mut text = text.into_vec();
+                change(
+                    Leaf::Run {
+                        text: &mut text,
+                        entries: &mut self.entries,
+                    },
+                    0,
+                );
+                if text.len() > PACKED_MAX {
+                    self.entries = 0;
+                    return leaves(&text);
+                }
+                *self = Node::run(self.entries as usize, text.into());
+            }
+            Content::Long(mut entry) => {
+                let start = self.text_len as usize - entry.value.view().text_len();
+                change(Leaf::Long(&mut entry.value), start);
+                *self = entry.into();
+            }
+            Content::Branch(_) => unreachable!("only leaves are changed"),
+        }
+        Vec::new()
+    }
+
     /// Returns the nodes that replace this one after [`Rope::replace`].
     fn replace(self, position: usize, with: impl FnOnce(Entry) -> Vec<Entry>) -> Vec<Node> {
         let leaves = |entries: Vec<Entry>| entries.into_iter().map(Node::from);
@@ -119,7 +159,7 @@ impl Node {
             }
             Content::Long(entry) => leaves(with(entry)).collect(),
             Content::Run(text) => {
-                let (before, rest) = split_run(&text, position);
+                let (before, rest) = split_entries(&text, position);
                 let mut rest = PackedEntries(rest);
                 let (name, value) = rest.next().expect("position is in the run");
                 let entry = Entry {
@@ -138,11 +178,33 @@ impl Node {
     }
 }
 
-/// Splits a run after `count` entries.
-fn split_run(text: &[u8], count: usize) -> (&[u8], &[u8]) {
-    let mut rest = PackedEntries(text);
-    rest.by_ref().take(count).for_each(drop);
-    text.split_at(text.len() - rest.0.len())
+/// Splits the entries at the start of `text`, which is a container or a run of any length.
+pub(super) fn leaves(text: &[u8]) -> Vec<Node> {
+    let is_end = |at: usize| matches!(text.get(at), None | Some(b']' | b'}'));
+    // The first entry follows a bracket, but needs a comma like the rest.
+    let leaf = |count, run: Range<usize>| Node::run(count, [b",", &text[run][1..]].concat().into());
+    let (mut leaves, mut run, mut count) = (Vec::new(), 0..0, 0);
+    while !is_end(run.end) && !is_end(run.end + 1) {
+        let (name, value) = text::split_name(&text[run.end + 1..]);
+        let value_start = text.len() - value.len();
+        let end = text::packed_len(value).map_or(usize::MAX, |len| value_start + len);
+        if count > 0 && end - run.start > PACKED_MAX {
+            leaves.push(leaf(count, run.clone()));
+            (run.start, count) = (run.end, 0);
+        }
+        if end - run.start <= PACKED_MAX {
+            (run.end, count) = (end, count + 1);
+        } else {
+            let (name, value) = (name.into(), Json::from_canonical(value));
+            let end = value_start + value.view().text_len();
+            leaves.push(Entry { name, value }.into());
+            run = end..end;
+        }
+    }
+    if count > 0 {
+        leaves.push(leaf(count, run));
+    }
+    leaves
 }
 
 impl Rope {
@@ -179,31 +241,90 @@ impl Rope {
         None
     }
 
-    /// Returns an entry's name and value.
-    pub(super) fn get(&self, position: usize) -> Option<(&[u8], JsonRef<'_>)> {
-        let (index, position) = self.locate(position)?;
+    /// Returns the index of the node that covers `offset`, and the offset at which it starts.
+    fn locate_offset(&self, offset: usize) -> (usize, usize) {
+        let (mut index, mut start) = (0, 0);
+        while start + self.0[index].text_len as usize <= offset {
+            (index, start) = (index + 1, start + self.0[index].text_len as usize);
+        }
+        (index, start)
+    }
+
+    /// Returns the number of entries before the leaf that covers `offset`.
+    pub(super) fn entries_before_leaf(&self, offset: usize) -> usize {
+        let (index, start) = self.locate_offset(offset);
+        let before: usize = self.0[..index].iter().map(|it| it.entries as usize).sum();
         match &self.0[index].content {
-            Content::Run(text) => Entries::packed(text, position).next(),
-            Content::Long(entry) => Some((&entry.name, entry.value.view())),
-            Content::Branch(rope) => rope.get(position),
+            Content::Branch(rope) => before + rope.entries_before_leaf(offset - start),
+            Content::Run(_) | Content::Long(_) => before,
         }
     }
 
+    pub(super) fn estimate_values(&self) -> usize {
+        let counts = self.0.iter().map(|node| match &node.content {
+            Content::Run(text) => text::count_separators(text),
+            Content::Long(entry) => entry.value.view().estimate_values(),
+            Content::Branch(rope) => rope.estimate_values(),
+        });
+        counts.sum()
+    }
+
+    pub(super) fn get(&self, position: usize) -> Option<Child<'_>> {
+        self.entries_from(position).next()
+    }
+
     pub(super) fn entries_from(&self, mut position: usize) -> Entries<'_> {
-        let (mut entries, mut rope) = (Entries::default(), self);
+        let (mut entries, mut rope) = (
+            Entries {
+                position,
+                ..Entries::default()
+            },
+            self,
+        );
         while let Some((index, within)) = rope.locate(position) {
+            entries.offset += rope.0[..index]
+                .iter()
+                .map(|it| it.text_len as usize)
+                .sum::<usize>();
             entries.branches.push(rope.0[index + 1..].iter());
             match &rope.0[index].content {
                 Content::Branch(below) => {
                     (rope, position) = (below, within);
                     continue;
                 }
-                Content::Run(text) => entries.run = PackedEntries(split_run(text, within).1),
+                Content::Run(text) => entries.enter_run(text, within),
                 Content::Long(_) => entries.branches.push(rope.0[index..=index].iter()),
             }
             break;
         }
         entries
+    }
+
+    /// Changes the leaf that covers `offset`. `change` also gets the offset at which the [`Leaf`] starts.
+    pub(super) fn change_leaf(&mut self, offset: usize, change: impl FnOnce(Leaf<'_>, usize)) {
+        self.visit_leaf(offset, |node, within| {
+            node.change(|leaf, start| change(leaf, offset - within + start))
+        });
+        self.adjust_height();
+    }
+
+    /// Calls `visit` with the leaf that covers `offset` and the offset within it, and inserts the result after it.
+    fn visit_leaf(&mut self, offset: usize, visit: impl FnOnce(&mut Node, usize) -> Vec<Node>) {
+        let (index, start) = self.locate_offset(offset);
+        let node = &mut self.0[index];
+        let old_len = node.text_len;
+        let following = if let Content::Branch(rope) = &mut node.content {
+            rope.visit_leaf(offset - start, visit);
+            let mut branches = mem::take(rope).into_branches();
+            *node = branches.remove(0);
+            branches
+        } else {
+            visit(node, offset - start)
+        };
+        if node.text_len < old_len || !following.is_empty() {
+            self.0.splice(index + 1..index + 1, following);
+            self.merge_neighbours();
+        }
     }
 
     /// Replaces an existing entry with any number of entries.
@@ -225,6 +346,16 @@ impl Rope {
             *self = Rope::new(entries.into_iter().map(Node::from).collect());
             return;
         }
+        if position == self.len() {
+            self.visit_leaf(self.text_len() - 1, |last, _| {
+                let mut nodes = entries.into_iter().map(Node::from).peekable();
+                while nodes.peek_mut().is_some_and(|next| last.absorb(next)) {
+                    nodes.next();
+                }
+                nodes.collect()
+            });
+            return self.adjust_height();
+        }
         self.replace(position.saturating_sub(1), |neighbour| {
             entries.insert(if position == 0 { entries.len() } else { 0 }, neighbour);
             entries
@@ -245,8 +376,8 @@ impl Rope {
             self.0.push(match node.content {
                 _ if kept.is_empty() => continue,
                 Content::Run(text) if kept.len() < len => {
-                    let (_, rest) = split_run(&text, kept.start);
-                    Node::run(kept.len(), split_run(rest, kept.len()).0.into())
+                    let (_, rest) = split_entries(&text, kept.start);
+                    Node::run(kept.len(), split_entries(rest, kept.len()).0.into())
                 }
                 Content::Branch(mut rope) if kept.len() < len => {
                     rope.retain_below(kept);
@@ -305,37 +436,60 @@ impl Rope {
     }
 }
 
-/// Iterates over the names and values of a rope or of packed text.
+/// Iterates over the entries of a rope or of packed text.
 #[derive(Default)]
 pub(super) struct Entries<'a> {
     run: PackedEntries<'a>,
     /// The unvisited nodes at each level.
     branches: Vec<slice::Iter<'a, Node>>,
+    /// The position and the offset of the next entry.
+    position: usize,
+    offset: usize,
 }
 
 impl<'a> Entries<'a> {
     pub(super) fn packed(text: &'a [u8], position: usize) -> Self {
-        Entries {
-            run: PackedEntries(split_run(text, position).1),
-            branches: Vec::new(),
-        }
+        let mut entries = Entries {
+            position,
+            ..Entries::default()
+        };
+        entries.enter_run(text, position);
+        entries
+    }
+
+    fn enter_run(&mut self, text: &'a [u8], skipped: usize) {
+        let (before, rest) = split_entries(text, skipped);
+        self.offset += before.len();
+        self.run = PackedEntries(rest);
     }
 }
 
 impl<'a> Iterator for Entries<'a> {
-    type Item = (&'a [u8], JsonRef<'a>);
+    type Item = Child<'a>;
 
-    fn next(&mut self) -> Option<Self::Item> {
-        loop {
+    #[inline]
+    fn next(&mut self) -> Option<Child<'a>> {
+        let (name, value) = loop {
             if let Some((name, value)) = self.run.next() {
-                return Some((name, JsonRef::packed(value)));
+                break (name, JsonRef::packed(value));
             }
             match self.branches.last_mut()?.next().map(|node| &node.content) {
                 Some(Content::Run(text)) => self.run = PackedEntries(text),
-                Some(Content::Long(entry)) => return Some((&entry.name, entry.value.view())),
+                Some(Content::Long(entry)) => break (&entry.name[..], entry.value.view()),
                 Some(Content::Branch(rope)) => self.branches.push(rope.0.iter()),
                 None => drop(self.branches.pop()),
             }
-        }
+        };
+        let (position, offset) = (
+            self.position,
+            self.offset + 1 + name.len() + usize::from(!name.is_empty()),
+        );
+        (self.position, self.offset) = (position + 1, offset + value.text_len());
+        Some(Child {
+            position,
+            offset,
+            name,
+            value,
+        })
     }
 }

@@ -89,6 +89,20 @@ impl<'a> Iterator for PackedEntries<'a> {
     }
 }
 
+/// Splits packed entries after the first `count`.
+pub(super) fn split_entries(text: &[u8], count: usize) -> (&[u8], &[u8]) {
+    let mut rest = PackedEntries(text);
+    rest.by_ref().take(count).for_each(drop);
+    text.split_at(text.len() - rest.0.len())
+}
+
+/// Counts the bytes that can precede an entry.
+pub(super) fn count_separators(text: &[u8]) -> usize {
+    text.iter()
+        .filter(|byte| matches!(byte, b',' | b'[' | b'{'))
+        .count()
+}
+
 /// Appends `text` as a JSON string.
 pub fn quote(text: &[u8], out: &mut Vec<u8>) {
     out.push(b'"');

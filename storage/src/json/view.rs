@@ -6,7 +6,7 @@ use std::ops::Range;
 use super::container::Container;
 use super::rope::Entries;
 use super::text::{self, Window};
-use super::{Json, Number, Repr};
+use super::{Json, Number, PACKED_MAX, Repr};
 
 /// A borrowed JSON value. Equality is deep, and ignores the order of members.
 #[derive(Debug, Clone, Copy)]
@@ -16,6 +16,17 @@ pub struct JsonRef<'a>(View<'a>);
 enum View<'a> {
     Packed(&'a [u8]),
     Split(&'a Container),
+}
+
+/// An element or a member, with its place in its container.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Child<'a> {
+    pub(super) position: usize,
+    /// Where the value starts in the container's text.
+    pub(super) offset: usize,
+    /// Quoted; empty in an array.
+    pub(super) name: &'a [u8],
+    pub(super) value: JsonRef<'a>,
 }
 
 /// The type of a JSON value.
@@ -107,10 +118,10 @@ impl<'a> JsonRef<'a> {
 
     /// Iterates over members with their quoted names, or over elements with empty names.
     pub fn entries(self) -> impl Iterator<Item = (&'a [u8], JsonRef<'a>)> {
-        self.entries_from(0)
+        self.children_from(0).map(|it| (it.name, it.value))
     }
 
-    fn entries_from(self, position: usize) -> Entries<'a> {
+    pub(super) fn children_from(self, position: usize) -> Entries<'a> {
         match self.0 {
             View::Packed(text) if self.is_container() => Entries::packed(text, position),
             View::Packed(_) => Entries::default(),
@@ -125,20 +136,38 @@ impl<'a> JsonRef<'a> {
 
     /// Like [`JsonRef::values`], starting at `position`. Seeks in logarithmic time.
     pub fn values_from(self, position: usize) -> impl Iterator<Item = JsonRef<'a>> {
-        self.entries_from(position).map(|(_, value)| value)
+        self.children_from(position).map(|it| it.value)
     }
 
-    /// Returns the position and value of the member with a quoted name.
-    pub(super) fn member(self, name: &[u8]) -> Option<(usize, JsonRef<'a>)> {
+    /// Returns the member with a quoted name.
+    pub(super) fn member(self, name: &[u8]) -> Option<Child<'a>> {
         match self.0 {
-            View::Packed([b'{', ..]) => {
-                let mut members = self.entries().enumerate();
-                members.find_map(|(position, (found, value))| {
-                    (found == name).then_some((position, value))
-                })
-            }
+            View::Packed([b'{', ..]) => self.children_from(0).find(|it| it.name == name),
             View::Packed(_) => None,
             View::Split(container) => container.member(name),
+        }
+    }
+
+    /// Returns the child whose value covers an offset in this container's text.
+    pub(super) fn child_at(self, offset: usize) -> Child<'a> {
+        let first = match self.0 {
+            View::Packed(_) => 0,
+            View::Split(container) => container.rope.entries_before_leaf(offset),
+        };
+        let found = self
+            .children_from(first)
+            .find(|it| offset < it.offset + it.value.text_len());
+        found.expect("offset is inside a child")
+    }
+
+    /// Returns the number of values at all levels, including this one. Punctuation in short strings adds to it.
+    pub(super) fn estimate_values(self) -> usize {
+        1 + match self.0 {
+            View::Packed(text) if text.len() < PACKED_MAX || self.is_container() => {
+                text::count_separators(text)
+            }
+            View::Packed(_) => 0,
+            View::Split(container) => container.rope.estimate_values(),
         }
     }
 
@@ -197,13 +226,16 @@ impl PartialEq for JsonRef<'_> {
         if self.kind() != other.kind() || self.text_len() != other.text_len() {
             return false;
         }
+        if matches!((self.0, other.0), (View::Packed(left), View::Packed(right)) if left == right) {
+            return true;
+        }
         match self.kind() {
             Type::Array => self.values().eq(other.values()),
             // The texts are equally long, so `other` cannot have further members.
             Type::Object => self
                 .entries()
-                .all(|(name, value)| other.member(name).is_some_and(|(_, found)| found == value)),
-            _ => self.text() == other.text(),
+                .all(|(name, value)| other.member(name).is_some_and(|found| found.value == value)),
+            _ => false,
         }
     }
 }

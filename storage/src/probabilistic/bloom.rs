@@ -149,6 +149,11 @@ impl Bloom {
         NonZeroU32::new(self.expansion).filter(|_| self.options & FIXED == 0)
     }
 
+    /// Estimates the work of adding or finding an item. A layer that lacks it shows that after two probes on average.
+    pub fn lookup_steps(&self) -> usize {
+        8 * (2 * self.layers.len() + self.layers.last().map_or(0, |it| it.hashes as usize))
+    }
+
     pub fn contains(&self, item: &[u8]) -> bool {
         self.contains_hash(self.hash(item))
     }
@@ -228,7 +233,7 @@ impl Bloom {
         self.bytes() + self.layers.capacity() * size_of::<Layer>()
     }
 
-    pub(crate) fn rdb_items(&self) -> impl Iterator<Item = RdbItem<'_>> {
+    pub(crate) fn rdb_items(&self, first: usize) -> impl Iterator<Item = RdbItem<'_>> {
         let layers = self.layers.iter().flat_map(|layer| {
             [
                 Uint(layer.capacity),
@@ -241,7 +246,11 @@ impl Bloom {
                 Uint(layer.items),
             ]
         });
-        self.fields().into_iter().map(Uint).chain(layers)
+        self.fields()
+            .into_iter()
+            .map(Uint)
+            .chain(layers)
+            .skip(first)
     }
 }
 

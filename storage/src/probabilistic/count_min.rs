@@ -86,9 +86,13 @@ impl CountMin {
         self.cells.len()
     }
 
-    pub(crate) fn rdb_items(&self) -> impl Iterator<Item = RdbItem<'_>> {
+    pub(crate) fn rdb_items(&self, first: usize) -> impl Iterator<Item = RdbItem<'_>> {
         let fields = [self.grid.width.into(), self.grid.depth.into(), self.total];
-        fields.into_iter().map(Uint).chain([Bytes(&self.cells)])
+        fields
+            .into_iter()
+            .map(Uint)
+            .chain([Bytes(&self.cells)])
+            .skip(first)
     }
 }
 

@@ -166,6 +166,16 @@ impl Cuckoo {
         self.matches(Probe::of(item)).count()
     }
 
+    /// Returns the work of finding an item or a free slot.
+    pub fn lookup_steps(&self) -> usize {
+        self.layers.len() * (8 + 2 * usize::from(self.shape.bucket_size))
+    }
+
+    /// Returns the work of finding that the filter is full.
+    pub fn refusal_steps(&self) -> usize {
+        usize::from(self.shape.iterations) * (16 + 2 * usize::from(self.shape.bucket_size))
+    }
+
     pub fn contains(&self, item: &[u8]) -> bool {
         self.matches(Probe::of(item)).next().is_some()
     }
@@ -246,13 +256,13 @@ impl Cuckoo {
         self.bytes() + self.layers.capacity() * size_of::<Box<[u8]>>()
     }
 
-    pub(crate) fn rdb_items(&self) -> impl Iterator<Item = RdbItem<'_>> {
+    pub(crate) fn rdb_items(&self, first: usize) -> impl Iterator<Item = RdbItem<'_>> {
         let [items, buckets, deletes, count, size, iterations, expansion] = self.fields();
         let fields = [count, buckets, items, deletes, size, iterations, expansion];
         let layers = self
             .layers()
             .flat_map(move |layer| [Uint(layer.len() as u64 / size), Bytes(layer)]);
-        fields.into_iter().map(Uint).chain(layers)
+        fields.into_iter().map(Uint).chain(layers).skip(first)
     }
 
     fn fields(&self) -> [u64; 7] {

@@ -10,6 +10,7 @@ mod cuckoo;
 mod quantiles;
 mod t_digest;
 mod top_k;
+mod top_k_heap;
 
 pub use bloom::Bloom;
 pub use chunks::Chunked;
@@ -44,7 +45,7 @@ pub enum Refusal {
     Malformed,
 }
 
-/// One item of a value's RDB encoding.
+/// One item of a value's RDB encoding. `rdb_items(first)` resumes at any of them.
 pub(crate) enum RdbItem<'a> {
     Uint(u64),
     Double(f64),
@@ -87,6 +88,11 @@ impl Grid {
             GRID_BYTES_MAX,
             quota,
         )
+    }
+
+    /// Returns the work of finding an item's cells.
+    pub fn lookup_steps(self, item: &[u8]) -> usize {
+        self.depth as usize * (8 + item.len() / 2)
     }
 
     /// Returns the indexes of an item's cells.

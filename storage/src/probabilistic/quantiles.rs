@@ -3,7 +3,7 @@
 use super::t_digest::Centroid;
 
 /// The distribution that a non-empty t-digest describes.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Quantiles {
     centroids: Vec<Centroid>,
     /// The weight below each centroid, followed by the total.
@@ -19,7 +19,7 @@ struct Point {
 }
 
 impl Quantiles {
-    pub(super) fn new(centroids: Vec<Centroid>, (min, max): (f64, f64)) -> Self {
+    pub(super) fn new(mut centroids: Vec<Centroid>, (min, max): (f64, f64)) -> Self {
         let (mut points, mut below, mut total) = (Vec::new(), vec![0.0], 0.0);
         let mut point = |rank, value| points.push(Point { rank, value });
         point(0.0, min);
@@ -35,11 +35,19 @@ impl Quantiles {
             below.push(total);
         }
         point(total, max);
+        centroids.shrink_to_fit();
         Quantiles {
             centroids,
             below,
             points,
         }
+    }
+
+    pub(super) fn heap_bytes(&self) -> usize {
+        size_of::<Self>()
+            + size_of_val(&self.centroids[..])
+            + size_of_val(&self.below[..])
+            + size_of_val(&self.points[..])
     }
 
     /// Returns the number of observations.

@@ -1,9 +1,10 @@
 //! A merging t-digest (Dunning and Ertl 2019).
 //!
 //! The file format holds only sorted centroids. Redis therefore merges its buffer of new values on every save and read,
-//! and its replicas drift. Here new values are kept sorted among the centroids, and only writes merge them.
+//! and its replicas drift. Here a save or read only sorts new values among the centroids, and only writes merge them.
 
 use std::f64::consts::TAU;
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use super::RdbItem::{self, Double, Uint};
 use super::{Quantiles, Refusal};
@@ -22,8 +23,9 @@ pub struct TDigest {
     compression: u32,
     min: f64,
     max: f64,
-    /// In ascending order of their means.
-    centroids: Vec<Centroid>,
+    centroids: LazilySorted,
+    /// Kept from a read until the next write.
+    quantiles: OnceLock<Box<Quantiles>>,
     weight: u64,
     compressions: u64,
     /// Only for TDIGEST.INFO; not stored.
@@ -35,6 +37,41 @@ pub struct TDigest {
 pub(super) struct Centroid {
     pub(super) mean: f64,
     pub(super) weight: u64,
+}
+
+/// Centroids that are sorted by their means when they are read. The sort is stable, so the result does not depend on
+/// how often that happens.
+#[derive(Debug, Default)]
+struct LazilySorted(Mutex<Centroids>);
+
+#[derive(Debug, Clone, Default)]
+struct Centroids {
+    all: Vec<Centroid>,
+    needs_sort: bool,
+}
+
+impl Clone for LazilySorted {
+    fn clone(&self) -> Self {
+        LazilySorted(Mutex::new(self.unsorted().clone()))
+    }
+}
+
+impl LazilySorted {
+    fn unsorted(&self) -> MutexGuard<'_, Centroids> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn sorted(&self) -> MutexGuard<'_, Centroids> {
+        let mut centroids = self.unsorted();
+        if std::mem::take(&mut centroids.needs_sort) {
+            centroids.all.sort_by(|a, b| a.mean.total_cmp(&b.mean));
+        }
+        centroids
+    }
+
+    fn get_mut(&mut self) -> &mut Centroids {
+        self.0.get_mut().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 impl Centroid {
@@ -52,7 +89,7 @@ impl Centroid {
 }
 
 impl TDigest {
-    /// The largest compression. Every command takes time in proportion to it.
+    /// The largest compression. A merge, and the first read after a write, take time in proportion to it.
     pub const COMPRESSION_MAX: u32 = 100_000;
 
     pub fn new(compression: u32) -> Self {
@@ -60,7 +97,8 @@ impl TDigest {
             compression,
             min: f64::MAX,
             max: f64::MIN,
-            centroids: Vec::new(),
+            centroids: LazilySorted::default(),
+            quantiles: OnceLock::new(),
             weight: 0,
             compressions: 0,
             unmerged: (0, 0),
@@ -71,9 +109,13 @@ impl TDigest {
         self.compression
     }
 
-    /// Returns the most centroids that the digest holds.
+    /// Returns the number of centroids at which they are merged. With a compression below 5, more can remain.
     pub fn capacity(&self) -> usize {
         6 * self.compression as usize + 10
+    }
+
+    pub fn centroid_count(&self) -> usize {
+        self.centroids.unsorted().all.len()
     }
 
     /// Returns how often centroids have been merged.
@@ -84,7 +126,7 @@ impl TDigest {
     /// Returns the number and weight of the centroids that the last merge or load left.
     pub fn merged(&self) -> (usize, u64) {
         (
-            self.centroids.len() - self.unmerged.0,
+            self.centroid_count() - self.unmerged.0,
             self.weight - self.unmerged.1,
         )
     }
@@ -100,9 +142,12 @@ impl TDigest {
     }
 
     /// Returns the estimated distribution, if there is an observation.
-    pub fn quantiles(&self) -> Option<Quantiles> {
-        self.range()
-            .map(|range| Quantiles::new(self.compressed(), range))
+    pub fn quantiles(&self) -> Option<&Quantiles> {
+        let range = self.range()?;
+        Some(
+            self.quantiles
+                .get_or_init(|| Quantiles::new(self.compressed(), range).into()),
+        )
     }
 
     /// Adds finite observations. An error leaves the digest unchanged.
@@ -140,27 +185,23 @@ impl TDigest {
     }
 
     fn extend(&mut self, centroids: impl Iterator<Item = Centroid>) {
+        self.quantiles.take();
         for centroid in centroids {
             // Redis needs one free position in a digest that it has loaded.
-            if self.centroids.len() + 1 >= self.capacity() {
+            if self.centroids.get_mut().all.len() + 1 >= self.capacity() {
                 self.compress();
             }
-            self.centroids.push(centroid);
+            self.centroids.get_mut().all.push(centroid);
             self.widen(centroid.mean, centroid.mean);
             self.weight += centroid.weight;
             self.unmerged = (self.unmerged.0 + 1, self.unmerged.1 + centroid.weight);
         }
-        self.sort();
-    }
-
-    /// The stable sort takes linear time for the part that is sorted already.
-    fn sort(&mut self) {
-        self.centroids.sort_by(|a, b| a.mean.total_cmp(&b.mean));
+        self.centroids.get_mut().needs_sort = true;
     }
 
     fn compress(&mut self) {
-        self.sort();
-        self.centroids = self.compressed();
+        self.centroids.get_mut().needs_sort = true;
+        self.centroids.get_mut().all = self.compressed();
         self.compressions = self.compressions.saturating_add(1);
         self.unmerged = (0, 0);
     }
@@ -170,7 +211,7 @@ impl TDigest {
         let total = self.weight as f64;
         let scale = f64::from(self.compression) / (TAU * total * total.ln());
         let limit = |rank: u64| rank as f64 / total * (1.0 - rank as f64 / total);
-        let (mut centroids, mut below) = (self.centroids.clone(), 0);
+        let (mut centroids, mut below) = (self.centroids.sorted().all.clone(), 0);
         centroids.dedup_by(|next, last| {
             let weight = last.weight + next.weight;
             let fits = weight as f64 * scale <= limit(below).min(limit(below + weight));
@@ -184,24 +225,33 @@ impl TDigest {
     }
 
     pub(crate) fn heap_bytes(&self) -> usize {
-        self.centroids.capacity() * size_of::<Centroid>()
+        let cached = self.quantiles.get().map_or(0, |it| it.heap_bytes());
+        self.centroids.unsorted().all.capacity() * size_of::<Centroid>() + cached
     }
 
-    pub(crate) fn rdb_items(&self) -> impl Iterator<Item = RdbItem<'_>> {
+    pub(crate) fn rdb_items(&self, first: usize) -> impl Iterator<Item = RdbItem<'_>> {
         let head = [
             Double(self.compression.into()),
             Double(self.min),
             Double(self.max),
             Uint(self.capacity() as u64),
-            Uint(self.centroids.len() as u64),
+            Uint(self.centroid_count() as u64),
             Uint(0),
             Uint(self.compressions),
             Double(self.weight as f64),
             Double(0.0),
         ];
-        let means = self.centroids.iter().map(|it| Double(it.mean));
-        let weights = self.centroids.iter().map(|it| Double(it.weight as f64));
-        head.into_iter().chain(means).chain(weights)
+        let count = self.centroid_count();
+        // All means precede all weights.
+        let numbers = (first.saturating_sub(head.len())..2 * count).map(move |at| {
+            let centroid = self.centroids.sorted().all[at % count];
+            Double(if at < count {
+                centroid.mean
+            } else {
+                centroid.weight as f64
+            })
+        });
+        head.into_iter().skip(first).chain(numbers)
     }
 }
 
@@ -221,11 +271,7 @@ impl<I: Input> Decoder<I> {
         let unmerged = self.module_uint()?;
         digest.compressions = self.module_uint()?;
         let weight = self.module_double()? + self.module_double()?;
-        if capacity != digest.capacity() as u64
-            || count > capacity
-            || !min.is_finite()
-            || !max.is_finite()
-        {
+        if capacity != digest.capacity() as u64 || !min.is_finite() || !max.is_finite() {
             return Err(CORRUPT);
         }
         let means = (0..count).map(|_| self.module_double());
@@ -236,7 +282,11 @@ impl<I: Input> Decoder<I> {
         for mean in means {
             let weight = positive_integer(self.module_double()?, WEIGHT_MAX - digest.weight)
                 .ok_or(CORRUPT)?;
-            digest.centroids.push(Centroid { mean, weight });
+            digest
+                .centroids
+                .get_mut()
+                .all
+                .push(Centroid { mean, weight });
             digest.weight += weight;
             digest.widen(min, max);
             digest.widen(mean, mean);

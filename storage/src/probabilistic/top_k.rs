@@ -4,21 +4,27 @@
 //! `decay^count`, and take the cell over at zero. A min-heap holds the items with the highest counts.
 
 use std::cmp::Reverse;
-use std::mem;
+use std::collections::HashMap;
 
 use super::RdbItem::{self, Bytes, Double, Heap, HeapEntry, Uint};
+use super::top_k_heap::{Entry, MinHeap};
 use super::{Grid, Quota, Refusal, zeros};
 use crate::murmur::hash32;
 use crate::rdb::decoder::Decoder;
 use crate::rdb::error::DecodeError;
 use crate::rdb::input::Input;
 use crate::rdb::module::module_opcode;
+use crate::work::{Budget, Exhausted};
 use crate::{Rng, Value};
 
 const CELL_BYTES: u64 = 8;
 /// A stored heap entry has six words: fingerprint, item length, two for a pointer, count and padding.
 const ENTRY_BYTES: usize = 24;
 const FINGERPRINT_SEED: u32 = 1919;
+/// Steps for a random number, for a power of the decay, and for a copied cell.
+const DRAW_STEPS: usize = 2;
+const DECAY_STEPS: usize = 32;
+const COPY_STEPS: usize = 64;
 
 /// Tracks the `k` most frequent items.
 #[derive(Debug, Clone)]
@@ -27,28 +33,14 @@ pub struct TopK {
     decay: f64,
     /// A little-endian fingerprint and count per cell, row by row.
     cells: Box<[u8]>,
-    /// Always `k` entries, with the lowest count first.
-    heap: Box<[Entry]>,
+    /// Always `k` entries.
+    heap: MinHeap,
     /// Counts additions, to seed the decay differently for each. Stored in the heap's padding, which Redis ignores.
     additions: u32,
 }
 
-#[derive(Debug, Clone, Default)]
-struct Entry {
-    print: u32,
-    count: u32,
-    /// The item followed by a NUL, as it is stored. Empty in an unused entry.
-    terminated: Box<[u8]>,
-}
-
-impl Entry {
-    fn item(&self) -> Option<&[u8]> {
-        self.terminated.split_last().map(|(_, item)| item)
-    }
-}
-
 impl TopK {
-    /// The largest `k`. Each addition may search all entries.
+    /// The largest `k`.
     pub const K_MAX: u32 = 1_000_000;
 
     /// Creates a list for a positive `k` and a `decay` above 0 and at most 1.
@@ -57,13 +49,13 @@ impl TopK {
             grid,
             decay,
             cells: grid.allocate(CELL_BYTES, quota)?,
-            heap: zeros(k.into(), Self::K_MAX.into(), quota)?,
+            heap: MinHeap::new(zeros(k.into(), Self::K_MAX.into(), quota)?),
             additions: 0,
         })
     }
 
     pub fn k(&self) -> usize {
-        self.heap.len()
+        self.heap.entries().len()
     }
 
     pub fn grid(&self) -> Grid {
@@ -76,14 +68,18 @@ impl TopK {
 
     /// Returns whether the item is among the top `k`.
     pub fn contains(&self, item: &[u8]) -> bool {
-        self.position(item, hash32(item, FINGERPRINT_SEED))
+        self.heap
+            .position(item, hash32(item, FINGERPRINT_SEED))
             .is_some()
     }
 
     /// Estimates how often the item has occurred.
     pub fn count(&self, item: &[u8]) -> u32 {
         let print = hash32(item, FINGERPRINT_SEED);
-        let floor = self.position(item, print).map_or(0, |_| self.heap[0].count);
+        let floor = self
+            .heap
+            .position(item, print)
+            .map_or(0, |_| self.heap.lowest_count());
         let (cells, _) = self.cells.as_chunks().0.as_chunks();
         let cells = self
             .grid
@@ -95,7 +91,7 @@ impl TopK {
 
     /// Returns the top items and their counts, highest first.
     pub fn list(&self) -> Vec<(&[u8], u32)> {
-        let counted = self.heap.iter().filter(|entry| entry.count > 0);
+        let counted = self.heap.entries().iter().filter(|entry| entry.count > 0);
         let mut items: Vec<_> = counted
             .filter_map(|entry| Some((entry.item()?, entry.count)))
             .collect();
@@ -107,80 +103,75 @@ impl TopK {
     pub fn add(&mut self, item: &[u8], increment: u32) -> Option<Vec<u8>> {
         let print = hash32(item, FINGERPRINT_SEED);
         let count = self.update_cells(item, print, increment);
-        if count < self.heap[0].count {
+        if count < self.heap.lowest_count() {
             return None;
         }
-        if let Some(at) = self.position(item, print) {
-            self.heap[at].count = count;
-            self.sift_down(at);
+        if let Some(at) = self.heap.position(item, print) {
+            self.heap.set_count(at, count);
             return None;
         }
         let terminated = [item, b"\0"].concat().into();
-        let expelled = mem::replace(
-            &mut self.heap[0],
-            Entry {
-                print,
-                count,
-                terminated,
-            },
-        );
-        self.sift_down(0);
+        let expelled = self.heap.replace_lowest(Entry {
+            print,
+            count,
+            terminated,
+        });
         expelled.item().map(<[u8]>::to_vec)
+    }
+
+    /// Charges for adding the items with their increments, without changing anything.
+    pub fn charge<'a>(
+        &self,
+        items: impl Iterator<Item = (&'a [u8], u32)> + Clone,
+        budget: &mut Budget,
+    ) -> Result<(), Exhausted> {
+        let units: usize = items.clone().map(|(_, increment)| increment as usize).sum();
+        let worst = units.saturating_mul(self.grid.depth as usize * (DRAW_STEPS + DECAY_STEPS));
+        if budget.clone().spend(worst).is_ok() {
+            return Ok(());
+        }
+        // Most additions cost far less, so they are tried on copies of their cells.
+        let (cells, mut copies) = (self.cells.as_chunks().0.as_chunks().0, HashMap::new());
+        for (count, (item, increment)) in (1..).zip(items) {
+            let print = hash32(item, FINGERPRINT_SEED);
+            let mut addition = self.addition(count, print, increment);
+            for at in self.grid.cells(item) {
+                addition.apply(copies.entry(at).or_insert(cells[at]));
+                budget.spend(COPY_STEPS + std::mem::take(&mut addition.steps))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Starts the addition that is `count` after the last one.
+    fn addition(&self, count: u32, print: u32, increment: u32) -> Addition {
+        let rng = Rng::new(u64::from(self.additions.wrapping_add(count)) << 32 | u64::from(print));
+        Addition {
+            print,
+            increment,
+            decay: self.decay,
+            rng,
+            steps: 0,
+        }
     }
 
     /// Returns the highest count among the cells that the item owns afterwards.
     fn update_cells(&mut self, item: &[u8], print: u32, increment: u32) -> u32 {
+        let mut addition = self.addition(1, print, increment);
         self.additions = self.additions.wrapping_add(1);
-        let mut rng = Rng::new(u64::from(self.additions) << 32 | u64::from(print));
         let (cells, _) = self.cells.as_chunks_mut().0.as_chunks_mut();
-        let mut highest = 0;
-        for at in self.grid.cells(item) {
-            let [mut owner, mut count] = cells[at].map(u32::from_le_bytes);
-            if count == 0 || owner == print {
-                (owner, count) = (print, count.saturating_add(increment));
-            } else if let Some(remaining) = wear_down(&mut count, increment, self.decay, &mut rng) {
-                (owner, count) = (print, remaining);
-            }
-            if owner == print {
-                highest = highest.max(count);
-            }
-            cells[at] = [owner, count].map(u32::to_le_bytes);
-        }
-        highest
-    }
-
-    fn position(&self, item: &[u8], print: u32) -> Option<usize> {
-        self.heap
-            .iter()
-            .rposition(|entry| entry.print == print && entry.item() == Some(item))
-    }
-
-    /// Restores the heap order. An entry passes an equal child only in the first step, so that ties are listed and
-    /// expelled in the same order as in Redis.
-    fn sift_down(&mut self, start: usize) {
-        let (heap, mut at) = (&mut self.heap, start);
-        while let Some(child) = (2 * at + 1..heap.len())
-            .take(2)
-            .min_by_key(|child| heap[*child].count)
-        {
-            let order = heap[child].count.cmp(&heap[at].count);
-            if order.is_gt() || (order.is_eq() && at != start) {
-                break;
-            }
-            heap.swap(at, child);
-            at = child;
-        }
+        self.grid
+            .cells(item)
+            .map(|at| addition.apply(&mut cells[at]))
+            .max()
+            .unwrap_or(0)
     }
 
     pub(crate) fn heap_bytes(&self) -> usize {
-        let entries = self
-            .heap
-            .iter()
-            .map(|entry| size_of::<Entry>() + entry.terminated.len());
-        self.cells.len() + entries.sum::<usize>()
+        self.cells.len() + self.heap.bytes()
     }
 
-    pub(crate) fn rdb_items(&self) -> impl Iterator<Item = RdbItem<'_>> {
+    pub(crate) fn rdb_items(&self, first: usize) -> impl Iterator<Item = RdbItem<'_>> {
         let head = [
             Uint(self.k() as u64),
             Uint(self.grid.width.into()),
@@ -189,33 +180,63 @@ impl TopK {
             Bytes(&self.cells),
             Heap(self.k() * ENTRY_BYTES),
         ];
-        let entries = self.heap.iter().map(|entry| {
+        let heap = self.heap.entries();
+        let after = |count: usize| heap.iter().skip(first.saturating_sub(head.len() + count));
+        let entries = after(0).map(|entry| {
             let length = entry.item().map_or(0, <[u8]>::len) as u32;
             HeapEntry(
                 [entry.print, length, 0, 0, entry.count, self.additions].map(u32::to_le_bytes),
             )
         });
-        let items = self.heap.iter().map(|entry| match entry.item() {
+        let items = after(heap.len()).map(|entry| match entry.item() {
             Some(_) => Bytes(&entry.terminated),
             None => Bytes(b"\0"),
         });
-        head.into_iter().chain(entries).chain(items)
+        head.into_iter().skip(first).chain(entries).chain(items)
     }
 }
 
-/// Tries `attempts` times to decrement another item's count. If it reaches zero, returns the attempts that were left,
-/// including the last one.
-fn wear_down(count: &mut u32, attempts: u32, decay: f64, rng: &mut Rng) -> Option<u32> {
-    let mut remaining = (1..=attempts).rev();
-    loop {
-        let threshold = (power(decay, *count) * u64::MAX as f64) as u64;
-        if threshold == 0 {
-            return None;
+/// The occurrences of one item, on their way through the rows.
+struct Addition {
+    print: u32,
+    increment: u32,
+    decay: f64,
+    rng: Rng,
+    /// The work of wearing down other items' counts.
+    steps: usize,
+}
+
+impl Addition {
+    /// Returns the item's count in the cell afterwards, or 0 if another item owns it.
+    fn apply(&mut self, cell: &mut [[u8; 4]; 2]) -> u32 {
+        let [mut owner, mut count] = cell.map(u32::from_le_bytes);
+        if count == 0 || owner == self.print {
+            (owner, count) = (self.print, count.saturating_add(self.increment));
+        } else if let Some(remaining) = self.wear_down(&mut count) {
+            (owner, count) = (self.print, remaining);
         }
-        let left = remaining.find(|_| rng.bits() <= threshold)?;
-        *count -= 1;
-        if *count == 0 {
-            return Some(left);
+        *cell = [owner, count].map(u32::to_le_bytes);
+        if owner == self.print { count } else { 0 }
+    }
+
+    /// Tries once per occurrence to decrement another item's count. If it reaches zero, returns the attempts that were
+    /// left, including the last one.
+    fn wear_down(&mut self, count: &mut u32) -> Option<u32> {
+        let mut remaining = (1..=self.increment).rev();
+        loop {
+            self.steps += DECAY_STEPS;
+            let threshold = (power(self.decay, *count) * u64::MAX as f64) as u64;
+            if threshold == 0 {
+                return None;
+            }
+            let left = remaining.find(|_| {
+                self.steps += DRAW_STEPS;
+                self.rng.bits() <= threshold
+            })?;
+            *count -= 1;
+            if *count == 0 {
+                return Some(left);
+            }
         }
     }
 }
@@ -268,7 +289,7 @@ impl<I: Input> Decoder<I> {
             grid,
             decay,
             cells,
-            heap: heap.into(),
+            heap: MinHeap::new(heap.into()),
             additions,
         }))
     }

@@ -2,15 +2,30 @@
 #![no_main]
 
 use almandine_storage::Json;
-use almandine_storage::json::{Budget, Edit, Edits, Error, Path};
+use almandine_storage::json::{Dialect, Edit, Edits, Error, Evaluator, Lookup, Path};
+use almandine_storage::work::Budget;
 use libfuzzer_sys::fuzz_target;
 
-fn delete(document: &mut Json, path: &[u8]) -> Result<usize, Error> {
-    let mut budget = Budget::default();
-    let mut matches = Path::parse(path)?.select(document, &mut budget)?;
-    matches.retain(|found| !found.location.is_empty());
+fn delete(document: &mut Json, text: &[u8]) -> Result<usize, Error> {
+    // Costly paths would otherwise take most of the fuzzer's time.
+    let mut evaluator = Evaluator::new(Dialect::Client, Budget::new(1 << 20));
+    let mut query = evaluator.on(document);
+    let lookup = Lookup::parse(text, Dialect::Client)?;
+    let Lookup::Path(path) = lookup else {
+        for value in query.read(&lookup)?.iter() {
+            assert_eq!(Json::parse(&value.text()), Ok(value.into()));
+        }
+        return Ok(0);
+    };
+    let mut matches = query.select(&path)?;
+    if path.is_portable() {
+        let replayed = query.select(&Path::parse(text, Dialect::Journal).expect("valid"))?;
+        let values = matches.iter().map(|found| found.value);
+        assert!(values.eq(replayed.iter().map(|found| found.value)));
+    }
+    matches.retain(|found| !found.is_root());
     let edits = matches.into_iter().map(|found| (found, Edit::Delete));
-    Ok(Edits::new(document, edits.collect(), &mut budget)?.apply(document))
+    Ok(Edits::new(&mut query, edits.collect())?.apply(document))
 }
 
 fuzz_target!(|path: &[u8]| {

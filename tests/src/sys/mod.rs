@@ -115,6 +115,18 @@ pub fn change_file_limit(pid: u32, bytes: u64) -> io::Result<()> {
     check(unsafe { libc::prlimit(pid, libc::RLIMIT_FSIZE, &raw const limit, old_limit) }).map(drop)
 }
 
+/// Makes allocations of process `pid` fail beyond `bytes` of address space.
+pub fn limit_address_space(pid: u32, bytes: u64) -> io::Result<()> {
+    let pid = libc::pid_t::try_from(pid).map_err(io::Error::other)?;
+    let limit = libc::rlimit {
+        rlim_cur: bytes,
+        rlim_max: bytes,
+    };
+    // SAFETY: `limit` is readable for the call, and the old limit is not asked for.
+    check(unsafe { libc::prlimit(pid, libc::RLIMIT_AS, &raw const limit, std::ptr::null_mut()) })
+        .map(drop)
+}
+
 /// Sets the soft open-file limit of process `pid`. Open descriptors are unaffected.
 pub fn change_open_files(pid: u32, files: u64) -> io::Result<()> {
     let pid = libc::pid_t::try_from(pid).map_err(|_| io::Error::other("no such pid"))?;

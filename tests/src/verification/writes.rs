@@ -35,6 +35,7 @@ const TEMPLATES: &[&str] = &[
     "JSON.SET json:K $ {\"a\":[N,N.25],\"b\":\"M\"}",
     "JSON.ARRAPPEND json:K $.a N",
     "JSON.NUMINCRBY json:K $.a[0] 0.1",
+    "JSON.NUMMULTBY json:K $.a[?!(@<avg($.a))] 0.5",
     "VADD vectors:K VALUES 3 N N N M",
     "BF.ADD bloom:K M",
     "CF.ADD cuckoo:K M",

@@ -8,6 +8,7 @@
 //!   many_clients.rs   many idle or slow clients at once
 //!   client_limits.rs  single clients that use excessive memory
 //!   requests.rs       extreme numbers, overflowing IDs and runaway scripts, run concurrently
+//!   work_limits.rs    requests just below and above each limit on work
 //! ```
 
 mod client_limits;
@@ -17,6 +18,7 @@ mod fixture;
 mod many_clients;
 mod requests;
 mod runner;
+mod work_limits;
 
 use almandine_tests::process::{Server, ServerBuilder, ServerProcess, TestNode};
 use almandine_tests::resp::Client;

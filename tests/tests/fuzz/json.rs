@@ -2,8 +2,9 @@
 
 use std::rc::Rc;
 
-use almandine_storage::json::{Budget, Edit, Edits, Error, Path};
+use almandine_storage::json::{Dialect, Edit, Edits, Error, Evaluator, Lookup, Number, Path};
 use almandine_storage::rdb::{Verify, restore};
+use almandine_storage::work::Budget;
 use almandine_storage::{Json, Rng, Thresholds};
 use serde_json::{Value, json};
 
@@ -48,16 +49,104 @@ fn damage(bytes: &mut Vec<u8>, replacement: Vec<u8>, rng: &mut FuzzRng) {
     bytes.splice(start..start + rng.below(2), replacement);
 }
 
+fn evaluator() -> Evaluator {
+    Evaluator::new(Dialect::Client, Budget::default())
+}
+
+fn plan(document: &Json, path: &[u8], dialect: Dialect, edit: &Edit) -> Edits {
+    let mut evaluator = evaluator();
+    let mut query = evaluator.on(document);
+    let matches = Path::parse(path, dialect)
+        .and_then(|path| query.select(&path))
+        .expect("a valid path");
+    let plan = matches.into_iter().map(|found| (found, edit.clone()));
+    Edits::new(&mut query, plan.collect()).expect("a small change")
+}
+
 fn edit(document: &mut Json, path: &str, edit: Edit) {
-    let mut budget = Budget::default();
-    let matches = Path::parse(path.as_bytes()).and_then(|path| path.select(document, &mut budget));
-    let plan = matches
-        .expect(path)
-        .into_iter()
-        .map(|found| (found, edit.clone()));
-    Edits::new(document, plan.collect(), &mut budget)
-        .expect(path)
-        .apply(document);
+    plan(document, path.as_bytes(), Dialect::Client, &edit).apply(document);
+}
+
+#[test]
+fn many_edits_at_once_equal_one_at_a_time() {
+    for seed in inputs(200) {
+        let mut rng = FuzzRng::new(seed);
+        let mut document =
+            parse(&random_value(&mut rng, [8, 100, 600][seed as usize % 3]).to_string());
+        let operand = Rc::new(parse(
+            &random_value(&mut rng, seed as usize % 4).to_string(),
+        ));
+        let change = &[
+            Edit::Delete,
+            Edit::Clear,
+            Edit::Set(operand.clone()),
+            Edit::Merge(operand),
+        ][rng.below(4)];
+        let path = rng.one_of(&[
+            "$.*",
+            "$..*",
+            "$..[::2]",
+            "$..[?@>0]",
+            "$.*.*.*",
+            "$..[?length(@)<3]",
+        ]);
+        let (edits, mut expected) = (
+            plan(&document, path.as_bytes(), Dialect::Client, change),
+            document.clone(),
+        );
+        for (path, _) in edits.with_paths(&document) {
+            plan(
+                &expected,
+                &path.expect("a short path"),
+                Dialect::Journal,
+                change,
+            )
+            .apply(&mut expected);
+        }
+        edits.apply(&mut document);
+        assert!(
+            document.view().text() == expected.view().text(),
+            "seed {seed}"
+        );
+        assert_eq!(
+            document.view().count(),
+            document.view().values().count(),
+            "seed {seed}"
+        );
+        assert!(
+            parse(&to_model(&document).to_string()) == document,
+            "seed {seed}"
+        );
+    }
+}
+
+/// Replicas of different releases compare their documents as text.
+#[test]
+fn floats_are_stored_as_the_standard_library_prints_them() {
+    for seed in inputs(200_000) {
+        let mut rng = FuzzRng::new(seed);
+        let (bits, digits) = (rng.0.bits(), rng.below(20));
+        let text = match seed % 4 {
+            0 => format!("{:e}", f64::from_bits(bits)),
+            1 => format!("{:e}", f64::from(f32::from_bits(bits as u32))),
+            2 => format!(
+                "{:e}",
+                (bits >> rng.below(64)) as f64 / (1_u64 << rng.below(40)) as f64
+            ),
+            _ => format!(
+                "{:.*}",
+                1 + digits,
+                bits as i64 as f64 / 10_f64.powi(rng.below(30) as i32)
+            ),
+        };
+        if let Some(number) = Number::float(text.parse().expect("a float")) {
+            assert_eq!(
+                parse(&text).view().text(),
+                number.to_string().as_bytes(),
+                "seed {seed}: {text}"
+            );
+        }
+    }
 }
 
 #[test]
@@ -167,25 +256,35 @@ fn matches_of_damaged_paths_are_at_their_locations() {
         "..['a',\"é\"].*",
         "$.*[-2:9:2]",
         "*[0,-1]..*",
+        "$..[?!(length(@) * 2 in [0,{'a':4}])]",
+        "$.*[?match(@,'a|\\u00e9'),::-1]",
+        "$..*.keys().append(-$.a).last()",
     ];
     let mut count = 0;
     for seed in inputs(3000) {
         let mut rng = FuzzRng::new(seed);
         let mut text = rng.one_of(&paths).as_bytes().to_vec();
         damage(&mut text, rng.word(b"$@.*[]()?:,'\"\\-09a =<", 3), &mut rng);
-        let Ok(path) = Path::parse(&text) else {
+        let Ok(lookup) = Lookup::parse(&text, Dialect::Client) else {
             continue;
         };
-        let document = parse(&random_value(&mut rng, 30).to_string());
-        for found in path
-            .select(&document, &mut Budget::default())
-            .expect("little work")
-        {
-            let located = found
-                .location
-                .iter()
-                .try_fold(document.view(), |value, at| value.values().nth(*at));
-            assert_eq!(located, Some(found.value), "seed {seed}");
+        let (document, mut evaluator) =
+            (parse(&random_value(&mut rng, 30).to_string()), evaluator());
+        let mut query = evaluator.on(&document);
+        query.read(&lookup).expect("little work");
+        let Lookup::Path(path) = lookup else { continue };
+        for found in query.select(&path).expect("little work") {
+            let edits = Edits::new(&mut query, vec![(found, Edit::Clear)]).expect("a small change");
+            let location = edits
+                .with_paths(&document)
+                .find_map(|(path, _)| path)
+                .expect("a short path");
+            let located = Path::parse(&location, Dialect::Journal).and_then(|it| query.select(&it));
+            assert_eq!(
+                located.map(|it| it[0].value),
+                Ok(found.value),
+                "seed {seed}"
+            );
             count += 1;
         }
     }
@@ -201,20 +300,19 @@ fn expensive_paths_are_refused() {
         "]".repeat(127)
     ));
     let select = |path: &str| {
-        Ok(Path::parse(path.as_bytes())?
-            .select(&document, &mut Budget::default())?
-            .len())
+        let path = Path::parse(path.as_bytes(), Dialect::Client)?;
+        Ok(evaluator().on(&document).select(&path)?.len())
     };
     assert_eq!(select("$..*"), Ok(127));
-    for path in [
-        "..*".repeat(9),
-        "[0,0]".repeat(99),
-        "[?@".repeat(99),
-        "a".repeat(200_000),
-        format!("..{}", "[?@]".repeat(9999)),
-        "..[?@=~'(x{999}){999}']".to_owned(),
+    for (path, error) in [
+        ("..*".repeat(9), Error::Exhausted),
+        ("[0,0]".repeat(99), Error::Exhausted),
+        ("[?@".repeat(99), Error::PathTooDeep),
+        ("a".repeat(200_000), Error::PathTooLong),
+        (format!("..{}", "[?@]".repeat(9999)), Error::PathTooDeep),
+        ("..[?@=~'(x{999}){999}']".to_owned(), Error::PatternTooLarge),
     ] {
-        assert_eq!(select(&path), Err(Error::TooComplex), "{path:.40}");
+        assert_eq!(select(&path), Err(error), "{path:.40}");
     }
 }
 

@@ -147,3 +147,26 @@ fn quantiles_are_close_to_the_exact_ones() {
         }
     }
 }
+
+#[test]
+fn a_long_top_k_list_contains_what_it_lists() {
+    for seed in inputs(10) {
+        let (mut rng, grid) = (
+            FuzzRng::new(seed),
+            Grid {
+                width: 1000,
+                depth: 3,
+            },
+        );
+        let mut top = TopK::new(200, grid, 0.9, QUOTA).expect("a sketch");
+        let items: Vec<_> = (0..2000).map(|_| rng.word(b"abcd", 7)).collect();
+        for item in &items {
+            top.add(item, 1 + rng.below(5) as u32);
+        }
+        let list = top.list();
+        for item in &items {
+            let listed = list.iter().filter(|(it, _)| it == item).count();
+            assert_eq!(usize::from(top.contains(item)), listed, "seed {seed}");
+        }
+    }
+}

@@ -77,6 +77,7 @@ const DEPENDENCIES: &[Dependency] = &[
     dependency(
         "foldhash",
         &[
+            "storage/src/regex.rs",
             "node/engine/src/registries/outgoing.rs",
             "node/engine/src/scripting/scripts.rs",
             "storage/src/table/hashing.rs",
@@ -167,10 +168,8 @@ const DEPENDENCIES: &[Dependency] = &[
     // Certificates for tests.
     dependency("rcgen", &[]),
     // Matches untrusted patterns in linear time.
-    dependency(
-        "regex",
-        &["node/engine/src/commands/array/", "storage/src/json/path/"],
-    ),
+    dependency("regex_automata", &["storage/src/regex.rs"]),
+    dependency("zmij", &["storage/src/json/number.rs"]),
     // A third-party client for tests.
     dependency("redis", &[]),
     dependency("rmp_serde", &["cluster/src/raft/state.rs"]),

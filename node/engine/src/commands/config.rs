@@ -11,6 +11,7 @@ use super::help::help;
 use super::{CommandResult, NodeCall, settings};
 use crate::acl::file;
 use crate::commands::table;
+use crate::commands::work;
 use crate::node::effects::{Effect, Rebind};
 use crate::process::open_files;
 
@@ -18,11 +19,14 @@ use crate::process::open_files;
 pub fn get(call: &mut NodeCall<'_>) -> CommandResult {
     let params = call.services.latest_params();
     let mut found: Vec<(&str, &[u8], &Param)> = Vec::new();
+    let mut budget = work::budget(&call.keys());
     for pattern in call.args.from(2) {
         if !pattern.iter().any(|byte| b"[*?".contains(byte)) {
             found.extend(Params::find(pattern).map(|(param, name)| (name, pattern, param)));
             continue;
         }
+        // Each name may be kept, after the pattern was compared at each of its bytes.
+        budget.spend(TABLE.len() * (128 + 32 * pattern.len().min(512)))?;
         let pattern = Glob::new(pattern.to_ascii_lowercase());
         for param in TABLE {
             let names = param.names();

@@ -11,6 +11,7 @@
 //!   help.rs            formatting of HELP replies
 //!   field_ttl/         TTLs of hash fields and set members
 //!   expiry.rs          parsing of expiry options
+//!   work.rs            limits on what a short request may cost
 //! ```
 //!
 //! The types that describe a table entry are defined in `almandine_catalog`.
@@ -29,6 +30,8 @@ pub mod settings;
 pub mod table;
 #[cfg(test)]
 pub(crate) mod testing;
+#[cfg(test)]
+mod tests;
 
 pub mod array;
 pub mod bitmap;
@@ -56,6 +59,7 @@ pub mod string;
 pub mod transactions;
 pub mod vector;
 mod wait;
+mod work;
 
 pub use call::{Call, CommandResult, NodeCall};
 pub use services::{Memory, Services};

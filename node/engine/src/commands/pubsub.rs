@@ -5,7 +5,7 @@ use almandine_catalog::index::wrong_subcommand_syntax;
 use almandine_catalog::{Channels, CommandError, Flags, Group, KeyFlags, KeySpec, Traits};
 use almandine_cluster::frame::Publish;
 use almandine_protocol::Reply;
-use almandine_storage::glob::Glob;
+use almandine_storage::glob::{Glob, NameFilter};
 
 use super::help::help;
 use super::{Command, CommandResult, NodeCall, Run};
@@ -17,6 +17,17 @@ fn subscribe(call: &mut NodeCall<'_>) -> CommandResult {
 }
 
 fn psubscribe(call: &mut NodeCall<'_>) -> CommandResult {
+    /// PUBLISH must not fail for another client's pattern, so the cost per byte of a channel is limited here.
+    const RETRIED_MAX: usize = 256;
+    if call
+        .args
+        .from(1)
+        .any(|it| Glob::new(it).longest_retried_part() > RETRIED_MAX)
+    {
+        return Err(CommandError::text(format!(
+            "ERR a pattern may have at most {RETRIED_MAX} bytes between a star and the next star or its end"
+        )));
+    }
     add_subscriptions(call, Kind::Pattern);
     Ok(())
 }
@@ -190,15 +201,16 @@ fn list_active(call: &mut NodeCall<'_>, kind: Kind) -> CommandResult {
     if call.args.len() > 3 {
         return Err(wrong_subcommand_syntax(call.args));
     }
-    let (pattern, header, mut count) = (call.args.get(2).map(Glob::new), call.reply.reserve(), 0);
+    let (mut filter, header, mut count) =
+        (NameFilter::new(call.args.get(2)), call.reply.reserve(), 0);
     for name in call.registries.pubsub.borrow().active(kind) {
-        if pattern.as_ref().is_none_or(|pattern| pattern.matches(name)) {
+        if filter.passes(name) {
             call.reply.bulk(name);
             count += 1;
         }
     }
     call.reply.fill_array(header, count);
-    Ok(())
+    Ok(filter.finish()?)
 }
 
 fn pubsub_numsub(call: &mut NodeCall<'_>) -> CommandResult {

@@ -6,6 +6,7 @@ use std::collections::HashSet;
 use almandine_catalog::{Args, CommandError};
 use almandine_protocol::Reply;
 use almandine_storage::Rng;
+use almandine_storage::work::{Budget, ELEMENT};
 
 /// The number of random elements requested.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,18 +65,30 @@ pub fn distinct_ranks(length: usize, count: usize, rng: &mut Rng) -> Vec<usize> 
     ranks
 }
 
-/// Calls `draw` `count` times. Fails if the reply exceeds the size limit.
+/// Calls `draw` `count` times for a collection of `population` elements, within the limits on work and reply size.
 pub fn repeat<'r>(
     reply: &mut Reply<'r>,
     count: usize,
+    population: usize,
     mut draw: impl FnMut(&mut Reply<'r>),
 ) -> Result<(), CommandError> {
     let start = reply.position();
     if count > REPLY_MAX_BYTES / ELEMENT_MIN_BYTES {
         return Err(REPLY_TOO_LONG);
     }
-    for _ in 0..count {
+    let (mut budget, mut longest) = (Budget::default(), 0);
+    budget.earn(ELEMENT * population);
+    budget.spend(2 * ELEMENT * count)?;
+    for drawn in 0..count {
+        let before = reply.position();
         draw(reply);
+        let bytes = reply.position() - before;
+        // As many draws as there are elements stand for the collection itself.
+        if drawn < population || bytes > longest {
+            budget.earn(bytes);
+            longest = longest.max(bytes);
+        }
+        budget.spend(bytes)?;
         check_length(reply, start)?;
     }
     Ok(())

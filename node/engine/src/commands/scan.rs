@@ -6,13 +6,13 @@
 //! let options = Options::parse(call.args, 3, ScanKind::Fields)?;
 //! options.page(&mut call.reply, cursor, |cursor, page| {
 //!     table.scan(cursor, &mut |f| page.pair(f.key(), |r| r.bulk(f.value())))
-//! });
+//! })
 //! ```
 
 use almandine_catalog::{Args, CommandError};
 use almandine_protocol::{Reply, number};
 use almandine_storage::Kind;
-use almandine_storage::glob::Glob;
+use almandine_storage::glob::NameFilter;
 
 /// The kind of scan, which determines the valid options.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,7 +40,7 @@ pub struct Options<'a> {
 #[derive(Debug)]
 pub struct Page<'p, 'r> {
     options: &'p Options<'p>,
-    pattern: Option<Glob<'p>>,
+    filter: NameFilter<'p>,
     reply: &'p mut Reply<'r>,
     visited: usize,
     written: usize,
@@ -142,13 +142,14 @@ impl<'a> Options<'a> {
         reply: &mut Reply<'r>,
         mut cursor: u64,
         mut step: impl FnMut(u64, &mut Page<'_, 'r>) -> u64,
-    ) {
+    ) -> Result<(), CommandError> {
         let header = reply.reserve();
         let written = self.fill(reply, |page| {
             cursor = step(cursor, page);
             cursor != 0
-        });
+        })?;
         reply.fill_page(header, itoa::Buffer::new().format(cursor), written);
+        Ok(())
     }
 
     /// Writes the elements of a page without its header and returns their number. `step` returns whether more may
@@ -157,10 +158,10 @@ impl<'a> Options<'a> {
         &self,
         reply: &mut Reply<'r>,
         mut step: impl FnMut(&mut Page<'_, 'r>) -> bool,
-    ) -> usize {
+    ) -> Result<usize, CommandError> {
         let mut page = Page {
             options: self,
-            pattern: self.pattern.map(Glob::new),
+            filter: NameFilter::new(self.pattern),
             reply,
             visited: 0,
             written: 0,
@@ -170,7 +171,8 @@ impl<'a> Options<'a> {
                 break;
             }
         }
-        page.written
+        page.filter.finish()?;
+        Ok(page.written)
     }
 }
 
@@ -210,8 +212,7 @@ impl<'r> Page<'_, 'r> {
     #[inline]
     fn admits(&mut self, name: &[u8]) -> bool {
         self.visited += 1;
-        let pattern = self.pattern.as_ref();
-        pattern.is_none_or(|pattern| pattern.matches(name))
+        self.filter.passes(name)
     }
 }
 
@@ -275,16 +276,21 @@ mod tests {
             parsed(
                 line,
                 |options| {
-                    options.unwrap().page(
-                        &mut Reply::new(&mut out, Version::Resp2),
-                        0,
-                        |cursor, page| {
-                            if cursor >= empty {
-                                page.pair(cursor.to_string().as_bytes(), |reply| reply.integer(1));
-                            }
-                            (cursor + 1) % 1_000
-                        },
-                    );
+                    options
+                        .unwrap()
+                        .page(
+                            &mut Reply::new(&mut out, Version::Resp2),
+                            0,
+                            |cursor, page| {
+                                if cursor >= empty {
+                                    page.pair(cursor.to_string().as_bytes(), |reply| {
+                                        reply.integer(1)
+                                    });
+                                }
+                                (cursor + 1) % 1_000
+                            },
+                        )
+                        .unwrap();
                 },
                 ScanKind::Fields,
             );

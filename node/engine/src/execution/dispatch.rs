@@ -27,7 +27,7 @@ use crate::process::moment::Moment;
 use crate::scripting::Compound;
 
 /// A batch pauses to send its replies once they exceed this size.
-const REPLY_FLUSH_BYTES: usize = 1 << 20;
+pub(super) const REPLY_FLUSH_BYTES: usize = 1 << 20;
 
 impl Engine {
     /// Starts prefetching the keys of the requests from index `first`. The earlier it is called, the less

@@ -1,49 +1,88 @@
-//! JSONPath in the dialect of RedisJSON 8.8, and its legacy paths.
+//! JSONPath in the dialect of Redis 8.10, and its legacy paths.
 
+mod comparison;
+mod evaluator;
+mod expression;
+mod functions;
 mod parse;
 mod select;
 
-use super::{Error, Json, JsonRef, PACKED_MAX};
+use std::rc::Rc;
 
-/// A parsed path.
+pub use self::evaluator::{Evaluator, Query};
+use super::{Json, JsonRef};
+
+/// The rules by which a request is read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Dialect {
+    Client,
+    /// The rules of RedisJSON 2.8, by which AOFs and replication streams have always been written: a backslash escapes
+    /// only quotes and itself, `~` is part of a name, an operand has a value only if it selects exactly one, and `[1]`
+    /// differs from `[1.0]`. A path with newer syntax comes from Redis 8.10, and compares as a client's does.
+    Journal,
+}
+
+/// A parsed path that selects values of a document.
 #[derive(Debug)]
 pub struct Path {
     selectors: Vec<Selector>,
     is_legacy: bool,
+    /// Decides how operands are compared.
+    dialect: Dialect,
+    /// Whether every release reads the text as meaning the same.
+    is_portable: bool,
 }
+
+/// The path argument of JSON.GET, JSON.MGET and JSON.RESP.
+#[derive(Debug)]
+pub enum Lookup {
+    Path(Path),
+    Projection(Projection),
+}
+
+/// An expression that computes values instead of selecting them, such as `$.a.length() + 1`.
+#[derive(Debug)]
+pub struct Projection(Expression);
 
 /// Maps a value to any number of values.
 #[derive(Debug)]
 enum Selector {
-    /// `.a` or `['a','b']`. The names are quoted as in canonical text.
-    Names(Vec<Box<[u8]>>),
-    /// `[0,-1]`
-    Indexes(Vec<i64>),
+    /// `.a` or `['a']`, quoted as in canonical text.
+    Name(Box<[u8]>),
+    /// `[-1]`
+    Index(i64),
     /// `[start:end:step]`
-    Slice { start: i64, end: i64, step: usize },
+    Slice {
+        start: Option<i64>,
+        end: Option<i64>,
+        step: i64,
+    },
     /// `*`
     Children,
     /// `..`: the value and everything in it.
     Descendants,
-    /// `[?(filter)]`
-    Filter(Filter),
+    /// `[?filter]`
+    Filter(Expression),
+    /// `[0,'a',2:4]`
+    Union(Vec<Selector>),
 }
 
 #[derive(Debug)]
-enum Filter {
-    Any(Vec<Filter>),
-    All(Vec<Filter>),
-    Exists(Operand),
-    Compare(Operand, Operator, Operand),
-}
-
-#[derive(Debug)]
-enum Operand {
-    Literal(Json),
+enum Expression {
+    Literal(Rc<Json>),
     /// A path from `@`.
     Relative(Vec<Selector>),
     /// A path from `$`.
     Absolute(Vec<Selector>),
+    /// Does not depend on `@`, so it is evaluated once per document.
+    Constant(Box<Expression>),
+    Any(Vec<Expression>),
+    All(Vec<Expression>),
+    Not(Box<Expression>),
+    Compare(Operator, Box<[Expression; 2]>),
+    /// Operators of one precedence, from left to right.
+    Arithmetic(Box<Expression>, Vec<(Arithmetic, Expression)>),
+    Call(Function, Vec<Expression>),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,16 +94,68 @@ enum Operator {
     Greater,
     GreaterOrEqual,
     Matches,
+    In,
+    NotIn,
+    SubsetOf,
+    AnyOf,
+    NoneOf,
+    Size,
+    Empty,
 }
 
-/// The positions of the elements and members that lead from the root to a value.
-pub type Location = Vec<usize>;
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Arithmetic {
+    Add,
+    Subtract,
+    Multiply,
+    Divide,
+    Remainder,
+}
 
-/// A value that a path selected.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Function {
+    Length,
+    Count,
+    Value,
+    Keys,
+    Match,
+    Search,
+    Concat,
+    Abs,
+    Ceiling,
+    Floor,
+    First,
+    Last,
+    Index,
+    Append,
+    Aggregate(Aggregate),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Aggregate {
+    Min,
+    Max,
+    Sum,
+    Average,
+    Deviation,
+}
+
+/// A value and its place in the document.
+#[derive(Debug, Clone, Copy)]
 pub struct Match<'a> {
-    pub location: Location,
     pub value: JsonRef<'a>,
+    /// Where the value starts in the document's text.
+    pub(super) offset: u32,
+    pub(super) parent_offset: u32,
+    pub(super) depth: u8,
+}
+
+/// The result of a [`Lookup`].
+#[derive(Debug)]
+pub struct Values<'a> {
+    selected: Vec<Match<'a>>,
+    /// An array.
+    computed: Option<Json>,
 }
 
 /// What a path refers to, whether or not the value exists.
@@ -78,39 +169,16 @@ pub enum Target<'a> {
     Several,
 }
 
-/// The work that one command may still do, in steps. A step is about the cost of visiting one small value.
-#[derive(Debug)]
-pub struct Budget(usize);
-
-impl Default for Budget {
-    fn default() -> Self {
-        Budget(64 << 20)
+fn target(selectors: &[Selector]) -> Target<'_> {
+    let mut target = Target::Root;
+    for selector in selectors {
+        target = match selector {
+            Selector::Name(name) => Target::Member(name),
+            Selector::Index(_) => Target::Element,
+            _ => return Target::Several,
+        };
     }
-}
-
-impl Budget {
-    /// Bytes of text that one step scans.
-    const STEP_BYTES: usize = 16;
-
-    pub fn spend(&mut self, steps: usize) -> Result<(), Error> {
-        self.0 = self.0.checked_sub(steps).ok_or(Error::TooComplex)?;
-        Ok(())
-    }
-
-    /// Spends the steps for scanning `len` bytes.
-    pub fn scan(&mut self, len: usize) -> Result<(), Error> {
-        self.spend(1 + len / Budget::STEP_BYTES)
-    }
-
-    /// Compares two values, and spends the steps for that.
-    pub fn are_equal(&mut self, left: JsonRef<'_>, right: JsonRef<'_>) -> Result<bool, Error> {
-        match left.text_len() {
-            len if len != right.text_len() => self.scan(len.min(PACKED_MAX))?,
-            len if left.is_container() => self.spend(len)?,
-            len => self.scan(len)?,
-        }
-        Ok(left == right)
-    }
+    target
 }
 
 impl Path {
@@ -123,34 +191,58 @@ impl Path {
         self.selectors.is_empty()
     }
 
+    pub fn is_portable(&self) -> bool {
+        self.is_portable
+    }
+
     pub fn target(&self) -> Target<'_> {
-        let mut target = Target::Root;
-        for selector in &self.selectors {
-            target = match selector {
-                Selector::Names(names) if names.len() == 1 => Target::Member(&names[0]),
-                Selector::Indexes(indexes) if indexes.len() == 1 => Target::Element,
-                _ => return Target::Several,
-            };
+        target(&self.selectors)
+    }
+}
+
+impl Lookup {
+    /// See [`Path::is_legacy`].
+    pub fn is_legacy(&self) -> bool {
+        matches!(self, Lookup::Path(path) if path.is_legacy)
+    }
+}
+
+impl<'a> Match<'a> {
+    fn root(value: JsonRef<'a>) -> Self {
+        Match {
+            value,
+            offset: 0,
+            parent_offset: 0,
+            depth: 0,
         }
-        target
     }
 
-    /// Returns the selected values. A value may be selected more than once.
-    pub fn select<'a>(
-        &self,
-        document: &'a Json,
-        budget: &mut Budget,
-    ) -> Result<Vec<Match<'a>>, Error> {
-        select::matches(&self.selectors, document.view(), budget)
+    pub fn is_root(self) -> bool {
+        self.depth == 0
     }
 
-    /// Like [`Path::select`], without the path's last step.
-    pub fn select_parents<'a>(
-        &self,
-        document: &'a Json,
-        budget: &mut Budget,
-    ) -> Result<Vec<Match<'a>>, Error> {
-        let end = self.selectors.len().saturating_sub(1);
-        select::matches(&self.selectors[..end], document.view(), budget)
+    fn child(self, offset: usize, value: JsonRef<'a>) -> Self {
+        Match {
+            value,
+            offset: self.offset + offset as u32,
+            parent_offset: self.offset,
+            depth: self.depth + 1,
+        }
+    }
+
+    /// Iterates over the elements or the members' values, starting at `position`.
+    pub fn children_from(self, position: usize) -> impl Iterator<Item = Match<'a>> {
+        let children = self.value.children_from(position);
+        children.map(move |child| self.child(child.offset, child.value))
+    }
+}
+
+impl Values<'_> {
+    pub fn iter(&self) -> impl Iterator<Item = JsonRef<'_>> {
+        let computed = self.computed.iter().flat_map(|array| array.view().values());
+        self.selected
+            .iter()
+            .map(|found| found.value)
+            .chain(computed)
     }
 }

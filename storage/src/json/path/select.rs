@@ -1,286 +1,238 @@
-//! Evaluates paths, within a budget.
+//! Follows selectors through a document.
 
-use std::cmp::Ordering;
 use std::ops::Range;
 
-use regex::bytes::{Regex, RegexBuilder};
-
-use super::{Budget, Filter, Location, Match, Operand, Operator, Selector};
-use crate::json::{DEPTH_MAX, Error, JsonRef, PACKED_MAX, Type};
+use super::evaluator::{KEEP_STEPS, VISIT_STEPS, data_size};
+use super::expression::Memo;
+use super::{Dialect, Expression, Lookup, Match, Path, Query, Selector, Values};
+use crate::json::{DEPTH_MAX, Error, Type};
+use crate::work::{BASE, FACTOR};
 
 /// Bounds the stack. A path without filters needs at most two calls per level of the document.
 const RECURSION_MAX: usize = 3 * DEPTH_MAX;
-/// Steps charged per level of a match. They bound the memory of the matches and the work of changing them.
-const MATCH_STEPS: usize = 16;
-/// Steps charged for compiling a regular expression.
-const REGEX_STEPS: usize = 1 << 17;
-/// Maximum length of a regular expression, and maximum size of its compiled form, in bytes.
-const PATTERN_MAX: usize = 4096;
-const COMPILED_MAX: usize = 1 << 20;
-/// Number of compiled regular expressions that a query keeps.
-const REGEX_CACHE: usize = 16;
 
-struct Query<'a, 'b> {
-    root: JsonRef<'a>,
-    budget: &'b mut Budget,
-    /// The location of the value being visited. Meaningless within a filter.
-    location: Location,
+/// The evaluation of one path on one document.
+pub(super) struct Walk<'a, 'e> {
+    pub(super) query: Query<'a, 'e>,
+    pub(super) dialect: Dialect,
+    pub(super) memo: Memo<'a>,
     recursion: usize,
-    /// Patterns and their compiled forms; `None` if invalid.
-    regexes: Vec<(Vec<u8>, Option<Regex>)>,
 }
 
 /// Receives the selected values.
-type Output<'f, 'a, 'b> = dyn FnMut(&mut Query<'a, 'b>, JsonRef<'a>) -> Result<(), Error> + 'f;
+type Output<'f, 'a, 'e> = dyn FnMut(&mut Query<'a, 'e>, Match<'a>) -> Result<(), Error> + 'f;
 
-pub(super) fn matches<'a>(
-    selectors: &[Selector],
-    root: JsonRef<'a>,
-    budget: &mut Budget,
-) -> Result<Vec<Match<'a>>, Error> {
-    let mut query = Query {
-        root,
-        budget,
-        location: Vec::new(),
-        recursion: 0,
-        regexes: Vec::new(),
-    };
-    let mut matches = Vec::new();
-    query.visit(root, selectors, &mut |query, value| {
-        let location = query.location.clone();
-        query.budget.spend(MATCH_STEPS * (1 + location.len()))?;
-        matches.push(Match { location, value });
-        Ok(())
-    })?;
-    Ok(matches)
-}
-
-/// Converts an index that may count from the end. As in RedisJSON, one before the start selects the first element.
-fn position(index: i64, array: JsonRef<'_>) -> usize {
-    usize::try_from(index)
-        .unwrap_or_else(|_| array.count().saturating_sub(index.unsigned_abs() as usize))
-}
-
-impl<'a, 'b> Query<'a, 'b> {
-    /// Charges for one lookup in `value`, or for skipping it.
-    fn charge(&mut self, value: JsonRef<'_>) -> Result<(), Error> {
-        self.budget.scan(value.text_len().min(PACKED_MAX))
+impl<'a> Query<'a, '_> {
+    /// Returns the selected values. A value may be selected more than once.
+    pub fn select(&mut self, path: &Path) -> Result<Vec<Match<'a>>, Error> {
+        self.matches(path, &path.selectors)
     }
 
-    fn visit(
-        &mut self,
-        value: JsonRef<'a>,
-        selectors: &[Selector],
-        output: &mut Output<'_, 'a, 'b>,
-    ) -> Result<(), Error> {
-        if selectors.is_empty() {
-            return output(self, value);
+    /// Like [`Query::select`], without the path's last step.
+    pub fn select_parents(&mut self, path: &Path) -> Result<Vec<Match<'a>>, Error> {
+        self.matches(
+            path,
+            &path.selectors[..path.selectors.len().saturating_sub(1)],
+        )
+    }
+
+    pub fn read(&mut self, lookup: &Lookup) -> Result<Values<'a>, Error> {
+        let (selected, computed) = match lookup {
+            Lookup::Path(path) => (self.select(path)?, None),
+            Lookup::Projection(it) => {
+                (Vec::new(), Some(self.walk(Dialect::Client).project(&it.0)?))
+            }
+        };
+        Ok(Values { selected, computed })
+    }
+
+    fn matches(&mut self, path: &Path, selectors: &[Selector]) -> Result<Vec<Match<'a>>, Error> {
+        self.evaluator.has_portable_paths &= path.is_portable;
+        let (root, mut matches) = (Match::root(self.document.view()), Vec::new());
+        self.walk(path.dialect)
+            .visit(root, selectors, &mut |query, found| {
+                query.evaluator.levels += usize::from(found.depth);
+                matches.push(found);
+                query.spend(KEEP_STEPS)
+            })?;
+        Ok(matches)
+    }
+
+    fn walk(&mut self, dialect: Dialect) -> Walk<'a, '_> {
+        Walk {
+            query: self.evaluator.on(self.document),
+            dialect,
+            memo: Memo::default(),
+            recursion: 0,
         }
+    }
+}
+
+/// Converts an index that may count from the end. As in Redis, one before the start selects the first element.
+fn position(index: i64, len: impl FnOnce() -> usize) -> usize {
+    usize::try_from(index).unwrap_or_else(|_| len().saturating_sub(index.unsigned_abs() as usize))
+}
+
+/// Returns the positions that a slice covers. With a negative step, it runs from the last of them to the first.
+fn slice_range(start: Option<i64>, end: Option<i64>, step: i64, len: usize) -> Range<usize> {
+    let bound = |index: i64| {
+        let position = if index < 0 { index + len as i64 } else { index };
+        position
+            .saturating_add((step < 0).into())
+            .clamp(0, len as i64) as usize
+    };
+    let (low, high) = if step < 0 { (end, start) } else { (start, end) };
+    low.map_or(0, bound)..high.map_or(len, bound)
+}
+
+impl<'a, 'e> Walk<'a, 'e> {
+    pub(super) fn visit(
+        &mut self,
+        at: Match<'a>,
+        selectors: &[Selector],
+        output: &mut Output<'_, 'a, 'e>,
+    ) -> Result<(), Error> {
+        let Some(first) = selectors.first() else {
+            return output(&mut self.query, at);
+        };
         if self.recursion == RECURSION_MAX {
-            return Err(Error::TooComplex);
+            return Err(Error::PathTooDeep);
         }
         self.recursion += 1;
-        self.select(value, selectors, output)?;
+        self.apply(at, first, selectors, output)?;
         self.recursion -= 1;
         Ok(())
     }
 
-    fn visit_child(
+    fn visit_all(
         &mut self,
-        (position, child): (usize, JsonRef<'a>),
+        children: impl IntoIterator<Item = Match<'a>>,
         selectors: &[Selector],
-        output: &mut Output<'_, 'a, 'b>,
+        output: &mut Output<'_, 'a, 'e>,
     ) -> Result<(), Error> {
-        self.charge(child)?;
-        self.location.push(position);
-        self.visit(child, selectors, output)?;
-        self.location.pop();
+        for child in children {
+            self.query.touch(child.value)?;
+            self.visit(child, selectors, output)?;
+        }
         Ok(())
     }
 
-    /// Applies the first selector to `value`, and the rest to each result.
-    fn select(
+    /// Applies `selector` in place of the first of `selectors`, and the rest to each result.
+    fn apply(
         &mut self,
-        value: JsonRef<'a>,
+        at: Match<'a>,
+        selector: &Selector,
         selectors: &[Selector],
-        output: &mut Output<'_, 'a, 'b>,
+        output: &mut Output<'_, 'a, 'e>,
     ) -> Result<(), Error> {
-        let rest = &selectors[1..];
-        let children = || value.values().enumerate();
-        match (&selectors[0], value.kind()) {
-            (Selector::Names(names), Type::Object) => names.iter().try_for_each(|name| {
-                self.budget
-                    .scan(name.len() + value.text_len().min(PACKED_MAX))?;
-                value
-                    .member(name)
-                    .map_or(Ok(()), |child| self.visit_child(child, rest, output))
-            }),
-            (Selector::Indexes(indexes), Type::Array) => {
-                let mut positions = indexes.iter().map(|index| position(*index, value));
-                positions.try_for_each(|at| self.visit_range(value, at..at + 1, rest, output))
+        let (value, rest) = (at.value, &selectors[1..]);
+        match (selector, value.kind()) {
+            (Selector::Name(name), Type::Object) => {
+                self.query.spend(name.len())?;
+                self.query.touch(value)?;
+                let member = value.member(name).map(|it| at.child(it.offset, it.value));
+                self.visit_all(member, rest, output)
+            }
+            (Selector::Index(index), Type::Array) => {
+                self.query.touch(value)?;
+                let element = at.children_from(position(*index, || value.count())).next();
+                self.visit_all(element, rest, output)
             }
             (&Selector::Slice { start, end, step }, Type::Array) => {
-                self.charge(value)?;
-                let range = position(start, value)..position(end, value).min(value.count());
-                match step {
-                    1 => self.visit_range(value, range, rest, output),
-                    _ => range
-                        .step_by(step)
-                        .try_for_each(|at| self.visit_range(value, at..at + 1, rest, output)),
-                }
+                let elements =
+                    self.slice(at, slice_range(start, end, step, value.count()), step)?;
+                elements
+                    .into_iter()
+                    .try_for_each(|element| self.visit(element, rest, output))
             }
-            (Selector::Names(_) | Selector::Indexes(_) | Selector::Slice { .. }, _) => Ok(()),
-            (Selector::Children, _) => {
-                children().try_for_each(|child| self.visit_child(child, rest, output))
-            }
+            (Selector::Name(_) | Selector::Index(_) | Selector::Slice { .. }, _) => Ok(()),
+            (Selector::Children, _) => self.visit_all(at.children_from(0), rest, output),
             (Selector::Descendants, _) => {
-                self.visit(value, rest, output)?;
-                children().try_for_each(|child| self.visit_child(child, selectors, output))
+                self.visit(at, rest, output)?;
+                self.visit_all(at.children_from(0), selectors, output)
             }
             (Selector::Filter(filter), Type::Array | Type::Object) => {
-                children().try_for_each(|child| match self.test(filter, child.1)? {
-                    true => self.visit_child(child, rest, output),
-                    false => self.charge(child.1),
-                })
+                self.filter(at, filter, rest, output)
             }
-            // As in RedisJSON, a filter on a scalar tests the scalar itself.
+            // As in Redis, a filter on a scalar tests the scalar itself.
             (Selector::Filter(filter), _) => match self.test(filter, value)? {
-                true => self.visit(value, rest, output),
+                true => self.visit(at, rest, output),
                 false => Ok(()),
             },
+            (Selector::Union(all), _) => all.iter().try_for_each(|selector| {
+                self.query.spend(VISIT_STEPS)?;
+                self.apply(at, selector, selectors, output)
+            }),
         }
     }
 
-    fn visit_range(
+    /// Only the children tested so far pay for a client's filter, so that one that is far too costly for a large
+    /// document ends early.
+    fn filter(
         &mut self,
-        array: JsonRef<'a>,
-        range: Range<usize>,
-        selectors: &[Selector],
-        output: &mut Output<'_, 'a, 'b>,
+        at: Match<'a>,
+        filter: &Expression,
+        rest: &[Selector],
+        output: &mut Output<'_, 'a, 'e>,
     ) -> Result<(), Error> {
-        self.charge(array)?;
-        let elements = array.values_from(range.start);
-        range
-            .zip(elements)
-            .try_for_each(|child| self.visit_child(child, selectors, output))
-    }
-
-    fn test(&mut self, filter: &Filter, current: JsonRef<'a>) -> Result<bool, Error> {
-        self.budget.spend(1)?;
-        match filter {
-            Filter::Any(filters) | Filter::All(filters) => {
-                let decisive = matches!(filter, Filter::Any(_));
-                for filter in filters {
-                    if self.test(filter, current)? == decisive {
-                        return Ok(decisive);
-                    }
+        let (mut limit, mut credited) = (self.varying_steps().saturating_add(BASE), 0);
+        for (tested, child) in at.children_from(0).enumerate() {
+            if self.varying_steps() > limit && self.query.evaluator.dialect == Dialect::Client {
+                let passed = at.value.children_from(credited).take(tested - credited);
+                limit += FACTOR
+                    * passed
+                        .map(|it| it.name.len() + 1 + data_size(it.value))
+                        .sum::<usize>();
+                credited = tested;
+                if self.varying_steps() > limit {
+                    return Err(Error::Exhausted);
                 }
-                Ok(!decisive)
             }
-            Filter::Exists(operand) => Ok(self.operand(operand, current)?.is_some()),
-            Filter::Compare(left, operator, right) => {
-                match (self.operand(left, current)?, self.operand(right, current)?) {
-                    (Some(left), Some(right)) => self.compare(left, *operator, right),
-                    _ => Ok(*operator == Operator::Unequal),
-                }
+            self.query.touch(child.value)?;
+            if self.test(filter, child.value)? {
+                self.visit(child, rest, output)?;
             }
         }
+        Ok(())
     }
 
-    /// Evaluates an operand. A path has a value only if it selects exactly one.
-    fn operand<'v>(
+    /// Returns the elements of a slice, in its order.
+    fn slice(
         &mut self,
-        operand: &'v Operand,
-        current: JsonRef<'a>,
-    ) -> Result<Option<JsonRef<'v>>, Error>
-    where
-        'a: 'v,
-    {
-        let (start, selectors) = match operand {
-            Operand::Literal(value) => return Ok(Some(value.view())),
-            Operand::Relative(selectors) => (current, selectors),
-            Operand::Absolute(selectors) => (self.root, selectors),
+        array: Match<'a>,
+        range: Range<usize>,
+        step: i64,
+    ) -> Result<Vec<Match<'a>>, Error> {
+        /// From this step on, seeking to each element is cheaper than scanning those in between.
+        const SEEK_STEP: usize = 32;
+        let (stride, mut elements) = (step.unsigned_abs() as usize, Vec::new());
+        let skipped = if step < 0 {
+            range.len().saturating_sub(1) % stride
+        } else {
+            0
         };
-        let (mut count, mut last) = (0, start);
-        self.visit(start, selectors, &mut |_, value| {
-            (count, last) = (count + 1, value);
-            Ok(())
-        })?;
-        Ok((count == 1).then_some(last))
-    }
-
-    fn compare(
-        &mut self,
-        left: JsonRef<'_>,
-        operator: Operator,
-        right: JsonRef<'_>,
-    ) -> Result<bool, Error> {
-        let order = match (left.kind(), right.kind()) {
-            (Type::Null, Type::Null) => Some(Ordering::Equal),
-            (Type::Boolean, Type::Boolean) => Some(left.boolean().cmp(&right.boolean())),
-            (Type::String, Type::String) => {
-                self.budget.scan(left.text_len() + right.text_len())?;
-                Some(left.string().cmp(&right.string()))
+        let range = range.start + skipped..range.end;
+        self.query.touch(array.value)?;
+        self.query
+            .spend(KEEP_STEPS / 2 * range.len().div_ceil(stride))?;
+        if stride < SEEK_STEP {
+            for (index, element) in array
+                .children_from(range.start)
+                .take(range.len())
+                .enumerate()
+            {
+                self.query.touch(element.value)?;
+                elements.extend(index.is_multiple_of(stride).then_some(element));
             }
-            _ => left
-                .number()
-                .zip(right.number())
-                .and_then(|(left, right)| left.compare(right)),
-        };
-        Ok(match operator {
-            Operator::Equal | Operator::Unequal => {
-                let is_equal = match order {
-                    Some(order) => order.is_eq(),
-                    None => self.budget.are_equal(left, right)?,
-                };
-                is_equal == (operator == Operator::Equal)
+        } else {
+            for position in range.step_by(stride) {
+                self.query.touch(array.value)?;
+                elements.extend(array.children_from(position).next());
             }
-            Operator::Less => order.is_some_and(Ordering::is_lt),
-            Operator::LessOrEqual => order.is_some_and(Ordering::is_le),
-            Operator::Greater => order.is_some_and(Ordering::is_gt),
-            Operator::GreaterOrEqual => order.is_some_and(Ordering::is_ge),
-            Operator::Matches => order.is_some() && self.search(left, right)?,
-        })
-    }
-
-    /// Searches a string for a regular expression. As in RedisJSON, an invalid one matches nothing.
-    fn search(&mut self, text: JsonRef<'_>, pattern: JsonRef<'_>) -> Result<bool, Error> {
-        let (Some(text), Some(pattern)) = (text.string(), pattern.string()) else {
-            return Ok(false);
-        };
-        self.budget.scan(text.len() * pattern.len())?;
-        let index = match self
-            .regexes
-            .iter()
-            .position(|(known, _)| **known == *pattern)
-        {
-            Some(index) => index,
-            None => {
-                self.budget.spend(REGEX_STEPS)?;
-                self.regexes.truncate(REGEX_CACHE - 1);
-                self.regexes
-                    .insert(0, (pattern.to_vec(), compile(&pattern)?));
-                0
-            }
-        };
-        Ok(self.regexes[index]
-            .1
-            .as_ref()
-            .is_some_and(|regex| regex.is_match(&text)))
-    }
-}
-
-fn compile(pattern: &[u8]) -> Result<Option<Regex>, Error> {
-    if pattern.len() > PATTERN_MAX {
-        return Err(Error::TooComplex);
-    }
-    let mut builder = RegexBuilder::new(&String::from_utf8_lossy(pattern));
-    match builder
-        .size_limit(COMPILED_MAX)
-        .dfa_size_limit(COMPILED_MAX)
-        .build()
-    {
-        Err(regex::Error::CompiledTooBig(_)) => Err(Error::TooComplex),
-        result => Ok(result.ok()),
+        }
+        if step < 0 {
+            elements.reverse();
+        }
+        Ok(elements)
     }
 }

@@ -5,6 +5,7 @@ use almandine_catalog::events::Class;
 use almandine_storage::array::{MAX_INDEX, SLICE_LEN};
 
 use super::{Call, CommandResult, IndexRange, index, limit, write_index};
+use crate::commands::work::Repeats;
 
 /// Maximum number of indexes in an ARGETRANGE.
 const RANGE_MAX: u64 = 1_000_000;
@@ -63,12 +64,14 @@ pub(super) fn arget(call: &mut Call<'_>) -> CommandResult {
 pub(super) fn armget(call: &mut Call<'_>) -> CommandResult {
     let array = call.keys.array(call.args.at(1))?;
     call.reply.array(call.args.len() - 2);
+    let mut repeats = Repeats::new(call.reply.position());
     for i in 2..call.args.len() {
         let index = index(call.args, i)?;
         match array.and_then(|array| array.get(index)) {
             Some(value) => call.reply.bulk(value),
             None => call.reply.null(),
         }
+        repeats.record(index, call.reply.position())?;
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Translates ARGREP's POSIX extended regular expressions to the syntax of the linear-time `regex` crate.
+//! Translates ARGREP's POSIX extended regular expressions to the syntax of [`Regex`].
 //!
 //! Matching is bytewise. The supported extensions are `\d \s \w` and their negations, `\b \B \< \>`, `\xHH`, `\Q...\E`,
 //! `(?:...)` and `(?i)`. Backreferences are rejected, as in Redis. Approximate matching (`{~1}`) is not supported.
@@ -6,13 +6,14 @@
 use std::fmt::Write;
 
 use almandine_catalog::CommandError;
-use regex::bytes::{Regex, RegexBuilder};
+use almandine_storage::regex::{Regex, Rejection};
+use almandine_storage::work::{Budget, Exhausted};
 
 /// Maximum pattern length in bytes.
 const LENGTH_MAX: usize = 2048;
 /// Maximum repetition count in braces.
 const REPEAT_MAX: u32 = 255;
-/// Memory limit in bytes, applied separately to the compiled expression and to its DFA cache.
+/// Maximum size of the compiled expression in bytes.
 const COMPILED_MAX: usize = 1 << 20;
 
 const EMPTY: CommandError = CommandError::new("ERR regular expression is empty");
@@ -39,7 +40,11 @@ const LONE_BACKSLASH: Reason = "Trailing backslash";
 const TOO_LARGE: Reason = "Out of memory";
 
 /// Translates and compiles a POSIX pattern.
-pub(super) fn compile(pattern: &[u8], ignores_case: bool) -> Result<Regex, CommandError> {
+pub(super) fn compile(
+    pattern: &[u8],
+    ignores_case: bool,
+    budget: &mut Budget,
+) -> Result<Regex, CommandError> {
     match pattern.len() {
         0 => return Err(EMPTY),
         1..=LENGTH_MAX => {}
@@ -53,13 +58,14 @@ pub(super) fn compile(pattern: &[u8], ignores_case: bool) -> Result<Regex, Comma
         Some(_) => return Err(BACKREFERENCE),
         None => {}
     }
-    let mut builder = RegexBuilder::new(&translation.out);
-    builder.unicode(false).dot_matches_new_line(true);
-    builder.case_insensitive(ignores_case);
-    builder
-        .size_limit(COMPILED_MAX)
-        .dfa_size_limit(COMPILED_MAX);
-    builder.build().map_err(|_| invalid(TOO_LARGE))
+    let flags = if ignores_case { "si" } else { "s" };
+    let pattern = format!("(?-u)(?{flags}){}", translation.out);
+    Regex::new(&pattern, COMPILED_MAX, &mut |steps| budget.spend(steps)).map_err(|rejection| {
+        match rejection {
+            Rejection::Exhausted => Exhausted.into(),
+            Rejection::Invalid | Rejection::TooLarge => invalid(TOO_LARGE),
+        }
+    })
 }
 
 /// State of a translation from POSIX syntax to `regex` syntax.

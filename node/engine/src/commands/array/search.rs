@@ -5,8 +5,9 @@ use std::borrow::Cow;
 use almandine_catalog::{Args, CommandError};
 use almandine_storage::array::MAX_INDEX;
 use almandine_storage::glob::Glob;
+use almandine_storage::regex::{Extent, Regex};
+use almandine_storage::work::{Budget, ELEMENT, Exhausted};
 use memchr::memmem::Finder;
-use regex::bytes::Regex;
 
 use super::{Call, CommandResult, IndexRange, index, limit, pattern, write_index};
 
@@ -20,7 +21,7 @@ enum Condition<'a> {
     Exact(Cow<'a, [u8]>),
     Contains(Box<Finder<'a>>),
     Glob(Glob<'a>),
-    Regex(Regex),
+    Regex(Box<Regex>),
 }
 
 struct Options<'a> {
@@ -29,19 +30,21 @@ struct Options<'a> {
     ignores_case: bool,
     limit: usize,
     with_values: bool,
+    budget: Budget,
 }
 
 pub(super) fn argrep(call: &mut Call<'_>) -> CommandResult {
     let args = call.args;
     let range = IndexRange::new(parse_bound(args, 2)?, parse_bound(args, 3)?);
-    let options = Options::parse(args, 4)?;
+    let mut options = Options::parse(args, 4)?;
     let array = call.keys.array(args.at(1))?;
     let (reply, mut count) = (&mut call.reply, 0);
     let header = reply.reserve();
     if let Some(array) = array {
         range.visit_while(array.range(range.indexes.clone()), |index, text| {
-            if !options.accept(text) {
-                return true;
+            let verdict = options.accept(text);
+            if verdict != Ok(true) {
+                return verdict.is_ok();
             }
             if options.with_values {
                 reply.array(2);
@@ -55,7 +58,7 @@ pub(super) fn argrep(call: &mut Call<'_>) -> CommandResult {
         });
     }
     reply.fill_array(header, count);
-    Ok(())
+    Ok(options.budget.check()?)
 }
 
 /// Parses a range bound: an index, `-` for the lowest or `+` for the highest.
@@ -76,6 +79,7 @@ impl<'a> Options<'a> {
             ignores_case: false,
             limit: usize::MAX,
             with_values: false,
+            budget: Budget::default(),
         };
         while i < args.len() {
             let word = args.at(i).to_ascii_lowercase();
@@ -103,25 +107,32 @@ impl<'a> Options<'a> {
             return Err(CommandError::SYNTAX);
         }
         for (word, text) in predicates {
-            let condition = Condition::new(&word, text, options.ignores_case)?;
+            let condition = Condition::new(&word, text, options.ignores_case, &mut options.budget)?;
             options.conditions.push(condition);
         }
         Ok(options)
     }
 
-    fn accept(&self, text: &[u8]) -> bool {
+    fn accept(&mut self, text: &[u8]) -> Result<bool, Exhausted> {
         let lower = self.ignores_case.then(|| text.to_ascii_lowercase());
         let folded = lower.as_deref().unwrap_or(text);
-        let mut conditions = self.conditions.iter();
-        match self.needs_all {
-            true => conditions.all(|condition| condition.matches(text, folded)),
-            false => conditions.any(|condition| condition.matches(text, folded)),
+        self.budget.earn(ELEMENT + text.len());
+        for condition in &mut self.conditions {
+            if condition.matches(text, folded, &mut self.budget)? != self.needs_all {
+                return Ok(!self.needs_all);
+            }
         }
+        Ok(self.needs_all)
     }
 }
 
 impl<'a> Condition<'a> {
-    fn new(word: &[u8], text: &'a [u8], ignores_case: bool) -> Result<Self, CommandError> {
+    fn new(
+        word: &[u8],
+        text: &'a [u8],
+        ignores_case: bool,
+        budget: &mut Budget,
+    ) -> Result<Self, CommandError> {
         let folded = match ignores_case {
             true => Cow::Owned(text.to_ascii_lowercase()),
             false => Cow::Borrowed(text),
@@ -130,17 +141,26 @@ impl<'a> Condition<'a> {
             b"exact" => Condition::Exact(folded),
             b"match" => Condition::Contains(Box::new(Finder::new(&folded).into_owned())),
             b"glob" => Condition::Glob(Glob::new(folded)),
-            _ => Condition::Regex(pattern::compile(text, ignores_case)?),
+            _ => Condition::Regex(pattern::compile(text, ignores_case, budget)?.into()),
         })
     }
 
     /// Tests an element. `folded` is `text` in lowercase under NOCASE, and `text` itself otherwise.
-    fn matches(&self, text: &[u8], folded: &[u8]) -> bool {
+    fn matches(
+        &mut self,
+        text: &[u8],
+        folded: &[u8],
+        budget: &mut Budget,
+    ) -> Result<bool, Exhausted> {
+        // Literal text is compared a vector at a time.
+        budget.spend(2 + text.len() / 16)?;
         match self {
-            Condition::Exact(needle) => folded == needle.as_ref(),
-            Condition::Contains(needle) => needle.find(folded).is_some(),
-            Condition::Glob(pattern) => pattern.matches(folded),
-            Condition::Regex(expression) => expression.is_match(text),
+            Condition::Exact(needle) => Ok(folded == &needle[..]),
+            Condition::Contains(needle) => Ok(needle.find(folded).is_some()),
+            Condition::Glob(pattern) => pattern.matches_within(folded, budget),
+            Condition::Regex(expression) => {
+                expression.is_match(text, Extent::Anywhere, &mut |steps| budget.spend(steps))
+            }
         }
     }
 }

@@ -1,3 +1,6 @@
+use almandine_storage::regex::Extent;
+use almandine_storage::work::Budget;
+
 use super::pattern::compile;
 use crate::commands::testing::Fixture;
 
@@ -21,12 +24,23 @@ fn patterns_follow_posix() {
         ("^.$", &["a"], &["\u{e9}"]),
         ("a+?b{1}{2}", &["aabb"], &["ab"]),
     ] {
-        let expression = compile(pattern.as_bytes(), false).expect(pattern);
+        let mut expression =
+            compile(pattern.as_bytes(), false, &mut Budget::default()).expect(pattern);
         for text in matching {
-            assert!(expression.is_match(text.as_bytes()), "{pattern} {text}");
+            assert!(
+                expression
+                    .is_match(text.as_bytes(), Extent::Anywhere, &mut |_| Ok(()))
+                    .unwrap(),
+                "{pattern} {text}"
+            );
         }
         for text in non_matching {
-            assert!(!expression.is_match(text.as_bytes()), "{pattern} {text}");
+            assert!(
+                !expression
+                    .is_match(text.as_bytes(), Extent::Anywhere, &mut |_| Ok(()))
+                    .unwrap(),
+                "{pattern} {text}"
+            );
         }
     }
 }
@@ -44,8 +58,10 @@ fn expressions_are_bounded() {
         &"(a|b?)*".repeat(200),
     ] {
         let text = "ab".repeat(1000);
-        if let Ok(expression) = compile(pattern.as_bytes(), true) {
-            expression.is_match(text.as_bytes());
+        if let Ok(mut expression) = compile(pattern.as_bytes(), true, &mut Budget::default()) {
+            expression
+                .is_match(text.as_bytes(), Extent::Anywhere, &mut |_| Ok(()))
+                .unwrap();
         }
     }
 }

@@ -7,6 +7,7 @@ use almandine_catalog::events::Class;
 use almandine_storage::bits::{Operation, combine};
 use almandine_storage::{Kind, StrRef, Value, ValueRef};
 
+use crate::commands::work;
 use crate::commands::{Call, CommandResult};
 
 pub(super) const OPERATIONS: [(&str, Operation); 8] = [
@@ -38,6 +39,11 @@ pub(super) fn bitop(call: &mut Call<'_>) -> CommandResult {
             "ERR BITOP {name} must be called with at least two source keys."
         )));
     }
+    // Operations take a word at a time.
+    work::check_sources(call, args.from(3), |value| match value {
+        ValueRef::String(it) => it.len() / 8,
+        _ => 0,
+    })?;
     let db = &mut *call.keys;
     for key in args.from(3) {
         db.string(key)?;

@@ -149,7 +149,7 @@ fn clusterscan(call: &mut NodeCall<'_>) -> CommandResult {
             _ => Some(Cursor { slot, position }),
         };
         true
-    });
+    })?;
     reply.fill_page(header, &Cursor::print(cursor, db), written);
     Ok(())
 }

@@ -68,8 +68,7 @@ fn scan(call: &mut Call<'_>) -> CommandResult {
     }
     Options::with_count(count).page(&mut call.reply, cursor, |cursor, page| {
         db.scan_no_evict(cursor, &mut |key| page.member(key))
-    });
-    Ok(())
+    })
 }
 
 const DEFAULTS: Command = Command {

@@ -11,7 +11,7 @@ mod tests;
 
 use almandine_catalog::CommandError;
 use almandine_catalog::events::Class;
-use almandine_storage::glob::Glob;
+use almandine_storage::glob::NameFilter;
 use almandine_storage::{Db, Kind, StringEncoding, ValueRef};
 
 pub use self::entries::COMMANDS;
@@ -152,16 +152,16 @@ fn type_(call: &mut Call<'_>) -> CommandResult {
 
 fn keys(call: &mut Call<'_>) -> CommandResult {
     let (pattern, header) = (call.args.at(1), call.reply.reserve());
-    let (reply, mut count, matches_all) = (&mut call.reply, 0, pattern == b"*");
-    let pattern = Glob::new(pattern);
+    let (reply, mut count) = (&mut call.reply, 0);
+    let mut filter = NameFilter::new(Some(pattern).filter(|it| *it != b"*"));
     call.keys.for_each(&mut |key, _| {
-        if matches_all || pattern.matches(key) {
+        if filter.passes(key) {
             reply.bulk(key);
             count += 1;
         }
     });
     reply.fill_array(header, count);
-    Ok(())
+    Ok(filter.finish()?)
 }
 
 fn randomkey(call: &mut Call<'_>) -> CommandResult {
@@ -221,8 +221,7 @@ fn scan(call: &mut Call<'_>) -> CommandResult {
     let db = &mut *call.keys;
     options.page(&mut call.reply, cursor, |cursor, page| {
         db.scan(cursor, &mut |key, value| page.key(key, value.kind()))
-    });
-    Ok(())
+    })
 }
 
 fn object_encoding(call: &mut Call<'_>) -> CommandResult {

@@ -6,14 +6,18 @@ use almandine_catalog::CommandError;
 use almandine_catalog::events::Class;
 use almandine_cluster::slot::Slot;
 use almandine_protocol::number;
+use almandine_storage::work::{Budget, ELEMENT};
 use almandine_storage::{Db, Kind, List, Set, StrRef, Value, ValueRef};
 
 use crate::acl::{Access, Request};
+use crate::commands::work::{self, Repeats};
 use crate::commands::{CommandResult, NodeCall, table};
 
 const BAD_SCORE: CommandError =
     CommandError::new("ERR One or more scores can't be converted into double");
 const TYPICAL_ELEMENT_BYTES: usize = 8;
+/// Steps for resolving a pattern, in addition to the bytes of the key.
+const LOOKUP_STEPS: usize = 4 * ELEMENT;
 
 /// The options of SORT.
 #[derive(Debug, Default)]
@@ -68,6 +72,7 @@ pub(super) fn sort_ro(call: &mut NodeCall<'_>) -> CommandResult {
 }
 
 fn run(call: &mut NodeCall<'_>, query: &Query<'_>) -> CommandResult {
+    let mut budget = work::budget(&call.keys());
     let db = &mut call.dbs[call.db];
     // Redis permanently converts a sorted set out of its compact encoding to sort it.
     if let Ok(Some(zset)) = db.zset_mut(call.args.at(1)) {
@@ -75,9 +80,17 @@ fn run(call: &mut NodeCall<'_>, query: &Query<'_>) -> CommandResult {
     }
     let elements = read(db, call.args.at(1))?;
     let is_set = matches!(db.peek(call.args.at(1)), Some(ValueRef::Set(_)));
+    budget.earn(elements.bytes.len() + LOOKUP_STEPS * elements.spans.len());
+    let repeats = (!call.origin.is_replay()).then(|| Repeats::new(0));
+    let lookups = &mut Lookups {
+        db,
+        budget,
+        repeats,
+        bytes: 0,
+    };
     let mut elements = elements.slices();
     if !query.keeps_order() {
-        sort_elements(db, &mut elements, query)?;
+        sort_elements(lookups, &mut elements, query)?;
     } else if is_set && query.store.is_some() {
         // Set iteration order is undefined, so STORE sorts a set even if BY disables sorting.
         let by_name = Query {
@@ -85,7 +98,7 @@ fn run(call: &mut NodeCall<'_>, query: &Query<'_>) -> CommandResult {
             descending: query.descending,
             ..Query::default()
         };
-        sort_elements(db, &mut elements, &by_name)?;
+        sort_elements(lookups, &mut elements, &by_name)?;
     } else if query.descending && !is_set {
         elements.reverse();
     }
@@ -96,8 +109,8 @@ fn run(call: &mut NodeCall<'_>, query: &Query<'_>) -> CommandResult {
         let results: Vec<_> = elements
             .iter()
             .flat_map(|element| query.gets.iter().map(move |pattern| (*pattern, element)))
-            .map(|(pattern, element)| resolve_pattern(db, pattern, element))
-            .collect();
+            .map(|(pattern, element)| lookups.resolve(pattern, element))
+            .collect::<Result<_, _>>()?;
         output(call, query, results.iter().map(Option::as_deref));
     }
     Ok(())
@@ -242,14 +255,15 @@ fn read(db: &mut Db, key: &[u8]) -> Result<Elements, CommandError> {
     })
 }
 
-fn sort_elements(db: &mut Db, elements: &mut [&[u8]], query: &Query<'_>) -> CommandResult {
+fn sort_elements(
+    lookups: &mut Lookups<'_>,
+    elements: &mut [&[u8]],
+    query: &Query<'_>,
+) -> CommandResult {
     match (query.alpha, query.by) {
-        (true, Some(pattern)) => {
-            sort_by_text(db, elements, pattern, query.descending);
-            return Ok(());
-        }
+        (true, Some(pattern)) => return sort_by_text(lookups, elements, pattern, query.descending),
         (true, None) => elements.sort_unstable(),
-        (false, by) => sort_by_number(db, elements, by)?,
+        (false, by) => sort_by_number(lookups, elements, by)?,
     }
     if query.descending {
         elements.reverse();
@@ -258,24 +272,35 @@ fn sort_elements(db: &mut Db, elements: &mut [&[u8]], query: &Query<'_>) -> Comm
 }
 
 /// Elements with equal weights keep their order in both directions.
-fn sort_by_text(db: &mut Db, elements: &mut [&[u8]], pattern: &[u8], descending: bool) {
+fn sort_by_text(
+    lookups: &mut Lookups<'_>,
+    elements: &mut [&[u8]],
+    pattern: &[u8],
+    descending: bool,
+) -> CommandResult {
     let mut weighted: Vec<_> = elements
         .iter()
-        .map(|element| (resolve_pattern(db, pattern, element), *element))
-        .collect();
+        .map(|element| Ok((lookups.resolve(pattern, element)?, *element)))
+        .collect::<Result<_, CommandError>>()?;
     weighted.sort_by(|(a, _), (b, _)| if descending { b.cmp(a) } else { a.cmp(b) });
     for (target, (_, element)) in elements.iter_mut().zip(weighted) {
         *target = element;
     }
+    Ok(())
 }
 
 /// Elements with equal weights are ordered by their bytes.
-fn sort_by_number(db: &mut Db, elements: &mut [&[u8]], by: Option<&[u8]>) -> CommandResult {
+fn sort_by_number(
+    lookups: &mut Lookups<'_>,
+    elements: &mut [&[u8]],
+    by: Option<&[u8]>,
+) -> CommandResult {
     let mut weighted = Vec::with_capacity(elements.len());
     for &element in &*elements {
         let weight = match by {
             Some(pattern) => weight(
-                resolve_pattern(db, pattern, element)
+                lookups
+                    .resolve(pattern, element)?
                     .as_deref()
                     .unwrap_or(b"0"),
             ),
@@ -316,10 +341,34 @@ fn apply_limit<'a, T>(elements: &'a [T], query: &Query<'_>) -> &'a [T] {
     &elements[start..start.saturating_add(count).min(elements.len())]
 }
 
+/// The lookups of BY and GET, within the limits on work and on repeated values.
+struct Lookups<'a> {
+    db: &'a mut Db,
+    budget: Budget,
+    /// By the address of the stored value. `None` in a replay.
+    repeats: Option<Repeats<usize>>,
+    /// The length of all results.
+    bytes: usize,
+}
+
+impl Lookups<'_> {
+    #[inline]
+    fn resolve(&mut self, pattern: &[u8], element: &[u8]) -> Result<Option<Vec<u8>>, CommandError> {
+        self.budget
+            .spend(LOOKUP_STEPS + 2 * pattern.len() + element.len())?;
+        let value = resolve_pattern(self.db, pattern, element);
+        if let (Some(StrRef::Bytes(bytes)), Some(repeats)) = (value, &mut self.repeats) {
+            self.bytes += bytes.len();
+            repeats.record(bytes.as_ptr().addr(), self.bytes)?;
+        }
+        Ok(value.map(StrRef::to_vec))
+    }
+}
+
 /// Resolves `pattern` for an element: `#` is the element itself, `key_*` a string and `key_*->field` a hash field.
-fn resolve_pattern(db: &mut Db, pattern: &[u8], element: &[u8]) -> Option<Vec<u8>> {
+fn resolve_pattern<'a>(db: &'a mut Db, pattern: &[u8], element: &'a [u8]) -> Option<StrRef<'a>> {
     if pattern == b"#" {
-        return Some(element.to_vec());
+        return Some(StrRef::Bytes(element));
     }
     let star = pattern.iter().position(|byte| *byte == b'*')?;
     let (before, after) = (&pattern[..star], &pattern[star + 1..]);
@@ -333,8 +382,8 @@ fn resolve_pattern(db: &mut Db, pattern: &[u8], element: &[u8]) -> Option<Vec<u8
     };
     let key = [before, element, after].concat();
     match (db.get(&key)?, field) {
-        (ValueRef::String(value), None) => Some(value.to_vec()),
-        (ValueRef::Hash(hash), Some(field)) => hash.get(field).map(StrRef::to_vec),
+        (ValueRef::String(value), None) => Some(value),
+        (ValueRef::Hash(hash), Some(field)) => hash.get(field),
         _ => None,
     }
 }
@@ -364,7 +413,13 @@ mod tests {
                 .collect();
             let mut sorted: Vec<_> = texts.iter().map(String::as_bytes).collect();
             sorted.extend([b"inf".as_slice(), b"-inf"]);
-            sort_by_number(&mut fixture.dbs[0], &mut sorted, None).unwrap();
+            let mut lookups = Lookups {
+                db: &mut fixture.dbs[0],
+                budget: Budget::default(),
+                repeats: None,
+                bytes: 0,
+            };
+            sort_by_number(&mut lookups, &mut sorted, None).unwrap();
             assert!(
                 sorted.is_sorted_by_key(|text| (number::parse_double(text), *text)),
                 "seed {seed}"

@@ -8,6 +8,7 @@ use almandine_storage::{Db, Hash, StrRef};
 use super::super::random::{Count, repeat};
 use super::super::scan::{self, Options, ScanKind};
 use super::super::{Call, CommandResult, element};
+use crate::commands::work::Repeats;
 
 /// Looks up the hash at argument 1, after lazily expiring the fields listed from argument 2.
 #[inline]
@@ -27,9 +28,11 @@ pub(super) fn hget(call: &mut Call<'_>) -> CommandResult {
 pub(super) fn hmget(call: &mut Call<'_>) -> CommandResult {
     let hash = lookup(call.keys, call.args)?;
     call.reply.array(call.args.len() - 2);
+    let mut repeats = Repeats::new(call.reply.position());
     for field in call.args.from(2) {
         let value = hash.and_then(|hash| hash.get(field));
         element::bulk_or_null(&mut call.reply, value);
+        repeats.record(field, call.reply.position())?;
     }
     Ok(())
 }
@@ -103,8 +106,7 @@ pub(super) fn hscan(call: &mut Call<'_>) -> CommandResult {
                 element::bulk(reply, value)
             });
         })
-    });
-    Ok(())
+    })
 }
 
 pub(super) fn hrandfield(call: &mut Call<'_>) -> CommandResult {
@@ -146,7 +148,7 @@ pub(super) fn hrandfield(call: &mut Call<'_>) -> CommandResult {
             Ok(())
         }
         Count::Repeated(_) if hash.count_expired() == 0 => {
-            repeat(&mut call.reply, length, |reply| {
+            repeat(&mut call.reply, length, hash.len(), |reply| {
                 if let Some((field, value)) = hash.random(call.rng) {
                     layout.write(reply, field, value);
                 }
@@ -155,7 +157,7 @@ pub(super) fn hrandfield(call: &mut Call<'_>) -> CommandResult {
         // Collect the live fields once instead of skipping expired ones on every draw.
         Count::Repeated(_) => {
             let live: Vec<_> = hash.iter().collect();
-            repeat(&mut call.reply, length, |reply| {
+            repeat(&mut call.reply, length, hash.len(), |reply| {
                 let (field, value) = live[call.rng.below(live.len())];
                 layout.write(reply, field, value);
             })

@@ -14,6 +14,7 @@ use almandine_storage::{Db, StrRef, StringEncoding};
 
 pub use self::entries::COMMANDS;
 use super::{Call, CommandResult};
+use crate::commands::work;
 
 const NOT_HYPERLOGLOG: CommandError =
     CommandError::new("WRONGTYPE Key is not a valid HyperLogLog string value.");
@@ -88,6 +89,9 @@ fn count_one(call: &mut Call<'_>) -> Result<u64, CommandError> {
 
 /// Merges the registers of all keys in the request.
 fn merge_keys(call: &mut Call<'_>) -> Result<Registers, CommandError> {
+    /// One step per register.
+    const MERGE_STEPS: usize = 1 << 14;
+    work::check_sources(call, call.args.from(1), |_| MERGE_STEPS)?;
     let mut union = Registers::default();
     for key in call.args.from(1) {
         if let Some(bytes) = read(call.keys, key)? {

@@ -54,7 +54,7 @@ pub(super) fn arrindex(call: &mut Call<'_>) -> CommandResult {
         legacy_no_key: Some(NO_PATH),
         ..Read::of(Type::Array, WANTS_ARRAY)
     };
-    read.run(call, |array, output, budget| {
+    read.run(call, |array, output, query| {
         let len = array.count();
         let start = nearest(start, len);
         let stop = if stop == 0 {
@@ -63,7 +63,7 @@ pub(super) fn arrindex(call: &mut Call<'_>) -> CommandResult {
             position(stop, len).unwrap_or(0)
         };
         for (position, element) in (start..stop).zip(array.values_from(start)) {
-            if budget.are_equal(element, wanted.view())? {
+            if query.are_equal(element, wanted.view())? {
                 output.reply.length(position);
                 return Ok(());
             }
@@ -91,7 +91,7 @@ fn insert(
     locate: impl Fn(usize) -> Option<usize>,
 ) -> CommandResult {
     let values: Result<Vec<_>, _> = call.args.from(first).map(Json::parse).collect();
-    let (values, path) = (Rc::new(values?), path(call.args, 2)?);
+    let (values, path) = (Rc::new(values?), path(call, 2)?);
     typed::write(call, &path, ARRAYS, |array, output, _| {
         let len = array.value.count();
         let position = locate(len).ok_or(CommandError::new("ERR index out of bounds"))?;
@@ -109,26 +109,27 @@ pub(super) fn arrpop(call: &mut Call<'_>) -> CommandResult {
     if args.len() > i + 2 {
         return Err(call.command.wrong_arity());
     }
-    let (path, index) = (path(args, i)?, index_or(args, i + 1, -1)?);
+    let (path, index) = (path(call, i)?, index_or(args, i + 1, -1)?);
     if path.is_legacy() && format != Format::Text {
         return Err(LEGACY_FORMAT);
     }
-    typed::write(call, &path, ARRAYS, |found, output, _| {
+    typed::write(call, &path, ARRAYS, |found, output, query| {
         let position = nearest(index, found.value.count());
-        let Some(element) = found.value.values_from(position).next() else {
+        let Some(element) = found.children_from(position).next() else {
             output.reply.null();
             return Ok(None);
         };
-        output.value(element, format)?;
-        found.location.push(position);
-        found.value = element;
+        query.spend(element.value.text_len())?;
+        output.prepare(query, [element.value].into_iter(), format)?;
+        output.value(element.value, format)?;
+        *found = element;
         Ok(Some(Edit::Delete))
     })
 }
 
 pub(super) fn arrtrim(call: &mut Call<'_>) -> CommandResult {
     let (start, stop) = (index(call.args, 3)?, index(call.args, 4)?);
-    let path = path(call.args, 2)?;
+    let path = path(call, 2)?;
     typed::write(call, &path, ARRAYS, |array, output, _| {
         let len = array.value.count();
         let kept = position(start, len).unwrap_or(0)..len.min(nearest(stop, len) + 1);

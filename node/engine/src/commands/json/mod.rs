@@ -1,8 +1,10 @@
 //! JSON commands, compatible with RedisJSON.
 
 mod array;
+mod editor;
 mod entries;
 mod output;
+mod printer;
 mod read;
 mod scalar;
 #[cfg(test)]
@@ -10,13 +12,13 @@ mod tests;
 mod typed;
 mod write;
 
+use almandine_catalog::CommandError;
 use almandine_catalog::events::Class;
-use almandine_catalog::{Args, CommandError};
-use almandine_storage::json::{Budget, Edit, Edits, Match, Path};
+use almandine_storage::json::{Dialect, Edit, Evaluator, Match, Path};
 use almandine_storage::{Db, Json};
 
 pub use self::entries::COMMANDS;
-use super::{Call, CommandResult};
+use super::{Call, CommandResult, work};
 
 const NO_KEY: CommandError =
     CommandError::new("ERR could not perform this operation on a key that doesn't exist");
@@ -34,19 +36,24 @@ fn document_mut<'a>(db: &'a mut Db, key: &[u8]) -> Result<Option<&'a mut Json>, 
     db.json_mut(key).map_err(|_| NOT_JSON)
 }
 
-/// Parses argument `i` as a path. The default is the legacy root.
-fn path(args: Args<'_>, i: usize) -> Result<Path, CommandError> {
-    Ok(Path::parse(args.get(i).unwrap_or(b"."))?)
+fn dialect(call: &Call<'_>) -> Dialect {
+    if call.origin.is_replay() {
+        Dialect::Journal
+    } else {
+        Dialect::Client
+    }
 }
 
-/// Makes all the changes that `plan` returns, or none. Returns their number.
-fn edit(
-    document: &mut Json,
-    budget: &mut Budget,
-    plan: impl for<'a> FnOnce(&'a Json, &mut Budget) -> Result<Plan<'a>, CommandError>,
-) -> Result<usize, CommandError> {
-    let plan = plan(document, budget)?;
-    Ok(Edits::new(document, plan, budget)?.apply(document))
+fn evaluator(call: &Call<'_>) -> Evaluator {
+    Evaluator::new(dialect(call), work::budget(call))
+}
+
+/// Parses argument `i` as a path. The default is the legacy root.
+fn path(call: &Call<'_>, i: usize) -> Result<Path, CommandError> {
+    Ok(Path::parse(
+        call.args.get(i).unwrap_or(b"."),
+        dialect(call),
+    )?)
 }
 
 /// Records a change to `key`. The event is named after the command.

@@ -2,15 +2,17 @@
 
 use almandine_catalog::{Args, CommandError};
 use almandine_protocol::{Reply, Version};
-use almandine_storage::json::{JsonRef, Number, TEXT_MAX, Type, unquote};
+use almandine_storage::json::{JsonRef, Number, Query, TEXT_MAX, Type, unquote};
 
 use super::CommandResult;
+use super::printer::{Printer, Style, TOO_LARGE};
 
 /// Maximum size of one reply's values in bytes. The margin is for the brackets or framing around the largest document.
 const OUTPUT_MAX: usize = TEXT_MAX + 1024;
-const TOO_LARGE: CommandError = CommandError::new("ERR JSON reply would exceed 512 MiB");
 /// Bytes counted for the framing of each RESP value.
 const FRAMING: usize = 8;
+/// Steps per byte of a container that is taken apart for a reply, rather than copied.
+const EXPANSION_STEPS: usize = 12;
 
 /// How a value is represented in a reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,22 +46,10 @@ impl Format {
     }
 }
 
-/// The whitespace in JSON text. The default is compact.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Style<'a> {
-    pub(super) indent: &'a [u8],
-    pub(super) newline: &'a [u8],
-    pub(super) space: &'a [u8],
-}
-
 /// The reply of one command.
 pub(super) struct Output<'a> {
     pub(super) reply: Reply<'a>,
     pub(super) style: Style<'a>,
-    /// The text of the next bulk string.
-    text: Vec<u8>,
-    /// The indentation level within that text.
-    level: usize,
     size: usize,
 }
 
@@ -68,8 +58,6 @@ impl<'a> Output<'a> {
         Output {
             reply: reply.reborrow(reply.version()),
             style: Style::default(),
-            text: Vec::new(),
-            level: 0,
             size: 0,
         }
     }
@@ -91,7 +79,7 @@ impl<'a> Output<'a> {
         self.charge(FRAMING)?;
         match (value.kind(), format) {
             (_, Format::Text) | (Type::String | Type::Array | Type::Object, Format::Expand1) => {
-                self.bulk(|output| output.print(value))?;
+                self.bulk(|printer| printer.print(value))?;
             }
             (Type::Null | Type::Number, _) => {
                 self.charge(value.text_len())?;
@@ -124,64 +112,38 @@ impl<'a> Output<'a> {
         })
     }
 
-    /// Replies with the text that `print` produces by calling the `print` methods.
-    pub(super) fn bulk(&mut self, print: impl FnOnce(&mut Self) -> CommandResult) -> CommandResult {
-        self.text.clear();
-        print(self)?;
-        self.reply.bulk(&self.text);
-        Ok(())
-    }
-
-    pub(super) fn print(&mut self, value: JsonRef<'_>) -> CommandResult {
-        if self.style != Style::default() && value.is_container() {
-            return self.print_entries(value.kind(), value.entries(), Self::print);
-        }
-        self.charge(value.text_len())?;
-        value.write(0..value.text_len(), &mut self.text);
-        Ok(())
-    }
-
-    /// Prints an object, whose entries have quoted names, or an array.
-    pub(super) fn print_entries<T>(
+    /// Replies with the text that `print` produces. It is measured first, so it needs no separate buffer.
+    pub(super) fn bulk(
         &mut self,
-        kind: Type,
-        entries: impl Iterator<Item = (impl AsRef<[u8]>, T)>,
-        mut print: impl FnMut(&mut Self, T) -> CommandResult,
+        print: impl Fn(&mut Printer<'_>) -> CommandResult,
     ) -> CommandResult {
-        let (is_object, mut is_empty) = (kind == Type::Object, true);
-        self.print_raw(if is_object { b"{" } else { b"[" })?;
-        self.level += 1;
-        for (name, value) in entries {
-            if !is_empty {
-                self.print_raw(b",")?;
-            }
-            is_empty = false;
-            self.print_line_break()?;
-            if is_object {
-                for text in [name.as_ref(), b":", self.style.space] {
-                    self.print_raw(text)?;
+        let len = Printer::run(self.style, None, OUTPUT_MAX - self.size, &print)?;
+        self.size += len;
+        self.reply
+            .bulk_with(len, |out| Printer::run(self.style, Some(out), len, &print))?;
+        Ok(())
+    }
+
+    /// Charges in advance for replying with `values`.
+    pub(super) fn prepare<'v>(
+        &self,
+        query: &mut Query<'_, '_>,
+        mut values: impl Iterator<Item = JsonRef<'v>>,
+        format: Format,
+    ) -> CommandResult {
+        let is_text = matches!(format, Format::Text | Format::Expand1);
+        if is_text && self.style == Style::default() {
+            return Ok(());
+        }
+        let steps = |it: JsonRef<'_>| {
+            it.text_len()
+                * if it.is_container() {
+                    EXPANSION_STEPS
+                } else {
+                    1
                 }
-            }
-            print(self, value)?;
-        }
-        self.level -= 1;
-        if !is_empty {
-            self.print_line_break()?;
-        }
-        self.print_raw(if is_object { b"}" } else { b"]" })
-    }
-
-    fn print_line_break(&mut self) -> CommandResult {
-        self.print_raw(self.style.newline)?;
-        self.charge(self.style.indent.len() * self.level)?;
-        self.text.extend(self.style.indent.repeat(self.level));
-        Ok(())
-    }
-
-    fn print_raw(&mut self, text: &[u8]) -> CommandResult {
-        self.charge(text.len())?;
-        self.text.extend_from_slice(text);
-        Ok(())
+        };
+        Ok(values.try_for_each(|value| query.spend(steps(value)))?)
     }
 }
 

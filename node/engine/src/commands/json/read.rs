@@ -4,12 +4,14 @@ use std::collections::HashSet;
 
 use almandine_catalog::CommandError;
 use almandine_protocol::Version;
-use almandine_storage::Json;
-use almandine_storage::json::{Budget, Match, Number, Path, Type, quote};
+use almandine_storage::json::{Lookup, Number, Type, Values, quote};
+use almandine_storage::work::ELEMENT;
 
-use super::output::{Format, Output, Style};
+use super::super::work::Repeats;
+use super::output::{Format, Output};
+use super::printer::{Printer, Style};
 use super::typed::Read;
-use super::{Call, CommandResult, NO_PATH, document, path};
+use super::{Call, CommandResult, NO_PATH, dialect, document, evaluator, path};
 use crate::commands::help::help;
 
 const NOT_OBJECT: CommandError = CommandError::new("ERR Path does not exist or not an object");
@@ -22,6 +24,8 @@ struct Get<'a> {
     format: Format,
     /// Never empty. Each is parsed when it is needed, because parsed paths are much larger than their text.
     paths: Vec<&'a [u8]>,
+    /// Whether the request has more than one path, counting repeated ones.
+    has_several: bool,
 }
 
 impl<'a> Get<'a> {
@@ -42,88 +46,103 @@ impl<'a> Get<'a> {
                 () => paths.push(args.at(i)),
             }
         }
+        let has_several = paths.len() > 1;
         if paths.is_empty() {
             paths.push(b".");
+        } else if has_several && format == Format::Text {
+            let mut seen = HashSet::new();
+            paths.retain(|path| seen.insert(*path));
         }
         Ok(Get {
             style,
             format,
             paths,
+            has_several,
         })
     }
 
     /// Prints the result of the only path, or an object with the result of each.
-    fn print(&self, document: &Json, output: &mut Output<'_>) -> CommandResult {
-        let mut budget = Budget::default();
-        let is_legacy = self.paths.iter().all(|path| Path::is_legacy_syntax(path));
-        let mut print = |output: &mut Output<'_>, path: &[u8]| {
-            let matches = Path::parse(path)?.select(document, &mut budget)?;
-            print_matches(output, &matches, is_legacy)
-        };
-        if let [path] = self.paths[..] {
-            return print(output, path);
+    fn print(
+        &self,
+        printer: &mut Printer<'_>,
+        results: &[Values<'_>],
+        is_legacy: bool,
+    ) -> CommandResult {
+        if !self.has_several {
+            return print_values(printer, &results[0], is_legacy);
         }
-        let mut seen = HashSet::new();
-        let members = self
-            .paths
-            .iter()
-            .filter(|path| seen.insert(**path))
-            .map(|path| {
-                let mut name = Vec::new();
-                quote(path, &mut name);
-                (name, *path)
-            });
-        output.print_entries(Type::Object, members, print)
+        let names = self.paths.iter().map(|path| {
+            let mut name = Vec::new();
+            quote(path, &mut name);
+            name
+        });
+        printer.print_entries(Type::Object, names.zip(results), |printer, values| {
+            print_values(printer, values, is_legacy)
+        })
     }
 }
 
-fn print_matches(output: &mut Output<'_>, matches: &[Match<'_>], is_legacy: bool) -> CommandResult {
-    if is_legacy {
-        return output.print(matches.first().ok_or(NO_PATH)?.value);
+fn print_values(printer: &mut Printer<'_>, values: &Values<'_>, is_legacy: bool) -> CommandResult {
+    match is_legacy {
+        true => printer.print(values.iter().next().ok_or(NO_PATH)?),
+        false => printer.print_entries(
+            Type::Array,
+            values.iter().map(|it| ("", it)),
+            Printer::print,
+        ),
     }
-    let elements = matches.iter().map(|found| ("", found.value));
-    output.print_entries(Type::Array, elements, Output::print)
+}
+
+fn reply_values(output: &mut Output<'_>, values: &Values<'_>, format: Format) -> CommandResult {
+    output.reply.array(values.iter().count());
+    values
+        .iter()
+        .try_for_each(|value| output.value(value, format))
 }
 
 pub(super) fn get(call: &mut Call<'_>) -> CommandResult {
-    let get = Get::parse(call)?;
+    let (get, dialect, mut evaluator) = (Get::parse(call)?, dialect(call), evaluator(call));
     let Some(document) = document(call.keys, call.args.at(1))? else {
         call.reply.null();
         return Ok(());
     };
-    let mut output = Output::new(&mut call.reply);
+    let (mut output, mut query) = (Output::new(&mut call.reply), evaluator.on(document));
     output.style = get.style;
+    let (mut results, mut is_legacy) = (Vec::with_capacity(get.paths.len()), true);
+    for path in &get.paths {
+        let lookup = Lookup::parse(path, dialect)?;
+        let values = query.read(&lookup)?;
+        output.prepare(&mut query, values.iter(), get.format)?;
+        is_legacy &= lookup.is_legacy();
+        results.push(values);
+    }
     if get.format == Format::Text {
-        return output.bulk(|output| get.print(document, output));
+        return output.bulk(|printer| get.print(printer, &results, is_legacy));
     }
-    let mut budget = Budget::default();
-    output.reply.array(get.paths.len());
-    for path in get.paths {
-        let matches = Path::parse(path)?.select(document, &mut budget)?;
-        output.reply.array(matches.len());
-        for found in matches {
-            output.value(found.value, get.format)?;
-        }
-    }
-    Ok(())
+    output.reply.array(results.len());
+    results
+        .iter()
+        .try_for_each(|values| reply_values(&mut output, values, get.format))
 }
 
 pub(super) fn mget(call: &mut Call<'_>) -> CommandResult {
     let count = call.args.len() - 2;
-    let (path, mut budget) = (path(call.args, count + 1)?, Budget::default());
+    let lookup = Lookup::parse(call.args.at(count + 1), dialect(call))?;
+    let (mut evaluator, mut repeats) = (evaluator(call), Repeats::new(call.reply.position()));
     let mut output = Output::new(&mut call.reply);
     output.reply.array(count);
     for key in call.args.from(1).take(count) {
         let document = call.keys.json(key).ok().flatten();
-        let matches = document
-            .map(|document| path.select(document, &mut budget))
+        let values = document
+            .map(|it| evaluator.on(it).read(&lookup))
             .transpose()?;
-        match matches.filter(|matches| !(path.is_legacy() && matches.is_empty())) {
-            Some(matches) => {
-                output.bulk(|output| print_matches(output, &matches, path.is_legacy()))?
+        match values.filter(|it| !lookup.is_legacy() || it.iter().next().is_some()) {
+            Some(values) => {
+                output.bulk(|printer| print_values(printer, &values, lookup.is_legacy()))?
             }
             None => output.reply.null(),
         }
+        repeats.record(key, output.reply.position())?;
     }
     Ok(())
 }
@@ -151,7 +170,19 @@ pub(super) fn type_of(call: &mut Call<'_>) -> CommandResult {
 }
 
 pub(super) fn resp(call: &mut Call<'_>) -> CommandResult {
-    Read::any().run(call, |value, output, _| output.value(value, Format::Resp))
+    let lookup = Lookup::parse(call.args.get(2).unwrap_or(b"."), dialect(call))?;
+    let mut evaluator = evaluator(call);
+    let Some(document) = document(call.keys, call.args.at(1))? else {
+        call.reply.null();
+        return Ok(());
+    };
+    let (mut output, mut query) = (Output::new(&mut call.reply), evaluator.on(document));
+    let values = query.read(&lookup)?;
+    output.prepare(&mut query, values.iter(), Format::Resp)?;
+    match lookup.is_legacy() {
+        true => output.value(values.iter().next().ok_or(NO_PATH)?, Format::Resp),
+        false => reply_values(&mut output, &values, Format::Resp),
+    }
 }
 
 pub(super) fn objkeys(call: &mut Call<'_>) -> CommandResult {
@@ -159,8 +190,8 @@ pub(super) fn objkeys(call: &mut Call<'_>) -> CommandResult {
         legacy_no_match: None,
         ..Read::of(Type::Object, NOT_OBJECT)
     };
-    read.run(call, |object, output, budget| {
-        budget.scan(object.text_len())?;
+    read.run(call, |object, output, query| {
+        query.spend(object.text_len() + ELEMENT * object.count())?;
         output.reply.array(object.count());
         object
             .entries()
@@ -182,7 +213,7 @@ pub(super) fn objlen(call: &mut Call<'_>) -> CommandResult {
 
 pub(super) fn debug_memory(call: &mut Call<'_>) -> CommandResult {
     if call.keys.kind(call.args.at(2)).is_none() {
-        match path(call.args, 3)?.is_legacy() {
+        match path(call, 3)?.is_legacy() {
             true => call.reply.integer(0),
             false => call.reply.array(0),
         }

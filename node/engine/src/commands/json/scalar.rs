@@ -5,10 +5,11 @@ use std::rc::Rc;
 use almandine_catalog::CommandError;
 use almandine_protocol::Version;
 use almandine_storage::Json;
-use almandine_storage::json::{Budget, Edit, JsonRef, Number, Path, Type};
+use almandine_storage::json::{Edit, JsonRef, Number, Path, Query, Type};
 
+use super::editor::Editor;
 use super::typed::{self, Read};
-use super::{Call, CommandResult, NO_KEY, document_mut, edit, modified, output, path};
+use super::{Call, CommandResult, NO_KEY, dialect, document_mut, modified, output, path};
 
 const WANTS_STRING: CommandError =
     CommandError::new("WRONGTYPE wrong type of path value - expected string");
@@ -23,22 +24,21 @@ fn operand(call: &Call<'_>) -> Result<Json, CommandError> {
         .map_err(|error| CommandError::text(format!("ERR {error}")))
 }
 
-fn string_len(value: JsonRef<'_>, budget: &mut Budget) -> Result<usize, CommandError> {
-    budget.scan(value.text_len())?;
-    Ok(value.string().ok_or(WANTS_STRING)?.len())
+fn string_len(value: JsonRef<'_>, query: &mut Query<'_, '_>) -> Result<usize, CommandError> {
+    Ok(query.string(value)?.ok_or(WANTS_STRING)?.len())
 }
 
 pub(super) fn strlen(call: &mut Call<'_>) -> CommandResult {
-    Read::of(Type::String, WANTS_STRING).run(call, |value, output, budget| {
-        output.reply.length(string_len(value, budget)?);
+    Read::of(Type::String, WANTS_STRING).run(call, |value, output, query| {
+        output.reply.length(string_len(value, query)?);
         Ok(())
     })
 }
 
 pub(super) fn strappend(call: &mut Call<'_>) -> CommandResult {
     let path = match call.args.len() {
-        3 => Path::parse(b".")?,
-        4 => path(call.args, 2)?,
+        3 => Path::parse(b".", dialect(call))?,
+        4 => path(call, 2)?,
         _ => return Err(call.command.wrong_arity()),
     };
     // As in RedisJSON, a bad operand is an error only if there is a string to append it to.
@@ -47,18 +47,18 @@ pub(super) fn strappend(call: &mut Call<'_>) -> CommandResult {
         call,
         &path,
         (Type::String, NOT_STRING),
-        |found, output, budget| {
+        |found, output, query| {
             let suffix = suffix.clone()?;
             output
                 .reply
-                .length(string_len(found.value, budget)? + string_len(suffix.view(), budget)?);
+                .length(string_len(found.value, query)? + string_len(suffix.view(), query)?);
             Ok(Some(Edit::Append(suffix)))
         },
     )
 }
 
 pub(super) fn toggle(call: &mut Call<'_>) -> CommandResult {
-    let path = path(call.args, 2)?;
+    let path = path(call, 2)?;
     typed::write(
         call,
         &path,
@@ -96,7 +96,7 @@ fn arithmetic(
     on_integers: fn(i128, i128) -> Option<i128>,
     on_floats: fn(f64, f64) -> f64,
 ) -> CommandResult {
-    let (key, path) = (call.args.at(1), path(call.args, 2)?);
+    let (key, path) = (call.args.at(1), path(call, 2)?);
     let operand = operand(call).and_then(|operand| {
         operand
             .view()
@@ -116,11 +116,14 @@ fn arithmetic(
         (left, right) => Number::float(on_floats(left.to_f64(), right.to_f64()))
             .ok_or(CommandError::new("ERR result is not a number")),
     };
+    let mut editor = Editor::new(call);
     let document = document_mut(call.keys, key)?.ok_or(NO_KEY)?;
     let mut results = Vec::new();
-    let count = edit(document, &mut Budget::default(), |document, budget| {
-        let mut plan = Vec::new();
-        for found in path.select(document, budget)? {
+    let count = editor.edit(call.changes, key, document, |query| {
+        let matches = query.select(&path)?;
+        let mut plan = Vec::with_capacity(matches.len());
+        results.reserve_exact(matches.len());
+        for found in matches {
             let result = found.value.number().map(calculate).transpose()?;
             plan.extend(result.map(|number| (found, Edit::Set(Rc::new(number.into())))));
             results.push(result);
@@ -143,10 +146,17 @@ fn arithmetic(
             .ok_or(NOT_NUMBER)?;
         call.reply.bulk(last.to_string().as_bytes());
     } else {
-        let text =
-            |result: Option<Number>| result.map_or("null".into(), |number| number.to_string());
-        let texts: Vec<String> = results.into_iter().map(text).collect();
-        call.reply.bulk(format!("[{}]", texts.join(",")).as_bytes());
+        let mut text = Vec::with_capacity(2 + 8 * results.len());
+        text.push(b'[');
+        for result in results {
+            text.extend((text.len() > 1).then_some(b','));
+            match result {
+                Some(number) => number.write(&mut text),
+                None => text.extend(b"null"),
+            }
+        }
+        text.push(b']');
+        call.reply.bulk(&text);
     }
     Ok(())
 }

@@ -4,10 +4,13 @@
 //! legacy path they reply with one result: of the first match for a read, of the last suitable one for a write.
 
 use almandine_catalog::CommandError;
-use almandine_storage::json::{Budget, Edit, JsonRef, Match, Path, Type};
+use almandine_storage::json::{Edit, JsonRef, Match, Path, Query, Type};
 
+use super::editor::Editor;
 use super::output::Output;
-use super::{Call, CommandResult, NO_KEY, NO_PATH, document, document_mut, edit, modified, path};
+use super::{
+    Call, CommandResult, NO_KEY, NO_PATH, document, document_mut, evaluator, modified, path,
+};
 
 /// How a read responds when it finds no suitable value: with the error, or with null if it is `None`.
 pub(super) struct Read {
@@ -43,9 +46,9 @@ impl Read {
     pub(super) fn run(
         self,
         call: &mut Call<'_>,
-        result: impl Fn(JsonRef<'_>, &mut Output<'_>, &mut Budget) -> CommandResult,
+        result: impl Fn(JsonRef<'_>, &mut Output<'_>, &mut Query<'_, '_>) -> CommandResult,
     ) -> CommandResult {
-        let (path, mut budget) = (path(call.args, self.key_index + 1)?, Budget::default());
+        let (path, mut evaluator) = (path(call, self.key_index + 1)?, evaluator(call));
         let mut output = Output::new(&mut call.reply);
         let Some(document) = document(call.keys, call.args.at(self.key_index))? else {
             output.reply.null();
@@ -56,7 +59,8 @@ impl Read {
             };
             return error.map_or(Ok(()), Err);
         };
-        let mut matches = path.select(document, &mut budget)?;
+        let mut query = evaluator.on(document);
+        let mut matches = query.select(&path)?;
         if !path.is_legacy() {
             output.reply.array(matches.len());
         } else if matches.is_empty() {
@@ -69,7 +73,7 @@ impl Read {
             match self.kind.as_ref().filter(|(kind, _)| *kind != value.kind()) {
                 Some((_, error)) if path.is_legacy() => return Err(error.clone()),
                 Some(_) => output.reply.null(),
-                None => result(value, &mut output, &mut budget)?,
+                None => result(value, &mut output, &mut query)?,
             }
         }
         Ok(())
@@ -82,13 +86,18 @@ pub(super) fn write(
     call: &mut Call<'_>,
     path: &Path,
     (kind, no_match): (Type, CommandError),
-    change: impl Fn(&mut Match<'_>, &mut Output<'_>, &mut Budget) -> Result<Option<Edit>, CommandError>,
+    change: impl Fn(
+        &mut Match<'_>,
+        &mut Output<'_>,
+        &mut Query<'_, '_>,
+    ) -> Result<Option<Edit>, CommandError>,
 ) -> CommandResult {
     let (key, start) = (call.args.at(1), call.reply.position());
+    let mut editor = Editor::new(call);
     let document = document_mut(call.keys, key)?.ok_or(NO_KEY)?;
     let mut output = Output::new(&mut call.reply);
-    let count = edit(document, &mut Budget::default(), |document, budget| {
-        let (mut matches, mut plan) = (path.select(document, budget)?, Vec::new());
+    let count = editor.edit(call.changes, key, document, |query| {
+        let (mut matches, mut plan) = (query.select(path)?, Vec::new());
         if path.is_legacy() {
             matches.retain(|found| found.value.kind() == kind);
             matches.first().ok_or(no_match)?;
@@ -101,7 +110,7 @@ pub(super) fn write(
             }
             if found.value.kind() != kind {
                 output.reply.null();
-            } else if let Some(edit) = change(&mut found, &mut output, budget)? {
+            } else if let Some(edit) = change(&mut found, &mut output, query)? {
                 plan.push((found, edit));
             }
         }

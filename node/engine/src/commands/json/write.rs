@@ -4,12 +4,20 @@ use std::rc::Rc;
 
 use almandine_catalog::events::Class;
 use almandine_catalog::{Args, CommandError};
-use almandine_storage::json::{Budget, Edit, Edits, Path, Precision, Target, Type};
+use almandine_storage::json::{Edit, Edits, Evaluator, Path, Precision, Query, Target, Type};
+use almandine_storage::work::Budget;
 use almandine_storage::{Json, Value};
 
-use super::{Call, CommandResult, NO_KEY, Plan, document_mut, edit, modified, path};
+use super::editor::{Editor, journal_document};
+use super::{Call, CommandResult, NO_KEY, Plan, dialect, document_mut, evaluator, modified, path};
 
 const NOT_AT_ROOT: CommandError = CommandError::new("ERR new objects must be created at the root");
+const NOT_STATIC: CommandError = CommandError::new("Err wrong static path");
+const NO_ELEMENT: CommandError = CommandError::new("ERR array index out of range");
+
+/// Earlier releases journalled a JSON.MSET even if they had skipped a triple for its cost, so its replay needs a limit
+/// too. This one is above all that they accepted.
+const VERBATIM_MSET_STEPS: usize = 1 << 33;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Mode {
@@ -31,8 +39,8 @@ struct Store<'a> {
 
 impl<'a> Store<'a> {
     /// Takes the key from argument `i` and the path from the next one.
-    fn new(args: Args<'a>, i: usize, value: Rc<Json>, mode: Mode) -> Result<Self, CommandError> {
-        let (key, path) = (args.at(i), path(args, i + 1)?);
+    fn new(call: &Call<'a>, i: usize, value: Rc<Json>, mode: Mode) -> Result<Self, CommandError> {
+        let (key, path) = (call.args.at(i), path(call, i + 1)?);
         Ok(Store {
             key,
             path,
@@ -41,20 +49,20 @@ impl<'a> Store<'a> {
         })
     }
 
-    fn plan<'d>(self, document: &'d Json, budget: &mut Budget) -> Result<Plan<'d>, CommandError> {
-        let mut matches = self.path.select(document, budget)?;
+    fn plan<'d>(self, query: &mut Query<'d, '_>) -> Result<Plan<'d>, CommandError> {
+        let mut matches = query.select(&self.path)?;
         let edit = match (self.mode, matches.is_empty(), self.path.target()) {
             (Mode::Set | Mode::Replace, false, _) => Edit::Set(self.value),
             (Mode::Merge, false, _) => Edit::Merge(self.value),
             (Mode::Replace, true, _) => return Ok(Vec::new()),
-            (_, _, Target::Several) => return Err(CommandError::new("Err wrong static path")),
+            (_, _, Target::Several) => return Err(NOT_STATIC),
             (Mode::Add, false, _) => return Ok(Vec::new()),
             (_, true, Target::Member(name)) => {
-                matches = self.path.select_parents(document, budget)?;
+                matches = query.select_parents(&self.path)?;
                 matches.retain(|parent| parent.value.kind() == Type::Object);
                 Edit::AddMember(name.into(), self.value)
             }
-            (_, true, _) => return Err(CommandError::new("ERR array index out of range")),
+            (_, true, _) => return Err(NO_ELEMENT),
         };
         Ok(matches
             .into_iter()
@@ -62,27 +70,30 @@ impl<'a> Store<'a> {
             .collect())
     }
 
-    /// Returns the error with which [`Store::run`] would fail.
-    fn check(self, call: &mut Call<'_>, budget: &mut Budget) -> CommandResult {
-        match document_mut(call.keys, self.key)? {
-            Some(document) => drop(Edits::new(document, self.plan(document, budget)?, budget)?),
-            None if self.path.is_root() => {}
-            None => return Err(NOT_AT_ROOT),
-        }
-        Ok(())
+    /// Returns what [`Store::run`] would.
+    fn check(self, call: &mut Call<'_>, evaluator: &mut Evaluator) -> Result<bool, CommandError> {
+        let Some(document) = document_mut(call.keys, self.key)? else {
+            return self.path.is_root().then_some(true).ok_or(NOT_AT_ROOT);
+        };
+        let mut query = evaluator.on(document);
+        let plan = self.plan(&mut query)?;
+        let has_place = !plan.is_empty();
+        Edits::new(&mut query, plan)?;
+        Ok(has_place)
     }
 
     /// Returns whether the value was stored.
-    fn run(self, call: &mut Call<'_>, budget: &mut Budget) -> Result<bool, CommandError> {
+    fn run(self, call: &mut Call<'_>, editor: &mut Editor) -> Result<bool, CommandError> {
         let key = self.key;
         let is_stored = match document_mut(call.keys, key)? {
             Some(document) => {
-                edit(document, budget, |document, budget| {
-                    self.plan(document, budget)
-                })? > 0
+                editor.edit(call.changes, key, document, |query| self.plan(query))? > 0
             }
             None if self.mode == Mode::Replace => false,
             None if self.path.is_root() => {
+                if editor.journals_effects() || !self.path.is_portable() {
+                    journal_document(call.changes, key, &self.value);
+                }
                 call.keys
                     .insert(key, Value::Json(Rc::unwrap_or_clone(self.value)), None);
                 true
@@ -122,7 +133,7 @@ fn store(call: &mut Call<'_>, mut mode: Mode) -> CommandResult {
             Mode::Set if args.is(i, "nx") => mode = Mode::Add,
             Mode::Set if args.is(i, "xx") => mode = Mode::Replace,
             _ if mode != Mode::Merge && args.is(i, "fpha") => {
-                rounding = Some(precision(args, value()?)?)
+                rounding = Some((precision(args, value()?)?, dialect(call)))
             }
             _ if args.is(i, "format") => {
                 let i = value()?;
@@ -134,7 +145,11 @@ fn store(call: &mut Call<'_>, mut mode: Mode) -> CommandResult {
         }
     }
     let value = Json::parse_rounded(args.at(3), rounding)?;
-    let is_stored = Store::new(args, 1, value.into(), mode)?.run(call, &mut Budget::default())?;
+    let mut editor = Editor::new(call);
+    if rounding.is_some() {
+        editor.journal_effects();
+    }
+    let is_stored = Store::new(call, 1, value.into(), mode)?.run(call, &mut editor)?;
     reply_stored(call, is_stored);
     Ok(())
 }
@@ -152,36 +167,48 @@ pub(super) fn mset(call: &mut Call<'_>) -> CommandResult {
     if args.len() % 3 != 1 {
         return Err(call.command.wrong_arity());
     }
-    let (mut budget, mut values) = (Budget::default(), Vec::new());
+    let (mut checker, mut values, mut is_static) = (evaluator(call), Vec::new(), true);
     for i in (1..args.len()).step_by(3) {
         let value = Rc::new(Json::parse(args.at(i + 2))?);
-        Store::new(args, i, value.clone(), Mode::Set)?.check(call, &mut budget)?;
-        values.push((i, value));
+        let store = Store::new(call, i, value.clone(), Mode::Set)?;
+        is_static &= store.path.is_portable() && !matches!(store.path.target(), Target::Several);
+        values.push((i, value, store.check(call, &mut checker)?));
     }
-    let (mut budget, mut is_stored) = (Budget::default(), true);
-    for (i, value) in values {
-        // This fails only after an earlier triple has changed the same document. That change remains, so the reply is
-        // null, as for a path without a parent, and not an error.
-        let result = Store::new(args, i, value, Mode::Set)?.run(call, &mut budget);
-        is_stored &= result.unwrap_or(false);
+    let mut editor = match call.origin.is_replay() || (is_static && checker.is_portable()) {
+        true => Editor::verbatim(Evaluator::new(
+            dialect(call),
+            Budget::new(VERBATIM_MSET_STEPS),
+        )),
+        false => Editor::new(call),
+    };
+    editor.journal_effects();
+    let mut is_stored = true;
+    for (i, value, had_place) in values {
+        // The result differs from the check only after an earlier triple has changed the same document. As in Redis,
+        // a target that has gone counts as stored. A limit gives null, because the earlier change remains.
+        is_stored &= match Store::new(call, i, value, Mode::Set)?.run(call, &mut editor) {
+            Ok(has_place) => has_place || had_place,
+            Err(error) => had_place && [NOT_STATIC, NO_ELEMENT].contains(&error),
+        };
     }
     reply_stored(call, is_stored);
     Ok(())
 }
 
 pub(super) fn del(call: &mut Call<'_>) -> CommandResult {
-    let (key, path) = (call.args.at(1), path(call.args, 2)?);
+    let (key, path) = (call.args.at(1), path(call, 2)?);
+    let mut editor = Editor::new(call);
     let (count, deletes_key) = match document_mut(call.keys, key)? {
         None => (0, false),
         Some(_) if path.is_root() => (1, true),
         // Only a filter can select a scalar root, and a scalar has nothing else to delete.
         Some(document) if !document.view().is_container() => {
-            let is_selected = !path.select(document, &mut Budget::default())?.is_empty();
+            let is_selected = !editor.evaluator.on(document).select(&path)?.is_empty();
             (is_selected.into(), is_selected)
         }
         Some(document) => {
-            let count = edit(document, &mut Budget::default(), |document, budget| {
-                let matches = path.select(document, budget)?.into_iter();
+            let count = editor.edit(call.changes, key, document, |query| {
+                let matches = query.select(&path)?.into_iter();
                 Ok(matches.map(|found| (found, Edit::Delete)).collect())
             })?;
             (count, count > 0 && document.view().is_empty_container())
@@ -189,6 +216,9 @@ pub(super) fn del(call: &mut Call<'_>) -> CommandResult {
     };
     if deletes_key {
         call.keys.delete(key);
+        if editor.journals_effects() || !path.is_portable() {
+            call.changes.journal(&[b"DEL", key]);
+        }
     }
     if count > 0 {
         call.changes
@@ -199,10 +229,15 @@ pub(super) fn del(call: &mut Call<'_>) -> CommandResult {
 }
 
 pub(super) fn clear(call: &mut Call<'_>) -> CommandResult {
-    let (key, path) = (call.args.at(1), path(call.args, 2)?);
+    // Earlier releases ignored further arguments, and journalled them.
+    if call.args.len() > 3 && !call.origin.is_replay() {
+        return Err(call.command.wrong_arity());
+    }
+    let (key, path) = (call.args.at(1), path(call, 2)?);
+    let mut editor = Editor::new(call);
     let document = document_mut(call.keys, key)?.ok_or(NO_KEY)?;
-    let count = edit(document, &mut Budget::default(), |document, budget| {
-        let mut matches = path.select(document, budget)?;
+    let count = editor.edit(call.changes, key, document, |query| {
+        let mut matches = query.select(&path)?;
         matches.retain(|found| match found.value.number() {
             Some(number) => number.to_f64() != 0.0,
             None => found.value.count() > 0,

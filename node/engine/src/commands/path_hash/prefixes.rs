@@ -3,10 +3,12 @@
 use std::ops::Range;
 
 use almandine_catalog::{Args, CommandError};
+use almandine_storage::work::ELEMENT;
 
 use super::read::{write_all, write_values};
 use super::{Call, CommandResult, number, parse_fields};
 use crate::commands::random::check_length;
+use crate::commands::work::{self, Repeats};
 
 /// The data returned with each path.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -75,6 +77,8 @@ impl Options {
 pub(super) fn phprefixes(call: &mut Call<'_>) -> CommandResult {
     let args = call.args;
     let options = Options::parse(args)?;
+    let mut repeats = Repeats::new(call.reply.position());
+    let mut budget = work::budget(call);
     let hash = call.keys.path_hash(args.at(1))?;
     let (reply, mut count) = (&mut call.reply, 0);
     let (start, header) = (reply.position(), reply.reserve());
@@ -95,7 +99,14 @@ pub(super) fn phprefixes(call: &mut Call<'_>) -> CommandResult {
             Some(Payload::All) => write_all(reply, fields),
             Some(Payload::Fields(arg_range)) => {
                 reply.array(arg_range.len());
-                write_values(reply, Some(fields), arg_range.clone().map(|i| args.at(i)));
+                budget.earn(ELEMENT * fields.len());
+                budget.spend(ELEMENT * arg_range.len())?;
+                write_values(
+                    reply,
+                    &mut repeats,
+                    (path, Some(fields)),
+                    arg_range.clone().map(|i| args.at(i)),
+                )?;
             }
         }
         count += 1;

@@ -6,16 +6,20 @@ use almandine_storage::Hash;
 
 use super::{Call, CommandResult, groups};
 use crate::commands::element;
+use crate::commands::work::Repeats;
 
 /// Writes the value of each named field, without an array header.
 pub(super) fn write_values<'f>(
     reply: &mut Reply<'_>,
-    fields: Option<&Hash>,
+    repeats: &mut Repeats<[&'f [u8]; 2]>,
+    (path, fields): (&'f [u8], Option<&Hash>),
     names: impl Iterator<Item = &'f [u8]>,
-) {
+) -> CommandResult {
     for name in names {
         element::bulk_or_null(reply, fields.and_then(|fields| fields.get(name)));
+        repeats.record([path, name], reply.position())?;
     }
+    Ok(())
 }
 
 /// Writes all fields and values as a map.
@@ -31,8 +35,13 @@ pub(super) fn phget(call: &mut Call<'_>) -> CommandResult {
     let hash = call.keys.path_hash(call.args.at(1))?;
     let fields = hash.and_then(|hash| hash.get(call.args.at(2)));
     call.reply.array(call.args.len() - 3);
-    write_values(&mut call.reply, fields, call.args.from(3));
-    Ok(())
+    let mut repeats = Repeats::new(call.reply.position());
+    write_values(
+        &mut call.reply,
+        &mut repeats,
+        (call.args.at(2), fields),
+        call.args.from(3),
+    )
 }
 
 pub(super) fn phmget(call: &mut Call<'_>) -> CommandResult {
@@ -42,9 +51,15 @@ pub(super) fn phmget(call: &mut Call<'_>) -> CommandResult {
     let hash = call.keys.path_hash(args.at(1))?;
     let count = groups.iter().map(|(_, arg_range)| arg_range.len());
     call.reply.array(count.sum());
+    let mut repeats = Repeats::new(call.reply.position());
     for (path, arg_range) in groups {
         let fields = hash.and_then(|hash| hash.get(path));
-        write_values(&mut call.reply, fields, arg_range.map(|i| args.at(i)));
+        write_values(
+            &mut call.reply,
+            &mut repeats,
+            (path, fields),
+            arg_range.map(|i| args.at(i)),
+        )?;
     }
     Ok(())
 }

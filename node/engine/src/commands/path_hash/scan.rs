@@ -107,6 +107,5 @@ pub(super) fn phscan(call: &mut Call<'_>) -> CommandResult {
                 element::bulk(reply, value)
             });
         })
-    });
-    Ok(())
+    })
 }

@@ -15,7 +15,7 @@ use super::{
     Budget, READER, WRITER, changed, create, double, integer, integer_in, probability, quota,
     refused, reply_count,
 };
-use crate::commands::{Call, Command, CommandResult, Run};
+use crate::commands::{Call, Command, CommandResult, Run, work};
 
 /// Higher error rates are lowered to this.
 const RATE_MAX: f64 = 0.25;
@@ -144,9 +144,11 @@ fn add_items(
     options: Option<Options>,
     replies: Replies,
 ) -> CommandResult {
+    let mut work = work::budget(call);
     let (key, budget, is_replayed) = (call.args.at(1), Budget::of(call), call.origin.is_replay());
-    if call.keys.bloom_mut(key)?.is_none() {
-        options.ok_or(NOT_FOUND)?.create(call)?;
+    match call.keys.bloom_mut(key)? {
+        None => options.ok_or(NOT_FOUND)?.create(call)?,
+        Some(filter) => work.spend(filter.lookup_steps() * call.args.len())?,
     }
     let filter = call.keys.bloom_mut(key)?.ok_or(NOT_FOUND)?;
     let quota = budget.quota(filter.bytes());
@@ -177,7 +179,9 @@ fn add_items(
 
 /// As in Redis, a key of another type counts as an empty filter.
 fn exists(call: &mut Call<'_>) -> CommandResult {
+    let mut work = work::budget(call);
     let filter = call.keys.bloom(call.args.at(1)).unwrap_or(None);
+    work.spend(filter.map_or(0, |it| it.lookup_steps()) * call.args.len())?;
     for item in call.args.from(2) {
         call.reply
             .boolean(filter.is_some_and(|it| it.contains(item)));

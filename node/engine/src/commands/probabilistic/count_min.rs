@@ -5,10 +5,10 @@ use almandine_storage::probabilistic::{DEPTH_MAX, Grid};
 use almandine_storage::{CountMin, Value};
 
 use super::{
-    MERGED_KEYS, READER, WRITER, changed, create, integer, integer_in, probability, quota, refused,
-    reply_fields,
+    MERGED_KEYS, READER, WRITER, changed, create, hashing_steps, integer, integer_in, probability,
+    quota, refused, reply_fields,
 };
-use crate::commands::{Call, Command, CommandResult, Run};
+use crate::commands::{Call, Command, CommandResult, Run, work};
 
 const NO_KEY: CommandError = CommandError::new("CMS: key does not exist");
 const OVERFLOW: CommandError = CommandError::new("CMS: MERGE overflow");
@@ -40,11 +40,13 @@ fn by_probability(args: Args<'_>) -> Result<Grid, CommandError> {
 }
 
 fn incrby(call: &mut Call<'_>) -> CommandResult {
+    let mut work = work::budget(call);
     let args = call.args;
     if !args.len().is_multiple_of(2) {
         return Err(call.command.wrong_arity());
     }
     let sketch = call.keys.count_min_mut(args.at(1))?.ok_or(NO_KEY)?;
+    work.spend(hashing_steps(sketch.grid(), call.args, 2))?;
     let increments = (3..args.len()).step_by(2).map(|i| {
         let increment = integer(args, i, "CMS: Cannot parse number")?;
         u64::try_from(increment).map_err(|_| CommandError::new("CMS: Number cannot be negative"))
@@ -62,7 +64,9 @@ fn incrby(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn query(call: &mut Call<'_>) -> CommandResult {
+    let mut work = work::budget(call);
     let sketch = call.keys.count_min(call.args.at(1))?.ok_or(NO_KEY)?;
+    work.spend(hashing_steps(sketch.grid(), call.args, 1))?;
     call.reply.array(call.args.len() - 2);
     for item in call.args.from(2) {
         call.reply.integer(sketch.count(item).into());
@@ -93,6 +97,8 @@ fn weights(args: Args<'_>) -> Result<Vec<i64>, CommandError> {
 }
 
 fn merge(call: &mut Call<'_>) -> CommandResult {
+    let sources = call.args.integer(2).map_or(0, |count| count as usize);
+    work::check_sources(call, call.args.from(3).take(sources), work::traversal_steps)?;
     let (args, quota) = (call.args, quota(call));
     let target = call.keys.count_min_mut(args.at(1))?.ok_or(NO_KEY)?;
     let (grid, weights) = (target.grid(), weights(args)?);

@@ -12,7 +12,7 @@ use super::filter::{
     self, CAPACITY_MAX, EXISTS, EXPANSION_MAX, HEADER_CURSOR, NOT_FOUND, Replies, UNKNOWN_ARGUMENT,
 };
 use super::{Budget, READER, WRITER, changed, create, integer, integer_in, quota, reply_fields};
-use crate::commands::{Call, Command, CommandResult, Run};
+use crate::commands::{Call, Command, CommandResult, Run, work};
 
 /// The overhead in bytes that Redis includes in the size of a filter and of each layer.
 const FILTER_OVERHEAD: usize = 40;
@@ -156,6 +156,7 @@ fn add_items(
     duplicates: Duplicates,
     replies: Replies,
 ) -> CommandResult {
+    let mut work = work::budget(call);
     let (key, budget, is_replayed) = (call.args.at(1), Budget::of(call), call.origin.is_replay());
     let layers_max = if is_replayed {
         usize::MAX
@@ -167,15 +168,20 @@ fn add_items(
         Some(filter) if filter.layers().len() >= layers_max => {
             return Err(CommandError::new("Maximum expansions reached"));
         }
-        Some(_) => {}
+        Some(filter) => work.spend(filter.lookup_steps() * call.args.len())?,
     }
     let filter = call.keys.cuckoo_mut(key)?.ok_or(NOT_FOUND)?;
     let quota = budget.quota(filter.bytes());
     // CF.INSERTNX has three results, so it keeps its integers in RESP3.
     let is_boolean = call.reply.version() == Version::Resp3
         && (duplicates, replies) != (Duplicates::Skip, Replies::Array);
-    let mut added = Vec::new();
+    let (mut added, mut allowed) = (Vec::new(), work.check());
     for item in call.args.from(first) {
+        if let Err(exhausted) = allowed {
+            call.reply.error(CommandError::from(exhausted).text_bytes());
+            continue;
+        }
+        let layers = filter.layers().len();
         let is_skipped = duplicates == Duplicates::Skip && filter.contains(item);
         let result = match (!is_skipped).then(|| filter.add(item, layers_max, &quota)) {
             None => 0,
@@ -192,6 +198,9 @@ fn add_items(
                 continue;
             }
         };
+        if result < 0 || filter.layers().len() > layers {
+            allowed = work.spend(filter.refusal_steps());
+        }
         match is_boolean {
             true => call.reply.boolean(result == 1),
             false => call.reply.integer(result),
@@ -203,7 +212,9 @@ fn add_items(
 
 /// As in Redis, a key of another type counts as an empty filter.
 fn exists(call: &mut Call<'_>) -> CommandResult {
+    let mut work = work::budget(call);
     let filter = call.keys.cuckoo(call.args.at(1)).unwrap_or(None);
+    work.spend(filter.map_or(0, |it| it.lookup_steps()) * call.args.len())?;
     for item in call.args.from(2) {
         call.reply
             .boolean(filter.is_some_and(|it| it.contains(item)));

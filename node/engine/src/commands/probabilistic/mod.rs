@@ -14,7 +14,7 @@ use almandine_catalog::params::Policy;
 use almandine_catalog::{Args, CommandError, Flags, Group, KeyFlags, KeySpec};
 use almandine_protocol::{Reply, number};
 use almandine_storage::Value;
-use almandine_storage::probabilistic::Refusal;
+use almandine_storage::probabilistic::{Grid, Refusal};
 
 use super::{Call, Command, Memory};
 
@@ -96,6 +96,14 @@ fn refused(refusal: Refusal) -> CommandError {
         Refusal::OutOfMemory => "OOM not enough free memory for a value of this size",
         Refusal::Malformed => "ERR received bad data",
     })
+}
+
+/// Returns the work of hashing every `step`th argument after the key into a sketch.
+fn hashing_steps(grid: Grid, args: Args<'_>, step: usize) -> usize {
+    args.from(2)
+        .step_by(step)
+        .map(|item| grid.lookup_steps(item))
+        .sum()
 }
 
 /// Records a change to the command's first key.

@@ -1,19 +1,23 @@
 //! T-digest commands.
 
+use std::collections::HashSet;
+
 use almandine_catalog::{Acl, Args, CommandError};
 use almandine_storage::probabilistic::Quantiles;
-use almandine_storage::{TDigest, Value};
+use almandine_storage::{Db, TDigest, Value};
 
 use super::{
     MERGED_KEYS, READER, WRITER, changed, create, double, integer, integer_in, refused,
     reply_fields,
 };
-use crate::commands::{Call, Command, CommandResult, Run};
+use crate::commands::{Call, Command, CommandResult, Run, work};
 
 const NO_KEY: CommandError = CommandError::new("ERR T-Digest: key does not exist");
 const WRONG_KEYWORD: CommandError = CommandError::new("ERR T-Digest: wrong keyword");
 
 const COMPRESSION_DEFAULT: u32 = 100;
+/// Steps for sorting and merging one centroid.
+const CENTROID_STEPS: usize = 16;
 
 /// The end of the distribution that a command starts from.
 #[derive(Clone, Copy)]
@@ -97,14 +101,18 @@ fn merge(call: &mut Call<'_>) -> CommandResult {
         largest = largest.max(call.keys.t_digest(source)?.ok_or(NO_KEY)?.compression());
     }
     let mut merged = TDigest::new(requested.or(existing).unwrap_or(largest));
+    let (mut work, mut seen) = (work::budget(call), HashSet::new());
     for source in existing
         .map(|_| key)
         .into_iter()
         .chain(args.from(3).take(count))
     {
-        merged
-            .merge(call.keys.t_digest(source)?.ok_or(NO_KEY)?)
-            .map_err(refused)?;
+        let digest = call.keys.t_digest(source)?.ok_or(NO_KEY)?;
+        if seen.insert(source) {
+            work.earn(CENTROID_STEPS * digest.centroid_count());
+        }
+        work.spend(CENTROID_STEPS * (merged.centroid_count() + digest.centroid_count()))?;
+        merged.merge(digest).map_err(refused)?;
     }
     // As in Redis, the destination loses its TTL.
     create(call, Value::TDigest(merged));
@@ -112,12 +120,14 @@ fn merge(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-fn read<'a>(call: &'a mut Call<'_>) -> Result<&'a TDigest, CommandError> {
-    call.keys.t_digest(call.args.at(1))?.ok_or(NO_KEY)
+fn read<'a>(keys: &'a mut Db, args: Args<'_>) -> Result<&'a TDigest, CommandError> {
+    keys.t_digest(args.at(1))?.ok_or(NO_KEY)
 }
 
 fn extreme(call: &mut Call<'_>, end: End) -> CommandResult {
-    let (min, max) = read(call)?.range().unwrap_or((f64::NAN, f64::NAN));
+    let (min, max) = read(call.keys, call.args)?
+        .range()
+        .unwrap_or((f64::NAN, f64::NAN));
     call.reply.double(match end {
         End::Lowest => min,
         End::Highest => max,
@@ -131,7 +141,7 @@ fn estimates(
     parse: fn(Args<'_>, usize) -> Result<f64, CommandError>,
     estimate: impl Fn(&Quantiles, f64) -> f64,
 ) -> CommandResult {
-    let quantiles = read(call)?.quantiles();
+    let quantiles = read(call.keys, call.args)?.quantiles();
     call.reply.array(call.args.len() - 2);
     for i in 2..call.args.len() {
         let argument = parse(call.args, i)?;
@@ -181,7 +191,7 @@ fn by_rank(call: &mut Call<'_>, end: End) -> CommandResult {
 fn rank(call: &mut Call<'_>, end: End) -> CommandResult {
     const EMPTY: i64 = -2;
     const BEFORE_FIRST: i64 = -1;
-    let digest = read(call)?;
+    let digest = read(call.keys, call.args)?;
     let distribution = digest.quantiles().zip(digest.range());
     call.reply.array(call.args.len() - 2);
     for i in 2..call.args.len() {
@@ -204,7 +214,7 @@ fn trimmed_mean(call: &mut Call<'_>) -> CommandResult {
     const RANGE: &str =
         "ERR T-Digest: low_cut_percentile and high_cut_percentile should be in [0,1]";
     const ORDER: &str = "ERR T-Digest: low_cut_percentile should be lower than high_cut_percentile";
-    let (args, quantiles) = (call.args, read(call)?.quantiles());
+    let (args, quantiles) = (call.args, read(call.keys, call.args)?.quantiles());
     let low = double(args, 2, "ERR T-Digest: error parsing low_cut_percentile")?;
     let high = double(args, 3, "ERR T-Digest: error parsing high_cut_percentile")?;
     if ![low, high].iter().all(|cut| (0.0..=1.0).contains(cut)) {
@@ -219,7 +229,7 @@ fn trimmed_mean(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn info(call: &mut Call<'_>) -> CommandResult {
-    let digest = read(call)?;
+    let digest = read(call.keys, call.args)?;
     let (merged, merged_weight) = digest.merged();
     let (unmerged, unmerged_weight) = digest.unmerged();
     let capacity = digest.capacity() as u64;

@@ -5,8 +5,11 @@ use almandine_protocol::Reply;
 use almandine_storage::probabilistic::{DEPTH_MAX, Grid};
 use almandine_storage::{TopK, Value};
 
-use super::{READER, WRITER, changed, create, double, integer_in, quota, refused, reply_fields};
-use crate::commands::{Call, Command, CommandResult, Run};
+use super::{
+    READER, WRITER, changed, create, double, hashing_steps, integer_in, quota, refused,
+    reply_fields,
+};
+use crate::commands::{Call, Command, CommandResult, Run, work};
 
 const NO_KEY: CommandError = CommandError::new("TopK: key does not exist");
 const BAD_DECAY: &str = "TopK: invalid decay value. must be '<= 1' & '> 0'";
@@ -53,7 +56,9 @@ fn reply_expelled(reply: &mut Reply<'_>, item: Option<Vec<u8>>) {
 }
 
 fn add(call: &mut Call<'_>) -> CommandResult {
+    let mut work = work::budget(call);
     let top = call.keys.top_k_mut(call.args.at(1))?.ok_or(NO_KEY)?;
+    work.spend(hashing_steps(top.grid(), call.args, 1))?;
     call.reply.array(call.args.len() - 2);
     for item in call.args.from(2) {
         reply_expelled(&mut call.reply, top.add(item, 1));
@@ -64,11 +69,17 @@ fn add(call: &mut Call<'_>) -> CommandResult {
 
 /// As in Redis, the items before an invalid increment are counted, and its error ends the array.
 fn incrby(call: &mut Call<'_>) -> CommandResult {
+    let mut work = work::budget(call);
     let args = call.args;
     if !args.len().is_multiple_of(2) {
         return Err(call.command.wrong_arity());
     }
     let top = call.keys.top_k_mut(args.at(1))?.ok_or(NO_KEY)?;
+    work.spend(hashing_steps(top.grid(), call.args, 2))?;
+    let increments = (3..args.len())
+        .step_by(2)
+        .map_while(|i| integer_in(args, i, 0..=INCREMENT_MAX, BAD_INCREMENT).ok());
+    top.charge(args.from(2).step_by(2).zip(increments), &mut work)?;
     let (array, mut count) = (call.reply.reserve(), 0);
     for i in (2..args.len()).step_by(2) {
         count += 1;
@@ -95,7 +106,9 @@ fn query(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn count(call: &mut Call<'_>) -> CommandResult {
+    let mut work = work::budget(call);
     let top = call.keys.top_k(call.args.at(1))?.ok_or(NO_KEY)?;
+    work.spend(hashing_steps(top.grid(), call.args, 1))?;
     call.reply.array(call.args.len() - 2);
     for item in call.args.from(2) {
         call.reply.integer(top.count(item).into());

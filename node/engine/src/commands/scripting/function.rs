@@ -3,7 +3,7 @@
 use almandine_catalog::index::wrong_subcommand_syntax;
 use almandine_catalog::{Acl, Args, CommandError, Flags, Group, Traits};
 use almandine_lua::Dialect;
-use almandine_storage::glob::Glob;
+use almandine_storage::glob::NameFilter;
 use almandine_storage::rdb::{dump_functions, restore_functions};
 
 use super::script::KILL_TIPS;
@@ -117,13 +117,13 @@ fn list(call: &mut NodeCall<'_>) -> CommandResult {
         scripting, reply, ..
     } = call;
     let functions = &scripting.functions;
-    let pattern = pattern.map(|pattern| Glob::new(pattern.to_ascii_lowercase()));
-    let is_match = |name: &[u8]| {
-        let pattern = pattern.as_ref();
-        pattern.is_none_or(|pattern| pattern.matches(&name.to_ascii_lowercase()))
-    };
+    let pattern = pattern.map(<[u8]>::to_ascii_lowercase);
+    let mut filter = NameFilter::new(pattern.as_deref());
     let libraries = functions.libraries().iter();
-    let matching: Vec<_> = libraries.filter(|(name, _)| is_match(name)).collect();
+    let matching: Vec<_> = libraries
+        .filter(|(name, _)| filter.passes(&name.to_ascii_lowercase()))
+        .collect();
+    filter.finish()?;
     reply.array(matching.len());
     for (name, library) in matching {
         reply.map(if with_code { 4 } else { 3 });

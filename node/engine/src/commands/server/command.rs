@@ -8,7 +8,9 @@ use almandine_catalog::{
 };
 use almandine_protocol::{Reply, Version};
 use almandine_storage::glob::Glob;
+use almandine_storage::work::Budget;
 
+use crate::commands::work::Repeats;
 use crate::commands::{Command, CommandResult, NodeCall, Run, help, table};
 
 /// Returns the top-level commands that clients can call.
@@ -45,22 +47,26 @@ fn command_count(call: &mut NodeCall<'_>) -> CommandResult {
 }
 
 fn command_docs(call: &mut NodeCall<'_>) -> CommandResult {
+    /// Per byte of the reply, for which a synopsis is parsed.
+    const DOCS_STEPS: usize = 8;
     let all = call.args.len() == 2;
     let named = call
         .args
         .from(2)
         .filter_map(|name| table::index().find_full(name));
     let header = call.reply.reserve();
-    let mut pairs = 0;
+    let (mut pairs, mut budget) = (0, Budget::default());
     let mut document = |command: &Command| {
+        let start = call.reply.position();
         call.reply.bulk(command.display_name().as_bytes());
         docs::write(&mut call.reply, command);
         pairs += 1;
+        budget.spend(DOCS_STEPS * (call.reply.position() - start))
     };
     if all {
-        commands().map(table::entry).for_each(&mut document);
+        commands().map(table::entry).try_for_each(&mut document)?;
     } else {
-        named.for_each(|id| document(table::entry(id)));
+        named.map(table::entry).try_for_each(document)?;
     }
     call.reply.fill_map(header, pairs);
     Ok(())
@@ -92,11 +98,13 @@ fn command_info(call: &mut NodeCall<'_>) -> CommandResult {
         return command_all(call);
     }
     call.reply.array(call.args.len() - 2);
+    let mut repeats = Repeats::new(call.reply.position());
     for name in call.args.from(2) {
         match table::index().find_full(name) {
             Some(id) => describe_cached(&mut call.reply, id),
             None => call.reply.null(),
         }
+        repeats.record(name.to_ascii_lowercase(), call.reply.position())?;
     }
     Ok(())
 }

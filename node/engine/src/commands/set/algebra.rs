@@ -11,6 +11,7 @@ use almandine_storage::rdb::{self, Compression};
 use almandine_storage::{Db, Kind, Rng, Set, StrRef, Thresholds, Value, ValueRef};
 
 use super::super::{Call, CommandResult, element};
+use crate::commands::work;
 
 /// A union of up to this many sets detects duplicates by probing the earlier sets. Larger unions use a temporary hash
 /// set.
@@ -82,6 +83,7 @@ fn count(call: &mut Call<'_>, operation: Operation) -> CommandResult {
         return Err(TOO_FEW_KEYS);
     }
     let limit = limit(call.args, 2 + count, operation)?;
+    work::check_sources(call, call.args.from(2).take(count), work::traversal_steps)?;
     let sets = operands(call.keys, call.args.from(2).take(count))?;
     let mut length = 0;
     operation.visit(sets, &mut |_| {
@@ -126,6 +128,7 @@ impl Operation {
 
 /// Applies the operation to all key arguments and replies with the result.
 fn reply_members(call: &mut Call<'_>, operation: Operation) -> CommandResult {
+    work::check_sources(call, call.args.from(1), work::traversal_steps)?;
     let sets = operands(call.keys, call.args.from(1))?;
     let header = call.reply.reserve();
     let mut length = 0;
@@ -141,6 +144,7 @@ fn reply_members(call: &mut Call<'_>, operation: Operation) -> CommandResult {
 /// Stores the result in the first key, overwriting its value.
 fn store(call: &mut Call<'_>, operation: Operation, event: &'static str) -> CommandResult {
     let destination = call.args.at(1);
+    work::check_sources(call, call.args.from(2), work::traversal_steps)?;
     let db = &mut *call.keys;
     let sets = operands(db, call.args.from(2))?;
     let ttl_sources: Vec<&Set> = match sets.iter().flatten().any(|set| set.min_expiry().is_some()) {

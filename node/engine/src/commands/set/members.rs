@@ -145,6 +145,5 @@ pub(super) fn sscan(call: &mut Call<'_>) -> CommandResult {
     let mut digits = almandine_protocol::number::Itoa::new();
     options.page(&mut call.reply, cursor, |cursor, page| {
         set.scan(cursor, &mut |member| page.member(member.bytes(&mut digits)))
-    });
-    Ok(())
+    })
 }

@@ -144,7 +144,7 @@ pub(super) fn srandmember(call: &mut Call<'_>) -> CommandResult {
                     element::bulk(reply, member);
                 }
             };
-            repeat(&mut call.reply, count, draw)?;
+            repeat(&mut call.reply, count, set.len(), draw)?;
         }
     }
     Ok(())

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use almandine_catalog::{Acl, ArgNote, Args, CommandError, Flags, Group, KeyFlags, KeySpec};
 use almandine_protocol::{Version, number};
@@ -11,6 +11,7 @@ use almandine_storage::zset::ZsetBuilder;
 
 use super::inputs::{Aggregate, Input};
 use super::range::store;
+use crate::commands::work;
 use crate::commands::{Call, Command, CommandResult, Run};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -158,6 +159,7 @@ fn parse<'a>(
 /// Parses `numkeys key ...` at argument `at`. Type errors take precedence over errors in the options.
 fn inputs<'a>(call: &mut Call<'a>, at: usize) -> Result<Vec<Input<'a>>, CommandError> {
     let keys = call.args.from(at + 1).take(key_count(call, at)?);
+    work::check_sources(call, keys.clone(), work::traversal_steps)?;
     keys.map(|key| Input::find(call.keys, key)).collect()
 }
 
@@ -207,6 +209,16 @@ fn combine<'d>(db: &'d Db, mut query: Query<'_>, operation: Operation) -> Scores
             .members(db)
             .map(|(member, score)| (member, aggregate.weighted_or_zero(score, first.weight))),
     );
+    let total: usize = rest.iter().map(|input| input.size).sum();
+    if operation == Operation::Diff
+        && first.size.saturating_mul(rest.len()) > 4 * (first.size + total)
+    {
+        // Probing many small inputs for each member would take quadratic time.
+        let members = rest.iter().flat_map(|input| input.members(db));
+        let excluded: HashSet<_> = members.map(|(member, _)| member).collect();
+        result.retain(|(member, _)| !excluded.contains(member));
+        return result;
+    }
     for input in rest {
         let score_of = input.scores(db);
         result.retain_mut(|(member, sum)| {

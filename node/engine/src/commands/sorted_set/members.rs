@@ -110,8 +110,7 @@ fn zscan(call: &mut Call<'_>) -> CommandResult {
         zset.scan(cursor, &mut |member, score| {
             page.pair(member.bytes(&mut digits), |reply| print(reply, score));
         })
-    });
-    Ok(())
+    })
 }
 
 const FAMILY: Command = Command {

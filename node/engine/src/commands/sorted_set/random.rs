@@ -56,7 +56,7 @@ fn zrandmember(call: &mut Call<'_>) -> CommandResult {
         }
         (Some(zset), Some(Count::Repeated(count))) => {
             reply.array(count.saturating_mul(width));
-            repeat(reply, count, |reply| {
+            repeat(reply, count, length, |reply| {
                 let drawn = zset.get(rng.below(length));
                 drawn
                     .into_iter()

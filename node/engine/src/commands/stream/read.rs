@@ -12,6 +12,7 @@ use super::super::{Call, Command, CommandResult, NodeCall, Run};
 use super::propagation::{CreatesPending, Deliveries, GroupConsumer};
 use super::query::{Query, Syntax};
 use super::{entries, ids, no_such_key_or_group, seen_ms};
+use crate::commands::work::{self, Repeats};
 use crate::registries::wait::{StreamWait, Wait};
 
 /// Maximum number of pending entries scanned to find when the next one becomes claimable.
@@ -84,6 +85,7 @@ fn xread(call: &mut NodeCall<'_>) -> CommandResult {
     let query = Query::parse(args, Syntax::Xread, call.now_ms)?;
     let after = positions(call, query)?;
     let mut builder = ReplyBuilder::new(query, &mut call.reply);
+    let mut repeats = Repeats::new(call.reply.position());
     for ((key, _), after) in query.keys_and_ids(args).zip(&after) {
         if !builder.has_capacity(&call.reply) {
             break;
@@ -103,6 +105,7 @@ fn xread(call: &mut NodeCall<'_>) -> CommandResult {
             }
             builder.entries - before
         });
+        repeats.record(key, call.reply.position())?;
     }
     if builder.finish(&mut call.reply) {
         return Ok(());
@@ -185,6 +188,8 @@ fn xreadgroup(call: &mut NodeCall<'_>) -> CommandResult {
         }
         positions.push(parse_position(position)?);
     }
+    let keys = query.keys_and_ids(args).map(|(key, _)| key);
+    work::check_sources(&call.keys(), keys, work::traversal_steps)?;
     let mut builder = ReplyBuilder::new(query, &mut call.reply);
     for ((key, _), position) in query.keys_and_ids(args).zip(positions) {
         if !builder.has_capacity(&call.reply) {

@@ -16,6 +16,7 @@ use almandine_storage::{Db, StrRef, Ttl, ValueRef};
 
 pub use self::entries::COMMANDS;
 use super::{Call, CommandResult};
+use crate::commands::work::Repeats;
 
 /// Values of at least this many bytes are shared with connections instead of copied.
 const SHARE_THRESHOLD: usize = 64 * 1024;
@@ -43,11 +44,15 @@ fn get_long(call: &mut Call<'_>) {
 /// Treats non-string values as missing.
 fn mget(call: &mut Call<'_>) -> CommandResult {
     call.reply.array(call.args.len() - 1);
+    let (mut repeats, mut result) = (Repeats::new(call.reply.position()), Ok(()));
     // The keys start at argument 1, with a step of 1.
     call.for_keys(1, 1, |call, key, _| {
-        mget_element(call.keys, key, &mut call.reply)
+        if result.is_ok() {
+            mget_element(call.keys, key, &mut call.reply);
+            result = repeats.record(key, call.reply.position());
+        }
     });
-    Ok(())
+    result
 }
 
 #[inline]

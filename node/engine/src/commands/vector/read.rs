@@ -169,7 +169,7 @@ pub(super) fn vrandmember(call: &mut Call<'_>) -> CommandResult {
     let size = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
     if count < 0 {
         reply.array(size);
-        return random::repeat(reply, size, |reply| {
+        return random::repeat(reply, size, set.len(), |reply| {
             reply.bulk(set.name(rng.below(set.len())).unwrap_or_default());
         });
     }

@@ -2,12 +2,14 @@
 
 use almandine_catalog::{Args, CommandError};
 use almandine_protocol::{Reply, Version, number};
-use almandine_storage::VectorSet;
 use almandine_storage::vector::Search;
+use almandine_storage::work::{BASE, Exhausted, FACTOR};
+use almandine_storage::{ValueRef, VectorSet};
 
 use super::filter::{Filter, Verdict};
 use super::{CommandResult, count, similarity, vector, wrong_dimensions, wrong_input_dimensions};
 use crate::commands::NodeCall;
+use crate::commands::work::SAMPLES;
 use crate::registries::wait::Wait;
 
 /// Default number of results.
@@ -21,6 +23,8 @@ const FILTER_EF_FACTOR: usize = 100;
 const FIRST_SLICE: usize = 32 << 20;
 /// Work budget of each later slice.
 const NEXT_SLICE: usize = 8 << 20;
+/// Bytes examined per step of the work limit.
+const BYTES_PER_STEP: usize = 8;
 
 /// The options of VSIM.
 struct Options<'a> {
@@ -136,8 +140,12 @@ pub(super) fn vsim(call: &mut NodeCall<'_>) -> CommandResult {
         FIRST_SLICE
     };
     let mut search = suspended.unwrap_or_else(|| options.start_search(set, &vector));
-    // A search cannot be suspended inside a transaction.
-    let mut work = if call.in_exec { usize::MAX } else { budget };
+    // A search cannot be suspended inside a transaction, so the work limit applies there.
+    let mut work = if call.in_exec {
+        BYTES_PER_STEP * (BASE + FACTOR * ValueRef::VectorSet(set).memory(SAMPLES))
+    } else {
+        budget
+    };
     let is_done = set.resume_search(&mut search, &mut work, |attributes| match &options.filter {
         None => (true, 0),
         Some(filter) => {
@@ -146,6 +154,9 @@ pub(super) fn vsim(call: &mut NodeCall<'_>) -> CommandResult {
             (accepted, work)
         }
     });
+    if !is_done && call.in_exec {
+        return Err(Exhausted.into());
+    }
     if !is_done {
         call.registries.searches.suspend(client, set.id(), search);
         return call.wait(Wait::Completion);

@@ -17,7 +17,9 @@ use tracing::{debug, info, warn};
 
 use super::Caller;
 use super::blocked_clients::BlockedClients;
+use super::client_eviction::client_memory_limit;
 use super::compound::script_calls::{acl_check_cmd, admit_script};
+use super::dispatch::REPLY_FLUSH_BYTES;
 use super::eviction::{Eviction, EvictionProgress};
 use super::slot_transfer::SlotTransfers;
 use super::{Core, Engine};
@@ -204,6 +206,16 @@ impl Compounds<'_> {
         }
         self.core.keyspace.finish_command(db, args);
         self.record_queued(&queued, execution, session, out.len() - reply_start);
+        // The rest of the transaction still runs, but its replies are not kept.
+        if client_memory_limit(&self.core.params)
+            .is_some_and(|limit| reply_start > limit.saturating_add(REPLY_FLUSH_BYTES))
+            && !session.no_evict
+            && !self.core.keyspace.origin.is_replay()
+        {
+            self.core.node.clients.evict(&session.client);
+            session.spliced.truncate(reply_start);
+            out.truncate(reply_start);
+        }
     }
 
     fn record_queued(

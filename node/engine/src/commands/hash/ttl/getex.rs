@@ -1,8 +1,11 @@
 //! HGETEX: reads hash fields and updates their TTL.
 
+use almandine_storage::StrRef;
+
 use crate::commands::field_ttl::ElementKind::Fields;
 use crate::commands::field_ttl::expire::{record_delete, record_expire, record_persist};
 use crate::commands::field_ttl::options::{Options, TtlUpdate};
+use crate::commands::work::Repeats;
 use crate::commands::{Call, CommandResult, element};
 
 pub(super) fn hgetex(call: &mut Call<'_>) -> CommandResult {
@@ -10,6 +13,16 @@ pub(super) fn hgetex(call: &mut Call<'_>) -> CommandResult {
     call.keys.hash_mut(key)?;
     let Options { ttl, arg_range, .. } = Options::parse_get(call)?;
     let fields = || args.from(arg_range.start).take(arg_range.len());
+    if arg_range.len() > 2
+        && !call.origin.is_replay()
+        && let Some(hash) = call.keys.hash_mut(key)?
+    {
+        let (mut repeats, mut end) = (Repeats::new(0), 0);
+        for field in fields() {
+            end += hash.get(field).map_or(0, StrRef::len);
+            repeats.record(field, end)?;
+        }
+    }
     let db = &mut *call.keys;
     db.expire_named_fields(key, fields());
     let (mut hash, mut changed) = (db.hash_mut(key)?, Vec::new());

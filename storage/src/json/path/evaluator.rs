@@ -1,0 +1,170 @@
+//! The state of a command that evaluates paths: its work budget and its compiled regular expressions.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::json::{COMPILED_MAX, Dialect, Error, Json, JsonRef, PACKED_MAX, PATTERN_MAX};
+use crate::regex::{Extent, Regex, Rejection};
+use crate::work::{Budget, ELEMENT, Exhausted};
+
+/// Steps for visiting a value or evaluating an operator, in addition to the bytes scanned.
+pub(super) const VISIT_STEPS: usize = 16;
+/// Steps for keeping a value in a list or a set. They also bound its memory.
+pub(super) const KEEP_STEPS: usize = 128;
+/// Patterns can come from the document, so their number is not bounded by the path.
+const REGEXES_MAX: usize = 64;
+/// Every release accepts a command that takes this many steps, including [`LEVEL_STEPS`] per level of each match.
+const PORTABLE_STEPS: usize = 1 << 26;
+const LEVEL_STEPS: usize = 16;
+
+/// Evaluates the paths of one command, on any number of documents.
+#[derive(Debug)]
+pub struct Evaluator {
+    pub(super) dialect: Dialect,
+    allowance: Allowance,
+    /// `None` if the pattern is invalid.
+    regexes: BTreeMap<Vec<u8>, Option<Regex>>,
+    /// Whether all paths so far were portable.
+    pub(super) has_portable_paths: bool,
+    /// The sum of the depths of all matches.
+    pub(super) levels: usize,
+}
+
+#[derive(Debug)]
+struct Allowance {
+    budget: Budget,
+    /// The addresses of the documents whose size has been added to the budget.
+    credited: BTreeSet<usize>,
+}
+
+/// An [`Evaluator`] at work on one document.
+pub struct Query<'a, 'e> {
+    pub(in crate::json) document: &'a Json,
+    pub(super) evaluator: &'e mut Evaluator,
+}
+
+/// Returns the size for which a value earns steps.
+pub(super) fn data_size(value: JsonRef<'_>) -> usize {
+    value.text_len() + ELEMENT * value.estimate_values()
+}
+
+impl Allowance {
+    #[inline]
+    fn spend(&mut self, steps: usize, document: &Json) -> Result<(), Exhausted> {
+        self.budget.spend(steps).or_else(|_| self.credit(document))
+    }
+
+    /// Counting a document's values takes a pass over it, so that waits until the budget needs them.
+    #[cold]
+    fn credit(&mut self, document: &Json) -> Result<(), Exhausted> {
+        if self.credited.insert(std::ptr::from_ref(document).addr()) {
+            self.budget.earn(data_size(document.view()));
+        }
+        self.budget.check()
+    }
+}
+
+impl Evaluator {
+    pub fn new(dialect: Dialect, budget: Budget) -> Self {
+        Evaluator {
+            dialect,
+            allowance: Allowance {
+                budget,
+                credited: BTreeSet::new(),
+            },
+            regexes: BTreeMap::new(),
+            has_portable_paths: true,
+            levels: 0,
+        }
+    }
+
+    pub fn on<'a>(&mut self, document: &'a Json) -> Query<'a, '_> {
+        Query {
+            document,
+            evaluator: self,
+        }
+    }
+
+    pub(super) fn spent(&self) -> usize {
+        self.allowance.budget.spent()
+    }
+
+    /// Whether every release would have accepted the paths so far, and selected the same values.
+    pub fn is_portable(&self) -> bool {
+        self.has_portable_paths
+            && self.spent().saturating_add(LEVEL_STEPS * self.levels) <= PORTABLE_STEPS
+    }
+}
+
+impl Query<'_, '_> {
+    #[inline]
+    pub fn spend(&mut self, steps: usize) -> Result<(), Error> {
+        Ok(self.evaluator.allowance.spend(steps, self.document)?)
+    }
+
+    /// Charges for one lookup in `value`, or for skipping it.
+    #[inline]
+    pub fn touch(&mut self, value: JsonRef<'_>) -> Result<(), Error> {
+        self.spend(VISIT_STEPS + value.text_len().min(PACKED_MAX))
+    }
+
+    /// Compares two values without converting numbers.
+    pub fn are_equal(&mut self, left: JsonRef<'_>, right: JsonRef<'_>) -> Result<bool, Error> {
+        match left.text_len() {
+            len if len != right.text_len() => self.touch(left)?,
+            len if left.is_container() => self.spend(VISIT_STEPS * len)?,
+            len => self.spend(VISIT_STEPS + len)?,
+        }
+        Ok(left == right)
+    }
+
+    /// Tests a string against a regular expression. As in Redis, an invalid one matches nothing.
+    pub(super) fn search(
+        &mut self,
+        text: JsonRef<'_>,
+        pattern: JsonRef<'_>,
+        extent: Extent,
+    ) -> Result<bool, Error> {
+        let (Some(text), Some(pattern)) = (self.string(text)?, self.string(pattern)?) else {
+            return Ok(false);
+        };
+        let Evaluator {
+            dialect,
+            allowance,
+            regexes,
+            ..
+        } = &mut *self.evaluator;
+        let spend = &mut |steps| match dialect {
+            Dialect::Client => allowance.spend(steps, self.document),
+            Dialect::Journal => Ok(()),
+        };
+        if !regexes.contains_key(&*pattern) {
+            if pattern.len() > PATTERN_MAX {
+                return Err(Error::PatternTooLarge);
+            }
+            let regex = match Regex::new(&String::from_utf8_lossy(&pattern), COMPILED_MAX, spend) {
+                Ok(regex) => Some(regex),
+                Err(Rejection::Invalid) => None,
+                Err(Rejection::TooLarge) => return Err(Error::PatternTooLarge),
+                Err(Rejection::Exhausted) => return Err(Error::Exhausted),
+            };
+            if regexes.len() == REGEXES_MAX {
+                regexes.pop_last();
+            }
+            regexes.insert(pattern.to_vec(), regex);
+        }
+        match regexes.get_mut(&*pattern) {
+            Some(Some(regex)) => Ok(regex.is_match(&text, extent, spend)?),
+            _ => Ok(false),
+        }
+    }
+
+    /// Returns the contents of a string, and charges for unquoting it.
+    pub fn string<'v>(
+        &mut self,
+        value: JsonRef<'v>,
+    ) -> Result<Option<std::borrow::Cow<'v, [u8]>>, Error> {
+        let string = value.string();
+        self.spend(string.as_ref().map_or(0, |_| value.text_len()))?;
+        Ok(string)
+    }
+}

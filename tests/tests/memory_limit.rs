@@ -298,6 +298,33 @@ fn a_transaction_finishes_without_its_replies_above_the_client_limit() {
 }
 
 #[test]
+fn clients_that_do_not_read_share_the_client_limit() {
+    let node = start(&["--maxmemory-clients", "20mb", "--threads", "1"]);
+    let mut client = node.client();
+    ok(&mut client, &["HSET", "h", "f", &"x".repeat(1 << 20)]);
+    let sockets = [(); 40].map(|()| TcpStream::connect(node.address()).expect("a connection"));
+    node.freeze();
+    for mut socket in &sockets {
+        socket
+            .write_all(&b"HGET h f\r\n".repeat(100))
+            .expect("the requests are sent");
+    }
+    node.thaw();
+    assert!(wait_until(TIMEOUT, || number(
+        &mut client,
+        "evicted_clients"
+    ) == 40));
+    let status =
+        std::fs::read_to_string(format!("/proc/{}/status", node.pid())).expect("a running node");
+    let peak = status
+        .split_whitespace()
+        .skip_while(|it| *it != "VmHWM:")
+        .nth(1);
+    let peak_kib: u64 = peak.and_then(|it| it.parse().ok()).expect("a number");
+    assert!(peak_kib < 300 << 10, "{peak_kib} KiB");
+}
+
+#[test]
 fn buffers_of_clients_that_cannot_be_closed_count_toward_the_limit() {
     let node = start(&["--maxmemory-clients", "1mb"]);
     let (mut client, mut subscriber) = (node.client(), node.client());

@@ -434,6 +434,11 @@ impl ConnectionActor {
     }
 
     fn after_batch(&mut self, progress: Progress, ctx: &mut Context<Self>) {
+        if progress.stop == Stop::Closing && self.client.is_evicted() {
+            // Its output no longer counts toward the limit, so it must be gone before the next client runs.
+            self.abort();
+            self.publish_buffer_sizes();
+        }
         if self.state == State::Broken {
             return;
         }

@@ -254,7 +254,7 @@ impl ConnectionActor {
     }
 
     /// Discards all pending output and closes the connection.
-    fn abort(&mut self) {
+    pub(super) fn abort(&mut self) {
         self.outbox.clear();
         self.held.clear();
         self.state = State::Broken;

@@ -93,7 +93,7 @@ fn forbidden_keys_are_neither_leaked_nor_changed() {
 }
 
 #[test]
-fn replies_match_redis() {
+fn replies_match_the_system_redis() {
     if let Some(redis) = Server::redis_if_installed() {
         compare_with(&redis);
     }

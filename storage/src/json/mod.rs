@@ -43,6 +43,8 @@ pub const TEXT_MAX: usize = 512 << 20;
 const PATH_MAX: usize = 128 << 10;
 /// Maximum nesting of filters, parentheses, functions and literals.
 const NESTING_MAX: usize = 32;
+/// A command may always select this many values of a document, and beyond that as many as the document has.
+const MATCHES_BASE: usize = 1 << 21;
 /// Maximum length of a regular expression, and maximum size of its compiled form, in bytes.
 const PATTERN_MAX: usize = 4 << 10;
 const COMPILED_MAX: usize = 10 << 20;
@@ -81,6 +83,7 @@ pub enum Error {
     PathTooLong,
     PathTooDeep,
     PatternTooLarge,
+    TooManyMatches,
     Exhausted,
     /// A [`Projection`] where a [`Path`] is needed.
     Projection,
@@ -118,6 +121,10 @@ impl fmt::Display for Error {
                 "regular expression is longer than {} KiB or compiles to more than {} MiB",
                 PATTERN_MAX >> 10,
                 COMPILED_MAX >> 20
+            ),
+            Error::TooManyMatches => write!(
+                f,
+                "match limit exceeded: a path may select {MATCHES_BASE} values more than the document has, as far as maxmemory allows"
             ),
             Error::Exhausted => Exhausted.fmt(f),
             Error::Projection => f.write_str(

@@ -122,6 +122,13 @@ impl Precision {
     pub(super) fn shorten(self, value: f64) -> f64 {
         let shortest = match self {
             Precision::Fp32 => zmij::Buffer::new().format_finite(value as f32).parse().ok(),
+            // Powers of ten are exact up to 1e22, so the quotient is the double nearest to the decimal.
+            Precision::Fp16 | Precision::Bf16 if value.fract() != 0.0 && value.abs() > 1e-17 => {
+                std::iter::successors(Some(10.0), |scale| Some(scale * 10.0))
+                    .take(22)
+                    .map(|scale: f64| (value * scale).round_ties_even() / scale)
+                    .find(|candidate| self.round(*candidate) == Some(value))
+            }
             Precision::Fp16 | Precision::Bf16 if value.fract() != 0.0 => (0..5)
                 .filter_map(|decimals| format!("{value:.decimals$e}").parse().ok())
                 .find(|candidate| self.round(*candidate) == Some(value)),

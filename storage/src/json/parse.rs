@@ -13,6 +13,8 @@ const SHORT_INTEGER: usize = 18;
 
 struct Parser<'a> {
     input: &'a [u8],
+    /// The same, once it is known to be UTF-8.
+    text: &'a str,
     at: usize,
     out: Vec<u8>,
     /// The members of the objects that are still open.
@@ -34,15 +36,16 @@ pub(super) fn canonical(
 ) -> Result<Vec<u8>, Error> {
     let mut parser = Parser {
         input,
+        text: "",
         at: 0,
         out: Vec::with_capacity(input.len()),
         members: Vec::new(),
         rounding,
     };
-    if let Err(error) = str::from_utf8(input) {
+    parser.text = str::from_utf8(input).map_err(|error| {
         parser.at = error.valid_up_to() + 1;
-        return Err(parser.error("invalid UTF-8"));
-    }
+        parser.error("invalid UTF-8")
+    })?;
     parser.value(0)?;
     match parser.token() {
         None => Ok(parser.out),
@@ -128,7 +131,14 @@ impl Parser<'_> {
 
     fn digits(&mut self) -> Result<(), Error> {
         match self.byte() {
-            Some(b'0'..=b'9') => self.skip_while(|byte| byte.is_ascii_digit()),
+            Some(b'0'..=b'9') => {
+                let (words, _) = self.input[self.at..].as_chunks::<8>();
+                self.at += 8 * words
+                    .iter()
+                    .take_while(|word| text::are_digits(word))
+                    .count();
+                self.skip_while(|byte| byte.is_ascii_digit());
+            }
             Some(_) => return Err(self.error(INVALID_NUMBER)),
             None => return Err(self.error(EOF_IN_VALUE)),
         }
@@ -161,7 +171,15 @@ impl Parser<'_> {
         if is_canonical {
             self.out.extend_from_slice(text);
         } else {
-            let number = Number::parse(text).ok_or_else(|| self.error("number out of range"))?;
+            let number = if self.at == integer_end {
+                Number::parse(text)
+            } else {
+                self.text[start..self.at]
+                    .parse()
+                    .ok()
+                    .and_then(Number::float)
+            };
+            let number = number.ok_or_else(|| self.error("number out of range"))?;
             number.write(&mut self.out);
         }
         Ok(())

@@ -96,6 +96,13 @@ pub(super) fn split_entries(text: &[u8], count: usize) -> (&[u8], &[u8]) {
     text.split_at(text.len() - rest.0.len())
 }
 
+/// Tests eight bytes without a branch.
+#[inline]
+pub(super) fn are_digits(word: &[u8; 8]) -> bool {
+    word.iter()
+        .fold(true, |all, byte| all & byte.is_ascii_digit())
+}
+
 /// Counts the bytes that can precede an entry.
 pub(super) fn count_separators(text: &[u8]) -> usize {
     text.iter()

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 
 use super::evaluator::{KEEP_STEPS, VISIT_STEPS};
 use super::expression::Operand;
-use super::functions::{elements, length};
+use super::functions::length;
 use super::{Dialect, Operator, Query};
 use crate::json::{Error, JsonRef, Number, Type};
 use crate::regex::Extent;
@@ -65,19 +65,18 @@ fn normal_form(query: &mut Query<'_, '_>, value: JsonRef<'_>) -> Result<Vec<u8>,
 }
 
 impl ValueSet {
-    /// Returns `None` if the operand is neither an array nor several values.
-    pub(super) fn new(
-        query: &mut Query<'_, '_>,
-        operand: &Operand<'_>,
-    ) -> Result<Option<Self>, Error> {
-        let Some(values) = elements(operand) else {
-            return Ok(None);
-        };
-        let forms = values.map(|value| {
-            query.spend(KEEP_STEPS)?;
-            normal_form(query, value)
-        });
-        Ok(Some(ValueSet(forms.collect::<Result<_, _>>()?)))
+    /// Collects the elements of an array. A path that can select several values adds those, and the elements of each
+    /// that is an array.
+    pub(super) fn new(query: &mut Query<'_, '_>, operand: &Operand<'_>) -> Result<Self, Error> {
+        let (mut forms, is_list) = (HashSet::new(), matches!(operand, Operand::Nodes(_)));
+        for node in operand.each() {
+            let elements = node.values().take_while(|_| node.kind() == Type::Array);
+            for value in elements.chain(is_list.then_some(node)) {
+                query.spend(KEEP_STEPS)?;
+                forms.insert(normal_form(query, value)?);
+            }
+        }
+        Ok(ValueSet(forms))
     }
 }
 
@@ -86,11 +85,8 @@ pub(super) fn relate(
     query: &mut Query<'_, '_>,
     left: &Operand<'_>,
     operator: Operator,
-    right: Option<&ValueSet>,
+    ValueSet(set): &ValueSet,
 ) -> Result<bool, Error> {
-    let Some(ValueSet(set)) = right else {
-        return Ok(operator == Operator::NotIn);
-    };
     let holds = any(left.each(), |left| {
         query.spend(VISIT_STEPS)?;
         let mut contains = |value| Ok(set.contains(&normal_form(query, value)?));

@@ -2,16 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::json::{COMPILED_MAX, Dialect, Error, Json, JsonRef, PACKED_MAX, PATTERN_MAX};
+use crate::json::{
+    COMPILED_MAX, Dialect, Error, Json, JsonRef, MATCHES_BASE, PACKED_MAX, PATTERN_MAX,
+};
 use crate::regex::{Extent, Regex, Rejection};
 use crate::work::{Budget, ELEMENT, Exhausted};
 
 /// Steps for visiting a value or evaluating an operator, in addition to the bytes scanned.
 pub(super) const VISIT_STEPS: usize = 16;
-/// Steps for keeping a value in a list or a set. They also bound its memory.
+/// Steps for keeping a value in a list or a set.
 pub(super) const KEEP_STEPS: usize = 128;
 /// Patterns can come from the document, so their number is not bounded by the path.
-const REGEXES_MAX: usize = 64;
+const REGEXES_MAX: usize = 1024;
 /// Every release accepts a command that takes this many steps, including [`LEVEL_STEPS`] per level of each match.
 const PORTABLE_STEPS: usize = 1 << 26;
 const LEVEL_STEPS: usize = 16;
@@ -27,6 +29,8 @@ pub struct Evaluator {
     pub(super) has_portable_paths: bool,
     /// The sum of the depths of all matches.
     pub(super) levels: usize,
+    /// The number of matches that fit in memory.
+    matches_max: usize,
 }
 
 #[derive(Debug)]
@@ -40,6 +44,10 @@ struct Allowance {
 pub struct Query<'a, 'e> {
     pub(in crate::json) document: &'a Json,
     pub(super) evaluator: &'e mut Evaluator,
+    /// The values in the lists that exist for this document.
+    pub(super) kept: usize,
+    /// Their limit, once they have exceeded [`MATCHES_BASE`].
+    kept_max: Option<usize>,
 }
 
 /// Returns the size for which a value earns steps.
@@ -74,13 +82,21 @@ impl Evaluator {
             regexes: BTreeMap::new(),
             has_portable_paths: true,
             levels: 0,
+            matches_max: usize::MAX,
         }
+    }
+
+    /// Limits a client's matches beyond the number that is always allowed.
+    pub fn limit_matches(&mut self, count: usize) {
+        self.matches_max = count;
     }
 
     pub fn on<'a>(&mut self, document: &'a Json) -> Query<'a, '_> {
         Query {
             document,
             evaluator: self,
+            kept: 0,
+            kept_max: None,
         }
     }
 
@@ -99,6 +115,21 @@ impl Query<'_, '_> {
     #[inline]
     pub fn spend(&mut self, steps: usize) -> Result<(), Error> {
         Ok(self.evaluator.allowance.spend(steps, self.document)?)
+    }
+
+    /// Counts values that are about to be added to a list.
+    #[inline]
+    pub(super) fn keep(&mut self, count: usize) -> Result<(), Error> {
+        self.kept += count;
+        if self.kept <= MATCHES_BASE || self.evaluator.dialect == Dialect::Journal {
+            return Ok(());
+        }
+        let limit = || {
+            (MATCHES_BASE + self.document.view().estimate_values()).min(self.evaluator.matches_max)
+        };
+        (self.kept <= *self.kept_max.get_or_insert_with(limit))
+            .then_some(())
+            .ok_or(Error::TooManyMatches)
     }
 
     /// Charges for one lookup in `value`, or for skipping it.

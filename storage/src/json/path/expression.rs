@@ -6,8 +6,8 @@ use std::rc::Rc;
 use super::comparison::{self, ValueSet};
 use super::evaluator::{KEEP_STEPS, VISIT_STEPS};
 use super::select::Walk;
-use super::{Dialect, Expression, Match, Operator, Selector, functions};
-use crate::json::{Error, Json, JsonRef, Number};
+use super::{Dialect, Expression, Match, Operator, Selector, Target, functions, target};
+use crate::json::{Error, Json, JsonRef, Number, Type};
 
 /// The result of an expression.
 #[derive(Debug, Clone, Default)]
@@ -16,7 +16,7 @@ pub(super) enum Operand<'a> {
     #[default]
     Nothing,
     Node(JsonRef<'a>),
-    /// At least two.
+    /// The values of a path that can select several. Never empty.
     Nodes(Rc<Vec<JsonRef<'a>>>),
     Computed(Rc<Json>),
     /// The result of `keys` or `append`: an array whose elements count as separate results.
@@ -28,7 +28,7 @@ pub(super) enum Operand<'a> {
 #[derive(Default)]
 pub(super) struct Memo<'a> {
     values: BTreeMap<*const Expression, Operand<'a>>,
-    sets: BTreeMap<*const Expression, Rc<Option<ValueSet>>>,
+    sets: BTreeMap<*const Expression, Rc<ValueSet>>,
     /// The work that it took.
     steps: usize,
 }
@@ -43,6 +43,7 @@ impl Operand<'_> {
     /// Returns the value, unless there is none or several were selected.
     pub(super) fn single(&self) -> Option<JsonRef<'_>> {
         match self {
+            Operand::Nodes(nodes) if nodes.len() == 1 => Some(nodes[0]),
             Operand::Nothing | Operand::Nodes(_) => None,
             Operand::Node(value) => Some(*value),
             Operand::Computed(value) | Operand::List(value) => Some(value.view()),
@@ -56,7 +57,7 @@ impl Operand<'_> {
 
     pub(super) fn each(&self) -> impl Iterator<Item = JsonRef<'_>> {
         let nodes = match self {
-            Operand::Nodes(nodes) => &nodes[..],
+            Operand::Nodes(nodes) if nodes.len() > 1 => &nodes[..],
             _ => &[],
         };
         self.single().into_iter().chain(nodes.iter().copied())
@@ -69,7 +70,7 @@ impl Expression {
     }
 }
 
-impl<'a> Walk<'a, '_> {
+impl<'a> Walk<'a, '_, '_> {
     /// Returns the results of a projection as an array.
     pub(super) fn project(mut self, expression: &Expression) -> Result<Json, Error> {
         match self.evaluate(expression, self.query.document.view())? {
@@ -77,7 +78,7 @@ impl<'a> Walk<'a, '_> {
                 drop(self.memo);
                 Ok(Rc::unwrap_or_clone(array))
             }
-            other => functions::array(&mut self.query, other.each()),
+            other => functions::array(self.query, other.each()),
         }
     }
 
@@ -115,6 +116,9 @@ impl<'a> Walk<'a, '_> {
                     let before = self.varying_steps();
                     let value = self.evaluate(inner, current)?;
                     self.memo.steps += self.varying_steps() - before;
+                    if let Operand::Nodes(nodes) = &value {
+                        self.query.keep(nodes.len())?;
+                    }
                     self.memo.values.entry(expression).or_insert(value).clone()
                 }
             },
@@ -144,7 +148,7 @@ impl<'a> Walk<'a, '_> {
                 for argument in arguments {
                     values.push(self.evaluate(argument, current)?);
                 }
-                function.call(&mut self.query, &values)?
+                function.call(self.query, &values)?
             }
         })
     }
@@ -155,14 +159,22 @@ impl<'a> Walk<'a, '_> {
             // The journal's dialect only needs to know whether there are several.
             match last.replace(found.value) {
                 Some(value) if dialect == Dialect::Client || earlier.is_empty() => {
+                    query.keep(1)?;
                     earlier.push(value);
                     query.spend(KEEP_STEPS / 2)
                 }
                 _ => Ok(()),
             }
         })?;
+        self.query.kept -= earlier.len();
+        // What a wildcard selects is a list even if it has one value. As in Redis, one array stands for itself.
+        let is_list = |only: JsonRef<'_>| {
+            dialect == Dialect::Client
+                && only.kind() != Type::Array
+                && matches!(target(selectors), Target::Several)
+        };
         Ok(match last {
-            Some(only) if earlier.is_empty() => Operand::Node(only),
+            Some(only) if earlier.is_empty() && !is_list(only) => Operand::Node(only),
             Some(last) if dialect == Dialect::Client => {
                 earlier.push(last);
                 Operand::Nodes(earlier.into())
@@ -181,23 +193,23 @@ impl<'a> Walk<'a, '_> {
         let left = self.evaluate(left, current)?;
         if let In | NotIn | SubsetOf | AnyOf | NoneOf = operator {
             let set = self.set(right, current)?;
-            return comparison::relate(&mut self.query, &left, operator, Option::as_ref(&set));
+            return comparison::relate(self.query, &left, operator, &set);
         }
         let right = self.evaluate(right, current)?;
-        comparison::compare(&mut self.query, self.dialect, &left, operator, &right)
+        comparison::compare(self.query, self.dialect, &left, operator, &right)
     }
 
     fn set(
         &mut self,
         expression: &Expression,
         current: JsonRef<'a>,
-    ) -> Result<Rc<Option<ValueSet>>, Error> {
+    ) -> Result<Rc<ValueSet>, Error> {
         if let Some(known) = self.memo.sets.get(&&raw const *expression) {
             return Ok(known.clone());
         }
         let operand = self.evaluate(expression, current)?;
         let before = self.varying_steps();
-        let set = Rc::new(ValueSet::new(&mut self.query, &operand)?);
+        let set = Rc::new(ValueSet::new(self.query, &operand)?);
         if expression.is_constant() {
             self.memo.steps += self.varying_steps() - before;
             self.memo.sets.insert(expression, set.clone());

@@ -29,7 +29,7 @@ pub(super) fn length(
 }
 
 /// Iterates over the elements of an array, or over the values of a path that selected several.
-pub(super) fn elements<'v>(operand: &'v Operand<'_>) -> Option<impl Iterator<Item = JsonRef<'v>>> {
+fn elements<'v>(operand: &'v Operand<'_>) -> Option<impl Iterator<Item = JsonRef<'v>>> {
     let (array, nodes): (_, &[JsonRef<'v>]) = match operand {
         Operand::Nodes(nodes) => (None, nodes),
         _ => (
@@ -226,7 +226,9 @@ fn append<'a>(
     for operand in added {
         values.push(match operand {
             Operand::Nothing => return Ok(Operand::Nothing),
-            Operand::Nodes(_) => Operand::Computed(array(query, operand.each())?.into()),
+            Operand::Nodes(nodes) if nodes.len() > 1 => {
+                Operand::Computed(array(query, operand.each())?.into())
+            }
             _ => operand.clone(),
         });
     }
@@ -241,8 +243,7 @@ fn append<'a>(
 impl Aggregate {
     /// Returns `None` unless the operand consists of one or more numbers.
     fn of(self, query: &mut Query<'_, '_>, operand: &Operand<'_>) -> Result<Option<Number>, Error> {
-        // A wildcard may select just one number.
-        let mut numbers = Vec::from_iter(operand.number().map(Number::to_f64));
+        let mut numbers = Vec::new();
         for value in elements(operand).into_iter().flatten() {
             query.spend(VISIT_STEPS)?;
             query.touch(value)?;

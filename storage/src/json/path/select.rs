@@ -10,10 +10,12 @@ use crate::work::{BASE, FACTOR};
 
 /// Bounds the stack. A path without filters needs at most two calls per level of the document.
 const RECURSION_MAX: usize = 3 * DEPTH_MAX;
+/// Elements of a slice that are collected at a time, so that they can be reversed.
+const SLICE_BLOCK: usize = 1024;
 
 /// The evaluation of one path on one document.
-pub(super) struct Walk<'a, 'e> {
-    pub(super) query: Query<'a, 'e>,
+pub(super) struct Walk<'a, 'e, 'q> {
+    pub(super) query: &'q mut Query<'a, 'e>,
     pub(super) dialect: Dialect,
     pub(super) memo: Memo<'a>,
     recursion: usize,
@@ -22,7 +24,7 @@ pub(super) struct Walk<'a, 'e> {
 /// Receives the selected values.
 type Output<'f, 'a, 'e> = dyn FnMut(&mut Query<'a, 'e>, Match<'a>) -> Result<(), Error> + 'f;
 
-impl<'a> Query<'a, '_> {
+impl<'a, 'e> Query<'a, 'e> {
     /// Returns the selected values. A value may be selected more than once.
     pub fn select(&mut self, path: &Path) -> Result<Vec<Match<'a>>, Error> {
         self.matches(path, &path.selectors)
@@ -52,15 +54,16 @@ impl<'a> Query<'a, '_> {
         self.walk(path.dialect)
             .visit(root, selectors, &mut |query, found| {
                 query.evaluator.levels += usize::from(found.depth);
+                query.keep(1)?;
                 matches.push(found);
                 query.spend(KEEP_STEPS)
             })?;
         Ok(matches)
     }
 
-    fn walk(&mut self, dialect: Dialect) -> Walk<'a, '_> {
+    fn walk(&mut self, dialect: Dialect) -> Walk<'a, 'e, '_> {
         Walk {
-            query: self.evaluator.on(self.document),
+            query: self,
             dialect,
             memo: Memo::default(),
             recursion: 0,
@@ -85,7 +88,7 @@ fn slice_range(start: Option<i64>, end: Option<i64>, step: i64, len: usize) -> R
     low.map_or(0, bound)..high.map_or(len, bound)
 }
 
-impl<'a, 'e> Walk<'a, 'e> {
+impl<'a, 'e> Walk<'a, 'e, '_> {
     pub(super) fn visit(
         &mut self,
         at: Match<'a>,
@@ -93,7 +96,7 @@ impl<'a, 'e> Walk<'a, 'e> {
         output: &mut Output<'_, 'a, 'e>,
     ) -> Result<(), Error> {
         let Some(first) = selectors.first() else {
-            return output(&mut self.query, at);
+            return output(self.query, at);
         };
         if self.recursion == RECURSION_MAX {
             return Err(Error::PathTooDeep);
@@ -139,11 +142,23 @@ impl<'a, 'e> Walk<'a, 'e> {
                 self.visit_all(element, rest, output)
             }
             (&Selector::Slice { start, end, step }, Type::Array) => {
-                let elements =
-                    self.slice(at, slice_range(start, end, step, value.count()), step)?;
-                elements
-                    .into_iter()
-                    .try_for_each(|element| self.visit(element, rest, output))
+                let mut range = slice_range(start, end, step, value.count());
+                let span = SLICE_BLOCK.saturating_mul(step.unsigned_abs() as usize);
+                self.query.touch(value)?;
+                while !range.is_empty() {
+                    let (len, block) = (range.len().min(span), range.clone());
+                    let block = if step < 0 {
+                        range.end -= len;
+                        range.end..block.end
+                    } else {
+                        range.start += len;
+                        block.start..range.start
+                    };
+                    for element in self.slice(at, block, step)? {
+                        self.visit(element, rest, output)?;
+                    }
+                }
+                Ok(())
             }
             (Selector::Name(_) | Selector::Index(_) | Selector::Slice { .. }, _) => Ok(()),
             (Selector::Children, _) => self.visit_all(at.children_from(0), rest, output),
@@ -213,8 +228,6 @@ impl<'a, 'e> Walk<'a, 'e> {
         };
         let range = range.start + skipped..range.end;
         self.query.touch(array.value)?;
-        self.query
-            .spend(KEEP_STEPS / 2 * range.len().div_ceil(stride))?;
         if stride < SEEK_STEP {
             for (index, element) in array
                 .children_from(range.start)

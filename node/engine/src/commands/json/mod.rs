@@ -12,8 +12,8 @@ mod tests;
 mod typed;
 mod write;
 
-use almandine_catalog::CommandError;
 use almandine_catalog::events::Class;
+use almandine_catalog::{CommandError, Flags};
 use almandine_storage::json::{Dialect, Edit, Evaluator, Match, Path};
 use almandine_storage::{Db, Json};
 
@@ -24,6 +24,10 @@ const NO_KEY: CommandError =
     CommandError::new("ERR could not perform this operation on a key that doesn't exist");
 const NO_PATH: CommandError = CommandError::new("ERR Path does not exist");
 const NOT_JSON: CommandError = CommandError::new("Existing key has wrong Redis type");
+
+/// The temporary memory for a value that a read or a write selects.
+const MATCH_BYTES: usize = 48;
+const EDIT_BYTES: usize = 160;
 
 /// The changes that a command intends to make.
 type Plan<'a> = Vec<(Match<'a>, Edit)>;
@@ -45,7 +49,16 @@ fn dialect(call: &Call<'_>) -> Dialect {
 }
 
 fn evaluator(call: &Call<'_>) -> Evaluator {
-    Evaluator::new(dialect(call), work::budget(call))
+    let mut evaluator = Evaluator::new(dialect(call), work::budget(call));
+    if call.params.maxmemory > 0 {
+        let bytes = if call.command.flags.contains(Flags::WRITE) {
+            EDIT_BYTES
+        } else {
+            MATCH_BYTES
+        };
+        evaluator.limit_matches(call.params.maxmemory as usize / bytes);
+    }
+    evaluator
 }
 
 /// Parses argument `i` as a path. The default is the legacy root.

@@ -223,3 +223,28 @@ fn the_journal_reproduces_every_write() {
         }
     }
 }
+
+#[test]
+fn long_slices_keep_their_step_and_order() {
+    let (mut fixture, all) = (Fixture::new(), Vec::from_iter(0..5000));
+    send(&mut fixture, &["JSON.SET", "k", "$", &format!("{all:?}")]);
+    for step in [1, 3, 33] {
+        let (forward, backward) = (
+            all[1..].iter().step_by(step),
+            all[..4999].iter().rev().step_by(step),
+        );
+        for (slice, expected) in [
+            ("1::", Vec::from_iter(forward)),
+            ("-2::-", backward.collect()),
+        ] {
+            let found = send(
+                &mut fixture,
+                &["JSON.GET", "k", &format!("$[{slice}{step}]")],
+            );
+            assert!(
+                found == format!("{expected:?}").replace(' ', ""),
+                "{slice}{step}"
+            );
+        }
+    }
+}

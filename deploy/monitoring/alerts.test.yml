@@ -196,3 +196,16 @@ tests:
             exp_annotations:
               summary: The data of a differs from its primary's.
               description: Run almandine verify to see which keys differ. Either node may be the wrong one.
+  # The targets of deleted pods vanish instead of being down.
+  - interval: 1m
+    input_series:
+      - { series: 'up{job="db",instance="a"}', values: 1+0x29 stale }
+      - { series: 'almandine_build_info{job="db",instance="a"}', values: 1+0x29 stale }
+    alert_rule_test:
+      - alertname: AlmandineDeploymentDown
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: db }
+            exp_annotations:
+              summary: No node of db can be scraped.
+              description: Check the hosts and the network.

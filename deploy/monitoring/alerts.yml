@@ -11,7 +11,7 @@ groups:
           summary: "{{ $labels.instance }} cannot be scraped."
           description: Check the process, http-bind and the scrape credentials.
       - alert: AlmandineDeploymentDown
-        expr: max by (namespace, job) (up) == 0 and on (namespace, job) max_over_time(almandine_build_info[1d])
+        expr: max by (namespace, job) (max_over_time(almandine_build_info[1d])) unless on (namespace, job) up == 1
         for: 1m
         labels: { severity: critical }
         annotations:

@@ -12,7 +12,7 @@ const formatTime = (ms) => {
 const formatBytes = (bytes) => {
   let unit = 0, n = bytes;
   while (n >= 999.5 && unit < 5) { n /= 1024; unit += 1; }
-  return `${n >= 99.5 || Number.isInteger(n) ? Math.round(n) : n.toFixed(1)} ${['B', 'KB', 'MB', 'GB', 'TB', 'PB'][unit]}`;
+  return `${n >= 99.5 || Number.isInteger(n) ? Math.round(n) : n.toFixed(1)} ${['B', 'KiB', 'MiB', 'GiB', 'TiB', 'PiB'][unit]}`;
 };
 const formatDuration = (ms) => {
   if (ms < 0.01) return `${+(ms * 1000).toFixed(1)} µs`;

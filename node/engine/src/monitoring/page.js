@@ -78,7 +78,7 @@ const renderCharts = ({ node, deployment }) => {
   charts.memory({ span, events, points: history.map(([age, , memory]) => [age, memory]), describe: () => `${limit}on ${pluralize(limits.length, 'node')}` });
   charts.latency({
     span, events, points: latency.map(([age, it]) => [age, it.p99, it.p50, it.p999]),
-    describe: ([, , p50, p999]) => `p99 · ${formatMicros(p50)} p50 · ${formatMicros(p999)} p99.9`,
+    describe: ([, , p50, p999]) => `at p99 (p50 ${formatMicros(p50)}, p99.9 ${formatMicros(p999)})`,
   });
 };
 
@@ -224,7 +224,9 @@ const setLinkState = (state, label) => {
 };
 const refresh = async () => {
   try {
-    const response = await fetch('status.json', { signal: AbortSignal.timeout(TIMEOUT_MS), cache: 'no-store' });
+    // Browsers refuse to fetch a URL with credentials, which a relative one inherits from the page.
+    const url = new URL('status.json', location.origin + location.pathname);
+    const response = await fetch(url, { signal: AbortSignal.timeout(TIMEOUT_MS), cache: 'no-store' });
     if (response.status === 401 || response.status === 403) {
       setLinkState('lost', 'Authentication required: reload the page');
       return;

@@ -109,6 +109,11 @@ fn invalid_config_file_exits_with_1() {
             3,
             "Unbalanced quotes in configuration line",
         ),
+        ("requirepass my s3cret", 1, "'requirepass (redacted)'"),
+        ("requirepas s3cret", 1, "'requirepas (redacted)'"),
+        ("masterauth \"s3cret", 1, "'masterauth (redacted)'"),
+        ("requirepass=s3cret", 1, "with a space, not '='"),
+        ("user app on s3cret", 1, "a password starts with '>'"),
         ("maxmemry 1gb\n", 1, "did you mean 'maxmemory'?"),
         (
             "rename-command gte ''\n",
@@ -125,6 +130,7 @@ fn invalid_config_file_exits_with_1() {
         let run = almandine(&[&file]);
         assert_eq!((run.code, run.out.as_str()), (1, ""), "{text}");
         assert!(run.err.contains(reason), "{text}: {}", run.err);
+        assert!(!run.err.contains("s3cret"), "{}", run.err);
         if line > 0 {
             let head = format!("\nReading the configuration file, at line {line}\n>>> '");
             assert!(

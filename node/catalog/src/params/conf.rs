@@ -69,7 +69,11 @@ impl fmt::Display for ConfError {
                 if let Some(file) = &location.included {
                     write!(out, " of {}", file.display())?;
                 }
-                writeln!(out, "\n>>> '{}'", LinePreview(&location.text))?;
+                writeln!(
+                    out,
+                    "\n>>> '{}'",
+                    LinePreview(&without_secrets(&location.text))
+                )?;
                 out.write_str(reason)
             }
         }
@@ -77,6 +81,27 @@ impl fmt::Display for ConfError {
 }
 
 impl std::error::Error for ConfError {}
+
+/// Hides the value of a credential, and that of an unknown name, which may be a misspelt one.
+fn without_secrets(line: &[u8]) -> Vec<u8> {
+    let name = line
+        .split(|it| it.is_ascii_whitespace() || *it == b'=')
+        .next()
+        .unwrap_or_default();
+    let lower = String::from_utf8_lossy(name).to_lowercase();
+    let is_harmless = match super::Params::find(name) {
+        Some((param, _)) => !param.is_secret,
+        // The ACL parser redacts the rules itself, unless bad quotes keep the line from it.
+        None if lower == "user" => split(line).is_ok(),
+        None => {
+            lower == "include" || (lower != "sentinel" && super::directives::find(&lower).is_some())
+        }
+    };
+    match is_harmless || name == line {
+        true => line.to_vec(),
+        false => [&line[..=name.len()], b"(redacted)"].concat(),
+    }
+}
 
 /// Displays a line truncated and with control characters escaped.
 struct LinePreview<'a>(&'a [u8]);

@@ -321,6 +321,10 @@ fn unknown_parameter(name: &str) -> String {
             ParamError::UNKNOWN,
             u32::from(non_ascii)
         ),
+        (None, _) if name.contains('=') => format!(
+            "{}; separate the name and the value with a space, not '='",
+            ParamError::UNKNOWN
+        ),
         (None, Some(known)) => format!("{}; did you mean '{known}'?", ParamError::UNKNOWN),
         (None, None) => format!(
             "{}; {REMOVE_HINT} (--help lists all parameters)",

@@ -114,7 +114,22 @@ fn error_at_line(account: &Account, reason: &str) -> String {
     let Some(location) = &account.location else {
         return format!("--{}: {reason}", account.kind.keyword());
     };
-    let words = account.words.iter().map(|word| redact_passwords(word));
+    let (mut words, mut reason) = (
+        Vec::from_iter(account.words.iter().map(|word| redact_passwords(word))),
+        reason.to_owned(),
+    );
+    // A rejected word without any sign is most likely a password that lacks its `>`.
+    for word in words
+        .iter_mut()
+        .skip(1)
+        .filter(|it| it.first().is_some_and(u8::is_ascii_alphanumeric))
+    {
+        let quoted = format!("'{}'", String::from_utf8_lossy(word));
+        if reason.contains(&quoted) && reason.ends_with("Syntax error") {
+            reason = reason.replace(&quoted, "'(redacted)'") + "; a password starts with '>'";
+            *word = b"(redacted)".to_vec();
+        }
+    }
     let text: Vec<Vec<u8>> = [account.kind.keyword().into()]
         .into_iter()
         .chain(words)
@@ -123,7 +138,7 @@ fn error_at_line(account: &Account, reason: &str) -> String {
         text: text.join(&b' '),
         ..location.clone()
     };
-    ConfError::Line(location, reason.to_owned()).to_string()
+    ConfError::Line(location, reason).to_string()
 }
 
 /// Reads `aclfile`. The result has only the users in the file, plus a default user based on `requirepass` if the file

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use almandine_admin::Task;
 use almandine_catalog::params::{Params, conf, directives};
-use clap::error::ContextKind;
+use clap::error::{ContextKind, ErrorKind};
 use clap::{FromArgMatches, Subcommand as _};
 
 use crate::{check, cli, dev, drill, manual, print_error};
@@ -81,7 +81,7 @@ pub(crate) fn dispatch(args: &[OsString]) -> Option<ExitCode> {
         let printed = cli::command().print_help();
         return Some(printed.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS));
     }
-    Some(match parse(args) {
+    Some(match parse_with_host(word, args) {
         Ok(subcommand) => subcommand.run(),
         Err(error) if word == "status" && error.use_stderr() => {
             // The exit code reports the error even if stderr is closed.
@@ -90,6 +90,23 @@ pub(crate) fn dispatch(args: &[OsString]) -> Option<ExitCode> {
         }
         Err(error) => error.exit(),
     })
+}
+
+/// Reads `-h HOST` as redis-cli does. Printing the help instead would exit with 0, which a health check takes for success.
+fn parse_with_host(word: &str, args: &[OsString]) -> Result<Subcommand, clap::Error> {
+    let host_flag = args
+        .windows(2)
+        .position(|it| it[0] == "-h" && !it[1].as_encoded_bytes().starts_with(b"-"));
+    match (parse(args), host_flag) {
+        (Err(error), Some(at))
+            if error.kind() == ErrorKind::DisplayHelp && Task::has_subcommand(word) =>
+        {
+            let mut args = args.to_vec();
+            args[at] = "--host".into();
+            parse(&args)
+        }
+        (result, _) => result,
+    }
 }
 
 fn parse(args: &[OsString]) -> Result<Subcommand, clap::Error> {

@@ -6,6 +6,7 @@
 //!   loader/       writes keys into a deployment
 //!   output.rs     tables, progress bars and confirmation
 //!
+//!   cli/          runs any command
 //!   backup/       copies snapshots into a directory
 //!   restore/      loads a backup or RDB files
 //!   status/       health, nodes and warnings
@@ -24,6 +25,7 @@ mod loader;
 mod output;
 
 mod backup;
+mod cli;
 mod import;
 mod members;
 mod restore;
@@ -47,7 +49,7 @@ pub enum Task {
     /// Compare all data of every replica with its primary
     Verify(verify::Flags),
     /// Copy the keys of a running server or cluster that offers no replication
-    Import(import::Flags),
+    Import(Box<import::Flags>),
     /// Promote a replica without losing writes
     Failover(failover::Flags),
     /// Change the number of shards or replicas
@@ -64,6 +66,8 @@ pub enum Task {
     Backup(backup::Flags),
     /// Load a backup or RDB files into a running deployment
     Restore(restore::Flags),
+    /// Run a command, or open a prompt
+    Cli(cli::Flags),
 }
 
 impl Task {
@@ -72,6 +76,10 @@ impl Task {
         let result = match self {
             Task::Status(flags) => return status::run(&flags),
             Task::Verify(flags) => return verify::run(&flags),
+            Task::Cli(flags) => match cli::run(&flags) {
+                Ok(code) => return code,
+                Err(error) => Err(error),
+            },
             Task::Top(flags) => top::run(&flags),
             Task::Import(flags) => import::run(&flags),
             Task::Failover(flags) => failover::run(&flags),

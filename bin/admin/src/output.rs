@@ -19,6 +19,13 @@ pub(crate) fn printable(text: &str) -> String {
         .collect()
 }
 
+/// Formats a key so that it can be pasted into a command.
+pub(crate) fn word(bytes: &[u8]) -> String {
+    let mut text = Vec::new();
+    almandine_protocol::quoting::write_word(&mut text, bytes);
+    String::from_utf8_lossy(&text).into_owned()
+}
+
 fn write_lines(mut out: impl Write, text: &str) {
     for line in text.split('\n') {
         let _ = writeln!(out, "{}", printable(line));

@@ -13,6 +13,9 @@ use almandine_tests::resp::{Client, Value, decode};
 
 use crate::fixture::{exit_code, run, start_cluster};
 
+/// Makes an imitation ignore a request.
+const NO_REPLY: Value = Value::Null;
+
 /// Runs commands that are separated by semicolons, and returns the last reply.
 #[track_caller]
 fn call(server: &ServerProcess, lines: &str) -> Value {
@@ -89,7 +92,9 @@ fn imitate(
                     request.elements()?.iter().filter_map(Value::text).collect();
                 let args: Vec<&str> = args.iter().map(String::as_str).collect();
                 let reply = intercept(&args).or_else(|| client.call(&args).ok())?;
-                socket.write_all(&encode(&reply)).ok()?;
+                if reply != NO_REPLY {
+                    socket.write_all(&encode(&reply)).ok()?;
+                }
             }
         }
     };
@@ -185,11 +190,42 @@ fn reads_what_the_source_cannot_dump_and_names_what_it_cannot_copy() {
         "Verified 4 keys",
         "3 failures",
     ];
-    assert_output(import(garnet, &target, ""), 1, &expected);
+    assert_output(import(garnet, &target, "--db 3,0"), 1, &expected);
     assert_eq!(call(&target, "JSON.GET json"), Value::bulk("[1]"));
     assert!(call(&target, "TTL text").integer() > Some(8000));
     for line in ["GET text", "LRANGE list 0 -1", "SELECT 3; SMEMBERS set"] {
         assert_eq!(call(&target, line), call(&source, line), "{line}");
+    }
+}
+
+#[test]
+fn copies_or_names_keys_whose_type_garnet_does_not_report() {
+    for kind in [Value::bulk("string"), NO_REPLY] {
+        let (source, target) = (TestNode::start(), TestNode::start());
+        call(
+            &source,
+            "JSON.SET json $ [1]; BF.ADD opaque a; SET text v EX 9000; HSET hash f v",
+        );
+        let garnet = imitate(&source, move |args| {
+            Some(match args {
+                ["INFO", ..] => Value::bulk("garnet_version:1.1.10"),
+                ["SELECT", _] => panic!("SELECT allocates a database"),
+                ["TYPE", "json" | "opaque"] => kind.clone(),
+                ["GET", "json" | "opaque"] | ["DUMP", _] => Value::NilBulk,
+                ["PEXPIRETIME" | "HPEXPIRETIME" | "MEMORY", ..] => {
+                    Value::Error(b"DENIED not on this plan".to_vec())
+                }
+                _ => return None,
+            })
+        });
+        assert_output(import(garnet, &target, ""), 1, &["--db 0"]);
+        assert_output(
+            import(garnet, &target, "--db 0"),
+            1,
+            &["\"opaque\"", "Verified 3 keys", "1 failure"],
+        );
+        assert_eq!(call(&target, "JSON.GET json"), Value::bulk("[1]"));
+        assert!(call(&target, "TTL text").integer() > Some(8000));
     }
 }
 

@@ -64,6 +64,8 @@ const DEPENDENCIES: &[Dependency] = &[
     dependency("clap_mangen", &["bin/src/manual.rs"]),
     dependency("comfy_table", &["bin/admin/src/output.rs"]),
     dependency("indicatif", &["bin/admin/src/"]),
+    dependency("percent_encoding", &["bin/admin/src/client/"]),
+    dependency("rustyline", &["bin/admin/src/cli/prompt.rs"]),
     dependency("ratatui", &["bin/admin/src/top/"]),
     dependency("signal_hook", &["bin/admin/src/top/"]),
     dependency(

@@ -42,7 +42,7 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
     let unusable = || format!("cannot back up to {}", dir.display());
     check_unused(dir).with_context(unusable)?;
     let started_at = SystemTime::UNIX_EPOCH.elapsed()?.as_secs();
-    let deployment = Deployment::discover(&connector, &flags.target.node)?;
+    let deployment = Deployment::discover(&connector, &connector.seed)?;
     if flags.dry_run {
         deployment.check_all_slots_served()?;
         output::line(format!(
@@ -87,6 +87,10 @@ pub fn is_backup(dir: &Path) -> bool {
 }
 
 fn check_unused(dir: &Path) -> Result<()> {
+    ensure!(
+        dir != Path::new("-") && !dir.to_string_lossy().contains("://"),
+        "the destination must be a directory on this host"
+    );
     ensure!(
         !is_backup(dir) || dir.join(manifest::NAME).exists(),
         "it holds an unfinished backup; if that is not running, delete the directory"

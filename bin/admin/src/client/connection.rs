@@ -1,7 +1,7 @@
 //! A blocking RESP2 connection.
 
 use std::fmt;
-use std::io::{self, BufReader, ErrorKind, Read, Write};
+use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
@@ -48,6 +48,8 @@ pub(crate) struct Connection {
     /// The socket under `stream`, for setting timeouts.
     socket: TcpStream,
     address: Address,
+    /// Whether this is a TLS connection that has not sent anything yet.
+    is_in_handshake: bool,
 }
 
 impl Connection {
@@ -65,6 +67,7 @@ impl Connection {
             stream: BufReader::with_capacity(READ_SIZE, stream),
             socket,
             address: address.clone(),
+            is_in_handshake: tls.is_some(),
         })
     }
 
@@ -76,6 +79,17 @@ impl Connection {
     pub(crate) fn set_timeout(&mut self, timeout: Duration) -> io::Result<()> {
         self.socket.set_read_timeout(Some(timeout))?;
         self.socket.set_write_timeout(Some(timeout))
+    }
+
+    /// Lets commands block for any time.
+    pub(crate) fn clear_timeout(&mut self) -> io::Result<()> {
+        self.socket.set_read_timeout(None)?;
+        self.socket.set_write_timeout(None)
+    }
+
+    /// Waits for a reply, and returns whether the connection has ended instead.
+    pub(crate) fn is_at_end(&mut self) -> bool {
+        !matches!(self.stream.fill_buf(), Ok([_, ..]))
     }
 
     /// Runs a command. An error reply becomes an [`ErrorReply`].
@@ -145,7 +159,9 @@ impl Connection {
         stream
             .write_all(requests)
             .and_then(|()| stream.flush())
-            .map_err(|error| self.describe(&error))
+            .map_err(|error| self.describe(&error))?;
+        self.is_in_handshake = false;
+        Ok(())
     }
 
     /// Reads the next reply, which may be an error reply.
@@ -176,6 +192,15 @@ impl Connection {
     fn describe(&self, error: &io::Error) -> Error {
         let address = &self.address;
         match error.kind() {
+            ErrorKind::WouldBlock | ErrorKind::TimedOut if self.is_in_handshake => {
+                anyhow!("{address} did not reply in time; check that this is its TLS port")
+            }
+            _ if error.to_string().contains("UnknownIssuer") => {
+                anyhow!("{address}: {error}; give its CA with --cacert")
+            }
+            _ if error.to_string().contains("CertificateRequired") => {
+                anyhow!("{address}: {error}; pass --cert and --key")
+            }
             ErrorKind::WouldBlock | ErrorKind::TimedOut => {
                 anyhow!("{address} did not reply in time")
             }

@@ -2,6 +2,7 @@
 
 mod address;
 mod connection;
+mod endpoint;
 mod fields;
 mod parallel;
 
@@ -10,25 +11,30 @@ use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
 use almandine_tls::{ClientFiles, ClientTls};
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 
 pub(crate) use self::address::Address;
 pub(crate) use self::connection::{Connection, ErrorReply};
+pub(crate) use self::endpoint::Endpoint;
 pub(crate) use self::fields::{Fields, field};
 pub(crate) use self::parallel::in_parallel;
 
 /// The flags that name a deployment and give access to it.
-#[derive(Debug, Clone, clap::Args)]
+#[derive(Debug, Clone, Default, clap::Args)]
 #[command(next_help_heading = "Connection")]
 pub(crate) struct Target {
-    /// Any node of the deployment
-    #[arg(
-        short = 'n',
-        long,
-        value_name = "HOST:PORT",
-        default_value = "127.0.0.1:6379"
-    )]
-    pub(crate) node: Address,
+    /// Any node of the deployment, also as a redis:// or rediss:// URL. Of several, the first that replies is used [default: 127.0.0.1:6379]
+    #[arg(short = 'n', short_alias = 'u', long, value_name = "HOST:PORT")]
+    pub(crate) node: Vec<Endpoint>,
+    /// Take the value of --node from this environment variable
+    #[arg(long, value_name = "NAME", conflicts_with = "node")]
+    pub(crate) node_env: Option<String>,
+    /// The node's host, also as -h HOST
+    #[arg(long, conflicts_with_all = ["node", "node_env"])]
+    pub(crate) host: Option<String>,
+    /// The node's port
+    #[arg(short, long, conflicts_with_all = ["node", "node_env"])]
+    pub(crate) port: Option<u16>,
     /// ACL user name
     #[arg(long, requires = "password")]
     pub(crate) user: Option<String>,
@@ -56,30 +62,98 @@ pub(crate) struct Target {
 }
 
 impl Target {
+    /// For tasks that concern all databases.
     pub(crate) fn connector(&self) -> Result<Connector> {
+        let (connector, db) = self.connector_and_database()?;
+        ensure!(
+            db.is_none_or(|db| db == 0),
+            "this subcommand concerns all databases; remove the number from the URL"
+        );
+        Ok(connector)
+    }
+
+    fn endpoint(&self) -> Result<Endpoint> {
+        if let Some(name) = &self.node_env {
+            // The name is not shown, because it may be the URL itself by mistake.
+            let text = std::env::var(name).ok().filter(|it| !it.trim().is_empty());
+            return Endpoint::parse(
+                &text.context("the variable that --node-env names is not set")?,
+            );
+        }
+        let Some(first) = self.node.first() else {
+            let host = self.host.as_deref().unwrap_or("127.0.0.1");
+            return Endpoint::parse(&format!(
+                "[{host}]:{}",
+                self.port.unwrap_or(address::DEFAULT_PORT)
+            ));
+        };
+        ensure!(
+            self.node.iter().all(|it| it.options == first.options),
+            "several URLs may differ only in host and port"
+        );
+        Ok(Endpoint {
+            addresses: self
+                .node
+                .iter()
+                .flat_map(|it| it.addresses.clone())
+                .collect(),
+            options: first.options.clone(),
+        })
+    }
+
+    /// Also returns the database that a URL names. A URL's credentials take precedence.
+    pub(crate) fn connector_and_database(&self) -> Result<(Connector, Option<u32>)> {
+        let Endpoint { addresses, options } = self.endpoint()?;
+        let user = options.user.or(self.user.clone());
+        let password = options
+            .password
+            .or(self.password.clone())
+            .unwrap_or_default();
         let files = ClientFiles {
             ca: self.cacert.as_deref(),
             identity: self.cert.as_deref().zip(self.key.as_deref()),
         };
-        let uses_tls =
-            self.tls || files.ca.is_some() || files.identity.is_some() || self.sni.is_some();
-        Ok(Connector {
+        let uses_tls = self.tls
+            || options.uses_tls
+            || files.ca.is_some()
+            || files.identity.is_some()
+            || self.sni.is_some();
+        let mut connector = Connector {
+            seed: addresses[0].clone(),
+            is_seed_default: self.node.is_empty()
+                && self.node_env.is_none()
+                && self.host.is_none()
+                && self.port.is_none(),
             tls: uses_tls
                 .then(|| ClientTls::load(files, self.sni.as_deref()))
                 .transpose()?,
-            user: self.user.clone(),
-            password: self
-                .password
-                .clone()
-                .filter(|password| !password.is_empty() || self.user.is_some()),
+            password: Some(password).filter(|it| !it.is_empty() || user.is_some()),
+            user,
             timeout: Duration::from_secs(self.connect_timeout),
-        })
+        };
+        let replies = |address: &Address| {
+            let result = connector
+                .connect(address)
+                .and_then(|mut it| it.call(&["PING"]));
+            result
+                .err()
+                .is_none_or(|error| ErrorReply::of(&error).is_some())
+        };
+        if addresses.len() > 1
+            && let Some(seed) = addresses.into_iter().find(replies)
+        {
+            connector.seed = seed;
+        }
+        Ok((connector, options.db))
     }
 }
 
 /// Opens authenticated connections to the nodes of one deployment.
 #[derive(Clone)]
 pub(crate) struct Connector {
+    /// The node from which the others are found.
+    pub(crate) seed: Address,
+    is_seed_default: bool,
     tls: Option<ClientTls>,
     user: Option<String>,
     password: Option<String>,
@@ -89,9 +163,12 @@ pub(crate) struct Connector {
 impl Connector {
     /// Connects and authenticates. Replies have the connect timeout until [`Connection::set_timeout`] changes it.
     pub(crate) fn connect(&self, address: &Address) -> Result<Connection> {
-        let socket = self
-            .dial(address)
-            .with_context(|| format!("cannot connect to {address}"))?;
+        let socket = self.dial(address).with_context(|| {
+            match self.is_seed_default && *address == self.seed {
+                true => format!("cannot connect to {address} (choose another node with --node)"),
+                false => format!("cannot connect to {address}"),
+            }
+        })?;
         let mut connection = Connection::new(socket, address, self.tls.as_ref())?;
         connection.set_timeout(self.timeout)?;
         if let Some(password) = &self.password {

@@ -7,8 +7,7 @@ use almandine_protocol::Value;
 use almandine_storage::Json;
 
 use super::reader::{
-    Bytes, Expiry, Outcome, Request, error_text, is_unknown_command, push, scan_page, string,
-    strings,
+    Bytes, Expiry, Outcome, Request, error_text, is_unsupported, push, scan_page, string, strings,
 };
 use super::stream::Stream;
 use crate::loader::Job;
@@ -280,11 +279,18 @@ impl Fetch {
         let command = request.command;
         match error_text(&reply) {
             // A server without the command has no such TTLs.
-            Some(error) if reads_expiries(request) && is_unknown_command(&error) => {}
-            Some(error) if error == "ERR no such key" => self.content = Ok(None),
-            Some(error) => self.content = Err(format!("{command} failed: {error}")),
-            None if reply.is_null() && matches!(command, "GET" | "JSON.GET") => {
-                self.content = Ok(None)
+            Some(error) if reads_expiries(request) && is_unsupported(&error) => {}
+            // The read has failed, which is harmless if the key has gone.
+            _ if command == "EXISTS" => {
+                if reply.integer() == Some(0) {
+                    self.content = Ok(None);
+                }
+            }
+            // Garnet 1 reports a JSON document as a string that has no value.
+            None if reply.is_null() && command == "GET" => *self = Fetch::new(&Kind::Json),
+            Some(error) => self.fail_if_present(format!("{command} failed: {error}")),
+            None if reply.is_null() && command == "JSON.GET" => {
+                self.fail_if_present("unexpected reply to JSON.GET: no value".to_owned())
             }
             None => {
                 if self.store(request, reply).is_none() {
@@ -292,6 +298,10 @@ impl Fetch {
                 }
             }
         }
+    }
+
+    fn fail_if_present(&mut self, reason: String) {
+        (self.content, self.next) = (Err(reason), Some(Request::new("EXISTS", &[])));
     }
 
     fn store(&mut self, request: &Request, reply: Value) -> Option<()> {
@@ -355,7 +365,11 @@ mod tests {
                 let mut fetch = Fetch::new(&Kind::named(kind));
                 while let Some(request) = fetch.next.take() {
                     fetch.accept(&request, random_reply(&mut rng, 0));
-                    assert!(fetch.content.is_ok() || fetch.next.is_none(), "seed {seed}");
+                    assert!(
+                        fetch.content.is_ok()
+                            || fetch.next.as_ref().is_none_or(|it| it.command == "EXISTS"),
+                        "seed {seed}"
+                    );
                 }
                 if let Err(reason) = fetch.finish() {
                     assert!(reason.starts_with("unexpected reply"), "seed {seed}");

@@ -8,8 +8,7 @@ use anyhow::{Result, bail, ensure};
 use super::checkpoint::Checkpoint;
 use super::content::Kind;
 use super::reader::{Bytes, Key, Reader, error_text, groups, push};
-use super::source::{Shard, key_count};
-use crate::client::Connection;
+use super::source::{Shard, SourceLink, key_count};
 use crate::loader::{Job, Loader};
 use crate::output::{self, Unit};
 
@@ -91,7 +90,7 @@ struct Copier<'a> {
 }
 
 impl Copier<'_> {
-    fn copy(&mut self, source: &mut Reader<Connection>, mut names: Vec<Bytes>) -> Result<()> {
+    fn copy(&mut self, source: &mut Reader<SourceLink>, mut names: Vec<Bytes>) -> Result<()> {
         if !self.replaces {
             let count = names.len();
             names = absent(self.loader, source.db, names)?;
@@ -114,7 +113,7 @@ impl Copier<'_> {
     /// Copies keys with DUMP and RESTORE, and returns those for which either failed.
     fn restore<'k>(
         &mut self,
-        source: &mut Reader<Connection>,
+        source: &mut Reader<SourceLink>,
         keys: Vec<&'k Key>,
     ) -> Result<Vec<&'k Key>> {
         let (mut jobs, mut sent, mut rest) = (Vec::new(), Vec::new(), Vec::new());
@@ -145,7 +144,7 @@ impl Copier<'_> {
     }
 
     /// Copies keys with ordinary commands.
-    fn rebuild(&mut self, source: &mut Reader<Connection>, keys: &[&Key]) -> Result<()> {
+    fn rebuild(&mut self, source: &mut Reader<SourceLink>, keys: &[&Key]) -> Result<()> {
         let (db, mut jobs) = (source.db, Vec::new());
         for (key, content) in keys.iter().zip(source.contents(keys)?) {
             let Some(content) = content.transpose() else {

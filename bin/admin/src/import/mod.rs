@@ -80,18 +80,19 @@ impl Flags {
 }
 
 pub(crate) fn run(flags: &Flags) -> Result<()> {
-    let mut loader = Loader::connect(&flags.target.connector()?, &flags.target.node)
-        .context("cannot use the target")?;
+    let connector = flags.target.connector()?;
+    let mut loader =
+        Loader::connect(&connector, &connector.seed).context("cannot use the target")?;
     let shards = flags.shards(&loader)?;
     line(format!(
         "Source: {}, {} in {}",
-        flags.source.from,
+        flags.source.from.addresses[0],
         count(key_count(&shards), "key"),
         count(shards.len(), "shard")
     ));
     line(format!(
         "Target: {}, {} in {}",
-        flags.target.node,
+        connector.seed,
         count(loader.deployment().keys(), "key"),
         count(loader.deployment().primaries().count(), "shard")
     ));
@@ -100,8 +101,11 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
     if flags.dry_run {
         return preview(flags, &shards, &libraries, &mut loader);
     }
-    let mut checkpoint =
-        Checkpoint::open(&flags.checkpoint, &flags.source.from, loader.deployment())?;
+    let mut checkpoint = Checkpoint::open(
+        &flags.checkpoint,
+        &flags.source.from.addresses[0],
+        loader.deployment(),
+    )?;
     if !checkpoint.scans.is_empty() || !checkpoint.unfinished.is_empty() {
         line(format!(
             "Resuming from {}; rewriting {}.",

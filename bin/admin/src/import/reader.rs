@@ -159,7 +159,7 @@ impl<S: Server> Reader<S> {
     pub(super) fn describe(&mut self, names: &[Bytes]) -> Result<Described> {
         let kinds = self.each("TYPE", names)?;
         let mut expiries = self.each("PEXPIRETIME", names)?;
-        let (is_exact, mut base_ms) = (!self.refused.contains_key("PEXPIRETIME"), 0);
+        let (is_exact, mut base_ms) = (!expiries.iter().all(Value::is_error), 0);
         if !is_exact {
             expiries = self.each("PTTL", names)?;
             base_ms = i64::try_from(SystemTime::UNIX_EPOCH.elapsed()?.as_millis())?;
@@ -243,6 +243,14 @@ impl<S: Server> Reader<S> {
 
 pub(super) fn error_text(reply: &Value) -> Option<String> {
     reply.is_error().then(|| reply.text())?
+}
+
+/// Whether a valid request failed because the server lacks the feature. Managed services word that in many ways, so
+/// any error counts unless its code names another cause.
+pub(super) fn is_unsupported(error: &str) -> bool {
+    !["NOPERM", "NOAUTH", "WRONGTYPE"]
+        .iter()
+        .any(|code| error.starts_with(code))
 }
 
 pub(super) fn is_unknown_command(error: &str) -> bool {

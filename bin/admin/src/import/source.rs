@@ -4,26 +4,25 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use almandine_cluster::slot::{Slot, SlotSet};
-use almandine_protocol::Value;
+use almandine_protocol::{Value, peek_argument, write_request};
 use anyhow::{Context, Result, bail, ensure};
 
-use super::reader::{Bytes, Reader, Server, scan_page};
-use crate::client::{Address, Connection, Connector, ErrorReply, Fields, Target};
+use super::reader::{Bytes, Reader, Server, is_unsupported, scan_page};
+use crate::client::{Address, Connection, Connector, Endpoint, ErrorReply, Fields, Target};
 use crate::deployment::Retry;
 use crate::loader::Job;
 
 const REPLY_TIMEOUT: Duration = Duration::from_secs(120);
 /// Fits into the socket buffers, so that sending cannot block on a server that waits for its replies to be read.
 const WINDOW_BYTES: usize = 32 << 10;
-/// Garnet's maximum.
 const PROBED_DATABASES: u32 = 256;
 
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Source")]
 pub(super) struct SourceFlags {
-    /// The server to copy, or any node of the cluster to copy
+    /// The server to copy, or any node of the cluster to copy, also as a redis:// or rediss:// URL
     #[arg(long, value_name = "HOST:PORT")]
-    pub(super) from: Address,
+    pub(super) from: Endpoint,
     /// Copy only these databases [default: all]
     #[arg(long, value_name = "N,...", value_delimiter = ',')]
     db: Vec<u32>,
@@ -59,7 +58,7 @@ impl SourceFlags {
     /// Finds the source's primaries and their databases.
     pub(super) fn discover(&self, connect_timeout: u64) -> Result<Vec<Shard>> {
         let access = Target {
-            node: self.from.clone(),
+            node: vec![self.from.clone()],
             user: self.from_user.clone(),
             password: self.from_password.clone(),
             tls: self.from_tls,
@@ -68,16 +67,22 @@ impl SourceFlags {
             key: self.from_key.clone(),
             sni: self.from_sni.clone(),
             connect_timeout,
+            ..Target::default()
         };
-        let connector = access.connector()?;
-        let mut seed = connector.connect(&self.from)?;
+        let (connector, db) = access.connector_and_database()?;
+        let chosen = if self.db.is_empty() {
+            db.as_slice()
+        } else {
+            &self.db
+        };
+        let mut seed = connector.connect(&connector.seed)?;
         let info = match seed.fields(&["INFO"]) {
             Err(error)
                 if ErrorReply::of(&error).is_some_and(|reply| reply.starts_with("NOAUTH")) =>
             {
                 bail!(
                     "{} needs a password; set FROM_REDISCLI_AUTH or pass --from-password",
-                    self.from
+                    connector.seed
                 )
             }
             info => info?,
@@ -85,11 +90,11 @@ impl SourceFlags {
         ensure!(
             info.get("sentinel_masters").is_none(),
             "{} is a Sentinel; give the address of its primary",
-            self.from
+            connector.seed
         );
         let primaries = match info.number("cluster_enabled") {
             Some(1) => primaries(&mut seed)?,
-            _ => BTreeMap::from([(self.from.clone(), Vec::new())]),
+            _ => BTreeMap::from([(connector.seed.clone(), Vec::new())]),
         };
         let survey = |(address, mut slots): (Address, Ranges)| {
             let mut connection = connector.connect(&address)?;
@@ -99,8 +104,14 @@ impl SourceFlags {
                 info.get("master_link_status") != Some("down"),
                 "{address} is a replica that is not in sync"
             );
-            let mut databases = databases(&mut connection, !slots.is_empty())?;
-            databases.retain(|db, _| self.db.is_empty() || self.db.contains(db));
+            let candidates = match chosen {
+                _ if !slots.is_empty() => Some(vec![0]),
+                // Garnet allocates each database that is selected.
+                [] => (!is_garnet(&info)).then(|| (0..PROBED_DATABASES).collect()),
+                _ => Some(chosen.to_vec()),
+            };
+            let mut databases = databases(&mut connection, candidates)?;
+            databases.retain(|db, _| chosen.is_empty() || chosen.contains(db));
             slots.sort_unstable();
             Ok(Shard {
                 connector: connector.clone(),
@@ -151,8 +162,11 @@ fn primaries(seed: &mut Connection) -> Result<BTreeMap<Address, Ranges>> {
     Ok(primaries)
 }
 
-/// Returns the number of keys in each database that has any.
-fn databases(connection: &mut Connection, is_cluster: bool) -> Result<BTreeMap<u32, u64>> {
+/// Returns the number of keys in each database that has any. `candidates` are probed if INFO does not tell.
+fn databases(
+    connection: &mut Connection,
+    candidates: Option<Vec<u32>>,
+) -> Result<BTreeMap<u32, u64>> {
     let keyspace = connection.fields(&["INFO", "keyspace"])?;
     let mut sizes: BTreeMap<_, _> = keyspace
         .numbered("db")
@@ -160,10 +174,16 @@ fn databases(connection: &mut Connection, is_cluster: bool) -> Result<BTreeMap<u
         .collect();
     // Not every server fills in that section.
     if sizes.is_empty() {
-        for db in 0..if is_cluster { 1 } else { PROBED_DATABASES } {
+        let mut candidates = candidates.context(
+            "the source does not list its databases; name them with --db, such as --db 0",
+        )?;
+        candidates.sort_unstable();
+        for db in candidates {
             match select(connection, db) {
                 Err(error)
-                    if ErrorReply::of(&error).is_some_and(|reply| reply.starts_with("ERR")) =>
+                    if ErrorReply::of(&error).is_some_and(|reply| {
+                        is_unsupported(reply) && !Retry::is_transient(reply)
+                    }) =>
                 {
                     break;
                 }
@@ -178,6 +198,10 @@ fn databases(connection: &mut Connection, is_cluster: bool) -> Result<BTreeMap<u
     }
     sizes.retain(|_, keys| *keys > 0);
     Ok(sizes)
+}
+
+pub(super) fn is_garnet(info: &Fields) -> bool {
+    info.get("garnet_version").is_some()
 }
 
 /// Connections start in database 0, and some servers reject even SELECT 0.
@@ -219,7 +243,13 @@ impl Shard {
         let mut connection = self.connect()?;
         select(&mut connection, db)?;
         Ok(Scan {
-            reader: Reader::new(connection, db),
+            reader: Reader::new(
+                SourceLink {
+                    connection,
+                    may_skip_type: is_garnet(&self.info),
+                },
+                db,
+            ),
             cursor,
         })
     }
@@ -242,7 +272,7 @@ pub(super) enum Cursor {
 }
 
 pub(super) struct Scan {
-    pub(super) reader: Reader<Connection>,
+    pub(super) reader: Reader<SourceLink>,
     pub(super) cursor: Cursor,
 }
 
@@ -256,6 +286,7 @@ impl Scan {
         let reply = self
             .reader
             .server
+            .connection
             .call(&["SCAN", cursor, "COUNT", "1000"])?;
         let (next, mut keys) = scan_page(reply).context("unexpected reply to SCAN")?;
         self.cursor = next.map_or(Cursor::End, Cursor::At);
@@ -265,16 +296,53 @@ impl Scan {
     }
 }
 
-impl Server for Connection {
+pub(super) struct SourceLink {
+    connection: Connection,
+    /// Garnet 2 sends no reply to TYPE for the types of its modules.
+    may_skip_type: bool,
+}
+
+impl SourceLink {
+    /// Runs TYPE requests. An EXISTS follows each, so an integer in place of the type shows a missing reply.
+    fn types(&mut self, jobs: &[Job]) -> Result<Vec<Value>> {
+        /// The replies to this many fit into the socket buffers.
+        const WINDOW_KEYS: usize = 256;
+        let mut replies = Vec::new();
+        for jobs in jobs.chunks(WINDOW_KEYS) {
+            let mut requests = Vec::new();
+            for job in jobs {
+                for command in [&b"TYPE"[..], b"EXISTS"] {
+                    write_request([command, &job.key].into_iter(), &mut requests);
+                }
+            }
+            self.connection.send(&requests)?;
+            for _ in jobs {
+                replies.push(match self.connection.receive()? {
+                    Value::Integer(_) => Value::bulk("unknown"),
+                    kind => self.connection.receive().map(|_| kind)?,
+                });
+            }
+        }
+        Ok(replies)
+    }
+}
+
+impl Server for SourceLink {
     fn run(&mut self, jobs: &[Job]) -> Result<Vec<Value>> {
-        let replies = self.pipeline(jobs.iter().flat_map(Job::requests), WINDOW_BYTES)?;
+        let requests = || jobs.iter().flat_map(Job::requests);
+        let replies = match self.may_skip_type
+            && requests().all(|it| peek_argument(it, 0) == Some(b"TYPE"))
+        {
+            true => self.types(jobs)?,
+            false => self.connection.pipeline(requests(), WINDOW_BYTES)?,
+        };
         let mut errors = replies
             .iter()
             .filter(|reply| reply.is_error())
             .filter_map(Value::text);
         // These describe the server, not a key.
         if let Some(reply) = errors.find(|reply| Retry::is_transient(reply)) {
-            bail!("{} replied: {reply}", self.address());
+            bail!("{} replied: {reply}", self.connection.address());
         }
         Ok(replies)
     }

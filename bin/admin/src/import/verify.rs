@@ -8,8 +8,7 @@ use anyhow::Result;
 use super::content::{Content, Kind};
 use super::copy::Reasons;
 use super::reader::{Bytes, Key, Outcome, Reader, groups};
-use super::source::{Cursor, Shard, key_count};
-use crate::client::Connection;
+use super::source::{Cursor, Shard, SourceLink, is_garnet, key_count};
 use crate::loader::{Job, Loader};
 use crate::output::{self, Unit};
 
@@ -33,7 +32,7 @@ pub(super) fn run(shards: &[Shard], loader: &mut Loader, reasons: &Reasons) -> R
             let mut scan = shard.scan(db, Cursor::Start)?;
             let mut verifier = Verifier {
                 target: Reader::new(&mut *loader, db),
-                is_garnet: shard.info.get("garnet_version").is_some(),
+                is_garnet: is_garnet(&shard.info),
                 reasons,
                 summary: &mut summary,
             };
@@ -66,7 +65,7 @@ type Read<'a> = (&'a Key, Outcome<Option<Content>>);
 impl Verifier<'_> {
     fn differences(
         &mut self,
-        source: &mut Reader<Connection>,
+        source: &mut Reader<SourceLink>,
         names: &[Bytes],
     ) -> Result<Vec<(Bytes, String)>> {
         let (originals, copies) = (source.measure(names)?, self.target.describe(names)?);
@@ -110,7 +109,7 @@ impl Verifier<'_> {
             return Err("the target has a different TTL".to_owned());
         }
         let is_other = matches!(key.kind, Kind::Other(_));
-        if key.kind != copy.kind && !(is_other && content.is_ok()) {
+        if key.kind != copy.kind && !matches!(content, Ok(Some(Content::Json(_)))) {
             return Err("the target has a different type".to_owned());
         }
         if is_other && key.kind == copy.kind {

@@ -47,7 +47,7 @@ impl Operation {
     pub(crate) fn start(flags: &CommonFlags) -> Result<Operation> {
         let connector = flags.target.connector()?;
         let began = Instant::now();
-        let mut deployment = Deployment::survey(&connector, &flags.target.node)?;
+        let mut deployment = Deployment::survey(&connector, &connector.seed)?;
         while began.elapsed() < DETECTION_TIME
             && deployment
                 .nodes

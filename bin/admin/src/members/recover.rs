@@ -24,7 +24,7 @@ pub struct Flags {
     #[arg(long)]
     abandon_lost_shards: bool,
     /// Do not ask for confirmation
-    #[arg(long)]
+    #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
     common: CommonFlags,

@@ -22,7 +22,7 @@ pub struct Flags {
     #[command(flatten)]
     size: Size,
     /// Do not ask before leaving too few nodes for automatic failover
-    #[arg(long)]
+    #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
     common: CommonFlags,

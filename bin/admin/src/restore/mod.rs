@@ -70,7 +70,7 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
     if let Some(deleted) = deleted.filter(|_| !flags.yes) {
         output::confirm(&format!(
             "This deletes {deleted} from the deployment of {}.",
-            flags.target.node
+            connector.seed
         ))?;
     }
     write(flags, &source, &inventory, &mut loader)
@@ -97,7 +97,7 @@ fn prepare(flags: &Flags, connector: &Connector) -> Result<(Source, Inventory, L
     let source = Source::open(&flags.paths)?;
     let must_be_empty = !flags.flush && !flags.replace;
     let connect = || {
-        let loader = Loader::connect(connector, &flags.target.node)?;
+        let loader = Loader::connect(connector, &connector.seed)?;
         let keys = loader.deployment().keys();
         ensure!(
             keys == 0 || !must_be_empty,

@@ -12,7 +12,7 @@ use anyhow::Result;
 
 pub(crate) use self::report::{Health, NodeRow, Report};
 pub(crate) use self::warnings::Severity;
-use crate::client::Target;
+use crate::client::{ErrorReply, Target};
 use crate::deployment::{Deployment, POLL_INTERVAL};
 use crate::output;
 
@@ -46,12 +46,21 @@ pub(crate) fn run(flags: &Flags) -> ExitCode {
 }
 
 fn read(flags: &Flags) -> Result<Report> {
-    let connector = flags.target.connector()?;
     let deadline = Instant::now() + Duration::from_secs(flags.wait.into());
     loop {
-        let result = Deployment::survey(&connector, &flags.target.node)
+        let connector = flags.target.connector()?;
+        let result = Deployment::survey(&connector, &connector.seed)
             .map(|deployment| Report::new(&deployment));
-        if Instant::now() >= deadline
+        let reply = result
+            .as_ref()
+            .err()
+            .and_then(ErrorReply::of)
+            .unwrap_or_default();
+        let is_denied = ["WRONGPASS", "NOAUTH"]
+            .iter()
+            .any(|code| reply.starts_with(code));
+        if is_denied
+            || Instant::now() >= deadline
             || result
                 .as_ref()
                 .is_ok_and(|report| report.health == Health::Healthy)

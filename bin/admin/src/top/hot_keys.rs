@@ -4,6 +4,7 @@ use almandine_protocol::Value;
 use anyhow::Result;
 
 use crate::client::{Connection, field};
+use crate::output;
 
 /// The duration stops the tracking even if this process is killed.
 const START: [&str; 8] = [
@@ -59,7 +60,7 @@ impl Session {
             .step_by(2)
             .chain(only_by_net)
             .map(|key| HotKey {
-                name: key.text().unwrap_or_default(),
+                name: output::word(key.bytes().unwrap_or_default()),
                 cpu: rate(&cpu, key).map(|micros| micros / 1e6),
                 bytes_per_second: rate(&net, key),
             })

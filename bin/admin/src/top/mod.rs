@@ -70,7 +70,8 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
         io::stdin().is_terminal() && io::stdout().is_terminal(),
         "top needs a terminal; in scripts, use `almandine status --json`"
     );
-    let mut sampler = Sampler::connect(flags.target.connector()?, &flags.target.node)?;
+    let connector = flags.target.connector()?;
+    let mut sampler = Sampler::connect(connector.clone(), &connector.seed)?;
     let screen = Screen::new(sampler.sample(false), flags.interval, flags.hot_keys);
 
     let (sender, events) = mpsc::sync_channel(0);

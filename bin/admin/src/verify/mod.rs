@@ -49,7 +49,7 @@ pub(crate) fn run(flags: &Flags) -> ExitCode {
 
 fn verify(flags: &Flags) -> Result<Report> {
     let connector = flags.target.connector()?;
-    let mut deployment = Deployment::survey(&connector, &flags.target.node)?;
+    let mut deployment = Deployment::survey(&connector, &connector.seed)?;
     let mut attempts = Attempts {
         timeout: Duration::from_secs(flags.timeout.into()),
         by_pair: BTreeMap::new(),

@@ -3,6 +3,8 @@
 mod change;
 mod selection;
 
+use std::io::{self, IsTerminal};
+
 use anyhow::{Context, Result, bail, ensure};
 
 pub(crate) use self::change::{LayoutChange, Size};
@@ -23,6 +25,9 @@ pub struct ScaleFlags {
     /// Return once the cluster has accepted the layout
     #[arg(long)]
     no_wait: bool,
+    /// Do not ask on a terminal before removing all replicas
+    #[arg(short, long)]
+    yes: bool,
     #[command(flatten)]
     common: CommonFlags,
 }
@@ -58,8 +63,16 @@ pub(crate) fn scale(flags: &ScaleFlags) -> Result<()> {
     let no_wait = flags.no_wait || (flags.keep.ignore_missing && leaving.is_empty());
     let change = LayoutChange::new(deployment, flags.size, leaving, kept)?;
     change.print(deployment);
+    let ends_redundancy =
+        flags.size.replicas == Some(0) && deployment.nodes.iter().any(|it| it.primary.is_some());
+    if ends_redundancy {
+        output::line("  No replica remains, so a shard is down whenever its primary is.");
+    }
     if flags.common.stops_after_plan() {
         return Ok(());
+    }
+    if ends_redundancy && !flags.yes && io::stdin().is_terminal() {
+        output::confirm("Remove all replicas?")?;
     }
     change.declare(&mut operation)?;
     match no_wait {

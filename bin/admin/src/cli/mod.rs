@@ -1,0 +1,120 @@
+//! `almandine cli`: runs commands from the arguments, from standard input or at a prompt.
+
+mod format;
+mod prompt;
+mod session;
+
+use std::ffi::OsString;
+use std::io::{self, BufRead, IsTerminal, Write};
+use std::process::ExitCode;
+
+use almandine_protocol::quoting::unquote;
+use anyhow::{Context, Result, ensure};
+
+use self::format::Format;
+use self::prompt::Prompt;
+use self::session::Session;
+use crate::client::Target;
+use crate::output;
+
+/// Commands after which the node keeps sending.
+const STREAMING: &[&str] = &["subscribe", "psubscribe", "ssubscribe", "monitor"];
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Exit code: 1 if a command fails, except at the prompt.")]
+pub struct Flags {
+    /// A command and its arguments, after all flags [default: read commands from standard input]
+    #[arg(trailing_var_arg = true)]
+    command: Vec<OsString>,
+    /// Print strings unchanged, one per line. This is the default unless the output is a terminal
+    #[arg(long, conflicts_with = "json")]
+    raw: bool,
+    /// Print each reply as a line of JSON
+    #[arg(long)]
+    json: bool,
+    /// Database number
+    #[arg(long, value_name = "N")]
+    db: Option<u32>,
+    #[command(flatten)]
+    target: Target,
+}
+
+/// A command and its arguments.
+struct Words(Vec<Vec<u8>>);
+
+impl Words {
+    /// Splits a line at spaces. A word may be quoted as in redis-cli.
+    fn parse(line: &[u8]) -> Result<Words> {
+        let (mut words, mut rest) = (Vec::new(), line.trim_ascii());
+        while let Some(first) = rest.first() {
+            let mut word = Vec::new();
+            if matches!(first, b'"' | b'\'') {
+                rest = unquote(rest, &mut word).context("a closing quote is missing")?;
+                ensure!(
+                    rest.first().is_none_or(u8::is_ascii_whitespace),
+                    "a space must follow a closing quote"
+                );
+            } else {
+                word.extend(rest.iter().take_while(|it| !it.is_ascii_whitespace()));
+                rest = &rest[word.len()..];
+            }
+            words.push(word);
+            rest = rest.trim_ascii_start();
+        }
+        Ok(Words(words))
+    }
+
+    fn is_any(&self, commands: &[&str]) -> bool {
+        let name = self.0.first().map_or(&[][..], Vec::as_slice);
+        commands
+            .iter()
+            .any(|it| name.eq_ignore_ascii_case(it.as_bytes()))
+    }
+}
+
+pub(crate) fn run(flags: &Flags) -> Result<ExitCode> {
+    let format = match flags {
+        Flags { json: true, .. } => Format::Json,
+        Flags { raw: false, .. } if io::stdout().is_terminal() => Format::Readable,
+        _ => Format::Raw,
+    };
+    let (connector, db) = flags.target.connector_and_database()?;
+    let (mut session, mut has_succeeded) = (Session::open(connector, flags.db.or(db))?, true);
+    if !flags.command.is_empty() {
+        let words = flags
+            .command
+            .iter()
+            .map(|it| it.as_encoded_bytes().to_vec());
+        has_succeeded = execute(&mut session, Words(words.collect()), format)?;
+    } else if io::stdin().is_terminal() {
+        let mut prompt = Prompt::new(session.command_names())?;
+        while let Some(words) = prompt.read(&session.label())? {
+            if let Err(error) = execute(&mut session, words, format) {
+                output::error(&error);
+            }
+        }
+    } else {
+        for (number, line) in (1_u64..).zip(io::stdin().lock().split(b'\n')) {
+            let result =
+                Words::parse(&line?).and_then(|words| execute(&mut session, words, format));
+            has_succeeded &= result.with_context(|| format!("stopped at line {number}"))?;
+        }
+    }
+    Ok(ExitCode::from(u8::from(!has_succeeded)))
+}
+
+/// Prints the replies to a command, and returns whether it succeeded.
+fn execute(session: &mut Session, words: Words, format: Format) -> Result<bool> {
+    if words.0.is_empty() {
+        return Ok(true);
+    }
+    let is_streaming = words.is_any(STREAMING) && !session.is_queueing();
+    let mut reply = session.call(words)?;
+    loop {
+        io::stdout().write_all(&format.render(&reply))?;
+        if reply.is_error() || !is_streaming {
+            return Ok(!reply.is_error());
+        }
+        reply = session.receive()?;
+    }
+}

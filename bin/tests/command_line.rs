@@ -114,6 +114,8 @@ fn invalid_config_file_exits_with_1() {
         ("masterauth \"s3cret", 1, "'masterauth (redacted)'"),
         ("requirepass=s3cret", 1, "with a space, not '='"),
         ("user app on s3cret", 1, "a password starts with '>'"),
+        ("user=app on >s3cret", 1, "(redacted)"),
+        ("requirepass:s3cret", 1, "(redacted)"),
         ("maxmemry 1gb\n", 1, "did you mean 'maxmemory'?"),
         (
             "rename-command gte ''\n",

@@ -43,6 +43,10 @@ pub(crate) fn json(value: &impl serde::Serialize) {
     line("");
 }
 
+pub(crate) fn notice(text: impl Display) {
+    write_lines(io::stderr(), &text.to_string());
+}
+
 pub(crate) fn error(error: &anyhow::Error) {
     write_lines(io::stderr(), &format!("error: {error:#}"));
 }

@@ -40,6 +40,15 @@ fn prints_replies_raw_or_as_json_and_reports_errors() {
         output.err.contains("line 1") && output.out.is_empty(),
         "{output:?}"
     );
+    for input in [
+        "SELECT 99\nFLUSHALL",
+        "UNSUBSCRIBE a b\nFLUSHALL",
+        "MULTI\nINCR 'a b'\nEXEC",
+        "QUIT\nSHUTDOWN NOSAVE",
+    ] {
+        assert_eq!(exit_code(&cli("--raw", input)), Some(1), "{input}");
+        assert_eq!(cli("DBSIZE", "").success(), "1\n");
+    }
     assert_eq!(cli("SHUTDOWN NOSAVE", "").success(), "OK\n");
 }
 
@@ -69,6 +78,8 @@ fn the_prompt_completes_commands_and_keeps_passwords_out_of_its_history() {
     terminal.wait_for(&["correct?\n127"]);
     terminal.run("send-keys Up Enter");
     terminal.wait_for(&["\"3\"\n127"]);
+    terminal.run("set-buffer PING\nDBSIZE ; paste-buffer -p ; send-keys Enter");
+    terminal.wait_for(&["PONG\n(integer) 1\n127"]);
     terminal.run("send-keys C-d");
     terminal.assert_restored();
     let history =
@@ -95,6 +106,7 @@ fn a_node_is_named_by_url_list_or_host_and_port() {
         (format!("-n {url}x"), 3),
         (format!("--node-env {url}"), 3),
         (format!("-n redis://:s3cret@127.0.0.1:{closed}"), 3),
+        (format!("--host= -p {port} -a s3cret@"), 3),
         ("-h".to_owned(), 0),
     ] {
         let output = almandine(&format!("status {flags}"), "");

@@ -222,7 +222,12 @@ fn copies_or_names_keys_whose_type_garnet_does_not_report() {
         assert_output(
             import(garnet, &target, "--db 0"),
             1,
-            &["\"opaque\"", "Verified 3 keys", "1 failure"],
+            &[
+                "\"opaque\"",
+                "HPEXPIRETIME failed",
+                "Verified 2 keys",
+                "2 failures",
+            ],
         );
         assert_eq!(call(&target, "JSON.GET json"), Value::bulk("[1]"));
         assert!(call(&target, "TTL text").integer() > Some(8000));

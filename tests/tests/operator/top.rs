@@ -1,6 +1,5 @@
 //! `almandine top`, in tmux.
 
-
 use almandine_tests::process::{TestNode, wait_until};
 use almandine_tests::resp::{Client, Value};
 

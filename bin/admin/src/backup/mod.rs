@@ -39,6 +39,10 @@ pub struct Flags {
 
 pub(crate) fn run(flags: &Flags) -> Result<()> {
     let (dir, connector) = (&flags.dir, flags.target.connector()?);
+    ensure!(
+        dir != Path::new("-") && !dir.to_string_lossy().contains("://"),
+        "the destination must be a directory on this host"
+    );
     let unusable = || format!("cannot back up to {}", dir.display());
     check_unused(dir).with_context(unusable)?;
     let started_at = SystemTime::UNIX_EPOCH.elapsed()?.as_secs();
@@ -87,10 +91,6 @@ pub fn is_backup(dir: &Path) -> bool {
 }
 
 fn check_unused(dir: &Path) -> Result<()> {
-    ensure!(
-        dir != Path::new("-") && !dir.to_string_lossy().contains("://"),
-        "the destination must be a directory on this host"
-    );
     ensure!(
         !is_backup(dir) || dir.join(manifest::NAME).exists(),
         "it holds an unfinished backup; if that is not running, delete the directory"

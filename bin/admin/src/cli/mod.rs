@@ -8,6 +8,7 @@ use std::ffi::OsString;
 use std::io::{self, BufRead, IsTerminal, Write};
 use std::process::ExitCode;
 
+use almandine_protocol::Value;
 use almandine_protocol::quoting::unquote;
 use anyhow::{Context, Result, ensure};
 
@@ -19,6 +20,14 @@ use crate::output;
 
 /// Commands after which the node keeps sending.
 const STREAMING: &[&str] = &["subscribe", "psubscribe", "ssubscribe", "monitor"];
+/// Commands whose replies would be taken for those of later ones.
+const UNPAIRED: &[&str] = &[
+    "unsubscribe",
+    "punsubscribe",
+    "sunsubscribe",
+    "sync",
+    "psync",
+];
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Exit code: 1 if a command fails, except at the prompt.")]
@@ -88,8 +97,11 @@ pub(crate) fn run(flags: &Flags) -> Result<ExitCode> {
         has_succeeded = execute(&mut session, Words(words.collect()), format)?;
     } else if io::stdin().is_terminal() {
         let mut prompt = Prompt::new(session.command_names())?;
-        while let Some(words) = prompt.read(&session.label())? {
-            if let Err(error) = execute(&mut session, words, format) {
+        while let Some(commands) = prompt.read(&session.label())? {
+            if let Err(error) = commands
+                .into_iter()
+                .try_for_each(|it| execute(&mut session, it, format).map(drop))
+            {
                 output::error(&error);
             }
         }
@@ -108,12 +120,29 @@ fn execute(session: &mut Session, words: Words, format: Format) -> Result<bool> 
     if words.0.is_empty() {
         return Ok(true);
     }
+    let sets_reply_mode = words.is_any(&["client"])
+        && words
+            .0
+            .get(1)
+            .is_some_and(|it| it.eq_ignore_ascii_case(b"reply"));
+    ensure!(
+        !sets_reply_mode && !words.is_any(UNPAIRED),
+        "this command is not supported, because it does not have exactly one reply"
+    );
+    let sets_context = words.is_any(&["select", "multi", "watch"]);
     let is_streaming = words.is_any(STREAMING) && !session.is_queueing();
     let mut reply = session.call(words)?;
     loop {
         io::stdout().write_all(&format.render(&reply))?;
         if reply.is_error() || !is_streaming {
-            return Ok(!reply.is_error());
+            ensure!(
+                !(sets_context && reply.is_error()),
+                "the database or transaction is not the requested one"
+            );
+            return Ok(!reply.is_error()
+                && !reply
+                    .elements()
+                    .is_some_and(|all| all.iter().any(Value::is_error)));
         }
         reply = session.receive()?;
     }

@@ -53,8 +53,7 @@ impl Prompt {
         let config = Config::builder()
             .completion_type(CompletionType::List)
             .history_ignore_space(true);
-        // Each pasted line is a command, not more arguments for the first.
-        let mut editor = Editor::with_config(config.bracketed_paste(false).build())?;
+        let mut editor = Editor::with_config(config.build())?;
         editor.set_helper(Some(CommandNames(names)));
         let history = std::env::home_dir().map(|home| home.join(HISTORY_FILE));
         if let Some(path) = history.as_ref().filter(|it| it.exists())
@@ -65,8 +64,8 @@ impl Prompt {
         Ok(Prompt { editor, history })
     }
 
-    /// Returns the next command, or `None` when the user quits.
-    pub(super) fn read(&mut self, label: &str) -> Result<Option<Words>> {
+    /// Returns the next commands, several if they were pasted, or `None` when the user quits.
+    pub(super) fn read(&mut self, label: &str) -> Result<Option<Vec<Words>>> {
         loop {
             let line = match self
                 .editor
@@ -80,8 +79,15 @@ impl Prompt {
                 self.history = None;
                 output::error(&error.context("the history is not saved"));
             }
-            match Words::parse(line.as_bytes()) {
-                Ok(words) => return Ok(Some(words).filter(|it| !it.is_any(&["quit", "exit"]))),
+            match line
+                .lines()
+                .map(|it| Words::parse(it.as_bytes()))
+                .collect::<Result<Vec<_>>>()
+            {
+                Ok(all) if all.first().is_some_and(|it| it.is_any(&["quit", "exit"])) => {
+                    return Ok(None);
+                }
+                Ok(all) => return Ok(Some(all)),
                 Err(error) => output::error(&error),
             }
         }

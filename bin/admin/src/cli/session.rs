@@ -1,10 +1,11 @@
 //! A connection that follows redirects, and keeps its user, protocol and database when it moves to another node.
 
 use almandine_protocol::{Value, write_request};
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 
 use super::Words;
 use crate::client::{Address, Connection, Connector};
+use crate::output;
 
 const REDIRECTS_MAX: usize = 16;
 
@@ -24,6 +25,8 @@ pub(super) struct Session {
     /// The commands that set the connection's state, in order.
     setup: Vec<Words>,
     transaction: Transaction,
+    /// Whether a transaction may have changed the state in a way that `setup` lacks.
+    is_pinned: bool,
 }
 
 impl Session {
@@ -37,6 +40,7 @@ impl Session {
             connection: None,
             setup: Vec::from_iter(select),
             transaction: Transaction::None,
+            is_pinned: false,
         };
         session.with_connection(|_| Ok(()))?;
         Ok(session)
@@ -70,20 +74,26 @@ impl Session {
         names
             .iter()
             .filter_map(Value::text)
-            .map(|it| crate::output::printable(&it.to_lowercase().replace('|', " ")))
+            .map(|it| output::printable(&it.to_lowercase().replace('|', " ")))
             .collect()
     }
 
     pub(super) fn call(&mut self, words: Words) -> Result<Value> {
         let (mut request, mut is_asking) = (Vec::new(), false);
         write_request(words.0.iter().map(Vec::as_slice), &mut request);
+        let is_queueing = self.is_queueing();
         for _ in 0..=REDIRECTS_MAX {
             let reply = self.with_connection(|connection| {
                 if is_asking {
                     connection.call(&["ASKING"])?;
                 }
+                if words.is_any(&["shutdown"]) && !is_queueing {
+                    // A closed connection means success only if it was open before.
+                    connection.send(b"PING\r\n")?;
+                    connection.receive()?;
+                }
                 connection.send(&request)?;
-                if words.is_any(&["shutdown"]) && connection.is_at_end() {
+                if words.is_any(&["shutdown"]) && !is_queueing && connection.is_at_end() {
                     return Ok(Value::ok());
                 }
                 loop {
@@ -106,6 +116,7 @@ impl Session {
                     if self.transaction == Transaction::None =>
                 {
                     self.address = Address::announced(address, &self.address)?;
+                    output::notice(format_args!("Redirected to {}", self.address));
                     (self.connection, is_asking) = (None, code == "ASK");
                 }
                 _ => {
@@ -129,9 +140,9 @@ impl Session {
             }
             _ if reply.is_error() => {}
             _ if words.is_any(&["reset"]) => {
-                (self.transaction, self.setup) = (Transaction::None, Vec::new())
+                (self.transaction, self.setup) = (Transaction::None, vec![words])
             }
-            Transaction::Queueing => {}
+            Transaction::Queueing => self.is_pinned |= words.is_any(&["select", "auth", "hello"]),
             _ if words.is_any(&["multi"]) => self.transaction = Transaction::Queueing,
             _ if words.is_any(&["watch"]) => self.transaction = Transaction::Watching,
             _ if words.is_any(&["unwatch"]) => self.transaction = Transaction::None,
@@ -164,6 +175,10 @@ impl Session {
     }
 
     fn connect(&self) -> Result<Connection> {
+        ensure!(
+            !self.is_pinned,
+            "cannot reconnect after a SELECT, AUTH or HELLO inside MULTI; start again"
+        );
         let mut connection = self.connector.connect(&self.address)?;
         for words in &self.setup {
             connection.call(&words.0)?;

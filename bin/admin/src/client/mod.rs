@@ -82,6 +82,7 @@ impl Target {
         }
         let Some(first) = self.node.first() else {
             let host = self.host.as_deref().unwrap_or("127.0.0.1");
+            ensure!(!host.trim().is_empty(), "the host is empty");
             return Endpoint::parse(&format!(
                 "[{host}]:{}",
                 self.port.unwrap_or(address::DEFAULT_PORT)

@@ -7,7 +7,8 @@ use almandine_protocol::Value;
 use almandine_storage::Json;
 
 use super::reader::{
-    Bytes, Expiry, Outcome, Request, error_text, is_unsupported, push, scan_page, string, strings,
+    Bytes, Expiry, Outcome, Request, error_text, is_unknown_command, push, scan_page, string,
+    strings,
 };
 use super::stream::Stream;
 use crate::loader::Job;
@@ -278,8 +279,8 @@ impl Fetch {
     pub(super) fn accept(&mut self, request: &Request, reply: Value) {
         let command = request.command;
         match error_text(&reply) {
-            // A server without the command has no such TTLs.
-            Some(error) if reads_expiries(request) && is_unsupported(&error) => {}
+            // A server without the command has no such TTLs. Any other error fails the key, whose TTLs would be lost.
+            Some(error) if reads_expiries(request) && is_unknown_command(&error) => {}
             // The read has failed, which is harmless if the key has gone.
             _ if command == "EXISTS" => {
                 if reply.integer() == Some(0) {

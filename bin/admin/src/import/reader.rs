@@ -245,14 +245,6 @@ pub(super) fn error_text(reply: &Value) -> Option<String> {
     reply.is_error().then(|| reply.text())?
 }
 
-/// Whether a valid request failed because the server lacks the feature. Managed services word that in many ways, so
-/// any error counts unless its code names another cause.
-pub(super) fn is_unsupported(error: &str) -> bool {
-    !["NOPERM", "NOAUTH", "WRONGTYPE"]
-        .iter()
-        .any(|code| error.starts_with(code))
-}
-
 pub(super) fn is_unknown_command(error: &str) -> bool {
     error
         .to_ascii_lowercase()

@@ -7,7 +7,7 @@ use almandine_cluster::slot::{Slot, SlotSet};
 use almandine_protocol::{Value, peek_argument, write_request};
 use anyhow::{Context, Result, bail, ensure};
 
-use super::reader::{Bytes, Reader, Server, is_unsupported, scan_page};
+use super::reader::{Bytes, Reader, Server, scan_page};
 use crate::client::{Address, Connection, Connector, Endpoint, ErrorReply, Fields, Target};
 use crate::deployment::Retry;
 use crate::loader::Job;
@@ -70,6 +70,8 @@ impl SourceFlags {
             ..Target::default()
         };
         let (connector, db) = access.connector_and_database()?;
+        // Many URLs end in /0 without meaning to exclude anything.
+        let db = db.filter(|db| *db != 0);
         let chosen = if self.db.is_empty() {
             db.as_slice()
         } else {
@@ -181,9 +183,7 @@ fn databases(
         for db in candidates {
             match select(connection, db) {
                 Err(error)
-                    if ErrorReply::of(&error).is_some_and(|reply| {
-                        is_unsupported(reply) && !Retry::is_transient(reply)
-                    }) =>
+                    if ErrorReply::of(&error).is_some_and(|reply| reply.starts_with("ERR")) =>
                 {
                     break;
                 }

@@ -94,6 +94,13 @@ pub fn check_backup(dir: &Path) -> Result<String> {
 }
 
 fn prepare(flags: &Flags, connector: &Connector) -> Result<(Source, Inventory, Loader)> {
+    ensure!(
+        flags
+            .paths
+            .iter()
+            .all(|it| it.exists() || !it.to_string_lossy().contains("://")),
+        "the source must be on this host; name the target with --node"
+    );
     let source = Source::open(&flags.paths)?;
     let must_be_empty = !flags.flush && !flags.replace;
     let connect = || {

@@ -85,19 +85,20 @@ impl std::error::Error for ConfError {}
 /// Hides the value of a credential, and that of an unknown name, which may be a misspelt one.
 fn without_secrets(line: &[u8]) -> Vec<u8> {
     let name = line
-        .split(|it| it.is_ascii_whitespace() || *it == b'=')
+        .split(|it| it.is_ascii() && !it.is_ascii_alphanumeric() && !b"-_".contains(it))
         .next()
         .unwrap_or_default();
     let lower = String::from_utf8_lossy(name).to_lowercase();
     let is_harmless = match super::Params::find(name) {
         Some((param, _)) => !param.is_secret,
         // The ACL parser redacts the rules itself, unless bad quotes keep the line from it.
-        None if lower == "user" => split(line).is_ok(),
+        None if lower == "user" => split(line).is_ok_and(|words| words[0] == name),
         None => {
             lower == "include" || (lower != "sentinel" && super::directives::find(&lower).is_some())
         }
     };
-    match is_harmless || name == line {
+    let has_url = line.windows(3).any(|it| it == b"://");
+    match (is_harmless && !has_url) || name == line {
         true => line.to_vec(),
         false => [&line[..=name.len()], b"(redacted)"].concat(),
     }

@@ -10,8 +10,8 @@ use super::{Dialect, Operator, Query};
 use crate::json::{Error, JsonRef, Number, Type};
 use crate::regex::Extent;
 
-/// The right side of a set operator, as [`normal_form`]s.
-pub(super) struct ValueSet(HashSet<Vec<u8>>);
+/// The right side of a set operator, as [`normal_form`]s. `None` if it is neither an array nor a list.
+pub(super) struct ValueSet(Option<HashSet<Vec<u8>>>);
 
 /// Like [`Iterator::any`], for a test that can fail.
 pub(super) fn any<T>(
@@ -76,7 +76,8 @@ impl ValueSet {
                 forms.insert(normal_form(query, value)?);
             }
         }
-        Ok(ValueSet(forms))
+        let is_array = operand.single().is_some_and(|it| it.kind() == Type::Array);
+        Ok(ValueSet((is_list || is_array).then_some(forms)))
     }
 }
 
@@ -87,6 +88,9 @@ pub(super) fn relate(
     operator: Operator,
     ValueSet(set): &ValueSet,
 ) -> Result<bool, Error> {
+    let Some(set) = set else {
+        return Ok(operator == Operator::NotIn);
+    };
     let holds = any(left.each(), |left| {
         query.spend(VISIT_STEPS)?;
         let mut contains = |value| Ok(set.contains(&normal_form(query, value)?));

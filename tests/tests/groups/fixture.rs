@@ -31,6 +31,12 @@ pub(crate) fn group(count: usize, args: &[&str]) -> (Cluster, usize) {
         group.meet(number, 0);
     }
     let primary = wait_until_healthy(&group);
+    // A linked replica can be promoted only once its place in the in-sync set is committed.
+    if args.contains(&"durable") {
+        group.wait("the in-sync set", |it| {
+            it.group_field(primary, "insync_replicas") == (count - 1).to_string()
+        });
+    }
     (group, primary)
 }
 

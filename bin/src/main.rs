@@ -124,6 +124,7 @@ fn run(config: StartupConfig) -> ExitCode {
         if membership.is_some() {
             signal_log.set_level(node.params().loglevel);
         }
+        startup::warn_of_memory_limits(&node.params());
         let node = Arc::new(node.with_process(context));
         serve(node, membership, signal_log, (&pid_file, daemon))
     });

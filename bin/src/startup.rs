@@ -9,7 +9,9 @@ use almandine_catalog::params::layers::Account;
 use almandine_engine::acl::{self, AclSnapshot};
 use almandine_engine::commands::{settings, table};
 use almandine_engine::node::Node;
+use almandine_engine::process::{cgroup, memory};
 use almandine_node::actors::config::membership::Membership;
+use tracing::warn;
 
 use crate::garnet;
 
@@ -63,4 +65,26 @@ pub(crate) fn build_node(
         None => node,
     };
     node.with_users(users)
+}
+
+/// Warns of a `maxmemory` that cannot work. Call before the dataset is loaded.
+pub(crate) fn warn_of_memory_limits(params: &Params) {
+    let (maxmemory, empty) = (params.maxmemory, memory::used() as u64);
+    if params.witness {
+        return;
+    }
+    if let Some(limit) = cgroup::memory_limit().filter(|&limit| !(1..limit).contains(&maxmemory)) {
+        warn!(
+            limit,
+            maxmemory,
+            "The kernel will kill this node at its container's memory limit; set maxmemory to two thirds of that"
+        );
+    }
+    if params.runs_raft() && (1..empty + empty / 2).contains(&maxmemory) {
+        warn!(
+            maxmemory,
+            used_without_keys = empty,
+            "maxmemory leaves little or no room for keys"
+        );
+    }
 }

@@ -23,8 +23,10 @@ impl ClusterVersion {
     pub const SAVED_IMPORTS: ClusterVersion = ClusterVersion(4);
     /// Adds a message to the planner, and no log entries.
     pub const WRITE_QUORUMS: ClusterVersion = ClusterVersion(5);
+    /// Adds the log entry for `cluster-announce-client-*`.
+    pub const CLIENT_ADDRESSES: ClusterVersion = ClusterVersion(6);
     /// The highest version that this release supports.
-    pub const SUPPORTED: ClusterVersion = ClusterVersion::WRITE_QUORUMS;
+    pub const SUPPORTED: ClusterVersion = ClusterVersion::CLIENT_ADDRESSES;
 }
 
 impl Default for ClusterVersion {

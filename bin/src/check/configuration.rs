@@ -1,6 +1,7 @@
 //! Checks a configuration and the files that it refers to.
 
 use std::ffi::CString;
+use std::net::ToSocketAddrs;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::{io, iter};
@@ -36,6 +37,7 @@ pub(super) fn check(
         warn(subject, warning);
     }
     check_permissions(&params)?;
+    check_addresses(&params)?;
     let seed = startup::init_seeds();
     let state = params
         .runs_raft()
@@ -63,7 +65,31 @@ pub(super) fn check_acl_file(path: &Path) -> Result<String, String> {
         aclfile: data::utf8(path)?,
         ..Params::default()
     };
+    acl::file::warn_of_no_break_space(&params).inspect(|it| warn(path, it));
     acl::file::read(&params, table::index()).map(|_| "ACL file".to_owned())
+}
+
+/// Resolves the addresses that are not optional. They need not be this host's.
+fn check_addresses(params: &Params) -> Result<(), String> {
+    for (parameter, names, port) in [
+        ("bind", &params.bind, params.port.max(params.tls_port)),
+        ("http-bind", &params.http_bind, params.http_port),
+    ] {
+        for name in names
+            .iter()
+            .filter(|it| port != 0 && !it.starts_with('-') && !["*", "::*"].contains(&it.as_str()))
+        {
+            if name.contains(['#', ',']) {
+                return Err(format!(
+                    "{parameter}: '{name}' is not an address; separate addresses with spaces, and put comments on separate lines"
+                ));
+            }
+            (name.as_str(), port)
+                .to_socket_addrs()
+                .map_err(|error| format!("{parameter} {name}: {error}"))?;
+        }
+    }
+    Ok(())
 }
 
 /// Checks that this user may write where startup does.

@@ -22,6 +22,8 @@ use crate::{fail, print_line, signals};
 
 /// Time allowed for the nodes to become ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
+/// Long enough to watch the failover.
+const RESTART_DELAY: Duration = Duration::from_secs(5);
 /// Number of shards with `--cluster`. Each has one replica.
 const SHARDS: u16 = 3;
 
@@ -61,7 +63,7 @@ fn run_nodes(options: &Options) -> Result<Infallible, String> {
             print_summary(options, &nodes, &dir, started_at.elapsed());
             thread::scope(|scope| {
                 for node in nodes {
-                    scope.spawn(|| node.watch(&processes, started_at));
+                    scope.spawn(|| supervise(options, node, &dir, &processes, started_at));
                 }
             });
             "all nodes have exited".to_owned()
@@ -70,6 +72,26 @@ fn run_nodes(options: &Options) -> Result<Infallible, String> {
     };
     drop(processes.kill_all());
     Err(format!("{reason}; see the logs in {}", dir.display()))
+}
+
+/// Restarts the node whenever it exits, unless it has never replied.
+fn supervise(
+    options: &Options,
+    mut node: DevNode,
+    dir: &Path,
+    processes: &Processes,
+    started_at: Instant,
+) {
+    let port = node.address.port();
+    while node.watch(processes, started_at) {
+        thread::sleep(RESTART_DELAY);
+        match spawn(options, port, &dir.join(port.to_string()), processes) {
+            Ok(restarted) => node = restarted,
+            Err(error) => {
+                return print_line(&format!("cannot restart the node on port {port}: {error}"));
+            }
+        }
+    }
 }
 
 fn ports(options: &Options) -> Ports {
@@ -164,7 +186,8 @@ fn print_summary(options: &Options, nodes: &[DevNode], dir: &Path, elapsed: Dura
         format!("  page       http://127.0.0.1:{page}/"),
         format!("  fail over  kill -9 {}", primary.pid),
         format!("  data, logs {}", dir.display()),
-        "Ctrl-C stops all nodes. Failovers are shown below.".to_owned(),
+        "Ctrl-C stops all nodes. A killed node restarts after 5 s. Failovers are shown below."
+            .to_owned(),
     ];
     print_line(&lines.join("\n"));
 }

@@ -67,11 +67,13 @@ impl DevNode {
         text.is_some_and(|text| text.lines().any(|line| line == expected))
     }
 
-    /// Prints every change of state until the node exits.
-    pub(super) fn watch(mut self, processes: &Processes, started_at: Instant) {
+    /// Prints every change of state until the node exits. Returns whether it was ever seen running.
+    pub(super) fn watch(mut self, processes: &Processes, started_at: Instant) -> bool {
+        let mut has_run = false;
         let mut last_primary = None;
         while self.state != State::Exited {
             let before = self.state;
+            has_run |= before != State::Unresponsive;
             if let State::Replica(port) = before {
                 last_primary = Some(port);
             }
@@ -82,7 +84,10 @@ impl DevNode {
             }
             let event = match self.state {
                 State::Primary => match last_primary.take() {
-                    Some(port) => format!("is now primary (failover from port {port})"),
+                    Some(port) => format!(
+                        "is now primary (failover from port {port}); to fail over again, kill -9 {}",
+                        self.pid
+                    ),
                     None => "is primary".to_owned(),
                 },
                 State::Replica(port) => format!("replicates from port {port}"),
@@ -93,6 +98,7 @@ impl DevNode {
             let seconds = started_at.elapsed().as_secs_f64();
             print_line(&format!("{seconds:7.1} s  {} {event}", self.address));
         }
+        has_run
     }
 
     fn call(&mut self, command: &str) -> Option<Value> {

@@ -11,7 +11,7 @@ use std::net::IpAddr;
 use super::proposals::Proposer;
 use super::{Machine, Proposal};
 use crate::id::NodeId;
-use crate::topology::{Address, Change};
+use crate::topology::{Address, Change, ClientAddress};
 
 /// The node changes its address once no peer has observed it for this long (1 s).
 pub(super) const UNOBSERVED_TICKS: u32 = 40;
@@ -34,6 +34,10 @@ pub(super) struct OwnAddress {
     confirmed_ticks: u32,
     /// How long the topology has had an outdated address.
     outdated_ticks: u32,
+    /// `None` until the parameters have been read.
+    for_clients: Option<ClientAddress>,
+    /// Ticks until `for_clients` may be proposed again.
+    retry_ticks: u32,
 }
 
 impl OwnAddress {
@@ -45,6 +49,8 @@ impl OwnAddress {
             unobserved_ticks: 0,
             confirmed_ticks: 0,
             outdated_ticks: 0,
+            for_clients: None,
+            retry_ticks: 0,
         }
     }
 
@@ -118,6 +124,37 @@ impl Machine {
             own_address.unobserved_ticks = 0;
         }
         self.announce_address();
+        self.propose_client_address();
+    }
+
+    pub(super) fn set_client_address(&mut self, address: ClientAddress) {
+        self.own_address.for_clients = Some(address);
+    }
+
+    /// The proposal is refused until every member supports it.
+    fn propose_client_address(&mut self) {
+        let (node, Some(address)) = (self.identity.node, self.own_address.for_clients) else {
+            return;
+        };
+        self.own_address.retry_ticks = self.own_address.retry_ticks.saturating_sub(1);
+        // Raising the version of a cluster that is still forming would keep it from merging with its seeds.
+        if self.topology().client_address(node) != address
+            && self
+                .topology()
+                .shards()
+                .values()
+                .any(|it| !it.slots.is_empty())
+            && self.own_address.retry_ticks == 0
+            && self.has_log()
+            && self.proposals.is_idle()
+            && self.identity.joining.is_none()
+        {
+            self.own_address.retry_ticks = ANNOUNCE_TICKS;
+            self.propose(
+                Proposer::Internal,
+                Proposal::Change(Change::SetClientAddress { node, address }),
+            );
+        }
     }
 
     /// Proposes the current address if the topology has another one. Also announces it to connected peers, which pass

@@ -8,6 +8,7 @@ use crate::frame::Frame;
 use crate::id::{ClusterId, NodeId};
 use crate::record::Write;
 use crate::refusal::Refusal;
+use crate::topology::ClientAddress;
 use crate::topology::{Address, Applied};
 use crate::version::ClusterVersion;
 
@@ -22,9 +23,14 @@ pub enum Event {
         source_ip: Option<IpAddr>,
     },
     /// The [`Effect::Persist`] with this number is durable.
-    Persisted { number: u64 },
+    Persisted {
+        number: u64,
+    },
     /// A client proposes a change; [`Effect::Reply`] follows.
-    Propose { client: u64, proposal: Proposal },
+    Propose {
+        client: u64,
+        proposal: Proposal,
+    },
     /// CLUSTER MEET; [`Effect::Reply`] follows.
     Meet {
         client: u64,
@@ -32,7 +38,10 @@ pub enum Event {
         bus_port: u16,
     },
     /// CLUSTER RESET; [`Effect::Reply`] follows.
-    Reset { client: u64, is_hard: bool },
+    Reset {
+        client: u64,
+        is_hard: bool,
+    },
     /// CLUSTER FAILOVER FORCE or TAKEOVER; [`Effect::Reply`] follows. `is_in_sync` is true if this node has every
     /// acknowledged write.
     Force {
@@ -43,20 +52,34 @@ pub enum Event {
     /// The process of this node's primary has exited, and its replication stream has been applied to the end.
     PrimaryDrained(NodeId),
     /// The failure detector reports that `node` has become unreachable, or reachable again.
-    Reachability { node: NodeId, is_silent: bool },
+    Reachability {
+        node: NodeId,
+        is_silent: bool,
+    },
     /// A cluster bus link to `node` is up.
-    LinkUp { node: NodeId, source_ip: IpAddr },
+    LinkUp {
+        node: NodeId,
+        source_ip: IpAddr,
+    },
     /// The last cluster bus link to `node` has closed.
-    LinkLost { node: NodeId },
+    LinkLost {
+        node: NodeId,
+    },
     /// The process of `node` is known to have exited. If it was the Raft leader, an election need not wait for the
     /// timeout.
-    ProcessExited { node: NodeId },
+    ProcessExited {
+        node: NodeId,
+    },
     /// This node's configured address has changed. Without an IP, the one that peers observe is used.
     AddressChanged(Address),
+    ClientAddressChanged(ClientAddress),
     /// This node has reached itself at [`Machine::unconfirmed_address`](super::Machine::unconfirmed_address).
     AddressConfirmed,
     /// A connection to this bus address has reached this node itself.
-    ReachedSelf { ip: IpAddr, bus_port: u16 },
+    ReachedSelf {
+        ip: IpAddr,
+        bus_port: u16,
+    },
     /// Whether this node has keys, which affects which side of a MEET joins the other.
     HoldsKeys(bool),
     /// Join the replication group (a single-shard deployment) of `via`, whose replication history contains all local
@@ -68,7 +91,10 @@ pub enum Event {
         source_ip: Option<IpAddr>,
     },
     /// The `availability-zone` of a node, possibly of this one.
-    Zone { node: NodeId, zone: String },
+    Zone {
+        node: NodeId,
+        zone: String,
+    },
     /// The highest version of log entries and bus messages that `node` supports, valid until its link is lost.
     Version {
         node: NodeId,

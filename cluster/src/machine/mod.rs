@@ -342,6 +342,7 @@ impl Machine {
                 }
             }
             Event::AddressChanged(address) => self.set_address(address),
+            Event::ClientAddressChanged(address) => self.set_client_address(address),
             Event::Zone { node, zone } => self.peers.set_zone(node, zone),
             Event::Version { node, version } => self.peers.set_version(node, version),
             Event::AddressConfirmed => self.on_address_confirmed(),

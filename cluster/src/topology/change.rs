@@ -5,6 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::ClientAddress;
 use super::{
     Address, EmptyShardPolicy, ExternalPrimary, GoalChange, InSync, MigrationChange, Role,
     SettingsUpdate, Shard, Topology,
@@ -91,6 +92,10 @@ pub enum Change {
     Goal { change: GoalChange, at_ms: u64 },
     /// Changes the cluster-wide settings.
     Settings(SettingsUpdate),
+    SetClientAddress {
+        node: NodeId,
+        address: ClientAddress,
+    },
 }
 
 impl Change {
@@ -100,6 +105,7 @@ impl Change {
             Change::Migration { .. } | Change::Goal { .. } | Change::Settings(_) => {
                 ClusterVersion::MANAGED
             }
+            Change::SetClientAddress { .. } => ClusterVersion::CLIENT_ADDRESSES,
             _ => ClusterVersion::BASE,
         }
     }
@@ -188,6 +194,10 @@ impl Topology {
                 candidate,
             } => self.promote(*shard, *expected_epoch, *candidate, |_, _| true),
             Change::SetInSync(update) => self.set_in_sync(update),
+            Change::SetClientAddress { node, address } => {
+                self.set_client_address(*node, *address);
+                Ok(())
+            }
             Change::SetAddress { node, address } => self.set_address(*node, address),
             Change::SetExternalPrimary {
                 node,

@@ -1,11 +1,13 @@
 //! The part of the topology that needs every member to support the log format [`ClusterVersion::MANAGED`]: atomic slot
 //! migrations, the target set with CLUSTER LAYOUT (the *goal*) and cluster-wide settings.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Goal, Migrations, Settings, Topology};
+use super::{ClientAddress, Goal, Migrations, Settings, Topology};
+use crate::id::NodeId;
 use crate::version::ClusterVersion;
 
 /// Has its default value, and is not serialized, until the cluster version is raised.
@@ -18,6 +20,9 @@ pub(super) struct Managed {
     pub(super) goal_revision: u64,
     /// Shared between clones, because every change of the topology is published as a clone.
     pub(super) settings: Arc<Settings>,
+    /// Empty before [`ClusterVersion::CLIENT_ADDRESSES`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) client_addresses: BTreeMap<NodeId, ClientAddress>,
 }
 
 impl Topology {

@@ -3,6 +3,7 @@
 
 mod change;
 mod check;
+mod client_address;
 mod epoch;
 mod goal;
 mod image;
@@ -25,6 +26,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::label::NodeLabel;
 pub use change::{Applied, Change};
+pub use client_address::{ClientAddress, IpFamily};
 pub(crate) use epoch::EPOCH_MAX;
 pub use goal::{Goal, GoalChange, PlanBasis, PlanState, PlanStep, Report};
 pub use in_sync::{AckMode, InSync};

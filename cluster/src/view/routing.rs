@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::{State, View};
 use crate::id::{NodeId, ShardId};
 use crate::slot::{SLOTS, Slot, SlotSet};
+use crate::topology::IpFamily;
 use crate::topology::{Role, Shard};
 
 /// The owner index of an unassigned slot.
@@ -50,10 +51,15 @@ pub struct SlotOwner {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Target {
     pub node: NodeId,
-    /// `host:port`, as written in MOVED and ASK.
-    pub endpoint: String,
-    /// The endpoint for TLS clients.
-    pub tls_endpoint: String,
+    /// By [`IpFamily`], then without and with TLS.
+    endpoints: [[String; 2]; 2],
+}
+
+impl Target {
+    /// Returns `host:port`, as written in MOVED and ASK.
+    pub fn endpoint(&self, family: IpFamily, over_tls: bool) -> &str {
+        &self.endpoints[family as usize][usize::from(over_tls)]
+    }
 }
 
 /// The commands that are allowed while the cluster is down.
@@ -159,16 +165,20 @@ impl View<'_> {
 
     fn target(&self, shard: &Shard) -> Target {
         let member = self.topology.member(shard.primary);
-        let endpoint = |over_tls| {
+        let endpoint = |family, over_tls| {
             member.map_or_else(String::new, |member| {
-                let host = self.endpoint_type.endpoint(&member.address);
-                format!("{host}:{}", member.address.port_for(over_tls))
+                let address = self
+                    .topology
+                    .client_address(shard.primary)
+                    .applied_to(&member.address, family);
+                let host = self.endpoint_type.endpoint(&address);
+                format!("{host}:{}", address.port_for(over_tls))
             })
         };
         Target {
             node: shard.primary,
-            endpoint: endpoint(false),
-            tls_endpoint: endpoint(true),
+            endpoints: [IpFamily::V4, IpFamily::V6]
+                .map(|it| [endpoint(it, false), endpoint(it, true)]),
         }
     }
 }

@@ -10,6 +10,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use super::*;
 use crate::id::ClusterId;
 use crate::slot::{Slot, SlotSet};
+use crate::topology::IpFamily;
 use crate::topology::{Admission, Applied, Change, EmptyShardPolicy};
 
 const A: NodeId = NodeId::new([0xaa; 20]);
@@ -172,8 +173,10 @@ fn view<'a>(topology: &'a Topology, peers: &'a BTreeMap<NodeId, Peer>) -> View<'
 
 fn describe(redirection: Redirection<'_>) -> String {
     match redirection {
-        Redirection::Moved { slot, to } => format!("MOVED {slot} {}", to.endpoint),
-        Redirection::Ask { slot, to } => format!("ASK {slot} {}", to.endpoint),
+        Redirection::Moved { slot, to } => {
+            format!("MOVED {slot} {}", to.endpoint(IpFamily::V4, false))
+        }
+        Redirection::Ask { slot, to } => format!("ASK {slot} {}", to.endpoint(IpFamily::V4, false)),
         other => format!("{other:?}"),
     }
 }

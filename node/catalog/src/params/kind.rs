@@ -3,7 +3,9 @@
 use std::fmt;
 use std::io::Write;
 use std::marker::PhantomData;
+use std::net::{Ipv4Addr, Ipv6Addr};
 use std::path::Path;
+use std::str::FromStr;
 
 use almandine_protocol::number;
 
@@ -452,6 +454,9 @@ impl Text {
         Some("" | "." | "..") => Err(ParamError::new("argument must name a file")),
         _ => Ok(()),
     });
+    /// An address, or empty.
+    pub const IPV4: Text = Text(|text| check_address::<Ipv4Addr>(text, "Invalid IPv4 address"));
+    pub const IPV6: Text = Text(|text| check_address::<Ipv6Addr>(text, "Invalid IPv6 address"));
     /// A DNS host name.
     pub const HOSTNAME: Text = Text(check_hostname);
     /// A name without characters that would break CLUSTER NODES output.
@@ -460,6 +465,12 @@ impl Text {
     pub const PROCESS_TITLE: Text = Text(check_process_title);
     /// A supported collation locale.
     pub const LOCALE: Text = Text(check_locale);
+}
+
+fn check_address<A: FromStr>(text: &str, error: &'static str) -> Result<(), ParamError> {
+    (text.is_empty() || text.parse::<A>().is_ok())
+        .then_some(())
+        .ok_or(ParamError::new(error))
 }
 
 impl Kind for Text {

@@ -226,6 +226,12 @@ impl Layers {
             Support::Refused(reason) if error == ParamError::new(reason) => {
                 format!("{reason}; {REMOVE_HINT}")
             }
+            _ if words.iter().skip(1).any(|it| it.starts_with(b"#")) => {
+                format!("{error}; put comments on separate lines")
+            }
+            _ if error.to_string().contains("must be a memory") => {
+                format!("{error}; write a whole number with the unit kb, mb or gb, such as 1536mb")
+            }
             _ => error.to_string(),
         })
     }

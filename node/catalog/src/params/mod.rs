@@ -25,6 +25,7 @@ pub mod node_timeout;
 mod password;
 mod probability;
 pub mod rewrite;
+pub mod secret_files;
 mod sentinel_port;
 mod sharing;
 mod table;
@@ -160,6 +161,7 @@ impl Params {
             false => {}
         }
         self.resolve_dir()?;
+        secret_files::SecretFiles::read(self)?.apply(self);
         Ok(())
     }
 

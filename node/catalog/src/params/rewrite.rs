@@ -89,7 +89,10 @@ pub fn rewritten(
     let mut lines: Vec<Line> = text_lines(old).map(Line::read).collect();
     let mut added = update_account_lines(&mut lines, accounts);
     let defaults = Params::default();
-    for param in TABLE {
+    for param in TABLE
+        .iter()
+        .filter(|it| !params.is_from_secret_file(it.name))
+    {
         let indexes: Vec<usize> = (0..lines.len())
             .filter(|i| {
                 lines[*i]

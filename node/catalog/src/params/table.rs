@@ -121,6 +121,9 @@ parameters! {
     "Security" {
         requirepass ~ "password": Bytes = "", AnyBytes, Live, Works, "Password of the default user. Empty means no password, unless `requirepass-sha256` is set.";
         requirepass_sha256: Bytes = "", Sha256Hex, Live, Works, "SHA-256 of the default user's password in lowercase hex, which keeps the plaintext out of config files. Used only while `requirepass` is empty.";
+        requirepass_accepted: Bytes = "", AnyBytes, Live, Works, "Additional password of the default user while `requirepass` is rotated. Ignored if that user has no password.";
+        requirepass_file: String = "", Text::ANY, Startup, Works, "File that overrides `requirepass`. Changes apply without a restart.";
+        requirepass_accepted_file: String = "", Text::ANY, Startup, Works, "File that overrides `requirepass-accepted`. It may be missing, or list the old and the new value. Changes apply without a restart.";
         enable_debug_command: Permission = "no", OneOf::ANY, Startup, Works, "Allow the DEBUG command. `local` allows it only over loopback and Unix socket connections.";
         enable_protected_configs: Permission = "no", OneOf::ANY, Startup, Works, "Allow CONFIG SET to change `dir` and `dbfilename`. `local` allows it only over loopback and Unix socket connections.";
         enable_module_command: &'static str = "no", Choice(&["no", "yes", "local"]), Startup, Inert("modules cannot be loaded"), "Allow MODULE LOAD. `local` allows it only over loopback and Unix socket connections.";
@@ -249,6 +252,7 @@ parameters! {
     "Replication" {
         replicaof | "slaveof": Option<(String, u16)> = "", HostPort, Startup, Works, "Host and port of the primary to replicate from. Empty or `no one` starts as a primary. Not allowed in a cluster or replication group.";
         masterauth | "primaryauth": Bytes = "", AnyBytes, Live, Works, "Password with which a replica authenticates to its primary. Empty sends no password.";
+        masterauth_file: String = "", Text::ANY, Startup, Works, "File that overrides `masterauth`. Changes apply without a restart.";
         masteruser | "primaryuser": Bytes = "", AnyBytes, Live, Works, "ACL user that a replica authenticates as, with `masterauth`. Empty means the default user.";
         replica_serve_stale_data | "slave-serve-stale-data": bool = "yes", YesNo, Live, Works, "Let a replica serve possibly stale data while its link to the primary is down.";
         replica_read_only | "slave-read-only": bool = "yes", YesNo, Live, Works, "Reject client writes on a replica.";
@@ -285,6 +289,8 @@ parameters! {
         cluster_port | "bus-port": u16 = "0", Int::new(0, 65535), Startup, Works, "Port of the cluster bus, used between nodes. 0 uses the client port + 10000.";
         cluster_secret: Bytes = "", AnyBytes, Live, Works, "Shared secret that authenticates nodes on the cluster bus. If unset, protected mode rejects nodes on other hosts. If explicitly set to empty, any host that can reach the bus can join.";
         cluster_secret_accepted: Bytes = "", AnyBytes, Live, Works, "Additional secret accepted from other nodes while `cluster-secret` is rotated. `*` accepts nodes without a secret; empty accepts only `cluster-secret`.";
+        cluster_secret_file: String = "", Text::ANY, Startup, Works, "File that overrides `cluster-secret`. Changes apply without a restart.";
+        cluster_secret_accepted_file: String = "", Text::ANY, Startup, Works, "File that overrides `cluster-secret-accepted`. It may be missing, or list the old and the new value. Changes apply without a restart.";
         cluster_seeds: Vec<String> = "", Seeds, Live, Works, "Addresses (`host:port` or `host:port@bus-port`) that a new node contacts to join, and that members use to find unreachable peers. Names are resolved on every attempt. A new replication group has no primary until all of the seeds have joined.";
         cluster_primaries: u16 = "0", Int::new(0, 1000), Startup, Works, "Number of primaries in an automatically bootstrapped cluster. Slots are assigned once they and their replicas have joined through `cluster-seeds`. 0 leaves setup to CLUSTER commands. Has no effect on slots once any has been assigned.";
         cluster_replicas: u16 = "1", Int::new(0, 100), Startup, Works, "Number of replicas per primary in a cluster bootstrapped with `cluster-primaries`.";
@@ -316,10 +322,10 @@ parameters! {
         cluster_announce_tls_port: u16 = "0", Int::new(0, 65535), Live, Works, "TLS port advertised to clients and other nodes. 0 uses `tls-port`.";
         cluster_announce_hostname: String = "", Text::HOSTNAME, Live, Works, "Host name advertised to clients; see `cluster-preferred-endpoint-type`. If empty, a host name in `cluster-announce-ip` is used.";
         cluster_announce_human_nodename: String = "", Text::NODE_NAME, Live, CLUSTER, "Human-readable node name for logs.";
-        cluster_announce_client_ipv4: String = "", Text::ANY, Live, CLUSTER, "IPv4 address advertised to clients only.";
-        cluster_announce_client_ipv6: String = "", Text::ANY, Live, CLUSTER, "IPv6 address advertised to clients only.";
-        cluster_announce_client_port: u16 = "0", Int::new(0, 65535), Live, CLUSTER, "Port advertised to clients only. 0 means no override.";
-        cluster_announce_client_tls_port: u16 = "0", Int::new(0, 65535), Live, CLUSTER, "TLS port advertised to clients only. 0 means no override.";
+        cluster_announce_client_ipv4: String = "", Text::IPV4, Live, Works, "IPv4 address advertised to clients only.";
+        cluster_announce_client_ipv6: String = "", Text::IPV6, Live, Works, "IPv6 address advertised to clients only.";
+        cluster_announce_client_port: u16 = "0", Int::new(0, 65535), Live, Works, "Port advertised to clients only. 0 means no override.";
+        cluster_announce_client_tls_port: u16 = "0", Int::new(0, 65535), Live, Works, "TLS port advertised to clients only. 0 means no override.";
         cluster_preferred_endpoint_type: &'static str = "ip", Choice(&["ip", "hostname", "unknown-endpoint"]), Live, Works, "Kind of node address used in redirects and CLUSTER SLOTS. `unknown-endpoint` makes clients reuse the host that they connected to.";
         cluster_compatibility_sample_ratio: u32 = "0", Int::new(0, 100), Live, CLUSTER, "Percentage of commands checked for compatibility with cluster mode. 0 disables the check.";
         cluster_slot_stats_enabled: bool = "no", YesNo, Live, Works, "Report the execution time and the request and reply bytes of each slot in CLUSTER SLOT-STATS, excluding replication traffic. Every command is then timed individually, which lowers throughput.";

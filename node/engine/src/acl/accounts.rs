@@ -80,7 +80,7 @@ impl Accounts {
     /// Sets the default user's password from `requirepass`.
     pub fn set_default_password(&self, params: &Params) {
         let changed: Result<_, Infallible> = self.change(|acl| {
-            acl.set_default_password(params.default_password());
+            acl.set_default_password(params);
             Ok(())
         });
         let Ok(_) = changed;

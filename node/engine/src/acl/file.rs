@@ -46,7 +46,14 @@ pub fn load_at_startup(
         "Ignoring requirepass: the ACL file sets different credentials for the default user"
             .to_owned()
     });
-    Ok((acl, warning))
+    Ok((acl, warning.or_else(|| warn_of_no_break_space(params))))
+}
+
+/// The password file overrides a hash in a file or in the Raft log, which a rotation makes obsolete.
+pub(crate) fn apply_password_file(acl: &mut AclSnapshot, params: &Params) {
+    if !params.requirepass_file.is_empty() {
+        acl.set_default_password(params);
+    }
 }
 
 /// Returns whether `requirepass` is unset or is one of the default user's passwords.
@@ -73,6 +80,7 @@ fn from_config(
             added.map_err(|reason| error_at_line(account, &reason))?;
         }
     }
+    apply_password_file(&mut acl, params);
     let is_default =
         |account: &&Account| account.kind == AccountKind::User && account.words[0] == DEFAULT_USER;
     match accounts.iter().find(is_default) {
@@ -176,6 +184,7 @@ pub fn read_text(
         Err(error) => reader.add_error(error.line().0, &format!(": {error}")),
     }
     if reader.errors.is_empty() {
+        apply_password_file(&mut reader.acl, params);
         return Ok(reader.acl);
     }
     reader.errors.sort_by_key(|(line, _)| *line);
@@ -249,7 +258,7 @@ impl FileReader<'_> {
         let mut has_other_error = false;
         // Apply the rules one at a time to find the errors; the empty first rule checks the name. The partial changes
         // are harmless, because the caller discards the ACL after any error.
-        for rule in std::iter::once(&Vec::new()).chain(&rules) {
+        for (position, rule) in std::iter::once(&Vec::new()).chain(&rules).enumerate() {
             match self.set(kind, name, std::iter::once(rule.as_slice())) {
                 Ok(()) => {}
                 Err(ChangeError::Rule(rule, RuleError::Unknown)) => {
@@ -267,7 +276,8 @@ impl FileReader<'_> {
                 Err(_) if has_other_error => {}
                 Err(ChangeError::Rule(_, error)) => {
                     has_other_error = true;
-                    self.add_error(number, &format!(": {error}"));
+                    let hint = hint(rule, &error);
+                    self.add_error(number, &format!(": {error} (rule {position}{hint})"));
                 }
                 Err(ChangeError::UnclosedSelector(_)) => {
                     has_other_error = true;
@@ -295,6 +305,35 @@ impl FileReader<'_> {
         let _ = write!(text, "{}:{number}{reason}. ", self.name);
         self.errors.push((number, text));
     }
+}
+
+/// Guesses the mistake in a rule without quoting it, because it may be a password.
+fn hint(rule: &[u8], error: &RuleError) -> &'static str {
+    match rule {
+        [b'#', rest @ ..] if rest.is_empty() || !rest.iter().all(u8::is_ascii_hexdigit) => {
+            "; put comments on separate lines"
+        }
+        _ if !matches!(error, RuleError::Syntax) => "",
+        [b'@', ..] => "; a category starts with '+@' or '-@'",
+        [b'"' | b'\'', ..] => {
+            "; this file has no quoting, so give a password with spaces as '#' and its SHA-256"
+        }
+        _ => "; a password starts with '>'",
+    }
+}
+
+/// Returns a warning for a no-break space in `aclfile`. It is valid, but usually comes from a pasted web page.
+pub fn warn_of_no_break_space(params: &Params) -> Option<String> {
+    let bytes = conf::read_bytes(Path::new(&params.aclfile)).ok()?;
+    let text = text::decoded(&bytes).ok()?;
+    let index = String::from_utf8_lossy(&text)
+        .lines()
+        .position(|it| !it.starts_with('#') && it.contains('\u{a0}'))?;
+    Some(format!(
+        "{}:{}: a no-break space (U+00A0) does not separate rules",
+        params.aclfile,
+        index + 1
+    ))
 }
 
 /// Writes `aclfile` atomically: a crash leaves either the old file or the complete new one.

@@ -45,7 +45,7 @@ impl AclSnapshot {
             let applied = user.apply(rule, defaults);
             debug_assert!(applied.is_ok(), "{rule:?}");
         }
-        set_password(&mut user, params.default_password());
+        set_password(&mut user, params);
         let resolved = acl.insert_user(user);
         debug_assert!(resolved.is_ok(), "the initial default user has no roles");
         acl
@@ -117,10 +117,28 @@ impl AclSnapshot {
         user.accepts_password(&given).then_some(user)
     }
 
-    /// Replaces the default user's passwords. `None` sets `nopass`.
-    pub fn set_default_password(&mut self, password: Option<PasswordHash>) {
+    /// Applies a change of `requirepass-accepted` alone. The other passwords stay, because they may come from ACL rules.
+    pub(crate) fn replace_accepted_password(&mut self, before: &Params, after: &Params) {
+        let Some(user) = self.users.get_mut(DEFAULT_USER).filter(|it| !it.is_nopass) else {
+            return;
+        };
+        let defaults = Defaults::from_params(after, user.commands());
+        for (sign, password) in [
+            ('!', &before.requirepass_accepted),
+            ('#', &after.requirepass_accepted),
+        ] {
+            let hash = PasswordHash::of(password.as_bytes());
+            if !password.is_empty() && Some(hash) != after.default_password() {
+                // Fails only if an ACL rule has already removed the password.
+                let _ = Arc::make_mut(user).apply(format!("{sign}{hash}").as_bytes(), defaults);
+            }
+        }
+    }
+
+    /// Replaces the default user's passwords with those of `params`, or with `nopass`.
+    pub fn set_default_password(&mut self, params: &Params) {
         if let Some(user) = self.users.get_mut(DEFAULT_USER) {
-            set_password(Arc::make_mut(user), password);
+            set_password(Arc::make_mut(user), params);
         }
     }
 
@@ -224,7 +242,13 @@ impl AclSnapshot {
     }
 }
 
-fn set_password(user: &mut User, password: Option<PasswordHash>) {
+fn set_password(user: &mut User, params: &Params) {
+    let (password, accepted) = (
+        params.default_password(),
+        params.requirepass_accepted.as_bytes(),
+    );
+    let accepted = (password.is_some() && !accepted.is_empty())
+        .then(|| format!("#{}", PasswordHash::of(accepted)));
     let rule = match password {
         Some(hash) => format!("#{hash}"),
         None => "nopass".to_owned(),
@@ -233,7 +257,7 @@ fn set_password(user: &mut User, password: Option<PasswordHash>) {
         commands: user.commands(),
         all_channels: false,
     };
-    for rule in ["resetpass", &rule] {
+    for rule in ["resetpass", &rule].into_iter().chain(accepted.as_deref()) {
         let applied = user.apply(rule.as_bytes(), defaults);
         debug_assert!(applied.is_ok(), "generated password rules are valid");
     }

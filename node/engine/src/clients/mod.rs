@@ -15,6 +15,7 @@ use std::sync::atomic::{
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use almandine_catalog::CommandId;
+use almandine_cluster::topology::IpFamily;
 use almandine_protocol::Version;
 
 pub use self::payload::Payload;
@@ -254,6 +255,13 @@ impl Client {
     /// Returns whether the client connected over a Unix socket.
     pub fn is_unix(&self) -> bool {
         self.peer.ends_with(":0")
+    }
+
+    pub(crate) fn ip_family(&self) -> IpFamily {
+        match self.peer.parse::<std::net::SocketAddr>() {
+            Ok(peer) if peer.ip().to_canonical().is_ipv6() => IpFamily::V6,
+            _ => IpFamily::V4,
+        }
     }
 
     /// Returns whether the peer is on this host.

@@ -12,6 +12,7 @@ use almandine_storage::SharedBytes;
 
 use crate::acl::{Accounts, Login};
 use crate::clients::Client;
+use crate::registries::restore::RestoreGuard;
 use crate::replication::{ReplconfOptions, SyncRequest};
 
 /// The state of one connection that commands read and change.
@@ -62,6 +63,8 @@ pub struct Session {
     pub last_write_offset: u64,
     /// Named lists of hash fields from HIMPORT PREPARE, for which HIMPORT SET then supplies only the values.
     pub field_sets: Option<Box<FieldSets>>,
+    /// Set by BACKUP REPLAY.
+    pub restore: Option<RestoreGuard>,
     /// Options received with REPLCONF.
     pub replconf: Option<Box<ReplconfOptions>>,
     /// Set by PSYNC, together with `closing`: the connection becomes a replica link.
@@ -140,6 +143,7 @@ impl Session {
             spliced: SplicedValues::default(),
             last_write_offset: 0,
             field_sets: None,
+            restore: None,
             replconf: None,
             sync_request: None,
         }

@@ -1,7 +1,7 @@
 //! Derives from the parameters how a node presents itself to its peers and clients.
 
 use almandine_catalog::params::Params;
-use almandine_cluster::topology::Address;
+use almandine_cluster::topology::{Address, ClientAddress};
 use almandine_cluster::view::EndpointType;
 
 /// Returns the address to announce. Unless the IP is configured, it is unknown until a peer reports it.
@@ -23,6 +23,19 @@ pub fn address(params: &Params) -> Address {
             }
             _ => params.cluster_announce_hostname.clone(),
         },
+    }
+}
+
+/// Returns what replaces parts of [`address`] for the clients of a cluster.
+pub fn client_address(params: &Params) -> ClientAddress {
+    if !params.cluster_enabled {
+        return ClientAddress::default();
+    }
+    ClientAddress {
+        ipv4: params.cluster_announce_client_ipv4.parse().ok(),
+        ipv6: params.cluster_announce_client_ipv6.parse().ok(),
+        port: params.cluster_announce_client_port.try_into().ok(),
+        tls_port: params.cluster_announce_client_tls_port.try_into().ok(),
     }
 }
 

@@ -8,17 +8,16 @@ use almandine_catalog::CommandError;
 use almandine_cluster::refusal::Refusal;
 use almandine_cluster::view::{Down, Redirection, Target};
 
+use crate::clients::Client;
+
 /// The error for a cluster that spans several hosts without a `cluster-secret`.
 pub const BUS_PROTECTED: &str = "Nodes on other hosts are rejected because the cluster bus has no authentication: start all nodes with the same \
  cluster-secret, or allow any host that can reach the bus port to join with --cluster-secret ''";
 
 /// Returns the reply to a request that this node does not serve. TLS clients are redirected to the TLS port.
 #[cold]
-pub(crate) fn redirection_error<'a>(redirection: Redirection<'a>, over_tls: bool) -> CommandError {
-    let endpoint = |to: &'a Target| match over_tls {
-        true => &to.tls_endpoint,
-        false => &to.endpoint,
-    };
+pub(crate) fn redirection_error<'a>(redirection: Redirection<'a>, client: &Client) -> CommandError {
+    let endpoint = |to: &'a Target| to.endpoint(client.ip_family(), client.tls.is_some());
     match redirection {
         Redirection::Moved { slot, to } => {
             CommandError::text(format!("MOVED {slot} {}", endpoint(to)))

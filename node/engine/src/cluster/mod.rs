@@ -126,6 +126,8 @@ pub struct Observations {
     pub sentinel_ports: BTreeMap<NodeId, u16>,
     pub failovers: Failovers,
     pub settings: SettingsStatus,
+    /// The seeds that a new group waits for, each with the reason if that is known.
+    pub missing_seeds: Vec<String>,
 }
 
 /// A former primary.

@@ -146,9 +146,6 @@ pub(super) fn assign(call: &NodeCall<'_>, chosen: &[Assignment<'_>]) -> CommandR
         if let Some(credentials) = credentials {
             call.services.replace_credentials(credentials);
         }
-        if changed.iter().any(|name| name.starts_with("requirepass")) {
-            call.services.accounts().set_default_password(&after);
-        }
         call.services.publish_params(after, changed);
     }
     Ok(())

@@ -14,7 +14,7 @@ use crate::clients::Clients;
 use crate::clients::pause::Pause;
 use crate::cluster::Cluster;
 use crate::journal::Journal;
-use crate::node::effects::{Effect, EffectSink};
+use crate::node::effects::EffectSink;
 use crate::node::file_locks::FileLocks;
 use crate::node::lazyfree::Lazyfree;
 use crate::node::persistence::PersistenceStatus;
@@ -148,8 +148,7 @@ impl<'a> Services<'a> {
 
     /// Applies a new configuration and notifies the actors of the changed parameters.
     pub(crate) fn publish_params(self, params: Params, changed: Vec<String>) {
-        self.0.publish(params);
-        self.0.effects.emit(Effect::ParametersChanged(changed));
+        self.0.reconfigure(params, changed);
     }
 
     /// Returns the current values of other threads' counters, as a baseline for CONFIG RESETSTAT.

@@ -15,6 +15,7 @@ use crate::acl::{Access, Context};
 use crate::clients::session::{ReplyMode, Session, TrackingMode};
 use crate::commands::server::guard_debug;
 use crate::commands::{Command, settings};
+use crate::registries::restore::RestoreLock;
 use crate::replication::Upstream;
 use crate::scripting::busy_text;
 
@@ -100,6 +101,7 @@ restrictions! {
     }
     { node: |it| it.core.scripting.running.is_some() || it.core.has_suspended_script(), check: check_busy }
     { node: |it| !it.core.is_serving(), check: check_loading }
+    { node: |it| it.core.registries.restore.is_held(), check: check_restore }
     { node: |it| it.core.consistency.barrier.is_some_and(|it| it != ReadBarrier::GroupReplica), check: check_barrier }
     {
         node: |it| it.core.consistency.barrier == Some(ReadBarrier::GroupReplica),
@@ -285,6 +287,16 @@ fn check_loading(it: &mut Request<'_>) -> Verdict {
     let scripting = &it.engine.core.scripting;
     if scripting.lacks_flag(it.command, it.args, it.session, Flags::LOADING) {
         return Err(CommandError::LOADING.into());
+    }
+    Ok(())
+}
+
+fn check_restore(it: &mut Request<'_>) -> Verdict {
+    let is_replay = it.session.restore.is_some() && it.command.name == "backup|replay";
+    let may_write = it.has_any_flag(Flags::WRITE | Flags::MAY_REPLICATE | Flags::SCRIPT_RUNNER)
+        && !it.command.flags.contains(Flags::PUBSUB);
+    if may_write && !is_replay {
+        return Err(RestoreLock::ERROR.into());
     }
     Ok(())
 }

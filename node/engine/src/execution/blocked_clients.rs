@@ -15,6 +15,7 @@ use crate::acl::Context;
 use crate::clients::session::{ReplyMode, Session};
 use crate::commands::{Services, table};
 use crate::registries::blocking::{BlockedCommand, Waiter};
+use crate::registries::restore::RestoreLock;
 use crate::registries::wait::{Acknowledgements, Fsync, Wait};
 
 impl Core {
@@ -173,6 +174,9 @@ impl<'a> BlockedClients<'a> {
                 .registries
                 .blocked
                 .set_retry(client, Some(self.core.keyspace.now_ms + 1));
+        }
+        if self.core.registries.restore.is_held() {
+            return fail_blocked(self.core, client, &RestoreLock::ERROR);
         }
         if let Some(error) = self.core.consistency.error_for_blocked(table::entry(id)) {
             return fail_blocked(self.core, client, &error);

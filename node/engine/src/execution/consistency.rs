@@ -234,9 +234,10 @@ pub(super) fn check_read_barrier(
                 .has_any_flag(command, args, session, Flags::MAY_REPLICATE));
     match barrier {
         ReadBarrier::NoLease if !writes && core.params.cluster_allow_reads_when_down => Ok(()),
-        ReadBarrier::NoLease if core.cluster.is_cluster() => {
-            Err(redirection_error(Redirection::Down(Down::Cluster), false))
-        }
+        ReadBarrier::NoLease if core.cluster.is_cluster() => Err(redirection_error(
+            Redirection::Down(Down::Cluster),
+            &session.client,
+        )),
         // Client libraries look for another primary when they see this error.
         ReadBarrier::NoLease if may_write => Err(CommandError::READ_ONLY),
         ReadBarrier::NoLease => Err(NO_LEASE),

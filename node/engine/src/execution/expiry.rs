@@ -126,6 +126,7 @@ impl Expiry {
 fn may_expire(core: &Core) -> bool {
     core.is_serving()
         && !core.has_suspended_script()
+        && !core.registries.restore.is_held()
         && !core.consistency.suspends_expiry()
         && (!core.role.is_replica() || !core.registries.local_ttls.is_empty())
         && core.node.debug_flags.allows_active_expiry()

@@ -33,6 +33,7 @@ pub mod replica_stream;
 mod report;
 mod request_flags;
 mod requests;
+mod restore;
 mod role;
 pub mod role_notice;
 pub mod round;
@@ -149,14 +150,15 @@ impl Engine {
             params.notify_keyspace_events,
             core.registries.needs_touched_keys(),
         );
+        core.registries.restore.refresh();
         keyspace.set_clock(now.ms, Origin::Local, params);
         keyspace.changes.start_batch(classes, is_observed);
         keyspace
             .dbs
             .set_tracks_created(classes.contains(Class::NEW));
-        keyspace
-            .dbs
-            .set_keeps_expired(is_replica || node.pause.suspends_expiry(now.ms));
+        keyspace.dbs.set_keeps_expired(
+            is_replica || core.registries.restore.is_held() || node.pause.suspends_expiry(now.ms),
+        );
         if !is_replica && node.journal.is_enabled() {
             core.writer
                 .start_batch(&node.journal, &mut keyspace.changes);

@@ -153,6 +153,13 @@ impl Changes {
         }
     }
 
+    /// Journals the request itself, whatever its handler has chosen.
+    pub(crate) fn journal_verbatim(&mut self) {
+        self.rewritten.clear();
+        self.rewritten_count = 0;
+        self.dirty = self.dirty.max(1);
+    }
+
     /// Returns whether the journal is enabled. If not, callers can skip building arguments for [`Changes::journal`].
     #[inline]
     pub fn is_journalled(&self) -> bool {

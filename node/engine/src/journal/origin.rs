@@ -7,6 +7,8 @@ pub enum Origin {
     Local,
     Primary,
     Aof,
+    /// BACKUP REPLAY.
+    Backup,
     /// The source of a slot migration. Clients cannot see these keys yet.
     Migration,
 }

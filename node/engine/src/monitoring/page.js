@@ -9,7 +9,14 @@ const sum = (items, value) => items.reduce((total, it) => total + (value(it) ?? 
 const percent = (share) => `${(share * 100).toFixed(3)}%`;
 const isReachable = (node) => node.is_self || node.state === 'up' || node.state === 'copying';
 const isServing = (node) => isReachable(node) && !node.summary?.problem;
-const roleOf = (node) => (node.shard === null ? 'witness' : node.is_primary ? 'primary' : 'replica');
+const isSpare = ({ slots, shard }) => slots === 0 && latest.shards[shard].members.length === 1;
+const roleOf = (node) => (node.shard === null ? 'witness' : isSpare(node) ? 'spare' : node.is_primary ? 'primary' : 'replica');
+/** Shard IDs in the order of their appearance, so that numbers and colours stay the same while slots move. */
+const shardIds = [];
+const shardIndex = (node) => {
+  const { id } = latest.shards[node.shard];
+  return shardIds.includes(id) ? shardIds.indexOf(id) : shardIds.push(id) - 1;
+};
 const shardColor = (index) => `shard${index % SHARD_COLORS}`;
 const listOr = (items, placeholder) => (items.length > 0 ? items : [create('li', 'empty', placeholder)]);
 const progressBar = (share, className) => withAttributes(create('progress', className), share === null ? {} : { value: share });
@@ -91,8 +98,8 @@ const renderSlots = ({ node, shards, deployment: { nodes, migrations } }) => {
     'rect', { x: percent(first / SLOTS), width: percent((last - first + 1) / SLOTS), ...attributes }, shape('title', {}, `Slots ${first}–${last}: ${title}`),
   );
   const owned = primaries.flatMap((primary) => shards[primary.shard].ranges.flatMap((range) => {
-    const number = `${primary.shard + 1}`, down = isServing(primary) ? '' : ' · down';
-    const className = `${down ? 'bad' : shardColor(primary.shard)} ${pixels(range) > 6 ? 'wide' : ''}`;
+    const number = `${shardIndex(primary) + 1}`, down = isServing(primary) ? '' : ' · down';
+    const className = `${down ? 'bad' : shardColor(shardIndex(primary))} ${pixels(range) > 6 ? 'wide' : ''}`;
     const label = [`Shard ${number} · ${range.join('–')}${down}`, `Shard ${number}${down}`, number].find((text) => text.length * 7.5 + 4 < pixels(range));
     return [
       block(range, { class: className, height: 34 }, `shard ${number}, ${withHost(primary.address)}${down}`),
@@ -151,7 +158,7 @@ const COLUMNS = [
   { name: 'Node', value: (it) => withHost(it.address), cell: addressCell },
   { name: 'Status', value: (it) => ['bad', 'warn', 'good'].indexOf(statusOf(it)[0]), cell: statusCell },
   { name: 'Role', value: roleOf },
-  { name: 'Shard', value: (it) => (it.slots === null ? null : it.shard), cell: (i) => create('span', `dot ${shardColor(i)}`, `${i + 1}`) },
+  { name: 'Shard', value: (it) => (it.slots === null || isSpare(it) ? null : shardIndex(it)), cell: (i) => create('span', `dot ${shardColor(i)}`, `${i + 1}`) },
   { name: 'Zone', value: (it) => it.zone },
   { name: 'Raft', value: (it) => it.vote },
   ...[

@@ -13,6 +13,7 @@ use crate::report::replication::ReplicaInfo;
 /// A primary and its replicas.
 #[derive(Serialize)]
 pub(super) struct Shard {
+    id: Option<String>,
     /// Number of slots, or `None` outside cluster mode.
     pub(super) slots: Option<u64>,
     /// The first and last slot of each range.
@@ -98,6 +99,7 @@ fn cluster_shard(shard: &ShardMembers, members: &Members) -> Shard {
         .into_iter()
         .flat_map(|it| it.slots.ranges());
     Shard {
+        id: Some(shard.id.to_hex()),
         slots: None,
         ranges: ranges.map(|range| range.into_inner()).collect(),
         is_own: shard
@@ -153,6 +155,7 @@ fn standalone_shard(node: &NodeReport) -> Shard {
     let replicas = replication.replicas.iter();
     let replicas = replicas.map(|replica| replica_status(replica, replication.stream.offset));
     Shard {
+        id: None,
         slots: None,
         ranges: Vec::new(),
         is_own: true,

@@ -400,6 +400,22 @@ impl Node {
     pub fn publish(&self, params: Params) {
         self.params.store(Arc::new(params));
     }
+
+    /// Applies a new configuration and notifies the actors. Call only on the command thread, so that no change is lost.
+    pub fn reconfigure(&self, params: Params, changed: Vec<String>) {
+        let has_changed = |name: &str| changed.iter().any(|it| it == name);
+        if has_changed("requirepass") || has_changed("requirepass-sha256") {
+            self.accounts.set_default_password(&params);
+        } else if has_changed("requirepass-accepted") {
+            let _ = self.accounts.change(|acl| {
+                acl.replace_accepted_password(&self.params(), &params);
+                Ok::<(), ()>(())
+            });
+        }
+        self.publish(params);
+        self.effects
+            .emit(effects::Effect::ParametersChanged(changed));
+    }
 }
 
 impl Node {

@@ -8,6 +8,7 @@ pub mod monitors;
 mod observers;
 pub mod outgoing;
 pub mod pubsub;
+pub mod restore;
 pub mod searches;
 #[cfg(test)]
 mod tests;
@@ -27,6 +28,7 @@ pub use self::monitors::Monitors;
 pub(crate) use self::observers::{KeyChange, KeyObserver};
 pub use self::outgoing::{Delivery, Outgoing};
 use self::pubsub::Subscriptions;
+use self::restore::RestoreLock;
 use self::searches::Searches;
 pub use self::tracking::Tracking;
 pub use self::watch::Watches;
@@ -48,6 +50,8 @@ pub struct ClientRegistries {
     pub migrating_keys: MigratingKeys,
     /// Pub/sub subscriptions.
     pub pubsub: Rc<RefCell<Subscriptions>>,
+    /// BACKUP REPLAY.
+    pub restore: RestoreLock,
     /// Suspended vector set searches.
     pub searches: Searches,
     /// Bytes for other connections.

@@ -228,9 +228,19 @@ impl Replication {
             .store(self.has_replicas(), Ordering::Release);
     }
 
-    /// All replicas, oldest first.
+    /// All replicas other than recorders, oldest first.
     pub fn replicas(&self) -> Vec<Arc<Replica>> {
-        lock(&self.replicas).values().cloned().collect()
+        let links = lock(&self.replicas);
+        links
+            .values()
+            .filter(|it| !it.is_recorder)
+            .cloned()
+            .collect()
+    }
+
+    /// Stops sending new writes on every link.
+    pub(crate) fn detach_all(&self) {
+        lock(&self.replicas).values().for_each(|it| it.detach());
     }
 
     /// Counts the replicas that have acknowledged `offset`, or have fsynced it to their AOF if `on_disk`.

@@ -49,6 +49,8 @@ pub struct Replica {
     pub port: u16,
     /// The announced cluster node ID, if any.
     pub node: Option<NodeId>,
+    /// Whether the link feeds a backup. It receives the stream, but does not count as a copy of the data.
+    pub is_recorder: bool,
     state: AtomicU8,
     standing: AtomicU8,
     /// The highest offset reported, by PSYNC or REPLCONF ACK.
@@ -75,6 +77,8 @@ pub struct ReplconfOptions {
     pub capa_psync2: bool,
     /// `capa probes`: compares its data with this node's.
     pub capa_probes: bool,
+    /// `capa recorder`: see [`Replica::is_recorder`].
+    pub is_recorder: bool,
     /// `node-id`
     pub node: Option<NodeId>,
     /// `rdb-only`: wants the snapshot without the stream.
@@ -153,6 +157,7 @@ impl Replica {
             ip,
             port,
             node,
+            is_recorder: false,
             state: AtomicU8::new(ReplicaState::Waiting as u8),
             standing: AtomicU8::new(Standing::Accepted as u8),
             acknowledged: AtomicU64::new(0),
@@ -193,6 +198,10 @@ impl Replica {
         }
     }
 
+    fn is_online_copy(&self) -> bool {
+        self.state() == ReplicaState::Online && !self.is_recorder
+    }
+
     pub fn set_state(&self, state: ReplicaState) {
         self.state.store(state as u8, Ordering::Release);
     }
@@ -227,7 +236,7 @@ impl Replica {
 
     /// Returns the explicitly acknowledged offset, or `None` unless the replica is online and its data is accepted.
     pub fn confirmed(&self) -> Option<u64> {
-        let counts = self.state() == ReplicaState::Online && self.standing() == Standing::Accepted;
+        let counts = self.is_online_copy() && self.standing() == Standing::Accepted;
         counts.then(|| self.confirmed.load(Ordering::Acquire))
     }
 
@@ -247,7 +256,7 @@ impl Replica {
             true => &self.synced,
             false => &self.acknowledged,
         };
-        self.state() == ReplicaState::Online && mark.load(Ordering::Acquire) >= offset
+        self.is_online_copy() && mark.load(Ordering::Acquire) >= offset
     }
 
     /// Returns whether the replica announced this address.
@@ -270,6 +279,6 @@ impl Replica {
 
     /// Whether it counts for `min-replicas-to-write`.
     pub fn is_good(&self, max_lag_s: u32, now_ms: i64) -> bool {
-        self.state() == ReplicaState::Online && self.lag_s(now_ms) <= i64::from(max_lag_s)
+        self.is_online_copy() && self.lag_s(now_ms) <= i64::from(max_lag_s)
     }
 }

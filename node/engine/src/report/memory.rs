@@ -2,6 +2,7 @@
 
 use super::Source;
 use super::fields::{Fields, Value, human};
+use crate::process::cgroup;
 use crate::stats::process;
 
 /// A breakdown of memory usage. Sizes are in bytes.
@@ -180,6 +181,7 @@ impl Memory {
             ("allocator_muzzy", 0),
         ]);
         out.size("total_system_memory", self.system_total);
+        out.number("cgroup_memory_limit", cgroup::memory_limit().unwrap_or(0));
         self.script_fields(out);
         out.size("maxmemory", self.limit);
         out.text("maxmemory_policy", &self.policy);

@@ -80,6 +80,7 @@ pub struct Group {
     pub voters: u64,
     /// How many more voters can fail before the quorum is lost.
     pub spare_voters: u64,
+    pub missing_seeds: Vec<String>,
 }
 
 /// A shard's write acknowledgement mode and status.
@@ -293,6 +294,7 @@ fn member_state(node: &Node, cluster_view: &ClusterView) -> Option<&'static str>
 impl Group {
     fn new(node: &Node, cluster_view: &ClusterView) -> Option<Group> {
         let availability = node.cluster.as_ref()?.observations().availability;
+        let missing_seeds = node.cluster.as_ref()?.observations().missing_seeds.clone();
         let (voters, shard) = (&cluster_view.voters, cluster_view.own_shard());
         Some(Group {
             name: node.params().replication_group.clone(),
@@ -302,6 +304,7 @@ impl Group {
             epoch: shard.map_or(0, |shard| shard.epoch),
             nodes: cluster_view.topology.members().len() as u64,
             voters: voters.voters.len() as u64,
+            missing_seeds,
             spare_voters: availability.spare_voters as u64,
         })
     }
@@ -312,6 +315,9 @@ impl Group {
         out.text("group_node_id", &self.node.to_hex());
         let leader = self.leader.map(NodeId::to_hex).unwrap_or_default();
         out.text("group_leader", &leader);
+        if !self.missing_seeds.is_empty() {
+            out.text("group_missing_seeds", &self.missing_seeds.join("; "));
+        }
         out.numbers(&[
             ("group_epoch", self.epoch),
             ("group_nodes", self.nodes),

@@ -45,6 +45,8 @@ pub enum Compound {
     Transaction(Vec<Queued>),
     /// A script or a function.
     Script(Script),
+    /// The request that follows BACKUP REPLAY.
+    Recorded,
 }
 
 /// A script or function call. Its keys and arguments are already in the Lua VM.

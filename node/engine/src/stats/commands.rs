@@ -17,6 +17,8 @@ const FIRST_STEP_NS: u64 = 1024;
 pub struct CommandStats {
     rows: Box<[Row]>,
     calls: u64,
+    /// The part of `calls` that came from the primary.
+    replicated: u64,
     /// `latency-tracking`.
     pub tracks_latency: bool,
 }
@@ -48,6 +50,7 @@ impl CommandStats {
         CommandStats {
             rows: rows.take(commands).collect(),
             calls: 0,
+            replicated: 0,
             tracks_latency: true,
         }
     }
@@ -70,6 +73,16 @@ impl CommandStats {
     pub fn count_untimed(&mut self, id: CommandId) {
         self.rows[id.index()].calls += 1;
         self.calls += 1;
+    }
+
+    #[inline]
+    pub(crate) fn count_replicated(&mut self, id: CommandId) {
+        self.count_untimed(id);
+        self.replicated += 1;
+    }
+
+    pub(crate) fn client_calls(&self) -> u64 {
+        self.calls - self.replicated
     }
 
     /// Counts a command that is not in the command table.
@@ -102,6 +115,7 @@ impl CommandStats {
     }
 
     pub fn reset(&mut self) {
+        self.replicated = 0;
         self.rows.fill_with(Row::default);
         self.calls = 0;
     }

@@ -331,7 +331,9 @@ impl Stats {
         self.sampled = now;
         let (totals, batches) = (traffic.totals(), self.meter.batches);
         let commands = self.commands.calls();
-        traffic.commands.store(commands, Ordering::Relaxed);
+        traffic
+            .commands
+            .store(self.commands.client_calls(), Ordering::Relaxed);
         let readings = Readings {
             commands,
             bytes_in: totals.bytes_in,

@@ -54,6 +54,8 @@ pub(super) struct SeedFailures {
     addresses: BTreeMap<String, Vec<SocketAddr>>,
     /// When each seed first failed, or `None` once that is logged.
     failing: BTreeMap<String, Option<Instant>>,
+    /// The last error of each seed in `failing`.
+    reasons: BTreeMap<String, String>,
     /// The address at which each seed last replied. A name may also resolve to addresses where no node listens.
     replied: BTreeMap<String, SocketAddr>,
 }
@@ -62,8 +64,17 @@ impl SeedFailures {
     pub(super) fn watch(&mut self, addresses: &BTreeMap<String, Vec<SocketAddr>>) {
         self.addresses.clone_from(addresses);
         self.failing.retain(|seed, _| addresses.contains_key(seed));
+        self.reasons.retain(|seed, _| addresses.contains_key(seed));
         self.replied
             .retain(|seed, at| addresses.get(seed).is_some_and(|all| all.contains(at)));
+    }
+
+    pub(super) fn describe(&self, seed: &str) -> String {
+        match self.reasons.get(seed) {
+            Some(reason) => format!("{seed} ({reason})"),
+            None if self.addresses.contains_key(seed) => seed.to_owned(),
+            None => format!("{seed} (not resolved)"),
+        }
     }
 
     fn seed_at(&self, address: SocketAddr) -> Option<String> {
@@ -76,6 +87,7 @@ impl SeedFailures {
     pub(super) fn clear(&mut self, address: SocketAddr) {
         if let Some(seed) = self.seed_at(address) {
             self.failing.remove(&seed);
+            self.reasons.remove(&seed);
             self.replied.insert(seed, address);
         }
     }
@@ -88,6 +100,7 @@ impl SeedFailures {
         else {
             return;
         };
+        self.reasons.insert(seed.clone(), reason.to_owned());
         let since = self
             .failing
             .entry(seed.clone())

@@ -15,6 +15,7 @@ mod parallelism;
 mod reload;
 mod replication;
 mod rewind;
+mod secret_files;
 pub mod slot_transfer;
 mod snapshots;
 
@@ -177,6 +178,7 @@ impl Actor for ShardActor {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Context<Self>) {
+        actix_rt::spawn(secret_files::watch(self.node.clone()));
         ctx.set_mailbox_capacity(MAILBOX);
         self.update_parallelism();
         ctx.run_later(TICK, Self::tick);

@@ -38,6 +38,7 @@ pub(super) fn with_view<T>(
     own.declines_promotion = announced::priority(&params) == 0;
     let topology = call.cluster.topology().unwrap_or(&cluster_view.topology);
     let topology = topology.with_address(cluster_view.myself, announced::address(&params));
+    let topology = topology.for_clients(call.session.client.ip_family());
     let view = View {
         topology: &topology,
         endpoint_type: announced::endpoint_type(&params),

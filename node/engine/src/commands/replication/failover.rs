@@ -37,7 +37,7 @@ pub(super) fn failover(call: &mut NodeCall<'_>) -> CommandResult {
             "ERR FAILOVER is not valid when server is a replica.",
         ));
     }
-    if !replication.has_replicas() {
+    if replication.replicas().is_empty() {
         return Err(CommandError::new(
             "ERR FAILOVER requires connected replicas.",
         ));

@@ -25,6 +25,12 @@ pub(super) fn replconf(call: &mut NodeCall<'_>) -> CommandResult {
         reply_stored_offset(call);
         return Ok(());
     }
+    if call.args.is(1, "position") {
+        return super::backup::reply_position(call);
+    }
+    if call.args.is(1, "backed-up") {
+        return super::backup::record_success(call);
+    }
     if call.args.is(1, "verify") {
         return super::verify::verify(call);
     }
@@ -124,6 +130,7 @@ fn record_option(call: &mut NodeCall<'_>, i: usize) -> CommandResult {
         options.capa_eof |= value.eq_ignore_ascii_case(b"eof");
         options.capa_psync2 |= value.eq_ignore_ascii_case(b"psync2");
         options.capa_probes |= is_probes(value);
+        options.is_recorder |= value.eq_ignore_ascii_case(b"recorder");
         options.reads_redis_rdb |= value.eq_ignore_ascii_case(b"rdb-redis");
     } else if args.is(i, "node-id") && call.services.cluster().is_some() {
         let name = std::str::from_utf8(value).ok();
@@ -223,7 +230,7 @@ fn take_over(call: &mut NodeCall<'_>, id: Option<Id>) -> CommandResult {
 }
 
 /// Fails if this node cannot currently serve a sync.
-fn check_may_serve_replicas(call: &NodeCall<'_>) -> CommandResult {
+pub(super) fn check_may_serve_replicas(call: &NodeCall<'_>) -> CommandResult {
     if call.services.replication().is_failing_over() {
         return Err(CommandError::new(
             "NOMASTERLINK Can't SYNC while failing over",

@@ -1,6 +1,7 @@
 //! Replication commands: role changes, the replica handshake and WAIT.
 
 mod acks;
+mod backup;
 mod entries;
 mod failover;
 mod group;

@@ -1,4 +1,4 @@
-//! BACKUP, as in Redis 8.10.
+//! BACKUP, as in Redis 8.10, and BACKUP REPLAY.
 //!
 //! START takes a snapshot, later writes are appended to an incremental AOF file (`Stage::Incrementing`), and SEAL makes
 //! the files final.
@@ -9,10 +9,12 @@ use almandine_catalog::{CommandError, Flags, Group};
 
 use super::persistence::{submit, submit_and_wait};
 use crate::commands::help::help;
+use crate::commands::settings::rights;
 use crate::commands::{Command, CommandResult, NodeCall, Run};
 use crate::node::effects::PersistenceRequest;
 use crate::node::file_locks::DataFile;
 use crate::node::persistence::{Backup, Stage};
+use crate::scripting::Compound;
 
 fn start(call: &mut NodeCall<'_>) -> CommandResult {
     let dir = &call.params.backupdirname;
@@ -101,6 +103,23 @@ fn run_operation(call: &mut NodeCall<'_>, request: PersistenceRequest) -> Comman
     }
     submit(call, request);
     call.reply.ok();
+    Ok(())
+}
+
+fn replay(call: &mut NodeCall<'_>) -> CommandResult {
+    if call.role.is_replica() {
+        return Err(CommandError::READ_ONLY);
+    }
+    if call.session.restore.is_none() {
+        // `+@write` includes this command, but must not be enough to lock out all other clients.
+        rights::require(call, &["backup|start"])?;
+        call.session.restore = Some(call.registries.restore.acquire());
+    }
+    if call.args.len() > 2 {
+        *call.compound = Some(Compound::Recorded);
+    } else {
+        call.reply.ok();
+    }
     Ok(())
 }
 
@@ -203,6 +222,20 @@ pub(super) const BACKUP: Command = Command {
             summary: "Lists the backup files that are complete and immutable.",
             run: Run::Node(list),
             ..QUERY
+        },
+        Command {
+            name: "backup|replay",
+            arity: -2,
+            flags: MUTATION
+                .flags
+                .union(Flags::WRITE)
+                .union(Flags::DENYOOM)
+                .union(Flags::NO_MULTI),
+            summary: "Applies a recorded write. Sent by almandine restore.",
+            complexity: "That of the command.",
+            args: "[request=(command [arg...])]",
+            run: Run::Node(replay),
+            ..MUTATION
         },
         Command {
             name: "backup|seal",

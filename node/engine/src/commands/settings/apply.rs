@@ -7,6 +7,7 @@ use almandine_catalog::CommandError;
 use almandine_catalog::params::Params;
 use almandine_cluster::topology::{SettingKey, SettingKind, SettingValue, Settings};
 
+use crate::acl::file::apply_password_file;
 use crate::acl::{AclSnapshot, Defaults};
 use crate::commands::acl::disconnect_unauthorized;
 use crate::commands::config::{self, Assignment};
@@ -27,6 +28,7 @@ pub fn apply_at_startup(settings: &Settings, params: &mut Params, acl: &mut AclS
         settings.iter(),
         Defaults::from_params(params, table::index()),
     );
+    apply_password_file(acl, params);
 }
 
 fn assignment<'a>(
@@ -60,6 +62,7 @@ pub(crate) fn apply_accounts(
     let mut failures = Vec::new();
     let Ok((_, after)) = call.services.accounts().change(|acl| {
         failures = acl.overlay(settings.iter().copied(), defaults);
+        apply_password_file(acl, call.params);
         Ok::<(), Infallible>(())
     });
     if failures.len() < settings.len() {
@@ -77,10 +80,9 @@ pub(in crate::commands) fn overlay_acl_file(
         return Ok(());
     };
     let defaults = Defaults::from_params(call.params, table::index());
-    match loaded
-        .overlay(view.topology.settings().iter(), defaults)
-        .first()
-    {
+    let failures = loaded.overlay(view.topology.settings().iter(), defaults);
+    apply_password_file(loaded, call.params);
+    match failures.first() {
         Some((key, reason)) => Err(CommandError::text(format!(
             "ERR The ACL file conflicts with the cluster-wide {key}: {reason}"
         ))),

@@ -21,6 +21,7 @@ use super::client_eviction::client_memory_limit;
 use super::compound::script_calls::{acl_check_cmd, admit_script};
 use super::dispatch::REPLY_FLUSH_BYTES;
 use super::eviction::{Eviction, EvictionProgress};
+use super::restore;
 use super::slot_transfer::SlotTransfers;
 use super::{Core, Engine};
 use crate::acl::{Context, Denial, Reason};
@@ -98,6 +99,10 @@ impl Compounds<'_> {
             started,
         };
         match compound {
+            Compound::Recorded => {
+                restore::replay(self.core, self.slot_transfers, args.tail(2), session, out);
+                return None;
+            }
             Compound::Transaction(queue) => {
                 Reply::new(out, session.version).array(queue.len());
                 execution.queue = queue.into_iter();
@@ -128,7 +133,7 @@ impl Compounds<'_> {
     /// Runs a replayed transaction or script to completion, without suspending it.
     pub(super) fn replay_compound(&mut self, session: &mut Session, out: &mut Vec<u8>) {
         let mut execution = match self.core.compound.take() {
-            None => return,
+            None | Some(Compound::Recorded) => return,
             Some(Compound::Transaction(queue)) => Execution {
                 queue: queue.into_iter(),
                 script: None,
@@ -450,12 +455,7 @@ impl Engine {
                 run.is_aborted = true;
                 if run.has_written {
                     // The new primary may still be reading this node's stream, and must not get half a script.
-                    self.core
-                        .node
-                        .replication
-                        .replicas()
-                        .iter()
-                        .for_each(|replica| replica.detach());
+                    self.core.node.replication.detach_all();
                 }
             }
             self.start_batch(Moment::now());

@@ -360,7 +360,7 @@ fn report_marker(core: &mut Core, args: Args<'_>, stream: &mut ReplicaStream) {
 /// Reports a command from the primary to INFO commandstats and MONITOR.
 #[inline]
 fn report_replicated(core: &mut Core, id: CommandId, args: Args<'_>, stream: &mut ReplicaStream) {
-    core.stats.commands.count_untimed(id);
+    core.stats.commands.count_replicated(id);
     if !core.registries.outgoing.monitors.is_empty() {
         let mut call = core.call(table::entry(id), args, &mut stream.session, &mut stream.out);
         command_feeds::feed_monitors(&mut call, Source::Primary);

@@ -261,10 +261,13 @@ fn route(
     cluster_view
         .routing
         .route(slots, call, || presence(dbs, command, args, queued))
-        .map_err(|redirection| redirection_error(redirection, session.client.tls.is_some()))?;
+        .map_err(|redirection| redirection_error(redirection, &session.client))?;
     let is_allowed_read = !call.is_write && core.params.cluster_allow_reads_when_down;
     match core.role.is_fenced() && has_slots && !is_allowed_read {
-        true => Err(redirection_error(Redirection::Down(Down::Cluster), false)),
+        true => Err(redirection_error(
+            Redirection::Down(Down::Cluster),
+            &session.client,
+        )),
         false => Ok(()),
     }
 }
@@ -350,7 +353,7 @@ fn redirect_blocked(core: &mut Core) {
             ..Presence::default()
         };
         if let Err(redirection) = cluster_view.routing.route([Slot::of(key)], call, present) {
-            let error = redirection_error(redirection, waiter.session.client.tls.is_some());
+            let error = redirection_error(redirection, &waiter.session.client);
             let mut out = Vec::new();
             Reply::new(&mut out, waiter.session.version).error(error.text_bytes());
             core.unblock_with_status(client, out, Some(error.code()));

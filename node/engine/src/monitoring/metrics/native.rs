@@ -8,6 +8,8 @@ use almandine_cluster::view::Verdict;
 
 use super::exposition::{Exposition, Kind};
 use crate::monitoring::health;
+use crate::node::persistence::State;
+use crate::process::cgroup;
 use crate::report::NodeReport;
 use crate::report::members::{self, Members, ShardMembers};
 use crate::report::progress::Progress;
@@ -31,6 +33,8 @@ pub(super) fn write(node: &NodeReport, age: Option<Duration>, out: &mut Expositi
         out.single(name, Kind::Gauge, help, age.as_secs_f64());
     }
     progress(&node.progress, out);
+    backups(&node.persistence.state, out);
+    container(out);
     let differs = f64::from(u8::from(node.replication.mismatch.is_some()));
     let help = "Whether this replica is known to differ from its primary.";
     out.single("almandine_replica_mismatch", Kind::Gauge, help, differs);
@@ -74,6 +78,39 @@ pub(super) fn write(node: &NodeReport, age: Option<Duration>, out: &mut Expositi
             let reason = members::drop_reason_name(drop_reason);
             out.series(name, &[("reason", reason)], count as f64);
         }
+    }
+}
+
+fn container(out: &mut Exposition) {
+    let limit = cgroup::memory_limit().unwrap_or(0) as f64;
+    let help = "Memory limit of the container; 0 if there is none.";
+    out.single(
+        "almandine_cgroup_memory_limit_bytes",
+        Kind::Gauge,
+        help,
+        limit,
+    );
+}
+
+fn backups(state: &State, out: &mut Exposition) {
+    for (name, help, time_ms) in [
+        (
+            "almandine_last_backup_timestamp_seconds",
+            "When a backup was last completed; 0 if not since startup.",
+            state.backed_up_ms,
+        ),
+        (
+            "almandine_last_recording_timestamp_seconds",
+            "When a continuous backup was last up to date; 0 if not since startup.",
+            state.recorded_ms,
+        ),
+    ] {
+        out.single(
+            name,
+            Kind::Gauge,
+            help,
+            (time_ms.unwrap_or(0) / 1000) as f64,
+        );
     }
 }
 

@@ -45,6 +45,10 @@ pub struct State {
     pub loading: Option<Progress>,
     /// BACKUP.
     pub backup: Backup,
+    /// When `almandine backup` last reported a complete backup, in Unix milliseconds.
+    pub backed_up_ms: Option<i64>,
+    /// When `almandine backup --follow` last reported that it is up to date.
+    pub recorded_ms: Option<i64>,
 }
 
 /// Status of a recurring background job.
@@ -121,6 +125,8 @@ impl PersistenceStatus {
                 aof: None,
                 loading: None,
                 backup: Backup::default(),
+                backed_up_ms: None,
+                recorded_ms: None,
             }),
             changes: AtomicU64::new(0),
             is_loading: AtomicBool::new(false),

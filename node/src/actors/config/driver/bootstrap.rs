@@ -29,12 +29,19 @@ impl ClusterDriver {
             .reconfigure(&self.machine, data.as_ref(), seeds);
     }
 
-    /// Logs the seeds that the node waits for, when they change.
+    /// Publishes the seeds that the node waits for, and logs them when they change.
     pub(super) fn log_seed_wait(&mut self) {
         let missing = self.driver.awaits_seeds().then(|| {
             let missing = self.driver.bootstrap.seeds.missing(self.machine.topology());
             missing.collect::<Vec<_>>().join(" ")
         });
+        if (missing.is_some() || self.missing_seeds.is_some())
+            && let Some(cluster) = self.shared()
+        {
+            let seeds = missing.iter().flat_map(|it| it.split_whitespace());
+            cluster.observations().missing_seeds =
+                seeds.map(|it| self.seed_failures.describe(it)).collect();
+        }
         if missing == self.missing_seeds {
             return;
         }

@@ -11,7 +11,7 @@ use std::net::{IpAddr, SocketAddr};
 use almandine_cluster::frame::{Body, Hello};
 use almandine_cluster::id::{ClusterId, NodeId};
 use almandine_cluster::machine::Event;
-use almandine_cluster::topology::Address;
+use almandine_cluster::topology::{Address, ClientAddress};
 use almandine_cluster::version::ClusterVersion;
 use almandine_engine::cluster::announced;
 
@@ -30,6 +30,8 @@ pub(super) struct Discovery {
     unverified: Option<SocketAddr>,
     /// The host name in `cluster-announce-ip`, and what it last resolved to.
     announced: Option<(String, IpAddr)>,
+    /// The client address that the state machine was last given.
+    for_clients: Option<ClientAddress>,
 }
 
 impl ClusterDriver {
@@ -117,6 +119,10 @@ impl ClusterDriver {
     }
 
     pub(super) fn tick_discovery(&mut self, ticks: u32) {
+        let for_clients = announced::client_address(&self.node.params());
+        if self.discovery.for_clients.replace(for_clients) != Some(for_clients) {
+            self.handle(Event::ClientAddressChanged(for_clients));
+        }
         self.discovery.age += ticks;
         if self.discovery.age >= GOSSIP_TICKS {
             self.gossip_moved();

@@ -134,12 +134,9 @@ impl ReplicaLinkActor {
         let from = identity.peer.parse::<SocketAddr>();
         let from = from.map_or_else(|_| identity.peer.clone(), |peer| peer.ip().to_string());
         let ip = announced.ip.clone().unwrap_or(from);
-        let replica = Arc::new(Replica::new(
-            identity.id,
-            ip,
-            announced.port,
-            announced.node,
-        ));
+        let mut replica = Replica::new(identity.id, ip, announced.port, announced.node);
+        replica.is_recorder = announced.is_recorder;
+        let replica = Arc::new(replica);
         replica.record_io(almandine_engine::process::moment::now_ms());
         if announced.capa_probes {
             replica.set_standing(Standing::Unproven);
@@ -236,6 +233,15 @@ impl Link {
                     info!(replica = %self.replica.label(), %id, offset, reason, "Partial resynchronization not possible");
                 }
             }
+        }
+        if self.replica.is_recorder {
+            // A recorder fetches its snapshots on other connections.
+            self.socket.ready(true).await?;
+            stream::write(
+                self,
+                b"-NOOFFSET The stream is not available from this offset\r\n",
+            )?;
+            return Err(LinkError::HistoryChanged);
         }
         self.node
             .replication

@@ -1,0 +1,48 @@
+//! The REPLCONF options that `almandine backup` sends.
+
+use almandine_catalog::CommandError;
+use almandine_cluster::slot::SlotSet;
+
+use super::handshake::check_may_serve_replicas;
+use crate::commands::{CommandResult, NodeCall};
+
+/// Replies with the replication history and offset, and the slots whose acknowledged writes all precede that offset.
+pub(super) fn reply_position(call: &mut NodeCall<'_>) -> CommandResult {
+    if call.services.lacks_dataset() {
+        return Err(CommandError::LOADING);
+    }
+    if call.role.is_replica() || call.role.is_fenced() || call.role.rejects_writes() {
+        return Err(CommandError::new(
+            "MASTERDOWN This node is not acting as a primary",
+        ));
+    }
+    check_may_serve_replicas(call)?;
+    let slots = call
+        .cluster
+        .cluster_mode_view()
+        .map_or_else(SlotSet::full, |view| {
+            let owned = view.routing.owned_slots().iter();
+            owned
+                .filter(|&slot| !view.routing.is_migrating_or_importing(slot))
+                .collect()
+        });
+    let journal = call.services.journal();
+    journal.enable();
+    let history = journal.history().encode(journal.offset());
+    call.reply.bulk(format!("{history} {slots}").as_bytes());
+    Ok(())
+}
+
+/// Records that a backup has succeeded, for the metrics.
+pub(super) fn record_success(call: &mut NodeCall<'_>) -> CommandResult {
+    let mut state = call.services.persistence().lock();
+    if call.args.is(2, "snapshot") {
+        state.backed_up_ms = Some(call.now_ms);
+    } else if call.args.is(2, "stream") {
+        state.recorded_ms = Some(call.now_ms);
+    } else {
+        return Err(CommandError::SYNTAX);
+    }
+    call.reply.ok();
+    Ok(())
+}

@@ -4,10 +4,11 @@
 //!   client/       addresses, credentials and blocking connections
 //!   deployment/   finds all nodes from the address of one
 //!   loader/       writes keys into a deployment
+//!   store/        directories and object storage
 //!   output.rs     tables, progress bars and confirmation
 //!
 //!   cli/          runs any command
-//!   backup/       copies snapshots into a directory
+//!   backup/       copies snapshots, and records the writes after them
 //!   restore/      loads a backup or RDB files
 //!   status/       health, nodes and warnings
 //!   top/          the same, live in the terminal
@@ -21,8 +22,11 @@
 
 mod client;
 mod deployment;
+mod interrupt;
 mod loader;
 mod output;
+mod store;
+mod time;
 
 mod backup;
 mod cli;
@@ -62,10 +66,10 @@ pub enum Task {
     Remove(remove::Flags),
     /// Continue after the quorum or a primary is lost for good
     Recover(recover::Flags),
-    /// Copy the data of a whole deployment into a directory
+    /// Copy the data of a whole deployment into a directory or to object storage
     Backup(backup::Flags),
     /// Load a backup or RDB files into a running deployment
-    Restore(restore::Flags),
+    Restore(Box<restore::Flags>),
     /// Run a command, or open a prompt
     Cli(cli::Flags),
 }
@@ -82,12 +86,12 @@ impl Task {
             },
             Task::Top(flags) => top::run(&flags),
             Task::Import(flags) => import::run(&flags),
-            Task::Failover(flags) => failover::run(&flags),
-            Task::Scale(flags) => layout::scale(&flags),
-            Task::Rebalance(flags) => layout::rebalance(&flags),
-            Task::Drain(flags) => layout::drain(&flags),
-            Task::Remove(flags) => remove::run(&flags),
-            Task::Recover(flags) => recover::run(&flags),
+            Task::Failover(flags) => flags.common.guard(|| failover::run(&flags)),
+            Task::Scale(flags) => flags.common.guard(|| layout::scale(&flags)),
+            Task::Rebalance(flags) => flags.common.guard(|| layout::rebalance(&flags)),
+            Task::Drain(flags) => flags.common.guard(|| layout::drain(&flags)),
+            Task::Remove(flags) => flags.common.guard(|| remove::run(&flags)),
+            Task::Recover(flags) => flags.common.guard(|| recover::run(&flags)),
             Task::Backup(flags) => backup::run(&flags),
             Task::Restore(flags) => restore::run(&flags),
         };

@@ -1,15 +1,16 @@
 //! Fetches a snapshot as a replica would, without the stream that follows it.
 
-use std::fmt;
-use std::io::Write;
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use almandine_protocol::write_request;
-use anyhow::{Context, Error, Result, bail, ensure};
+use almandine_cluster::slot::SlotSet;
+use anyhow::{Error, Result, bail, ensure};
 use indicatif::ProgressBar;
 
+use super::ShardFile;
+use super::scan::{Scanned, scan};
+use crate::backup::recording::{Base, Position};
 use crate::client::{Address, Connection, Connector, ErrorReply};
+use crate::store::Location;
 
 /// A node sends a newline every second while the snapshot waits for an earlier one.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -18,79 +19,125 @@ const LINE_MAX: usize = 4096;
 /// The length of the random text that precedes and follows a snapshot of unknown size.
 const MARKER_LEN: usize = 40;
 
-/// The context of an error on the local disk, which another attempt would not fix.
-#[derive(Debug)]
-pub(super) struct CannotWrite(PathBuf);
-
-impl fmt::Display for CannotWrite {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "cannot write {}", self.0.display())
-    }
+pub(crate) struct Download {
+    connection: Connection,
+    /// Where the snapshot is in the replication stream.
+    pub(super) position: Position,
 }
 
-pub(super) struct Download(Connection);
+/// A snapshot that has been stored, but not verified.
+pub(crate) struct Saved {
+    pub(super) name: String,
+    source: Address,
+    position: Position,
+    pub(super) bytes: u64,
+}
 
 impl Download {
     /// Returns once the node has fixed the snapshot's point in time.
-    pub(super) fn start(connector: &Connector, address: &Address) -> Result<Download> {
+    pub(crate) fn start(connector: &Connector, address: &Address) -> Result<Download> {
         let mut connection = connector.connect(address)?;
         connection.set_timeout(SILENCE_TIMEOUT)?;
         connection.call(&["REPLCONF", "capa", "eof", "rdb-only", "1"])?;
-        let mut request = Vec::new();
-        write_request(
-            ["PSYNC", "?", "-1"].into_iter().map(str::as_bytes),
-            &mut request,
-        );
-        connection.send(&request)?;
-        let mut download = Download(connection);
-        download.line_after("+FULLRESYNC")?;
-        Ok(download)
+        connection.request(&["PSYNC", "?", "-1"])?;
+        let position = line_after(&mut connection, "+FULLRESYNC ")?
+            .replace(' ', ":")
+            .try_into()?;
+        Ok(Download {
+            connection,
+            position,
+        })
     }
 
-    /// Writes the snapshot to a new file and fsyncs it.
-    pub(super) fn save(mut self, path: &Path, bar: &ProgressBar) -> Result<()> {
-        let marker = self.line_after("$EOF:")?;
+    /// Checks the permissions for [`Download::start`], without starting a snapshot.
+    pub(super) fn check_permitted(connector: &Connector, address: &Address) -> Result<()> {
+        let mut connection = connector.connect(address)?;
+        connection.call(&["REPLCONF", "capa", "eof"])?;
+        match connection.call(&["PSYNC", "?", "no offset"]) {
+            Err(error)
+                if !ErrorReply::of(&error).is_some_and(|it| it.contains("not an integer")) =>
+            {
+                Err(error)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(crate) fn save(self, dir: &Location, name: String, bar: &ProgressBar) -> Result<Saved> {
+        let Download {
+            mut connection,
+            position,
+        } = self;
+        let (source, mut bytes) = (connection.address().clone(), 0);
+        let marker = line_after(&mut connection, "$EOF:")?;
         ensure!(
             marker.len() == MARKER_LEN,
-            "{} sent an invalid EOF marker",
-            self.0.address()
+            "{source} sent an invalid EOF marker"
         );
-        let cannot_write = || CannotWrite(path.to_owned());
-        let mut file = super::create_private(path).with_context(cannot_write)?;
-        // The last bytes received are held back, because they may be the marker.
-        let (mut buffer, mut held) = (vec![0; CHUNK_BYTES], 0);
-        while buffer[..held] != *marker.as_bytes() {
-            let end = held + self.0.read_raw(&mut buffer[held..])?;
-            held = end.min(MARKER_LEN);
-            file.write_all(&buffer[..end - held])
-                .with_context(cannot_write)?;
-            buffer.copy_within(end - held..end, 0);
-            bar.inc((end - held) as u64);
-            bar.set_message(crate::output::bytes(bar.position()));
-        }
-        drop(self);
-        file.sync_all().with_context(cannot_write)
+        dir.join(&name).write_with(|write| {
+            // The last bytes received are held back, because they may be the marker.
+            let (mut buffer, mut held) = (vec![0; CHUNK_BYTES], 0);
+            while buffer[..held] != *marker.as_bytes() {
+                let end = held + connection.read_raw(&mut buffer[held..])?;
+                held = end.min(MARKER_LEN);
+                write(&buffer[..end - held])?;
+                buffer.copy_within(end - held..end, 0);
+                bytes += (end - held) as u64;
+                bar.inc((end - held) as u64);
+                bar.set_message(crate::output::bytes(bar.position()));
+            }
+            drop(connection);
+            Ok(())
+        })?;
+        Ok(Saved {
+            name,
+            source,
+            position,
+            bytes,
+        })
     }
+}
 
-    /// Skips keepalive newlines, and returns the rest of a line that must start with `prefix`.
-    fn line_after(&mut self, prefix: &str) -> Result<String> {
-        let (mut line, mut byte) = (Vec::new(), [0]);
-        while !line.ends_with(b"\r\n") && line.len() < LINE_MAX {
-            self.0.read_raw(&mut byte)?;
-            if byte != *b"\n" || !line.is_empty() {
-                line.extend(byte);
-            }
+impl Saved {
+    /// Decodes the stored file, so that a listed file is known to be readable.
+    pub(crate) fn verify(self, dir: &Location, slots: SlotSet, bar: &ProgressBar) -> Result<Base> {
+        let Saved {
+            name,
+            source,
+            position,
+            bytes,
+        } = self;
+        let Scanned { sha256, keys } = scan(&dir.join(&name), bytes, &slots, bar, |_| Ok(()))?;
+        let file = ShardFile {
+            name,
+            source: source.to_string(),
+            bytes,
+            sha256,
+            keys,
+            slots,
+        };
+        Ok(Base { position, file })
+    }
+}
+
+/// Skips keepalive newlines, and returns the rest of a line that must start with `prefix`.
+fn line_after(connection: &mut Connection, prefix: &str) -> Result<String> {
+    let (mut line, mut byte) = (Vec::new(), [0]);
+    while !line.ends_with(b"\r\n") && line.len() < LINE_MAX {
+        connection.read_raw(&mut byte)?;
+        if byte != *b"\n" || !line.is_empty() {
+            line.extend(byte);
         }
-        let (line, address) = (
-            String::from_utf8_lossy(line.trim_ascii_end()),
-            self.0.address(),
-        );
-        match (line.strip_prefix(prefix), line.strip_prefix('-')) {
-            (Some(rest), _) => Ok(rest.to_owned()),
-            (_, Some(reply)) => {
-                Err(Error::new(ErrorReply(reply.to_owned())).context(format!("{address} replied")))
-            }
-            _ => bail!("{address} sent an unexpected reply to PSYNC"),
+    }
+    let (line, address) = (
+        String::from_utf8_lossy(line.trim_ascii_end()),
+        connection.address(),
+    );
+    match (line.strip_prefix(prefix), line.strip_prefix('-')) {
+        (Some(rest), _) => Ok(rest.to_owned()),
+        (_, Some(reply)) => {
+            Err(Error::new(ErrorReply(reply.to_owned())).context(format!("{address} replied")))
         }
+        _ => bail!("{address} sent an unexpected reply to PSYNC"),
     }
 }

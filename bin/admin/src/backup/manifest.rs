@@ -1,15 +1,15 @@
 //! `manifest.json`, which lists the files of a backup. A directory without it is not a complete backup.
 
-use std::fs::File;
-use std::io::{ErrorKind, Read};
 use std::path::Path;
 
 use almandine_cluster::slot::{SLOTS, SlotSet};
-use almandine_storage::disk::replace_file;
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use serde::{Deserialize, Serialize};
 
-pub(super) const NAME: &str = "manifest.json";
+use crate::backup::Settings;
+use crate::store::Location;
+
+pub(crate) const NAME: &str = "manifest.json";
 const VERSION: u32 = 1;
 /// Enough for one file per slot.
 const SIZE_MAX: u64 = 16 << 20;
@@ -20,6 +20,9 @@ pub(crate) struct Manifest {
     /// When the backup started, in Unix seconds.
     pub(crate) started_at: u64,
     pub(crate) files: Vec<ShardFile>,
+    /// Missing if the user was not allowed to read them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) settings: Option<Settings>,
 }
 
 /// The snapshot of one primary.
@@ -36,32 +39,44 @@ pub(crate) struct ShardFile {
     pub(crate) slots: SlotSet,
 }
 
+impl ShardFile {
+    pub(crate) fn check_name(&self) -> Result<()> {
+        let name = &self.name;
+        ensure!(
+            Path::new(name).file_name() == Some(name.as_ref()),
+            "'{name}' is not a plain file name"
+        );
+        Ok(())
+    }
+}
+
 impl Manifest {
-    pub(super) fn new(started_at: u64, files: Vec<ShardFile>) -> Manifest {
+    pub(super) fn new(
+        started_at: u64,
+        files: Vec<ShardFile>,
+        settings: Option<Settings>,
+    ) -> Manifest {
         Manifest {
             format_version: VERSION,
             started_at,
             files,
+            settings,
         }
     }
 
-    /// Completes a backup whose files are fsynced.
-    pub(super) fn write(&self, dir: &Path) -> Result<()> {
-        let text = serde_json::to_vec_pretty(self)?;
-        File::open(dir)?.sync_all()?;
-        Ok(replace_file(&dir.join(NAME), &[&text, b"\n"], 0o600)?)
+    /// Completes a backup whose files are durable.
+    pub(super) fn write(&self, dir: &Location) -> Result<()> {
+        let text = serde_json::to_string_pretty(self)? + "\n";
+        ensure!(text.len() as u64 <= SIZE_MAX, "the manifest is too large");
+        dir.join(NAME).put(text.as_bytes())
     }
 
-    pub(crate) fn read(dir: &Path) -> Result<Manifest> {
-        let (path, mut text) = (dir.join(NAME), Vec::new());
-        match File::open(&path).and_then(|file| file.take(SIZE_MAX).read_to_end(&mut text)) {
-            Err(error) if error.kind() == ErrorKind::NotFound => bail!(
-                "{} has no {NAME}: it is incomplete, or not from `almandine backup`",
-                dir.display()
-            ),
-            result => result.with_context(|| format!("cannot read {}", path.display()))?,
-        };
-        Manifest::parse(&text).with_context(|| format!("cannot use {}", path.display()))
+    pub(crate) fn read(dir: &Location) -> Result<Manifest> {
+        let path = dir.join(NAME);
+        let size = path.size()?.with_context(|| {
+            format!("{dir} has no {NAME}: it is incomplete, or not from `almandine backup`")
+        })?;
+        Manifest::parse(&path.read(size, SIZE_MAX)?).with_context(|| format!("cannot use {path}"))
     }
 
     fn parse(text: &[u8]) -> Result<Manifest> {
@@ -76,11 +91,8 @@ impl Manifest {
         );
         let manifest: Manifest = serde_json::from_slice(text)?;
         let mut covered = SlotSet::default();
-        for ShardFile { name, slots, .. } in &manifest.files {
-            ensure!(
-                Path::new(name).file_name() == Some(name.as_ref()),
-                "'{name}' is not a plain file name"
-            );
+        for file @ ShardFile { name, slots, .. } in &manifest.files {
+            file.check_name()?;
             ensure!(
                 covered.is_disjoint(slots),
                 "{name} repeats the slots of another file"

@@ -1,36 +1,54 @@
-//! `almandine backup`: copies a snapshot of every primary into one directory.
-//!
-//! A snapshot counts for the slots that its node owned both just before and just after it started. Slots that no
-//! snapshot covers, because of a migration or a failover, are fetched from their new owner in another round.
+//! `almandine backup`: copies a snapshot of every shard into a directory or a bucket.
 
 mod download;
 mod manifest;
-mod ownership;
+pub(crate) mod recording;
 mod scan;
+mod series;
+mod settings;
+mod snapshots;
 
-use std::fs::{self, File, OpenOptions};
-use std::io;
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
-use almandine_cluster::slot::SlotSet;
 use anyhow::{Context, Result, ensure};
-use indicatif::ProgressBar;
 
-use self::download::{CannotWrite, Download};
+pub(crate) use self::download::Download;
 pub(crate) use self::manifest::{Manifest, ShardFile};
-use self::ownership::Ownership;
+use self::recording::Base;
 pub(crate) use self::scan::scan;
-use crate::client::{Address, Connector, Target, in_parallel};
-use crate::deployment::{Deployment, Retry, Role};
-use crate::output::{self, Unit};
+pub(crate) use self::series::{Retention, Series, Stored};
+pub(crate) use self::settings::Settings;
+use self::snapshots::Preference;
+use crate::client::{Connector, Target, in_parallel};
+use crate::deployment::{Deployment, Ownership};
+use crate::store::{CLAIM, Location};
+use crate::{interrupt, output};
 
 #[derive(Debug, clap::Args)]
 pub struct Flags {
-    /// A new or empty directory on this host
-    dir: PathBuf,
-    /// Show what would be copied, and write nothing
+    /// A directory, or an s3://, gs:// or az:// URL. It must be empty, unless it holds a series (--keep, --keep-for, --follow)
+    #[arg(value_name = "DIR|URL")]
+    destination: PathBuf,
+    #[command(flatten)]
+    retention: Retention,
+    /// Keep recording all writes, for `restore --until`
+    #[arg(long, group = "action")]
+    follow: bool,
+    /// How often --follow starts a new backup
+    #[arg(long, value_name = "DURATION", default_value = "24h", value_parser = series::parse_duration, requires = "follow")]
+    every: Duration,
+    /// Show the backups at the destination, and take none
+    #[arg(long, group = "action", conflicts_with = "Retention")]
+    list: bool,
+    /// Delete what --keep and --keep-for do not keep, and take no backup
+    #[arg(long, group = "action", requires = "Retention")]
+    prune: bool,
+    /// Read each snapshot from a replica that has caught up, if there is one
+    #[arg(long)]
+    prefer_replica: bool,
+    /// Check the permissions, show what would be done, and change nothing
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -38,235 +56,149 @@ pub struct Flags {
 }
 
 pub(crate) fn run(flags: &Flags) -> Result<()> {
-    let (dir, connector) = (&flags.dir, flags.target.connector()?);
     ensure!(
-        dir != Path::new("-") && !dir.to_string_lossy().contains("://"),
-        "the destination must be a directory on this host"
+        flags.destination != Path::new("-"),
+        "a backup has several files, so it cannot go to standard output"
     );
-    let unusable = || format!("cannot back up to {}", dir.display());
-    check_unused(dir).with_context(unusable)?;
-    let started_at = SystemTime::UNIX_EPOCH.elapsed()?.as_secs();
-    let deployment = Deployment::discover(&connector, &connector.seed)?;
-    if flags.dry_run {
-        deployment.check_all_slots_served()?;
-        output::line(format!(
-            "Would back up {} of {} to {}.",
-            output::count(deployment.keys(), "key"),
-            output::count(deployment.primaries().count(), "shard"),
-            dir.display()
-        ));
+    let root = Location::parse(&flags.destination)?;
+    if flags.list {
+        Series::read(&root)?.print();
         return Ok(());
     }
-    create_directory(dir).with_context(unusable)?;
-    let backup = Backup {
-        dir,
-        connector,
-        deployment,
-        missing: SlotSet::full(),
-        snapshots: Vec::new(),
-        started: 0,
-        bar: output::spinner("Copying"),
+    if flags.prune && flags.dry_run {
+        for backup in Series::read(&root)?.expired(flags.retention) {
+            output::line(format!("Would delete {}.", backup.dir));
+        }
+        return Ok(());
+    }
+    if flags.prune {
+        return flags.retention.prune(&root);
+    }
+    let is_series = flags.follow || flags.retention.is_set();
+    let dir = if is_series {
+        Series::next(&root)
+    } else {
+        check_unused(&root).map(|()| root.clone())
     };
-    let incomplete = || format!("the backup in {} is incomplete", dir.display());
-    let files = backup
-        .fetch_all()
-        .and_then(|snapshots| verify(dir, snapshots))
-        .with_context(incomplete)?;
-    let manifest = Manifest::new(started_at, files);
-    manifest.write(dir).with_context(incomplete)?;
-    report(dir, &manifest.files);
+    let dir = dir.with_context(|| format!("cannot back up to {root}"))?;
+    let connector = flags.target.connector()?;
+    let deployment = Deployment::discover(&connector, &connector.seed)?;
+    if flags.dry_run {
+        return dry_run(&connector, &deployment, &dir);
+    }
+    let preference = if flags.prefer_replica {
+        Preference::Replica
+    } else {
+        Preference::Primary
+    };
+    let source = Source {
+        connector,
+        preference,
+    };
+    if flags.follow {
+        return recording::follow(&source, deployment, &root, flags.every, flags.retention);
+    }
+    interrupt::explain(format!(
+        "{dir} is not a usable backup unless it has a {}; if not, delete it.",
+        manifest::NAME
+    ));
+    dir.claim()
+        .with_context(|| format!("cannot back up to {root}"))?;
+    source.back_up(&deployment, &dir)?;
+    flags
+        .retention
+        .prune(&root)
+        .context("the backup is complete, but older ones remain")
+}
+
+fn dry_run(connector: &Connector, deployment: &Deployment, dir: &Location) -> Result<()> {
+    deployment.check_all_slots_served()?;
+    for primary in deployment.primaries() {
+        Ownership::read(connector, &primary.address, deployment.mode)?;
+        Download::check_permitted(connector, &primary.address)?;
+    }
+    Settings::read(connector, deployment)?;
+    output::line(format!(
+        "Would back up {} of {} to {dir}.",
+        output::count(deployment.keys(), "key"),
+        output::count(deployment.primaries().count(), "shard")
+    ));
     Ok(())
+}
+
+/// How a deployment is read.
+#[derive(Clone)]
+pub(crate) struct Source {
+    pub(crate) connector: Connector,
+    preference: Preference,
+}
+
+impl Source {
+    /// Writes a complete backup into a directory that this process has claimed.
+    pub(crate) fn back_up(&self, deployment: &Deployment, dir: &Location) -> Result<Vec<Base>> {
+        let incomplete = || format!("the backup in {dir} is incomplete");
+        let started_at = SystemTime::UNIX_EPOCH.elapsed()?.as_secs();
+        let settings = Settings::read(&self.connector, deployment).with_context(incomplete)?;
+        let bases = snapshots::copy(dir, &self.connector, deployment.clone(), self.preference)
+            .with_context(incomplete)?;
+        let manifest = Manifest::new(
+            started_at,
+            bases.iter().map(|it| it.file.clone()).collect(),
+            settings,
+        );
+        manifest.write(dir).with_context(incomplete)?;
+        self.announce(deployment, "snapshot");
+        report(dir, &manifest.files);
+        Ok(bases)
+    }
+
+    /// Updates the nodes' metrics. The alerts take the latest time of any node, so failures are ignored.
+    pub(crate) fn announce(&self, deployment: &Deployment, what: &str) {
+        in_parallel(
+            deployment.nodes.iter().filter(|it| it.info.is_ok()),
+            |node| {
+                self.connector
+                    .connect(&node.address)?
+                    .call(&["REPLCONF", "backed-up", what])
+            },
+        );
+    }
+}
+
+/// Whether `name` is that of a file that a backup writes.
+fn is_backup_file(name: &str) -> bool {
+    // A temporary file ends in `.PID.tmp`.
+    let name = name
+        .strip_suffix(".tmp")
+        .and_then(|it| it.rsplit_once('.'))
+        .map_or(name, |it| it.0);
+    [manifest::NAME, CLAIM].contains(&name)
+        || (name.starts_with("shard-") && name.ends_with(".rdb"))
+        || recording::SegmentName::parse(name).is_some()
 }
 
 /// Whether `dir` has the files of a backup, complete or not.
 pub fn is_backup(dir: &Path) -> bool {
-    let is_snapshot = |name: &str| name.starts_with("shard-") && name.ends_with(".rdb");
     let mut entries = fs::read_dir(dir).into_iter().flatten().flatten();
-    entries.any(|entry| {
-        entry
-            .file_name()
-            .to_str()
-            .is_some_and(|name| name == manifest::NAME || is_snapshot(name))
-    })
+    entries.any(|entry| entry.file_name().to_str().is_some_and(is_backup_file))
 }
 
-fn check_unused(dir: &Path) -> Result<()> {
+fn check_unused(dir: &Location) -> Result<()> {
+    let found = dir.list()?;
     ensure!(
-        !is_backup(dir) || dir.join(manifest::NAME).exists(),
+        found.file(manifest::NAME).is_some()
+            || !found.files.iter().any(|it| is_backup_file(&it.name)),
         "it holds an unfinished backup; if that is not running, delete the directory"
     );
-    if dir.try_exists()? {
-        for entry in fs::read_dir(dir)? {
-            ensure!(
-                entry?.file_name() == "lost+found",
-                "the directory is not empty"
-            );
-        }
-    }
+    ensure!(found.files.is_empty(), "the directory is not empty");
+    ensure!(
+        found.directories.iter().all(|it| it == "lost+found"),
+        "the directory is not empty; to add to a series, pass --keep or --keep-for"
+    );
     Ok(())
 }
 
-/// Creates `dir` and its missing parents, so that they survive a power loss.
-fn create_directory(dir: &Path) -> io::Result<()> {
-    let dir = std::path::absolute(dir)?;
-    let missing = dir.ancestors().take_while(|path| !path.exists()).count();
-    fs::create_dir_all(&dir)?;
-    dir.ancestors()
-        .skip(1)
-        .take(missing)
-        .try_for_each(|parent| File::open(parent)?.sync_all())
-}
-
-fn create_private(path: &Path) -> io::Result<File> {
-    OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(path)
-}
-
-/// A file that has been downloaded.
-struct Snapshot {
-    name: String,
-    source: Address,
-    slots: SlotSet,
-}
-
-struct Backup<'a> {
-    dir: &'a Path,
-    connector: Connector,
-    deployment: Deployment,
-    /// The slots that no snapshot covers yet.
-    missing: SlotSet,
-    snapshots: Vec<Snapshot>,
-    /// The number of downloads started, which names the files.
-    started: usize,
-    bar: ProgressBar,
-}
-
-impl Backup<'_> {
-    fn fetch_all(mut self) -> Result<Vec<Snapshot>> {
-        let mut retry = Retry::default();
-        loop {
-            let missing = self.missing.len();
-            let error = match self.round() {
-                Ok(()) => return Ok(self.snapshots),
-                Err(error) if error.is::<CannotWrite>() => return Err(error),
-                Err(error) => error,
-            };
-            if self.missing.len() < missing {
-                retry = Retry::default();
-            }
-            self.bar
-                .set_message(output::printable(&format!("retrying: {error:#}")));
-            retry.after(error)?;
-        }
-    }
-
-    /// Downloads from all owners of missing slots at once. Succeeds if none is missing afterwards.
-    fn round(&mut self) -> Result<()> {
-        self.deployment = self.deployment.refresh(&self.connector)?;
-        let owners = self.owners()?;
-        let results = in_parallel(
-            owners.iter().zip(self.started + 1..),
-            |((address, before), number)| {
-                self.fetch(address, before, format!("shard-{number}.rdb"))
-            },
-        );
-        self.started += results.len();
-        let mut outcome = Ok(());
-        for result in results {
-            outcome = outcome.and(result.map(|snapshot| {
-                self.missing.subtract(&snapshot.slots);
-                self.snapshots.push(snapshot);
-            }));
-        }
-        outcome?;
-        ensure!(
-            self.missing.is_empty(),
-            "the migration of slots {} has not finished",
-            self.missing
-        );
-        Ok(())
-    }
-
-    /// Returns the primaries that have missing slots.
-    fn owners(&self) -> Result<Vec<(Address, Ownership)>> {
-        self.deployment.check_all_slots_served()?;
-        let (mut owners, mut claimed) = (Vec::new(), SlotSet::default());
-        // A node that is listed as a spare may just have received its first slots.
-        for node in self.deployment.nodes.iter().filter(|node| {
-            matches!(node.role, Role::Primary | Role::Spare) && node.get("role") == Some("master")
-        }) {
-            let own = Ownership::read(&self.connector, &node.address, self.deployment.mode)?;
-            ensure!(
-                claimed.is_disjoint(&own.slots),
-                "{} and another primary claim the same slots",
-                node.address
-            );
-            claimed.union_with(&own.slots);
-            if !own.slots.is_disjoint(&self.missing) {
-                owners.push((node.address.clone(), own));
-            }
-        }
-        Ok(owners)
-    }
-
-    fn fetch(&self, address: &Address, before: &Ownership, name: String) -> Result<Snapshot> {
-        let download = Download::start(&self.connector, address)?;
-        let after = Ownership::read(&self.connector, address, self.deployment.mode)?;
-        let slots: SlotSet = self
-            .missing
-            .iter()
-            .filter(|&slot| before.slots.contains(slot) && after.slots.contains(slot))
-            .collect();
-        ensure!(
-            before.tenure == after.tenure && !slots.is_empty(),
-            "the slots of {address} keep changing"
-        );
-        let path = self.dir.join(&name);
-        download.save(&path, &self.bar).inspect_err(|error| {
-            // A file that already existed belongs to another backup. A leftover is harmless: no manifest lists it.
-            if error
-                .downcast_ref::<io::Error>()
-                .is_none_or(|error| error.kind() != io::ErrorKind::AlreadyExists)
-            {
-                let _ = fs::remove_file(&path);
-            }
-        })?;
-        Ok(Snapshot {
-            name,
-            source: address.clone(),
-            slots,
-        })
-    }
-}
-
-/// Decodes every file, so that a backup with a manifest is known to be readable.
-fn verify(dir: &Path, snapshots: Vec<Snapshot>) -> Result<Vec<ShardFile>> {
-    let sizes = snapshots
-        .iter()
-        .map(|snapshot| Ok(fs::metadata(dir.join(&snapshot.name))?.len()));
-    let bar = output::progress("Verifying", sizes.sum::<Result<u64>>()?, Unit::Bytes);
-    let describe = |Snapshot {
-                        name,
-                        source,
-                        slots,
-                    }| {
-        let scanned = scan(&dir.join(&name), &slots, &bar, |_| Ok(()))?;
-        Ok(ShardFile {
-            name,
-            source: source.to_string(),
-            bytes: scanned.bytes,
-            sha256: scanned.sha256,
-            keys: scanned.keys,
-            slots,
-        })
-    };
-    snapshots.into_iter().map(describe).collect()
-}
-
-fn report(dir: &Path, files: &[ShardFile]) {
+fn report(dir: &Location, files: &[ShardFile]) {
     let rows = files.iter().map(|file| {
         vec![
             file.name.clone(),
@@ -284,6 +216,6 @@ fn report(dir: &Path, files: &[ShardFile]) {
         "Backed up {} ({}) to {}.",
         output::count(files.iter().map(|file| file.keys).sum::<u64>(), "key"),
         output::bytes(files.iter().map(|file| file.bytes).sum()),
-        dir.display()
+        dir
     ));
 }

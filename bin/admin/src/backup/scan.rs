@@ -1,8 +1,6 @@
 //! Reads an RDB file one key at a time, and computes its checksum on the way.
 
-use std::fs::File;
 use std::io::{self, Read};
-use std::path::Path;
 
 use almandine_cluster::slot::{Slot, SlotSet};
 use almandine_storage::rdb::{Item, Reader, Verify};
@@ -11,10 +9,11 @@ use anyhow::{Context, Result, ensure};
 use indicatif::ProgressBar;
 use sha2::{Digest, Sha256};
 
+use crate::store::Location;
+
 /// What identifies the contents of a file.
 #[derive(Debug)]
 pub(crate) struct Scanned {
-    pub(crate) bytes: u64,
     pub(crate) sha256: String,
     /// The number of keys that were visited.
     pub(crate) keys: u64,
@@ -32,14 +31,14 @@ impl<R: Read> Read for Hashing<R> {
 
 /// Visits every item except the keys outside `slots`, and advances `bar` by the bytes read.
 pub(crate) fn scan(
-    path: &Path,
+    path: &Location,
+    bytes: u64,
     slots: &SlotSet,
     bar: &ProgressBar,
     mut visit: impl FnMut(Item<'_>) -> Result<()>,
 ) -> Result<Scanned> {
-    let unreadable = || format!("cannot read {}", path.display());
-    let file = File::open(path).with_context(unreadable)?;
-    let bytes = file.metadata().with_context(unreadable)?.len();
+    let unreadable = || format!("cannot read {path}");
+    let file = path.open(bytes)?;
     let source = Hashing(bar.wrap_read(file), Sha256::new());
     let mut reader = Reader::new(
         source,
@@ -68,12 +67,10 @@ pub(crate) fn scan(
     }
     ensure!(
         reader.offset() == bytes,
-        "{} continues after its snapshot: it is damaged, or an AOF",
-        path.display()
+        "{path} continues after its snapshot: it is damaged, or an AOF",
     );
     let (_, Hashing(_, hasher)) = reader.into_rest();
     Ok(Scanned {
-        bytes,
         sha256: format!("{:x}", hasher.finalize()),
         keys,
     })

@@ -94,9 +94,12 @@ impl Connection {
 
     /// Runs a command. An error reply becomes an [`ErrorReply`].
     pub(crate) fn call<A: AsRef<[u8]>>(&mut self, args: &[A]) -> Result<Value> {
-        let mut request = Vec::new();
-        write_request(args.iter().map(AsRef::as_ref), &mut request);
-        self.send(&request)?;
+        self.request(args)?;
+        self.result()
+    }
+
+    /// Reads the next reply. An error reply becomes an [`ErrorReply`].
+    pub(crate) fn result(&mut self) -> Result<Value> {
         match self.receive()? {
             Value::Error(text) => Err(Error::new(ErrorReply(
                 String::from_utf8_lossy(&text).into_owned(),
@@ -153,6 +156,13 @@ impl Connection {
         Ok(replies)
     }
 
+    /// Sends a command without waiting for a reply.
+    pub(crate) fn request<A: AsRef<[u8]>>(&mut self, args: &[A]) -> Result<()> {
+        let mut request = Vec::new();
+        write_request(args.iter().map(AsRef::as_ref), &mut request);
+        self.send(&request)
+    }
+
     /// Sends encoded requests.
     pub(crate) fn send(&mut self, requests: &[u8]) -> Result<()> {
         let stream = self.stream.get_mut();
@@ -187,6 +197,12 @@ impl Connection {
             Ok(0) => Err(self.describe(&ErrorKind::UnexpectedEof.into())),
             result => result.map_err(|error| self.describe(&error)),
         }
+    }
+
+    /// Waits for data or the end of the connection. Returns `false` after the timeout, and the connection stays usable.
+    pub(crate) fn is_readable(&mut self) -> bool {
+        use ErrorKind::{Interrupted, TimedOut, WouldBlock};
+        !matches!(self.stream.fill_buf(), Err(error) if matches!(error.kind(), WouldBlock | TimedOut | Interrupted))
     }
 
     fn describe(&self, error: &io::Error) -> Error {

@@ -8,8 +8,11 @@ mod parallel;
 
 use std::io;
 use std::net::{TcpStream, ToSocketAddrs};
+use std::path::PathBuf;
 use std::time::Duration;
 
+use almandine_catalog::params::conf;
+use almandine_catalog::params::secret_files::secret_lines;
 use almandine_tls::{ClientFiles, ClientTls};
 use anyhow::{Context, Result, ensure};
 
@@ -36,11 +39,14 @@ pub(crate) struct Target {
     #[arg(short, long, conflicts_with_all = ["node", "node_env"])]
     pub(crate) port: Option<u16>,
     /// ACL user name
-    #[arg(long, requires = "password")]
+    #[arg(long)]
     pub(crate) user: Option<String>,
     /// Password. The environment variable keeps it out of the process list
     #[arg(short = 'a', long, env = "REDISCLI_AUTH", hide_env_values = true)]
     pub(crate) password: Option<String>,
+    /// Read the password from this file, for each connection anew [default: $REDISCLI_AUTH_FILE, without another password]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) password_file: Option<PathBuf>,
     /// Connect with TLS. The other TLS flags imply this
     #[arg(long)]
     pub(crate) tls: bool,
@@ -59,6 +65,9 @@ pub(crate) struct Target {
     /// How long a node may take to accept a connection or report its state
     #[arg(long, value_name = "SECONDS", default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=3600))]
     pub(crate) connect_timeout: u64,
+    /// The source of an import, which must not be sent the deployment's password.
+    #[arg(skip)]
+    pub(crate) is_other_server: bool,
 }
 
 impl Target {
@@ -106,10 +115,20 @@ impl Target {
     pub(crate) fn connector_and_database(&self) -> Result<(Connector, Option<u32>)> {
         let Endpoint { addresses, options } = self.endpoint()?;
         let user = options.user.or(self.user.clone());
+        let is_given = |it: &String| !it.is_empty() || user.is_some();
         let password = options
             .password
-            .or(self.password.clone())
-            .unwrap_or_default();
+            .filter(is_given)
+            .map(Password::Text)
+            .or(self.password_file.clone().map(Password::File))
+            .or(self.password.clone().filter(is_given).map(Password::Text))
+            .or(std::env::var_os("REDISCLI_AUTH_FILE")
+                .filter(|_| !self.is_other_server)
+                .map(|it| Password::File(it.into())));
+        ensure!(
+            self.user.is_none() || password.is_some(),
+            "--user needs --password, REDISCLI_AUTH or --password-file"
+        );
         let files = ClientFiles {
             ca: self.cacert.as_deref(),
             identity: self.cert.as_deref().zip(self.key.as_deref()),
@@ -128,7 +147,7 @@ impl Target {
             tls: uses_tls
                 .then(|| ClientTls::load(files, self.sni.as_deref()))
                 .transpose()?,
-            password: Some(password).filter(|it| !it.is_empty() || user.is_some()),
+            password: password.or(user.as_ref().map(|_| Password::Text(String::new()))),
             user,
             timeout: Duration::from_secs(self.connect_timeout),
         };
@@ -149,6 +168,27 @@ impl Target {
     }
 }
 
+#[derive(Clone)]
+enum Password {
+    Text(String),
+    File(PathBuf),
+}
+
+impl Password {
+    fn read(&self) -> Result<String> {
+        let path = match self {
+            Password::Text(text) => return Ok(text.clone()),
+            Password::File(path) => path,
+        };
+        let unreadable = || format!("cannot read a password from {}", path.display());
+        let bytes = conf::read_bytes(path).with_context(unreadable)?;
+        let line = secret_lines(&bytes)
+            .next()
+            .and_then(|it| str::from_utf8(it).ok());
+        line.map(str::to_owned).with_context(unreadable)
+    }
+}
+
 /// Opens authenticated connections to the nodes of one deployment.
 #[derive(Clone)]
 pub(crate) struct Connector {
@@ -157,7 +197,7 @@ pub(crate) struct Connector {
     is_seed_default: bool,
     tls: Option<ClientTls>,
     user: Option<String>,
-    password: Option<String>,
+    password: Option<Password>,
     timeout: Duration,
 }
 
@@ -172,7 +212,7 @@ impl Connector {
         })?;
         let mut connection = Connection::new(socket, address, self.tls.as_ref())?;
         connection.set_timeout(self.timeout)?;
-        if let Some(password) = &self.password {
+        if let Some(password) = &self.password.as_ref().map(Password::read).transpose()? {
             let request: Vec<&str> = [Some("AUTH"), self.user.as_deref(), Some(password)]
                 .into_iter()
                 .flatten()

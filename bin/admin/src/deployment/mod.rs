@@ -2,6 +2,7 @@
 
 mod discovery;
 mod lookup;
+mod ownership;
 mod retry;
 mod state;
 
@@ -12,6 +13,7 @@ use almandine_cluster::slot::{SLOTS, SlotSet};
 use anyhow::{Result, bail, ensure};
 use serde::Serialize;
 
+pub(crate) use self::ownership::Ownership;
 pub(crate) use self::retry::Retry;
 pub(crate) use self::state::State;
 use crate::client::{Address, Fields};
@@ -154,6 +156,13 @@ impl Deployment {
     /// Returns the primaries that own keys.
     pub(crate) fn primaries(&self) -> impl Iterator<Item = &Node> {
         self.nodes.iter().filter(|node| !node.slots.is_empty())
+    }
+
+    /// Returns the reachable nodes that act as primaries. One that is listed as a spare may just have received slots.
+    pub(crate) fn possible_owners(&self) -> impl Iterator<Item = &Node> {
+        self.nodes.iter().filter(|node| {
+            matches!(node.role, Role::Primary | Role::Spare) && node.get("role") == Some("master")
+        })
     }
 
     /// Fails unless every slot belongs to a reachable node that acts as a primary.

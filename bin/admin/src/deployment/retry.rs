@@ -8,6 +8,8 @@ use anyhow::{Error, Result};
 use crate::client::ErrorReply;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// Longer than an ordinary failover.
+const NOTICE_AFTER: Duration = Duration::from_secs(5);
 const DELAY_MIN: Duration = Duration::from_millis(20);
 const DELAY_MAX: Duration = Duration::from_secs(1);
 
@@ -30,6 +32,7 @@ const TRANSIENT_CODES: [&str; 12] = [
 #[derive(Debug, Default)]
 pub(crate) struct Retry {
     first_failure: Option<Instant>,
+    has_noticed: bool,
 }
 
 impl Retry {
@@ -41,6 +44,13 @@ impl Retry {
             .next()
             .is_some_and(|code| TRANSIENT_CODES.contains(&code))
             || reply.contains("cannot be used with replica instances")
+    }
+
+    /// Returns a message for the operator, once, when the wait becomes long.
+    pub(crate) fn notice(&mut self, error: &Error) -> Option<String> {
+        let is_due = self.first_failure?.elapsed() > NOTICE_AFTER
+            && !std::mem::replace(&mut self.has_noticed, true);
+        is_due.then(|| format!("Retrying for up to {} s: {error:#}", TIMEOUT.as_secs()))
     }
 
     /// Sleeps before the next attempt. Returns `error` if it is a permanent error reply, or if the time is up.

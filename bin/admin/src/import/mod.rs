@@ -19,7 +19,7 @@ mod source;
 mod stream;
 mod verify;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
@@ -28,6 +28,7 @@ use self::checkpoint::Checkpoint;
 use self::functions::Libraries;
 use self::source::{Cursor, Shard, SourceFlags, key_count};
 use crate::client::Target;
+use crate::interrupt;
 use crate::loader::{Job, Loader};
 use crate::output::{self, Unit, count, line};
 
@@ -36,6 +37,9 @@ pub struct Flags {
     /// Overwrite keys and function libraries that the target already has
     #[arg(long)]
     replace: bool,
+    /// Write the source's only database, or the one in --db, to this database
+    #[arg(long, value_name = "NUMBER")]
+    into_db: Option<u32>,
     /// Show what would be copied, and change nothing
     #[arg(long)]
     dry_run: bool,
@@ -55,6 +59,11 @@ impl Flags {
             .source
             .discover(self.target.connect_timeout)
             .context("cannot read the source")?;
+        let databases = BTreeSet::from_iter(shards.iter().flat_map(|it| it.databases.keys()));
+        ensure!(
+            self.into_db.is_none() || databases.len() <= 1,
+            "--into-db takes one database; choose it with --db"
+        );
         for shard in &shards {
             let mut run_ids = loader
                 .deployment()
@@ -68,9 +77,9 @@ impl Flags {
             let available = loader.limits().databases;
             for &db in shard.databases.keys() {
                 ensure!(
-                    (db as usize) < available,
+                    (self.into_db.unwrap_or(db) as usize) < available,
                     "the source has keys in database {db}, but the target has only {}; \
-                     choose the databases to copy with --db",
+                     choose the databases to copy with --db, or copy one of them with --into-db 0",
                     count(available, "database")
                 );
             }
@@ -83,6 +92,9 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
     let connector = flags.target.connector()?;
     let mut loader =
         Loader::connect(&connector, &connector.seed).context("cannot use the target")?;
+    if let Some(db) = flags.into_db {
+        loader.use_database(db);
+    }
     let shards = flags.shards(&loader)?;
     line(format!(
         "Source: {}, {} in {}",
@@ -113,6 +125,7 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
             count(checkpoint.unfinished.len(), "unfinished key")
         ));
     }
+    interrupt::explain("The target has some of the keys; run the same command to resume.");
     let failed = transfer(flags, &shards, &libraries, &mut loader, &mut checkpoint)
         .context("the import stopped (run the same command to resume)")?;
     checkpoint.remove()?;

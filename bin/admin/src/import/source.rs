@@ -67,6 +67,7 @@ impl SourceFlags {
             key: self.from_key.clone(),
             sni: self.from_sni.clone(),
             connect_timeout,
+            is_other_server: true,
             ..Target::default()
         };
         let (connector, db) = access.connector_and_database()?;

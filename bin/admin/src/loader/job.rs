@@ -1,6 +1,6 @@
 //! The requests for one key.
 
-use almandine_protocol::write_request;
+use almandine_protocol::{Reply, Version, write_request};
 
 /// The requests that write or read one key.
 ///
@@ -35,6 +35,24 @@ impl Job {
             .iter()
             .map(|arg| arg.len())
             .fold(self.longest_argument, usize::max);
+    }
+
+    /// Returns the job with `words` inserted at the start of each request.
+    pub(super) fn prefixed(&self, words: &[&str]) -> Job {
+        let mut job = Job::new(self.db, &self.key);
+        for request in self.requests() {
+            let digits = request[1..].iter().take_while(|it| it.is_ascii_digit());
+            let count = digits
+                .clone()
+                .fold(0, |sum, digit| sum * 10 + usize::from(digit - b'0'));
+            let mut header = Reply::new(&mut job.encoded, Version::Resp2);
+            header.array(count + words.len());
+            words.iter().for_each(|word| header.bulk(word.as_bytes()));
+            job.encoded
+                .extend_from_slice(&request["*\r\n".len() + digits.count()..]);
+            job.ends.push(job.encoded.len());
+        }
+        job
     }
 
     /// Returns the size of all requests in bytes.

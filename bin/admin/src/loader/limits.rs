@@ -15,6 +15,8 @@ pub(crate) struct Limits {
     pub(crate) databases: usize,
     /// The longest argument of a request, in bytes.
     pub(crate) argument_max: usize,
+    /// The database that replaces that of every job.
+    pub(super) only_database: Option<u32>,
 }
 
 impl Limits {
@@ -26,6 +28,7 @@ impl Limits {
                 usize::MAX
             },
             argument_max: usize::MAX,
+            only_database: None,
         };
         for primary in deployment.primaries() {
             let mut connection = connector.connect(&primary.address)?;
@@ -47,7 +50,7 @@ impl Limits {
     /// Fails if the target cannot accept `job`.
     pub(crate) fn check(&self, job: &Job) -> Result<()> {
         ensure!(
-            (job.db as usize) < self.databases,
+            (self.only_database.unwrap_or(job.db) as usize) < self.databases,
             "cannot write {}: the last database of the target is {}",
             job.label(),
             self.databases.saturating_sub(1)

@@ -28,13 +28,18 @@ impl Link {
     }
 
     /// Returns the replies to each job, once the connected replicas have its writes. Jobs should be sorted by database.
-    pub(super) fn execute(&mut self, jobs: &[&Job]) -> Result<Vec<Vec<Value>>> {
+    pub(super) fn execute(
+        &mut self,
+        jobs: &[&Job],
+        only_db: Option<u32>,
+    ) -> Result<Vec<Vec<Value>>> {
         let mut replies = Vec::with_capacity(jobs.len());
         for jobs in jobs.chunk_by(|a, b| a.db == b.db) {
+            let db = only_db.unwrap_or(jobs[0].db);
             // SELECT is not pipelined: if it failed, the requests after it would change the wrong database.
-            if self.db != jobs[0].db {
-                self.connection.call(&["SELECT", &jobs[0].db.to_string()])?;
-                self.db = jobs[0].db;
+            if self.db != db {
+                self.connection.call(&["SELECT", &db.to_string()])?;
+                self.db = db;
             }
             let mut all = self
                 .connection

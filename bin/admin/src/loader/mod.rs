@@ -7,6 +7,7 @@ mod durability;
 mod job;
 mod limits;
 mod link;
+mod replayer;
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -18,7 +19,8 @@ use anyhow::{Error, Result, anyhow, bail, ensure};
 pub(crate) use self::job::Job;
 pub(crate) use self::limits::Limits;
 use self::link::Link;
-use crate::client::{Address, Connection, Connector, in_parallel};
+pub(crate) use self::replayer::Replayer;
+use crate::client::{Address, Connection, Connector, ErrorReply, in_parallel};
 use crate::deployment::{Deployment, Node, Retry};
 
 /// [`Loader::write`] sends a batch once it has this many bytes.
@@ -61,6 +63,11 @@ impl Loader {
 
     pub(crate) fn limits(&self) -> Limits {
         self.limits
+    }
+
+    /// Runs all later jobs in `db`, whichever database they name.
+    pub(crate) fn use_database(&mut self, db: u32) {
+        self.limits.only_database = Some(db);
     }
 
     /// Queues a job whose replies matter only if they are errors.
@@ -115,8 +122,10 @@ impl Loader {
         let batches = in_parallel(routes, |(address, link, mut indexes)| {
             indexes.sort_by_key(|&index| jobs[index].db);
             let mut link = link.map_or_else(|| Link::open(connector, address), Ok)?;
-            let replies =
-                link.execute(&Vec::from_iter(indexes.iter().map(|&index| &jobs[index])))?;
+            let replies = link.execute(
+                &Vec::from_iter(indexes.iter().map(|&index| &jobs[index])),
+                self.limits.only_database,
+            )?;
             Ok::<_, Error>((address, link, indexes.into_iter().zip(replies)))
         });
         let mut outcome = Ok(());
@@ -145,6 +154,21 @@ impl Loader {
     pub(crate) fn load_library(&mut self, code: &[u8]) -> Result<()> {
         self.broadcast(&[b"FUNCTION", b"LOAD", b"REPLACE", code])
             .map(drop)
+    }
+
+    /// Loads a function library on the primaries that have none of that name.
+    pub(crate) fn add_library(&mut self, code: &[u8]) -> Result<()> {
+        self.on_each_primary(|connection, _, _| {
+            match connection.call(&[b"FUNCTION".as_slice(), b"LOAD", code]) {
+                Err(error)
+                    if !ErrorReply::of(&error).is_some_and(|it| it.contains("already exists")) =>
+                {
+                    Err(error)
+                }
+                _ => Ok(()),
+            }
+        })
+        .map(drop)
     }
 
     /// Runs an idempotent command on every primary, and returns their replies.

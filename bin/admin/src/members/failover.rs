@@ -20,7 +20,7 @@ pub struct Flags {
     #[arg(long, value_name = "REPLICA")]
     to: Option<String>,
     #[command(flatten)]
-    common: CommonFlags,
+    pub(crate) common: CommonFlags,
 }
 
 pub(crate) fn run(flags: &Flags) -> Result<()> {

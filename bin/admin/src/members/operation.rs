@@ -7,6 +7,7 @@ use anyhow::{Context, Result, ensure};
 
 use crate::client::{Connector, ErrorReply, Target};
 use crate::deployment::{Deployment, Node, POLL_INTERVAL, State, Vote};
+use crate::interrupt;
 use crate::output;
 
 /// How long a change is retried, which covers the election of a Raft leader and the agreement on a cluster version.
@@ -22,11 +23,27 @@ pub(crate) struct CommonFlags {
     /// Stop waiting after this long
     #[arg(long, value_name = "SECONDS", default_value_t = 3600)]
     timeout: u32,
+    /// Do nothing unless this environment variable is set. For hooks that also run before an installation
+    #[arg(long, value_name = "NAME")]
+    only_if_env: Option<String>,
     #[command(flatten)]
     target: Target,
 }
 
 impl CommonFlags {
+    /// Runs `task`, unless `--only-if-env` says otherwise.
+    pub(crate) fn guard(&self, task: impl FnOnce() -> Result<()>) -> Result<()> {
+        let Some(name) = self
+            .only_if_env
+            .as_ref()
+            .filter(|it| std::env::var_os(it).is_none())
+        else {
+            return task();
+        };
+        output::line(format!("Nothing to do: {name} is not set."));
+        Ok(())
+    }
+
     /// Returns whether the task must end after printing its plan, and says so.
     pub(crate) fn stops_after_plan(&self) -> bool {
         if self.dry_run {
@@ -46,6 +63,7 @@ pub(crate) struct Operation {
 impl Operation {
     pub(crate) fn start(flags: &CommonFlags) -> Result<Operation> {
         let connector = flags.target.connector()?;
+        interrupt::explain("Nothing was changed.");
         let began = Instant::now();
         let mut deployment = Deployment::survey(&connector, &connector.seed)?;
         while began.elapsed() < DETECTION_TIME
@@ -83,6 +101,9 @@ impl Operation {
 
     /// Runs a command that may take until the deadline.
     pub(crate) fn call(&self, node: &Node, args: &[&str]) -> Result<()> {
+        interrupt::explain(
+            "The deployment continues what it has been told so far; see `almandine status`, or run the command again to finish.",
+        );
         let mut connection = self.connector.connect(&node.address)?;
         connection.set_timeout(
             self.deadline

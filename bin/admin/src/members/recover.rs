@@ -27,7 +27,7 @@ pub struct Flags {
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
-    common: CommonFlags,
+    pub(crate) common: CommonFlags,
 }
 
 /// What happens to a shard that is not serving.
@@ -319,6 +319,12 @@ impl Repair {
             "{} is a primary.",
             list(serving(&operation.deployment))
         ));
+        if self.promoted().is_none() {
+            let slots = self.primary.slots.to_string().replace(' ', ",");
+            output::line(format!(
+                "To refill only its slots: almandine restore BACKUP --slots {slots} --replace --node {node}"
+            ));
+        }
         Ok(())
     }
 }

@@ -1,6 +1,6 @@
 //! `almandine remove`: takes nodes out of a deployment for good. Their files are not deleted.
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
 
 use crate::client::ErrorReply;
 use crate::deployment::{Deployment, Mode, Node, Role, State};
@@ -21,18 +21,21 @@ pub struct Flags {
     keep: Keep,
     #[command(flatten)]
     size: Size,
+    /// Succeed even if none of the nodes is a member, as in a script that is run again
+    #[arg(long, conflicts_with = "keep")]
+    if_member: bool,
     /// Do not ask before leaving too few nodes for automatic failover
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
-    common: CommonFlags,
+    pub(crate) common: CommonFlags,
 }
 
 pub(crate) fn run(flags: &Flags) -> Result<()> {
     let mut operation = Operation::start_with_quorum(&flags.common)?;
     let selection = flags.keep.select(&mut operation)?;
     let deployment = &operation.deployment;
-    let leaving = [named_members(deployment, &flags.nodes)?, selection.leaving].concat();
+    let leaving = [named_members(deployment, flags)?, selection.leaving].concat();
     if leaving.is_empty() {
         output::line("Nothing to do: no node leaves.");
         return Ok(());
@@ -85,13 +88,16 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
 }
 
 /// Skips the nodes that an interrupted run has removed. If no name is a member, a mistake is more likely.
-fn named_members(deployment: &Deployment, names: &[String]) -> Result<Vec<Node>> {
+fn named_members(deployment: &Deployment, flags: &Flags) -> Result<Vec<Node>> {
+    let names = &flags.nodes;
     let (unknown, known): (Vec<_>, Vec<_>) = names
         .iter()
         .cloned()
         .partition(|name| matches!(deployment.try_find(name), Ok(None)));
-    if known.is_empty() {
-        return deployment.find_all(names);
+    if known.is_empty() && !flags.if_member {
+        return deployment
+            .find_all(names)
+            .context("nothing to remove, which --if-member would accept");
     }
     for name in unknown {
         output::line(format_args!("Skipping {name}, which is not a member."));

@@ -1,6 +1,6 @@
 //! Reads all files before the first write, to find whatever would stop a restore halfway.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::time::SystemTime;
 
 use almandine_cluster::slot::{SLOTS, Slot, SlotSet};
@@ -8,6 +8,7 @@ use almandine_storage::rdb::{self, Compression, Entry, Item};
 use anyhow::{Result, bail};
 use sha2::{Digest, Sha256};
 
+use super::code::Code;
 use super::requests::job_for;
 use super::source::Source;
 use crate::loader::Limits;
@@ -23,9 +24,9 @@ pub(super) struct Inventory {
     pub(super) permanent: u64,
     /// The serialized size of the live keys in each slot. They need at least about as much memory.
     pub(super) slot_bytes: Vec<u64>,
-    /// The code of each function library, by name.
-    pub(super) libraries: BTreeMap<String, Vec<u8>>,
-    pub(super) scripts: BTreeSet<Vec<u8>>,
+    pub(super) code: Code,
+    /// For each file, the database that its replication stream had selected.
+    pub(super) stream_dbs: Vec<u32>,
     pub(super) warnings: Vec<String>,
 }
 
@@ -34,6 +35,7 @@ impl Inventory {
         let now_ms = i64::try_from(SystemTime::UNIX_EPOCH.elapsed()?.as_millis())?;
         let mut inventory = Inventory {
             slot_bytes: vec![0; SLOTS],
+            stream_dbs: vec![0; source.files.len()],
             ..Inventory::default()
         };
         let (mut first_file, mut shared) = (vec![None; SLOTS], SlotSet::default());
@@ -48,7 +50,10 @@ impl Inventory {
                     inventory.add_key(&entry, slot, now_ms);
                     None
                 }
-                Item::Function(code) => inventory.add_library(code),
+                Item::Function(code) => {
+                    inventory.code.add_library(file, code);
+                    None
+                }
                 Item::SlotImport { .. } => {
                     Some("skipping the slots that its node was still importing".to_owned())
                 }
@@ -60,14 +65,22 @@ impl Inventory {
                     name: b"lua",
                     value,
                 } => {
-                    inventory.scripts.insert(value.to_vec());
+                    inventory.code.scripts.insert(value.to_vec());
+                    None
+                }
+                Item::Aux {
+                    name: b"repl-stream-db",
+                    value,
+                } => {
+                    inventory.stream_dbs[file] =
+                        String::from_utf8_lossy(value).parse().unwrap_or(0);
                     None
                 }
                 Item::Aux { .. } | Item::Sizes { .. } => None,
             };
-            inventory.warnings.extend(
-                warning.map(|text| format!("{}: {text}", source.files[file].path.display())),
-            );
+            inventory
+                .warnings
+                .extend(warning.map(|text| format!("{}: {text}", source.files[file].path)));
             Ok(())
         })?;
         if !shared.is_empty() {
@@ -90,22 +103,6 @@ impl Inventory {
         );
         self.slot_bytes[slot.index()] += (entry.key.len() + payload.len()) as u64;
     }
-
-    /// Returns a warning if an earlier file has other code under the same name.
-    fn add_library(&mut self, code: &[u8]) -> Option<String> {
-        let text = String::from_utf8_lossy(code);
-        let header = text.lines().next().unwrap_or_default();
-        let name = header
-            .split_whitespace()
-            .find_map(|word| word.strip_prefix("name="))
-            .unwrap_or(header);
-        let kept = self
-            .libraries
-            .entry(name.to_owned())
-            .or_insert_with(|| code.to_vec());
-        (kept != code)
-            .then(|| format!("library {name} differs from that of an earlier file, which is used"))
-    }
 }
 
 /// Fails if two files have the same key. Only the `shared` slots, which have keys in several files, take memory.
@@ -125,8 +122,8 @@ fn check_distinct(source: &Source, shared: &SlotSet) -> Result<()> {
                 "key \"{}\" is in both {} and {}; give one file per shard, or \
                  restore the files one at a time with --replace",
                 key.escape_ascii(),
-                source.files[other].path.display(),
-                source.files[file].path.display()
+                source.files[other].path,
+                source.files[file].path
             );
         }
         Ok(())

@@ -1,5 +1,7 @@
 //! `almandine restore`: writes a backup or RDB files into a running deployment of any shape.
 
+mod code;
+mod history;
 mod inventory;
 mod requests;
 mod source;
@@ -8,24 +10,33 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, SystemTime};
 
+use almandine_cluster::slot::{Slot, SlotSet};
 use almandine_protocol::Value;
-use almandine_storage::rdb::{self, Item};
+use almandine_storage::rdb::Item;
 use anyhow::{Context, Result, bail, ensure};
 
+use self::code::Existing;
+use self::history::History;
 use self::inventory::Inventory;
 use self::source::Source;
+use crate::backup::Settings;
+use crate::backup::recording::{Playback, Until};
 use crate::client::{Connector, Fields, Target};
 use crate::deployment::{Deployment, POLL_INTERVAL};
-use crate::loader::Loader;
+use crate::interrupt;
+use crate::loader::{Job, Loader, Replayer};
 use crate::output;
+use crate::store::Location;
 
 /// The primaries are not counted at the same instant, so one count can miss slots that are changing owner.
 const COUNT_ATTEMPTS: usize = 10;
+/// Frees the keys in the background, so that a large node does not stall.
+const FLUSH: &[&[u8]] = &[b"FLUSHALL", b"ASYNC"];
 
 #[derive(Debug, clap::Args)]
 pub struct Flags {
-    /// A directory from `almandine backup`, or RDB files of Almandine, Redis or Valkey
-    #[arg(value_name = "DIR|FILE", required = true)]
+    /// A backup or a series of them, or RDB files of Almandine, Redis or Valkey; also as s3://, gs:// or az:// URLs
+    #[arg(value_name = "DIR|FILE|URL", required = true)]
     paths: Vec<PathBuf>,
     /// First delete all keys and function libraries of the target
     #[arg(long, conflicts_with = "replace")]
@@ -33,6 +44,15 @@ pub struct Flags {
     /// Overwrite keys and libraries of the same name, and keep the rest
     #[arg(long)]
     replace: bool,
+    /// Restore a recording as of this time, such as 2026-03-01T14:30:00Z, or `latest`
+    #[arg(long, value_name = "TIME", conflicts_with_all = ["replace", "slots"])]
+    until: Option<Until>,
+    /// Restore only the keys of these slots, such as 0-5460,9000
+    #[arg(long, value_name = "RANGES", value_parser = parse_slots, conflicts_with = "flush")]
+    slots: Option<SlotSet>,
+    /// Also restore the ACL users and roles, and the cluster-wide parameters
+    #[arg(long)]
+    settings: bool,
     /// Do not prompt before --flush deletes keys
     #[arg(short, long)]
     yes: bool,
@@ -43,20 +63,54 @@ pub struct Flags {
     target: Target,
 }
 
+fn parse_slots(text: &str) -> Result<SlotSet> {
+    let mut slots = SlotSet::default();
+    for range in text.split([',', ' ']).filter(|it| !it.is_empty()) {
+        let found = Slot::parse_range(range)
+            .map(SlotSet::from_iter)
+            .filter(|it| !it.is_empty());
+        slots.union_with(
+            &found.context("give ascending ranges of slots up to 16383, such as 0-5460,9000")?,
+        );
+    }
+    ensure!(!slots.is_empty(), "it names no slot");
+    Ok(slots)
+}
+
+/// What to restore, once it has passed all checks.
+struct Contents {
+    source: Source,
+    inventory: Inventory,
+    history: Option<History>,
+}
+
+impl Contents {
+    fn summary(&self) -> String {
+        let keys = match &self.history {
+            Some(history) => format!(
+                "the keys as of {} ({})",
+                history.time(),
+                output::count(history.writes, "recorded write")
+            ),
+            None => output::count(self.inventory.live, "key"),
+        };
+        match self.inventory.code.libraries().len() {
+            0 => keys,
+            1 => format!("{keys} and 1 function library"),
+            count => format!("{keys} and {count} function libraries"),
+        }
+    }
+}
+
 pub(crate) fn run(flags: &Flags) -> Result<()> {
     let connector = flags.target.connector()?;
-    let (source, inventory, mut loader) =
-        prepare(flags, &connector).context("nothing was changed")?;
-    describe(&source, &inventory)?;
+    interrupt::explain("Nothing was changed.");
+    let (contents, mut loader) = prepare(flags, &connector).context("nothing was changed")?;
+    describe(flags, &contents)?;
     let before = loader.deployment().clone();
     let summary = format!(
-        "{}{} into {}",
-        output::count(inventory.live, "key"),
-        match inventory.libraries.len() {
-            0 => String::new(),
-            1 => " and 1 function library".to_owned(),
-            count => format!(" and {count} function libraries"),
-        },
+        "{} into {}",
+        contents.summary(),
         output::count(before.primaries().count(), "shard")
     );
     let deleted = (flags.flush && before.keys() > 0).then(|| output::count(before.keys(), "key"));
@@ -73,11 +127,23 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
             connector.seed
         ))?;
     }
-    write(flags, &source, &inventory, &mut loader)
-        .and_then(|()| check_result(&connector, &before, &inventory))
-        .context("the restore is incomplete (repeat it with --replace or --flush)")?;
+    let remedy = match (flags.until, &flags.slots) {
+        (Some(_), _) => "repeat it with --flush",
+        (_, Some(_)) => "repeat it with --replace",
+        _ => "repeat it with --replace or --flush",
+    };
+    interrupt::explain(format!("The target is partly restored; {remedy}."));
+    write(flags, &connector, &contents, &mut loader)
+        .and_then(|()| check_result(&connector, &before, &contents.inventory))
+        .with_context(|| format!("the restore is incomplete ({remedy})"))?;
     output::line(format!("Restored {summary}."));
-    Ok(())
+    // Last, so that applications cannot log in while keys are missing.
+    match contents.source.settings().filter(|_| flags.settings) {
+        Some(settings) => settings
+            .restore(&connector, loader.deployment())
+            .context("the keys are restored, but not all settings"),
+        None => Ok(()),
+    }
 }
 
 /// Compares the files of a backup with its manifest, and describes it.
@@ -93,33 +159,47 @@ pub fn check_backup(dir: &Path) -> Result<String> {
     Ok(format!("backup with {}", output::count(keys, "key")))
 }
 
-fn prepare(flags: &Flags, connector: &Connector) -> Result<(Source, Inventory, Loader)> {
+fn prepare(flags: &Flags, connector: &Connector) -> Result<(Contents, Loader)> {
+    let playback = match (flags.until, &flags.paths[..]) {
+        (None, _) => None,
+        (Some(until), [root]) => Some(Playback::find(&Location::parse(root)?, until)?),
+        _ => bail!("--until takes one backup or series"),
+    };
+    let mut source = playback
+        .as_ref()
+        .map_or_else(|| Source::open(&flags.paths), history::snapshots)?;
+    if let Some(slots) = &flags.slots {
+        source.restrict_to(slots);
+    }
     ensure!(
-        flags
-            .paths
-            .iter()
-            .all(|it| it.exists() || !it.to_string_lossy().contains("://")),
-        "the source must be on this host; name the target with --node"
+        !flags.settings || source.settings().is_some(),
+        "the backup has no settings"
     );
-    let source = Source::open(&flags.paths)?;
     let must_be_empty = !flags.flush && !flags.replace;
     let connect = || {
         let loader = Loader::connect(connector, &connector.seed)?;
         let keys = loader.deployment().keys();
         ensure!(
             keys == 0 || !must_be_empty,
-            not_empty(&output::count(keys, "key"))
+            not_empty(flags, &output::count(keys, "key"))
         );
         Ok(loader)
     };
-    let inventory = Inventory::take(&source, connect()?.limits())?;
+    let (limits, mode) = connect().map(|it| (it.limits(), it.deployment().mode))?;
+    let mut inventory = Inventory::take(&source, limits)?;
+    let history = playback
+        .map(|it| History::check(it, &mut inventory, mode, limits))
+        .transpose()?;
     // Reading the files can take minutes, in which the target may have changed.
     let mut loader = connect()?;
-    if must_be_empty && !inventory.libraries.is_empty() {
+    if let Some(history) = &history {
+        history.check_commands(&mut loader)?;
+    }
+    if must_be_empty && !inventory.code.libraries().is_empty() {
         let lists = loader.broadcast(&[b"FUNCTION", b"LIST"])?;
         ensure!(
             lists.iter().all(|list| *list == Value::Array(Vec::new())),
-            not_empty("function libraries")
+            not_empty(flags, "function libraries")
         );
     }
     for primary in loader.deployment().primaries() {
@@ -140,15 +220,36 @@ fn prepare(flags: &Flags, connector: &Connector) -> Result<(Source, Inventory, L
             );
         }
     }
-    Ok((source, inventory, loader))
+    Ok((
+        Contents {
+            source,
+            inventory,
+            history,
+        },
+        loader,
+    ))
 }
 
-fn not_empty(contents: &str) -> String {
-    format!("the target has {contents}; pass --flush to empty it first, or --replace to merge")
+fn not_empty(flags: &Flags, contents: &str) -> String {
+    let advice = match (flags.until, &flags.slots) {
+        (Some(_), _) => "pass --flush to empty it first",
+        (_, Some(_)) => "pass --replace to overwrite keys of the same name in those slots",
+        _ => {
+            "pass --flush to empty it first, or --replace to merge. Both roll back every shard: to refill only a lost one, pass --slots RANGES --replace"
+        }
+    };
+    format!("the target has {contents}; {advice}")
 }
 
-fn describe(source: &Source, inventory: &Inventory) -> Result<()> {
-    if let Some(started_at) = source.started_at {
+fn describe(
+    flags: &Flags,
+    Contents {
+        source,
+        inventory,
+        history,
+    }: &Contents,
+) -> Result<()> {
+    if let Some(started_at) = source.manifest.as_ref().map(|it| it.started_at) {
         let age = SystemTime::UNIX_EPOCH
             .elapsed()?
             .saturating_sub(Duration::from_secs(started_at));
@@ -157,10 +258,19 @@ fn describe(source: &Source, inventory: &Inventory) -> Result<()> {
             indicatif::HumanDuration(age)
         ));
     }
-    if inventory.expired > 0 {
+    if inventory.expired > 0 && history.is_none() {
         output::line(format!(
             "Skipping {}.",
             output::count(inventory.expired, "expired key")
+        ));
+    }
+    if !flags.settings && source.settings().is_some_and(Settings::is_worth_restoring) {
+        output::line("Leaving out its users and settings; --settings includes them.");
+    }
+    for (file, name) in inventory.code.conflicts() {
+        output::line(format!(
+            "warning: {}: library {name} differs from that of an earlier file, which is used",
+            source.files[file].path
         ));
     }
     for warning in &inventory.warnings {
@@ -169,40 +279,48 @@ fn describe(source: &Source, inventory: &Inventory) -> Result<()> {
     Ok(())
 }
 
-fn write(flags: &Flags, source: &Source, inventory: &Inventory, loader: &mut Loader) -> Result<()> {
-    // Only a node can compile the libraries. They go first, in one atomic command, so a bad one costs no keys.
-    if flags.flush || !inventory.libraries.is_empty() {
-        let mut payload = Vec::new();
-        rdb::dump_functions(
-            inventory.libraries.values().map(Vec::as_slice),
-            &mut payload,
+fn write(
+    flags: &Flags,
+    connector: &Connector,
+    contents: &Contents,
+    loader: &mut Loader,
+) -> Result<()> {
+    let existing = match flags.slots {
+        Some(_) => Existing::Keep,
+        None if flags.flush => Existing::Delete,
+        None => Existing::Overwrite,
+    };
+    // The libraries go first, so that a bad one costs no keys.
+    contents.inventory.code.load(loader, existing)?;
+    if let Some(history) = &contents.history {
+        let mut replayer = Replayer::start(loader)?;
+        if flags.flush {
+            let mut job = Job::new(0, b"");
+            job.push(FLUSH);
+            replayer.broadcast(&job)?;
+            await_freed(loader)?;
+        }
+        ensure!(
+            loader.deployment().refresh(connector)?.keys() == 0,
+            "a client has written to the target"
         );
-        let policy = if flags.flush { "FLUSH" } else { "REPLACE" };
-        loader
-            .broadcast(&[b"FUNCTION", b"RESTORE", &payload, policy.as_bytes()])
-            .context("cannot load the function libraries")?;
+        history.replay(&contents.source, replayer)?;
+    } else {
+        if flags.flush {
+            loader.broadcast(FLUSH)?;
+            await_freed(loader)?;
+        }
+        contents.source.read("Restoring", |_, item| match item {
+            Item::Entry(entry) => loader.write(requests::job_for(&entry, loader.limits())?),
+            _ => Ok(()),
+        })?;
     }
-    // A user that may restore keys need not be allowed to load scripts.
-    let load = |source: &Vec<u8>| loader.broadcast(&[b"SCRIPT", b"LOAD", source]).map(drop);
-    if let Err(error) = inventory.scripts.iter().try_for_each(load) {
-        output::line(format!(
-            "warning: cannot load the cached scripts: {error:#}"
-        ));
-    }
-    if flags.flush {
-        flush(loader)?;
-    }
-    source.read("Restoring", |_, item| match item {
-        Item::Entry(entry) => loader.write(requests::job_for(&entry, loader.limits())?),
-        _ => Ok(()),
-    })?;
     loader.finish()
 }
 
-/// Frees the keys in the background, so that a large node does not stall, and waits until their memory is available.
-fn flush(loader: &mut Loader) -> Result<()> {
+/// Waits until the memory of flushed keys is available.
+fn await_freed(loader: &mut Loader) -> Result<()> {
     let _spinner = output::spinner("Deleting");
-    loader.broadcast(&[b"FLUSHALL", b"ASYNC"])?;
     let is_freeing =
         |info: String| Fields::parse(&info).number("lazyfree_pending_objects") > Some(0);
     while loader

@@ -1,73 +1,110 @@
-//! The files to restore.
+//! The snapshots to restore.
 
-use std::fs;
 use std::path::PathBuf;
 
-use almandine_cluster::slot::SlotSet;
+use almandine_cluster::slot::{Slot, SlotSet};
 use almandine_storage::rdb::Item;
 use anyhow::{Context, Result, ensure};
 
-use crate::backup::{Manifest, ShardFile, scan};
+use crate::backup::Settings;
+use crate::backup::{Manifest, Series, ShardFile, scan};
 use crate::output::{self, Unit};
+use crate::store::Location;
 
 /// A backup, or a list of RDB files.
 pub(super) struct Source {
     pub(super) files: Vec<SourceFile>,
-    /// When the backup started, in Unix seconds.
-    pub(super) started_at: Option<u64>,
+    pub(super) manifest: Option<Manifest>,
 }
 
 pub(super) struct SourceFile {
-    pub(super) path: PathBuf,
+    pub(super) path: Location,
     bytes: u64,
     /// The file's entry in the manifest, if there is one.
     listed: Option<ShardFile>,
+    /// The keys of other slots are skipped.
+    pub(super) slots: SlotSet,
 }
 
 impl SourceFile {
-    fn new(path: PathBuf, listed: Option<ShardFile>) -> Result<SourceFile> {
-        let name = path.display();
-        let metadata = fs::metadata(&path).with_context(|| format!("cannot read {name}"))?;
-        ensure!(
-            metadata.is_file(),
-            "{name} is not a regular file; give one backup directory, or RDB files"
-        );
-        let bytes = metadata.len();
-        if let Some(listed) = &listed {
-            ensure!(
-                bytes == listed.bytes,
-                "{name} is damaged: it has {bytes} bytes instead of {}",
-                listed.bytes
-            );
-        }
+    fn unlisted(path: Location) -> Result<SourceFile> {
+        let bytes = path.size()?.with_context(|| format!("cannot read {path}: it is not a regular file; give one backup directory, or RDB files"))?;
         Ok(SourceFile {
             path,
             bytes,
-            listed,
+            listed: None,
+            slots: SlotSet::full(),
+        })
+    }
+
+    pub(super) fn listed(dir: &Location, listed: &ShardFile) -> Result<SourceFile> {
+        listed.check_name()?;
+        let path = dir.join(&listed.name);
+        let bytes = path
+            .size()?
+            .with_context(|| format!("cannot read {path}: it is missing"))?;
+        ensure!(
+            bytes == listed.bytes,
+            "{path} is damaged: it has {bytes} bytes instead of {}",
+            listed.bytes
+        );
+        Ok(SourceFile {
+            path,
+            bytes,
+            slots: listed.slots.clone(),
+            listed: Some(listed.clone()),
         })
     }
 }
 
 impl Source {
     pub(super) fn open(paths: &[PathBuf]) -> Result<Source> {
-        if let [dir] = paths
-            && dir.is_dir()
+        let paths = paths
+            .iter()
+            .map(|it| Location::parse(it))
+            .collect::<Result<Vec<_>>>()?;
+        if let [root] = &paths[..]
+            && !root.size().is_ok_and(|it| it.is_some())
         {
-            let manifest = Manifest::read(dir)?;
+            let series = Series::read(root)?;
+            let backup = series.newest()?;
+            if backup.dir.to_string() != root.to_string() {
+                output::line(format!("The newest backup is {}.", backup.dir));
+            }
+            if let Some(recorded) = backup.recorded() {
+                output::line(format!(
+                    "Leaving out its recorded writes up to {}; --until includes them.",
+                    recorded.end()
+                ));
+            }
+            let manifest = Manifest::read(&backup.dir)?;
             let files = manifest
                 .files
-                .into_iter()
-                .map(|file| SourceFile::new(dir.join(&file.name), Some(file)));
+                .iter()
+                .map(|it| SourceFile::listed(&backup.dir, it));
             return Ok(Source {
                 files: files.collect::<Result<_>>()?,
-                started_at: Some(manifest.started_at),
+                manifest: Some(manifest),
             });
         }
-        let files = paths.iter().map(|path| SourceFile::new(path.clone(), None));
         Ok(Source {
-            files: files.collect::<Result<_>>()?,
-            started_at: None,
+            files: paths
+                .into_iter()
+                .map(SourceFile::unlisted)
+                .collect::<Result<_>>()?,
+            manifest: None,
         })
+    }
+
+    pub(super) fn settings(&self) -> Option<&Settings> {
+        self.manifest.as_ref()?.settings.as_ref()
+    }
+
+    pub(super) fn restrict_to(&mut self, slots: &SlotSet) {
+        for file in &mut self.files {
+            file.slots = file.slots.iter().filter(|&it| slots.contains(it)).collect();
+        }
+        self.files.retain(|it| !it.slots.is_empty());
     }
 
     /// Visits the items to restore, each with the index of its file, and checks the files against the manifest.
@@ -81,21 +118,35 @@ impl Source {
             self.files.iter().map(|file| file.bytes).sum(),
             Unit::Bytes,
         );
-        for (index, SourceFile { path, listed, .. }) in self.files.iter().enumerate() {
-            let slots = listed
-                .as_ref()
-                .map_or_else(SlotSet::full, |file| file.slots.clone());
-            let found = scan(path, &slots, &bar, |item| visit(index, item))?;
+        for (
+            index,
+            SourceFile {
+                path,
+                bytes,
+                listed,
+                slots,
+            },
+        ) in self.files.iter().enumerate()
+        {
+            let (mut keys, counted) = (0, listed.as_ref().map_or(slots, |it| &it.slots));
+            let found = scan(path, *bytes, &SlotSet::full(), &bar, |item| {
+                if let Item::Entry(entry) = &item {
+                    let slot = Slot::of(entry.key);
+                    keys += u64::from(counted.contains(slot));
+                    if !slots.contains(slot) {
+                        return Ok(());
+                    }
+                }
+                visit(index, item)
+            })?;
             if let Some(listed) = listed {
-                let name = path.display();
                 ensure!(
                     found.sha256 == listed.sha256,
-                    "{name} does not match its checksum in the manifest"
+                    "{path} does not match its checksum in the manifest"
                 );
                 ensure!(
-                    found.keys == listed.keys,
-                    "{name} has {} keys, but the manifest lists {}",
-                    found.keys,
+                    keys == listed.keys,
+                    "{path} has {keys} keys, but the manifest lists {}",
                     listed.keys
                 );
             }

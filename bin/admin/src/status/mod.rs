@@ -97,7 +97,10 @@ fn cells(row: &NodeRow) -> Vec<String> {
             output::bytes(used),
             used.saturating_mul(100) / limit
         ),
-        None => output::bytes(used),
+        None => match row.container_memory_bytes {
+            Some(limit) => format!("{} of {}", output::bytes(used), output::bytes(limit)),
+            None => output::bytes(used),
+        },
     };
     let indent = if row.primary.is_some() { "  " } else { "" };
     let cells = [
@@ -106,7 +109,13 @@ fn cells(row: &NodeRow) -> Vec<String> {
         Some(format!(
             "{}{}",
             row.role,
-            if row.is_draining { ", draining" } else { "" }
+            if row.is_drained {
+                ", drained"
+            } else if row.is_draining {
+                ", draining"
+            } else {
+                ""
+            }
         )),
         Some(row.state.to_string()),
         row.slots.map(|slots| slots.to_string()),

@@ -32,6 +32,8 @@ pub(crate) struct NodeRow {
     pub(crate) state: State,
     #[serde(rename = "draining")]
     pub(crate) is_draining: bool,
+    #[serde(rename = "drained")]
+    pub(crate) is_drained: bool,
     pub(crate) primary: Option<Address>,
     pub(crate) slots: Option<usize>,
     pub(crate) zone: Option<String>,
@@ -40,6 +42,7 @@ pub(crate) struct NodeRow {
     pub(crate) keys: Option<u64>,
     pub(crate) memory_bytes: Option<u64>,
     pub(crate) max_memory_bytes: Option<u64>,
+    pub(crate) container_memory_bytes: Option<u64>,
     pub(crate) vote: Option<Vote>,
 }
 
@@ -111,6 +114,9 @@ fn row(deployment: &Deployment, node: &Node) -> NodeRow {
         role: node.role,
         state: deployment.state(node),
         is_draining: deployment.is_draining(node),
+        is_drained: deployment
+            .plan("drained")
+            .any(|it| it.starts_with(&node.id)),
         primary: deployment
             .primary_of(node)
             .map(|primary| primary.address.clone()),
@@ -122,6 +128,9 @@ fn row(deployment: &Deployment, node: &Node) -> NodeRow {
         keys: node.keys(),
         memory_bytes: node.number("used_memory"),
         max_memory_bytes: node.number("maxmemory").filter(|limit| *limit > 0),
+        container_memory_bytes: node
+            .number("cgroup_memory_limit")
+            .filter(|limit| *limit > 0),
         vote: node.vote,
     }
 }

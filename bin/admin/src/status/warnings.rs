@@ -7,7 +7,7 @@ use almandine_cluster::health::{Facts, Health, NodeFacts, Subject, VOTERS_MIN, V
 use almandine_cluster::slot::SLOTS;
 use serde::Serialize;
 
-use crate::deployment::{Deployment, Mode, Node, State};
+use crate::deployment::{Deployment, Mode, Node, Role, State};
 use crate::output::{count, list};
 
 const CERTIFICATE_MARGIN_S: u64 = 14 * 24 * 3600;
@@ -62,6 +62,16 @@ const NODE_RULES: &[NodeRule] = &[
         },
     },
     NodeRule {
+        message: "maxmemory does not keep the node below its container's memory limit",
+        remedy: "Set maxmemory to two thirds of the limit, or the kernel will kill the node.",
+        applies: |node| {
+            node.role != Role::Witness
+                && node.number("cgroup_memory_limit").is_some_and(|limit| {
+                    limit > 0 && !(1..limit).contains(&node.number("maxmemory").unwrap_or(0))
+                })
+        },
+    },
+    NodeRule {
         message: "some checks were skipped, because CONFIG GET is denied",
         remedy: "Allow this user to run CONFIG GET.",
         applies: |node| node.info.is_ok() && node.config.is_none(),
@@ -86,6 +96,9 @@ fn has_diverged(deployment: &Deployment, replica: &Node) -> bool {
 
 /// Returns all problems, the most severe first.
 pub(super) fn collect(deployment: &Deployment) -> Vec<Warning> {
+    if let Some(warning) = still_forming(deployment) {
+        return vec![warning];
+    }
     let mut checks = Checks {
         deployment,
         found: findings(deployment),
@@ -102,6 +115,43 @@ pub(super) fn collect(deployment: &Deployment) -> Vec<Warning> {
         }
     }
     checks.found
+}
+
+/// Names what a new deployment waits for. All other symptoms follow from that.
+fn still_forming(deployment: &Deployment) -> Option<Warning> {
+    let message = if let Some(primary) = deployment.primaries().next() {
+        let seeds = primary
+            .get("group_missing_seeds")
+            .filter(|_| deployment.state(primary) == State::Waiting)?;
+        format!("the new group is waiting for these seeds: {seeds}")
+    } else {
+        let size = |it: &Node| {
+            Some(
+                it.numeric_param("cluster-primaries")?
+                    * (it.numeric_param("cluster-replicas")? + 1),
+            )
+        };
+        let joined = deployment
+            .nodes
+            .iter()
+            .filter(|it| it.role != Role::Witness)
+            .count();
+        let wanted = deployment
+            .nodes
+            .iter()
+            .find_map(size)
+            .filter(|&it| it > joined)?;
+        format!(
+            "the new cluster is waiting for {}",
+            count(wanted - joined, "more node")
+        )
+    };
+    let remedy = "Start the missing nodes. If they are running, compare their cluster-seeds and cluster-secret, and check the bus ports.";
+    Some(Warning {
+        severity: Severity::Critical,
+        message,
+        remedy,
+    })
 }
 
 fn node_facts(deployment: &Deployment, node: &Node) -> NodeFacts {

@@ -29,13 +29,13 @@ pub struct ScaleFlags {
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
-    common: CommonFlags,
+    pub(crate) common: CommonFlags,
 }
 
 #[derive(Debug, clap::Args)]
 pub struct RebalanceFlags {
     #[command(flatten)]
-    common: CommonFlags,
+    pub(crate) common: CommonFlags,
 }
 
 #[derive(Debug, clap::Args)]
@@ -49,7 +49,7 @@ pub struct DrainFlags {
     #[command(flatten)]
     size: Size,
     #[command(flatten)]
-    common: CommonFlags,
+    pub(crate) common: CommonFlags,
 }
 
 pub(crate) fn scale(flags: &ScaleFlags) -> Result<()> {

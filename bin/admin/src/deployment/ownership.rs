@@ -6,17 +6,17 @@ use anyhow::{Context, Result, ensure};
 use crate::client::{Address, Connector};
 use crate::deployment::Mode;
 
-#[derive(Debug)]
-pub(super) struct Ownership {
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Ownership {
     /// Excludes slots in a key-by-key migration, whose keys are spread over two nodes.
-    pub(super) slots: SlotSet,
+    pub(crate) slots: SlotSet,
     /// Changes when the node restarts, is promoted or gains slots. While it stays the same, `slots` can only shrink.
-    pub(super) tenure: String,
+    pub(crate) tenure: String,
 }
 
 impl Ownership {
     /// Fails unless the node is a primary that its peers cannot have replaced.
-    pub(super) fn read(connector: &Connector, address: &Address, mode: Mode) -> Result<Ownership> {
+    pub(crate) fn read(connector: &Connector, address: &Address, mode: Mode) -> Result<Ownership> {
         let mut connection = connector.connect(address)?;
         let info = connection.fields(&["INFO"])?;
         let field = |name| info.get(name).unwrap_or_default();

@@ -15,6 +15,7 @@ spec:
 ---
 # Source: almandine/templates/statefulset.yaml
 # The size at which a new cluster forms. It is outside the pod template, so that a change restarts no pod.
+# Its presence tells the hooks that the release is installed.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -62,7 +63,7 @@ metadata:
   labels: {app.kubernetes.io/name: almandine-cluster}
   annotations:
     almandine/fixed-values: cluster
-    almandine/pod-checksum: "e0bb2512cda5140630ff592206aeb94ab1e8b087d6757cd989fe184af5e379eb"
+    almandine/pod-checksum: "98ad30c89ce5a0f8d5f5eef8e4310e400e3bdb77580f70c9d0a21d99caa287ba"
 spec:
   serviceName: almandine-cluster-nodes
   replicas: 6
@@ -97,7 +98,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: almandine-cluster}
       containers:
         - name: almandine
-          image: "almandine:latest"
+          image: "almandine:0.1.0"
           imagePullPolicy: IfNotPresent
           args:
             - --ack-mode
@@ -106,28 +107,32 @@ spec:
             - "yes"
             - --cluster-enabled
             - "yes"
+            - --cluster-secret-accepted-file
+            - /auth/cluster-secret-accepted
+            - --cluster-secret-file
+            - /auth/cluster-secret
             - --cluster-seeds
             - almandine-cluster-0.almandine-cluster-nodes:6379
             - almandine-cluster-1.almandine-cluster-nodes:6379
             - almandine-cluster-2.almandine-cluster-nodes:6379
             - --http-bind
-            - '*'
+            - '* -::*'
             - --http-port
             - "9121"
+            - --masterauth-file
+            - /auth/password
+            - --requirepass-accepted-file
+            - /auth/password-accepted
+            - --requirepass-file
+            - /auth/password
             - --save
             - ""
           env:
-            - name: ALMANDINE_REQUIREPASS
-              valueFrom: {secretKeyRef: {name: "almandine-cluster", key: "password"}}
             # For the preStop hook, and for subcommands run with kubectl exec.
-            - name: REDISCLI_AUTH
-              valueFrom: {secretKeyRef: {name: "almandine-cluster", key: "password"}}
+            - name: REDISCLI_AUTH_FILE
+              value: /auth/password
             - name: ALMANDINE_MAXMEMORY
               valueFrom: {resourceFieldRef: {containerName: almandine, resource: requests.memory}}
-            - name: ALMANDINE_MASTERAUTH
-              valueFrom: {secretKeyRef: {name: "almandine-cluster", key: "password"}}
-            - name: ALMANDINE_CLUSTER_SECRET
-              valueFrom: {secretKeyRef: {name: "almandine-cluster", key: "cluster-secret"}}
             # Behind a sidecar, peers see the proxy's address instead of the pod's.
             - name: ALMANDINE_CLUSTER_ANNOUNCE_IP
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
@@ -180,6 +185,9 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /data}
+            - {name: auth, mountPath: /auth, readOnly: true}
+      volumes:
+        - {name: auth, secret: {secretName: "almandine-cluster"}}
   volumeClaimTemplates:
     - metadata: {name: data}
       spec:

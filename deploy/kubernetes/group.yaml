@@ -12,6 +12,18 @@ spec:
   maxUnavailable: 1
   selector:
     matchLabels: {app.kubernetes.io/name: almandine}
+---
+# Source: almandine/templates/statefulset.yaml
+# The size at which a new cluster forms. It is outside the pod template, so that a change restarts no pod.
+# Its presence tells the hooks that the release is installed.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: almandine-layout
+  labels: {app.kubernetes.io/name: almandine}
+data:
+  shards: "1"
+  replicas: "2"
 
 ---
 # Source: almandine/templates/services.yaml
@@ -52,7 +64,7 @@ metadata:
   labels: {app.kubernetes.io/name: almandine}
   annotations:
     almandine/fixed-values: group mymaster
-    almandine/pod-checksum: "632e4bf7962f21b803196d59af16eef6385d08e216a20f9516608ae1aab4b6eb"
+    almandine/pod-checksum: "4f327408d26826789a48475807f2978c6aabb2b5e88ec6c8123efb629b2243d1"
 spec:
   serviceName: almandine-nodes
   replicas: 3
@@ -87,41 +99,45 @@ spec:
                   matchLabels: {app.kubernetes.io/name: almandine}
       containers:
         - name: almandine
-          image: "almandine:latest"
+          image: "almandine:0.1.0"
           imagePullPolicy: IfNotPresent
           args:
             - --ack-mode
             - durable
             - --appendonly
             - "yes"
+            - --cluster-secret-accepted-file
+            - /auth/cluster-secret-accepted
+            - --cluster-secret-file
+            - /auth/cluster-secret
             - --cluster-seeds
             - almandine-0.almandine-nodes:6379
             - almandine-1.almandine-nodes:6379
             - almandine-2.almandine-nodes:6379
             - --http-bind
-            - '*'
+            - '* -::*'
             - --http-port
             - "9121"
+            - --masterauth-file
+            - /auth/password
             - --min-insync
             - "2"
             - --replication-group
             - mymaster
+            - --requirepass-accepted-file
+            - /auth/password-accepted
+            - --requirepass-file
+            - /auth/password
             - --save
             - ""
             - --sentinel-port
             - "26379"
           env:
-            - name: ALMANDINE_REQUIREPASS
-              valueFrom: {secretKeyRef: {name: "almandine", key: "password"}}
             # For the preStop hook, and for subcommands run with kubectl exec.
-            - name: REDISCLI_AUTH
-              valueFrom: {secretKeyRef: {name: "almandine", key: "password"}}
+            - name: REDISCLI_AUTH_FILE
+              value: /auth/password
             - name: ALMANDINE_MAXMEMORY
               valueFrom: {resourceFieldRef: {containerName: almandine, resource: requests.memory}}
-            - name: ALMANDINE_MASTERAUTH
-              valueFrom: {secretKeyRef: {name: "almandine", key: "password"}}
-            - name: ALMANDINE_CLUSTER_SECRET
-              valueFrom: {secretKeyRef: {name: "almandine", key: "cluster-secret"}}
             # Behind a sidecar, peers see the proxy's address instead of the pod's.
             - name: ALMANDINE_CLUSTER_ANNOUNCE_IP
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
@@ -171,6 +187,9 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /data}
+            - {name: auth, mountPath: /auth, readOnly: true}
+      volumes:
+        - {name: auth, secret: {secretName: "almandine"}}
   volumeClaimTemplates:
     - metadata: {name: data}
       spec:

@@ -32,6 +32,8 @@ data:
       option srvtcpka
     listen primary
       bind :6379
+      # For an IPv6 network. A wildcard would fail on a host without IPv6.
+      bind "${POD_IP}:6379"
       option httpchk GET /primary
       # Close the connections to a demoted primary, so that its clients reconnect.
       default-server check port 9121 inter 250ms fall 1 rise 1 on-marked-down shutdown-sessions
@@ -133,7 +135,7 @@ spec:
     metadata:
       labels: {app.kubernetes.io/name: almandine-primary}
       annotations:
-        almandine/config-checksum: "b75ee5d76f9c69a1b9a9b4f5a5e621d964c2e5962e3bfe81a0765aa33a856b65"
+        almandine/config-checksum: "ae246a256a6305b4a22647b58c746592e7c2ca59d73171b70c9da04dbc783bdc"
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
@@ -148,6 +150,9 @@ spec:
       containers:
         - name: haproxy
           image: "docker.io/library/haproxy:lts"
+          env:
+            - name: POD_IP
+              valueFrom: {fieldRef: {fieldPath: status.podIP}}
           ports:
             - {name: redis, containerPort: 6379}
           readinessProbe:

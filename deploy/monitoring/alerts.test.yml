@@ -209,3 +209,36 @@ tests:
             exp_annotations:
               summary: No node of db can be scraped.
               description: Check the hosts and the network.
+  # The node restarts after its only backup. The other job takes none.
+  - interval: 5m
+    input_series:
+      - { series: 'almandine_last_backup_timestamp_seconds{job="db",instance="a"}', values: 0 300 0x330 }
+      - { series: 'almandine_last_backup_timestamp_seconds{job="cache",instance="b"}', values: 0x332 }
+      - { series: 'almandine_last_recording_timestamp_seconds{job="db",instance="a"}', values: 0+300x320 }
+      - { series: 'almandine_cgroup_memory_limit_bytes{job="db",instance="a"}', values: 0x320 100x12 }
+      - { series: 'redis_memory_used_rss_bytes{job="db",instance="a"}', values: 95x332 }
+    alert_rule_test:
+      - { alertname: AlmandineBackupTooOld, eval_time: 26h, exp_alerts: [] }
+      - alertname: AlmandineBackupTooOld
+        eval_time: 27h
+        exp_alerts:
+          - exp_labels: { severity: warning, job: db }
+            exp_annotations:
+              summary: The last good backup of db is more than 26 hours old.
+              description: Read the log of the backup job, and run almandine backup --list.
+      - { alertname: AlmandineRecordingStopped, eval_time: 26h, exp_alerts: [] }
+      - alertname: AlmandineRecordingStopped
+        eval_time: 27h
+        exp_alerts:
+          - exp_labels: { severity: warning, job: db }
+            exp_annotations:
+              summary: The writes to db are no longer being recorded.
+              description: Read the log of almandine backup --follow.
+      - { alertname: AlmandineContainerNearLimit, eval_time: 26h, exp_alerts: [] }
+      - alertname: AlmandineContainerNearLimit
+        eval_time: 27h
+        exp_alerts:
+          - exp_labels: { severity: warning, job: db, instance: "a" }
+            exp_annotations:
+              summary: a uses over 90 % of its container's memory.
+              description: Lower maxmemory or raise the limit, before the kernel kills the node.

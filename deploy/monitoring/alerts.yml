@@ -112,3 +112,25 @@ groups:
         annotations:
           summary: "The nodes of {{ $labels.job }} have different users, libraries or parameters."
           description: Compare them with CLUSTER SETTINGS.
+      # A node forgets the times of backups when it restarts, so these two rules look back.
+      - alert: AlmandineBackupTooOld
+        expr: time() - (max by (namespace, job) (max_over_time(almandine_last_backup_timestamp_seconds[7d])) > 0) > 26 * 3600
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The last good backup of {{ $labels.job }} is more than 26 hours old."
+          description: Read the log of the backup job, and run almandine backup --list.
+      - alert: AlmandineRecordingStopped
+        expr: time() - (max by (namespace, job) (max_over_time(almandine_last_recording_timestamp_seconds[7d])) > 0) > 300
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The writes to {{ $labels.job }} are no longer being recorded."
+          description: Read the log of almandine backup --follow.
+      - alert: AlmandineContainerNearLimit
+        expr: redis_memory_used_rss_bytes / (almandine_cgroup_memory_limit_bytes > 0) > 0.9
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} uses over 90 % of its container's memory."
+          description: Lower maxmemory or raise the limit, before the kernel kills the node.

@@ -31,6 +31,10 @@ const EXTENSIONS: &[(&str, &str)] = &[
         "other servers discard the unreplicated writes of a demoted primary",
     ),
     ("cluster|layout", "other servers have no planner"),
+    (
+        "backup|replay",
+        "other servers cannot restore to a point in time",
+    ),
     ("cluster|mtasks", "a command of Garnet"),
     ("cluster|slotstate", "a command of Garnet"),
     (

@@ -4,6 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use almandine_tests::pods::{ApiServer, Chart, Plan, Step, deploy_dir, run_plan};
+use almandine_tests::process::{Directory, TestNode, Tool};
 use serde_json::{Value, json};
 
 const MODES: [&str; 3] = ["standalone", "group", "cluster"];
@@ -11,7 +12,11 @@ const MODES: [&str; 3] = ["standalone", "group", "cluster"];
 const OPTIONS: &str = "tls.existingSecret=tls,auth.existingSecret=auth,serviceMonitor.enabled=true,\
     failureDomain=zone,persistence.storageClass=fast,podLabels.a=b,podAnnotations.a=b,nodeSelector.a=b,\
     tolerations[0].operator=Exists,imagePullSecrets[0].name=registry,priorityClassName=high,\
-    hooks.podAnnotations.a=b,proxy.serviceAnnotations.a=b,serviceMonitor.labels.a=b";
+    hooks.podAnnotations.a=b,proxy.serviceAnnotations.a=b,serviceMonitor.labels.a=b,backup.destination=s3://b/p,\
+    backup.existingSecret=cloud,backup.serviceAccountName=backup,backup.podLabels.a=b,backup.podAnnotations.a=b";
+const EXTERNAL: &str = "mode=cluster,cluster.replicas=0,external.addresses[0].ipv4=203.0.113.1,\
+    external.addresses[1].ipv6=2001:db8::1,external.addresses[1].annotations.a=b,\
+    external.addresses[2].ipv4=203.0.113.1,external.addresses[2].port=7002";
 /// A stand-in for the Prometheus Operator's definition, without its schema.
 const SERVICE_MONITOR_CRD: &str = "
 apiVersion: apiextensions.k8s.io/v1
@@ -88,6 +93,11 @@ fn invalid_values_are_rejected() {
         ("group.replicas=5", "replicas"),
         ("mode=cluster,cluster.shards=1", "at least three pods"),
         ("mode=cluster,config.min-insync=3", "every write would fail"),
+        (
+            "mode=cluster,external.addresses[0].ipv4=203.0.113.1",
+            "each of the 6 pods",
+        ),
+        ("backup.destination=/tmp", "destination"),
         ("config.port=7000", "managed by the chart"),
         ("fullnameOverride=a.b", "DNS label"),
     ] {
@@ -219,7 +229,8 @@ fn api_server_accepts_the_chart_and_unsafe_upgrades_are_refused() {
     server
         .kubectl("wait --for=condition=Established crd --all", "")
         .success();
-    let mut objects = String::new();
+    let values = format!("{EXTERNAL},{OPTIONS},backup.follow=true");
+    let mut objects = chart.helm(&["template", "--set", &values]).success();
     for mode in MODES {
         for values in [format!("mode={mode}"), format!("mode={mode},{OPTIONS}")] {
             objects += &chart.helm(&["template", "--set", &values]).success();
@@ -228,6 +239,83 @@ fn api_server_accepts_the_chart_and_unsafe_upgrades_are_refused() {
     server
         .kubectl("create --dry-run=server --validate=strict -f -", &objects)
         .success();
+}
+
+fn args_of(pod: &Value) -> impl Iterator<Item = &str> {
+    pod["spec"]["containers"][0]["args"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(Value::as_str)
+}
+
+#[test]
+fn the_hook_before_a_first_sync_needs_nothing_to_exist() {
+    let Some(chart) = Chart::if_installed() else {
+        return;
+    };
+    for mode in ["group", "cluster"] {
+        let manifest = chart.render(&format!("mode={mode},{OPTIONS}"));
+        let pod = &manifest
+            .named("Job", "almandine-pre-upgrade")
+            .expect("the Job")["spec"]["template"];
+        assert_eq!(
+            pod.to_string().matches("\"optional\":true").count(),
+            3,
+            "{pod}"
+        );
+        assert_eq!(
+            pod["spec"]["containers"][0]["image"],
+            concat!("almandine:", env!("CARGO_PKG_VERSION"))
+        );
+        assert!(
+            Tool::almandine()
+                .args(args_of(pod))
+                .run(b"")
+                .success()
+                .contains("Nothing to do")
+        );
+    }
+}
+
+#[test]
+fn a_node_accepts_the_external_address_and_the_backup_of_the_chart() {
+    let Some(chart) = Chart::if_installed() else {
+        return;
+    };
+    let (manifest, dir) = (
+        chart.render(&format!("{EXTERNAL},backup.destination=s3://b")),
+        Directory::new(),
+    );
+    let files = &manifest
+        .named("ConfigMap", "almandine-external")
+        .expect("the addresses")["data"];
+    fs::write(
+        dir.path("2.conf"),
+        files["almandine-2.conf"].as_str().expect("a file"),
+    )
+    .expect("write the file");
+    let node = TestNode::start_with(&[&format!("--include={}", dir.path("2.conf").display())]);
+    let cli = Tool::almandine().args(["cli", "-n", &node.address().to_string()]);
+    assert!(
+        cli.run(b"CONFIG GET cluster-announce-client-port\nCONFIG SET requirepass p")
+            .success()
+            .contains("7002")
+    );
+    fs::write(dir.path("password"), "p").expect("write the file");
+    let root = dir.path("").display().to_string();
+    let local = |word: &str| {
+        word.replace("s3://", &root)
+            .replace("/auth/", &root)
+            .replace("almandine:6379", &node.address().to_string())
+    };
+    let args =
+        args_of(&manifest.one("CronJob")["spec"]["jobTemplate"]["spec"]["template"]).map(local);
+    let output = Tool::almandine().args(args).run(b"");
+    assert!(
+        output.succeeded() && output.out.contains("Backed up"),
+        "{output:?}"
+    );
 }
 
 fn run_release(values: &str, steps: &[Step]) {

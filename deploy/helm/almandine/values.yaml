@@ -19,7 +19,8 @@ cluster:
 image:
   # Build the image from deploy/Containerfile and push it to your registry.
   repository: almandine
-  tag: latest
+  # If empty, the version of the chart.
+  tag: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
@@ -66,6 +67,31 @@ proxy:
   resources:
     requests: {cpu: 100m, memory: 64Mi}
     limits: {memory: 256Mi}
+
+# For clients of a cluster that are outside Kubernetes: a Service per pod, whose address that pod announces.
+external:
+  serviceType: LoadBalancer
+  # By ordinal, such as {ipv4: 203.0.113.10, ipv6: "2001:db8::10", port: 6379, annotations: {}}. The annotations must
+  # make your load balancer use that address. With NodePort, give the address of a host and a distinct port.
+  addresses: []
+
+backup:
+  # An s3://, gs:// or az:// URL that only this release uses. If empty, there are no backups.
+  destination: ""
+  # In UTC.
+  schedule: "0 3 * * *"
+  keepFor: 14d
+  # Replaces the CronJob with a Deployment that records all writes, and takes a backup at the interval `every`.
+  follow: false
+  every: 24h
+  # A Secret whose keys become environment variables, such as AWS_ACCESS_KEY_ID, AWS_REGION and AWS_ENDPOINT_URL.
+  existingSecret: ""
+  # For workload identity.
+  serviceAccountName: ""
+  podLabels: {}
+  podAnnotations: {}
+  resources:
+    requests: {cpu: 100m, memory: 256Mi}
 
 # The Jobs that scale a group or a cluster.
 hooks:

@@ -30,6 +30,7 @@ impl HaProxy {
         std::fs::write(&file, configuration).map_err(|error| error.to_string())?;
         let mut command = host.command("haproxy".as_ref());
         command.args(["-db", "-f"]).arg(file);
+        command.env("POD_IP", host.address.to_string());
         command.stdout(Stdio::null()).stderr(Stdio::null());
         let process = spawn(command, None).map_err(|error| format!("haproxy: {error}"))?;
         Ok(Some(HaProxy {

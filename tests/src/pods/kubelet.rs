@@ -22,6 +22,8 @@ pub(super) struct Kubelet<'a> {
     network: &'a Network,
     /// Its directory stands for the volume of the TLS Secret.
     authority: CertificateAuthority,
+    /// The volume of the release's Secret.
+    secrets: Directory,
     pub(super) image: Image,
     /// The limit for a probe to pass, or for a process to exit.
     pub(super) timeout: Duration,
@@ -79,9 +81,14 @@ impl<'a> Kubelet<'a> {
     pub(super) fn new(network: &'a Network, timeout: Duration) -> Self {
         let authority = CertificateAuthority::new();
         authority.issue("tls");
+        let secrets = Directory::new();
+        for key in ["password", "cluster-secret"] {
+            std::fs::write(secrets.path(key), secret(key)).expect("write the Secret");
+        }
         Kubelet {
             network,
             authority,
+            secrets,
             image: Image::read(),
             timeout,
         }
@@ -135,21 +142,24 @@ impl<'a> Kubelet<'a> {
             words[0], self.image.entrypoint[0],
             "the image has only one program"
         );
-        let tls = list(container, "/volumeMounts")
-            .iter()
-            .find(|mount| mount["name"] == "tls");
-        let args = words[1..].iter().map(|&word| match tls {
-            Some(mount) => word.replace(
-                &format!("{}/", text(mount, "/mountPath")),
-                &self.authority.path(""),
-            ),
-            None => word.to_owned(),
-        });
+        let mounted = |word: &str| {
+            list(container, "/volumeMounts")
+                .iter()
+                .fold(word.to_owned(), |word, mount| {
+                    let volume = match text(mount, "/name") {
+                        "tls" => self.authority.path(""),
+                        "auth" => self.secrets.path("").display().to_string(),
+                        _ => return word,
+                    };
+                    word.replace(&format!("{}/", text(mount, "/mountPath")), &volume)
+                })
+        };
+        let args = words[1..].iter().map(|word| mounted(word));
         let env = list(container, "/env").iter().map(|variable| {
-            (
-                text(variable, "/name"),
-                pod.resolve(container, &variable["valueFrom"]),
-            )
+            let value = variable["value"]
+                .as_str()
+                .map_or_else(|| pod.resolve(container, &variable["valueFrom"]), mounted);
+            (text(variable, "/name"), value)
         });
         let log = || {
             File::options()

@@ -250,13 +250,12 @@ impl Release<'_> {
         self.manifest = self.chart.render(values);
         self.deploy(operation)?;
         let pods = self.set.ordinals().len();
-        let (shards, replicas) = match self.manifest.named("ConfigMap", "almandine-layout") {
-            Some(layout) => {
-                let number = |pointer| text(layout, pointer).parse::<usize>().expect("a number");
-                (number("/data/shards"), number("/data/replicas"))
-            }
-            None => (1, pods - 1),
-        };
+        let layout = self
+            .manifest
+            .named("ConfigMap", "almandine-layout")
+            .ok_or("there is no layout")?;
+        let [shards, replicas] = ["/data/shards", "/data/replicas"]
+            .map(|it| text(layout, it).parse::<usize>().expect("a number"));
         let status = self.set.status()?;
         let nodes = list(&status, "/nodes");
         let count = |role: &str| nodes.iter().filter(|node| node["role"] == role).count();

@@ -39,6 +39,12 @@ pub struct Output {
 pub struct BackgroundProcess(Child);
 
 impl BackgroundProcess {
+    /// Sends a signal, and waits for the program to exit.
+    pub fn stop(mut self, signal: i32) -> Option<ExitStatus> {
+        crate::sys::signal(self.0.id(), signal).ok()?;
+        wait(&mut self.0, TIMEOUT)
+    }
+
     /// Writes a line to the stdin of a program from [`Tool::start_with_output`].
     pub(crate) fn send_line(&self, line: &str) -> std::io::Result<()> {
         let mut stdin = self
@@ -164,6 +170,15 @@ impl Tool {
     fn succeeds(&self, args: &[&str]) -> bool {
         let trial = self.clone().args(args.iter().copied()).run(b"");
         trial.succeeded()
+    }
+
+    /// Runs the program with only these space-separated `NAME=VALUE` variables.
+    pub fn with_environment(self, variables: &str) -> Tool {
+        Tool::at("env")
+            .args(["-i"])
+            .args(variables.split(' '))
+            .args([self.program])
+            .args(self.args)
     }
 
     /// Adds arguments.

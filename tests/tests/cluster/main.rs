@@ -29,6 +29,7 @@
 mod addresses;
 mod bad_bus;
 mod bootstrap;
+mod client_addresses;
 mod clients;
 mod copies;
 mod durable;

@@ -6,56 +6,18 @@ use std::{fs, thread};
 
 use almandine_storage::rdb::Verify;
 use almandine_tests::authority::CertificateAuthority;
-use almandine_tests::cluster::{Cluster, Plan};
+use almandine_tests::cluster::Cluster;
 use almandine_tests::contents::{LIBRARY, fill, read_file, samples};
 use almandine_tests::process::{Directory, TestNode, Tool, wait_until};
 use almandine_tests::resp::{Value, info_field};
 use almandine_tests::scaling::{Router, Stage};
 
-use crate::fixture::{TIMEOUT, assert_refused, run, start_group, with_role};
+use crate::fixture::{
+    TIMEOUT, assert_refused, call, copy_files, digest, path, plan, port, run, start_group,
+    start_node, total_keys, with_role,
+};
 
 const GOLDEN: &str = "data/golden/backup-1";
-
-fn plan() -> Plan {
-    Plan::new().args(&["--cluster-node-timeout", "5000"])
-}
-
-fn path(dir: &Directory, name: &str) -> String {
-    dir.path(name).display().to_string()
-}
-
-fn port(node: &TestNode) -> u16 {
-    node.address().port()
-}
-
-#[track_caller]
-fn call(node: &TestNode, args: &[&str]) -> Value {
-    let reply = node.client().call(args).expect("the node replies");
-    assert!(!reply.is_error(), "{args:?}: {:?}", reply.text());
-    reply
-}
-
-fn digest(node: &TestNode) -> Value {
-    call(node, &["DEBUG", "DIGEST"])
-}
-
-fn start_node(args: &[&str]) -> TestNode {
-    TestNode::start_with(&[&["--enable-debug-command", "yes"], args].concat())
-}
-
-fn total_keys(cluster: &Cluster) -> i64 {
-    with_role(cluster, "master")
-        .into_iter()
-        .filter_map(|node| cluster.call_ok(node, "DBSIZE").integer())
-        .sum()
-}
-
-fn copy_files(from: &Path, to: &Path) {
-    fs::create_dir_all(to).expect("create the directory");
-    for entry in fs::read_dir(from).expect("list the files").flatten() {
-        fs::copy(entry.path(), to.join(entry.file_name())).expect("copy a file");
-    }
-}
 
 #[test]
 fn three_shards_under_load_restore_into_two_and_five() {
@@ -462,4 +424,63 @@ fn sealed_files_without_an_rdb_preamble_keep_libraries() {
     copy_files(&node.dir().join("backupdir"), &dir.path("appendonlydir"));
     let restored = TestNode::start_in(&dir, &["--appendonly", "yes"]);
     assert_eq!(call(&restored, &["FCALL", "one", "0"]), Value::Integer(1));
+}
+
+#[test]
+fn settings_are_restored_on_request_and_need_no_permission_to_be_left_out() {
+    let (source, target, dir) = (start_group(2, &[]), start_group(1, &[]), Directory::new());
+    let primary = with_role(&source, "master")[0];
+    for line in [
+        "ACL SETROLE reader ~a* +get",
+        "ACL SETUSER app on >p role=reader (~b* +set)",
+        "ACL SETUSER backup on >p +info +ping +psync +replconf +cluster|voters",
+        "ACL SETUSER weak on >p +info +ping +replconf +cluster|voters",
+        "CONFIG SET maxmemory-policy allkeys-lru",
+        "PROPAGATE YES",
+    ] {
+        source.call_ok(primary, &format!("CLUSTER SETTINGS {line}"));
+    }
+    source.call_ok(primary, "MSET a 1 b 2");
+    let (seed, [all, keys]) = (
+        source.port(primary),
+        ["all", "keys"].map(|it| path(&dir, it)),
+    );
+    assert_refused(
+        seed,
+        &format!("backup {keys} --user weak -a p --dry-run"),
+        "psync",
+    );
+    assert!(
+        run(seed, &format!("backup {keys} --user backup -a p"))
+            .success()
+            .contains("left out")
+    );
+    assert_refused(
+        target.port(0),
+        &format!("restore {keys} --settings"),
+        "no settings",
+    );
+    let out = run(seed, &format!("backup {all} --prefer-replica")).success();
+    assert!(out.contains(&source.host_port(1 - primary)), "{out}");
+    // Only `b` is in these slots.
+    assert!(
+        run(
+            target.port(0),
+            &format!("restore {all} --slots 1,3000-4000")
+        )
+        .success()
+        .contains("--settings")
+    );
+    assert_eq!(
+        target.call(0, "KEYS *"),
+        Value::Array(vec![Value::bulk("b")])
+    );
+    run(
+        target.port(0),
+        &format!("restore {all} --replace --settings"),
+    )
+    .success();
+    for line in ["CLUSTER SETTINGS LIST", "ACL LIST", "DBSIZE"] {
+        assert_eq!(target.call(0, line), source.call(primary, line), "{line}");
+    }
 }

@@ -57,7 +57,7 @@ fn follows_redirects_except_in_a_transaction() {
     let cluster = start_cluster(3, 0, &[]);
     let cli = |input| almandine(&format!("cli -p {}", cluster.port(0)), input);
     // These keys are on three shards.
-    assert_eq!(cli("INCR a\nINCR b\nINCR c").success(), "1\n1\n1\n");
+    assert_eq!(cli("INCR a\nINCR b\nINCR c").out, "1\n1\n1\n");
     let out = cli("MULTI\nINCR a\nINCR b\nINCR c\nEXEC\nGET a\nGET b\nGET c").out;
     assert!(
         out.contains("EXECABORT") && out.ends_with("\n1\n1\n1\n"),
@@ -129,11 +129,15 @@ fn a_node_is_named_by_url_list_or_host_and_port() {
 #[test]
 fn backup_does_not_take_a_url_for_a_directory() {
     let node = TestNode::start();
-    for destination in ["s3://bucket/monday", "-"] {
+    for (destination, reason) in [
+        ("ftp://bucket/monday", "s3://"),
+        ("redis://:s3cret@host", "--node"),
+        ("-", "standard output"),
+    ] {
         assert_refused(
             node.address().port(),
             &format!("backup {destination}"),
-            "must be a directory",
+            reason,
         );
     }
 }

@@ -1,7 +1,11 @@
 //! Starts deployments and runs subcommands.
 
+use std::fs;
+use std::path::Path;
+
 use almandine_tests::cluster::{Cluster, ClusterMode, Plan};
-use almandine_tests::process::{Output, Tool, wait_for};
+use almandine_tests::process::{Directory, Output, TestNode, Tool, wait_for};
+use almandine_tests::resp::Value;
 use serde_json::Value as Json;
 
 pub(crate) const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(60);
@@ -88,4 +92,55 @@ pub(crate) fn with_role(nodes: &Cluster, role: &str) -> Vec<usize> {
         .into_iter()
         .filter(|&node| nodes.group_field(node, "role") == role)
         .collect()
+}
+
+pub(crate) fn plan() -> Plan {
+    Plan::new().args(&["--cluster-node-timeout", "5000"])
+}
+
+pub(crate) fn path(dir: &Directory, name: &str) -> String {
+    dir.path(name).display().to_string()
+}
+
+pub(crate) fn port(node: &TestNode) -> u16 {
+    node.address().port()
+}
+
+#[track_caller]
+pub(crate) fn call(node: &TestNode, args: &[&str]) -> Value {
+    let reply = node.client().call(args).expect("the node replies");
+    assert!(!reply.is_error(), "{args:?}: {:?}", reply.text());
+    reply
+}
+
+pub(crate) fn digest(node: &TestNode) -> Value {
+    call(node, &["DEBUG", "DIGEST"])
+}
+
+pub(crate) fn start_node(args: &[&str]) -> TestNode {
+    TestNode::start_with(&[&["--enable-debug-command", "yes"], args].concat())
+}
+
+pub(crate) fn total_keys(cluster: &Cluster) -> i64 {
+    with_role(cluster, "master")
+        .into_iter()
+        .filter_map(|node| cluster.call_ok(node, "DBSIZE").integer())
+        .sum()
+}
+
+pub(crate) fn copy_files(from: &Path, to: &Path) {
+    fs::create_dir_all(to).expect("create the directory");
+    for entry in fs::read_dir(from).expect("list the files").flatten() {
+        fs::copy(entry.path(), to.join(entry.file_name())).expect("copy a file");
+    }
+}
+
+#[track_caller]
+pub(crate) fn wait_for_text(file: &Path, text: &str) {
+    let read = || fs::read_to_string(file).unwrap_or_default();
+    assert!(
+        wait_for(TIMEOUT, || read().find(text)).is_some(),
+        "{text}: {}",
+        read()
+    );
 }

@@ -44,7 +44,7 @@ const DEPENDENCIES: &[Dependency] = &[
         "bitflags",
         &["node/catalog/src/", "node/engine/src/scripting/flags.rs"],
     ),
-    dependency("bytes", &["node/src/actors/bus/"]),
+    dependency("bytes", &["bin/admin/src/store/", "node/src/actors/bus/"]),
     dependency("cc", &["bin/build.rs", "node/lua/build.rs"]),
     // `garnet.rs` defines Garnet-compatible aliases for the command-line flags.
     dependency(
@@ -67,7 +67,11 @@ const DEPENDENCIES: &[Dependency] = &[
     dependency("percent_encoding", &["bin/admin/src/client/"]),
     dependency("rustyline", &["bin/admin/src/cli/prompt.rs"]),
     dependency("ratatui", &["bin/admin/src/top/"]),
-    dependency("signal_hook", &["bin/admin/src/top/"]),
+    dependency("signal_hook", &["bin/admin/src/"]),
+    dependency("object_store", &["bin/admin/src/store/"]),
+    dependency("futures_util", &["bin/admin/src/store/"]),
+    dependency("chrono", &["bin/admin/src/time.rs"]),
+    dependency("humantime", &["bin/admin/src/backup/"]),
     dependency(
         "crc",
         &[
@@ -207,7 +211,14 @@ const DEPENDENCIES: &[Dependency] = &[
         "socket2",
         &["node/src/actors/connection/", "node/src/actors/listener/"],
     ),
-    dependency("tokio", &["node/src/actors/", "bin/src/signals.rs"]),
+    dependency(
+        "tokio",
+        &[
+            "bin/admin/src/store/",
+            "node/src/actors/",
+            "bin/src/signals.rs",
+        ],
+    ),
     dependency("tokio_util", &["node/src/actors/bus/"]),
     dependency("tracing", &["node/src/", "node/engine/src/", "bin/src/"]),
     dependency("tracing_subscriber", &["bin/src/logging.rs"]),

@@ -34,8 +34,19 @@ labels: {app.kubernetes.io/name: {{ $name }}}
 {{- toYaml $addresses -}}
 {{- end -}}
 
-{{- define "almandine.password" -}}
-valueFrom: {secretKeyRef: {name: {{ include "almandine.secretName" . }}, key: {{ quote .Values.auth.passwordKey }}}}
+{{/* The volumes of the release's Secrets, as list items. Unlike variables, their files follow a change. */}}
+{{- define "almandine.secretVolumes" -}}
+- {name: auth, secret: {secretName: {{ include "almandine.secretName" . }}}}
+{{- with .Values.tls.existingSecret }}
+- {name: tls, secret: {secretName: {{ quote . }}}}
+{{- end }}
+{{- end -}}
+
+{{- define "almandine.secretMounts" -}}
+- {name: auth, mountPath: /auth, readOnly: true}
+{{- if .Values.tls.existingSecret }}
+- {name: tls, mountPath: /tls, readOnly: true}
+{{- end }}
 {{- end -}}
 
 {{/* The TLS flags of a subcommand, as list items. */}}
@@ -46,7 +57,7 @@ valueFrom: {secretKeyRef: {name: {{ include "almandine.secretName" . }}, key: {{
 {{- end -}}
 
 {{- define "almandine.image" -}}
-image: {{ print .Values.image.repository ":" .Values.image.tag | quote }}
+image: {{ print .Values.image.repository ":" (.Values.image.tag | default .Chart.AppVersion) | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 {{- end -}}
 

@@ -4,8 +4,16 @@ appendonly: true
 # The AOF holds all data, so RDB snapshots are disabled, including the one at shutdown.
 save: ""
 http-port: 9121
-http-bind: "*"
+# The kubelet probes the pod's first address, which may be IPv6.
+http-bind: "* -::*"
+requirepass-file: /auth/{{ .Values.auth.passwordKey }}
+requirepass-accepted-file: /auth/{{ .Values.auth.passwordKey }}-accepted
 {{- if ne .Values.mode "standalone" }}
+masterauth-file: /auth/{{ .Values.auth.passwordKey }}
+cluster-secret-file: /auth/{{ .Values.auth.clusterSecretKey }}
+{{- if not (hasKey .Values.config "cluster-secret-accepted") }}
+cluster-secret-accepted-file: /auth/{{ .Values.auth.clusterSecretKey }}-accepted
+{{- end }}
 ack-mode: durable
 # The first three pods exist at every size.
 cluster-seeds: {{- include "almandine.addresses" (list . 3) | nindent 2 }}
@@ -73,19 +81,20 @@ spec:
     - name: almandine
       {{- include "almandine.image" . | nindent 6 }}
       args: {{- include "almandine.flags" $parameters | nindent 8 }}
+        {{- if (.Values.external).addresses }}
+        - --include=/external/$(POD_NAME).conf
+        {{- end }}
       env:
-        - name: ALMANDINE_REQUIREPASS
-          {{ include "almandine.password" . }}
+        {{- if (.Values.external).addresses }}
+        - name: POD_NAME
+          valueFrom: {fieldRef: {fieldPath: metadata.name}}
+        {{- end }}
         # For the preStop hook, and for subcommands run with kubectl exec.
-        - name: REDISCLI_AUTH
-          {{ include "almandine.password" . }}
+        - name: REDISCLI_AUTH_FILE
+          value: /auth/{{ .Values.auth.passwordKey }}
         - name: ALMANDINE_MAXMEMORY
           valueFrom: {resourceFieldRef: {containerName: almandine, resource: requests.memory}}
         {{- if $hasPeers }}
-        - name: ALMANDINE_MASTERAUTH
-          {{ include "almandine.password" . }}
-        - name: ALMANDINE_CLUSTER_SECRET
-          valueFrom: {secretKeyRef: {name: {{ include "almandine.secretName" . }}, key: {{ quote .Values.auth.clusterSecretKey }}}}
         # Behind a sidecar, peers see the proxy's address instead of the pod's.
         - name: ALMANDINE_CLUSTER_ANNOUNCE_IP
           valueFrom: {fieldRef: {fieldPath: status.podIP}}
@@ -150,9 +159,13 @@ spec:
       {{- include "almandine.containerSecurity" . | nindent 6 }}
       volumeMounts:
         - {name: data, mountPath: /data}
-  {{- with .Values.tls.existingSecret }}
-        - {name: tls, mountPath: /tls, readOnly: true}
+        {{- include "almandine.secretMounts" . | nindent 8 }}
+        {{- if (.Values.external).addresses }}
+        - {name: external, mountPath: /external, readOnly: true}
+        {{- end }}
   volumes:
-    - {name: tls, secret: {secretName: {{ quote . }}}}
-  {{- end }}
+    {{- include "almandine.secretVolumes" . | nindent 4 }}
+    {{- if (.Values.external).addresses }}
+    - {name: external, configMap: {name: {{ $name }}-external}}
+    {{- end }}
 {{- end -}}

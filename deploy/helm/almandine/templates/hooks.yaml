@@ -7,6 +7,7 @@ rollback needs: it runs the hooks that were rendered for the earlier revision.
 {{- define "almandine.hook" -}}
 {{- $root := .root -}}
 {{- $values := $root.Values -}}
+{{- $isEarly := eq .phase "PreSync" -}}
 {{- $name := include "almandine.name" $root -}}
 apiVersion: batch/v1
 kind: Job
@@ -15,6 +16,9 @@ metadata:
   annotations:
     helm.sh/hook: {{ .events }}
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    # Argo CD cannot tell an installation from an upgrade, and would run both Jobs at once.
+    argocd.argoproj.io/hook: {{ .phase }}
+    argocd.argoproj.io/hook-delete-policy: BeforeHookCreation,HookSucceeded
 spec:
   backoffLimit: 3
   template:
@@ -43,7 +47,11 @@ spec:
           {{- end }}
           env:
             - name: REDISCLI_AUTH
-              {{ include "almandine.password" $root }}
+              valueFrom: {secretKeyRef: {name: {{ include "almandine.secretName" $root }}, key: {{ quote $values.auth.passwordKey }}, optional: {{ $isEarly }}}}
+            {{- if $isEarly }}
+            - name: INSTALLED_LAYOUT
+              valueFrom: {configMapKeyRef: {name: {{ $name }}-layout, key: replicas, optional: true}}
+            {{- end }}
           terminationMessagePolicy: FallbackToLogsOnError
           resources: {{- toYaml $values.hooks.resources | nindent 12 }}
           {{- include "almandine.containerSecurity" $root | nindent 10 }}
@@ -51,7 +59,7 @@ spec:
       {{- end }}
       {{- with $values.tls.existingSecret }}
       volumes:
-        - {name: tls, secret: {secretName: {{ quote . }}}}
+        - {name: tls, secret: {secretName: {{ quote . }}, optional: {{ $isEarly }}}}
       {{- end }}
 {{- end -}}
 
@@ -69,13 +77,15 @@ Members are removed only after their pods, or the kubelet would restart them and
 cluster drains them, and a group checks that it can do without them.
 */ -}}
 {{- $before := append (eq .Values.mode "cluster" | ternary $scale (append $remove "--dry-run")) "--ignore-missing" -}}
+{{- /* Argo CD runs this Job before its first sync too. A failed connection would not prove that nothing is installed. */ -}}
+{{- if .Release.IsInstall }}{{ $before = append $before "--only-if-env=INSTALLED_LAYOUT" }}{{ end -}}
 {{- $converge := append $scale "--wait-for-missing" -}}
 {{- $after := list (append $remove "--wait-for-missing") $converge -}}
 {{- $installed := list (list "status" (print "--wait=" $timeout)) $converge -}}
 
-{{ include "almandine.hook" (dict "root" . "suffix" "-post-install" "events" "post-install" "steps" $installed) }}
+{{ include "almandine.hook" (dict "root" . "suffix" "-post-install" "phase" "Skip" "events" "post-install" "steps" $installed) }}
 ---
-{{ include "almandine.hook" (dict "root" . "suffix" "-pre-upgrade" "events" "pre-upgrade,pre-rollback" "steps" (list $before)) }}
+{{ include "almandine.hook" (dict "root" . "suffix" "-pre-upgrade" "phase" "PreSync" "events" "pre-upgrade,pre-rollback" "steps" (list $before)) }}
 ---
-{{ include "almandine.hook" (dict "root" . "suffix" "-post-upgrade" "events" "post-upgrade,post-rollback" "steps" $after) }}
+{{ include "almandine.hook" (dict "root" . "suffix" "-post-upgrade" "phase" "PostSync" "events" "post-upgrade,post-rollback" "steps" $after) }}
 {{- end }}

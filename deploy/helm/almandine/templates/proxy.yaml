@@ -15,6 +15,8 @@ defaults
   option srvtcpka
 listen primary
   bind :6379
+  # For an IPv6 network. A wildcard would fail on a host without IPv6.
+  bind "${POD_IP}:6379"
   option httpchk GET /primary
   # Close the connections to a demoted primary, so that its clients reconnect.
   default-server check port 9121 inter 250ms fall 1 rise 1 on-marked-down shutdown-sessions
@@ -82,6 +84,9 @@ spec:
       containers:
         - name: haproxy
           image: {{ quote .Values.proxy.image }}
+          env:
+            - name: POD_IP
+              valueFrom: {fieldRef: {fieldPath: status.podIP}}
           ports:
             - {name: redis, containerPort: 6379}
           readinessProbe:

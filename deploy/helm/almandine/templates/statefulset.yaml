@@ -33,14 +33,13 @@ spec:
   maxUnavailable: 1
   selector:
     matchLabels: {app.kubernetes.io/name: {{ $name }}}
-{{- end }}
-{{- if eq .Values.mode "cluster" }}
 ---
 # The size at which a new cluster forms. It is outside the pod template, so that a change restarts no pod.
+# Its presence tells the hooks that the release is installed.
 apiVersion: v1
 kind: ConfigMap
 metadata: {{- include "almandine.metadata" (list . "-layout") | nindent 2 }}
 data:
-  shards: {{ quote .Values.cluster.shards }}
-  replicas: {{ quote .Values.cluster.replicas }}
+  shards: {{ eq .Values.mode "cluster" | ternary .Values.cluster.shards 1 | quote }}
+  replicas: {{ quote (get .Values .Values.mode).replicas }}
 {{- end }}

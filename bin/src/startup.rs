@@ -9,7 +9,8 @@ use almandine_catalog::params::layers::Account;
 use almandine_engine::acl::{self, AclSnapshot};
 use almandine_engine::commands::{settings, table};
 use almandine_engine::node::Node;
-use almandine_engine::process::{cgroup, memory};
+use almandine_engine::process::memory;
+use almandine_engine::stats::cgroup;
 use almandine_node::actors::config::membership::Membership;
 use tracing::warn;
 
@@ -80,7 +81,7 @@ pub(crate) fn warn_of_memory_limits(params: &Params) {
             "The kernel will kill this node at its container's memory limit; set maxmemory to two thirds of that"
         );
     }
-    if params.runs_raft() && (1..empty + empty / 2).contains(&maxmemory) {
+    if params.runs_raft() && (1..empty + empty / 10).contains(&maxmemory) {
         warn!(
             maxmemory,
             used_without_keys = empty,

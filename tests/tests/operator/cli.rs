@@ -132,6 +132,7 @@ fn backup_does_not_take_a_url_for_a_directory() {
     for (destination, reason) in [
         ("ftp://bucket/monday", "s3://"),
         ("redis://:s3cret@host", "--node"),
+        ("s3:/bucket", "two slashes"),
         ("-", "standard output"),
     ] {
         assert_refused(

@@ -120,6 +120,8 @@ fn a_series_survives_wrong_keys_and_interrupted_uploads_and_is_pruned() {
     );
     s3.run(&target, "restore s3://bucket/daily").success();
     assert_eq!(digest(&target), digest(&source));
+    call(&source, &["FLUSHALL"]);
+    assert!(!s3.run(&source, BACKUP).success().contains("Deleted"));
     assert_eq!(s3.metadata.connections(), 0);
 }
 

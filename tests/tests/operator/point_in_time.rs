@@ -132,7 +132,7 @@ fn every_type_database_and_extended_ttl_is_restored_and_persisted() {
     target.restart(&[]);
     assert_eq!(digest(&target), expected);
     assert_eq!(call(&target, &["FCALL", "one", "0"]), Value::Integer(1));
-    let cluster = plan().start_shards(1, 0);
+    let cluster = plan().start_shards(2, 0);
     assert_refused(cluster.port(0), &restore, "nothing was changed");
 }
 
@@ -293,4 +293,13 @@ fn a_replay_excludes_other_writers_and_obeys_permissions() {
     assert!(wait_until(TIMEOUT, || other
         .line("DEL a")
         .is_ok_and(|it| it == Value::Integer(1))));
+}
+
+#[test]
+fn a_recorder_with_an_old_password_says_so() {
+    let (source, dir) = (source_node(), Directory::new());
+    run_all(&source, "CONFIG SET requirepass old");
+    let _recorder = Recorder::start(&dir, port(&source), "-a old");
+    run_all(&source, "AUTH old; CONFIG SET requirepass new");
+    wait_for_text(&dir.path("log"), "WRONGPASS");
 }

@@ -4,7 +4,7 @@ use std::fs;
 
 use almandine_tests::cluster::Cluster;
 use almandine_tests::process::{
-    Directory, Server, ServerBuilder, ServerProcess, build, wait_until,
+    Directory, Server, ServerBuilder, ServerProcess, Tool, build, wait_until,
 };
 use almandine_tests::resp::Value;
 

@@ -27,7 +27,9 @@ pub(crate) struct Retention {
 }
 
 pub(super) fn parse_duration(text: &str) -> Result<Duration> {
-    let duration = humantime::parse_duration(text)?;
+    let duration = humantime::parse_duration(text)
+        .ok()
+        .context("give a number and a unit, such as 12h or 14d")?;
     ensure!(duration.as_secs() > 0, "it must be at least a second");
     Ok(duration)
 }
@@ -176,20 +178,25 @@ impl Series {
         finished.or(self.0.last()).context("there is no backup")
     }
 
-    /// Returns the backups to delete. The newest complete backup and the newest recording always stay.
+    /// Returns the backups to delete. The newest complete one, the newest with keys and the newest recording always stay.
     pub(super) fn expired(&self, retention: Retention) -> Vec<&Stored> {
         let (now, mut newer, mut has_newer_recording, mut expired) =
             (Time::now(), 0, false, Vec::new());
+        let mut has_newer_keys = false;
         for backup in self.0.iter().rev() {
             let files = &backup.listing.files;
             let changed = files
                 .iter()
                 .map(|it| it.modified.into())
                 .fold(backup.started, Time::max);
-            let is_kept = match backup.state {
+            let is_kept = match &backup.state {
                 State::Unreadable => true,
                 State::Unfinished => newer == 0 || now.since(changed) < ABANDONED_AFTER,
-                State::Complete(_) => {
+                State::Complete(manifest) => {
+                    // The deployment may have been flushed, or be the wrong one.
+                    let has_last_keys =
+                        !has_newer_keys && manifest.files.iter().any(|it| it.keys > 0);
+                    has_newer_keys |= has_last_keys;
                     let end = backup.recorded().map(|it| *it.end());
                     let has_segments = files
                         .iter()
@@ -199,6 +206,7 @@ impl Series {
                     has_newer_recording |= end.is_some();
                     newer += 1;
                     may_be_followed
+                        || has_last_keys
                         || newer <= retention.keep.unwrap_or(1)
                         || retention.keep_for >= Some(now.since(end.unwrap_or(backup.started)))
                 }

@@ -44,7 +44,7 @@ pub(crate) struct Target {
     /// Password. The environment variable keeps it out of the process list
     #[arg(short = 'a', long, env = "REDISCLI_AUTH", hide_env_values = true)]
     pub(crate) password: Option<String>,
-    /// Read the password from this file, for each connection anew [default: $REDISCLI_AUTH_FILE, without another password]
+    /// Read the password from this file, again for each connection [default: $REDISCLI_AUTH_FILE, without another password]
     #[arg(long, value_name = "FILE")]
     pub(crate) password_file: Option<PathBuf>,
     /// Connect with TLS. The other TLS flags imply this

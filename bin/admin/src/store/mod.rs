@@ -79,6 +79,13 @@ impl Location {
     /// Takes a path, or the URL of object storage.
     pub(crate) fn parse(text: &Path) -> Result<Location> {
         let Some((scheme, rest)) = text.to_str().and_then(|it| it.split_once("://")) else {
+            ensure!(
+                text.exists()
+                    || !["s3:", "gs:", "az:"]
+                        .iter()
+                        .any(|it| text.to_string_lossy().starts_with(it)),
+                "a URL has two slashes, as in s3://bucket/path"
+            );
             return Ok(Location {
                 store: Arc::new(local::Local),
                 path: text.to_owned(),

@@ -5,6 +5,7 @@
 
 pub mod pause;
 mod payload;
+pub mod restore;
 pub mod session;
 
 use std::collections::BTreeMap;

@@ -12,7 +12,7 @@ use almandine_storage::SharedBytes;
 
 use crate::acl::{Accounts, Login};
 use crate::clients::Client;
-use crate::registries::restore::RestoreGuard;
+use crate::clients::restore::RestoreGuard;
 use crate::replication::{ReplconfOptions, SyncRequest};
 
 /// The state of one connection that commands read and change.

@@ -12,10 +12,10 @@ use super::eviction::EvictionProgress;
 use super::routing::admit_slots;
 use super::{Core, Engine};
 use crate::acl::{Access, Context};
+use crate::clients::restore::RestoreLock;
 use crate::clients::session::{ReplyMode, Session, TrackingMode};
 use crate::commands::server::guard_debug;
 use crate::commands::{Command, settings};
-use crate::registries::restore::RestoreLock;
 use crate::replication::Upstream;
 use crate::scripting::busy_text;
 

@@ -12,10 +12,10 @@ use super::requests::Requests;
 use super::slot_transfer::SlotTransfers;
 use super::snapshot::postpone;
 use crate::acl::Context;
+use crate::clients::restore::RestoreLock;
 use crate::clients::session::{ReplyMode, Session};
 use crate::commands::{Services, table};
 use crate::registries::blocking::{BlockedCommand, Waiter};
-use crate::registries::restore::RestoreLock;
 use crate::registries::wait::{Acknowledgements, Fsync, Wait};
 
 impl Core {

@@ -1,7 +1,6 @@
 //! Process-level resources: time, memory and file descriptors.
 
 pub mod buffers;
-pub mod cgroup;
 pub mod memory;
 pub mod moment;
 pub mod open_files;

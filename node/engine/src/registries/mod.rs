@@ -8,7 +8,6 @@ pub mod monitors;
 mod observers;
 pub mod outgoing;
 pub mod pubsub;
-pub mod restore;
 pub mod searches;
 #[cfg(test)]
 mod tests;
@@ -28,10 +27,10 @@ pub use self::monitors::Monitors;
 pub(crate) use self::observers::{KeyChange, KeyObserver};
 pub use self::outgoing::{Delivery, Outgoing};
 use self::pubsub::Subscriptions;
-use self::restore::RestoreLock;
 use self::searches::Searches;
 pub use self::tracking::Tracking;
 pub use self::watch::Watches;
+use crate::clients::restore::RestoreLock;
 
 /// Estimated bytes of the table entries for one watched key, subscription or prefix, without its name.
 const ENTRY_MEMORY: usize = 128;

@@ -2,7 +2,7 @@
 
 use super::Source;
 use super::fields::{Fields, Value, human};
-use crate::process::cgroup;
+use crate::stats::cgroup;
 use crate::stats::process;
 
 /// A breakdown of memory usage. Sizes are in bytes.

@@ -11,6 +11,7 @@
 //!
 //! Each [`Stats`] is owned by one command thread, so counting needs no atomics. Only [`traffic::Traffic`] is shared.
 
+pub mod cgroup;
 pub mod commandlog;
 pub mod commands;
 pub mod errors;

@@ -13,6 +13,7 @@ use super::buffer::Buffer;
 use super::sampler::Sampler;
 use super::segment::SegmentName;
 use crate::backup::{Download, Source};
+use crate::client::ErrorReply;
 use crate::deployment::{Deployment, Retry};
 use crate::output;
 use crate::store::Location;
@@ -72,7 +73,7 @@ impl Recorder {
             let Err(error) = sampler.sample() else { break };
             retry.notice(&error).inspect(|it| output::notice(it));
             retry.after(error)?;
-            shared.rediscover();
+            shared.rediscover().or_else(|error| retry.after(error))?;
         }
         shared.dir.claim()?;
         let mut recorder = Recorder {
@@ -150,28 +151,39 @@ impl Shared {
         false
     }
 
-    /// A failure shows as a gap.
-    fn rediscover(&self) {
+    fn rediscover(&self) -> Result<()> {
         let connector = &self.source.connector;
         let is_served = |it: &Deployment| it.check_all_slots_served().is_ok();
-        let mut found = self.deployment().refresh(connector).ok();
-        if !found.as_ref().is_some_and(is_served) {
+        let mut found = self.deployment().refresh(connector);
+        if !found.as_ref().is_ok_and(is_served) {
             // All addresses may have changed, as those of pods do.
-            found = Deployment::discover(connector, &connector.seed)
-                .ok()
-                .filter(is_served)
-                .or(found);
+            let seeded = Deployment::discover(connector, &connector.seed);
+            if found.is_err() || seeded.as_ref().is_ok_and(is_served) {
+                found = seeded;
+            }
         }
-        if let Some(found) = found {
-            *lock(&self.deployment) = Arc::new(found);
-        }
+        *lock(&self.deployment) = Arc::new(found?);
+        Ok(())
     }
 
     fn watch_members(&self) -> Result<()> {
+        let mut was_reachable = true;
         while self.wait(|it| {
             it >= DISCOVERY_INTERVAL || (it >= 2 * SAMPLE_INTERVAL && self.is_in_gap.load(Relaxed))
         }) {
-            self.rediscover();
+            let result = self.rediscover();
+            let is_news = std::mem::replace(&mut was_reachable, result.is_ok());
+            if let Err(error) = result {
+                // Open connections outlive a change of the password. Once they are gone, only a restart can help.
+                if self.is_in_gap.load(Relaxed)
+                    && ErrorReply::of(&error).is_some_and(|it| it.starts_with("WRONGPASS"))
+                {
+                    return Err(error);
+                }
+                if is_news {
+                    output::notice(format!("warning: {error:#}"));
+                }
+            }
             let stored = *lock(&self.stored);
             if stored.is_some_and(|it| Time::now().since(it) < LAG_MAX) {
                 self.source.announce(&self.deployment(), "stream");
@@ -267,12 +279,18 @@ impl Shared {
                     .points
                     .last()
                     .is_some_and(|it| Time::now().since(it.to) < SEGMENT_INTERVAL);
-            let bytes = segment.encode()?;
+            let (bytes, started) = (segment.encode()?, Instant::now());
             while let Err(error) = self.dir.join(&name.to_string()).put(&bytes) {
                 if name.recorded.is_none() || !self.wait(|it| it >= RETRY_INTERVAL) {
                     return Err(error);
                 }
                 output::notice(format!("The recording is waiting: {error:#}"));
+            }
+            if started.elapsed() > RETRY_INTERVAL {
+                output::notice(format!(
+                    "The storage has accepted a file after {} s.",
+                    started.elapsed().as_secs()
+                ));
             }
             *lock(&self.stored) = name.recorded.as_ref().map(|it| *it.end());
             name.number += 1;

@@ -221,7 +221,7 @@ fn random_rounds_equal_serial_execution() {
             && !command.flags.contains(Flags::BLOCKING)
             && !RANDOM.contains(&command.name)
     });
-    let (first, mut taken) = (fuzz::env_number("FUZZ_SEED", 1), 0);
+    let (first, mut taken) = (fuzz::env_number("TEST_SEED", 1), 0);
     let seeds = fuzz::env_number("FUZZ_INPUTS", 200_000).div_ceil(2000);
     for seed in first..first + seeds {
         eprintln!("seed {seed}");

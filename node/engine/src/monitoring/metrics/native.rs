@@ -9,10 +9,10 @@ use almandine_cluster::view::Verdict;
 use super::exposition::{Exposition, Kind};
 use crate::monitoring::health;
 use crate::node::persistence::State;
-use crate::process::cgroup;
 use crate::report::NodeReport;
 use crate::report::members::{self, Members, ShardMembers};
 use crate::report::progress::Progress;
+use crate::stats::cgroup;
 
 /// `age` is the age of the command thread's latest report, if there is one.
 pub(super) fn write(node: &NodeReport, age: Option<Duration>, out: &mut Exposition) {

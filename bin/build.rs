@@ -1,12 +1,47 @@
-//! Compiles mimalloc with 8-byte size classes.
+//! Embeds the commit, and compiles mimalloc with 8-byte size classes.
 //!
 //! By default mimalloc rounds small blocks up to 16 bytes, the alignment of C's largest types. Rust passes the alignment with
 //! every allocation and keys need only 8, so a 40-byte key should take 40 bytes, not 48. `libmimalloc-sys` has no feature for
 //! this, so its sources are compiled again here. This copy is linked whole, which leaves the crate's own archive unused.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 fn main() {
+    embed_commit();
+    compile_mimalloc();
+}
+
+/// `SOURCE_COMMIT` names the commit where there is no repository, as in a container build.
+fn embed_commit() {
+    let git = |args: &[&str]| {
+        let output = Command::new("git")
+            .arg("--git-dir=../.git")
+            .args(args)
+            .output()
+            .ok()?;
+        output
+            .status
+            .success()
+            .then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
+    };
+    println!("cargo::rerun-if-env-changed=SOURCE_COMMIT");
+    if let Some(log) =
+        git(&["rev-parse", "--git-path", "logs/HEAD"]).filter(|it| Path::new(it).exists())
+    {
+        println!("cargo::rerun-if-changed={log}");
+    }
+    let commit = std::env::var("SOURCE_COMMIT")
+        .ok()
+        .filter(|it| !it.is_empty())
+        .or_else(|| git(&["rev-parse", "HEAD"]));
+    println!(
+        "cargo::rustc-env=COMMIT={:0<8.8}",
+        commit.unwrap_or_default()
+    );
+}
+
+fn compile_mimalloc() {
     let include = std::env::var_os("DEP_MIMALLOC_INCLUDE_DIR")
         .expect("libmimalloc-sys exports its include directory");
     let include = PathBuf::from(include);

@@ -1,5 +1,5 @@
 # A replication group of three nodes on one host. HAProxy publishes the primary at 127.0.0.1:6379.
-# See docs/containers.md.
+# See docs/install.md.
 name: almandine
 
 x-node: &node

@@ -202,7 +202,11 @@ fn node_command() -> Command {
 fn node_flags() -> Command {
     let switch = |name| Arg::new(name).long(name).action(ArgAction::SetTrue);
     Command::new("almandine")
-        .version(almandine_catalog::VERSION)
+        .version(format!(
+            "{} ({})",
+            almandine_catalog::VERSION,
+            env!("COMMIT")
+        ))
         .override_usage(USAGE)
         .after_help(AFTER_HELP)
         .disable_version_flag(true)

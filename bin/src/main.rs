@@ -113,6 +113,7 @@ fn run(config: StartupConfig) -> ExitCode {
     let pid_file = Rc::new(PidFile::new(&params.pidfile));
     let (level_log, signal_log) = (log.clone(), log);
     let context = ProcessContext {
+        commit: env!("COMMIT"),
         config_file,
         set_log_level: Box::new(move |level| level_log.set_level(level)),
         report_stage: Box::new(move |stage| supervisor.notify(stage)),

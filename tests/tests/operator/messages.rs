@@ -4,8 +4,9 @@ use std::fs;
 
 use almandine_tests::cluster::{ClusterMode, Plan};
 use almandine_tests::process::{Directory, Tool};
+use almandine_tests::resp::info_field;
 
-use crate::fixture::{join, path, wait_for_status};
+use crate::fixture::{call, join, path, port, start_node, wait_for_status};
 
 #[test]
 fn check_shows_the_right_form() {
@@ -59,4 +60,21 @@ fn status_names_what_a_new_deployment_waits_for() {
         has(format!("these seeds: {}", group.host_port(0))),
     );
     assert!(group.node(node).log().contains("little or no room"));
+}
+
+#[test]
+fn the_binary_info_status_and_the_changelog_agree_on_the_version() {
+    const VERSION: &str = env!("CARGO_PKG_VERSION");
+    let node = start_node(&[]);
+    let info = call(&node, &["INFO"]).text().unwrap_or_default();
+    let commit = info_field(&info, "redis_git_sha1").unwrap_or_default();
+    assert_eq!(
+        Tool::almandine().args(["--version"]).run(b"").success(),
+        format!("almandine {VERSION} ({commit})\n")
+    );
+    wait_for_status(port(&node), |it| it["nodes"][0]["version"] == VERSION);
+    assert!(
+        std::fs::read_to_string("../CHANGELOG.md")
+            .is_ok_and(|it| it.contains(&format!("\n## {VERSION}\n")))
+    );
 }

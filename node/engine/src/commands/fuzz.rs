@@ -1,7 +1,7 @@
 //! Seeded fuzzing of the argument parsers with nearly valid requests for every command. No handler may panic or write
 //! an incomplete reply.
 //!
-//! `FUZZ_INPUTS` sets the number of requests and `FUZZ_SEED` the first seed.
+//! `FUZZ_INPUTS` sets the number of requests and `TEST_SEED` the first seed.
 
 use almandine_catalog::databases::{self, Database};
 use almandine_catalog::docs::{self, Argument, Kind};
@@ -420,7 +420,7 @@ pub(crate) fn env_number(variable: &str, default: u64) -> u64 {
 #[test]
 fn handlers_survive_arbitrary_arguments() {
     let targets = targets();
-    let first = env_number("FUZZ_SEED", 1);
+    let first = env_number("TEST_SEED", 1);
     let keyspaces = env_number("FUZZ_INPUTS", 200_000).div_ceil(REQUESTS_PER_KEYSPACE);
     let mut accepted = vec![0_u64; targets.len()];
     for seed in first..first + keyspaces {

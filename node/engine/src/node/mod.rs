@@ -150,6 +150,8 @@ pub enum PersistenceFailure {
 
 /// Startup information and process-level hooks provided by `main`.
 pub struct ProcessContext {
+    /// Eight hex digits, which are zeros if the commit is unknown.
+    pub commit: &'static str,
     /// Absolute path of the config file, for CONFIG REWRITE.
     pub config_file: Option<PathBuf>,
     pub set_log_level: Box<dyn Fn(LogLevel) + Send + Sync>,
@@ -438,6 +440,7 @@ impl Default for ProcessContext {
     /// Has no config file, no-op hooks and no allocator statistics.
     fn default() -> Self {
         ProcessContext {
+            commit: "00000000",
             config_file: None,
             set_log_level: Box::new(|_| {}),
             report_stage: Box::new(|_| {}),

@@ -24,6 +24,7 @@ static EXECUTABLE: LazyLock<String> = LazyLock::new(|| path(std::env::current_ex
 /// INFO server.
 #[derive(Debug, Clone)]
 pub struct Server {
+    pub commit: &'static str,
     /// The `redis-version` parameter.
     pub redis_version: String,
     /// `standalone` or `cluster`.
@@ -57,6 +58,7 @@ impl Server {
         let Shared { node, params, .. } = shared;
         let time = SystemTime::now().duration_since(UNIX_EPOCH);
         Server {
+            commit: node.process.commit,
             redis_version: params.redis_version.to_string(),
             mode: node.mode().name(),
             is_cluster: node.mode().is_cluster(),
@@ -83,8 +85,8 @@ impl Server {
     pub fn fields(&self, out: &mut dyn Fields) {
         out.text("redis_version", &self.redis_version);
         out.text("almandine_version", VERSION);
+        out.text("redis_git_sha1", self.commit);
         // These fields describe a Redis build, so they hold placeholders.
-        out.text("redis_git_sha1", "00000000");
         out.numbers(&[("redis_git_dirty", 0), ("redis_build_id", 0)]);
         out.text("redis_mode", self.mode);
         out.text("os", process::system_name());

@@ -1,0 +1,69 @@
+name: Release
+
+on:
+  push:
+    tags: ["v*"]
+
+permissions:
+  contents: read
+
+jobs:
+  test:
+    uses: ./.github/workflows/ci.yml
+
+  build:
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    steps:
+      - uses: actions/checkout@v4
+      - name: Check that the tag is the version of everything
+        run: |
+          version=${GITHUB_REF_NAME#v}
+          grep -Fx "version = \"$version\"" Cargo.toml
+          grep -Fx "version: $version" deploy/helm/almandine/Chart.yaml
+          grep -Fx "appVersion: $version" deploy/helm/almandine/Chart.yaml
+          grep -Fx "## $version" CHANGELOG.md
+      - run: rustup default 1.95 && sudo apt-get update && sudo apt-get install -y redis-tools
+      - run: deploy/package && deploy/smoke-test target/*-linux-gnu/dist/almandine
+      - name: Build the image
+        run: |
+          docker build -f deploy/Containerfile --build-arg "SOURCE_COMMIT=$GITHUB_SHA" -t "almandine:$(uname -m)" .
+          docker run --rm "almandine:$(uname -m)" --version
+          docker save -o "target/package/$(uname -m).image" "almandine:$(uname -m)"
+      - uses: actions/upload-artifact@v4
+        with:
+          name: ${{ matrix.runner }}
+          path: target/package
+
+  publish:
+    needs: [test, build]
+    runs-on: ubuntu-24.04
+    permissions:
+      contents: write
+      packages: write
+    env:
+      GH_TOKEN: ${{ github.token }}
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/download-artifact@v4
+        with:
+          path: release
+          merge-multiple: true
+      - name: Publish the image, the chart and the packages
+        working-directory: release
+        run: |
+          version=${GITHUB_REF_NAME#v} repository=ghcr.io/${GITHUB_REPOSITORY,,}
+          docker login ghcr.io -u "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
+          for machine in x86_64 aarch64; do
+            docker load -i $machine.image
+            docker tag almandine:$machine "$repository:$version-$machine"
+            docker push "$repository:$version-$machine"
+          done
+          docker buildx imagetools create -t "$repository:$version" "$repository:$version"-{x86_64,aarch64}
+          sed -i "s|repository: almandine$|repository: $repository|" ../deploy/helm/almandine/values.yaml
+          helm package ../deploy/helm/almandine
+          sha256sum almandine* >SHA256SUMS
+          awk -v version="$version" '/^## / { wanted = $2 == version; next } wanted' ../CHANGELOG.md >notes.md
+          gh release create "$GITHUB_REF_NAME" --notes-file notes.md almandine* SHA256SUMS

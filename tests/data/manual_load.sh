@@ -40,3 +40,10 @@ verify() {
   echo "$1: $found of $expected keys"
   [ "$found" = "$expected" ]
 }
+
+# Separates independent examples on one page: stops their nodes, and enters a new directory.
+reset_examples() {
+  kill -9 $(jobs -p) 2>/dev/null || true
+  wait
+  mkdir "$1" && cd "$1"
+}

@@ -70,6 +70,7 @@ fn pages() -> Vec<PathBuf> {
     let docs = docs.filter(|path| path.extension().is_some_and(|it| it == "md"));
     let top_level = [
         "README.md",
+        "CHANGELOG.md",
         "CONTRIBUTING.md",
         "SECURITY.md",
         "tests/README.md",
@@ -141,7 +142,9 @@ fn commands() -> String {
         .collect();
     let mut groups: BTreeMap<String, [BTreeSet<String>; 2]> = BTreeMap::new();
     for command in table::all() {
-        let [supported, _] = groups.entry(command.group.name().to_owned()).or_default();
+        let [supported, _] = groups
+            .entry(row_name(command.group.name(), command.name))
+            .or_default();
         supported.insert(command.name.to_owned());
     }
     for entry in facts::read() {
@@ -149,7 +152,9 @@ fn commands() -> String {
         let is_parent_missing =
             entry.name != entry.command() && !ours.iter().any(|name| name == entry.command());
         if !is_parent_missing && !ours.contains(&entry.name) {
-            let [_, missing] = groups.entry(entry.group).or_default();
+            let [_, missing] = groups
+                .entry(row_name(&entry.group, &entry.name))
+                .or_default();
             missing.insert(entry.name.replace('|', " "));
         }
     }
@@ -165,6 +170,16 @@ fn commands() -> String {
     }
     text.push('\n');
     text
+}
+
+/// Divides the commands that Redis has in modules by their data type.
+fn row_name(group: &str, command: &str) -> String {
+    match (group, command.split_once('.')) {
+        ("module", Some((prefix, _))) => prefix,
+        ("module", None) => "vector-set",
+        _ => group,
+    }
+    .to_lowercase()
 }
 
 fn parameters() -> String {

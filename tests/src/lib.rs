@@ -55,7 +55,10 @@ pub mod resp;
 pub mod resync_faults;
 pub mod scaling;
 pub mod scrapes;
+mod seed;
 pub mod simulation;
 pub mod sys;
 pub mod transcript;
 pub mod verification;
+
+pub use seed::seed;

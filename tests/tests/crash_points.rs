@@ -1,7 +1,5 @@
 //! A sample of the crash points of every long operation. `.ci/nightly` runs all of them.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use almandine_tests::crash_points::{self, Plan, Sample};
 use almandine_tests::process::report_if_missing;
 
@@ -10,12 +8,7 @@ fn check(only: &[&str], points: &str, sample: Sample) {
     if report_if_missing(support, "seccomp user notifications").is_none() {
         return;
     }
-    let now = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .expect("the clock is set");
-    let seed = std::env::var("CRASH_POINTS_SEED")
-        .map_or(now.as_secs(), |it| it.parse().expect("a number"));
-    eprintln!("CRASH_POINTS_SEED={seed}");
+    let seed = almandine_tests::seed();
     let plan = Plan {
         only: only.iter().map(|it| (*it).to_owned()).collect(),
         points: points.to_owned(),

@@ -3,12 +3,11 @@
 //! A failure prints the seed and a minimal command sequence. Reproduce it with `cargo run -p almandine-tests --
 //! differential --seed N --commands M [--peer PATH]`.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use almandine_tests::differential::{
     COMMANDS_PER_ROUND, Mode, Plan, access, forbidden, run, scenario,
 };
 use almandine_tests::process::Server;
+use almandine_tests::seed;
 
 const COMMANDS: usize = 200_000;
 /// Number of ACL decisions to compare for random users.
@@ -21,20 +20,9 @@ const SCENARIO_STEPS: usize = 3_000;
 /// Seeds that always run: regression seeds for rare differences, and a few low ones to keep runs comparable.
 const FIXED_SEEDS: &[u64] = &[1, 2, 3, 1_798_201_516];
 
-/// A fresh seed each time, or the one that `DIFFERENTIAL_SEED` names.
-fn fresh_seed() -> u64 {
-    match std::env::var("DIFFERENTIAL_SEED") {
-        Ok(seed) => seed.parse().expect("DIFFERENTIAL_SEED is a number"),
-        Err(_) => SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .expect("the clock is after 1970")
-            .as_secs(),
-    }
-}
-
 #[track_caller]
 fn compare_with(peer: &Server) {
-    compare(Mode::Standalone, fresh_seed(), COMMANDS, peer);
+    compare(Mode::Standalone, seed(), COMMANDS, peer);
     for seed in FIXED_SEEDS {
         compare(Mode::Standalone, *seed, COMMANDS_PER_ROUND, peer);
     }
@@ -59,7 +47,7 @@ fn compare(mode: Mode, seed: u64, commands: usize, peer: &Server) {
 #[test]
 fn acl_decisions_match_peers() {
     for peer in Server::peers() {
-        let seed = fresh_seed();
+        let seed = seed();
         eprintln!("seed {seed}, {DECISIONS} decisions");
         let plan = Plan {
             mode: Mode::Standalone,
@@ -83,7 +71,7 @@ fn acl_decisions_match_peers() {
 /// No request may reveal or modify a key that its user has no permission for.
 #[test]
 fn forbidden_keys_are_neither_leaked_nor_changed() {
-    for seed in [1, fresh_seed()] {
+    for seed in [1, seed()] {
         let probe =
             forbidden::probe(seed, RESTRICTED_REQUESTS).unwrap_or_else(|error| panic!("{error}"));
         assert!(probe.violations.is_empty(), "seed {seed}: {probe}");
@@ -105,7 +93,7 @@ fn replies_match_the_system_redis() {
 fn group_primary_matches_standalone_server() {
     let redis = Server::redis_if_installed();
     for peer in redis.into_iter().chain([Server::Almandine]) {
-        compare(Mode::Group, fresh_seed(), COMMANDS_PER_ROUND, &peer);
+        compare(Mode::Group, seed(), COMMANDS_PER_ROUND, &peer);
     }
 }
 
@@ -125,7 +113,7 @@ fn compare_scenario(steps: &str) {
 
 #[test]
 fn random_scenario_matches_redis() {
-    let seed = fresh_seed();
+    let seed = seed();
     eprintln!("seed {seed}, {SCENARIO_STEPS} steps");
     compare_scenario(&scenario::generate(seed, SCENARIO_STEPS));
 }

@@ -1,14 +1,10 @@
 //! A few failovers under load. `cargo run -p almandine-tests -- failovers` runs any number.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use almandine_cluster::topology::AckMode;
 use almandine_tests::failovers::{ClusterMode, Plan, Report, Scenario, losses, run, soak};
-
-fn seed() -> u64 {
-    let time = SystemTime::now().duration_since(UNIX_EPOCH);
-    time.map_or(0, |time| time.as_secs())
-}
+use almandine_tests::seed;
 
 #[track_caller]
 fn run_async(scenario: Scenario, shards: usize, times: usize) -> Report {

@@ -1,6 +1,6 @@
 //! Short linearizability checks. `cargo run -p almandine-tests -- history` runs longer ones.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use almandine_cluster::topology::AckMode;
 use almandine_tests::failovers::ClusterMode;
@@ -9,7 +9,6 @@ use almandine_tests::failovers::history::{self, Action, Checker, Plan, Report};
 /// Records and checks a history. Returns `None` if the checker is not installed.
 fn run(mode: ClusterMode, ack_mode: AckMode, actions: Vec<Action>) -> Option<Report> {
     let checker = Checker::if_installed()?;
-    let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let plan = Plan {
         mode,
         shards: match mode {
@@ -18,7 +17,7 @@ fn run(mode: ClusterMode, ack_mode: AckMode, actions: Vec<Action>) -> Option<Rep
         },
         ack_mode,
         time: Duration::from_secs(20),
-        seed: now.map_or(0, |now| now.as_secs()),
+        seed: almandine_tests::seed(),
         actions,
     };
     eprintln!("{plan:?}");

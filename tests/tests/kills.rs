@@ -1,7 +1,5 @@
 //! A few kills under load. `cargo run --release -p almandine-tests -- kills` runs hundreds.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use almandine_tests::kills::{Plan, run};
 
 /// Enough kills to cover both `appendfsync always` and `everysec`.
@@ -9,10 +7,9 @@ const TIMES: usize = 12;
 
 #[test]
 fn acknowledged_writes_survive_kills() {
-    let time = SystemTime::now().duration_since(UNIX_EPOCH);
     let plan = Plan {
         times: TIMES,
-        seed: time.map_or(0, |time| time.as_secs()),
+        seed: almandine_tests::seed(),
         writers: 4,
         writes_max: 4_000,
     };

@@ -151,31 +151,27 @@ fn snapshot_completes_under_small_limit() {
 }
 
 #[test]
-fn lowering_limit_evicts_without_writes() {
+fn lowering_limit_evicts_in_steps_without_writes() {
     let node = start(&[]);
     fill(&node, 1000);
-    let (mut client, mut other) = (node.client(), node.client());
-    let limit = LIMIT / 4;
-    ok(
-        &mut client,
-        &["CONFIG", "SET", "maxmemory", &limit.to_string()],
-    );
-    let (started, mut longest) = (Instant::now(), Duration::ZERO);
-    let is_down = wait_until(TIMEOUT, || {
-        let sent_at = Instant::now();
-        ok(&mut other, &["GET", "small1"]);
-        longest = longest.max(sent_at.elapsed());
-        used(&mut client) <= limit + limit / 20
+    let (mut client, limit) = (node.client(), LIMIT / 4);
+    // One write, so that no time passes between the two.
+    client
+        .send_raw(format!("CONFIG SET maxmemory {limit}\r\nINFO memory\r\n").as_bytes())
+        .expect("the node reads");
+    let [_, info] = [(); 2].map(|()| {
+        client
+            .receive()
+            .expect("a reply")
+            .text()
+            .unwrap_or_default()
     });
+    let during = info_field(&info, "used_memory").and_then(|it| it.parse().ok());
     assert!(
-        is_down && started.elapsed() < Duration::from_secs(5),
-        "{:?}",
-        started.elapsed()
+        during > Some(2 * limit),
+        "a request waited for most of the eviction: {info}"
     );
-    assert!(
-        longest < Duration::from_millis(100),
-        "a request took {longest:?}"
-    );
+    assert!(wait_until(TIMEOUT, || used(&mut client) <= limit + limit / 20));
 }
 
 #[test]

@@ -3,13 +3,13 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use almandine_storage::meta_store::{MetaStore, MetaStoreError};
 use almandine_tests::crash_images::{
     DiskKind, KillsPlan, Plan, Report, can_record, kill_repeatedly, run,
 };
 use almandine_tests::process::{Directory, report_if_missing};
+use almandine_tests::seed;
 use almandine_tests::sys;
 
 const IMAGES: usize = 500;
@@ -17,11 +17,6 @@ const KILLS: usize = 40;
 
 fn harness_binary() -> &'static Path {
     Path::new(env!("CARGO_BIN_EXE_almandine-tests"))
-}
-
-fn time() -> u64 {
-    let time = SystemTime::now().duration_since(UNIX_EPOCH);
-    time.map_or(0, |time| time.as_secs())
 }
 
 /// Checks the images (disk contents) that simulated power losses leave. Returns `None` if system calls cannot be
@@ -43,7 +38,7 @@ fn images(seed: u64, disk: DiskKind) -> Option<Report> {
 
 #[test]
 fn acknowledged_commits_survive_power_loss() {
-    let seed = time();
+    let seed = seed();
     let Some(report) = images(seed, DiskKind::Reliable) else {
         return;
     };
@@ -67,7 +62,7 @@ fn checker_detects_missing_fsync() {
 fn recovers_after_kill() {
     let plan = KillsPlan {
         times: KILLS,
-        seed: time(),
+        seed: seed(),
     };
     let report = kill_repeatedly(&plan, harness_binary());
     let report = report.unwrap_or_else(|error| panic!("seed {}: {error}", plan.seed));

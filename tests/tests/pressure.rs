@@ -1,13 +1,12 @@
 //! A short run of the `pressure` tool, which repeatedly fills the disk, changes `maxmemory` and kills the node under
 //! load.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use almandine_tests::pressure::{Plan, run_plan};
 
 #[test]
 fn disk_and_memory_pressure_lose_no_acknowledged_write() {
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
     let plan = Plan {
         time: Duration::from_secs(14),
         // The intervals at which the disk is filled and `maxmemory` is changed.
@@ -17,7 +16,7 @@ fn disk_and_memory_pressure_lose_no_acknowledged_write() {
         eviction_grace: Duration::from_secs(2),
         // How long the node runs before it is killed.
         lifetime: Duration::from_secs(7),
-        seed: now.map_or(0, |now| now.as_secs()),
+        seed: almandine_tests::seed(),
         writers: 2,
         // Other tests may compete for the CPUs.
         max_latency: Duration::from_secs(3),

@@ -33,7 +33,7 @@ pub use client::{Client, ClientError};
 pub use deployment::{Deployment, RaftStatus};
 pub use history::Verification;
 pub use load::{under_load, wait_for_writes};
-pub use ports::free_port;
+pub use ports::{free_port, reserve_port};
 pub use process::NodeProcess;
 pub use progress::WriteProgress;
 pub use wait::{wait_for, wait_until};

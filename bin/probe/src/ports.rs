@@ -25,12 +25,12 @@ pub fn free_port() -> io::Result<u16> {
     let mut candidates =
         (0..count).map(|_| RANGE.start + next.fetch_add(1, Ordering::Relaxed) % count);
     candidates
-        .find(|port| reserve(*port) && TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok())
+        .find(|port| reserve_port(*port) && TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok())
         .ok_or_else(|| io::ErrorKind::AddrInUse.into())
 }
 
 /// Keeps other processes from choosing `port` while no server listens on it, by binding its UDP namesake.
-fn reserve(port: u16) -> bool {
+pub fn reserve_port(port: u16) -> bool {
     /// Well below the usual limit on open files.
     const HELD_MAX: usize = 200;
     static HELD: Mutex<VecDeque<UdpSocket>> = Mutex::new(VecDeque::new());

@@ -26,8 +26,10 @@ pub(crate) fn free_ports(count: u16) -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     let start = 11_000 + (std::process::id() % 1000) as u16;
     let is_free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
-    let are_free =
-        |first: &u16| (*first..first + count).all(|port| is_free(port) && is_free(port + 10_000));
+    let are_free = |first: &u16| {
+        (*first..first + 32).all(almandine_probe::reserve_port)
+            && (*first..first + count).all(|port| is_free(port) && is_free(port + 10_000))
+    };
     // The gap covers the ports that `dev` probes when it suggests another range.
     let candidates = std::iter::repeat_with(|| start + NEXT.fetch_add(32, Ordering::SeqCst));
     let first = candidates.take(250).find(are_free);

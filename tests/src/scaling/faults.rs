@@ -59,8 +59,13 @@ pub fn run(times: usize, megabytes: usize, seed: u64, log: fn(&str)) {
     let mut cluster = plan
         .args(&["--cluster-allow-replica-migration", "no"])
         .start_shards(3, 1);
-    // Faults cause warnings. Errors and panics still fail the run.
-    cluster.allow_warning("WARN");
+    for text in [
+        "Slot migration failed",
+        "Slot migration was cancelled",
+        "The AOF ends with an incomplete command",
+    ] {
+        cluster.allow_warning(text);
+    }
     let dataset = Dataset::write(&cluster, "data", megabytes);
     cluster.wait_until_healthy();
     let job = cluster.migrate(cluster.owner_of(SLOTS - 1), MOVING);

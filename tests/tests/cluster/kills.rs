@@ -1,8 +1,6 @@
 //! Kills nodes a few times during topology changes. `cargo run --release -p almandine-tests -- cluster-kills` runs
 //! hundreds.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use almandine_tests::cluster::kills::{Plan, run};
 
 use crate::fixture::shard;
@@ -11,10 +9,9 @@ const TIMES: usize = 8;
 
 #[test]
 fn topology_survives_kills() {
-    let time = SystemTime::now().duration_since(UNIX_EPOCH);
     let plan = Plan {
         times: TIMES,
-        seed: time.map_or(0, |time| time.as_secs()),
+        seed: almandine_tests::seed(),
         changes_max: 100,
     };
     eprintln!("seed {}", plan.seed);

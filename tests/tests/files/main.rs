@@ -311,7 +311,7 @@ fn writes_are_refused_while_snapshots_fail() {
          the RDB error.";
     let dir = Directory::new();
     let mut node = TestNode::start_in(&dir, &["--save", "900 1"]);
-    node.allow_warning("rror");
+    node.allow_warning("Error trying to save the DB");
     let mut client = node.client();
     ok(&mut client, "SET a 1");
     // A file cannot be renamed over a directory.

@@ -1,6 +1,6 @@
 //! Seeded fuzz tests for the parsers of untrusted input.
 //!
-//! Each input has a separate seed. `FUZZ_INPUTS` sets the number of inputs per target, and `FUZZ_SEED` the first seed,
+//! Each input has a separate seed. `FUZZ_INPUTS` sets the number of inputs per target, and `TEST_SEED` the first seed,
 //! to reproduce a failure. Command arguments are fuzzed next to their handlers, in `node`.
 //!
 //! ```text
@@ -39,7 +39,7 @@ fn inputs(default_count: u64) -> impl Iterator<Item = u64> {
             .unwrap_or_else(|_| panic!("{name} is not a number: {text}")),
         Err(_) => default,
     };
-    let first = number("FUZZ_SEED", 1);
+    let first = number("TEST_SEED", 1);
     first..first + number("FUZZ_INPUTS", default_count)
 }
 

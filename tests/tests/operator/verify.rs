@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use almandine_cluster::slot::Slot;
 use almandine_tests::cluster::Cluster;
 use almandine_tests::differential;
 use almandine_tests::process::{Directory, Server, ServerBuilder, TestNode, wait_until};
 use almandine_tests::resp::{Client, Value, info_field};
+use almandine_tests::seed;
 use almandine_tests::verification::{churn, scale, verify};
 use serde_json::json;
 
@@ -17,14 +18,6 @@ use crate::fixture::{
 };
 
 const LOGGED: &str = "differs from its primary";
-
-fn seed() -> u64 {
-    let now = SystemTime::UNIX_EPOCH.elapsed().expect("a time after 1970");
-    let seed =
-        std::env::var("VERIFY_SEED").map_or(now.as_secs(), |it| it.parse().expect("a number"));
-    eprintln!("VERIFY_SEED={seed}");
-    seed
-}
 
 /// Starts a group, and returns it with its primary and one replica.
 fn group(count: usize, args: &[&str]) -> (Cluster, usize, usize) {

@@ -1,7 +1,5 @@
 //! Resharding with redis-cli and valkey-cli, and short runs of the `reshape` and `migration-faults` tools.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use almandine_cluster::topology::AckMode;
 use almandine_tests::cluster::Plan;
 use almandine_tests::process::{Server, Tool};
@@ -95,9 +93,7 @@ fn client_libraries_see_no_error_while_the_cluster_grows_and_shrinks() {
 
 #[test]
 fn migrations_survive_faults_of_the_source_the_target_and_the_raft_leader() {
-    let seed = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .map_or(0, |it| it.as_secs());
+    let seed = almandine_tests::seed();
     faults::run(3, 4, seed, |line| eprintln!("{line}"));
 }
 

@@ -14,7 +14,7 @@ permissions:
 jobs:
   test:
     runs-on: ubuntu-latest
-    timeout-minutes: 240
+    timeout-minutes: 360
     container:
       image: rust:1.95-bookworm
       # The tests create network namespaces and use io_uring and ptrace.

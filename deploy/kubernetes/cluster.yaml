@@ -63,7 +63,7 @@ metadata:
   labels: {app.kubernetes.io/name: almandine-cluster}
   annotations:
     almandine/fixed-values: cluster
-    almandine/pod-checksum: "98ad30c89ce5a0f8d5f5eef8e4310e400e3bdb77580f70c9d0a21d99caa287ba"
+    almandine/pod-checksum: "2a1f08c5a7761c4c52f2c653378769a64c060283646399e21d18d6037169e7c0"
 spec:
   serviceName: almandine-cluster-nodes
   replicas: 6

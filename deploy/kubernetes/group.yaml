@@ -64,7 +64,7 @@ metadata:
   labels: {app.kubernetes.io/name: almandine}
   annotations:
     almandine/fixed-values: group mymaster
-    almandine/pod-checksum: "4f327408d26826789a48475807f2978c6aabb2b5e88ec6c8123efb629b2243d1"
+    almandine/pod-checksum: "560b7eb1b16cfa5fa0106b46047ab0ba8cd03fbea6aa719d81c4fd0bd670c0f9"
 spec:
   serviceName: almandine-nodes
   replicas: 3

@@ -105,6 +105,14 @@ fn replies_match_newer_peers() {
     }
 }
 
+/// The part of the test above that every change runs.
+#[test]
+fn a_sample_of_replies_matches_newer_peers() {
+    for peer in Server::newer_peers() {
+        compare(Mode::Standalone, seed(), 3 * COMMANDS_PER_ROUND, &peer);
+    }
+}
+
 fn compare_scenario(steps: &str) {
     if let Some(redis) = Server::newest_redis_if_installed() {
         scenario::compare(steps, &redis).unwrap_or_else(|difference| panic!("{difference}"));

@@ -24,7 +24,7 @@ fn check_shows_the_right_form() {
             "maxmemory 1gb # cache",
             "comments on separate lines",
         ),
-        ("a.acl", "user a on @read", "rule 2; a category"),
+        ("a.acl", "user a on @read", "rule 2, a category"),
         ("a.acl", "user a on s3cret", "starts with '>'"),
         ("a.acl", "user a on # app", "comments on separate lines"),
         ("a.acl", "user a on >s3cret\u{a0}~*", "no-break space"),

@@ -276,8 +276,10 @@ impl FileReader<'_> {
                 Err(_) if has_other_error => {}
                 Err(ChangeError::Rule(_, error)) => {
                     has_other_error = true;
-                    let hint = hint(rule, &error);
-                    self.add_error(number, &format!(": {error} (rule {position}{hint})"));
+                    self.add_error(number, &format!(": {error}"));
+                    if let Some(hint) = hint(rule, &error) {
+                        self.add_error(number, &format!(": in rule {position}, {hint}"));
+                    }
                 }
                 Err(ChangeError::UnclosedSelector(_)) => {
                     has_other_error = true;
@@ -308,18 +310,18 @@ impl FileReader<'_> {
 }
 
 /// Guesses the mistake in a rule without quoting it, because it may be a password.
-fn hint(rule: &[u8], error: &RuleError) -> &'static str {
-    match rule {
+fn hint(rule: &[u8], error: &RuleError) -> Option<&'static str> {
+    Some(match rule {
         [b'#', rest @ ..] if rest.is_empty() || !rest.iter().all(u8::is_ascii_hexdigit) => {
-            "; put comments on separate lines"
+            "put comments on separate lines"
         }
-        _ if !matches!(error, RuleError::Syntax) => "",
-        [b'@', ..] => "; a category starts with '+@' or '-@'",
+        _ if !matches!(error, RuleError::Syntax) => return None,
+        [b'@', ..] => "a category starts with '+@' or '-@'",
         [b'"' | b'\'', ..] => {
-            "; this file has no quoting, so give a password with spaces as '#' and its SHA-256"
+            "this file has no quoting, so give a password with spaces as '#' and its SHA-256"
         }
-        _ => "; a password starts with '>'",
-    }
+        _ => "a password starts with '>'",
+    })
 }
 
 /// Returns a warning for a no-break space in `aclfile`. It is valid, but usually comes from a pasted web page.

@@ -8,7 +8,11 @@ pub(in crate::differential) fn may_diverge(peer: &Identity, step: &Step, reply: 
     // unchanged, so that its replicas do not diverge.
     let is_corrupt = is_error_text(reply, "INVALIDOBJ Corrupted HLL object detected");
     let adds_to_corrupt = is_corrupt && step.name() == "PFADD" && step.request.len() > 3;
-    adds_to_corrupt || (peer.family == "valkey" && adds_minus_zero_and_a_long_member(step))
+    // They also convert it to the `raw` encoding first. From Redis 8.2 on, that difference is tolerated anyway.
+    let converts_corrupt = is_corrupt && peer.family == "redis" && peer.version < (8, 2);
+    adds_to_corrupt
+        || converts_corrupt
+        || (peer.family == "valkey" && adds_minus_zero_and_a_long_member(step))
 }
 
 /// A listpack stores the score -0 as 0, whereas a skiplist keeps the sign. Redis and Almandine convert to a skiplist

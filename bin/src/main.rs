@@ -19,6 +19,8 @@ mod drill;
 mod garnet;
 mod logging;
 mod manual;
+#[cfg(target_env = "gnu")]
+mod name_service;
 mod pid_file;
 mod signals;
 mod startup;
@@ -54,6 +56,8 @@ const CANNOT_SERVE: u8 = 3;
 static ALLOCATOR: Counting<allocator::Mimalloc> = Counting(allocator::Mimalloc);
 
 fn main() -> ExitCode {
+    #[cfg(target_env = "gnu")]
+    name_service::use_built_in_services();
     let mut args: Vec<OsString> = std::env::args_os().skip(1).collect();
     if args.iter().take(2).eq(drill::CHILD_NODE) {
         args.drain(..2);

@@ -34,6 +34,8 @@ pub(super) struct OwnAddress {
     confirmed_ticks: u32,
     /// How long the topology has had an outdated address.
     outdated_ticks: u32,
+    /// How long the node has had peers without knowing its IP.
+    unknown_ticks: u32,
     /// `None` until the parameters have been read.
     for_clients: Option<ClientAddress>,
     /// Ticks until `for_clients` may be proposed again.
@@ -49,6 +51,7 @@ impl OwnAddress {
             unobserved_ticks: 0,
             confirmed_ticks: 0,
             outdated_ticks: 0,
+            unknown_ticks: 0,
             for_clients: None,
             retry_ticks: 0,
         }
@@ -123,8 +126,23 @@ impl Machine {
             own_address.learned_ip = own_address.most_observed();
             own_address.unobserved_ticks = 0;
         }
+        self.ask_for_ip();
         self.announce_address();
         self.propose_client_address();
+    }
+
+    /// The `Hello` that names this node's IP may have been lost, and replicas cannot connect without one.
+    fn ask_for_ip(&mut self) {
+        if self.address().ip.is_some() || self.topology().members().len() < 2 {
+            return;
+        }
+        self.own_address.unknown_ticks = (self.own_address.unknown_ticks + 1) % ANNOUNCE_TICKS;
+        if self.own_address.unknown_ticks == 0 {
+            let members = self.topology().members().keys().copied();
+            for peer in Vec::from_iter(members.filter(|&it| it != self.identity.node)) {
+                self.send(peer, self.hello_body(None, false));
+            }
+        }
     }
 
     pub(super) fn set_client_address(&mut self, address: ClientAddress) {

@@ -61,3 +61,15 @@ fn keeps_address_while_observed_or_confirmed() {
     net.tick(4 * UNOBSERVED_TICKS);
     assert_eq!(own_ip(&net), Some(LOCALHOST));
 }
+
+#[test]
+fn asks_for_its_ip_if_no_greeting_named_it() {
+    let mut net = Net::with_nodes(2);
+    // A reply is not answered, so node 2 joins without telling node 1 its IP.
+    let hello = net.machine(1).hello_body(Some(LOCALHOST), true);
+    net.deliver(node(1), node(2), net.machine(1).frame(hello));
+    net.tick(35);
+    assert_eq!(net.recorded_ip(2, 1), None);
+    net.tick(80);
+    assert_eq!(net.recorded_ip(2, 1), Some(LOCALHOST));
+}

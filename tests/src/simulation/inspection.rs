@@ -62,11 +62,20 @@ impl World {
             })
         };
         let voters = &log_view.voter_sets.voters;
-        match voters.iter().filter(is_reachable).count() * 2 > voters.len() {
+        // A lease stays valid when the voters that granted it change.
+        let recent = runtime
+            .former_voters
+            .iter()
+            .filter(|(at, _)| self.now <= at + LEASE_MAX_MS);
+        let mut sets = recent.map(|(_, set)| set).chain([voters]);
+        match sets.any(|set| set.iter().filter(is_reachable).count() * 2 > set.len()) {
             true => Ok(()),
             false => Err(format!(
-                "at {} ms, host {host} serves although it has been partitioned from the voters for longer than a lease",
-                self.now
+                "at {} ms, host {host} serves although it has been partitioned from the voters for longer than a lease: \
+                 voters {:?}, partitions since {:?}",
+                self.now,
+                Vec::from_iter(voters.iter().filter_map(|&it| self.host_of(it))),
+                self.service.partitioned_since
             )),
         }
     }

@@ -70,6 +70,8 @@ pub(super) struct NodeRuntime {
     pub(super) attached_at: u64,
     /// Since when the other voters can form a quorum without this node, in simulator time.
     pub(super) needs_lease_since: Option<u64>,
+    /// Earlier sets of voters, with the simulator time at which the node replaced each.
+    pub(super) former_voters: Vec<(u64, BTreeSet<NodeId>)>,
     /// When the node last served a client as primary.
     pub(super) served_at: Option<u64>,
     pub(super) inbox: VecDeque<DetectorInput>,
@@ -102,6 +104,7 @@ impl NodeRuntime {
             lagging: BTreeSet::new(),
             attached_at: 0,
             needs_lease_since: None,
+            former_voters: Vec::new(),
             served_at: None,
             inbox: VecDeque::new(),
             is_busy: false,
@@ -132,6 +135,12 @@ impl NodeRuntime {
         let can_be_replaced = can_be_replaced.iter().all(|set| set.len() >= 3);
         let since = self.needs_lease_since.unwrap_or(true_ms);
         self.needs_lease_since = can_be_replaced.then_some(since);
+        if let Some(old) = &self.log_view
+            && old.voter_sets.voters != log_view.voter_sets.voters
+        {
+            self.former_voters
+                .push((true_ms, old.voter_sets.voters.clone()));
+        }
         let before = self.primary_shard();
         (self.myself, self.log_view) = (Some(view.myself), Some(log_view.clone()));
         if self.primary_shard().is_none() || self.primary_shard() != before {

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 use std::net::{IpAddr, Ipv4Addr};
+use std::sync::LazyLock;
 
 use almandine_cluster::driver::Input;
 use almandine_cluster::frame::{Body, Frame};
@@ -18,6 +19,9 @@ use super::group::Group;
 use super::invariants::Invariants;
 use super::runtime::NodeRuntime;
 use super::service::Service;
+
+/// Whether to print every frame and cluster change, to explain the failure of a single seed.
+static IS_TRACED: LazyLock<bool> = LazyLock::new(|| std::env::var_os("SIMULATION_TRACE").is_some());
 
 /// A simulated host: a cluster state machine and its disk.
 pub(super) struct Host {
@@ -281,6 +285,12 @@ impl World {
     }
 
     fn dispatch(&mut self, event: SimEvent) -> Result<(), String> {
+        if let SimEvent::Arrive(to, frame) = &event
+            && *IS_TRACED
+        {
+            let from = self.host_of(frame.from);
+            eprintln!("{} ms: {from:?} to {to}: {:?}", self.now, frame.body);
+        }
         match event {
             SimEvent::Tick(host, incarnation) if incarnation == self.hosts[host].incarnation => {
                 let jitter = self.rng.below(5) as u64;
@@ -373,6 +383,10 @@ impl World {
         let is_changed = effects
             .iter()
             .any(|effect| matches!(effect, Effect::Changed));
+        if is_changed && *IS_TRACED {
+            let (identity, members) = (machine.identity(), machine.topology().members().len());
+            eprintln!("{now} ms: host {host} has {members} members: {identity:?}");
+        }
         for effect in effects {
             self.apply_effect(host, effect);
         }

@@ -286,6 +286,12 @@ impl Runner {
             ("SADD", without(&our_members, &their_members)),
             ("SREM", without(&their_members, &our_members)),
         ];
+        // When SPOP removes five in six members or more, both servers rebuild the set. Its encoding then depends on
+        // whether chance has left a long member, and the repair cannot undo that.
+        let mut swapped = repairs.iter().flat_map(|(_, members)| members);
+        if our_members.len() >= 5 && swapped.any(|member| member.len() > 64) {
+            return Err(Difference::Tolerated);
+        }
         for (command, members) in repairs {
             if members.is_empty() {
                 continue;

@@ -289,9 +289,8 @@ impl Runner {
         // When SPOP removes five in six members or more, both servers rebuild the set. Its encoding then depends on
         // whether chance has left a long member, and the repair cannot undo that.
         let mut swapped = repairs.iter().flat_map(|(_, members)| members);
-        if our_members.len() >= 5 && swapped.any(|member| member.len() > 64) {
-            return Err(Difference::Tolerated);
-        }
+        let encodings_may_differ =
+            our_members.len() >= 5 && swapped.any(|member| member.len() > 64);
         for (command, members) in repairs {
             if members.is_empty() {
                 continue;
@@ -301,6 +300,15 @@ impl Runner {
             let client = self.ours.client(step.client);
             let done = client.call(&request);
             done.map_err(|error| disconnected("our node", &self.ours, error))?;
+        }
+        if encodings_may_differ {
+            let (ours, theirs) = self.call(&Step {
+                request: vec!["OBJECT".into(), "ENCODING".into(), step.request[1].clone()],
+                ..step.clone()
+            })?;
+            if ours != theirs {
+                return Err(Difference::Tolerated);
+            }
         }
         // Discard the events of the adjustment, which only our node emits.
         self.collect_messages().map(|_| ())

@@ -62,6 +62,8 @@ pub fn run(times: usize, megabytes: usize, seed: u64, log: fn(&str)) {
     for text in [
         "Slot migration failed",
         "Slot migration was cancelled",
+        // A promoted target may have received the first copies before the Raft entry of their migration.
+        "Quarantined keys",
         "The AOF ends with an incomplete command",
     ] {
         cluster.allow_warning(text);

@@ -142,7 +142,9 @@ fn fail_over(cluster: &Cluster, replica: usize) {
 
 #[test]
 fn a_failover_of_the_target_during_the_snapshot_restarts_the_migration() {
-    let cluster = start(1, &[]);
+    let mut cluster = start(1, &[]);
+    // If the first copies reach the replica before the Raft entry does, it cannot rule out that they are older keys.
+    cluster.allow_warning("Quarantined keys");
     let dataset = fill_slot(&cluster);
     let writers = Writers::start(&cluster, "{b}");
     let id = held_import(&cluster, Stage::Snapshot);

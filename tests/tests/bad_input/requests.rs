@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use almandine_tests::process::{ServerProcess, TestNode};
 use almandine_tests::resp::{Client, Value};
+use almandine_tests::sys;
 
 use crate::fixture::{Fixture, MB, TIMEOUT};
 
@@ -286,6 +287,16 @@ fn hostile_requests_do_not_stall_other_clients() {
     }
 }
 
+/// Applies [`WAIT_MAX`] to the node's CPU time, which does not include the turns of other processes.
+fn call_within_limit(node: &ServerProcess, client: &mut Client, request: &[&str]) -> Value {
+    let cpu_time = || sys::cpu_time(node.pid()).expect("the node is running");
+    let before = cpu_time();
+    let reply = client.call(request).expect("a reply");
+    let used = cpu_time() - before;
+    assert!(used < WAIT_MAX, "{} used {used:?}", request[0]);
+    reply
+}
+
 #[test]
 fn large_pattern_is_parsed_once() {
     let node = TestNode::start();
@@ -305,10 +316,8 @@ fn large_pattern_is_parsed_once() {
             &["COMMAND", "LIST", "FILTERBY", "PATTERN", &pattern],
             &["EVAL", publishing, "0"],
         ] {
-            let started = Instant::now();
-            let reply = client.call(request).expect("a reply");
+            let reply = call_within_limit(&node, &mut client, request);
             assert!(!matches!(reply, Value::Error(_)), "{reply:?}");
-            assert!(started.elapsed() < WAIT_MAX, "{} is too slow", request[0]);
         }
     }
 }
@@ -330,12 +339,7 @@ fn large_expressions_and_polygons_finish_in_time() {
         r#"{"a":1}"#,
     ];
     call(&mut client, &element);
-    let mut timed = |request: &[&str]| {
-        let started = Instant::now();
-        let reply = client.call(request).expect("a reply");
-        assert!(started.elapsed() < WAIT_MAX, "{} is too slow", request[0]);
-        reply
-    };
+    let mut timed = |request: &[&str]| call_within_limit(&node, &mut client, request);
     let is_one = |reply: &Value| matches!(reply, Value::Array(found) if found.len() == 1);
     let nested = format!("{}1{}", "(".repeat(1 << 19), ")".repeat(1 << 19));
     for filter in [nested, format!("{}1", ".a+".repeat(350_000))] {

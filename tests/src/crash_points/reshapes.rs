@@ -134,8 +134,9 @@ pub(super) const EMPTY_SPARE: Operation = Operation {
 
 fn empty_spare(trial: &mut Trial) -> Done {
     converge(trial, "SHARDS 1 REPLICAS 1")?;
-    trial.wait("an empty spare", |it| {
-        it.nodes[2].call("DBSIZE") == Ok(Value::Integer(0))
+    // The spare need not stay empty: it replaces the replica of a durable shard as soon as that one crashes.
+    trial.wait("the spare to delete its keys", |it| {
+        it.nodes[2].call("KEYS old:*") == Ok(Value::Array(Vec::new()))
     })
 }
 

@@ -37,6 +37,11 @@ impl Tolerance {
     }
 }
 
+/// A node that has just died does not answer, but its peers do not suspect it yet.
+fn is_silent(node: &Node) -> bool {
+    node.info.is_err()
+}
+
 fn node_limit(deployment: &Deployment) -> (usize, String) {
     if deployment.mode == Mode::Standalone {
         return (
@@ -46,10 +51,10 @@ fn node_limit(deployment: &Deployment) -> (usize, String) {
     }
     let running = deployment
         .voters()
-        .filter(|node| !node.is_suspected)
+        .filter(|node| !node.is_suspected && !is_silent(node))
         .count();
     let quorum = (
-        deployment.spare_voters(|_| false).unwrap_or(0),
+        deployment.spare_voters(is_silent).unwrap_or(0),
         format!(
             "the quorum needs {} of {}, and has {running}",
             deployment.voters().count() / 2 + 1,
@@ -109,7 +114,9 @@ fn survives_any(deployment: &Deployment, domain_of: fn(&Node) -> Option<&String>
     let domains: BTreeSet<_> = deployment.nodes.iter().map(domain_of).collect();
     domains.into_iter().all(|domain| {
         let is_lost = |node: &Node| domain_of(node) == domain;
-        deployment.spare_voters(is_lost).is_some()
+        deployment
+            .spare_voters(|node| is_lost(node) || is_silent(node))
+            .is_some()
             && shards.iter().all(|(primary, copies)| {
                 let left = || copies.iter().filter(|node| !is_lost(node));
                 left().count() > primary.required_replicas()

@@ -10,6 +10,17 @@ use std::process::Command;
 fn main() {
     embed_commit();
     compile_mimalloc();
+    reserve_stack();
+}
+
+/// Gives the main thread the 8 MiB that it has on other systems.
+fn reserve_stack() {
+    let flag = match std::env::var("TARGET").unwrap_or_default() {
+        target if target.ends_with("windows-msvc") => "/STACK:8388608",
+        target if target.contains("windows") => "-Wl,--stack,8388608",
+        _ => return,
+    };
+    println!("cargo::rustc-link-arg-bins={flag}");
 }
 
 /// `SOURCE_COMMIT` names the commit where there is no repository, as in a container build.
@@ -51,7 +62,7 @@ fn compile_mimalloc() {
         .define("MI_MAX_ALIGN_SIZE", "8")
         .define("MI_DEBUG", "0")
         .define("NDEBUG", None)
-        .flag("-ftls-model=initial-exec")
+        .flag_if_supported("-ftls-model=initial-exec")
         .warnings(false)
         .link_lib_modifier("+whole-archive")
         .compile("mimalloc_align8");

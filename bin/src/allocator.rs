@@ -1,10 +1,11 @@
 //! The global allocator (mimalloc), its options and its statistics.
-#![expect(unsafe_code, reason = "mimalloc and prctl are C APIs")]
+#![expect(unsafe_code, reason = "mimalloc is a C API")]
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::ffi::{CStr, c_char, c_long, c_void};
 
 use almandine_engine::node::Allocator;
+use almandine_platform::process::disable_huge_pages;
 use libmimalloc_sys as mimalloc;
 
 /// Alignment that mimalloc guarantees for every block.
@@ -58,20 +59,6 @@ unsafe impl GlobalAlloc for Mimalloc {
     }
 }
 
-/// Disables transparent huge pages for this process. The kernel zeroes an entire huge page on first touch. On a VM
-/// whose host must first back that memory, this stalls all clients for milliseconds when a table grows or a large
-/// argument arrives.
-fn disable_huge_pages() {
-    #[cfg(target_os = "linux")]
-    // SAFETY: the call only affects future page faults and does not modify memory.
-    if unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, 1, 0, 0, 0) } != 0 {
-        let error = std::io::Error::last_os_error();
-        tracing::warn!(
-            "Failed to disable transparent huge pages, which may cause latency spikes: {error}"
-        );
-    }
-}
-
 /// `mi_option_purge_delay` from mimalloc.h, which the bindings do not export.
 const PURGE_DELAY: mimalloc::mi_option_t = 15;
 /// Overrides mimalloc's default of one second.
@@ -80,8 +67,10 @@ const PURGE_DELAY_MS: c_long = 10_000;
 /// Configures the allocator. Must be called before any thread is spawned.
 pub(crate) fn configure(disable_thp: bool) {
     set_purge_delay();
-    if disable_thp {
-        disable_huge_pages();
+    if disable_thp && let Err(error) = disable_huge_pages() {
+        tracing::warn!(
+            "Failed to disable transparent huge pages, which may cause latency spikes: {error}"
+        );
     }
 }
 

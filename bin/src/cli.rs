@@ -2,7 +2,6 @@
 //! Microsoft's Redis-compatible server.
 
 use std::ffi::{OsStr, OsString};
-use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::PathBuf;
 
 use almandine_catalog::Renames;
@@ -10,6 +9,8 @@ use almandine_catalog::params::directives::{DIRECTIVES, DirectiveKind};
 use almandine_catalog::params::layers::{Account, Layers};
 use almandine_catalog::params::{Param, Params, Support, TABLE, conf};
 use almandine_engine::commands::table;
+use almandine_platform::fs::canonicalize;
+use almandine_platform::process::argument_from_bytes;
 use clap::builder::OsStringValueParser;
 use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, ArgMatches, Command, Subcommand as _};
@@ -70,7 +71,7 @@ pub(crate) fn parse(args: impl Iterator<Item = OsString>) -> Result<StartupConfi
     }
     let included: Vec<&[u8]> =
         directives(&matches, |directive| directive == DirectiveKind::Include)
-            .flat_map(|(_, words)| words.into_iter().map(OsStr::as_bytes))
+            .flat_map(|(_, words)| words.into_iter().map(OsStr::as_encoded_bytes))
             .collect();
     if !included.is_empty() {
         let result = layers.include(&included);
@@ -92,7 +93,7 @@ pub(crate) fn parse(args: impl Iterator<Item = OsString>) -> Result<StartupConfi
         renames,
         accounts,
         warnings,
-        config_file: config_file.map(|path| path.canonicalize().unwrap_or(path)),
+        config_file: config_file.map(|path| canonicalize(&path).unwrap_or(path)),
         is_check_only: matches.get_flag(CHECK_CONFIG),
     })
 }
@@ -120,7 +121,7 @@ fn join_flag_values(args: impl Iterator<Item = OsString>) -> Vec<OsString> {
     let mut has_values = false;
     let mut in_flag = false;
     for arg in args.map(split_inline_values) {
-        match arg.as_bytes() {
+        match arg.as_encoded_bytes() {
             b"-" => {
                 joined.push("--stdin".into());
                 in_flag = false;
@@ -131,7 +132,7 @@ fn join_flag_values(args: impl Iterator<Item = OsString>) -> Vec<OsString> {
                 in_flag = false;
             }
             [b'-', b'-', _, ..] => {
-                has_values = arg.as_bytes().contains(&b'=');
+                has_values = arg.as_encoded_bytes().contains(&b'=');
                 in_flag = true;
                 joined.push(arg);
             }
@@ -154,17 +155,17 @@ fn join_flag_values(args: impl Iterator<Item = OsString>) -> Vec<OsString> {
 
 /// Rewrites the single argument `--save 60 1` to `--save=60\01`. As in Redis, it is split like a config file line.
 fn split_inline_values(arg: OsString) -> OsString {
-    let words = conf::split(arg.as_bytes()).unwrap_or_default();
+    let words = conf::split(arg.as_encoded_bytes()).unwrap_or_default();
     // An escaped NUL would be mistaken for the separator.
     let has_nul = words.iter().any(|word| word.contains(&0));
     match &words[..] {
         [name, values @ ..]
-            if arg.as_bytes().starts_with(b"--")
+            if arg.as_encoded_bytes().starts_with(b"--")
                 && !name.contains(&b'=')
                 && !values.is_empty()
                 && !has_nul =>
         {
-            OsString::from_vec([name, b"=".as_slice(), &values.join(&0)].concat())
+            argument_from_bytes([name, b"=".as_slice(), &values.join(&0)].concat())
         }
         _ => arg,
     }
@@ -321,7 +322,7 @@ fn apply_flags(layers: &mut Layers, matches: &ArgMatches) -> Result<(), EarlyExi
     for (name, words) in given.chain(directives(matches, |directive| {
         directive != DirectiveKind::Include
     })) {
-        let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
+        let words: Vec<&[u8]> = words.iter().map(|word| word.as_encoded_bytes()).collect();
         let result = layers.flag(name, &words);
         result.map_err(|reason| usage_error(&format!("--{name}"), &reason))?;
     }

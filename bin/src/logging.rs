@@ -1,12 +1,12 @@
 //! Logging to stdout or a file, as text or JSON, with a level that can change at runtime.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{File, OpenOptions};
 use std::io::{self, IsTerminal, Write};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use almandine_catalog::params::{LogFormat, LogLevel, Params};
+use almandine_platform::fs::{FileId, id_at, id_of};
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::MakeWriter;
@@ -42,8 +42,7 @@ struct LogFile {
 /// The currently open log file.
 struct OpenFile {
     file: File,
-    /// Device and inode number.
-    id: (u64, u64),
+    id: FileId,
     /// The file was rotated away and could not be recreated.
     reopen_failed: bool,
 }
@@ -136,7 +135,7 @@ impl LogFile {
 
     fn write(&self, line: &[u8]) -> io::Result<usize> {
         let mut open = self.lock();
-        if file_id(fs::metadata(&self.path)).ok() != Some(open.id) {
+        if id_at(&self.path).ok() != Some(open.id) {
             match OpenFile::new(&self.path) {
                 Ok(new) => *open = new,
                 // Keep writing to the old file. Report on stderr, because the logger cannot be re-entered.
@@ -162,15 +161,11 @@ impl OpenFile {
     fn new(path: &Path) -> io::Result<Self> {
         let file = OpenOptions::new().create(true).append(true).open(path)?;
         Ok(OpenFile {
-            id: file_id(file.metadata())?,
+            id: id_of(&file)?,
             file,
             reopen_failed: false,
         })
     }
-}
-
-fn file_id(metadata: io::Result<fs::Metadata>) -> io::Result<(u64, u64)> {
-    metadata.map(|metadata| (metadata.dev(), metadata.ino()))
 }
 
 impl<'a> MakeWriter<'a> for Sink {

@@ -3,7 +3,7 @@
 //! ```text
 //!   arguments, environment, file ── cli.rs, garnet.rs ──▶ parameters ──▶ logging.rs, pid_file.rs ──▶ almandine_node::run
 //!
-//!   daemon.rs     daemonization              supervisor.rs  systemd and Upstart notifications
+//!   service.rs    the Windows service        supervisor.rs  systemd and Upstart notifications
 //!   signals.rs    shutdown, log reopening    allocator.rs   mimalloc and huge page settings
 //!   drill/        failover test under load   dev/           local nodes for development
 //!   manual.rs     man pages and completions  check/         offline checks of a node's files
@@ -13,15 +13,13 @@
 mod allocator;
 mod check;
 mod cli;
-mod daemon;
 mod dev;
 mod drill;
 mod garnet;
 mod logging;
 mod manual;
-#[cfg(target_env = "gnu")]
-mod name_service;
 mod pid_file;
+mod service;
 mod signals;
 mod startup;
 mod subcommands;
@@ -40,10 +38,10 @@ use almandine_engine::node::{Node, ProcessContext};
 use almandine_engine::process::memory::Counting;
 use almandine_engine::process::open_files;
 use almandine_node::actors::config::membership::Membership;
+use almandine_platform::service::{Daemon, Fork, detach};
 use tracing::{error, warn};
 
 use crate::cli::{EarlyExit, StartupConfig};
-use crate::daemon::{Daemon, Fork};
 use crate::logging::Log;
 use crate::pid_file::PidFile;
 use crate::supervisor::Supervisor;
@@ -52,12 +50,14 @@ use crate::supervisor::Supervisor;
 /// unavailable.
 const CANNOT_SERVE: u8 = 3;
 
+/// Default PID file of a daemonized node, as in Redis.
+const DAEMON_PID_FILE: &str = "/var/run/redis.pid";
+
 #[global_allocator]
 static ALLOCATOR: Counting<allocator::Mimalloc> = Counting(allocator::Mimalloc);
 
 fn main() -> ExitCode {
-    #[cfg(target_env = "gnu")]
-    name_service::use_built_in_services();
+    almandine_platform::process::prepare();
     let mut args: Vec<OsString> = std::env::args_os().skip(1).collect();
     if args.iter().take(2).eq(drill::CHILD_NODE) {
         args.drain(..2);
@@ -65,6 +65,11 @@ fn main() -> ExitCode {
     } else if let Some(code) = subcommands::dispatch(&args) {
         return code;
     }
+    start(args)
+}
+
+/// Runs the node that `args` describe.
+fn start(args: Vec<OsString>) -> ExitCode {
     match cli::parse(args.into_iter()) {
         Ok(config) if config.is_check_only => check::run_for_config(config),
         Ok(config) => run(config),
@@ -147,11 +152,11 @@ fn maybe_daemonize(
     if params.logfile.is_empty() {
         print_error("Logs will be discarded: daemonize is enabled but logfile is not set");
     }
-    match daemon::detach() {
+    match detach() {
         Ok(Fork::Parent(code)) => Err(code),
         Ok(Fork::Child(daemon)) => {
             if params.pidfile.is_empty() {
-                daemon::PID_FILE.clone_into(&mut params.pidfile);
+                DAEMON_PID_FILE.clone_into(&mut params.pidfile);
             }
             Ok(Some(daemon))
         }
@@ -167,12 +172,14 @@ fn serve(
 ) -> Result<ExitCode, String> {
     let (pid_writer, signal_node) = (pid_file.clone(), node.clone());
     // The first call opens a file for good; do that before clients can use up the descriptors.
-    almandine_engine::stats::process::resident_memory();
+    almandine_platform::process::resident_memory();
     almandine_node::run(node, membership, move || {
         // Install the handlers first: a script may send SIGTERM as soon as it can read the PID.
         let handler = signals::install_handlers(log, signal_node);
         pid_writer.write();
-        daemon.into_iter().for_each(Daemon::release_parent);
+        if let Some(Err(error)) = daemon.map(Daemon::release_parent) {
+            warn!(%error, "Failed to redirect stderr to /dev/null");
+        }
         async move {
             match handler {
                 Ok(handler) => handler.await,

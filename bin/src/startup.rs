@@ -10,8 +10,8 @@ use almandine_engine::acl::{self, AclSnapshot};
 use almandine_engine::commands::{settings, table};
 use almandine_engine::node::Node;
 use almandine_engine::process::memory;
-use almandine_engine::stats::cgroup;
 use almandine_node::actors::config::membership::Membership;
+use almandine_platform::process;
 use tracing::warn;
 
 use crate::garnet;
@@ -74,7 +74,7 @@ pub(crate) fn warn_of_memory_limits(params: &Params) {
     if params.witness {
         return;
     }
-    if let Some(limit) = cgroup::memory_limit().filter(|&limit| !(1..limit).contains(&maxmemory)) {
+    if let Some(limit) = process::memory_limit().filter(|&limit| !(1..limit).contains(&maxmemory)) {
         warn!(
             limit,
             maxmemory,

@@ -10,7 +10,7 @@ use almandine_catalog::params::{Params, conf, directives};
 use clap::error::{ContextKind, ErrorKind};
 use clap::{FromArgMatches, Subcommand as _};
 
-use crate::{check, cli, dev, drill, manual, print_error};
+use crate::{check, cli, dev, drill, manual, print_error, service};
 
 /// Exit code for a usage error of `status`. Monitoring reads the usual 2 as "unavailable".
 const STATUS_UNKNOWN: u8 = 3;
@@ -28,6 +28,9 @@ pub(crate) enum Subcommand {
     Dev(dev::Options),
     /// Kill the primaries of a temporary cluster under load and check for lost writes
     Drill(drill::Options),
+    /// Install or remove a Windows service
+    #[command(subcommand)]
+    Service(service::Action),
     /// Print the manual page in roff format
     Man {
         /// Write the pages of almandine and of every subcommand to this directory instead
@@ -45,6 +48,7 @@ impl Subcommand {
             Subcommand::Check(options) => check::run(&options),
             Subcommand::Dev(options) => dev::run(&options),
             Subcommand::Drill(options) => drill::run(&options),
+            Subcommand::Service(action) => action.run(),
             Subcommand::Man { dir: Some(dir) } => manual::write_pages(&dir),
             Subcommand::Man { dir: None } => manual::print_page(),
             Subcommand::Completions(completions) => completions.print(),

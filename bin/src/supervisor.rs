@@ -1,15 +1,11 @@
-//! Status notifications for the service manager: datagrams for systemd, SIGSTOP for Upstart.
-#![expect(unsafe_code, reason = "std has no API for raising SIGSTOP")]
+//! Status notifications for the service manager: systemd, Upstart or that of Windows.
 
 use std::env;
-use std::io;
-use std::os::linux::net::SocketAddrExt;
-use std::os::unix::ffi::OsStrExt;
-use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
 use almandine_catalog::params::Supervised;
 use almandine_engine::node::Stage;
+use almandine_platform::service::{self, NotifySocket, State};
 use tracing::warn;
 
 /// Environment variable with systemd's notification socket.
@@ -25,8 +21,7 @@ const _: () = assert!(TIMEOUT_EXTENSION.as_secs() > 2 * Stage::REPORT_INTERVAL.a
 #[derive(Debug)]
 pub(crate) enum Supervisor {
     Unsupervised,
-    /// systemd, notified at this address.
-    Systemd(UnixDatagram, SocketAddr),
+    Systemd(NotifySocket),
     /// Upstart, which treats SIGSTOP as the readiness signal.
     Upstart,
 }
@@ -39,13 +34,16 @@ impl Supervisor {
             Supervised::Auto | Supervised::Upstart if is_set(UPSTART_JOB) => {
                 (Supervisor::Upstart, None)
             }
-            Supervised::Auto | Supervised::Systemd if is_set(NOTIFY_SOCKET) => match socket() {
-                Ok((socket, address)) => (Supervisor::Systemd(socket, address), None),
-                Err(error) => {
-                    let warning = format!("Cannot notify systemd through {NOTIFY_SOCKET}: {error}");
-                    (Supervisor::Unsupervised, Some(warning))
+            Supervised::Auto | Supervised::Systemd if is_set(NOTIFY_SOCKET) => {
+                match NotifySocket::open(&env::var_os(NOTIFY_SOCKET).unwrap_or_default()) {
+                    Ok(socket) => (Supervisor::Systemd(socket), None),
+                    Err(error) => {
+                        let warning =
+                            format!("Cannot notify systemd through {NOTIFY_SOCKET}: {error}");
+                        (Supervisor::Unsupervised, Some(warning))
+                    }
                 }
-            },
+            }
             Supervised::No | Supervised::Auto => (Supervisor::Unsupervised, None),
             Supervised::Upstart => (
                 Supervisor::Unsupervised,
@@ -65,17 +63,19 @@ impl Supervisor {
 
     /// Reports the current lifecycle stage. A stage may be reported repeatedly.
     pub(crate) fn notify(&self, stage: Stage) {
+        // A Windows service cannot be stopped while it is starting, so loading counts as running.
+        service::report(match stage {
+            Stage::Loading | Stage::Ready => State::Running,
+            Stage::ShuttingDown => State::Stopping,
+        });
         match self {
             Supervisor::Unsupervised => {}
-            Supervisor::Systemd(socket, address) => {
-                if let Err(error) = socket.send_to_addr(message(stage).as_bytes(), address) {
+            Supervisor::Systemd(socket) => {
+                if let Err(error) = socket.send(&message(stage)) {
                     warn!(%error, "Failed to notify systemd, which may kill the node after its timeout");
                 }
             }
-            Supervisor::Upstart if stage == Stage::Ready => {
-                // SAFETY: SIGSTOP only suspends the process until SIGCONT.
-                unsafe { libc::raise(libc::SIGSTOP) };
-            }
+            Supervisor::Upstart if stage == Stage::Ready => service::notify_upstart(),
             Supervisor::Upstart => {}
         }
     }
@@ -83,18 +83,6 @@ impl Supervisor {
 
 fn missing_variable_warning(supervisor: &str, variable: &str) -> String {
     format!("'supervised' has no effect: {supervisor} has not set {variable}")
-}
-
-/// Returns a non-blocking socket and the `NOTIFY_SOCKET` address: a path, or `@` followed by an abstract name.
-fn socket() -> io::Result<(UnixDatagram, SocketAddr)> {
-    let name = env::var_os(NOTIFY_SOCKET).unwrap_or_default();
-    let address = match name.as_bytes() {
-        [b'@', name @ ..] => SocketAddr::from_abstract_name(name)?,
-        _ => SocketAddr::from_pathname(&name)?,
-    };
-    let socket = UnixDatagram::unbound()?;
-    socket.set_nonblocking(true)?;
-    Ok((socket, address))
 }
 
 /// Formats an `sd_notify` message.

@@ -1,10 +1,10 @@
 //! Temporary directories of subcommands.
 
-use std::fs::DirBuilder;
 use std::io::ErrorKind;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 use std::{env, process};
+
+use almandine_platform::fs::create_private_dir;
 
 /// Creates an empty directory that only this user can read. The caller removes it.
 pub(crate) fn create_temp_dir(subcommand: &str) -> Result<PathBuf, String> {
@@ -12,7 +12,7 @@ pub(crate) fn create_temp_dir(subcommand: &str) -> Result<PathBuf, String> {
     loop {
         let name = format!("almandine-{subcommand}-{}-{number}", process::id());
         let dir = env::temp_dir().join(name);
-        match DirBuilder::new().mode(0o700).create(&dir) {
+        match create_private_dir(&dir) {
             Ok(()) => return Ok(dir),
             // An earlier process with the same PID has left it behind.
             Err(error) if error.kind() == ErrorKind::AlreadyExists => number += 1,

@@ -19,9 +19,15 @@ fn main() -> io::Result<()> {
     if cfg!(debug_assertions) {
         build.define("LUA_USE_APICHECK", None);
     }
+    match std::env::var_os("CARGO_CFG_WINDOWS") {
+        // There `long` has 32 bits, and MinGW's default `printf` writes three-digit exponents.
+        Some(_) => build
+            .define("LUA_USELONGLONG", None)
+            .define("__USE_MINGW_ANSI_STDIO", "1"),
+        None => build.define("LUA_USE_POSIX", None),
+    };
     build
-        .define("LUA_USE_POSIX", None)
-        .flag("-fwrapv")
+        .flag_if_supported("-fwrapv")
         .warnings(false)
         .files(files)
         .compile("lua");

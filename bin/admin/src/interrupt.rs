@@ -1,11 +1,8 @@
 //! Tells the operator what an interrupted task leaves behind.
 
 use std::sync::{Mutex, Once};
-use std::thread;
 
-use signal_hook::consts::{SIGINT, SIGTERM};
-use signal_hook::iterator::Signals;
-use signal_hook::low_level::emulate_default_handler;
+use almandine_platform::signals::{Signal, exit_by, on_signal};
 
 use crate::output;
 
@@ -18,17 +15,12 @@ pub(crate) fn explain(text: impl Into<String>) {
         *explanation = text.into();
     }
     INSTALL.call_once(|| {
-        let Ok(mut signals) = Signals::new([SIGINT, SIGTERM]) else {
-            return;
-        };
-        thread::spawn(move || {
-            for signal in &mut signals {
-                if let Ok(explanation) = EXPLANATION.lock() {
-                    output::notice(format!("\nInterrupted. {explanation}"));
-                }
-                // A shell stops its script only if the signal itself has ended the process.
-                let _ = emulate_default_handler(signal);
+        // Without a handler, only the explanation is lost.
+        let _ = on_signal(Signal::EXIT, |signal| {
+            if let Ok(explanation) = EXPLANATION.lock() {
+                output::notice(format!("\nInterrupted. {explanation}"));
             }
+            exit_by(signal)
         });
     });
 }

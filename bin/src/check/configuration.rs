@@ -1,8 +1,6 @@
 //! Checks a configuration and the files that it refers to.
 
-use std::ffi::CString;
 use std::net::ToSocketAddrs;
-use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::{io, iter};
 
@@ -112,17 +110,11 @@ fn check_permissions(params: &Params) -> Result<(), String> {
 }
 
 /// Succeeds if `path` could be written, or created if it does not exist.
-#[expect(unsafe_code, reason = "std has no wrapper for access(2)")]
 fn may_write(path: &Path) -> io::Result<()> {
     let path = if path.try_exists()? {
         path
     } else {
         disk::parent(path)
     };
-    let path = CString::new(path.as_os_str().as_bytes())?;
-    // SAFETY: `path` is NUL-terminated and outlives the call.
-    match unsafe { libc::access(path.as_ptr(), libc::W_OK) } {
-        0 => Ok(()),
-        _ => Err(io::Error::last_os_error()),
-    }
+    almandine_platform::fs::may_write(path)
 }

@@ -11,6 +11,8 @@ use std::time::{Duration, Instant};
 use std::{fs, io, thread};
 
 use almandine_catalog::params::{BUS_OFFSET, group_name};
+use almandine_platform::fs::canonicalize;
+use almandine_platform::process::KILL_COMMAND;
 use almandine_probe::wait_for;
 
 pub(crate) use self::flags::Options;
@@ -43,7 +45,7 @@ fn run_nodes(options: &Options) -> Result<Infallible, String> {
     };
     let describe_error = |error: io::Error| format!("{}: {error}", dir.display());
     fs::create_dir_all(&dir).map_err(describe_error)?;
-    let dir = dir.canonicalize().map_err(describe_error)?;
+    let dir = canonicalize(&dir).map_err(describe_error)?;
     let processes = Processes::default();
     let (running, temporary_dir) = (
         processes.clone(),
@@ -184,7 +186,7 @@ fn print_summary(options: &Options, nodes: &[DevNode], dir: &Path, elapsed: Dura
         format!("  connect    {client} -p {}", primary.address.port()),
         format!("  nodes      {}", addresses.join(" ")),
         format!("  page       http://127.0.0.1:{page}/"),
-        format!("  fail over  kill -9 {}", primary.pid),
+        format!("  fail over  {KILL_COMMAND} {}", primary.pid),
         format!("  data, logs {}", dir.display()),
         "Ctrl-C stops all nodes. A killed node restarts after 5 s. Failovers are shown below."
             .to_owned(),

@@ -4,6 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use almandine_platform::process::KILL_COMMAND;
 use almandine_probe::{Client, Value};
 
 use crate::drill::Processes;
@@ -85,7 +86,7 @@ impl DevNode {
             let event = match self.state {
                 State::Primary => match last_primary.take() {
                     Some(port) => format!(
-                        "is now primary (failover from port {port}); to fail over again, kill -9 {}",
+                        "is now primary (failover from port {port}); to fail over again, {KILL_COMMAND} {}",
                         self.pid
                     ),
                     None => "is primary".to_owned(),

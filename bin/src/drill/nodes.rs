@@ -3,13 +3,13 @@
 use std::fs::{self};
 use std::io::{self, Read};
 use std::net::SocketAddr;
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{self, Command, Stdio};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
+use almandine_platform::process::start_in_new_group;
 use almandine_probe::{Client, NodeProcess, Value, free_port, wait_for};
 
 use super::CHILD_NODE;
@@ -19,7 +19,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// Another process may take a free port before the node does.
 const START_ATTEMPTS: usize = 5;
 /// Appears in the last log line of a node that failed to bind.
-const PORT_TAKEN: &str = "in use";
+const PORT_TAKEN: &str = "Failed listening";
 
 /// The running child processes.
 #[derive(Debug, Clone, Default)]
@@ -81,8 +81,8 @@ pub(crate) fn node_command(dir: &Path, port: u16, bus_port: u16) -> io::Result<C
         .args(["--bind", "127.0.0.1"])
         .args(["--logfile", "log", "--save", "", "--appendonly", "yes"])
         .args(["--enable-debug-command", "local"])
-        .stdin(Stdio::piped())
-        .process_group(0);
+        .stdin(Stdio::piped());
+    start_in_new_group(&mut command);
     Ok(command)
 }
 

@@ -101,7 +101,7 @@ const VOTER_LEASE_MS: u64 = LEASE_MS + LEASE_MS / 10;
 /// With more members, the checks that visit every shard wait for the next tick instead of following each message.
 const EAGER_MEMBERS_MAX: usize = 32;
 
-/// The current time: `ms` is monotonic and includes system suspend, `unix_ms` is the wall clock.
+/// The current time: `ms` is monotonic and may stop while the host is suspended; `unix_ms` is the wall clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Now {
     pub ms: u64,

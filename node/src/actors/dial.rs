@@ -3,6 +3,7 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
+use almandine_platform::net::fail_on_first_refusal;
 use tokio::net::{TcpSocket, TcpStream, lookup_host};
 
 /// Connects to the first reachable address of `to`, binding to `from` unless it is empty.
@@ -31,6 +32,17 @@ pub(super) async fn connect_from(
 
 /// Connects to one address, binding to `from` if it is given.
 pub(super) async fn connect_to(address: SocketAddr, from: Option<IpAddr>) -> io::Result<TcpStream> {
+    socket_for(address, from)?.connect(address).await
+}
+
+/// Like [`connect_to`], for finding out quickly whether a port is closed.
+pub(super) async fn probe_port(address: SocketAddr, from: Option<IpAddr>) -> io::Result<TcpStream> {
+    let socket = socket_for(address, from)?;
+    fail_on_first_refusal(&socket);
+    socket.connect(address).await
+}
+
+fn socket_for(address: SocketAddr, from: Option<IpAddr>) -> io::Result<TcpSocket> {
     let socket = match address {
         SocketAddr::V4(_) => TcpSocket::new_v4()?,
         SocketAddr::V6(_) => TcpSocket::new_v6()?,
@@ -38,5 +50,5 @@ pub(super) async fn connect_to(address: SocketAddr, from: Option<IpAddr>) -> io:
     if let Some(ip) = from {
         socket.bind(SocketAddr::new(ip, 0))?;
     }
-    socket.connect(address).await
+    Ok(socket)
 }

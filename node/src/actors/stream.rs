@@ -1,13 +1,13 @@
 //! A plain or TLS stream for replication, MIGRATE, the cluster bus and the Sentinel port.
 
 use std::io::{self, ErrorKind};
-use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
+use almandine_platform::net::{OwnedSocket, duplicate, register_stream, socket_id};
 use almandine_tls::Session;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf, Ready};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::TcpStream;
 
 /// The first byte of a TLS connection.
 pub(super) const TLS_HANDSHAKE: u8 = 0x16;
@@ -16,50 +16,35 @@ const READ_SIZE: usize = 128 << 10;
 
 /// A socket with an optional TLS session. With TLS, a write that did not complete must be retried with the same bytes.
 pub(super) struct Stream {
-    socket: Socket,
+    socket: TcpStream,
     session: Option<Box<Session>>,
-}
-
-#[derive(Debug)]
-enum Socket {
-    Tcp(TcpStream),
-    Unix(UnixStream),
 }
 
 impl Stream {
     /// Wraps a connection without TLS.
     pub(super) fn plain(stream: TcpStream) -> Self {
         Stream {
-            socket: Socket::Tcp(stream),
+            socket: stream,
             session: None,
         }
     }
 
-    /// Registers `fd` with the current thread, using TLS if `session` is given.
-    pub(super) fn open(
-        fd: OwnedFd,
-        is_unix: bool,
-        session: Option<Box<Session>>,
-    ) -> io::Result<Self> {
-        let socket = if is_unix {
-            let stream = std::os::unix::net::UnixStream::from(fd);
-            stream.set_nonblocking(true)?;
-            Socket::Unix(UnixStream::from_std(stream)?)
-        } else {
-            let stream = std::net::TcpStream::from(fd);
-            stream.set_nonblocking(true)?;
-            Socket::Tcp(TcpStream::from_std(stream)?)
-        };
-        Ok(Stream { socket, session })
+    /// Registers a TCP or Unix socket with the current thread, using TLS if `session` is given.
+    pub(super) fn open(socket: OwnedSocket, session: Option<Box<Session>>) -> io::Result<Self> {
+        Ok(Stream {
+            socket: register_stream(socket)?,
+            session,
+        })
     }
 
     /// Takes the connection off this thread, for [`Stream::open`] on another one.
-    pub(super) fn detach(mut self) -> io::Result<(OwnedFd, Option<Box<Session>>)> {
-        let fd = match &self.socket {
-            Socket::Tcp(stream) => stream.as_fd(),
-            Socket::Unix(stream) => stream.as_fd(),
-        };
-        Ok((fd.try_clone_to_owned()?, self.session.take()))
+    pub(super) fn detach(mut self) -> io::Result<(OwnedSocket, Option<Box<Session>>)> {
+        Ok((duplicate(&self.socket)?, self.session.take()))
+    }
+
+    /// See [`socket_id`].
+    pub(super) fn id(&self) -> i32 {
+        socket_id(&self.socket)
     }
 
     /// Returns whether the stream uses TLS.
@@ -77,17 +62,14 @@ impl Stream {
     }
 
     pub(super) async fn ready_for(&mut self, interest: Interest) -> io::Result<Ready> {
-        match &self.socket {
-            Socket::Tcp(stream) => stream.ready(interest).await,
-            Socket::Unix(stream) => stream.ready(interest).await,
-        }
+        self.socket.ready(interest).await
     }
 
     /// Reads without blocking. Returns 0 at EOF.
     pub(super) fn try_read(&mut self, into: &mut Vec<u8>) -> io::Result<usize> {
         let Stream { socket, session } = self;
         let Some(session) = session else {
-            return socket.try_read(into);
+            return socket.try_read_buf(into);
         };
         let take = |bytes: &[u8]| {
             into.extend_from_slice(bytes);
@@ -95,7 +77,7 @@ impl Stream {
         };
         let read = session.read(take, |records| {
             records.reserve(READ_SIZE);
-            match socket.try_read(records) {
+            match socket.try_read_buf(records) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => Poll::Pending,
                 outcome => Poll::Ready(outcome),
             }
@@ -119,46 +101,31 @@ impl Stream {
     }
 }
 
-impl Socket {
-    fn try_read(&self, into: &mut Vec<u8>) -> io::Result<usize> {
-        match self {
-            Socket::Tcp(stream) => stream.try_read_buf(into),
-            Socket::Unix(stream) => stream.try_read_buf(into),
+/// Appends the available input to `into`.
+fn poll_append(
+    socket: &TcpStream,
+    into: &mut Vec<u8>,
+    task: &mut Context<'_>,
+) -> Poll<io::Result<usize>> {
+    into.reserve(READ_SIZE);
+    loop {
+        match socket.try_read_buf(into) {
+            Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+            outcome => return Poll::Ready(outcome),
         }
+        ready!(socket.poll_read_ready(task))?;
     }
+}
 
-    fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
-        match self {
-            Socket::Tcp(stream) => stream.try_write(bytes),
-            Socket::Unix(stream) => stream.try_write(bytes),
-        }
-    }
-
-    /// Appends the available input to `into`.
-    fn poll_append(&self, into: &mut Vec<u8>, task: &mut Context<'_>) -> Poll<io::Result<usize>> {
-        into.reserve(READ_SIZE);
-        loop {
-            match self.try_read(into) {
-                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-                outcome => return Poll::Ready(outcome),
-            }
-            ready!(match self {
-                Socket::Tcp(stream) => stream.poll_read_ready(task),
-                Socket::Unix(stream) => stream.poll_read_ready(task),
-            })?;
-        }
-    }
-
-    /// Writes without blocking. After `WouldBlock`, `task` is woken when the socket is writable.
-    fn write_or_wake(&mut self, bytes: &[u8], task: &mut Context<'_>) -> io::Result<usize> {
-        let polled = match self {
-            Socket::Tcp(stream) => Pin::new(stream).poll_write(task, bytes),
-            Socket::Unix(stream) => Pin::new(stream).poll_write(task, bytes),
-        };
-        match polled {
-            Poll::Ready(outcome) => outcome,
-            Poll::Pending => Err(ErrorKind::WouldBlock.into()),
-        }
+/// Writes without blocking. After `WouldBlock`, `task` is woken when the socket is writable.
+fn write_or_wake(
+    socket: &mut TcpStream,
+    bytes: &[u8],
+    task: &mut Context<'_>,
+) -> io::Result<usize> {
+    match Pin::new(socket).poll_write(task, bytes) {
+        Poll::Ready(outcome) => outcome,
+        Poll::Pending => Err(ErrorKind::WouldBlock.into()),
     }
 }
 
@@ -178,19 +145,16 @@ impl AsyncRead for Stream {
     ) -> Poll<io::Result<()>> {
         let Stream { socket, session } = self.get_mut();
         let Some(session) = session else {
-            return match socket {
-                Socket::Tcp(stream) => Pin::new(stream).poll_read(task, buf),
-                Socket::Unix(stream) => Pin::new(stream).poll_read(task, buf),
-            };
+            return Pin::new(socket).poll_read(task, buf);
         };
         let take = |bytes: &[u8]| {
             let count = bytes.len().min(buf.remaining());
             buf.put_slice(&bytes[..count]);
             count
         };
-        let read = session.read(take, |records| socket.poll_append(records, task));
+        let read = session.read(take, |records| poll_append(socket, records, task));
         if session.needs_flush() {
-            let flushed = session.flush(|records| socket.write_or_wake(records, task));
+            let flushed = session.flush(|records| write_or_wake(socket, records, task));
             if let Poll::Ready(Err(error)) = to_poll(flushed) {
                 return Poll::Ready(Err(error));
             }
@@ -206,7 +170,7 @@ impl AsyncWrite for Stream {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let Stream { socket, session } = self.get_mut();
-        let mut send = |bytes: &[u8]| socket.write_or_wake(bytes, task);
+        let mut send = |bytes: &[u8]| write_or_wake(socket, bytes, task);
         to_poll(match session {
             None => send(bytes),
             Some(session) => session.write(bytes, send),
@@ -223,19 +187,7 @@ impl AsyncWrite for Stream {
         if let Some(session) = session {
             session.close(|records| socket.try_write(records));
         }
-        match socket {
-            Socket::Tcp(stream) => Pin::new(stream).poll_shutdown(task),
-            Socket::Unix(stream) => Pin::new(stream).poll_shutdown(task),
-        }
-    }
-}
-
-impl AsRawFd for Stream {
-    fn as_raw_fd(&self) -> RawFd {
-        match &self.socket {
-            Socket::Tcp(stream) => stream.as_raw_fd(),
-            Socket::Unix(stream) => stream.as_raw_fd(),
-        }
+        Pin::new(socket).poll_shutdown(task)
     }
 }
 

@@ -5,6 +5,8 @@
 
 use std::fmt;
 
+use almandine_platform::fs::SEPARATORS;
+
 /// Maximum file name length in bytes, as on common file systems. Such a name fits in a line even when escaped.
 const NAME_MAX: usize = 255;
 const FROM_EMPTY: &str = "# from-empty";
@@ -240,7 +242,7 @@ impl Segment {
             pair.map(|[_, value]| value.as_str())
         };
         let file = value("file").ok_or("no file name")?;
-        if file.contains('/') || file == "." || file == ".." || file.is_empty() {
+        if file.contains(SEPARATORS) || file == "." || file == ".." || file.is_empty() {
             return Err("file can't be a path, just a filename");
         }
         if file.len() > NAME_MAX {

@@ -10,8 +10,9 @@ pub mod spare;
 use std::fmt::Debug;
 use std::fs;
 use std::io;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
+
+use almandine_platform::fs::{options_with_mode, rename};
 
 pub use crash::CrashDisk;
 pub use real::RealDisk;
@@ -33,15 +34,16 @@ pub fn replace_file(path: &Path, parts: &[&[u8]], mode: u32) -> io::Result<()> {
     // Several nodes may share one configuration or ACL file.
     temporary.push(format!(".{}.tmp", std::process::id()));
     let write = || {
-        let mut options = fs::OpenOptions::new();
-        options.write(true).create(true).truncate(true).mode(mode);
+        let mut options = options_with_mode(mode);
+        options.write(true).create(true).truncate(true);
         let file = options.open(&temporary)?;
         if let Ok(old) = fs::metadata(path) {
             file.set_permissions(old.permissions())?;
         }
         parts.iter().try_for_each(|part| file.write_all(part))?;
         file.sync_all()?;
-        fs::rename(&temporary, path)
+        drop(file);
+        rename(temporary.as_ref(), path)
     };
     write().inspect_err(|_| drop(fs::remove_file(&temporary)))?;
     sync_parent(path)

@@ -6,6 +6,8 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufReader, Seek, SeekFrom, Write};
 use std::path::Path;
 
+use almandine_platform::fs::{open_dir, rename, sync_dir, sync_file};
+
 use super::spare;
 use super::{Disk, DiskDir, DiskFile};
 
@@ -47,11 +49,11 @@ impl Disk for RealDisk {
     }
 
     fn sync_file(&self, path: &Path) -> io::Result<()> {
-        spare::open(|| File::open(path))?.sync_data()
+        spare::open(|| sync_file(path))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        fs::rename(from, to)
+        rename(from, to)
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
@@ -72,7 +74,7 @@ impl Disk for RealDisk {
     }
 
     fn open_dir(&self, path: &Path) -> io::Result<File> {
-        spare::open(|| File::open(path))
+        spare::open(|| open_dir(path))
     }
 }
 
@@ -82,7 +84,7 @@ fn open_to_write(path: &Path) -> io::Result<File> {
 
 impl DiskDir for File {
     fn sync_entries(&self) -> io::Result<()> {
-        self.sync_all()
+        sync_dir(self)
     }
 }
 

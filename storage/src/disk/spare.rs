@@ -7,19 +7,13 @@ use std::fs::File;
 use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use almandine_platform::fs::NULL_DEVICE;
+pub use almandine_platform::fs::is_out_of_files;
+
 /// Size of the reserve: more than an AOF rewrite, a snapshot and a metadata store compaction need at once.
 pub const RESERVED_FDS: usize = 16;
 
-/// EMFILE and ENFILE on Linux, the BSDs and macOS.
-const OUT_OF_FILES: [i32; 2] = [24, 23];
-
 static RESERVE: Mutex<Vec<File>> = Mutex::new(Vec::new());
-
-/// Returns whether the error means that file descriptors are exhausted, which is not a disk failure.
-pub fn is_out_of_files(error: &io::Error) -> bool {
-    let code = error.raw_os_error();
-    code.is_some_and(|code| OUT_OF_FILES.contains(&code))
-}
 
 /// Calls `open`. While it fails for lack of descriptors, releases a spare one and retries.
 ///
@@ -43,9 +37,9 @@ pub fn release_reserved_fd() -> bool {
 pub fn refill_reserved_fds() -> bool {
     let mut reserve = reserve();
     while reserve.len() < RESERVED_FDS {
-        match File::open("/dev/null") {
+        match File::open(NULL_DEVICE) {
             Ok(file) => reserve.push(file),
-            // Without `/dev/null`, run without a reserve.
+            // Without a null device, run without a reserve.
             Err(error) => return !is_out_of_files(&error),
         }
     }

@@ -13,6 +13,10 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::Duration;
 
+use almandine_platform::fs::{
+    RENAMES_BUSY_DIRS, open_dir, open_to_sync, read_despite_lock, rename, sync_dir,
+};
+
 use super::chunks::{self, Chunk};
 use super::error::MetaStoreError;
 use super::frame::frame;
@@ -40,7 +44,7 @@ fn store_exists(dir: &Path) -> Result<bool, MetaStoreError> {
     let last = with_suffix(dir, "last");
     let check = || {
         if !dir.try_exists()? && last.try_exists()? {
-            fs::rename(&last, dir)?;
+            rename(&last, dir)?;
             sync_parent(dir)?;
         }
         dir.try_exists()
@@ -116,7 +120,7 @@ pub fn archive(dir: &Path, stamp: &str) -> Result<Option<PathBuf>, MetaStoreErro
     if archived.try_exists().map_err(to_error)? {
         return Err(to_error(ErrorKind::AlreadyExists.into()));
     }
-    fs::rename(dir, &archived)
+    rename(dir, &archived)
         .and_then(|()| sync_parent(dir))
         .map_err(to_error)?;
     Ok(Some(archived))
@@ -178,13 +182,15 @@ pub(super) fn replace(dir: &Path) -> Result<SledStore, MetaStoreError> {
     let last = with_suffix(dir, "last");
     let to_error = |error| MetaStoreError::from_io("replace", dir, error);
     let exists = store_exists(dir)?;
-    let _log_lock = exists.then(|| lock_log(dir)).transpose()?;
+    let log_lock = exists.then(|| lock_log(dir)).transpose()?;
+    // Where the log must be closed first, the `.lock` file still keeps other nodes out.
+    let _log_lock = log_lock.filter(|_| RENAMES_BUSY_DIRS);
     let swap = || {
         retry_on_emfile(|| remove_all(&last))?;
         if exists {
-            fs::rename(dir, &last)?;
+            rename(dir, &last)?;
         }
-        fs::rename(with_suffix(dir, "tmp"), dir)?;
+        rename(&with_suffix(dir, "tmp"), dir)?;
         retry_on_emfile(|| sync_parent(dir))?;
         retry_on_emfile(|| remove_all(&last))
     };
@@ -212,7 +218,7 @@ fn copy_all(from: &Path, to: &Path) -> io::Result<()> {
         let to = to.join(entry.file_name());
         match entry.file_type()?.is_dir() {
             true => copy_all(&entry.path(), &to)?,
-            false => fs::write(to, fs::read(entry.path())?)?,
+            false => fs::write(to, read_despite_lock(&entry.path())?)?,
         }
     }
     Ok(())
@@ -230,10 +236,10 @@ fn sync_all(dir: &Path) -> io::Result<()> {
         let entry = entry?;
         match entry.file_type()?.is_dir() {
             true => sync_all(&entry.path())?,
-            false => sync(&entry.path())?,
+            false => open_to_sync(&entry.path())?.sync_all()?,
         }
     }
-    sync(dir)
+    sync_dir(&open_dir(dir)?)
 }
 
 /// Opens sled at `dir`. Errors refer to `store_path`.
@@ -258,7 +264,7 @@ fn open_sled(dir: &Path, store_path: &Path) -> Result<SledStore, MetaStoreError>
     })?;
     let opened = opened.map_err(|error| MetaStoreError::from_io("open", store_path, error))?;
     let db = opened.map_err(|error| MetaStoreError::from_sled("open", store_path, &error))?;
-    let log = retry_on_emfile(|| File::open(dir.join("db")));
+    let log = retry_on_emfile(|| open_to_sync(&dir.join("db")));
     let log = log.map_err(|error| MetaStoreError::from_io("open", store_path, error))?;
     Ok(SledStore {
         db,
@@ -338,10 +344,6 @@ fn fill(path: &Path, bytes: u64) -> io::Result<()> {
         left -= part;
     }
     file.sync_all()
-}
-
-fn sync(path: &Path) -> io::Result<()> {
-    File::open(path)?.sync_all()
 }
 
 /// Appends a suffix: `cluster.db` and `tmp` give `cluster.db.tmp`.

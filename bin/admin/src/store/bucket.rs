@@ -1,7 +1,7 @@
 //! Blocking access to object storage.
 
 use std::io::Read;
-use std::path::Path;
+use std::path::{MAIN_SEPARATOR, Path};
 use std::sync::Arc;
 use std::time::SystemTime;
 use std::{future, process, thread};
@@ -72,7 +72,9 @@ pub(super) fn describe(error: Error) -> anyhow::Error {
 }
 
 fn key(path: &Path) -> Result<Key> {
-    Ok(Key::parse(path.to_string_lossy())?)
+    Ok(Key::parse(
+        path.to_string_lossy().replace(MAIN_SEPARATOR, "/"),
+    )?)
 }
 
 impl Store for Bucket {

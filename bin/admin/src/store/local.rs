@@ -1,11 +1,11 @@
 //! This host's file system. Files are readable only by their owner.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use almandine_storage::disk::{parent, replace_file};
+use almandine_platform::fs::options_with_mode;
+use almandine_storage::disk::{replace_file, sync_parent};
 use anyhow::Result;
 
 use super::{FileInfo, Listing, Sink, Store};
@@ -49,8 +49,8 @@ impl Store for Local {
         let dir = std::path::absolute(dir)?;
         let missing = dir.ancestors().take_while(|path| !path.exists()).count();
         fs::create_dir_all(&dir)?;
-        for parent in dir.ancestors().skip(1).take(missing) {
-            File::open(parent)?.sync_all()?;
+        for created in dir.ancestors().take(missing) {
+            sync_parent(created)?;
         }
         Ok(())
     }
@@ -66,10 +66,9 @@ impl Store for Local {
     }
 
     fn create(&self, path: &Path) -> Result<Box<dyn Sink>> {
-        let file = OpenOptions::new()
+        let file = options_with_mode(FILE_MODE)
             .write(true)
             .create_new(true)
-            .mode(FILE_MODE)
             .open(path)?;
         Ok(Box::new(NewFile {
             file,
@@ -109,7 +108,7 @@ impl Sink for NewFile {
 
     fn finish(&mut self) -> Result<()> {
         self.file.sync_all()?;
-        File::open(parent(&self.path))?.sync_all()?;
+        sync_parent(&self.path)?;
         self.is_finished = true;
         Ok(())
     }

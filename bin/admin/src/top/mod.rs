@@ -24,11 +24,10 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender, SyncSender};
 use std::time::Duration;
 use std::{panic, thread};
 
+use almandine_platform::signals::{Signal, on_signal};
 use anyhow::{Context, Result, ensure};
 use ratatui::DefaultTerminal;
 use ratatui::crossterm::event::{self, KeyCode, KeyModifiers};
-use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM};
-use signal_hook::iterator::Signals;
 
 use self::sampler::{Sampler, Snapshot};
 use self::screen::Screen;
@@ -76,12 +75,13 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
 
     let (sender, events) = mpsc::sync_channel(0);
     let (signal_sender, input_sender) = (sender.clone(), sender.clone());
-    let mut signals = Signals::new([SIGHUP, SIGINT, SIGQUIT, SIGTERM])?;
-    thread::spawn(move || {
-        signals
-            .forever()
-            .try_for_each(|_| signal_sender.send(Event::Signal))
-    });
+    let signals = &[
+        Signal::HangUp,
+        Signal::Interrupt,
+        Signal::Quit,
+        Signal::Terminate,
+    ];
+    on_signal(signals, move |_| drop(signal_sender.send(Event::Signal)))?;
     // Its destructor panics if the terminal has been closed.
     let mut terminal = ManuallyDrop::new(ratatui::try_init()?);
     thread::spawn(move || while input_sender.send(Event::Input(event::read())).is_ok() {});

@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use almandine_platform::{SYSTEM, System};
 use almandine_protocol::quoting::unquote;
 use almandine_storage::glob;
 
@@ -174,7 +175,7 @@ impl Reader {
                 continue;
             }
             let location = location(number, line);
-            let mut words = match split(raw_line) {
+            let mut words = match split_directive(raw_line) {
                 Ok(words) => words,
                 Err(quote) => {
                     let column = column(&raw_line[..quote]);
@@ -277,6 +278,31 @@ fn read_bounded(source: impl Read) -> io::Result<Vec<u8>> {
     }
 }
 
+/// Like [`split`], but on Windows a quoted path may contain plain backslashes.
+pub(super) fn split_directive(line: &[u8]) -> Result<Vec<Vec<u8>>, usize> {
+    match windows_path(line).filter(|_| SYSTEM == System::Windows) {
+        Some(words) => Ok(words.map(Vec::from).into()),
+        None => split(line),
+    }
+}
+
+/// Splits a line such as `dir "C:\new data\"`. Returns `None` for the escaped form that CONFIG REWRITE writes.
+fn windows_path(line: &[u8]) -> Option<[&str; 2]> {
+    let (name, value) = str::from_utf8(line).ok()?.trim().split_once([' ', '\t'])?;
+    let path = value.trim().strip_prefix('"')?.strip_suffix('"')?;
+    let takes_path = ["dir", "file", "include"]
+        .iter()
+        .any(|it| name.to_ascii_lowercase().ends_with(it));
+    let is_high_byte = |escape: &str| matches!(escape.as_bytes(), [b'x', b'8' | b'9' | b'a'..=b'f', low, ..] if low.is_ascii_hexdigit());
+    let is_escaped = path
+        .replace(r"\\", "/")
+        .split('\\')
+        .skip(1)
+        .all(is_high_byte)
+        && split(line).is_ok_and(|words| str::from_utf8(&words.concat()).is_ok());
+    (takes_path && !is_escaped && !path.contains('"')).then_some([name, path])
+}
+
 /// Splits a line at whitespace. Quoted strings such as `"a b\x41\n"` and `'a b'` are single words.
 ///
 /// # Errors
@@ -317,6 +343,23 @@ mod tests {
     fn words(line: &str) -> Result<Vec<String>, usize> {
         let text = |word: Vec<u8>| String::from_utf8_lossy(&word).into_owned();
         split(line.as_bytes()).map(|words| words.into_iter().map(text).collect())
+    }
+
+    #[test]
+    fn backslashes_in_windows_paths_are_literal_unless_all_are_escapes() {
+        for path in [r"C:\new data\temp\", r"\\host\share", r"C:\x64", r"C:\xeb"] {
+            assert_eq!(
+                windows_path(format!("dir \"{path}\"\r").as_bytes()),
+                Some(["dir", path])
+            );
+        }
+        for line in [
+            r#"dir "C:\\caf\xc3\xa9""#,
+            r#"requirepass "a\nb""#,
+            r#"dir "a\b" "c""#,
+        ] {
+            assert_eq!(windows_path(line.as_bytes()), None, "{line}");
+        }
     }
 
     #[test]

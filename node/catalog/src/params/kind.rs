@@ -7,6 +7,7 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use std::path::Path;
 use std::str::FromStr;
 
+use almandine_platform::fs::SEPARATORS;
 use almandine_protocol::number;
 
 use crate::params::ParamError;
@@ -450,7 +451,7 @@ impl Text {
     /// A directory that exists.
     pub const DIRECTORY: Text = Text(check_directory);
     /// The absolute or relative path of a file.
-    pub const FILE_PATH: Text = Text(|path| match path.rsplit('/').next() {
+    pub const FILE_PATH: Text = Text(|path| match path.rsplit(SEPARATORS).next() {
         Some("" | "." | "..") => Err(ParamError::new("argument must name a file")),
         _ => Ok(()),
     });
@@ -515,7 +516,7 @@ impl Kind for FileName {
         if parsed.is_empty() && self.is_required {
             return Err(ParamError::text(format!("{what} can't be empty")));
         }
-        if parsed.contains('/') {
+        if parsed.contains(SEPARATORS) {
             let text = format!("{what} can't be a path, just a {noun}");
             return Err(ParamError::text(text));
         }

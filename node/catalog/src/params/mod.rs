@@ -42,6 +42,8 @@ use std::path::Path;
 use std::sync::LazyLock;
 use std::thread::available_parallelism;
 
+use almandine_platform::fs::canonicalize;
+use almandine_platform::{SYSTEM, System};
 use almandine_protocol::Limits;
 use almandine_storage::rdb::{ChecksumMode, Compression, Family, LoadChecks, Verify, Versions};
 use almandine_storage::{Access, Thresholds};
@@ -150,6 +152,7 @@ impl Params {
                 "cluster-enabled and replication-group are mutually exclusive; remove one of them",
             ));
         }
+        self.check_system(SYSTEM)?;
         self.check_sentinel_port()?;
         match self.runs_raft() {
             true => self.check_peer_settings()?,
@@ -170,13 +173,31 @@ impl Params {
     /// # Errors
     /// The directory does not exist, or its path is not UTF-8.
     pub fn resolve_dir(&mut self) -> Result<(), ParamError> {
-        let dir = Path::new(&self.dir).canonicalize();
+        let dir = canonicalize(Path::new(&self.dir));
         let dir = dir.map_err(|error| ParamError::text(format!("dir {}: {error}", self.dir)))?;
         self.dir = dir
             .into_os_string()
             .into_string()
             .map_err(|_| ParamError::new("the path of dir is not UTF-8"))?;
         Ok(())
+    }
+
+    fn check_system(&self, system: System) -> Result<(), ParamError> {
+        let is_supervised = matches!(self.supervised, Supervised::Systemd | Supervised::Upstart);
+        Err(ParamError::new(match system {
+            System::Linux => return Ok(()),
+            _ if self.io_uring == IoUring::Yes => "io-uring yes works only on Linux; remove it",
+            System::Windows if !self.unixsocket.is_empty() => {
+                "unixsocket is not supported on Windows; use port with bind 127.0.0.1"
+            }
+            System::Windows if self.daemonize => {
+                "daemonize is not supported on Windows; use `almandine service install`"
+            }
+            System::Windows if is_supervised => {
+                "supervised is not supported on Windows; use `almandine service install`"
+            }
+            System::Windows | System::MacOs => return Ok(()),
+        }))
     }
 
     fn check_peer_settings(&self) -> Result<(), ParamError> {

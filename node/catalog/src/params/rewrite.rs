@@ -8,7 +8,7 @@ use std::path::Path;
 use almandine_protocol::quoting::write_word;
 use almandine_storage::disk::replace_file;
 
-use crate::params::conf::split;
+use crate::params::conf::split_directive;
 use crate::params::directives::{self, DirectiveKind};
 use crate::params::entry::Param;
 use crate::params::text::{decoded, lines as lines_of};
@@ -163,7 +163,7 @@ impl Line {
     fn read(text: &[u8]) -> Self {
         let mut words = match text.trim_ascii() {
             [] | [b'#', ..] => Vec::new(),
-            line => split(line).unwrap_or_default(),
+            line => split_directive(line).unwrap_or_default(),
         };
         let param = match words.first() {
             Some(name) => Params::find(name).map(|(param, _)| param),
@@ -402,6 +402,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg(unix)]
     fn preserves_file_permissions() {
         use std::os::unix::fs::PermissionsExt;
         let path = std::env::temp_dir().join(format!("almandine-rewrite-{}", std::process::id()));

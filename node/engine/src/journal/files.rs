@@ -3,11 +3,11 @@
 
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use almandine_platform::fs::read_exact_at;
 use almandine_storage::disk::spare;
 
 use super::{Checkpoint, Id, Journal};
@@ -60,7 +60,7 @@ impl OpenSegment {
     fn first_db(&self) -> Option<usize> {
         const SELECT_MAX: u64 = 64;
         let mut preamble = vec![0; self.segment.preamble.min(SELECT_MAX) as usize];
-        self.file.read_exact_at(&mut preamble, 0).ok()?;
+        read_exact_at(&self.file, &mut preamble, 0).ok()?;
         let argument = str::from_utf8(&preamble).ok()?.lines().next_back();
         argument.map_or(Some(0), |db| db.parse().ok())
     }
@@ -215,9 +215,11 @@ impl FileCursor {
         let count = usize::try_from(end.saturating_sub(offset)).unwrap_or(usize::MAX);
         let from = into.len();
         into.resize(from + count.min(max), 0);
-        let read = open_segment
-            .file
-            .read_exact_at(&mut into[from..], open_segment.position(offset));
+        let read = read_exact_at(
+            &open_segment.file,
+            &mut into[from..],
+            open_segment.position(offset),
+        );
         if read.is_err() {
             into.truncate(from);
         }

@@ -1,7 +1,7 @@
 //! Advisory locks that keep two nodes from writing the same files.
 //!
 //! Snapshots and append-only files are replaced by renaming, so each is guarded by an empty `.lock` file in `dir`, held with
-//! `flock(2)`. The kernel releases the lock when the process exits; the file stays. Nodes with different file names take different
+//! `File::try_lock`. The kernel releases the lock when the process exits; the file stays. Nodes with different file names take different
 //! locks, and a node that writes nothing takes none.
 
 use std::collections::BTreeMap;
@@ -142,7 +142,13 @@ fn try_lock(path: &Path) -> Result<File, TryLockError> {
 
 fn open(path: &Path) -> io::Result<File> {
     // `spare::open` falls back on a reserved file descriptor if the process has run out.
-    match spare::open(|| File::options().append(true).create(true).open(path)) {
+    match spare::open(|| {
+        File::options()
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .open(path)
+    }) {
         // The lock file of another user can be locked through a read-only descriptor.
         Err(error) if error.kind() == ErrorKind::PermissionDenied && path.exists() => {
             spare::open(|| File::open(path))

@@ -7,9 +7,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use almandine_cluster::failover::Impairment;
+use almandine_platform::process::ThreadClock;
 
 use super::Node;
-use crate::stats::process::ThreadClock;
 
 /// A command that keeps using the CPU is tolerated for this multiple of `cluster-stall-timeout`.
 const COMPUTING_FACTOR: u64 = 4;

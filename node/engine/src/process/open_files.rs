@@ -1,13 +1,10 @@
 //! The open file limit. Each client needs a descriptor; if the limit were below `maxclients`, excess clients would hang
 //! instead of getting an error.
-#![expect(
-    unsafe_code,
-    reason = "std has no safe wrapper for getrlimit and setrlimit"
-)]
 
 use std::io;
 
 use almandine_catalog::params::Params;
+use almandine_platform::process::raise_file_limit;
 use almandine_storage::disk::spare;
 
 /// Maximum number of concurrent HTTP connections.
@@ -42,27 +39,12 @@ fn reserved(params: &Params) -> u64 {
 /// Raises the soft limit to fit `maxclients`, up to the hard limit.
 ///
 /// # Errors
-/// Fails if `getrlimit` does.
+/// Fails if the limit cannot be read.
 pub fn raise_limit(params: &Params) -> io::Result<FileLimit> {
     let (clients, reserved) = (params.maxclients, reserved(params));
     let wanted = (clients as u64).saturating_add(reserved);
-    let mut limit = libc::rlimit {
-        rlim_cur: 0,
-        rlim_max: 0,
-    };
-    // SAFETY: `limit` is writable for the call.
-    if unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit) } != 0 {
-        return Err(io::Error::last_os_error());
-    }
-    let before = limit.rlim_cur;
-    if before < wanted {
-        limit.rlim_cur = wanted.min(limit.rlim_max);
-        // SAFETY: `limit` is readable for the call.
-        if unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit) } != 0 {
-            limit.rlim_cur = before;
-        }
-    }
-    Ok(capacity(clients, before, limit.rlim_cur, reserved))
+    let limit = raise_file_limit(wanted)?;
+    Ok(capacity(clients, limit.before, limit.after, reserved))
 }
 
 fn capacity(clients: usize, before: u64, files: u64, reserved: u64) -> FileLimit {

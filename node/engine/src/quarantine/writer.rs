@@ -109,7 +109,7 @@ impl Quarantine {
             bytes: pending.file.metadata()?.len(),
         };
         let path = self.path(&saved);
-        fs::rename(&pending.path, &path)?;
+        almandine_platform::fs::rename(&pending.path, &path)?;
         sync_parent(&path)?;
         Ok(saved)
     }

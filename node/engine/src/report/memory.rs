@@ -1,9 +1,9 @@
 //! Memory usage for INFO memory, MEMORY STATS and MEMORY DOCTOR.
 
+use almandine_platform::process;
+
 use super::Source;
 use super::fields::{Fields, Value, human};
-use crate::stats::cgroup;
-use crate::stats::process;
 
 /// A breakdown of memory usage. Sizes are in bytes.
 #[derive(Debug, Clone, Default)]
@@ -181,7 +181,7 @@ impl Memory {
             ("allocator_muzzy", 0),
         ]);
         out.size("total_system_memory", self.system_total);
-        out.number("cgroup_memory_limit", cgroup::memory_limit().unwrap_or(0));
+        out.number("cgroup_memory_limit", process::memory_limit().unwrap_or(0));
         self.script_fields(out);
         out.size("maxmemory", self.limit);
         out.text("maxmemory_policy", &self.policy);

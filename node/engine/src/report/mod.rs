@@ -29,6 +29,7 @@ use std::sync::Arc;
 use almandine_catalog::params::Params;
 use almandine_cluster::failover::Impairment;
 use almandine_cluster::id::MigrationId;
+use almandine_platform::process::CpuTime;
 use almandine_storage::{Databases, Rng};
 
 use self::clients::Clients;
@@ -48,7 +49,6 @@ use crate::process::moment::now_ms;
 use crate::registries::ClientRegistries;
 use crate::scripting::Scripting;
 use crate::stats::Stats;
-use crate::stats::process::CpuTime;
 
 /// Report inputs that any thread can read.
 #[derive(Clone, Copy)]

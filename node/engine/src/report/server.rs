@@ -7,17 +7,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use almandine_catalog::VERSION;
 use almandine_catalog::params::Params;
+use almandine_platform::net::MULTIPLEXING_API;
+use almandine_platform::process::{self, CpuTime};
 
 use super::Shared;
 use super::fields::{Fields, Value};
-use crate::stats::process::{self, CpuTime};
-
-/// The platform's I/O multiplexing API.
-const MULTIPLEXING_API: &str = if cfg!(target_os = "linux") {
-    "epoll"
-} else {
-    "kqueue"
-};
 
 static EXECUTABLE: LazyLock<String> = LazyLock::new(|| path(std::env::current_exe().ok().as_ref()));
 

@@ -7,9 +7,9 @@ use std::collections::HashMap;
 
 use almandine_catalog::{Args, Description, keys};
 use almandine_cluster::slot::SlotSet;
+use almandine_platform::process::CpuTime;
 
 use super::ExecutedCommand;
-use super::process::CpuTime;
 
 /// Number of keys tracked for each key reported.
 const CAPACITY_FACTOR: usize = 8;

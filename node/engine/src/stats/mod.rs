@@ -11,14 +11,12 @@
 //!
 //! Each [`Stats`] is owned by one command thread, so counting needs no atomics. Only [`traffic::Traffic`] is shared.
 
-pub mod cgroup;
 pub mod commandlog;
 pub mod commands;
 pub mod errors;
 pub mod hot_keys;
 pub mod latency;
 pub mod meter;
-pub mod process;
 pub mod rates;
 pub mod slots;
 pub mod traffic;

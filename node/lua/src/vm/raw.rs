@@ -3,7 +3,7 @@
 //! No function in this crate may own a value that needs dropping across a call that can raise. The VM owns all buffers
 //! instead.
 
-use std::ffi::{CStr, c_int};
+use std::ffi::{CStr, c_char, c_int};
 
 use mlua_sys as ffi;
 
@@ -167,18 +167,16 @@ pub(crate) fn exact_integer(x: f64) -> Option<i64> {
     (n as f64 == x && x < 9_223_372_036_854_775_808.0).then_some(n)
 }
 
+unsafe extern "C" {
+    /// `strtod`.
+    pub(crate) fn lua_parsenumber(text: *const c_char, end: *mut *mut c_char) -> f64;
+    fn lua_formatnumber(text: *mut c_char, size: usize, precision: c_int, x: f64) -> c_int;
+}
+
 /// Formats a double as `%.<precision>g` does, in `text`.
 pub(crate) fn format_general(x: f64, precision: c_int, text: &mut [u8; 64]) -> &[u8] {
     // SAFETY: `snprintf` is bounded by the buffer size; a precision below 18 needs at most 32 bytes.
-    let length = unsafe {
-        libc::snprintf(
-            text.as_mut_ptr().cast(),
-            text.len(),
-            c"%.*g".as_ptr(),
-            precision,
-            x,
-        )
-    };
+    let length = unsafe { lua_formatnumber(text.as_mut_ptr().cast(), text.len(), precision, x) };
     let length = usize::try_from(length).unwrap_or(0).min(text.len() - 1);
     &text[..length]
 }

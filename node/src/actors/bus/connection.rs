@@ -21,7 +21,7 @@ use super::greeting::{
     parse_process_id,
 };
 use super::link::{Authenticated, Origin};
-use super::watch::Endpoints;
+use super::watch::{Endpoints, Watched};
 use crate::actors::dial::{connect_from, connect_to};
 use crate::actors::stream::{Stream, TLS_HANDSHAKE};
 
@@ -119,7 +119,10 @@ impl Shared {
                     expected: target.peer,
                 }
             }
-            Origin::Watch { peer, addr } => Connected {
+            Origin::Watch {
+                peer,
+                process: Watched { addr, .. },
+            } => Connected {
                 stream: connect_to(addr, settings.source_for(addr.ip())).await?,
                 host: addr.ip().to_string(),
                 side: Side::Dialler,

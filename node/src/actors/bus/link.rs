@@ -25,7 +25,7 @@ use super::connection::{AuthenticatedStream, FrameReader, FrameWriter, IO_CHUNK_
 use super::greeting::{Purpose, Side};
 use super::messages::BusReport;
 use super::relay::Incoming;
-use super::watch::{DirectPeer, ENDPOINTS_CLUSTER_ID, Endpoints, InboundWatch};
+use super::watch::{DirectPeer, ENDPOINTS_CLUSTER_ID, Endpoints, InboundWatch, Watched};
 use super::{BusActor, Shared, Target};
 use crate::actors::exit_guard::ExitGuard;
 
@@ -68,7 +68,7 @@ pub(super) enum Origin {
     /// An outbound control link.
     Dial(Target),
     /// An outbound connection that detects the exit of the peer's process.
-    Watch { peer: NodeId, addr: SocketAddr },
+    Watch { peer: NodeId, process: Watched },
     /// An outbound connection that belongs to another thread.
     Dedicated(Target, Purpose),
     /// An inbound connection.
@@ -265,9 +265,9 @@ impl LinkTask {
     /// Compares both ends' views of the connection's addresses. If they match, no proxy or NAT is in between, and
     /// `BusActor` can open a connection that detects the exit of the peer's process.
     fn check_endpoints(&self, peer: NodeId, own: Endpoints, theirs: &[u8]) {
-        let addr = Endpoints::from_text(theirs).and_then(|theirs| own.direct_peer_addr(theirs));
-        if let Some(addr) = addr {
-            self.bus.do_send(DirectPeer { peer, addr });
+        let process = Endpoints::from_text(theirs).and_then(|theirs| own.direct_peer(theirs));
+        if let Some(process) = process {
+            self.bus.do_send(DirectPeer { peer, process });
         }
     }
 

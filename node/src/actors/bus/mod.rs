@@ -48,8 +48,9 @@ use actix::{
 use almandine_cluster::duplicates::ProcessId;
 use almandine_cluster::version::ClusterVersion;
 use almandine_engine::cluster::bus_counters::{BusCounters, DropReason};
+use almandine_platform::net::register_listener;
 use bytes::Bytes;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tracing::{debug, error, warn};
 
 use self::access::{Access, PeerAuth};
@@ -223,7 +224,7 @@ impl BusActor {
         socket.set_nonblocking(true)?;
         // Peers treat a closed port as proof that this process has exited, so leak a descriptor to keep it open.
         std::mem::forget(socket.try_clone()?);
-        let listener = TcpListener::from_std(socket)?;
+        let listener = register_listener(socket)?;
         let me = ctx.address();
         let accepting = async move {
             loop {
@@ -248,14 +249,14 @@ impl BusActor {
         self.next_link += 1;
         let remote = match &origin {
             Origin::Dial(target) | Origin::Dedicated(target, _) => target.address.parse().ok(),
-            Origin::Watch { addr, .. } => Some(*addr),
+            Origin::Watch { process, .. } => Some(process.addr),
             Origin::Accepted(stream) => stream.peer_addr().ok(),
         };
         let (target, watch) = match &origin {
             Origin::Dial(target) | Origin::Dedicated(target, _) => (Some(target.clone()), None),
-            &Origin::Watch { peer, addr } => {
-                let addr = Some(addr);
-                (None, Some(Watch { peer, addr }))
+            &Origin::Watch { peer, process } => {
+                let process = Some(process);
+                (None, Some(Watch { peer, process }))
             }
             Origin::Accepted(_) => (None, None),
         };

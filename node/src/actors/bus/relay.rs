@@ -4,12 +4,12 @@
 //! A relay is a connection that carries pub/sub messages.
 
 use std::io;
-use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use actix::{AsyncContext, Context, Handler, Message, MessageResult, Recipient};
 use almandine_cluster::version::ClusterVersion;
 use almandine_engine::cluster::bus_counters::DropReason;
+use almandine_platform::net::OwnedSocket;
 use almandine_tls::Session;
 use bytes::{Bytes, BytesMut};
 use tokio::io::split;
@@ -49,7 +49,7 @@ pub struct Writer {
 pub struct Incoming {
     identity: Authenticated,
     purpose: Purpose,
-    socket: (OwnedFd, Option<Box<Session>>),
+    socket: (OwnedSocket, Option<Box<Session>>),
     endpoints: Endpoints,
     decoder: FrameDecoder,
     encoder: FrameEncoder,
@@ -240,7 +240,7 @@ impl Incoming {
             shared,
             ..
         } = self;
-        let (socket, write_half) = split(Stream::open(fd, false, session)?);
+        let (socket, write_half) = split(Stream::open(fd, session)?);
         let writer = FrameWriter {
             socket: write_half,
             encoder,

@@ -12,6 +12,8 @@
 //! port stays open for the life of the process, even if the bus stops. All other failures are left to the heartbeat
 //! timeout.
 //!
+//! Windows resets all connections of a killed process, so RST also counts for a peer that says it runs there.
+//!
 //! Each end reports its view of the addresses in a keepalive with a reserved cluster ID. Older releases ignore that
 //! frame and are not watched.
 
@@ -20,6 +22,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use actix::{ActorFutureExt, AsyncContext, Context, Handler, Message, WrapFuture};
+use almandine_platform::net::RESETS_ON_EXIT;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
@@ -28,7 +31,7 @@ use super::codec::{ClusterId, Frame, Kind, LinkError, NodeId};
 use super::link::{Close, Origin};
 use super::messages::BusReport;
 use super::{BusActor, Link};
-use crate::actors::dial::connect_to;
+use crate::actors::dial::probe_port;
 
 /// The reserved cluster ID of frames that carry [`Endpoints`]. Zero is taken by nodes that have no cluster yet.
 pub(super) const ENDPOINTS_CLUSTER_ID: ClusterId = [0xff; 20];
@@ -46,6 +49,35 @@ pub(super) struct Endpoints {
     remote: SocketAddr,
     /// The bus port that the process keeps open on its local address, or 0 if there is none.
     port: u16,
+    ending: Ending,
+}
+
+/// How the kernel ends the idle connections of a killed process.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Ending {
+    Fin,
+    Reset,
+}
+
+/// A process that can be watched.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Watched {
+    /// Its listening address.
+    pub(super) addr: SocketAddr,
+    ending: Ending,
+}
+
+impl Watched {
+    fn may_have_exited(self, reason: &LinkError) -> bool {
+        let LinkError::Io(error) = reason else {
+            return false;
+        };
+        match error.kind() {
+            io::ErrorKind::UnexpectedEof => true,
+            io::ErrorKind::ConnectionReset => self.ending == Ending::Reset,
+            _ => false,
+        }
+    }
 }
 
 impl Endpoints {
@@ -66,6 +98,11 @@ impl Endpoints {
                 .iter()
                 .find(covers_local)
                 .map_or(0, SocketAddr::port),
+            ending: if RESETS_ON_EXIT {
+                Ending::Reset
+            } else {
+                Ending::Fin
+            },
         })
     }
 
@@ -75,11 +112,16 @@ impl Endpoints {
             local,
             remote,
             port,
+            ending,
         } = self;
+        let ending = match ending {
+            Ending::Fin => "",
+            Ending::Reset => " reset",
+        };
         Frame {
             kind: Kind::Keepalive,
             cluster: ENDPOINTS_CLUSTER_ID,
-            body: format!("{local} {remote} {port}").into(),
+            body: format!("{local} {remote} {port}{ending}").into(),
         }
     }
 
@@ -90,14 +132,21 @@ impl Endpoints {
             local: words.next()?.parse().ok()?,
             remote: words.next()?.parse().ok()?,
             port: words.next()?.parse().ok()?,
+            ending: match words.next() {
+                Some("reset") => Ending::Reset,
+                _ => Ending::Fin,
+            },
         })
     }
 
-    /// Returns the peer's listening address if its view of the connection, `theirs`, shows no proxy or NAT in between.
-    pub(super) fn direct_peer_addr(self, theirs: Endpoints) -> Option<SocketAddr> {
+    /// Returns the peer's process if its view of the connection, `theirs`, shows no proxy or NAT in between.
+    pub(super) fn direct_peer(self, theirs: Endpoints) -> Option<Watched> {
         let is_direct = (theirs.local, theirs.remote) == (self.remote, self.local);
         let addr = SocketAddr::new(self.remote.ip(), theirs.port);
-        (is_direct && theirs.port != 0).then_some(addr)
+        (is_direct && theirs.port != 0).then_some(Watched {
+            addr,
+            ending: theirs.ending,
+        })
     }
 }
 
@@ -110,16 +159,16 @@ fn canonical(address: SocketAddr) -> SocketAddr {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Watch {
     pub(super) peer: NodeId,
-    /// The listening address of the watched process, or `None` if the peer is watching this node.
-    pub(super) addr: Option<SocketAddr>,
+    /// `None` if the peer is watching this node.
+    pub(super) process: Option<Watched>,
 }
 
-/// The peer is directly reachable and listens on `addr`. Sent by its link.
+/// The peer is directly reachable. Sent by its link.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub(super) struct DirectPeer {
     pub(super) peer: NodeId,
-    pub(super) addr: SocketAddr,
+    pub(super) process: Watched,
 }
 
 /// An inbound connection is a watch connection. Sent by its link.
@@ -134,7 +183,8 @@ impl BusActor {
     fn watches(&self, peer: NodeId, is_outbound: bool) -> impl Iterator<Item = (u64, Watch)> {
         let watches = self.links.iter();
         let watches = watches.filter_map(|(&link_id, link)| Some((link_id, link.watch?)));
-        watches.filter(move |(_, watch)| (watch.peer, watch.addr.is_some()) == (peer, is_outbound))
+        watches
+            .filter(move |(_, watch)| (watch.peer, watch.process.is_some()) == (peer, is_outbound))
     }
 
     /// Closes the outbound watch connection from before the peer reconnected. If the peer's host crashed, no FIN was
@@ -143,7 +193,7 @@ impl BusActor {
         for link in self.links.values_mut() {
             if link
                 .watch
-                .take_if(|watch| watch.peer == peer && watch.addr.is_some())
+                .take_if(|watch| watch.peer == peer && watch.process.is_some())
                 .is_some()
             {
                 link.actor.do_send(Close);
@@ -158,8 +208,8 @@ impl BusActor {
         reason: &LinkError,
         ctx: &mut Context<BusActor>,
     ) {
-        let Watch { peer, addr } = watch;
-        if let Some(addr) = addr {
+        let Watch { peer, process } = watch;
+        if let Some(process) = process {
             let closed_at = Instant::now();
             // A firewall may reset an idle connection while the link stays up.
             ctx.run_later(REWATCH_DELAY, move |me, ctx| {
@@ -167,13 +217,11 @@ impl BusActor {
                     .links_to(peer)
                     .any(|link| link.up.is_some_and(|(_, since)| since < closed_at))
                 {
-                    ctx.notify(DirectPeer { peer, addr });
+                    ctx.notify(DirectPeer { peer, process });
                 }
             });
         }
-        let is_orderly =
-            matches!(reason, LinkError::Io(error) if error.kind() == io::ErrorKind::UnexpectedEof);
-        let Some(addr) = addr.filter(|_| is_orderly) else {
+        let Some(Watched { addr, .. }) = process.filter(|it| it.may_have_exited(reason)) else {
             return;
         };
         let since = Instant::now();
@@ -208,9 +256,9 @@ impl BusActor {
 impl Handler<DirectPeer> for BusActor {
     type Result = ();
 
-    fn handle(&mut self, DirectPeer { peer, addr }: DirectPeer, ctx: &mut Context<Self>) {
+    fn handle(&mut self, DirectPeer { peer, process }: DirectPeer, ctx: &mut Context<Self>) {
         if self.watches(peer, true).next().is_none() {
-            self.open(Origin::Watch { peer, addr }, ctx);
+            self.open(Origin::Watch { peer, process }, ctx);
         }
     }
 }
@@ -226,7 +274,10 @@ impl Handler<InboundWatch> for BusActor {
             }
         }
         if let Some(link) = self.links.get_mut(&link) {
-            link.watch = Some(Watch { peer, addr: None });
+            link.watch = Some(Watch {
+                peer,
+                process: None,
+            });
         }
     }
 }
@@ -235,7 +286,7 @@ impl Handler<InboundWatch> for BusActor {
 pub(super) async fn is_port_closed(at: SocketAddr, from: Option<IpAddr>) -> bool {
     let probe = async {
         loop {
-            match connect_to(at, from).await {
+            match probe_port(at, from).await {
                 // Connections succeed until the kernel closes the exiting process's listener, which resets them.
                 Err(error) if error.kind() == io::ErrorKind::ConnectionReset => {}
                 Err(error) => return error.kind() == io::ErrorKind::ConnectionRefused,
@@ -261,6 +312,27 @@ mod tests {
             local: local.parse().unwrap(),
             remote: remote.parse().unwrap(),
             port,
+            ending: Ending::Fin,
+        }
+    }
+
+    #[test]
+    fn a_reset_counts_only_for_a_peer_that_has_announced_it() {
+        let here = endpoints("10.0.0.1:1", "10.0.0.2:2", 3);
+        for ending in [Ending::Fin, Ending::Reset] {
+            let there = Endpoints {
+                ending,
+                ..endpoints("10.0.0.2:2", "10.0.0.1:1", 2)
+            };
+            let process = here
+                .direct_peer(Endpoints::from_text(&there.frame().body).unwrap())
+                .unwrap();
+            let counts = |kind: io::ErrorKind| process.may_have_exited(&LinkError::Io(kind.into()));
+            assert!(counts(io::ErrorKind::UnexpectedEof) && !counts(io::ErrorKind::TimedOut));
+            assert_eq!(
+                counts(io::ErrorKind::ConnectionReset),
+                ending == Ending::Reset
+            );
         }
     }
 
@@ -268,7 +340,7 @@ mod tests {
     fn finds_peer_address_only_without_proxy() {
         let here = endpoints("10.0.0.1:40000", "10.0.0.2:17001", 17000);
         let there = endpoints("10.0.0.2:17001", "10.0.0.1:40000", 17001);
-        let addr = |theirs| here.direct_peer_addr(theirs).map(|addr| addr.to_string());
+        let addr = |theirs| here.direct_peer(theirs).map(|it| it.addr.to_string());
         assert_eq!(addr(there).as_deref(), Some("10.0.0.2:17001"));
         assert_eq!(addr(Endpoints { port: 0, ..there }), None);
         for proxied in [

@@ -37,7 +37,6 @@ impl ConnectionActor {
         replication.do_send(Attach {
             socket,
             session,
-            is_unix: client.is_unix(),
             unsent: self.outbox.take(),
             unread: mem::take(&mut self.query_buf),
             identity: Identity {

@@ -1,12 +1,11 @@
 //! Messages to and from `ConnectionActor`.
 
-use std::os::fd::OwnedFd;
-
 use actix::Message;
 use almandine_engine::clients::{AfterDelivery, Identity, Payload, Profile};
 use almandine_engine::journal::WriteBarrier;
 use almandine_engine::process::buffers::{Account, MemoryCharge};
 use almandine_engine::replication::SyncRequest;
+use almandine_platform::net::OwnedSocket;
 use almandine_tls::Session;
 
 use super::workers::ConnectionPermit;
@@ -53,10 +52,9 @@ pub struct Move {
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Attach {
-    pub socket: OwnedFd,
+    pub socket: OwnedSocket,
     /// The TLS session, if any. It may already hold the start of `unsent`.
     pub session: Option<Box<Session>>,
-    pub is_unix: bool,
     /// Replies that have not been sent yet.
     pub unsent: Vec<u8>,
     /// Bytes received after PSYNC.

@@ -18,10 +18,10 @@
 //! ```
 
 mod busy_poll;
-mod epoll;
 mod handlers;
 mod handover;
 mod held;
+#[cfg_attr(not(target_os = "linux"), path = "io_uring/absent.rs")]
 mod io_uring;
 mod large_arg;
 mod mailbox;
@@ -29,6 +29,7 @@ mod memory;
 pub mod messages;
 mod outbox;
 mod pause;
+mod probe_error;
 mod relocation;
 mod replies;
 mod reservation;
@@ -57,12 +58,13 @@ use almandine_protocol::{Limits, Parser, Reply};
 use tokio::sync::oneshot;
 
 use self::held::HeldReplies;
-pub use self::io_uring::{ProbeError, probe, start as start_ring, watch as watch_ring};
+pub use self::io_uring::{probe, start as start_ring, watch as watch_ring};
 use self::large_arg::LargeArg;
 pub use self::mailbox::ActorMailbox;
 use self::memory::BufferMemory;
 use self::messages::{Deliver, Move};
 use self::outbox::Outbox;
+pub use self::probe_error::ProbeError;
 use self::scratch::Scratch;
 pub use self::socket::Socket;
 use self::workers::ConnectionPermit;

@@ -11,12 +11,12 @@
 //! [`Client`]: almandine_engine::clients::Client
 
 use std::io;
-use std::os::fd::AsRawFd;
 use std::sync::Arc;
 
 use actix::{Actor, AsyncContext, Recipient};
 use almandine_engine::clients::session::Session;
 use almandine_engine::node::Node;
+use almandine_platform::net::socket_id;
 use tracing::warn;
 
 use super::messages::Move;
@@ -112,7 +112,7 @@ impl MovedState {
             session: tls,
             unread,
         } = connection;
-        let fd = socket.as_raw_fd();
+        let fd = socket_id(&socket);
         let socket = match Socket::adopt(socket, tls) {
             Ok(socket) => socket,
             Err(error) => {

@@ -1,16 +1,15 @@
-//! A TCP or Unix client socket, driven by epoll or io_uring and optionally wrapped in TLS.
+//! A TCP or Unix client socket, driven by the thread's reactor or io_uring and optionally wrapped in TLS.
 
 use std::fmt;
 use std::io::{self, IoSlice};
 use std::ops::Deref;
-use std::os::fd::{AsFd, OwnedFd};
 use std::task::{Context, Poll, ready};
 
+use almandine_platform::net::{OwnedSocket, ReactorSocket, duplicate};
 use almandine_storage::SharedBytes;
 use almandine_tls::Session;
 
-use super::epoll::EpollSocket;
-use super::io_uring::{EpollQuotaPermit, RecvChunk, RingSocket};
+use super::io_uring::{EpollQuotaPermit, RingSocket};
 use super::tls::TlsSocket;
 
 /// Maximum bytes per read, which bounds the delay for other connections.
@@ -25,14 +24,14 @@ pub struct Socket {
 }
 
 enum Backend {
-    Epoll(EpollSocket),
+    Reactor(ReactorSocket),
     Ring(RingSocket),
     Tls(Box<TlsSocket>),
 }
 
 /// A socket that can be sent to another thread.
 pub(super) struct DetachedSocket {
-    pub(super) socket: OwnedFd,
+    pub(super) socket: OwnedSocket,
     /// The TLS session, if any.
     pub(super) session: Option<Box<Session>>,
     /// Input that was received but not consumed.
@@ -44,7 +43,8 @@ pub(super) enum Bytes<'a> {
     /// In the caller's buffer.
     Borrowed(&'a [u8]),
     /// Received by io_uring.
-    Ring(RecvChunk),
+    #[cfg(target_os = "linux")]
+    Ring(super::io_uring::RecvChunk),
     /// Received before the fallback to epoll.
     Owned(Vec<u8>),
 }
@@ -55,6 +55,7 @@ impl Deref for Bytes<'_> {
     fn deref(&self) -> &[u8] {
         match self {
             Bytes::Borrowed(bytes) => bytes,
+            #[cfg(target_os = "linux")]
             Bytes::Ring(chunk) => chunk,
             Bytes::Owned(bytes) => bytes,
         }
@@ -64,7 +65,7 @@ impl Deref for Bytes<'_> {
 impl fmt::Debug for Socket {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(match self.backend {
-            Backend::Epoll(_) => "epoll",
+            Backend::Reactor(_) => "reactor",
             Backend::Ring(_) => "ring",
             Backend::Tls(_) => "tls",
         })
@@ -76,10 +77,10 @@ impl Socket {
     ///
     /// # Errors
     /// Fails if the socket cannot be registered with the reactor.
-    pub fn adopt(socket: OwnedFd, session: Option<Box<Session>>) -> io::Result<Self> {
+    pub fn adopt(socket: OwnedSocket, session: Option<Box<Session>>) -> io::Result<Self> {
         let plain = Socket::with_backend(match super::io_uring::for_next_client() {
             Some(ring) => Backend::Ring(ring.adopt(socket)),
-            None => Backend::Epoll(EpollSocket::adopt(socket)?),
+            None => Backend::Reactor(ReactorSocket::adopt(socket)?),
         });
         Ok(match session {
             None => plain,
@@ -106,7 +107,7 @@ impl Socket {
         match &mut self.backend {
             Backend::Ring(socket) if super::io_uring::is_disabled() => {
                 let (fd, unread) = ready!(socket.poll_detach(task))?;
-                self.backend = Backend::Epoll(EpollSocket::adopt(fd)?);
+                self.backend = Backend::Reactor(ReactorSocket::adopt(fd)?);
                 self.unread = unread;
                 Poll::Ready(Ok(()))
             }
@@ -126,7 +127,7 @@ impl Socket {
         }
         match &mut self.backend {
             Backend::Ring(socket) => socket.poll_read(buf, task),
-            Backend::Epoll(socket) => {
+            Backend::Reactor(socket) => {
                 let count = ready!(socket.poll_read(buf, task))?;
                 Poll::Ready(Ok(Bytes::Borrowed(&buf[..count])))
             }
@@ -152,7 +153,7 @@ impl Socket {
         }
         let max_len = needed.min(READ_MAX);
         match &mut self.backend {
-            Backend::Epoll(socket) => {
+            Backend::Reactor(socket) => {
                 dest.reserve(needed);
                 socket.poll_append(dest, max_len, task)
             }
@@ -166,7 +167,7 @@ impl Socket {
     pub(super) fn tls_records_left(&self) -> Option<u64> {
         match &self.backend {
             Backend::Tls(socket) => socket.records_left(),
-            Backend::Epoll(_) | Backend::Ring(_) => None,
+            Backend::Reactor(_) | Backend::Ring(_) => None,
         }
     }
 
@@ -176,10 +177,7 @@ impl Socket {
         task: &mut Context<'_>,
     ) -> Poll<io::Result<DetachedSocket>> {
         let (socket, unread) = match &mut self.backend {
-            Backend::Epoll(socket) => (
-                socket.as_fd().try_clone_to_owned()?,
-                std::mem::take(&mut self.unread),
-            ),
+            Backend::Reactor(socket) => (duplicate(socket)?, std::mem::take(&mut self.unread)),
             Backend::Ring(socket) => ready!(socket.poll_detach(task))?,
             Backend::Tls(socket) => return socket.poll_detach(task),
         };
@@ -196,7 +194,7 @@ impl Socket {
     /// `WouldBlock` if nothing can be written now. Any other error is fatal to the connection.
     pub(super) fn try_write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match &mut self.backend {
-            Backend::Epoll(socket) => socket.try_write(bytes),
+            Backend::Reactor(socket) => socket.try_write(bytes),
             Backend::Ring(socket) => socket.try_write(bytes),
             Backend::Tls(socket) => socket.try_write(bytes),
         }
@@ -205,7 +203,7 @@ impl Socket {
     /// The vectored form of [`Socket::try_write`].
     pub(super) fn try_write_parts(&mut self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
         match &mut self.backend {
-            Backend::Epoll(socket) => socket.try_write_parts(parts),
+            Backend::Reactor(socket) => socket.try_write_parts(parts),
             Backend::Ring(socket) => socket.try_write_parts(parts),
             Backend::Tls(socket) => socket.try_write_parts(parts),
         }
@@ -216,7 +214,7 @@ impl Socket {
     pub(super) fn try_batch(&mut self, before: &[u8], value: &SharedBytes, after: &[u8]) -> bool {
         match &self.backend {
             Backend::Ring(socket) => socket.try_batch(before, value, after),
-            Backend::Epoll(_) | Backend::Tls(_) => false,
+            Backend::Reactor(_) | Backend::Tls(_) => false,
         }
     }
 
@@ -228,7 +226,7 @@ impl Socket {
     ) -> Poll<io::Result<usize>> {
         ready!(self.poll_fallback(task))?;
         match &mut self.backend {
-            Backend::Epoll(socket) => socket.poll_write(bytes, task),
+            Backend::Reactor(socket) => socket.poll_write(bytes, task),
             Backend::Ring(socket) => socket.poll_write(bytes, task),
             Backend::Tls(socket) => socket.poll_write(bytes, task),
         }
@@ -237,7 +235,7 @@ impl Socket {
     /// Returns `Ready` once the kernel has accepted all written bytes.
     pub(super) fn poll_drained(&mut self, task: &mut Context<'_>) -> Poll<()> {
         match &mut self.backend {
-            Backend::Epoll(_) => Poll::Ready(()),
+            Backend::Reactor(_) => Poll::Ready(()),
             Backend::Ring(socket) => socket.poll_drained(task),
             Backend::Tls(socket) => socket.poll_drained(task),
         }

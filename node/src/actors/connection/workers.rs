@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use actix::ArbiterHandle;
-use almandine_engine::stats::process::ThreadClock;
+use almandine_platform::process::ThreadClock;
 
 use crate::actors::shard::link::ShardLink;
 

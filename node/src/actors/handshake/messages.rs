@@ -1,9 +1,9 @@
 //! Messages that `HandshakeActor` accepts.
 
 use std::io;
-use std::os::fd::OwnedFd;
 
 use actix::Message;
+use almandine_platform::net::OwnedSocket;
 use almandine_tls::Session;
 
 /// Performs the TLS handshake of a connection. Sent by the actor that accepted or dialled it.
@@ -11,13 +11,13 @@ use almandine_tls::Session;
 #[rtype(result = "io::Result<Established>")]
 pub struct Handshake {
     /// A connected TCP socket.
-    pub socket: OwnedFd,
+    pub socket: OwnedSocket,
     pub session: Box<Session>,
 }
 
 /// A connection whose handshake is complete. All further I/O must go through the session.
 pub struct Established {
-    pub socket: OwnedFd,
+    pub socket: OwnedSocket,
     pub session: Box<Session>,
 }
 

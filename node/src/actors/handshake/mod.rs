@@ -8,7 +8,6 @@ pub mod messages;
 
 use std::fmt;
 use std::io::{self, ErrorKind};
-use std::os::fd::OwnedFd;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -16,7 +15,8 @@ use actix::{
     Actor, Addr, Arbiter, AsyncContext, Context, Handler, Recipient, ResponseFuture, SpawnHandle,
 };
 use almandine_engine::node::Node;
-use almandine_engine::stats::process;
+use almandine_platform::net::OwnedSocket;
+use almandine_platform::process;
 use almandine_tls::{Credentials, Session};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -94,7 +94,11 @@ impl Handshakes {
         credentials.ok_or_else(|| io::Error::other("no certificate is loaded, see tls-cert-file"))
     }
 
-    async fn run_handshake(&self, socket: OwnedFd, session: Session) -> io::Result<Established> {
+    async fn run_handshake(
+        &self,
+        socket: OwnedSocket,
+        session: Session,
+    ) -> io::Result<Established> {
         let session = Box::new(session);
         let established = self.actor().send(Handshake { socket, session }).await;
         established.map_err(io::Error::other)?
@@ -104,7 +108,7 @@ impl Handshakes {
     ///
     /// # Errors
     /// Fails if the peer does not use TLS, presents no acceptable certificate, or disconnects.
-    pub async fn accept_client(&self, socket: OwnedFd) -> io::Result<Established> {
+    pub async fn accept_client(&self, socket: OwnedSocket) -> io::Result<Established> {
         let session = self.credentials()?.accept_client();
         self.run_handshake(socket, session.map_err(io::Error::other)?)
             .await
@@ -122,7 +126,7 @@ impl Handshakes {
             .await?;
         let verified = credentials.check_member(&established.session);
         verified.map_err(|error| io::Error::new(ErrorKind::PermissionDenied, error))?;
-        Stream::open(established.socket, false, Some(established.session))
+        Stream::open(established.socket, Some(established.session))
     }
 
     /// Performs the client handshake on a connection to `host`.
@@ -134,7 +138,7 @@ impl Handshakes {
         let established = self
             .run_handshake(stream.into_std()?.into(), session)
             .await?;
-        Stream::open(established.socket, false, Some(established.session))
+        Stream::open(established.socket, Some(established.session))
     }
 }
 

@@ -32,7 +32,8 @@ use almandine_engine::monitoring::history::History;
 use almandine_engine::node::Node;
 use almandine_engine::process::memory;
 use almandine_engine::report::{Detail, NodeReport};
-use almandine_engine::stats::process;
+use almandine_platform::net::register_listener;
+use almandine_platform::process;
 use tokio::net::TcpListener;
 use tracing::{info, warn};
 
@@ -164,7 +165,7 @@ impl Actor for HttpActor {
         }
         for socket in std::mem::take(&mut self.sockets).0 {
             let address = socket.local_addr().map(|address| address.to_string());
-            match TcpListener::from_std(socket) {
+            match register_listener(socket) {
                 Ok(listener) => {
                     info!(
                         address = address.unwrap_or_default(),

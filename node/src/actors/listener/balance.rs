@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use almandine_engine::clients::Client;
 use almandine_engine::node::Node;
 use almandine_engine::process::moment::now_ms;
-use almandine_engine::stats::process;
+use almandine_platform::process;
 use tracing::debug;
 
 use crate::actors::connection::workers::Worker;

@@ -11,8 +11,6 @@ mod tls;
 
 use std::io::{self, Write};
 use std::net::{IpAddr, SocketAddr};
-use std::os::fd::AsRawFd;
-use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -26,9 +24,10 @@ use almandine_engine::clients::session::Session;
 use almandine_engine::clients::{Client, Identity};
 use almandine_engine::node::Node;
 use almandine_engine::process::moment::now_ms;
+use almandine_platform::net::{self, OwnedSocket, UnixListener, register_listener, socket_id};
 use almandine_storage::disk::spare::{self, is_out_of_files};
-use socket2::{Domain, Protocol, SockAddr, SockRef, Socket as RawSocket, TcpKeepalive, Type};
-use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
+use socket2::{Domain, Protocol, Socket as RawSocket, TcpKeepalive, Type};
+use tokio::net::{TcpListener, TcpStream};
 use tracing::{info, warn};
 
 use self::balance::Balancer;
@@ -52,7 +51,7 @@ pub struct Sockets {
     tcp: Vec<std::net::TcpListener>,
     /// The sockets of `tls-port`.
     tls: Vec<std::net::TcpListener>,
-    unix: Vec<std::os::unix::net::UnixListener>,
+    unix: Vec<OwnedSocket>,
 }
 
 /// Accepts clients on the TCP, TLS and Unix sockets.
@@ -188,20 +187,20 @@ impl ListenerActor {
         );
         for socket in sockets.tcp {
             let acceptor = self.acceptor(socket.local_addr()?.to_string());
-            let listener = TcpListener::from_std(socket)?;
+            let listener = register_listener(socket)?;
             let task = acceptor.accept_tcp(listener).into_actor(self);
             self.accept_tasks.push(ctx.spawn(task));
         }
         for socket in sockets.tls {
             let acceptor = self.acceptor(socket.local_addr()?.to_string());
-            let listener = TcpListener::from_std(socket)?;
+            let listener = register_listener(socket)?;
             let handshakes = self.handshakes.clone();
             let task = acceptor.accept_tls(listener, handshakes).into_actor(self);
             self.accept_tasks.push(ctx.spawn(task));
         }
         for socket in sockets.unix {
             let acceptor = self.acceptor(self.node.params().unixsocket.clone());
-            let listener = UnixListener::from_std(socket)?;
+            let listener = UnixListener::register(socket)?;
             let task = acceptor.accept_unix(listener).into_actor(self);
             self.accept_tasks.push(ctx.spawn(task));
         }
@@ -286,7 +285,7 @@ impl Acceptor {
     async fn accept_unix(self, listener: UnixListener) {
         loop {
             match listener.accept().await {
-                Ok((stream, _)) => self.admit_unix(stream),
+                Ok(stream) => self.admit_unix(stream),
                 Err(error) => self.on_accept_error(&error).await,
             }
         }
@@ -310,7 +309,7 @@ impl Acceptor {
         if let Some(refusal) = self.refusal(&params, Some(peer.ip())) {
             return self.refuse(stream, refusal);
         }
-        if let Some(assignment) = self.assign_worker(peer.to_string(), local, stream.as_raw_fd()) {
+        if let Some(assignment) = self.assign_worker(peer.to_string(), local, socket_id(&stream)) {
             assignment.start(None, move || Socket::adopt(stream.into(), None));
         }
     }
@@ -331,15 +330,12 @@ impl Acceptor {
         Some((stream.into_std().ok()?, local))
     }
 
-    fn admit_unix(&self, stream: UnixStream) {
-        let Ok(stream) = stream.into_std() else {
-            return;
-        };
+    fn admit_unix(&self, stream: RawSocket) {
         if let Some(refusal) = self.refusal(&self.node.params(), None) {
             return self.refuse(stream, refusal);
         }
         let name = format!("{}:0", self.name);
-        if let Some(assignment) = self.assign_worker(name.clone(), name, stream.as_raw_fd()) {
+        if let Some(assignment) = self.assign_worker(name.clone(), name, socket_id(&stream)) {
             assignment.start(None, move || Socket::adopt(stream.into(), None));
         }
     }
@@ -459,11 +455,10 @@ pub(super) fn prepare(stream: &TcpStream, params: &Params) -> io::Result<()> {
     stream.set_nodelay(true)?;
     if params.tcp_keepalive > 0 {
         let idle = Duration::from_secs(params.tcp_keepalive);
-        let probes = TcpKeepalive::new()
+        let times = TcpKeepalive::new()
             .with_time(idle)
-            .with_interval((idle / 3).max(Duration::from_secs(1)))
-            .with_retries(params.tcp_keepalive_probes);
-        SockRef::from(stream).set_tcp_keepalive(&probes)?;
+            .with_interval((idle / 3).max(Duration::from_secs(1)));
+        net::set_keepalive(stream, times, params.tcp_keepalive_probes)?;
     }
     Ok(())
 }
@@ -527,30 +522,23 @@ fn listen(address: SocketAddr, backlog: u32) -> io::Result<std::net::TcpListener
     if address.is_ipv6() {
         socket.set_only_v6(true)?;
     }
-    socket.set_reuse_address(true)?;
+    net::allow_rebind(&socket)?;
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;
     socket.listen(i32::try_from(backlog).unwrap_or(i32::MAX))?;
     Ok(socket.into())
 }
 
-/// Binds the Unix socket under a temporary name and sets `unixsocketperm` before it listens, so that no client can
-/// connect with the wrong permissions.
-fn bind_unix(params: &Params) -> io::Result<std::os::unix::net::UnixListener> {
-    let path = std::path::Path::new(&params.unixsocket);
-    let private = path.with_extension(format!("{}.tmp", std::process::id()));
-    let socket = RawSocket::new(Domain::UNIX, Type::STREAM, None)?;
-    socket.set_nonblocking(true)?;
-    socket.bind(&SockAddr::unix(&private)?)?;
-    let mode = if params.unixsocketperm == 0 {
-        0o700
-    } else {
-        params.unixsocketperm
+fn bind_unix(params: &Params) -> io::Result<OwnedSocket> {
+    let mode = match params.unixsocketperm {
+        0 => 0o700,
+        mode => mode,
     };
-    std::fs::set_permissions(&private, std::fs::Permissions::from_mode(mode))?;
-    socket.listen(i32::try_from(params.tcp_backlog).unwrap_or(i32::MAX))?;
-    std::fs::rename(&private, path)?;
-    Ok(socket.into())
+    UnixListener::bind(
+        params.unixsocket.as_ref(),
+        mode,
+        i32::try_from(params.tcp_backlog).unwrap_or(i32::MAX),
+    )
 }
 
 /// Returns whether the error means that this host lacks the address or its address family.
@@ -558,7 +546,7 @@ fn is_absent(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::AddrNotAvailable | io::ErrorKind::Unsupported
-    ) || error.raw_os_error() == Some(libc::EAFNOSUPPORT)
+    ) || error.raw_os_error() == Some(net::NO_SUCH_FAMILY)
 }
 
 /// The error for remote clients in protected mode.

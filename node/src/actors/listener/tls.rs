@@ -4,10 +4,10 @@
 use std::cell::Cell;
 use std::io::{self, Write};
 use std::net::SocketAddr;
-use std::os::fd::AsRawFd;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use almandine_platform::net::socket_id;
 use tokio::net::{TcpListener, TcpStream};
 use tracing::warn;
 
@@ -76,7 +76,7 @@ impl Acceptor {
         if self.is_full(&params) {
             return self.refuse(stream, "");
         }
-        let Some(assignment) = self.assign_worker(peer.to_string(), local, stream.as_raw_fd())
+        let Some(assignment) = self.assign_worker(peer.to_string(), local, socket_id(&stream))
         else {
             return;
         };

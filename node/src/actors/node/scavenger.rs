@@ -11,7 +11,7 @@ use std::time::Duration;
 use actix::{AsyncContext, Context};
 use almandine_engine::node::Node;
 use almandine_engine::process::memory;
-use almandine_engine::stats::process::resident_memory;
+use almandine_platform::process::resident_memory;
 use tracing::warn;
 
 use super::NodeActor;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use actix::{Arbiter, System};
 use almandine_catalog::params::{IoUring, Params};
 use almandine_engine::node::Node;
+use almandine_platform::net::MULTIPLEXING_API;
 use tracing::{error, info, warn};
 
 use super::super::connection::{ProbeError, probe, start_ring, watch_ring};
@@ -36,7 +37,7 @@ impl Transport {
     {
         let is_required = setting == IoUring::Yes;
         if setting == IoUring::No {
-            info!("Serving clients with epoll");
+            info!("Serving clients with {MULTIPLEXING_API}");
             return Ok(Transport::Epoll);
         }
         match probe() {
@@ -48,11 +49,11 @@ impl Transport {
                 "--io-uring yes is set, but io_uring is unavailable ({error}); use --io-uring auto to fall back to epoll"
             )),
             Err(reason @ ProbeError::SlowWakeup(_)) => {
-                warn!("Serving clients with epoll: {reason}");
+                warn!("Serving clients with {MULTIPLEXING_API}: {reason}");
                 Ok(Transport::Epoll)
             }
             Err(reason @ ProbeError::Unavailable(_)) => {
-                info!("Serving clients with epoll: {reason}");
+                info!("Serving clients with {MULTIPLEXING_API}: {reason}");
                 Ok(Transport::Epoll)
             }
         }

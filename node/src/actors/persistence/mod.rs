@@ -47,7 +47,7 @@ use almandine_engine::execution::loader::Recovered;
 use almandine_engine::journal::AofChunk;
 use almandine_engine::node::persistence::AofState;
 use almandine_engine::node::{Node, PersistenceFailure};
-use almandine_engine::stats::process;
+use almandine_platform::process;
 use almandine_storage::aof::{Log, LogError, Rewrite};
 use almandine_storage::disk::RealDisk;
 use tracing::{error, info, warn};

@@ -6,13 +6,14 @@ use std::time::{Duration, Instant};
 
 use actix::{Context, Handler};
 use almandine_engine::node::PersistenceFailure;
+use almandine_platform::fs::no_space;
 use almandine_storage::aof::Log;
 use almandine_storage::disk::{Disk, RealDisk};
 use tracing::{error, warn};
 
 use super::messages::DiscardAof;
 use super::saves::Reason;
-use super::space::{Usage, free_space, no_space};
+use super::space::{Usage, free_space};
 use super::{DISK_FULL_GRACE, Persistence, PersistenceActor, source_text};
 
 /// How long a volume must stay full before the AOF is discarded.

@@ -1,8 +1,7 @@
 //! Truncates the AOF at the offset where it diverges from a new primary's history.
 
-use std::os::unix::fs::MetadataExt;
-
 use actix::{Context, Handler};
+use almandine_platform::fs::link_count;
 
 use super::messages::{SuspendForRewind, Truncate};
 use super::rewrite::remove_obsolete_files;
@@ -20,7 +19,7 @@ impl Persistence {
             self.has_base() && self.node.params().appendonly && self.disk_full_since.is_none();
         let path = aof.increment_at(offset).map(|it| aof.path_of(it));
         // A sealed backup hard-links its incremental files, which must not be truncated.
-        let is_unshared = path.is_some_and(|path| path.metadata().is_ok_and(|it| it.nlink() == 1));
+        let is_unshared = path.is_some_and(|path| link_count(&path).is_ok_and(|count| count == 1));
         is_ready && is_unshared && !self.backup_needs_aof() && !self.is_suspended
     }
 }

@@ -1,10 +1,6 @@
 //! Budgets the free space of the AOF's volume. A rewrite keeps the old files until the new base is complete, so an AOF
 //! that has grown into the space for that base can never shrink again.
 
-#![expect(unsafe_code, reason = "statvfs has no safe wrapper")]
-
-use std::ffi::CString;
-use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 /// Bytes left alone for manifests, logs and the metadata store.
@@ -138,19 +134,9 @@ fn scale(value: u64, numerator: u64, denominator: u64) -> u64 {
     u64::try_from(scaled).unwrap_or(u64::MAX).min(u64::MAX / 4)
 }
 
-/// Returns the bytes that may still be written to the file system of `dir`, if it reports a size.
+/// Returns the bytes that may still be written to the volume of `dir`, capped like the results of [`scale`].
 pub(super) fn free_space(dir: &Path) -> Option<u64> {
-    let dir = CString::new(dir.as_os_str().as_bytes()).ok()?;
-    // SAFETY: `statvfs` holds only integers, so all zeros is a valid value.
-    let mut found: libc::statvfs = unsafe { std::mem::zeroed() };
-    // SAFETY: the string is NUL-terminated, and `found` is writable for the call.
-    let failed = unsafe { libc::statvfs(dir.as_ptr(), &raw mut found) } != 0;
-    (!failed && found.f_blocks > 0).then(|| scale(found.f_bavail, found.f_frsize, 1))
-}
-
-/// The error of a write to a full volume.
-pub(super) fn no_space() -> std::io::Error {
-    std::io::Error::from_raw_os_error(libc::ENOSPC)
+    almandine_platform::fs::free_space(dir).map(|bytes| scale(bytes, 1, 1))
 }
 
 #[cfg(test)]

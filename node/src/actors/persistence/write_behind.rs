@@ -9,15 +9,10 @@
 //! Periodic fsyncs would also work, but each one forces a file system commit and a disk cache flush, which slows other
 //! processes on the host. Nothing is durable before the final fsync.
 
-#![cfg_attr(
-    target_os = "linux",
-    expect(unsafe_code, reason = "sync_file_range has no safe wrapper")
-)]
-
 use std::fs::File;
 use std::io;
-#[cfg(target_os = "linux")]
-use std::os::fd::AsRawFd;
+
+use almandine_platform::fs::{Until, write_out};
 
 /// Bytes submitted for writeback at once (`rdb-save-incremental-fsync`, `aof-rewrite-incremental-fsync`). The kernel is
 /// not preempted during the submission, so Redis's 4 MiB would stall clients on a busy CPU.
@@ -45,46 +40,6 @@ impl WriteBehind {
         write_out(file, self.submitted, size, Until::Started)?;
         (self.done, self.submitted) = (self.submitted, size);
         Ok(())
-    }
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Until {
-    Started,
-    Done,
-}
-
-#[cfg(target_os = "linux")]
-fn write_out(file: &mut File, from: u64, to: u64, until: Until) -> io::Result<()> {
-    // A length of 0 would mean the rest of the file.
-    if from == to {
-        return Ok(());
-    }
-    let range = i64::try_from(from).and_then(|from| Ok((from, i64::try_from(to)? - from)));
-    let (from, length) = range.map_err(io::Error::other)?;
-    let flags = match until {
-        Until::Started => libc::SYNC_FILE_RANGE_WRITE,
-        Until::Done => {
-            libc::SYNC_FILE_RANGE_WAIT_BEFORE
-                | libc::SYNC_FILE_RANGE_WRITE
-                | libc::SYNC_FILE_RANGE_WAIT_AFTER
-        }
-    };
-    // SAFETY: the call takes no pointers.
-    match unsafe { libc::sync_file_range(file.as_raw_fd(), from, length, flags) } {
-        0 => Ok(()),
-        _ => match io::Error::last_os_error() {
-            error if error.kind() == io::ErrorKind::Unsupported => file.sync_data(),
-            error => Err(error),
-        },
-    }
-}
-
-#[cfg(not(target_os = "linux"))]
-fn write_out(file: &mut File, _: u64, _: u64, until: Until) -> io::Result<()> {
-    match until {
-        Until::Started => file.sync_data(),
-        Until::Done => Ok(()),
     }
 }
 

@@ -6,7 +6,6 @@
 
 use std::cell::RefCell;
 use std::io;
-use std::os::fd::AsRawFd;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -91,7 +90,7 @@ impl Ports {
                 .handshakes
                 .accept_client(stream.into_std()?.into())
                 .await?;
-            let stream = Stream::open(established.socket, false, Some(established.session))?;
+            let stream = Stream::open(established.socket, Some(established.session))?;
             return Ok((stream, self.tls.as_ref()));
         }
         Ok((Stream::plain(stream), self.plain.as_ref()))
@@ -121,7 +120,7 @@ impl Ports {
             id: node.clients.next_id(),
             peer: peer.to_string(),
             local: local.to_string(),
-            fd: stream.as_raw_fd(),
+            fd: stream.id(),
             worker: 0,
         };
         actix_rt::spawn(Connection::new(stream, port.clone(), identity).serve());

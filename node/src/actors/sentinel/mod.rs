@@ -24,6 +24,7 @@ use actix::{Actor, AsyncContext, Context, Handler, SpawnHandle, WrapFuture};
 use almandine_catalog::params::Params;
 use almandine_engine::node::Node;
 use almandine_engine::process::moment::now_ms;
+use almandine_platform::net::register_listener;
 use tokio::net::TcpListener;
 use tracing::{info, warn};
 
@@ -89,7 +90,7 @@ impl SentinelActor {
         let params = self.data_node.params();
         let sockets = listener::bind_all(&params, params.sentinel_port);
         let listeners = sockets.and_then(|sockets| {
-            let listeners = sockets.into_iter().map(TcpListener::from_std);
+            let listeners = sockets.into_iter().map(register_listener);
             let listeners: io::Result<Vec<TcpListener>> = listeners.collect();
             listeners.map_err(|error| error.to_string())
         });

@@ -21,9 +21,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use almandine_platform::signals::{Signal, exit_by, on_signal};
 use anyhow::{Context, Result};
-use signal_hook::consts::{SIGINT, SIGTERM};
-use signal_hook::flag;
 
 pub(crate) use self::playback::{Playback, Until};
 use self::recorder::Recorder;
@@ -103,10 +102,12 @@ struct Stop(Arc<AtomicBool>);
 impl Stop {
     fn install() -> Result<Stop> {
         let is_requested = Arc::new(AtomicBool::new(false));
-        for signal in [SIGINT, SIGTERM] {
-            flag::register_conditional_default(signal, is_requested.clone())?;
-            flag::register(signal, is_requested.clone())?;
-        }
+        let flag = is_requested.clone();
+        on_signal(Signal::EXIT, move |signal| {
+            if flag.swap(true, Ordering::Relaxed) {
+                exit_by(signal)
+            }
+        })?;
         Ok(Stop(is_requested))
     }
 

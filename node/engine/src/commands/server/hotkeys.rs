@@ -182,7 +182,7 @@ fn get(call: &mut NodeCall<'_>) -> CommandResult {
     let ended = tracker.ended_ms.unwrap_or(now_ms);
     let mut process = tracker.process_cpu_time;
     if is_active {
-        let now = crate::stats::process::CpuTime::of_process();
+        let now = almandine_platform::process::CpuTime::of_process();
         process.user = now.user.saturating_sub(process.user);
         process.system = now.system.saturating_sub(process.system);
     }

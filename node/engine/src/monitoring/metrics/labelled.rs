@@ -1,6 +1,7 @@
 //! The redis_exporter metrics that have labels or combine several INFO fields.
 
 use almandine_catalog::params::Params;
+use almandine_platform::process;
 
 use super::exposition::{Exposition, Kind};
 use crate::replication::{LinkState, Upstream};
@@ -8,7 +9,6 @@ use crate::report::commands::{CommandStat, Latency};
 use crate::report::keyspace::Database;
 use crate::report::replication::ReplicaInfo;
 use crate::report::{CommandThreadReport, NodeReport};
-use crate::stats::process;
 
 /// Writes the metrics derived from the node report.
 pub(super) fn write_node(node: &NodeReport, out: &mut Exposition) {

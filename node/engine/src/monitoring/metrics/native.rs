@@ -5,6 +5,7 @@ use std::time::Duration;
 use almandine_catalog::VERSION;
 use almandine_cluster::failover::Cause;
 use almandine_cluster::view::Verdict;
+use almandine_platform::process;
 
 use super::exposition::{Exposition, Kind};
 use crate::monitoring::health;
@@ -12,7 +13,6 @@ use crate::node::persistence::State;
 use crate::report::NodeReport;
 use crate::report::members::{self, Members, ShardMembers};
 use crate::report::progress::Progress;
-use crate::stats::cgroup;
 
 /// `age` is the age of the command thread's latest report, if there is one.
 pub(super) fn write(node: &NodeReport, age: Option<Duration>, out: &mut Exposition) {
@@ -82,7 +82,7 @@ pub(super) fn write(node: &NodeReport, age: Option<Duration>, out: &mut Expositi
 }
 
 fn container(out: &mut Exposition) {
-    let limit = cgroup::memory_limit().unwrap_or(0) as f64;
+    let limit = process::memory_limit().unwrap_or(0) as f64;
     let help = "Memory limit of the container; 0 if there is none.";
     out.single(
         "almandine_cgroup_memory_limit_bytes",

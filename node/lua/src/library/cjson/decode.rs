@@ -251,7 +251,7 @@ impl Reader<'_> {
         let start = self.text[self.at..].as_ptr().cast();
         let mut end = std::ptr::null_mut();
         // SAFETY: the input is NUL-terminated, so `strtod` stays in bounds.
-        let x = unsafe { libc::strtod(start, &raw mut end) };
+        let x = unsafe { crate::vm::raw::lua_parsenumber(start, &raw mut end) };
         let length = end as usize - start as usize;
         if length == 0 {
             return Token::Error("invalid number");

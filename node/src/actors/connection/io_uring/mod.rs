@@ -39,7 +39,7 @@ use almandine_storage::Db;
 use self::buffers::PooledBuffer;
 use self::driver::Driver;
 use self::outgoing::Outgoing;
-pub use self::probe::{ProbeError, probe};
+pub use self::probe::probe;
 use self::queues::{Completion, Queues, Side};
 pub(super) use self::socket::RingSocket;
 use self::wakeups::WakeupMonitor;

@@ -1,7 +1,6 @@
 //! Checks at startup that io_uring works as well as epoll. Containers often forbid it, kernels before 6.1 lack required
 //! features, and some kernels wake a sleeping thread late or never.
 
-use std::fmt;
 use std::io::{self, ErrorKind, Write};
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
@@ -9,10 +8,11 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use almandine_engine::stats::process::ThreadTimes;
+use almandine_platform::process::ThreadTimes;
 
 use super::outgoing::Outgoing;
 use super::queues::{Completion, Queues};
+use crate::actors::connection::ProbeError;
 
 /// The number of submit-and-reap rounds within which the test I/O must complete.
 const ROUNDS: usize = 100;
@@ -23,34 +23,6 @@ const ATTEMPTS: usize = 8;
 const WAKEUP_TIMEOUT: Duration = Duration::from_millis(100);
 /// The time allowed for the probing thread to fall asleep.
 const SLEEP_DELAY: Duration = Duration::from_micros(200);
-
-/// The reason that io_uring cannot be used.
-#[derive(Debug)]
-pub enum ProbeError {
-    /// The kernel does not support or permit it.
-    Unavailable(io::Error),
-    /// Wake-ups take this long, or time out.
-    SlowWakeup(Duration),
-}
-
-impl From<io::Error> for ProbeError {
-    fn from(error: io::Error) -> Self {
-        ProbeError::Unavailable(error)
-    }
-}
-
-impl fmt::Display for ProbeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ProbeError::Unavailable(error) => write!(f, "io_uring is unavailable ({error})"),
-            ProbeError::SlowWakeup(delay) => write!(
-                f,
-                "with io_uring this kernel wakes sleeping threads {} ms late",
-                delay.as_millis()
-            ),
-        }
-    }
-}
 
 /// Tests receiving, sending and the wake-up latency.
 ///

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 use actix::ArbiterHandle;
 use almandine_engine::node::Node;
-use almandine_engine::stats::process::ThreadTimes;
+use almandine_platform::process::ThreadTimes;
 use tracing::{debug, warn};
 
 use super::probe::WAKEUP_LATENCY_MAX;

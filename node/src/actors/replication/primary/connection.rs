@@ -2,7 +2,6 @@
 //! can be closed with CLIENT KILL.
 
 use std::io;
-use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -11,6 +10,7 @@ use actix::{Actor, Addr, Context, Handler};
 use almandine_engine::clients::{Client, Identity, Peer};
 use almandine_engine::node::Node;
 use almandine_engine::stats::bump;
+use almandine_platform::net::socket_id;
 use almandine_protocol::write_request;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Notify;
@@ -80,7 +80,7 @@ impl Connection {
             id: node.clients.next_id(),
             peer: stream.peer_addr()?.to_string(),
             local: stream.local_addr()?.to_string(),
-            fd: stream.as_raw_fd(),
+            fd: socket_id(&stream),
             worker: 0,
         };
         let stream = match params.tls_replication {

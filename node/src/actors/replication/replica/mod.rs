@@ -18,7 +18,6 @@ mod spool;
 mod stream;
 
 use std::net::SocketAddr;
-use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::{fmt, io};
@@ -128,8 +127,8 @@ impl ReplicaLinkActor {
         exit_guard: ExitGuard,
     ) -> io::Result<Addr<Self>> {
         let mut identity = attach.identity;
-        let socket = Stream::open(attach.socket, attach.is_unix, attach.session)?;
-        identity.fd = socket.as_raw_fd();
+        let socket = Stream::open(attach.socket, attach.session)?;
+        identity.fd = socket.id();
         let announced = &attach.sync_request.replconf;
         let from = identity.peer.parse::<SocketAddr>();
         let from = from.map_or_else(|_| identity.peer.clone(), |peer| peer.ip().to_string());

@@ -5,9 +5,10 @@
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+
+use almandine_platform::fs::{read_exact_at, write_all_at};
 
 use crate::actors::replication::disk::{close_in_background, run_blocking};
 
@@ -47,7 +48,7 @@ impl Spool {
         let (open, at) = last.map(|it| (it.file.clone(), it.written)).unzip();
         let file = run_blocking(move || {
             let file = open.map_or_else(|| create().map(Arc::new), Ok)?;
-            file.write_all_at(&bytes, at.unwrap_or(0))?;
+            write_all_at(&file, &bytes, at.unwrap_or(0))?;
             Ok(file)
         });
         let file = file.await?;
@@ -71,7 +72,7 @@ impl Spool {
         let length = (first.written - at).min(max as u64);
         let bytes = run_blocking(move || {
             let mut bytes = vec![0; length as usize];
-            file.read_exact_at(&mut bytes, at).map(|()| bytes)
+            read_exact_at(&file, &mut bytes, at).map(|()| bytes)
         });
         let bytes = bytes.await?;
         first.read += length;

@@ -198,18 +198,10 @@ pub(super) fn out_of_memory(_: &mut NodeCall<'_>) -> CommandResult {
     std::alloc::handle_alloc_error(Layout::new::<u64>())
 }
 
-#[expect(unsafe_code, reason = "there is no safe API for raising SIGSEGV")]
-pub(super) fn segfault(call: &mut NodeCall<'_>) -> CommandResult {
+pub(super) fn segfault(_: &mut NodeCall<'_>) -> CommandResult {
     error!(
-        "Almandine {} crashed by signal: {}: triggered by DEBUG SEGFAULT",
-        almandine_catalog::VERSION,
-        libc::SIGSEGV
+        "Almandine {} crashed by signal: 11: triggered by DEBUG SEGFAULT",
+        almandine_catalog::VERSION
     );
-    // SAFETY: restoring the default signal action has no preconditions, and the process terminates inside `raise`.
-    unsafe {
-        libc::signal(libc::SIGSEGV, libc::SIG_DFL);
-        libc::raise(libc::SIGSEGV);
-    }
-    call.reply.ok();
-    Ok(())
+    almandine_platform::process::segfault()
 }

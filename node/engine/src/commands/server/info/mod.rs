@@ -3,6 +3,7 @@
 mod text;
 
 use almandine_catalog::{Acl, Args, Flags, Group, Module};
+use almandine_platform::process::CpuTime;
 
 use self::text::Text;
 use crate::commands::{Command, CommandResult, NodeCall, Run};
@@ -20,7 +21,6 @@ use crate::report::replication::Replication;
 use crate::report::server::{Server, cpu_fields};
 use crate::report::settings::SharedSettings;
 use crate::report::tls::Tls;
-use crate::stats::process::CpuTime;
 
 /// An INFO section. Clients request it by `name`; default sections also appear in a plain INFO.
 struct Section {

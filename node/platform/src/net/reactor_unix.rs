@@ -1,11 +1,7 @@
-//! An epoll socket that is always registered for reading, but for writing only while a write is blocked.
+//! A socket that is always registered for reading, but for writing only while a write is blocked.
 //!
 //! A Unix socket signals writability whenever the peer reads a reply, so a permanent write interest would cost two
 //! wake-ups per request.
-#![expect(
-    unsafe_code,
-    reason = "registers file descriptors with the reactor and reads into uninitialized memory"
-)]
 
 use std::io::{self, ErrorKind, IoSlice};
 use std::mem::MaybeUninit;
@@ -16,39 +12,38 @@ use socket2::SockRef;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-/// A client socket driven by the thread's epoll reactor.
-pub(super) struct EpollSocket {
+/// A client socket driven by the thread's reactor.
+pub struct ReactorSocket {
     input: AsyncFd<OwnedFd>,
     /// A duplicate descriptor, registered while a write is blocked.
     output: Option<AsyncFd<OwnedFd>>,
 }
 
-impl EpollSocket {
+impl ReactorSocket {
     /// Registers a socket with the current thread's reactor.
     ///
     /// # Errors
     /// Fails if the socket cannot be registered.
-    pub(super) fn adopt(socket: OwnedFd) -> io::Result<Self> {
+    #[inline]
+    pub fn adopt(socket: OwnedFd) -> io::Result<Self> {
         SockRef::from(&socket).set_nonblocking(true)?;
-        Ok(EpollSocket {
+        Ok(ReactorSocket {
             input: register(socket, Interest::READABLE)?,
             output: None,
         })
     }
 
     /// Reads into `buf`. Returns 0 at EOF.
-    pub(super) fn poll_read(
-        &mut self,
-        buf: &mut [u8],
-        task: &mut Context<'_>,
-    ) -> Poll<io::Result<usize>> {
+    #[inline]
+    pub fn poll_read(&mut self, buf: &mut [u8], task: &mut Context<'_>) -> Poll<io::Result<usize>> {
         let buf: *mut [u8] = buf;
         // SAFETY: the layout is the same, and only initialized bytes are written.
         self.poll_receive(unsafe { &mut *(buf as *mut [MaybeUninit<u8>]) }, task)
     }
 
     /// Appends at most `max_len` bytes to `dest`. Returns 0 at EOF.
-    pub(super) fn poll_append(
+    #[inline]
+    pub fn poll_append(
         &mut self,
         dest: &mut Vec<u8>,
         max_len: usize,
@@ -61,6 +56,7 @@ impl EpollSocket {
         Poll::Ready(Ok(count))
     }
 
+    #[inline]
     fn poll_receive(
         &mut self,
         buf: &mut [MaybeUninit<u8>],
@@ -85,7 +81,8 @@ impl EpollSocket {
     }
 
     /// Writes without blocking.
-    pub(super) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
+    #[inline]
+    pub fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
         loop {
             match SockRef::from(&self.input).send(bytes) {
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
@@ -95,16 +92,14 @@ impl EpollSocket {
     }
 
     /// Writes several slices without blocking.
-    pub(super) fn try_write_parts(&self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
+    #[inline]
+    pub fn try_write_parts(&self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
         SockRef::from(&self.input).send_vectored(parts)
     }
 
     /// Writes once the socket is writable.
-    pub(super) fn poll_write(
-        &mut self,
-        bytes: &[u8],
-        task: &mut Context<'_>,
-    ) -> Poll<io::Result<usize>> {
+    #[inline]
+    pub fn poll_write(&mut self, bytes: &[u8], task: &mut Context<'_>) -> Poll<io::Result<usize>> {
         loop {
             match self.try_write(bytes) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
@@ -130,7 +125,7 @@ fn register(socket: OwnedFd, interest: Interest) -> io::Result<AsyncFd<OwnedFd>>
     registered.map_err(io::Error::from)
 }
 
-impl AsFd for EpollSocket {
+impl AsFd for ReactorSocket {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.input.get_ref().as_fd()
     }

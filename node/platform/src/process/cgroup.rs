@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::LazyLock;
 
-use crate::stats::process::total_memory;
+use super::total_memory;
 
 /// Returns the limit as of the first call, if it is less than the host's memory.
 pub fn memory_limit() -> Option<u64> {

@@ -5,34 +5,23 @@
 //!               │               └─ EOF: exit with the child's code
 //!   child       └── setsid ── bind, write PID file (before loading data) ── send one byte ── redirect stderr
 //! ```
-#![expect(unsafe_code, reason = "std has no API for fork, setsid or dup2")]
 
 use std::fs::File;
 use std::io::{self, PipeReader, PipeWriter, Read, Write};
 use std::os::fd::{AsRawFd, RawFd};
 use std::process::ExitCode;
 
-/// Default PID file of a daemonized node, as in Redis.
-pub(crate) const PID_FILE: &str = "/var/run/redis.pid";
-
-/// Identifies the current process after a fork.
-#[derive(Debug)]
-pub(crate) enum Fork {
-    /// The original process, which must exit with this code.
-    Parent(ExitCode),
-    /// The background process, which runs the node.
-    Child(Daemon),
-}
+use super::Fork;
 
 /// A background process whose parent is waiting for it to become ready.
 #[derive(Debug)]
-pub(crate) struct Daemon(PipeWriter);
+pub struct Daemon(PipeWriter);
 
 /// Forks into the background. Must be called while the process is single-threaded.
 ///
 /// # Errors
 /// Fails if creating the pipe, forking or redirecting the standard streams fails.
-pub(crate) fn detach() -> io::Result<Fork> {
+pub fn detach() -> io::Result<Fork> {
     let (reader, writer) = io::pipe()?;
     // SAFETY: there is no other thread that could have held a lock.
     match unsafe { libc::fork() } {
@@ -53,12 +42,10 @@ pub(crate) fn detach() -> io::Result<Fork> {
 
 impl Daemon {
     /// Signals readiness so that the parent exits, then redirects stderr to `/dev/null`.
-    pub(crate) fn release_parent(mut self) {
+    pub fn release_parent(mut self) -> io::Result<()> {
         // The parent may have been killed.
         let _ = self.0.write_all(&[1]);
-        if let Err(error) = redirect_to_null(&[libc::STDERR_FILENO]) {
-            tracing::warn!(%error, "Failed to redirect stderr to /dev/null");
-        }
+        redirect_to_null(&[libc::STDERR_FILENO])
     }
 }
 

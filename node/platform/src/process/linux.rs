@@ -1,61 +1,48 @@
-//! Process and host statistics from the operating system, and thread scheduling.
-#![expect(
-    unsafe_code,
-    reason = "std has no safe wrappers for these system calls"
-)]
+//! The process on Linux.
 
-use std::fs;
 use std::mem::MaybeUninit;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::{LazyLock, OnceLock};
+use std::sync::OnceLock;
 use std::time::Duration;
+use std::{fs, io};
 
-/// CPU time consumed.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct CpuTime {
-    /// Time in kernel mode.
-    pub system: Duration,
-    /// Time in user mode.
-    pub user: Duration,
-}
+use super::CpuTime;
+pub use super::cgroup::memory_limit;
+use crate::check;
 
-impl CpuTime {
-    /// Returns the CPU time of this process.
-    pub fn of_process() -> CpuTime {
-        CpuTime::of(libc::RUSAGE_SELF)
-    }
-
-    /// Returns the CPU time of terminated child processes.
-    pub fn of_children() -> CpuTime {
-        CpuTime::of(libc::RUSAGE_CHILDREN)
-    }
-
-    /// Returns the CPU time of the calling thread (Linux only).
-    pub fn of_thread() -> Option<CpuTime> {
-        #[cfg(target_os = "linux")]
-        return Some(CpuTime::of(libc::RUSAGE_THREAD));
-        #[cfg(not(target_os = "linux"))]
-        return None;
-    }
-
-    fn of(target: libc::c_int) -> CpuTime {
-        let mut usage = MaybeUninit::<libc::rusage>::zeroed();
-        // SAFETY: the call writes a `rusage` into memory of that size; all zeros are a valid one if it fails.
-        let usage = unsafe {
-            libc::getrusage(target, usage.as_mut_ptr());
-            usage.assume_init()
-        };
-        CpuTime {
-            system: duration(usage.ru_stime),
-            user: duration(usage.ru_utime),
+/// Adjusts the runtime of a new process. Call it before starting a thread.
+///
+/// A static glibc is made to ignore `nsswitch.conf`. It would load the host's NSS modules, and those of systemd crash it.
+pub fn prepare() {
+    #[cfg(target_env = "gnu")]
+    if cfg!(target_feature = "crt-static") {
+        unsafe extern "C" {
+            fn __nss_configure_lookup(
+                database: *const libc::c_char,
+                services: *const libc::c_char,
+            ) -> libc::c_int;
+        }
+        for (database, services) in [(c"hosts", c"files dns"), (c"passwd", c"files")] {
+            // SAFETY: both arguments are static C strings. The call fails only for an unknown database.
+            unsafe { __nss_configure_lookup(database.as_ptr(), services.as_ptr()) };
         }
     }
 }
 
-fn duration(time: libc::timeval) -> Duration {
-    let seconds = Duration::from_secs(u64::try_from(time.tv_sec).unwrap_or(0));
-    seconds + Duration::from_micros(u64::try_from(time.tv_usec).unwrap_or(0))
+/// Disables transparent huge pages for this process. The kernel zeroes an entire huge page on first touch. On a VM
+/// whose host must first back that memory, this stalls all clients for milliseconds when a table grows or a large
+/// argument arrives.
+pub fn disable_huge_pages() -> io::Result<()> {
+    // SAFETY: the call only affects future page faults and does not modify memory.
+    check(unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, 1, 0, 0, 0) } == 0)
+}
+
+impl CpuTime {
+    /// Returns the CPU time of the calling thread.
+    pub fn of_thread() -> Option<CpuTime> {
+        Some(CpuTime::of(libc::RUSAGE_THREAD))
+    }
 }
 
 /// The CPU clock of one thread, readable from any thread.
@@ -64,18 +51,11 @@ pub struct ThreadClock(libc::clockid_t);
 
 impl ThreadClock {
     /// Returns the clock of the calling thread.
-    #[cfg(target_os = "linux")]
     pub fn of_this_thread() -> Option<ThreadClock> {
         let mut clock = 0;
         // SAFETY: the calling thread is alive, and `clock` is valid for writes.
         let result = unsafe { libc::pthread_getcpuclockid(libc::pthread_self(), &raw mut clock) };
         (result == 0).then_some(ThreadClock(clock))
-    }
-
-    /// Returns `None`: thread clocks are supported only on Linux.
-    #[cfg(not(target_os = "linux"))]
-    pub fn of_this_thread() -> Option<ThreadClock> {
-        None
     }
 
     /// Returns the thread's CPU time, or `None` if it has exited.
@@ -123,7 +103,6 @@ impl ThreadTimes {
 /// Stops the calling thread from preempting other threads on wakeup. It waits until the running thread blocks or uses
 /// up its time slice.
 pub fn disable_wakeup_preemption() {
-    #[cfg(target_os = "linux")]
     if may_set_priorities() {
         set_batch_policy();
     }
@@ -134,8 +113,7 @@ pub fn disable_wakeup_preemption() {
 ///
 /// # Errors
 /// Fails if `sched_setattr` does.
-pub fn run_in_background() -> std::io::Result<()> {
-    #[cfg(target_os = "linux")]
+pub fn run_in_background() -> io::Result<()> {
     if may_set_priorities() {
         // SAFETY: the attributes are plain data that live until the call returns; 0 is the calling thread.
         let failed = unsafe {
@@ -150,7 +128,7 @@ pub fn run_in_background() -> std::io::Result<()> {
             libc::syscall(libc::SYS_sched_setattr, 0, &raw const attributes, 0)
         };
         if failed != 0 {
-            return Err(std::io::Error::last_os_error());
+            return Err(io::Error::last_os_error());
         }
     }
     Ok(())
@@ -158,14 +136,12 @@ pub fn run_in_background() -> std::io::Result<()> {
 
 /// Returns whether scheduling system calls are safe to make. The seccomp filter of the packaged systemd units kills a
 /// process that makes one. A process cannot inspect its filter, so any service under seccomp skips the calls.
-#[cfg(target_os = "linux")]
 fn may_set_priorities() -> bool {
     let is_service = std::env::var_os("INVOCATION_ID").is_some();
-    let status = || std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let status = || fs::read_to_string("/proc/self/status").unwrap_or_default();
     !(is_service && status().lines().any(|line| line == "Seccomp:\t2"))
 }
 
-#[cfg(target_os = "linux")]
 fn set_batch_policy() {
     // SAFETY: a zeroed `sched_param` is valid for SCHED_BATCH, and the call affects only this thread.
     unsafe {
@@ -175,7 +151,6 @@ fn set_batch_policy() {
 }
 
 /// Returns the total idle time since boot of the CPUs that this process may use, if available. The resolution is 10 ms.
-#[cfg(target_os = "linux")]
 pub fn idle_time() -> Option<Duration> {
     let mut usable = MaybeUninit::<libc::cpu_set_t>::zeroed();
     // SAFETY: the call writes at most `size` bytes, and a zeroed `cpu_set_t` is the valid empty set.
@@ -208,12 +183,6 @@ pub fn idle_time() -> Option<Duration> {
     Some(Duration::from_millis(
         ticks.saturating_mul(1000) / per_second,
     ))
-}
-
-/// Returns `None`: idle time is available only on Linux.
-#[cfg(not(target_os = "linux"))]
-pub fn idle_time() -> Option<Duration> {
-    None
 }
 
 /// Returns the resident set size in bytes, if available. Keeps a file of this process open, so it must not be called
@@ -254,96 +223,4 @@ fn read_total_memory() -> Option<u64> {
         .find_map(|line| line.strip_prefix("MemTotal:"))?;
     let kilobytes: u64 = line.trim().strip_suffix(" kB")?.parse().ok()?;
     Some(kilobytes * 1024)
-}
-
-/// Returns the OS name, release and architecture, such as `Linux 6.1.0 x86_64`.
-pub fn system_name() -> &'static str {
-    static NAME: LazyLock<String> = LazyLock::new(read_system_name);
-    &NAME
-}
-
-fn read_system_name() -> String {
-    let mut names = MaybeUninit::<libc::utsname>::zeroed();
-    // SAFETY: the call writes a `utsname` into memory of that size; all zeros are a valid one if it fails.
-    let names = unsafe {
-        libc::uname(names.as_mut_ptr());
-        names.assume_init()
-    };
-    [
-        text(&names.sysname),
-        text(&names.release),
-        text(&names.machine),
-    ]
-    .join(" ")
-}
-
-/// Converts a C string that ends at a NUL or at the end of the array.
-fn text(chars: &[libc::c_char]) -> String {
-    let bytes = chars.iter().map(|char| *char as u8);
-    String::from_utf8_lossy(&bytes.take_while(|byte| *byte != 0).collect::<Vec<_>>()).into_owned()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn cpu_times_advance_with_work() {
-        let (before, thread) = (CpuTime::of_process(), CpuTime::of_thread());
-        let spent = |a: CpuTime, b: CpuTime| (b.user + b.system) - (a.user + a.system);
-        let mut rounds = 0u64;
-        while spent(before, CpuTime::of_process()) < Duration::from_millis(5) {
-            rounds = std::hint::black_box(rounds + 1);
-        }
-        if let (Some(before), Some(after)) = (thread, CpuTime::of_thread()) {
-            assert!(spent(before, after) > Duration::ZERO);
-        }
-    }
-
-    #[test]
-    #[cfg(target_os = "linux")]
-    fn thread_clock_is_readable_until_exit() {
-        let (clock_tx, clock_rx) = std::sync::mpsc::channel();
-        let (stop_tx, stop_rx) = std::sync::mpsc::channel::<()>();
-        let thread = std::thread::spawn(move || {
-            let clock = ThreadClock::of_this_thread().expect("Linux has thread clocks");
-            let start = clock.time().expect("thread is alive");
-            let mut rounds = 0u64;
-            while clock.time().expect("thread is alive") < start + Duration::from_millis(5) {
-                rounds = std::hint::black_box(rounds + 1);
-            }
-            clock_tx.send(clock).expect("send clock");
-            stop_rx.recv().expect("receive stop signal")
-        });
-        let clock = clock_rx.recv().expect("receive clock");
-        assert!(clock.time().expect("thread is alive") >= Duration::from_millis(5));
-        stop_tx.send(()).expect("send stop signal");
-        thread.join().expect("join thread");
-        // The kernel may keep the clock alive briefly after `join` returns.
-        let joined = std::time::Instant::now();
-        while clock.time().is_some() {
-            assert!(joined.elapsed() < Duration::from_secs(10));
-            std::thread::yield_now();
-        }
-    }
-
-    #[test]
-    #[cfg(target_os = "linux")]
-    fn memory_that_is_written_becomes_resident() {
-        let before = resident_memory().expect("/proc/self/statm");
-        let block = std::hint::black_box(vec![1u8; 32 << 20]);
-        let after = resident_memory().expect("/proc/self/statm");
-        assert!(
-            after >= before + (16 << 20),
-            "{before} {after} {}",
-            block.len()
-        );
-        assert!(total_memory().expect("/proc/meminfo") > after as u64);
-    }
-
-    #[test]
-    fn system_name_has_three_parts() {
-        let name = system_name();
-        assert!(name.split(' ').count() >= 3, "{name}");
-    }
 }

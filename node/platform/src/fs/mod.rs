@@ -1,0 +1,124 @@
+//! Files and directories.
+
+#[cfg_attr(unix, path = "unix.rs")]
+#[cfg_attr(windows, path = "windows.rs")]
+mod system;
+
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
+
+pub use system::*;
+
+/// Distinguishes a file from another that has taken its name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FileId {
+    volume: u64,
+    index: u64,
+}
+
+/// How long [`write_out`] waits for writeback.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Until {
+    Started,
+    Done,
+}
+
+/// Makes a path absolute and resolves links. Unlike std's function, it returns an ordinary path on Windows.
+pub fn canonicalize(path: &Path) -> io::Result<PathBuf> {
+    dunce::canonicalize(path)
+}
+
+/// Writes a range of a file back to the disk, without making it durable.
+#[cfg(target_os = "linux")]
+pub fn write_out(file: &File, from: u64, to: u64, until: Until) -> io::Result<()> {
+    use std::os::fd::AsRawFd;
+    // A length of 0 would mean the rest of the file.
+    if from == to {
+        return Ok(());
+    }
+    let range = i64::try_from(from).and_then(|from| Ok((from, i64::try_from(to)? - from)));
+    let (from, length) = range.map_err(io::Error::other)?;
+    let flags = match until {
+        Until::Started => libc::SYNC_FILE_RANGE_WRITE,
+        Until::Done => {
+            libc::SYNC_FILE_RANGE_WAIT_BEFORE
+                | libc::SYNC_FILE_RANGE_WRITE
+                | libc::SYNC_FILE_RANGE_WAIT_AFTER
+        }
+    };
+    // SAFETY: the call takes no pointers.
+    match unsafe { libc::sync_file_range(file.as_raw_fd(), from, length, flags) } {
+        0 => Ok(()),
+        _ => match io::Error::last_os_error() {
+            error if error.kind() == io::ErrorKind::Unsupported => file.sync_data(),
+            error => Err(error),
+        },
+    }
+}
+
+/// Only Linux can write back a range. Elsewhere an fsync every few megabytes bounds the dirty data.
+#[cfg(not(target_os = "linux"))]
+pub fn write_out(file: &File, from: u64, to: u64, until: Until) -> io::Result<()> {
+    const STEP: u64 = 8 << 20;
+    match until == Until::Started && from / STEP != to / STEP {
+        true => file.sync_data(),
+        false => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    fn in_new_dir(name: &str, test: impl FnOnce(&Path)) {
+        let dir = std::env::temp_dir().join(format!("almandine {name} {}", std::process::id()));
+        create_private_dir(&dir).unwrap();
+        test(&dir);
+        fs::remove_dir_all(dir).unwrap();
+    }
+
+    #[test]
+    fn a_file_is_replaced_durably_and_keeps_its_identity() {
+        in_new_dir("rename", |dir| {
+            let (old, new) = (dir.join("old"), dir.join("new"));
+            fs::write(&old, "1").unwrap();
+            fs::write(&new, "2").unwrap();
+            let id = id_of(&File::open(&new).unwrap()).unwrap();
+            assert_ne!(id_at(&old).unwrap(), id);
+            sync_file(&new).unwrap();
+            rename(&new, &old).unwrap();
+            sync_dir(&open_dir(dir).unwrap()).unwrap();
+            assert_eq!(id_at(&old).unwrap(), id);
+            fs::hard_link(&old, &new).unwrap();
+            assert_eq!(link_count(&old).unwrap(), 2);
+            may_write(dir).unwrap();
+            assert!(free_space(dir) > Some(0));
+            assert_eq!(no_space().kind(), io::ErrorKind::StorageFull);
+        });
+    }
+
+    #[test]
+    fn locked_and_deleted_files_stay_readable() {
+        in_new_dir("read", |dir| {
+            let path = dir.join("file");
+            let file = File::create_new(&path).unwrap();
+            file.try_lock().unwrap();
+            assert!(File::open(&path).unwrap().try_lock().is_err());
+            assert_eq!(read_despite_lock(&path).unwrap(), b"");
+            write_all_at(&file, b"cd", 2).unwrap();
+            write_all_at(&file, b"ab", 0).unwrap();
+            assert_eq!(read_despite_lock(&path).unwrap(), b"abcd");
+            fs::remove_file(path).unwrap();
+            let mut bytes = [0; 2];
+            read_exact_at(&file, &mut bytes, 1).unwrap();
+            assert_eq!(&bytes, b"bc");
+            assert_eq!(
+                read_exact_at(&file, &mut bytes, 3).unwrap_err().kind(),
+                io::ErrorKind::UnexpectedEof
+            );
+        });
+    }
+}

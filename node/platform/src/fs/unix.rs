@@ -1,0 +1,117 @@
+//! Files on Linux and macOS.
+
+use std::ffi::CString;
+use std::fs::{self, DirBuilder, File, Metadata, OpenOptions};
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
+use std::path::Path;
+
+use super::FileId;
+use crate::check;
+
+pub const NULL_DEVICE: &str = "/dev/null";
+/// The characters that make a file name a path.
+pub const SEPARATORS: &[char] = &['/'];
+/// Whether a directory can be renamed while a file in it is open.
+pub const RENAMES_BUSY_DIRS: bool = true;
+
+/// Opens a directory for [`sync_dir`].
+pub fn open_dir(path: &Path) -> io::Result<File> {
+    File::open(path)
+}
+
+/// Makes the creations, renames and removals in a directory durable.
+pub fn sync_dir(dir: &File) -> io::Result<()> {
+    dir.sync_all()
+}
+
+/// Opens a file with the least access that allows an fsync.
+pub fn open_to_sync(path: &Path) -> io::Result<File> {
+    File::open(path)
+}
+
+/// Fsyncs a file that need not be writable.
+pub fn sync_file(path: &Path) -> io::Result<()> {
+    open_to_sync(path)?.sync_data()
+}
+
+/// Renames a file or directory, atomically replacing a file at `to`.
+pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    fs::rename(from, to)
+}
+
+/// Reads a file on which another handle may hold a lock.
+pub fn read_despite_lock(path: &Path) -> io::Result<Vec<u8>> {
+    fs::read(path)
+}
+
+/// Reads at an offset. The position of the handle is unspecified afterwards.
+pub fn read_exact_at(file: &File, bytes: &mut [u8], offset: u64) -> io::Result<()> {
+    file.read_exact_at(bytes, offset)
+}
+
+/// Writes at an offset. The position of the handle is unspecified afterwards.
+pub fn write_all_at(file: &File, bytes: &[u8], offset: u64) -> io::Result<()> {
+    file.write_all_at(bytes, offset)
+}
+
+/// Returns options that create a file with `mode`, subject to the umask.
+pub fn options_with_mode(mode: u32) -> OpenOptions {
+    let mut options = OpenOptions::new();
+    options.mode(mode);
+    options
+}
+
+/// Creates a temporary directory that only this user can read.
+pub fn create_private_dir(path: &Path) -> io::Result<()> {
+    DirBuilder::new().mode(0o700).create(path)
+}
+
+pub fn id_of(file: &File) -> io::Result<FileId> {
+    file.metadata().map(id)
+}
+
+pub fn id_at(path: &Path) -> io::Result<FileId> {
+    path.metadata().map(id)
+}
+
+fn id(metadata: Metadata) -> FileId {
+    FileId {
+        volume: metadata.dev(),
+        index: metadata.ino(),
+    }
+}
+
+/// Returns the number of hard links to a file.
+pub fn link_count(path: &Path) -> io::Result<u64> {
+    Ok(path.metadata()?.nlink())
+}
+
+/// Succeeds if this user may write to an existing file or directory.
+pub fn may_write(path: &Path) -> io::Result<()> {
+    let path = CString::new(path.as_os_str().as_bytes())?;
+    // SAFETY: `path` is NUL-terminated and outlives the call.
+    check(unsafe { libc::access(path.as_ptr(), libc::W_OK) } == 0)
+}
+
+/// Returns the bytes that may still be written to the file system of `dir`, if it reports a size.
+pub fn free_space(dir: &Path) -> Option<u64> {
+    let dir = CString::new(dir.as_os_str().as_bytes()).ok()?;
+    // SAFETY: `statvfs` holds only integers, so all zeros is a valid value.
+    let mut found: libc::statvfs = unsafe { std::mem::zeroed() };
+    // SAFETY: the string is NUL-terminated, and `found` is writable for the call.
+    let failed = unsafe { libc::statvfs(dir.as_ptr(), &raw mut found) } != 0;
+    let free = u128::from(found.f_bavail) * u128::from(found.f_frsize);
+    (!failed && found.f_blocks > 0).then(|| u64::try_from(free).unwrap_or(u64::MAX))
+}
+
+/// The error of a write to a full volume.
+pub fn no_space() -> io::Error {
+    io::Error::from_raw_os_error(libc::ENOSPC)
+}
+
+/// Returns whether the error means that file descriptors are exhausted, which is not a disk failure.
+pub fn is_out_of_files(error: &io::Error) -> bool {
+    matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE))
+}

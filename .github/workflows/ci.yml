@@ -32,6 +32,25 @@ jobs:
       - if: github.event_name == 'schedule'
         run: .ci/nightly
 
+  ports:
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [windows-latest, macos-latest, macos-15-intel]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 90
+    defaults:
+      run:
+        shell: bash
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup default 1.95${{ runner.os == 'Windows' && '-x86_64-pc-windows-gnu' || '' }}
+      - run: cargo build --locked && cargo test --locked -p almandine-platform -p almandine-lua --tests
+      - if: runner.os == 'Windows'
+        run: SC=sc.exe .ci/port target/debug/almandine.exe
+      - if: runner.os == 'macOS'
+        run: .ci/port target/debug/almandine
+
   audit:
     runs-on: ubuntu-latest
     timeout-minutes: 30

@@ -37,8 +37,37 @@ jobs:
           name: ${{ matrix.runner }}
           path: target/package
 
+  ports:
+    strategy:
+      matrix:
+        include:
+          - { runner: windows-latest, target: x86_64-pc-windows-gnu, name: windows-x86_64, suffix: .exe }
+          - { runner: macos-latest, target: aarch64-apple-darwin, name: macos-aarch64 }
+          - { runner: macos-15-intel, target: x86_64-apple-darwin, name: macos-x86_64 }
+    runs-on: ${{ matrix.runner }}
+    defaults:
+      run:
+        shell: bash
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup default 1.95-${{ matrix.target }} && cargo build --profile dist --locked
+      - run: .ci/port target/dist/almandine${{ matrix.suffix }}
+      - name: Build the archive
+        run: |
+          name=almandine-${GITHUB_REF_NAME#v}-${{ matrix.name }}
+          mkdir "$name"
+          cp target/dist/almandine${{ matrix.suffix }} LICENSE README.md CHANGELOG.md "$name"
+          cp node/lua/vendor/lua-5.1.5/COPYRIGHT "$name/copyright.lua"
+          cp "$(rustc --print sysroot)/share/doc/rust/COPYRIGHT-library.html" "$name/copyright.rust.html"
+          deploy/licenses ${{ matrix.target }} >"$name/copyright.third-party"
+          tar -czf "$name.tar.gz" "$name"
+      - uses: actions/upload-artifact@v4
+        with:
+          name: ${{ matrix.name }}
+          path: almandine-*.tar.gz
+
   publish:
-    needs: [test, build]
+    needs: [test, build, ports]
     runs-on: ubuntu-24.04
     permissions:
       contents: write

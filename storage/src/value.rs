@@ -7,7 +7,7 @@ use crate::collection::{Collection, with_collections};
 use crate::db::EncodeCursor;
 use crate::rdb::incremental::PartWriter;
 use crate::rdb::{self};
-use crate::{SharedBytes, StrRef, TableStats};
+use crate::{SharedBytes, StrRef, TableStats, Tagged};
 
 // Defines the value enums. `with_collections!` passes each collection's Rust type (`$name`), its TYPE name (`$word`)
 // and the names of three lookup methods, which are unused here.
@@ -24,6 +24,7 @@ macro_rules! values {
             Edited(Vec<u8>),
             /// A long string whose buffer may be shared.
             Shared(SharedBytes),
+            Tagged(Tagged),
             $(
                 #[doc = concat!("A `", $word, "`.")]
                 $name(crate::$name),
@@ -33,7 +34,9 @@ macro_rules! values {
         /// A value borrowed from a [`crate::Db`].
         #[derive(Debug, Clone, Copy)]
         pub enum ValueRef<'a> {
+            /// A string without an ETag. [`ValueRef::as_string`] covers both kinds.
             String(StrRef<'a>),
+            Tagged(&'a Tagged),
             $(
                 #[doc = concat!("A `", $word, "`.")]
                 $name(&'a crate::$name),
@@ -64,7 +67,7 @@ macro_rules! values {
         impl Value {
             pub fn kind(&self) -> Kind {
                 match self {
-                    Value::String(_) | Value::Text(_) | Value::Edited(_) | Value::Shared(_) => Kind::String,
+                    Value::String(_) | Value::Text(_) | Value::Edited(_) | Value::Shared(_) | Value::Tagged(_) => Kind::String,
                     $(Value::$name(_) => Kind::$name,)*
                 }
             }
@@ -76,6 +79,7 @@ macro_rules! values {
                         ValueRef::String(StrRef::Bytes(bytes))
                     }
                     Value::Shared(bytes) => ValueRef::String(StrRef::Bytes(bytes)),
+                    Value::Tagged(value) => ValueRef::Tagged(value),
                     $(Value::$name(value) => ValueRef::$name(value),)*
                 }
             }
@@ -83,7 +87,7 @@ macro_rules! values {
             /// Returns the number of elements, or 1 for a string. Estimates the cost of freeing the value.
             pub fn len(&self) -> usize {
                 match self {
-                    Value::String(_) | Value::Text(_) | Value::Edited(_) | Value::Shared(_) => 1,
+                    Value::String(_) | Value::Text(_) | Value::Edited(_) | Value::Shared(_) | Value::Tagged(_) => 1,
                     $(Value::$name(value) => value.size(),)*
                 }
             }
@@ -92,7 +96,7 @@ macro_rules! values {
         impl<'a> ValueRef<'a> {
             pub fn kind(self) -> Kind {
                 match self {
-                    ValueRef::String(_) => Kind::String,
+                    ValueRef::String(_) | ValueRef::Tagged(_) => Kind::String,
                     $(ValueRef::$name(_) => Kind::$name,)*
                 }
             }
@@ -100,7 +104,7 @@ macro_rules! values {
             /// Returns whether the key should be deleted because its collection is empty.
             pub(crate) fn should_delete(self) -> bool {
                 match self {
-                    ValueRef::String(_) => false,
+                    ValueRef::String(_) | ValueRef::Tagged(_) => false,
                     $(ValueRef::$name(value) => value.should_delete(),)*
                 }
             }
@@ -109,6 +113,7 @@ macro_rules! values {
             pub(crate) fn collection(self) -> Result<&'a dyn Collection, StrRef<'a>> {
                 match self {
                     ValueRef::String(text) => Err(text),
+                    ValueRef::Tagged(value) => Ok(value),
                     $(ValueRef::$name(value) => Ok(value),)*
                 }
             }
@@ -128,6 +133,16 @@ impl Value {
 }
 
 impl<'a> ValueRef<'a> {
+    /// Returns the text of a string, with or without an ETag.
+    #[inline]
+    pub fn as_string(self) -> Option<StrRef<'a>> {
+        match self {
+            ValueRef::String(text) => Some(text),
+            ValueRef::Tagged(it) => Some(it.text()),
+            _ => None,
+        }
+    }
+
     /// Returns a collection's OBJECT ENCODING. For strings, use [`crate::Db::string_encoding`].
     pub fn encoding(self) -> Option<&'static str> {
         Some(self.collection().ok()?.encoding())

@@ -17,10 +17,27 @@ const DEVIATIONS: &[(&str, &str)] = &[
     ("sismember", "takes XX, as Valkey 9.2"),
 ];
 
+const GARNET: &str = "a command of Garnet";
 const VALKEY_92: &str = "added in Valkey 9.2, and the recording is from 9.1";
 
 /// Commands that are not in `data/commands.jsonl`, the recording of Redis and Valkey, with their reasons.
 const EXTENSIONS: &[(&str, &str)] = &[
+    ("delifgreater", GARNET),
+    ("getifnotmatch", GARNET),
+    ("getwithetag", GARNET),
+    ("setifgreater", GARNET),
+    ("setifmatch", GARNET),
+    ("setwithetag", GARNET),
+    ("zcollect", GARNET),
+    ("zexpire", GARNET),
+    ("zexpireat", GARNET),
+    ("zexpiretime", GARNET),
+    ("zpersist", GARNET),
+    ("zpexpire", GARNET),
+    ("zpexpireat", GARNET),
+    ("zpexpiretime", GARNET),
+    ("zpttl", GARNET),
+    ("zttl", GARNET),
     ("acl|delrole", VALKEY_92),
     ("acl|digest", VALKEY_92),
     ("acl|getrole", VALKEY_92),

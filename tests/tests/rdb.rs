@@ -131,6 +131,36 @@ fn check_field_ttls(file: &str, family: &str) {
     }
 }
 
+#[test]
+fn loads_golden_etags_and_sorted_set_ttls() {
+    let golden = golden_dir().join("almandine-garnet.rdb");
+    let node = TestNode::start();
+    let mut client = node.client();
+    let mut run = |line: &str| ok(&mut client, &line.split(' ').collect::<Vec<_>>());
+    if std::env::var_os("UPDATE_EXPECT").is_some() {
+        run("SETIFGREATER tagged value 5000000000");
+        run("ZADD scores 1.5 a -inf 7");
+        run(&format!("ZPEXPIREAT scores {AT_MS} MEMBERS 1 a"));
+        run("SAVE");
+        fs::copy(node.dir().join("dump.rdb"), &golden).expect("a golden file");
+    }
+    fs::copy(&golden, node.dir().join("dump.rdb")).expect("a file in the node's directory");
+    run("DEBUG RELOAD NOSAVE");
+    for (line, expected) in [
+        (
+            "GETWITHETAG tagged",
+            [Value::Integer(5_000_000_000), Value::bulk("value")],
+        ),
+        ("ZMSCORE scores a 7", ["1.5", "-inf"].map(Value::bulk)),
+        (
+            "ZPEXPIRETIME scores MEMBERS 2 a 7",
+            [AT_MS, -1].map(Value::Integer),
+        ),
+    ] {
+        assert_eq!(run(line), Value::Array(expected.into()));
+    }
+}
+
 /// Covers an array, sets with member TTLs, and a key that is exempt from eviction.
 #[test]
 fn loads_golden_redis_8_types() {

@@ -31,7 +31,8 @@ fn main() {
         check("timed", |db| db.set_string(b"key", &text, Ttl::At(1 << 50)));
         check("edited", |db| {
             let edit = |bytes: &mut Vec<u8>| bytes.extend_from_slice(&text);
-            db.edit_string(b"key", edit).expect("key is a string");
+            db.edit_string(b"key", edit, |_| true)
+                .expect("key is a string");
         });
     }
     check("int", |db| db.set_int(b"key", 123_456));

@@ -1,4 +1,4 @@
-//! The non-string value types and the interface that the keyspace and the file formats use.
+//! The value types other than plain strings, and the interface that the keyspace and the file formats use.
 //!
 //! To add a type, implement [`Collection`] and add a line to `with_collections!`. The value enums, entry layout,
 //! database lookups, RDB, AOF and snapshot support derive from those.
@@ -10,6 +10,7 @@ mod list;
 mod path_hash;
 mod probabilistic;
 mod set;
+mod tagged;
 mod vector;
 mod zset;
 
@@ -50,7 +51,7 @@ macro_rules! with_collections {
 }
 pub(crate) use with_collections;
 
-/// A value type that holds multiple strings.
+/// A value type that is more than one string.
 pub(crate) trait Collection {
     /// Returns the number of elements, members or fields, which estimates the cost of freeing it.
     fn size(&self) -> usize;

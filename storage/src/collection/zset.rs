@@ -1,5 +1,6 @@
 //! Sorted set serialization: a listpack of alternating members and scores (a ziplist before RDB 10), or plain pairs
-//! with the score as a binary double or, in old versions, a string.
+//! with the score as a binary double or, in old versions, a string. With member TTLs it is a module value: the count,
+//! then each member with its score and its expiry or 0.
 
 use std::borrow::Cow;
 
@@ -10,12 +11,15 @@ use crate::rdb::decoder::{Decoder, ReadFn};
 use crate::rdb::error::DecodeError;
 use crate::rdb::incremental::PartWriter;
 use crate::rdb::input::Input;
+use crate::rdb::module::{self, module_opcode};
 use crate::rdb::version::Version;
 use crate::zset::ZsetBuilder;
 use crate::{Listpack, StrRef, TableStats, Value, Zset};
 
 const TYPE_ZSET_2: u8 = 5;
 const TYPE_ZSET_LISTPACK: u8 = 17;
+/// The latest expiry that ZPEXPIREAT accepts, as it must when the value is sent in parts.
+const EXPIRY_MAX_MS: i64 = (1 << 46) - 1;
 
 impl Collection for Zset {
     fn size(&self) -> usize {
@@ -50,6 +54,7 @@ impl Collection for Zset {
 
     fn rdb_type(&self) -> u8 {
         match self.packed() {
+            _ if self.has_ttls() => module::VALUE,
             Some(_) => TYPE_ZSET_LISTPACK,
             None => TYPE_ZSET_2,
         }
@@ -57,11 +62,17 @@ impl Collection for Zset {
 
     /// `Ok` is the entire value. `Err` is not a failure: it is the count that precedes the output of `write_rdb`.
     fn rdb_head(&self) -> Result<Cow<'_, [u8]>, usize> {
-        self.listpack().ok_or(self.len())
+        match self.has_ttls() {
+            true => Err(module::EXPIRING_ZSET as usize),
+            false => self.listpack().ok_or(self.len()),
+        }
     }
 
     /// Writes members in descending order, which Redis loads faster.
     fn write_rdb(&self, part_writer: &mut PartWriter<'_>) -> bool {
+        if self.has_ttls() {
+            return write_expiring(self, part_writer);
+        }
         let done = usize::try_from(part_writer.at.position).unwrap_or(usize::MAX);
         let Some(next) = self.len().saturating_sub(1).checked_sub(done) else {
             return true;
@@ -83,9 +94,39 @@ impl Collection for Zset {
             builder.add(StrRef::Bytes(format_score(score).as_bytes()));
             builder.add(member);
         }
+        for (member, _) in self.iter_from(first).take(ELEMENTS_PER_REQUEST) {
+            if let Some(expiry) = self.stored_expiry(member) {
+                builder.begin(&[b"ZPEXPIREAT"]);
+                for arg in [
+                    StrRef::Int(expiry),
+                    StrRef::Bytes(b"MEMBERS"),
+                    StrRef::Int(1),
+                    member,
+                ] {
+                    builder.add(arg);
+                }
+            }
+        }
         at.position += ELEMENTS_PER_REQUEST as u64;
         at.position >= self.len() as u64
     }
+}
+
+fn write_expiring(zset: &Zset, part_writer: &mut PartWriter<'_>) -> bool {
+    if std::mem::replace(&mut part_writer.at.step, 1) == 0 {
+        part_writer.module_uint(zset.len() as u64);
+    }
+    for (member, score) in zset.iter_from(part_writer.at.position as usize) {
+        if !part_writer.module_string(member.bytes(&mut itoa::Buffer::new())) {
+            return false;
+        }
+        part_writer.length(module_opcode::DOUBLE);
+        part_writer.raw(&score.to_le_bytes());
+        part_writer.module_uint(zset.stored_expiry(member).unwrap_or(0).cast_unsigned());
+        part_writer.at.position += 1;
+    }
+    part_writer.length(module_opcode::END);
+    true
 }
 
 /// Returns the shortest representation that round-trips.
@@ -146,6 +187,34 @@ impl<I: Input> Decoder<I> {
             }
         }
         Ok(Value::Zset(builder.finish(&self.limits)))
+    }
+
+    pub(crate) fn expiring_zset(&mut self) -> Result<Value, DecodeError> {
+        let (mut zset, mut member) = (Zset::default(), Vec::new());
+        for _ in 0..self.module_uint()? {
+            self.module_string(&mut member)?;
+            let (score, expiry) = (self.module_double()?, self.module_narrow()?);
+            if score.is_nan() || expiry > EXPIRY_MAX_MS {
+                return Err(DecodeError::Corrupt("invalid score or expiry"));
+            }
+            if zset
+                .set(&member, score, &self.limits, &mut self.rng)
+                .is_some()
+            {
+                return Err(DecodeError::Corrupt("duplicate sorted set member"));
+            }
+            zset.set_expiry(
+                &member,
+                (expiry > 0).then_some(expiry),
+                &self.limits,
+                &mut self.rng,
+            );
+        }
+        self.expect_opcode(module_opcode::END)?;
+        match zset.is_empty() {
+            true => Err(DecodeError::Empty),
+            false => Ok(Value::Zset(zset)),
+        }
     }
 
     fn score_text(&mut self) -> Result<f64, DecodeError> {

@@ -22,7 +22,9 @@ impl Entry {
         match self.value() {
             ValueRef::Hash(hash) => hash.len() * INDEX_BYTES,
             ValueRef::Set(set) => set.len() * INDEX_BYTES,
-            ValueRef::Zset(zset) => zset.len() * 2 * INDEX_BYTES,
+            ValueRef::Zset(zset) => {
+                (zset.len() * 2 + zset.ttls().map_or(0, crate::Hash::len)) * INDEX_BYTES
+            }
             ValueRef::List(list) => list.nodes().len() * INDEX_BYTES,
             ValueRef::Stream(_) | ValueRef::Array(_) => 0,
             _ => self.heap_memory(SIZE_SAMPLES),

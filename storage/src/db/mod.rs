@@ -130,6 +130,7 @@ macro_rules! lookups {
             $(
                 /// Looks up the collection for reading.
                 pub fn $read(&mut self, key: &[u8]) -> Result<Option<&crate::$name>, WrongType> {
+                    self.prepare_kind(Kind::$name, key);
                     match self.get(key) {
                         None => Ok(None),
                         Some(ValueRef::$name(value)) => Ok(Some(value)),
@@ -139,6 +140,7 @@ macro_rules! lookups {
 
                 /// Looks up the collection for writing. Call [`Db::remove_if_empty`] afterwards.
                 pub fn $write(&mut self, key: &[u8]) -> Result<Option<&mut crate::$name>, WrongType> {
+                    self.prepare_kind(Kind::$name, key);
                     self.save_before_write(key);
                     match self.entry_for_write(key) {
                         None => Ok(None),
@@ -149,6 +151,7 @@ macro_rules! lookups {
                 $(
                     /// Looks up the collection for writing, creating it if needed. The caller must not leave it empty.
                     pub fn $create(&mut self, key: &[u8]) -> Result<&mut crate::$name, WrongType> {
+                        self.prepare_kind(Kind::$name, key);
                         let hash = self.prepare_write(key);
                         if self.tables.get_hashed(hash, key).is_none() {
                             let value = Value::$name(<crate::$name>::default());
@@ -420,6 +423,14 @@ impl Db {
     /// Returns the keys that have expired since the last call, in removal order.
     pub fn drain_expired(&mut self) -> Vec<Vec<u8>> {
         mem::take(&mut self.expired)
+    }
+
+    /// Does what a lookup of this type needs first.
+    #[inline]
+    fn prepare_kind(&mut self, kind: Kind, key: &[u8]) {
+        if kind == Kind::Zset {
+            self.expire_members(key);
+        }
     }
 
     /// Removes `key` if it has expired, and returns its hash.

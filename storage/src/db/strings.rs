@@ -5,7 +5,8 @@
 
 use super::{Db, Ttl, touch};
 use crate::entry::Entry;
-use crate::{SharedBytes, StrRef, StringEncoding, Value, ValueRef, WrongType};
+use crate::long_string::LongString;
+use crate::{SharedBytes, StrRef, StringEncoding, Tagged, Value, ValueRef, WrongType};
 
 impl Db {
     /// Looks up a string for reading.
@@ -14,15 +15,18 @@ impl Db {
         match self.get(key) {
             None => Ok(None),
             Some(ValueRef::String(value)) => Ok(Some(value)),
-            Some(_) => Err(WrongType),
+            Some(other) => other.as_string().map(Some).ok_or(WrongType),
         }
     }
 
     /// Returns a shared handle to a long string that stays valid if the key changes. Returns `None` for short strings
     /// and other types.
     pub fn share_string(&mut self, key: &[u8]) -> Option<SharedBytes> {
-        let long = self.tables.get_mut(key)?.long_mut()?;
-        Some(long.share())
+        let entry = self.tables.get_mut(key)?;
+        Some(match entry.tagged_mut() {
+            Some(tagged) => tagged.bytes.share(),
+            None => entry.long_mut()?.share(),
+        })
     }
 
     /// Returns a string's encoding, for OBJECT ENCODING.
@@ -57,7 +61,14 @@ impl Db {
             entry.set_access(meta);
             entry.set_expire_at(new);
         } else {
-            *entry = Entry::string(key, bytes, new, meta | generation);
+            match entry.tagged_mut() {
+                Some(tagged) => {
+                    tagged.overwrite(bytes);
+                    entry.set_access(meta);
+                    entry.set_expire_at(new);
+                }
+                None => *entry = Entry::string(key, bytes, new, meta | generation),
+            }
             self.update_ttl_flag(hash, key, old.is_some(), new.is_some());
         }
         self.signal_ready(key);
@@ -70,7 +81,27 @@ impl Db {
             Ttl::Keep => self.expire_at(key).flatten(),
             Ttl::At(ms) => Some(ms),
         };
-        self.insert(key, Value::Shared(bytes), expire_at);
+        let value = self.inherit_etag(key, Value::Shared(bytes));
+        self.insert(key, value, expire_at);
+    }
+
+    /// Prepares `value` to replace that of `key`. A string that replaces one with an ETag gets a later ETag.
+    pub fn inherit_etag(&mut self, key: &[u8], value: Value) -> Value {
+        let Some(ValueRef::Tagged(old)) = self.peek(key) else {
+            return value;
+        };
+        let etag = old.next_etag();
+        Value::Tagged(match value {
+            Value::String(bytes) | Value::Text(bytes) | Value::Edited(bytes) => {
+                Tagged::new(etag, bytes)
+            }
+            Value::Shared(bytes) => Tagged {
+                etag,
+                bytes: LongString::Shared(bytes),
+            },
+            Value::Tagged(new) if new.etag <= old.etag => Tagged { etag, ..new },
+            other => return other,
+        })
     }
 
     /// Stores an integer and keeps the TTL. The key must be missing or hold a string.
@@ -80,7 +111,9 @@ impl Db {
         let initial = self.initial_meta();
         match self.tables.get_mut_hashed(hash, key) {
             Some(entry) => {
-                if !entry.overwrite_int(n) {
+                if let Some(tagged) = entry.tagged_mut() {
+                    tagged.overwrite(itoa::Buffer::new().format(n).as_bytes());
+                } else if !entry.overwrite_int(n) {
                     *entry = Entry::int(key, n, entry.expire_at(), entry.inherited_bits());
                 }
             }
@@ -93,18 +126,21 @@ impl Db {
         let hash = self.prepare_write(key);
         let initial = self.initial_meta();
         match self.tables.get_mut_hashed(hash, key) {
-            Some(entry) => {
-                *entry = Entry::text(key, text, entry.expire_at(), entry.inherited_bits())
-            }
+            Some(entry) => match entry.tagged_mut() {
+                Some(tagged) => tagged.overwrite(text),
+                None => *entry = Entry::text(key, text, entry.expire_at(), entry.inherited_bits()),
+            },
             None => self.add(hash, key, Entry::text(key, text, None, initial)),
         }
     }
 
     /// Edits a string in place, creating an empty one if needed. Keeps the TTL and changes the encoding to `raw`.
+    /// An ETag advances if `is_change` accepts the result, in which case the caller must propagate the write.
     pub fn edit_string<T>(
         &mut self,
         key: &[u8],
         edit: impl FnOnce(&mut Vec<u8>) -> T,
+        is_change: impl FnOnce(&T) -> bool,
     ) -> Result<T, WrongType> {
         let hash = self.prepare_write(key);
         let initial = self.initial_meta();
@@ -116,6 +152,13 @@ impl Db {
         };
         if let Some(long) = entry.long_mut() {
             return Ok(long.edit(edit));
+        }
+        if let Some(tagged) = entry.tagged_mut() {
+            let result = tagged.bytes.edit(edit);
+            if is_change(&result) {
+                tagged.etag = tagged.next_etag();
+            }
+            return Ok(result);
         }
         let ValueRef::String(value) = entry.value() else {
             return Err(WrongType);

@@ -98,7 +98,7 @@ fn scan(value: ValueRef<'_>, at: &Position, visit: &mut dyn FnMut(Member<'_>)) -
         }),
         ValueRef::Hash(hash) => hash.scan_all(at.index, &mut |field| visit(b"", field)),
         ValueRef::Zset(zset) => zset.scan(at.index, &mut |name, score| {
-            visit(b"", (name, score_value(score), None));
+            visit(b"", (name, score_value(score), zset.stored_expiry(name)));
         }),
         ValueRef::PathHash(paths) => {
             let mut rest = paths.iter_from(Included(&at.name));
@@ -127,7 +127,10 @@ fn find<'a>(value: ValueRef<'a>, MemberName { path, name }: &'a MemberName) -> O
             None => set.contains(name).then_some((NO_VALUE, None))?,
         },
         ValueRef::Hash(hash) => hash.get_stored(name)?,
-        ValueRef::Zset(zset) => (score_value(zset.score(name)?), None),
+        ValueRef::Zset(zset) => (
+            score_value(zset.score(name)?),
+            zset.stored_expiry(StrRef::Bytes(name)),
+        ),
         ValueRef::PathHash(paths) => paths.get(path)?.get_stored(name)?,
         _ => return None,
     };

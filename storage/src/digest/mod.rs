@@ -162,6 +162,7 @@ impl Hasher {
 fn length(value: ValueRef<'_>) -> u64 {
     let length = match value {
         ValueRef::String(text) => text.len(),
+        ValueRef::Tagged(it) => it.text().len(),
         ValueRef::List(list) => list.len(),
         ValueRef::Set(set) => set.len(),
         ValueRef::Hash(hash) => hash.len(),

@@ -16,6 +16,10 @@ pub(super) fn add_part(
 ) -> Option<Position> {
     match value {
         ValueRef::String(text) => add_string(text, at, hasher),
+        ValueRef::Tagged(it) => {
+            hasher.number(it.etag().cast_unsigned());
+            add_string(it.text(), at, hasher)
+        }
         ValueRef::List(list) => add_list(list, at, hasher),
         ValueRef::Stream(stream) => add_stream(stream, at, hasher),
         ValueRef::Array(array) => add_array(array, at, hasher),

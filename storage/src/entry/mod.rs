@@ -21,7 +21,7 @@ use crate::collection::with_collections;
 use crate::long_string::LongString;
 use crate::table::Record;
 use crate::value::{Kind, Value, ValueRef};
-use crate::{StrRef, StringEncoding};
+use crate::{StrRef, StringEncoding, Tagged};
 
 /// Strings longer than this many bytes get a separate allocation, so that APPEND need not copy them.
 const INLINE_MAX: usize = 1280;
@@ -57,6 +57,7 @@ macro_rules! reprs {
             Embstr,
             Raw,
             Big,
+            Tagged,
             $($name,)*
         }
 
@@ -67,6 +68,7 @@ macro_rules! reprs {
                     Repr::Int => 8,
                     Repr::Embstr | Repr::Raw => 4,
                     Repr::Big => size_of::<LongString>(),
+                    Repr::Tagged => size_of::<Tagged>(),
                     $(Repr::$name => size_of::<crate::$name>(),)*
                 }
             }
@@ -89,6 +91,7 @@ macro_rules! reprs {
                         Value::Shared(bytes) => {
                             Entry::with_payload(key, Repr::Big, LongString::Shared(bytes), expire_at, header_bits)
                         }
+                        Value::Tagged(value) => Entry::with_payload(key, Repr::Tagged, value, expire_at, header_bits),
                         $(Value::$name(value) => {
                             Entry::with_payload(key, Repr::$name, value, expire_at, header_bits)
                         })*
@@ -109,6 +112,7 @@ macro_rules! reprs {
                         Repr::Big => {
                             ValueRef::String(StrRef::Bytes((*payload.cast::<LongString>()).as_slice()))
                         }
+                        Repr::Tagged => ValueRef::Tagged(&*payload.cast()),
                         $(Repr::$name => ValueRef::$name(&*payload.cast()),)*
                     }
                 }
@@ -134,6 +138,7 @@ macro_rules! reprs {
                             LongString::Owned(bytes) => Value::String(bytes),
                             LongString::Shared(bytes) => Value::Shared(bytes),
                         },
+                        Repr::Tagged => Value::Tagged(payload.cast::<Tagged>().read()),
                         $(Repr::$name => Value::$name(payload.cast::<crate::$name>().read()),)*
                     };
                     entry.free();
@@ -148,6 +153,7 @@ macro_rules! reprs {
                         Repr::Embstr => Value::Text(value.to_vec()),
                         _ => Value::String(value.to_vec()),
                     },
+                    ValueRef::Tagged(value) => Value::Tagged(value.clone()),
                     $(ValueRef::$name(value) => Value::$name(value.clone()),)*
                 }
             }
@@ -161,6 +167,7 @@ macro_rules! reprs {
                     match self.repr() {
                         Repr::Int | Repr::Embstr | Repr::Raw => {}
                         Repr::Big => ptr::drop_in_place(payload.cast::<LongString>()),
+                        Repr::Tagged => ptr::drop_in_place(payload.cast::<Tagged>()),
                         $(Repr::$name => ptr::drop_in_place(payload.cast::<crate::$name>()),)*
                     }
                     self.free();
@@ -381,7 +388,7 @@ impl Entry {
         match self.repr() {
             Repr::Int => Some(StringEncoding::Int),
             Repr::Embstr => Some(StringEncoding::Embstr),
-            Repr::Raw | Repr::Big => Some(StringEncoding::Raw),
+            Repr::Raw | Repr::Big | Repr::Tagged => Some(StringEncoding::Raw),
             _ => None,
         }
     }
@@ -395,6 +402,12 @@ impl Entry {
     pub(crate) fn long_mut(&mut self) -> Option<&mut LongString> {
         // SAFETY: `repr` identifies the payload type, and the borrow is exclusive.
         (self.repr() == Repr::Big).then(|| unsafe { &mut *self.payload().cast() })
+    }
+
+    #[inline]
+    pub(crate) fn tagged_mut(&mut self) -> Option<&mut Tagged> {
+        // SAFETY: `repr` identifies the payload type, and the borrow is exclusive.
+        (self.repr() == Repr::Tagged).then(|| unsafe { &mut *self.payload().cast() })
     }
 
     /// Overwrites an inline string in place. Returns `false` if the new value needs a different size class or
@@ -601,87 +614,4 @@ fn layout(repr: Repr, key: usize, inline: usize, has_ttl: bool) -> Layout {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn strings_round_trip_in_every_encoding() {
-        let samples = [
-            "",
-            "0",
-            "-1",
-            "007",
-            "+1",
-            "9223372036854775807",
-            "9223372036854775808",
-            "-9223372036854775808",
-        ];
-        let long = [
-            "x".repeat(44),
-            "x".repeat(45),
-            "x".repeat(1280),
-            "x".repeat(1281),
-            "x".repeat(100_000),
-        ];
-        for sample in samples.into_iter().chain(long.iter().map(String::as_str)) {
-            for expire_at in [None, Some(77)] {
-                let mut entry = Entry::string(b"key", sample.as_bytes(), expire_at, 5);
-                entry.set_expire_at(Some(78));
-                assert_eq!(
-                    (entry.expire_at(), entry.key(), entry.access()),
-                    (Some(78), b"key".as_slice(), 5)
-                );
-                entry.set_expire_at(None);
-                assert_eq!(entry.expire_at(), None);
-                let ValueRef::String(value) = entry.value() else {
-                    panic!("expected a string")
-                };
-                assert_eq!(value.to_vec(), sample.as_bytes());
-                let (Value::String(bytes) | Value::Text(bytes) | Value::Edited(bytes)) =
-                    entry.into_value()
-                else {
-                    panic!("expected a string")
-                };
-                assert_eq!(bytes, sample.as_bytes());
-            }
-        }
-    }
-
-    #[test]
-    fn overwriting_in_place_keeps_key_and_expiry() {
-        let mut entry = Entry::string(b"some key", b"abcdefgh", Some(9), 1);
-        assert!(
-            entry.overwrite(b"ABCDEFGHI")
-                && !entry.overwrite(b"12")
-                && !entry.overwrite(&[b'x'; 100])
-        );
-        assert_eq!(
-            (entry.key(), entry.expire_at()),
-            (b"some key".as_slice(), Some(9))
-        );
-        assert!(matches!(
-            entry.value(),
-            ValueRef::String(StrRef::Bytes(b"ABCDEFGHI"))
-        ));
-        let mut int = Entry::string(b"k", b"12", None, 0);
-        assert!(int.overwrite_int(-5) && !int.overwrite(b"abc"));
-        assert!(matches!(int.value(), ValueRef::String(StrRef::Int(-5))));
-    }
-
-    #[test]
-    fn only_canonical_decimals_are_integers() {
-        for (text, expected) in [
-            ("0", Some(0)),
-            ("-0", None),
-            ("00", None),
-            ("-", None),
-            ("", None),
-            ("1a", None),
-            ("-7", Some(-7)),
-        ] {
-            assert_eq!(canonical_int(text.as_bytes()), expected, "{text}");
-        }
-        assert_eq!(canonical_int(b"-9223372036854775808"), Some(i64::MIN));
-        assert_eq!(canonical_int(b"18446744073709551616"), None);
-    }
-}
+mod tests;

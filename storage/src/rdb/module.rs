@@ -16,6 +16,9 @@ const VERSION_BITS: u32 = 10;
 pub(crate) const VALUE: u8 = 7;
 /// The module type ID of `vectorset`, encoding version 0.
 pub(crate) const VECTOR_SET: u64 = type_id(b"vectorset", 0);
+/// The module type IDs of the values that only Almandine has.
+pub(crate) const TAGGED_STRING: u64 = type_id(b"almn-etag", 0);
+pub(crate) const EXPIRING_ZSET: u64 = type_id(b"almn-zttl", 0);
 
 /// Opcodes of the items in module data.
 pub(crate) mod module_opcode {
@@ -39,6 +42,8 @@ impl<I: Input> Decoder<I> {
             ("TopK-TYPE", 0) => self.top_k(),
             ("TDIS-TYPE", 0) => self.t_digest(),
             ("vectorset", 0) => self.vector_set(),
+            ("almn-etag", 0) => self.tagged_string(),
+            ("almn-zttl", 0) => self.expiring_zset(),
             ("TSDB-TYPE", _) => Err(DecodeError::unsupported("a time series")),
             ("bloomfltr", _) => Err(DecodeError::unsupported("a Valkey Bloom filter")),
             _ => Err(DecodeError::unsupported(format!(

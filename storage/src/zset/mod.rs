@@ -5,6 +5,7 @@
 //! because scores are updated in place.
 
 mod bulk;
+mod expiring;
 mod score_filter;
 
 use std::cmp::Ordering;
@@ -17,15 +18,18 @@ use crate::tree::{self, Tree};
 use crate::{Rng, StrRef, TableStats, Thresholds};
 
 /// A sorted set value, two words wide.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub enum Zset {
     /// `listpack`
     Packed(Listpack),
     /// `skiplist`, as Redis calls it.
     Indexed(Box<Indexed>),
+    /// One of the above, once a member has had a TTL.
+    Expiring(Box<Expiring>),
 }
 
 pub use bulk::ZsetBuilder;
+pub use expiring::Expiring;
 
 /// A sorted set that outgrew the listpack.
 #[derive(Debug)]
@@ -52,6 +56,7 @@ impl Zset {
         match self {
             Zset::Packed(pack) => pack.len() / 2,
             Zset::Indexed(index) => index.scores.len(),
+            Zset::Expiring(it) => it.members.len(),
         }
     }
 
@@ -59,6 +64,7 @@ impl Zset {
         match self {
             Zset::Packed(pack) => pack.is_empty(),
             Zset::Indexed(index) => index.scores.is_empty(),
+            Zset::Expiring(it) => it.members.is_empty(),
         }
     }
 
@@ -67,6 +73,7 @@ impl Zset {
         match self {
             Zset::Packed(_) => "listpack",
             Zset::Indexed(_) => "skiplist",
+            Zset::Expiring(it) => it.members.encoding(),
         }
     }
 
@@ -75,6 +82,7 @@ impl Zset {
         match self {
             Zset::Packed(pack) => Some(pack.as_bytes()),
             Zset::Indexed(_) => None,
+            Zset::Expiring(it) => it.members.packed(),
         }
     }
 
@@ -83,6 +91,7 @@ impl Zset {
         match self {
             Zset::Packed(_) => None,
             Zset::Indexed(index) => Some(index.scores.stats(full)),
+            Zset::Expiring(it) => it.members.table_stats(full),
         }
     }
 
@@ -107,6 +116,7 @@ impl Zset {
                     .unwrap_or(0);
                 size_of::<Indexed>() + index.scores.memory() + index.order.memory() + members
             }
+            Zset::Expiring(it) => it.memory(samples),
         }
     }
 
@@ -117,10 +127,11 @@ impl Zset {
                 Some(score_at(pack, pack.next(at)?))
             }
             Zset::Indexed(index) => index.scores.get(member).map(score_of),
+            Zset::Expiring(it) => it.members.score(member),
         }
     }
 
-    /// Adds a member or updates its score, and returns the old score. `score` must not be NaN.
+    /// Adds a member or updates its score, and returns the old score. A TTL stays. `score` must not be NaN.
     pub fn set(
         &mut self,
         member: &[u8],
@@ -129,6 +140,9 @@ impl Zset {
         rng: &mut Rng,
     ) -> Option<f64> {
         debug_assert!(!score.is_nan());
+        if let Zset::Expiring(it) = self {
+            return it.members.set(member, score, limits, rng);
+        }
         if let Zset::Packed(pack) = self {
             let old = remove_from(pack, member);
             let count = pack.len() / 2;
@@ -148,6 +162,7 @@ impl Zset {
         match self {
             Zset::Packed(pack) => remove_from(pack, member),
             Zset::Indexed(index) => index.remove(member),
+            Zset::Expiring(it) => it.remove(member),
         }
     }
 
@@ -165,6 +180,7 @@ impl Zset {
                     .order
                     .remove_range(range, |item| drop(scores.remove(item.name())));
             }
+            Zset::Expiring(it) => it.remove_range(range),
         }
     }
 
@@ -182,6 +198,7 @@ impl Zset {
                 let score = index.scores.get(member).map(score_of)?;
                 Some(index.order.rank(|item| item.compare(score, member).is_lt()))
             }
+            Zset::Expiring(it) => it.members.rank(member),
         }
     }
 
@@ -198,6 +215,7 @@ impl Zset {
                     .order
                     .rank(|item| before.borrow_mut()(item.score, StrRef::Bytes(item.name())))
             }
+            Zset::Expiring(it) => it.members.rank_where(before),
         }
     }
 
@@ -215,6 +233,7 @@ impl Zset {
                 backward: false,
             }),
             Zset::Indexed(index) => Iter(IterState::Forward(index.order.iter_from(rank))),
+            Zset::Expiring(it) => it.members.iter_from(rank),
         }
     }
 
@@ -227,6 +246,7 @@ impl Zset {
                 backward: true,
             }),
             Zset::Indexed(index) => Iter(IterState::Backward(index.order.iter_back_from(rank))),
+            Zset::Expiring(it) => it.members.iter_back_from(rank),
         }
     }
 
@@ -240,6 +260,7 @@ impl Zset {
             Zset::Indexed(index) => index.scores.scan(cursor, &mut |pair| {
                 visit(StrRef::Bytes(pair.key()), score_of(pair))
             }),
+            Zset::Expiring(it) => it.members.scan(cursor, visit),
         }
     }
 
@@ -278,13 +299,16 @@ impl Zset {
         match self {
             Zset::Indexed(index) => index,
             Zset::Packed(_) => unreachable!("just converted"),
+            Zset::Expiring(it) => it.members.index(rng),
         }
     }
 
     /// Returns a read-only copy that shares the members; see [`Table::freeze`].
     pub(crate) fn freeze(&mut self) -> Zset {
-        let Zset::Indexed(index) = self else {
-            return self.clone();
+        let index = match self {
+            Zset::Packed(_) => return self.clone(),
+            Zset::Expiring(it) => return it.freeze(),
+            Zset::Indexed(index) => index,
         };
         let (scores, order) = (index.scores.freeze(), index.order.clone());
         Zset::Indexed(Box::new(Indexed { scores, order }))
@@ -362,15 +386,6 @@ impl Clone for Indexed {
             }
         }
         Indexed { scores, order }
-    }
-}
-
-impl Clone for Zset {
-    fn clone(&self) -> Self {
-        match self {
-            Zset::Packed(pack) => Zset::Packed(pack.clone()),
-            Zset::Indexed(index) => Zset::Indexed(index.clone()),
-        }
     }
 }
 
@@ -500,93 +515,4 @@ fn format_score(score: f64) -> Vec<u8> {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::collections::BTreeMap;
-
-    use super::*;
-
-    fn ordered(model: &BTreeMap<Vec<u8>, f64>) -> Vec<(Vec<u8>, f64)> {
-        let mut all: Vec<_> = model
-            .iter()
-            .map(|(member, score)| (member.clone(), *score))
-            .collect();
-        all.sort_by(|a, b| a.1.partial_cmp(&b.1).unwrap().then_with(|| a.0.cmp(&b.0)));
-        all
-    }
-
-    fn contents(zset: &Zset) -> Vec<(Vec<u8>, f64)> {
-        zset.iter()
-            .map(|(member, score)| (member.to_vec(), score))
-            .collect()
-    }
-
-    #[test]
-    fn matches_sorted_map_in_both_encodings() {
-        for seed in 0..8_u64 {
-            let limits = Thresholds {
-                zset_max_listpack_entries: if seed % 2 == 0 { 4000 } else { 20 },
-                ..Thresholds::default()
-            };
-            let (mut rng, mut zset, mut model) = (Rng::new(seed), Zset::default(), BTreeMap::new());
-            for step in 0..4_000 {
-                let member = format!("m{}", rng.below(300)).into_bytes();
-                let score = match rng.below(4) {
-                    0 => rng.below(10) as f64,
-                    1 => f64::INFINITY,
-                    2 => -0.0,
-                    _ => rng.below(1_000) as f64 / 7.0,
-                };
-                if rng.below(3) > 0 {
-                    assert_eq!(
-                        zset.set(&member, score, &limits, &mut rng),
-                        model.insert(member.clone(), score)
-                    );
-                } else {
-                    assert_eq!(zset.remove(&member), model.remove(&member));
-                }
-                if step % 100 == 0 {
-                    let all = ordered(&model);
-                    assert_eq!(contents(&zset), all, "seed {seed} step {step}");
-                    assert_eq!(
-                        zset.rank(&member),
-                        all.iter().position(|(name, _)| *name == member)
-                    );
-                    assert_eq!(zset.score(&member), model.get(&member).copied());
-                    let rank = rng.below(all.len() + 1);
-                    let back: Vec<_> = zset
-                        .iter_back_from(rank)
-                        .map(|(member, score)| (member.to_vec(), score))
-                        .collect();
-                    let expected: Vec<_> = all.iter().take(rank + 1).rev().cloned().collect();
-                    assert!(rank == all.len() || back == expected);
-                    assert_eq!(
-                        zset.rank_where(|score, _| score < 5.0),
-                        all.iter().filter(|(_, score)| *score < 5.0).count()
-                    );
-                    assert_eq!(contents(&zset.clone()), all);
-                }
-            }
-            let mut all = ordered(&model);
-            let range = all.len() / 3..all.len() / 2;
-            zset.remove_range(range.clone());
-            all.drain(range);
-            assert_eq!(contents(&zset), all);
-        }
-    }
-
-    #[test]
-    fn encoding_follows_limits() {
-        let (limits, mut rng, mut zset) = (Thresholds::default(), Rng::new(1), Zset::default());
-        for n in 0..128 {
-            zset.set(n.to_string().as_bytes(), f64::from(n), &limits, &mut rng);
-        }
-        assert_eq!(zset.encoding(), "listpack");
-        zset.set(b"5", 1000.0, &limits, &mut rng);
-        assert_eq!(zset.encoding(), "listpack");
-        zset.set(b"more", 1.0, &limits, &mut rng);
-        assert_eq!(zset.encoding(), "skiplist");
-        let mut long = Zset::default();
-        long.set(&[b'x'; 65], 1.0, &limits, &mut rng);
-        assert_eq!((long.encoding(), long.len()), ("skiplist", 1));
-    }
-}
+mod tests;

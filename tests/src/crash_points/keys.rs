@@ -59,8 +59,21 @@ impl Key {
         Slot::of(self.name.as_bytes()).index()
     }
 
+    /// A tenth of the keys get an ETag, which counts the writes instead.
+    fn has_etag(&self) -> bool {
+        self.name.ends_with('7')
+    }
+
     pub(super) fn write(&self) -> [&str; 3] {
-        ["APPEND", &self.name, &self.name]
+        [
+            if self.has_etag() {
+                "SETWITHETAG"
+            } else {
+                "APPEND"
+            },
+            &self.name,
+            &self.name,
+        ]
     }
 }
 
@@ -88,10 +101,18 @@ pub(super) fn for_each(
 pub(super) fn find(client: &mut Client, keys: &[Key]) -> Result<Vec<bool>, String> {
     // Only a cluster needs this.
     client.line("READONLY").map_err(|error| error.to_string())?;
-    let values = for_each(client, keys, |key| vec!["GET", &key.name])?;
-    let check = |(key, value): (&Key, Value)| match value.text() {
-        Some(text) if text != key.name => Err(format!("{key:?} has the value {text}")),
-        text => Ok(text.is_some()),
+    let values = for_each(client, keys, |key| vec!["GETWITHETAG", &key.name])?;
+    let check = |(key, reply): (&Key, Value)| match reply.elements() {
+        Some(found)
+            if found
+                != [
+                    Value::Integer(key.has_etag().into()),
+                    Value::bulk(key.name.as_str()),
+                ] =>
+        {
+            Err(format!("{key:?} has the ETag and value {found:?}"))
+        }
+        found => Ok(found.is_some()),
     };
     keys.iter().zip(values).map(check).collect()
 }

@@ -168,11 +168,12 @@ fn reads_what_the_source_cannot_dump_and_names_what_it_cannot_copy() {
     call(
         &source,
         "SET text v EX 9000; RPUSH list a b; SET json -; SET bloom -; ZADD timed 1 m;
-         SET hll \0\0\0\0LLYH; SELECT 3; SADD set m",
+         SET hll \0\0\0\0LLYH; SETIFGREATER tagged v 7; SELECT 3; SADD set m",
     );
     let garnet = imitate(&source, |args| {
         Some(match args {
             ["INFO", ..] => Value::bulk("garnet_version:2.1.4"),
+            ["DUMP", "tagged"] => panic!("Garnet's payload lacks the ETag"),
             ["DUMP", "text" | "json" | "bloom"] => Value::bulk("an unknown format"),
             ["DUMP", _] => Value::NilBulk,
             ["TYPE", "json"] => Value::bulk("ReJSON-RL"),
@@ -185,15 +186,23 @@ fn reads_what_the_source_cannot_dump_and_names_what_it_cannot_copy() {
     });
     let expected = [
         "\"bloom\" in database 0: type MBbloom--",
-        "\"timed\" in database 0: TTLs",
         "\"hll\" in database 0: copied, but",
-        "Verified 4 keys",
-        "3 failures",
+        "Verified 6 keys",
+        "2 failures",
     ];
     assert_output(import(garnet, &target, "--db 3,0"), 1, &expected);
     assert_eq!(call(&target, "JSON.GET json"), Value::bulk("[1]"));
     assert!(call(&target, "TTL text").integer() > Some(8000));
-    for line in ["GET text", "LRANGE list 0 -1", "SELECT 3; SMEMBERS set"] {
+    assert_eq!(
+        call(&target, "ZEXPIRETIME timed MEMBERS 1 m"),
+        Value::Array(vec![Value::Integer(9_000_000_000)])
+    );
+    for line in [
+        "GET text",
+        "GETWITHETAG tagged",
+        "LRANGE list 0 -1",
+        "SELECT 3; SMEMBERS set",
+    ] {
         assert_eq!(call(&target, line), call(&source, line), "{line}");
     }
 }

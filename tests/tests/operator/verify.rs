@@ -102,6 +102,12 @@ const CHANGES: &[(&str, &str, &str)] = &[
         "SADD @ m",
         "SPEXPIREAT @ 4000000000000 MEMBERS 1 m",
     ),
+    ("etag", "SETWITHETAG @ v", "SET @ v"),
+    (
+        "score-ttl",
+        "ZADD @ 1 m",
+        "ZPEXPIREAT @ 4000000000000 MEMBERS 1 m",
+    ),
     ("zset", "ZADD @ 1 a", "ZADD @ 1.0000001 a"),
     (
         "pending",

@@ -19,6 +19,7 @@ mod databases;
 mod failover;
 mod fixture;
 mod foreign;
+mod garnet;
 mod hostile;
 mod interrupted_sync;
 mod newer_types;

@@ -1,237 +1,13 @@
 //! Codebase rules that the compiler does not check: where dependencies may be used, forbidden APIs, file length and
 //! sleeps in tests.
 
+mod dependencies;
 mod folders;
 mod words;
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
-
-/// A third-party crate, and the non-test files (or directories, ending in `/`) that may use it.
-struct Dependency {
-    name: &'static str,
-    allowed_in: &'static [&'static str],
-}
-
-const fn dependency(name: &'static str, allowed_in: &'static [&'static str]) -> Dependency {
-    Dependency { name, allowed_in }
-}
-
-/// All third-party dependencies. Adding one, or using one in a new location, requires an entry here.
-const DEPENDENCIES: &[Dependency] = &[
-    dependency(
-        "actix",
-        // The crate root starts the root actor.
-        &["node/src/actors/", "node/src/lib.rs"],
-    ),
-    dependency(
-        "actix_rt",
-        &["node/src/actors/", "node/src/lib.rs", "bin/src/signals.rs"],
-    ),
-    dependency("anyhow", &["bin/admin/src/"]),
-    dependency(
-        "arc_swap",
-        &[
-            "node/engine/src/node/mod.rs",
-            "node/engine/src/cluster/mod.rs",
-            "node/tls/src/credentials.rs",
-        ],
-    ),
-    // HTTP basic authentication and the status page's content hashes.
-    dependency("base64", &["node/engine/src/monitoring/"]),
-    dependency(
-        "bitflags",
-        &["node/catalog/src/", "node/engine/src/scripting/flags.rs"],
-    ),
-    dependency("bytes", &["bin/admin/src/store/", "node/src/actors/bus/"]),
-    dependency("cc", &["bin/build.rs", "node/lua/build.rs"]),
-    // `garnet.rs` defines Garnet-compatible aliases for the command-line flags.
-    dependency(
-        "clap",
-        &[
-            "bin/src/cli.rs",
-            "bin/src/garnet.rs",
-            "bin/src/subcommands.rs",
-            "bin/src/check/",
-            "bin/admin/src/",
-            "bin/src/manual.rs",
-            "bin/src/dev/flags.rs",
-            "bin/src/drill/flags.rs",
-        ],
-    ),
-    dependency("clap_complete", &["bin/src/manual.rs"]),
-    dependency("clap_mangen", &["bin/src/manual.rs"]),
-    dependency("comfy_table", &["bin/admin/src/output.rs"]),
-    dependency("indicatif", &["bin/admin/src/"]),
-    dependency("percent_encoding", &["bin/admin/src/client/"]),
-    dependency("rustyline", &["bin/admin/src/cli/prompt.rs"]),
-    dependency("ratatui", &["bin/admin/src/top/"]),
-    dependency("signal_hook", &["bin/admin/src/"]),
-    dependency("object_store", &["bin/admin/src/store/"]),
-    dependency("futures_util", &["bin/admin/src/store/"]),
-    dependency("chrono", &["bin/admin/src/time.rs"]),
-    dependency("humantime", &["bin/admin/src/backup/"]),
-    dependency(
-        "crc",
-        &[
-            "storage/src/rdb/",
-            "storage/src/meta_store/",
-            "cluster/src/slot.rs",
-        ],
-    ),
-    dependency(
-        "foldhash",
-        &[
-            "storage/src/regex.rs",
-            "node/engine/src/registries/outgoing.rs",
-            "node/engine/src/scripting/scripts.rs",
-            "storage/src/table/hashing.rs",
-            "storage/src/db/mod.rs",
-            "storage/src/db/waiters.rs",
-            "storage/src/listpack/import.rs",
-            "storage/src/vector/loader.rs",
-        ],
-    ),
-    // Nonces for cluster bus authentication, and ACL GENPASS.
-    dependency(
-        "getrandom",
-        &[
-            "node/src/actors/bus/",
-            "node/src/actors/config/",
-            "node/engine/src/commands/acl/",
-        ],
-    ),
-    dependency("hmac", &["node/src/actors/bus/"]),
-    dependency(
-        "sha2",
-        &[
-            "bin/admin/src/",
-            "node/src/actors/bus/",
-            "node/catalog/src/params/password.rs",
-            "node/engine/src/monitoring/page.rs",
-        ],
-    ),
-    dependency("httparse", &["node/src/actors/http/"]),
-    dependency("httpdate", &["node/src/actors/http/"]),
-    // A separate stack, so that a slow script can be suspended.
-    dependency("corosensei", &["node/lua/src/"]),
-    dependency("hdrhistogram", &["node/engine/src/stats/"]),
-    // The alternative client transport, including all of its unsafe code.
-    dependency("io_uring", &["node/src/actors/connection/io_uring/"]),
-    dependency(
-        "itoa",
-        &[
-            "protocol/src/number/",
-            "storage/src/",
-            "node/engine/src/commands/",
-            "node/lua/src/",
-        ],
-    ),
-    dependency(
-        "libc",
-        &[
-            "bin/src/allocator.rs",
-            "bin/src/check/configuration.rs",
-            "bin/src/daemon.rs",
-            "bin/src/supervisor.rs",
-            "node/src/actors/connection/io_uring/",
-            "node/src/actors/listener/",
-            "node/src/actors/persistence/space.rs",
-            "node/src/actors/persistence/write_behind.rs",
-            "node/engine/src/commands/server/debug/",
-            "node/engine/src/process/open_files.rs",
-            "node/engine/src/stats/process.rs",
-            "node/lua/src/",
-        ],
-    ),
-    dependency("libmimalloc_sys", &["bin/src/allocator.rs"]),
-    dependency(
-        "memchr",
-        &[
-            "protocol/src/",
-            "cluster/src/slot.rs",
-            "node/engine/src/commands/array/search.rs",
-            "node/engine/src/commands/vector/filter/value.rs",
-            "node/lua/src/library/strings.rs",
-        ],
-    ),
-    dependency("mlua_sys", &["node/lua/src/"]),
-    // Selects dot product and bit operation kernels by CPU feature.
-    dependency(
-        "multiversion",
-        &[
-            "storage/src/vector/kernels.rs",
-            "storage/src/bits/mod.rs",
-            "storage/src/bits/",
-        ],
-    ),
-    dependency("num_bigint", &["protocol/src/number/"]),
-    dependency("pkcs8", &["node/tls/src/files.rs"]),
-    dependency("protobuf", &["cluster/src/raft/", "cluster/src/record.rs"]),
-    dependency("raft", &["cluster/src/raft/", "cluster/src/record.rs"]),
-    dependency("rayon_core", &["node/src/actors/shard/parallelism.rs"]),
-    // Certificates for tests.
-    dependency("rcgen", &[]),
-    // Matches untrusted patterns in linear time.
-    dependency("regex_automata", &["storage/src/regex.rs"]),
-    dependency("zmij", &["storage/src/json/number.rs"]),
-    // A third-party client for tests.
-    dependency("redis", &[]),
-    dependency("rmp_serde", &["cluster/src/raft/state.rs"]),
-    // TLS is confined to one package.
-    dependency("rustls", &["node/tls/src/"]),
-    dependency("rustls_native_certs", &["node/tls/src/client.rs"]),
-    dependency(
-        "serde",
-        &[
-            "bin/admin/src/",
-            "cluster/src/",
-            "node/engine/src/monitoring/",
-        ],
-    ),
-    dependency(
-        "serde_json",
-        &["bin/admin/src/", "node/engine/src/monitoring/"],
-    ),
-    dependency(
-        "sha1_smol",
-        &[
-            "node/engine/src/commands/cluster/scan.rs",
-            "node/engine/src/commands/server/debug/",
-            "node/engine/src/commands/stream/add.rs",
-            "node/engine/src/scripting/scripts.rs",
-            "node/lua/src/api.rs",
-        ],
-    ),
-    // Stores the cluster state. No sled type leaves the metadata store.
-    dependency("sled", &["storage/src/meta_store/"]),
-    dependency("slog", &["cluster/src/raft/mod.rs"]),
-    dependency(
-        "socket2",
-        &["node/src/actors/connection/", "node/src/actors/listener/"],
-    ),
-    dependency(
-        "tokio",
-        &[
-            "bin/admin/src/store/",
-            "node/src/actors/",
-            "bin/src/signals.rs",
-        ],
-    ),
-    dependency("tokio_util", &["node/src/actors/bus/"]),
-    dependency("tracing", &["node/src/", "node/engine/src/", "bin/src/"]),
-    dependency("tracing_subscriber", &["bin/src/logging.rs"]),
-    dependency("x509_cert", &["node/tls/src/certificate/mod.rs"]),
-    dependency(
-        "xxhash_rust",
-        &[
-            "node/engine/src/commands/string/condition.rs",
-            "node/engine/src/execution/loader/fingerprint.rs",
-            "storage/src/digest/mod.rs",
-        ],
-    ),
-];
 
 /// APIs that each crate's invariants forbid in its product code.
 const FORBIDDEN_APIS: &[(&str, &[&str])] = &[
@@ -287,7 +63,7 @@ const LINES_MAX: usize = 600;
 /// How far an exception's limit may exceed the file's length, so that not every edit has to update it.
 const SLACK: usize = 100;
 const LONG_FILES: &[(&str, usize)] = &[
-    ("storage/src/entry.rs", 700),
+    ("storage/src/entry/mod.rs", 650),
     ("storage/src/listpack/mod.rs", 750),
     ("tests/src/differential/tolerated/mod.rs", 700),
 ];
@@ -345,6 +121,7 @@ const PACKAGES: &[&str] = &[
     "node/catalog",
     "node/engine",
     "node/lua",
+    "node/platform",
     "bin/probe",
     "node/tls",
     "protocol",
@@ -474,44 +251,6 @@ fn is_import(line: &str, after: &str) -> bool {
 
 fn is_in(path: &str, location: &str) -> bool {
     path == location || (location.ends_with('/') && path.starts_with(location))
-}
-
-#[test]
-fn dependencies_are_used_only_where_allowed() {
-    let sources = sources();
-    let mut errors = Vec::new();
-    for Dependency { name, allowed_in } in DEPENDENCIES {
-        let mut used = BTreeSet::new();
-        for source in &sources {
-            let Some((number, _)) = source.product().find(|(_, line)| refers_to(line, name)) else {
-                continue;
-            };
-            match allowed_in
-                .iter()
-                .find(|location| is_in(&source.path, location))
-            {
-                Some(location) => drop(used.insert(*location)),
-                None => errors.push(format!("{}:{number} uses {name}", source.path)),
-            }
-        }
-        let unused = allowed_in
-            .iter()
-            .filter(|location| !used.contains(*location));
-        errors.extend(unused.map(|location| format!("{location} no longer uses {name}")));
-    }
-    assert_none("misplaced dependencies", errors);
-}
-
-#[test]
-fn every_dependency_is_listed() {
-    let listed: BTreeSet<&str> = DEPENDENCIES.iter().map(|entry| entry.name).collect();
-    let workspace = manifest(Path::new("Cargo.toml"), "[workspace.dependencies]");
-    let known = workspace.iter().map(String::as_str);
-    let known: BTreeSet<&str> = known.filter(|name| !is_ours(name)).collect();
-    assert_eq!(
-        known, listed,
-        "the dependencies of the workspace and those listed here"
-    );
 }
 
 #[test]

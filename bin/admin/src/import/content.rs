@@ -149,7 +149,7 @@ impl Table {
         Some(())
     }
 
-    fn write(self, members: &Members, job: &mut Job) -> Outcome<()> {
+    fn write(self, members: &Members, job: &mut Job) {
         let pairs = members.iter().map(|(name, member)| (name, &member.value));
         match self {
             Table::Hash => push_parts(job, "HSET", pairs.map(|(name, value)| [name, value])),
@@ -163,9 +163,7 @@ impl Table {
             let (command, keyword) = match self {
                 Table::Hash => ("HPEXPIREAT", "FIELDS"),
                 Table::Set => ("SPEXPIREAT", "MEMBERS"),
-                Table::Zset => {
-                    return Err("TTLs of sorted set members are not supported".to_owned());
-                }
+                Table::Zset => ("ZPEXPIREAT", "MEMBERS"),
             };
             push(
                 job,
@@ -178,7 +176,6 @@ impl Table {
                 ],
             );
         }
-        Ok(())
     }
 }
 
@@ -221,6 +218,8 @@ type Members = BTreeMap<Bytes, Member>;
 #[derive(PartialEq)]
 pub(super) enum Content {
     String(Bytes),
+    /// A string and its ETag, which is not 0.
+    Tagged(Bytes, i64),
     List(Vec<Bytes>),
     Table(Table, Members),
     Stream(Stream),
@@ -228,22 +227,37 @@ pub(super) enum Content {
 }
 
 impl Content {
+    /// A copy that has replaced a key with an ETag may have a later one than the original.
+    pub(super) fn is_copy_of(&self, original: &Content) -> bool {
+        match (self, original) {
+            (Content::Tagged(copy, _), Content::String(bytes)) => copy == bytes,
+            (Content::Tagged(copy, new), Content::Tagged(bytes, old)) => {
+                copy == bytes && new >= old
+            }
+            _ => self == original,
+        }
+    }
+
     /// Appends the requests that replace the job's key with this value.
-    pub(super) fn write(&self, expiry: Option<Expiry>, job: &mut Job) -> Outcome<()> {
+    pub(super) fn write(&self, expiry: Option<Expiry>, job: &mut Job) {
         push::<&str>(job, "UNLINK", &[]);
         match self {
             Content::String(bytes) => push(job, "SET", &[bytes]),
+            Content::Tagged(bytes, etag) => push(
+                job,
+                "SETWITHETAG",
+                &[bytes.as_slice(), b"MINETAG", etag.to_string().as_bytes()],
+            ),
             Content::List(elements) => {
                 push_parts(job, "RPUSH", elements.iter().map(|element| [element]))
             }
-            Content::Table(table, members) => table.write(members, job)?,
+            Content::Table(table, members) => table.write(members, job),
             Content::Stream(stream) => stream.write(job),
             Content::Json(json) => push(job, "JSON.SET", &[b"$".as_slice(), &json.view().text()]),
         }
         if let Some(expiry) = expiry {
             push(job, "PEXPIREAT", &[expiry.unix_ms.to_string()]);
         }
-        Ok(())
     }
 }
 
@@ -255,6 +269,14 @@ pub(super) struct Fetch {
 }
 
 impl Fetch {
+    /// Reads a string from a server that may have ETags.
+    pub(super) fn tagged() -> Fetch {
+        Fetch {
+            content: Ok(Some(Content::Tagged(Vec::new(), 0))),
+            next: Some(Request::new("GETWITHETAG", &[])),
+        }
+    }
+
     pub(super) fn new(kind: &Kind) -> Fetch {
         let (content, request) = match kind {
             Kind::String => (Content::String(Vec::new()), Request::new("GET", &[])),
@@ -279,6 +301,16 @@ impl Fetch {
     pub(super) fn accept(&mut self, request: &Request, reply: Value) {
         let command = request.command;
         match error_text(&reply) {
+            // Old versions and Garnet's cluster mode have no ETags. A denial fails the key, whose ETag would be lost.
+            Some(error)
+                if command == "GETWITHETAG"
+                    && (error.starts_with("ERR") || error.starts_with("WRONGTYPE")) =>
+            {
+                *self = Fetch::new(&Kind::String)
+            }
+            None if command == "GETWITHETAG" && reply.is_null() => {
+                *self = Fetch::new(&Kind::String)
+            }
             // A server without the command has no such TTLs. Any other error fails the key, whose TTLs would be lost.
             Some(error) if reads_expiries(request) && is_unknown_command(&error) => {}
             // The read has failed, which is harmless if the key has gone.
@@ -308,6 +340,13 @@ impl Fetch {
     fn store(&mut self, request: &Request, reply: Value) -> Option<()> {
         match self.content.as_mut().ok()?.as_mut()? {
             Content::String(bytes) => *bytes = string(reply)?,
+            content @ Content::Tagged(..) => {
+                let [etag, bytes] = <[Value; 2]>::try_from(reply.elements()?).ok()?;
+                *content = match etag.integer()? {
+                    0 => Content::String(string(bytes)?),
+                    etag => Content::Tagged(string(bytes)?, etag),
+                };
+            }
             Content::Json(json) => *json = Json::parse(&string(reply)?).ok()?,
             Content::List(elements) => {
                 let part = strings(reply)?;
@@ -326,7 +365,9 @@ impl Fetch {
         Ok(self.content?.filter(|content| match content {
             Content::List(elements) => !elements.is_empty(),
             Content::Table(_, members) => !members.is_empty(),
-            Content::String(_) | Content::Stream(_) | Content::Json(_) => true,
+            Content::String(_) | Content::Tagged(..) | Content::Stream(_) | Content::Json(_) => {
+                true
+            }
         }))
     }
 }
@@ -362,8 +403,12 @@ mod tests {
     fn a_malformed_reply_fails_only_its_key() {
         for seed in 0..5000 {
             let mut rng = Rng::new(seed);
-            for kind in ["string", "list", "hash", "set", "zset", "stream", "module"] {
-                let mut fetch = Fetch::new(&Kind::named(kind));
+            let kinds = ["string", "list", "hash", "set", "zset", "stream", "module"];
+            for mut fetch in kinds
+                .map(|it| Fetch::new(&Kind::named(it)))
+                .into_iter()
+                .chain([Fetch::tagged()])
+            {
                 while let Some(request) = fetch.next.take() {
                     fetch.accept(&request, random_reply(&mut rng, 0));
                     assert!(

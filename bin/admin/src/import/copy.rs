@@ -7,7 +7,7 @@ use anyhow::{Result, bail, ensure};
 
 use super::checkpoint::Checkpoint;
 use super::content::Kind;
-use super::reader::{Bytes, Key, Reader, error_text, groups, push};
+use super::reader::{Bytes, Etags, Key, Reader, error_text, groups, push};
 use super::source::{Shard, SourceLink, key_count};
 use crate::loader::{Job, Loader};
 use crate::output::{self, Unit};
@@ -101,9 +101,12 @@ impl Copier<'_> {
             self.fail(source.db, &name, reason);
         }
         for group in groups(&described.keys) {
-            let (small, mut rest): (Vec<_>, Vec<_>) = group
-                .into_iter()
-                .partition(|key| key.size <= DUMP_BYTES_MAX || matches!(key.kind, Kind::Other(_)));
+            let (small, mut rest): (Vec<_>, Vec<_>) =
+                group.into_iter().partition(|key| match key.kind {
+                    Kind::Other(_) => true,
+                    Kind::String if source.etags == Etags::NotInDump => false,
+                    _ => key.size <= DUMP_BYTES_MAX,
+                });
             rest.extend(self.restore(source, small)?);
             self.rebuild(source, &rest)?;
         }
@@ -152,7 +155,7 @@ impl Copier<'_> {
             };
             let mut job = Job::new(db, &key.name);
             let prepared = content
-                .and_then(|content| content.write(key.expiry, &mut job))
+                .map(|content| content.write(key.expiry, &mut job))
                 .and_then(|()| {
                     self.loader
                         .limits()

@@ -96,10 +96,19 @@ pub(super) struct Described {
     pub(super) failures: Vec<(Bytes, String)>,
 }
 
+/// Whether a server's strings can have ETags.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Etags {
+    Absent,
+    InDump,
+    NotInDump,
+}
+
 /// Reads from one database.
 pub(super) struct Reader<S> {
     pub(super) server: S,
     pub(super) db: u32,
+    pub(super) etags: Etags,
     /// The errors of unknown and denied commands. They are not sent again, which would flood the server's ACL log.
     refused: BTreeMap<&'static str, Value>,
 }
@@ -109,6 +118,7 @@ impl<S: Server> Reader<S> {
         Reader {
             server,
             db,
+            etags: Etags::Absent,
             refused: BTreeMap::new(),
         }
     }
@@ -215,7 +225,13 @@ impl<S: Server> Reader<S> {
     /// Reads values with ordinary commands. Each round trip fetches one part of every unfinished key. A key that no
     /// longer exists gives `None`.
     pub(super) fn contents(&mut self, keys: &[&Key]) -> Result<Vec<Outcome<Option<Content>>>> {
-        let mut fetches: Vec<Fetch> = keys.iter().map(|key| Fetch::new(&key.kind)).collect();
+        let mut fetches: Vec<Fetch> = keys
+            .iter()
+            .map(|key| match &key.kind {
+                Kind::String if self.etags != Etags::Absent => Fetch::tagged(),
+                kind => Fetch::new(kind),
+            })
+            .collect();
         loop {
             let (unfinished, requests): (Vec<_>, Vec<_>) = fetches
                 .iter_mut()

@@ -7,7 +7,7 @@ use almandine_cluster::slot::{Slot, SlotSet};
 use almandine_protocol::{Value, peek_argument, write_request};
 use anyhow::{Context, Result, bail, ensure};
 
-use super::reader::{Bytes, Reader, Server, scan_page};
+use super::reader::{Bytes, Etags, Reader, Server, scan_page};
 use crate::client::{Address, Connection, Connector, Endpoint, ErrorReply, Fields, Target};
 use crate::deployment::Retry;
 use crate::loader::Job;
@@ -243,16 +243,17 @@ impl Shard {
     pub(super) fn scan(&self, db: u32, cursor: Cursor) -> Result<Scan> {
         let mut connection = self.connect()?;
         select(&mut connection, db)?;
-        Ok(Scan {
-            reader: Reader::new(
-                SourceLink {
-                    connection,
-                    may_skip_type: is_garnet(&self.info),
-                },
-                db,
-            ),
-            cursor,
-        })
+        let link = SourceLink {
+            connection,
+            may_skip_type: is_garnet(&self.info),
+        };
+        let mut reader = Reader::new(link, db);
+        if is_garnet(&self.info) {
+            reader.etags = Etags::NotInDump;
+        } else if self.info.get("almandine_version").is_some() {
+            reader.etags = Etags::InDump;
+        }
+        Ok(Scan { reader, cursor })
     }
 }
 

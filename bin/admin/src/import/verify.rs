@@ -36,6 +36,7 @@ pub(super) fn run(shards: &[Shard], loader: &mut Loader, reasons: &Reasons) -> R
                 reasons,
                 summary: &mut summary,
             };
+            verifier.target.etags = scan.reader.etags;
             while let Some(names) = scan.next_page()? {
                 // A key or a field may expire between the two reads, so a difference has to show twice.
                 let suspects = verifier.differences(&mut scan.reader, &names)?;
@@ -120,7 +121,11 @@ impl Verifier<'_> {
             return Ok(());
         }
         let content = content.map_err(|error| format!("on the source, {error}"))?;
-        if content != copied.map_err(|error| format!("on the target, {error}"))? {
+        let copied = copied.map_err(|error| format!("on the target, {error}"))?;
+        if !copied
+            .zip(content.as_ref())
+            .is_some_and(|(copy, original)| copy.is_copy_of(original))
+        {
             return Err("the target has a different value".to_owned());
         }
         if self.is_garnet

@@ -8,6 +8,8 @@ use super::testing::Fixture;
 /// For each type, the command that creates it and those that change it. [`CHOICES`] has the placeholders.
 const TYPES: &[&str] = &[
     "SET k %w;APPEND k %w;INCRBYFLOAT k %f;SETBIT k %n 1;SET k %i",
+    "SETWITHETAG k %w;SETIFGREATER k %w %i;SETIFMATCH k %i %i;APPEND k %w;INCR k",
+    "ZADD k %f %i;ZADD k %f %i %f %w;ZPEXPIREAT k %i MEMBERS 2 %i %w;ZPOPMIN k",
     "PFADD k %w;PFADD k %i %f",
     "RPUSH k %w;LPUSH k %i %w;LSET k 0 %w;LPOP k",
     "SADD k %i;SADD k %i;SADD k %w;SPEXPIREAT k %i MEMBERS 1 %i",

@@ -332,6 +332,7 @@ impl Changes {
         self.touch_unrequested(db, key);
         let (class, event, command) = match expired.kind {
             Kind::Set => (Class::SET, "sexpired", b"SREM"),
+            Kind::Zset => (Class::ZSET, "zexpired", b"ZREM"),
             _ => (Class::HASH, "hexpired", b"HDEL"),
         };
         self.notify(db, key, class, event);

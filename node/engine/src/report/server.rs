@@ -85,7 +85,7 @@ impl Server {
         out.text("redis_mode", self.mode);
         out.text("os", process::system_name());
         out.number("arch_bits", usize::BITS.into());
-        out.text("monotonic_clock", "POSIX clock_gettime");
+        out.text("monotonic_clock", process::MONOTONIC_CLOCK);
         out.text("multiplexing_api", MULTIPLEXING_API);
         let transport = match self.uses_io_uring {
             true => "io_uring",

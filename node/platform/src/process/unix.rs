@@ -13,6 +13,8 @@ use crate::check;
 
 /// What a user types before a PID to kill a process.
 pub const KILL_COMMAND: &str = "kill -9";
+/// The source of `Instant`.
+pub const MONOTONIC_CLOCK: &str = "POSIX clock_gettime";
 
 impl CpuTime {
     /// Returns the CPU time of this process.
@@ -76,9 +78,8 @@ pub fn raise_file_limit(wanted: u64) -> io::Result<RaisedLimit> {
     let before = limit.rlim_cur;
     limit.rlim_cur = wanted.min(limit.rlim_max);
     // SAFETY: `limit` is readable for the call.
-    while limit.rlim_cur > before
-        && unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit) } != 0
-    {
+    let set = |limit: &libc::rlimit| unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, limit) } == 0;
+    while limit.rlim_cur > before && !set(&limit) {
         // macOS has a maximum below the hard limit that it reports.
         limit.rlim_cur -= limit.rlim_cur.div_ceil(16);
     }

@@ -25,6 +25,7 @@ use super::{CpuTime, RaisedLimit};
 use crate::check;
 
 pub const KILL_COMMAND: &str = "taskkill /F /PID";
+pub const MONOTONIC_CLOCK: &str = "QueryPerformanceCounter";
 /// The fixed limit on the handles of a process.
 const HANDLES_MAX: u64 = 1 << 24;
 

@@ -20,7 +20,9 @@ impl NotifySocket {
     pub fn open(name: &OsStr) -> io::Result<Self> {
         let address = match name.as_encoded_bytes().strip_prefix(b"@") {
             #[cfg(target_os = "linux")]
-            Some(name) => std::os::linux::net::SocketAddrExt::from_abstract_name(name)?,
+            Some(name) => {
+                <SocketAddr as std::os::linux::net::SocketAddrExt>::from_abstract_name(name)?
+            }
             #[cfg(target_os = "macos")]
             Some(_) => return Err(unsupported("only Linux has abstract sockets")),
             None => SocketAddr::from_pathname(name)?,

@@ -1,4 +1,4 @@
-//! Expiry of hash fields and set members, both called fields here.
+//! Expiry of hash fields and of the members of sets and sorted sets, all called fields here.
 //!
 //! Each key with field TTLs is indexed at or before its earliest field expiry, so expired fields are found without
 //! scanning. Callers that change field TTLs must call [`Db::update_field_expiry`]; inserted and removed keys are
@@ -136,6 +136,7 @@ fn fields_of(entry: &mut Entry) -> Option<&mut Hash> {
     match entry.kind() {
         Kind::Hash => entry.hash_mut(),
         Kind::Set => entry.set_mut()?.backing_hash_mut(),
+        Kind::Zset => entry.zset_mut()?.ttls_mut(),
         _ => None,
     }
 }
@@ -145,6 +146,7 @@ fn indexed_expiry(entry: &Entry) -> Option<i64> {
     match entry.value() {
         ValueRef::Hash(hash) => hash.indexed_expiry(),
         ValueRef::Set(set) => set.backing_hash()?.indexed_expiry(),
+        ValueRef::Zset(zset) => zset.ttls()?.indexed_expiry(),
         _ => None,
     }
 }
@@ -154,6 +156,7 @@ pub(super) fn reset_index_state(value: &mut Value) -> bool {
     let hash = match value {
         Value::Hash(hash) => Some(hash),
         Value::Set(set) => set.backing_hash_mut(),
+        Value::Zset(zset) => zset.ttls_mut(),
         _ => None,
     };
     let Some(hash) = hash else {
@@ -165,7 +168,7 @@ pub(super) fn reset_index_state(value: &mut Value) -> bool {
 }
 
 impl Db {
-    /// Returns the number of hashes and sets with field TTLs.
+    /// Returns the number of keys with field TTLs.
     pub fn keys_with_field_ttls(&self) -> usize {
         self.field_expiry.len
     }
@@ -222,6 +225,34 @@ impl Db {
     pub fn expire_due_fields(&mut self, key: &[u8]) {
         if self.may_expire_fields() {
             self.expire_fields_with(key, |hash, out| hash.remove_expired(LAZY_EXPIRE_MAX, out));
+        }
+    }
+
+    /// Removes all expired members if `key` is a sorted set. The removal is propagated before the current command, so
+    /// call this before the command reads or writes the key. The lookups of sorted sets do.
+    #[inline]
+    pub fn expire_members(&mut self, key: &[u8]) {
+        if self.may_expire_fields() {
+            self.expire_due_members(key);
+        }
+    }
+
+    #[cold]
+    fn expire_due_members(&mut self, key: &[u8]) {
+        let Some(ValueRef::Zset(zset)) = self.peek(key) else {
+            return;
+        };
+        if zset
+            .ttls()
+            .and_then(Hash::min_expiry)
+            .is_some_and(|time| time <= self.now_ms)
+        {
+            // A reader cannot wait for the snapshot.
+            self.save_before_write(key);
+            while self
+                .expire_fields_with(key, |hash, out| hash.remove_expired(LAZY_EXPIRE_MAX, out))
+                > 0
+            {}
         }
     }
 
@@ -290,10 +321,20 @@ impl Db {
             return 0;
         };
         take(value, &mut fields);
-        let (count, key_deleted) = (fields.len(), value.is_empty());
+        let (count, mut key_deleted) = (fields.len(), value.is_empty());
         let has_more = value.min_expiry().is_some_and(|time| time <= now_ms);
         if count == 0 {
             return 0;
+        }
+        if let Some(zset) = self
+            .tables
+            .get_mut_hashed(hash, key)
+            .and_then(Entry::zset_mut)
+        {
+            for member in &fields {
+                zset.remove(member);
+            }
+            key_deleted = zset.is_empty();
         }
         let kind = self.tables.get_hashed(hash, key).map(Entry::kind);
         if key_deleted {

@@ -15,6 +15,7 @@ type Contents = BTreeMap<Vec<u8>, (String, Option<i64>)>;
 
 fn text(value: ValueRef<'_>) -> String {
     let mut parts: Vec<String> = match value {
+        ValueRef::Tagged(it) => vec![format!("{it:?}")],
         ValueRef::String(text) => vec![format!("{:?}", text.to_vec())],
         ValueRef::List(list) => {
             let elements = list.iter().enumerate();
@@ -196,7 +197,8 @@ impl Clients {
                 db.set_expire_at(&key, Some(at));
             }
             4 => {
-                let _wrong_type = db.edit_string(&key, |bytes| bytes.extend_from_slice(b"!"));
+                let _wrong_type =
+                    db.edit_string(&key, |bytes| bytes.extend_from_slice(b"!"), |_| true);
             }
             5 => {
                 if let Ok(Some(list)) = db.list_mut(&key) {

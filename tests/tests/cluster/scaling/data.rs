@@ -49,12 +49,14 @@ fn shorten<K: Ord, V>(elements: &mut BTreeMap<K, V>) {
 }
 
 /// Returns a node's keys, and the replies that show element TTLs and functions.
-fn read(cluster: &Cluster, number: usize) -> (Contents, [Value; 3]) {
+fn read(cluster: &Cluster, number: usize) -> (Contents, [Value; 5]) {
     let mut client = cluster.client(number);
     client.line("READONLY").expect("the node replies");
     let lines = [
         "HPEXPIRETIME {b}fields FIELDS 2 a b",
         "SPEXPIRETIME {b}members MEMBERS 2 a b",
+        "ZPEXPIRETIME {b}scores MEMBERS 2 a b",
+        "GETWITHETAG {b}tagged",
         "FUNCTION LIST WITHCODE",
     ];
     (
@@ -70,6 +72,9 @@ fn all_types_ttls_and_functions_reach_the_target_its_replica_and_their_aofs() {
     for line in [
         "HSET {b}fields a 1 b 2",
         "SADD {b}members a b",
+        "SETIFGREATER {b}tagged v 7",
+        "ZADD {b}scores 1 a 2 b",
+        &format!("ZPEXPIREAT {{b}}scores {FAR_FUTURE} MEMBERS 1 a"),
         &format!("HPEXPIREAT {{b}}fields {FAR_FUTURE} FIELDS 1 a"),
         &format!("SPEXPIREAT {{b}}members {FAR_FUTURE} MEMBERS 1 a"),
     ] {

@@ -40,9 +40,8 @@ pub(super) fn bitop(call: &mut Call<'_>) -> CommandResult {
         )));
     }
     // Operations take a word at a time.
-    work::check_sources(call, args.from(3), |value| match value {
-        ValueRef::String(it) => it.len() / 8,
-        _ => 0,
+    work::check_sources(call, args.from(3), |value| {
+        value.as_string().map_or(0, |it| it.len() / 8)
     })?;
     let db = &mut *call.keys;
     for key in args.from(3) {
@@ -50,9 +49,9 @@ pub(super) fn bitop(call: &mut Call<'_>) -> CommandResult {
     }
     let sources: Vec<Cow<'_, [u8]>> = args
         .from(3)
-        .map(|key| match db.view(key) {
-            Some(ValueRef::String(StrRef::Bytes(bytes))) => Cow::Borrowed(bytes),
-            Some(ValueRef::String(number)) => Cow::Owned(number.to_vec()),
+        .map(|key| match db.view(key).and_then(ValueRef::as_string) {
+            Some(StrRef::Bytes(bytes)) => Cow::Borrowed(bytes),
+            Some(number) => Cow::Owned(number.to_vec()),
             _ => Cow::default(),
         })
         .collect();
@@ -67,7 +66,8 @@ pub(super) fn bitop(call: &mut Call<'_>) -> CommandResult {
         call.changes
             .before_overwrite(call.keys, call.db, target, Kind::String);
         // `Edited` is a string with the `raw` encoding; `None` means no TTL.
-        call.keys.insert(target, Value::Edited(result), None);
+        let value = call.keys.inherit_etag(target, Value::Edited(result));
+        call.keys.insert(target, value, None);
         call.changes.modified(call.db, target, Class::STRING, "set");
     } else if db.delete(target) {
         if !portable {

@@ -126,21 +126,25 @@ fn read(call: &mut Call<'_>, steps: &[Step]) -> CommandResult {
 
 fn write(call: &mut Call<'_>, steps: &[Step], len: usize) -> CommandResult {
     let (key, reply) = (call.args.at(1), &mut call.reply);
-    let (changes, is_longer) = call.keys.edit_string(key, |bytes| {
-        let (mut changes, is_longer) = (0, zero_extend(bytes, len));
-        reply.array(steps.len());
-        for step in steps {
-            match step.run(bytes) {
-                StepResult::Read(number) => reply.integer(number),
-                StepResult::Overflowed => reply.null(),
-                StepResult::Written { value, is_changed } => {
-                    reply.integer(value);
-                    changes += usize::from(is_changed || is_longer);
+    let (changes, is_longer) = call.keys.edit_string(
+        key,
+        |bytes| {
+            let (mut changes, is_longer) = (0, zero_extend(bytes, len));
+            reply.array(steps.len());
+            for step in steps {
+                match step.run(bytes) {
+                    StepResult::Read(number) => reply.integer(number),
+                    StepResult::Overflowed => reply.null(),
+                    StepResult::Written { value, is_changed } => {
+                        reply.integer(value);
+                        changes += usize::from(is_changed || is_longer);
+                    }
                 }
             }
-        }
-        (changes, is_longer)
-    })?;
+            (changes, is_longer)
+        },
+        |&(changes, is_longer)| changes > 0 || is_longer,
+    )?;
     if changes > 0 {
         call.changes
             .modified_by(changes, call.db, key, Class::STRING, "setbit");

@@ -32,14 +32,18 @@ fn setbit(call: &mut Call<'_>) -> CommandResult {
         _ => return Err(BAD_BIT),
     };
     let (at, mask) = byte_and_mask(offset);
-    let (old, is_changed) = call.keys.edit_string(key, |bytes| {
-        let is_longer = zero_extend(bytes, at + 1);
-        let old = bytes[at] & mask != 0;
-        if old != bit {
-            bytes[at] ^= mask;
-        }
-        (old, is_longer || old != bit)
-    })?;
+    let (old, is_changed) = call.keys.edit_string(
+        key,
+        |bytes| {
+            let is_longer = zero_extend(bytes, at + 1);
+            let old = bytes[at] & mask != 0;
+            if old != bit {
+                bytes[at] ^= mask;
+            }
+            (old, is_longer || old != bit)
+        },
+        |&(_, is_changed)| is_changed,
+    )?;
     if is_changed {
         call.changes.modified(call.db, key, Class::STRING, "setbit");
     }

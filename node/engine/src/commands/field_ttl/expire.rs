@@ -1,4 +1,4 @@
-//! Commands that set and remove the TTLs of hash fields and set members.
+//! Commands that set and remove the TTLs of elements.
 
 use super::options::parse_expiry;
 use super::{ElementKind, record_removed};

@@ -1,4 +1,4 @@
-//! TTLs of hash fields and set members, together called elements here.
+//! TTLs of hash fields and of the members of sets and sorted sets, together called elements here.
 
 pub(super) mod expire;
 pub(super) mod options;
@@ -6,21 +6,23 @@ pub(super) mod query;
 
 use almandine_catalog::CommandError;
 use almandine_catalog::events::Class;
-use almandine_storage::{Db, Hash, Rng, Set, Thresholds};
+use almandine_storage::{Db, Hash, Rng, Set, Thresholds, Zset};
 
 use super::Call;
 
-/// Whether a command operates on hash fields or set members.
+/// Whether a command operates on hash fields, set members or sorted set members.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ElementKind {
     Fields,
     Members,
+    SortedMembers,
 }
 
 /// A collection whose elements can have TTLs.
 pub(super) enum CollectionMut<'a> {
     Hash(&'a mut Hash),
     Set(&'a mut Set),
+    Zset(&'a mut Zset),
 }
 
 /// The keyspace event names and propagated commands for one kind of element.
@@ -54,12 +56,22 @@ const SET_NAMES: Names = Names {
     journal_delete: b"SREM",
 };
 
+const ZSET_NAMES: Names = Names {
+    class: Class::ZSET,
+    expire: "zexpire",
+    persist: "zpersist",
+    delete: "zrem",
+    journal_expire: b"ZPEXPIREAT",
+    journal_persist: b"ZPERSIST",
+    journal_delete: b"ZREM",
+};
+
 impl ElementKind {
     /// Returns the keyword that precedes the elements in a request.
     fn keyword(self) -> &'static str {
         match self {
             ElementKind::Fields => "FIELDS",
-            ElementKind::Members => "MEMBERS",
+            ElementKind::Members | ElementKind::SortedMembers => "MEMBERS",
         }
     }
 
@@ -67,7 +79,7 @@ impl ElementKind {
     fn noun(self) -> &'static str {
         match self {
             ElementKind::Fields => "field",
-            ElementKind::Members => "member",
+            ElementKind::Members | ElementKind::SortedMembers => "member",
         }
     }
 
@@ -75,6 +87,7 @@ impl ElementKind {
         match self {
             ElementKind::Fields => &HASH_NAMES,
             ElementKind::Members => &SET_NAMES,
+            ElementKind::SortedMembers => &ZSET_NAMES,
         }
     }
 
@@ -87,6 +100,7 @@ impl ElementKind {
         Ok(match self {
             ElementKind::Fields => db.hash_mut(key)?.map(CollectionMut::Hash),
             ElementKind::Members => db.set_mut(key)?.map(CollectionMut::Set),
+            ElementKind::SortedMembers => db.zset_mut(key)?.map(CollectionMut::Zset),
         })
     }
 }
@@ -97,6 +111,7 @@ impl CollectionMut<'_> {
         match self {
             CollectionMut::Hash(hash) => hash.expiry(element),
             CollectionMut::Set(set) => set.expiry(element),
+            CollectionMut::Zset(zset) => zset.expiry(element),
         }
     }
 
@@ -110,6 +125,7 @@ impl CollectionMut<'_> {
         match self {
             CollectionMut::Hash(hash) => hash.set_expiry(element, expire_at),
             CollectionMut::Set(set) => set.set_expiry(element, expire_at, limits, rng),
+            CollectionMut::Zset(zset) => zset.set_expiry(element, expire_at, limits, rng),
         }
     }
 
@@ -117,6 +133,7 @@ impl CollectionMut<'_> {
         match self {
             CollectionMut::Hash(hash) => hash.remove(element),
             CollectionMut::Set(set) => set.remove(element),
+            CollectionMut::Zset(zset) => zset.remove(element).is_some(),
         }
     }
 }

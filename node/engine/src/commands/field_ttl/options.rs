@@ -261,7 +261,7 @@ impl Options {
     ) -> Result<bool, CommandError> {
         let (all, none) = match kind {
             ElementKind::Fields => ("FXX", "FNX"),
-            ElementKind::Members => ("MXX", "MNX"),
+            ElementKind::Members | ElementKind::SortedMembers => ("MXX", "MNX"),
         };
         if args.is(i, all) || args.is(i, none) {
             return match self.if_elements.replace(args.is(i, all)) {

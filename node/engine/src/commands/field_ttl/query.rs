@@ -1,4 +1,6 @@
-//! Commands that read the TTLs of hash fields and set members.
+//! Commands that read the TTLs of elements.
+
+use almandine_storage::ValueRef;
 
 use super::ElementKind;
 use crate::commands::{Call, CommandResult};
@@ -38,16 +40,22 @@ fn reply_expiry(
 ) -> CommandResult {
     let (db, key) = (&mut *call.keys, call.args.at(1));
     // Avoid `collection_mut`: a lookup for writing makes a running snapshot serialize the key first.
-    let (hash, set) = match kind {
-        ElementKind::Fields => (db.hash(key)?, None),
-        ElementKind::Members => (None, db.set(key)?),
+    let value = match kind {
+        ElementKind::Fields => db.hash(key)?.map(ValueRef::Hash),
+        ElementKind::Members => db.set(key)?.map(ValueRef::Set),
+        ElementKind::SortedMembers => db.zset(key)?.map(ValueRef::Zset),
     };
     let first = kind.parse_list(call.args)?;
     call.reply.array(call.args.len() - first);
     for element in call.args.from(first) {
-        let time = match (hash, set) {
-            (Some(hash), _) => hash.expiry(element),
-            (None, set) => set.and_then(|set| set.expiry(element)),
+        let time = match value {
+            Some(ValueRef::Hash(hash)) => hash.expiry(element),
+            Some(ValueRef::Set(set)) => set.expiry(element),
+            // A replica still has the members that its primary has not removed yet.
+            Some(ValueRef::Zset(zset)) => zset
+                .expiry(element)
+                .filter(|at| at.is_none_or(|at| at > call.now_ms)),
+            _ => None,
         };
         call.reply.integer(match time {
             None => -2,

@@ -133,6 +133,7 @@ fn put(call: &mut Call<'_>, value: Value, expire_at: Option<i64>, options: Optio
     // Delete the old key so that its LRU/LFU data is discarded too.
     let no_evict = db.is_no_evict(key) == Some(true);
     let (old, new) = (call.changes.kind_before_overwrite(db, key), value.kind());
+    let value = db.inherit_etag(key, value);
     db.delete(key);
     db.insert(key, value, expire_at);
     if no_evict {

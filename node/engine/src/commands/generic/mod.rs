@@ -46,11 +46,12 @@ fn copy(call: &mut NodeCall<'_>) -> CommandResult {
     let old = call
         .changes
         .kind_before_overwrite(&mut call.dbs[target_db], target);
-    if is_possible && !is_target_missing {
-        // Delete first, so that the copy starts with fresh LRU/LFU data.
-        call.dbs[target_db].delete(target);
-    }
-    if is_possible && let Some((value, expire_at)) = call.dbs[call.db].duplicate(source) {
+    if is_possible && let Some((mut value, expire_at)) = call.dbs[call.db].duplicate(source) {
+        if !is_target_missing {
+            value = call.dbs[target_db].inherit_etag(target, value);
+            // Delete first, so that the copy starts with fresh LRU/LFU data.
+            call.dbs[target_db].delete(target);
+        }
         let new = value.kind();
         call.dbs[target_db].insert(target, value, expire_at);
         call.changes
@@ -82,6 +83,7 @@ fn move_(call: &mut NodeCall<'_>) -> CommandResult {
     }
     let is_possible = call.dbs[call.db].touch(key) && (!call.dbs[target_db].touch(key) || replaces);
     if is_possible && let Some((value, expire_at)) = call.dbs[call.db].take(key) {
+        let value = call.dbs[target_db].inherit_etag(key, value);
         call.dbs[target_db].insert(key, value, expire_at);
         call.changes
             .modified(call.db, key, Class::GENERIC, "move_from");
@@ -195,16 +197,18 @@ fn rename_key(call: &mut Call<'_>, replaces: bool) -> Result<bool, CommandError>
         return Ok(replaces);
     }
     let old = call.changes.kind_before_overwrite(db, target);
-    if db.touch(target) {
-        if !replaces {
-            return Ok(false);
-        }
-        db.delete(target);
+    let exists = db.touch(target);
+    if exists && !replaces {
+        return Ok(false);
     }
-    let Some((value, expire_at)) = db.take(source) else {
+    let Some((mut value, expire_at)) = db.take(source) else {
         return Err(CommandError::NO_SUCH_KEY);
     };
     let new = value.kind();
+    if exists {
+        value = db.inherit_etag(target, value);
+        db.delete(target);
+    }
     db.insert(target, value, expire_at);
     call.changes
         .modified(call.db, source, Class::GENERIC, "rename_from");

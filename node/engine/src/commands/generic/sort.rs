@@ -382,7 +382,7 @@ fn resolve_pattern<'a>(db: &'a mut Db, pattern: &[u8], element: &'a [u8]) -> Opt
     };
     let key = [before, element, after].concat();
     match (db.get(&key)?, field) {
-        (ValueRef::String(value), None) => Some(value),
+        (value, None) => value.as_string(),
         (ValueRef::Hash(hash), Some(field)) => hash.get(field),
         _ => None,
     }

@@ -59,7 +59,7 @@ fn simd(call: &mut Call<'_>) -> CommandResult {
 fn make_dense(call: &mut Call<'_>, key: &[u8]) -> Result<bool, CommandError> {
     let was_sparse = call
         .keys
-        .edit_string(key, hyperloglog::make_dense)?
+        .edit_string(key, hyperloglog::make_dense, |_| false)?
         .map_err(corrupt)?;
     call.changes.dirty += u64::from(was_sparse);
     Ok(was_sparse)

@@ -37,16 +37,20 @@ fn pfadd(call: &mut Call<'_>) -> CommandResult {
     let sparse_max = call.params.hll_sparse_max_bytes;
     let db = &mut *call.keys;
     let is_new = read(db, key)?.is_none();
-    let added = db.edit_string(key, |bytes| -> Result<usize, Corrupt> {
-        if is_new {
-            *bytes = hyperloglog::empty();
-        }
-        let added = hyperloglog::add(bytes, elements, sparse_max)?;
-        if is_new || added > 0 {
-            hyperloglog::invalidate_cache(bytes);
-        }
-        Ok(added)
-    })?;
+    let added = db.edit_string(
+        key,
+        |bytes| -> Result<usize, Corrupt> {
+            if is_new {
+                *bytes = hyperloglog::empty();
+            }
+            let added = hyperloglog::add(bytes, elements, sparse_max)?;
+            if is_new || added > 0 {
+                hyperloglog::invalidate_cache(bytes);
+            }
+            Ok(added)
+        },
+        |added| matches!(added, Ok(1..)),
+    )?;
     let changes = usize::from(is_new) + added.map_err(corrupt)?;
     if changes > 0 {
         call.changes
@@ -76,12 +80,16 @@ fn count_one(call: &mut Call<'_>) -> Result<u64, CommandError> {
     if let Some(count) = hyperloglog::cached_cardinality(bytes) {
         // The empty edit converts the string to `raw`, which OBJECT ENCODING reports in Redis after PFCOUNT.
         if db.string_encoding(key) == Some(StringEncoding::Embstr) {
-            db.edit_string(key, |_| ())?;
+            db.edit_string(key, |_| (), |_| false)?;
         }
         return Ok(count);
     }
     let count = hyperloglog::count(bytes).map_err(corrupt)?;
-    db.edit_string(key, |bytes| hyperloglog::cache_cardinality(bytes, count))?;
+    db.edit_string(
+        key,
+        |bytes| hyperloglog::cache_cardinality(bytes, count),
+        |_| false,
+    )?;
     call.changes.touch(call.db, key);
     call.changes.dirty += 1;
     Ok(count)
@@ -104,11 +112,15 @@ fn merge_keys(call: &mut Call<'_>) -> Result<Registers, CommandError> {
 fn pfmerge(call: &mut Call<'_>) -> CommandResult {
     let (key, union) = (call.args.at(1), merge_keys(call)?);
     let sparse_max = call.params.hll_sparse_max_bytes;
-    let written = call.keys.edit_string(key, |bytes| -> Result<(), Corrupt> {
-        union.write(bytes, sparse_max)?;
-        hyperloglog::invalidate_cache(bytes);
-        Ok(())
-    })?;
+    let written = call.keys.edit_string(
+        key,
+        |bytes| -> Result<(), Corrupt> {
+            union.write(bytes, sparse_max)?;
+            hyperloglog::invalidate_cache(bytes);
+            Ok(())
+        },
+        Result::is_ok,
+    )?;
     written.map_err(corrupt)?;
     call.changes.modified(call.db, key, Class::STRING, "pfadd");
     call.reply.ok();

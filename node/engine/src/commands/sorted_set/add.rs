@@ -103,9 +103,11 @@ pub(in crate::commands) fn put<'a>(
     // Like Redis, choose the encoding by the number of pairs, even if members repeat.
     zset.prepare_insert(pairs.len(), 0, call.thresholds, call.rng);
     let (mut added, mut updated, mut last) = (0, 0, Ok(None));
+    let mut has_persisted = false;
     for pair in pairs {
         let (score, member) = pair?;
         last = options.apply(zset, member, score, call.thresholds, call.rng);
+        has_persisted |= !options.increments && matches!(last, Ok(Some(_))) && zset.persist(member);
         match last {
             Ok(Some(Applied { is_new: true, .. })) => added += 1,
             Ok(Some(Applied {
@@ -115,7 +117,10 @@ pub(in crate::commands) fn put<'a>(
             Err(_) => break,
         }
     }
-    if added + updated > 0 {
+    if has_persisted {
+        call.keys.update_field_expiry(key);
+    }
+    if added + updated > 0 || has_persisted {
         let event = if options.increments { "zincr" } else { "zadd" };
         call.changes.modified(call.db, key, Class::ZSET, event);
     }

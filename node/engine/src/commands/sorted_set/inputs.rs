@@ -55,6 +55,7 @@ impl Aggregate {
 impl<'a> Input<'a> {
     /// Looks up `key` as an input of weight 1. A missing key is empty.
     pub(super) fn find(db: &mut Db, key: &'a [u8]) -> Result<Self, CommandError> {
+        db.expire_members(key);
         let size = match db.get(key) {
             None => 0,
             Some(ValueRef::Zset(zset)) => zset.len(),

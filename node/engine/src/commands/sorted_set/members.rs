@@ -101,10 +101,10 @@ fn zscan(call: &mut Call<'_>) -> CommandResult {
         return Ok(());
     };
     let mut digits = itoa::Buffer::new();
-    // Redis formats ZSCAN scores differently for the skiplist encoding (`Indexed` here): with `%.17g`.
-    let print: fn(&mut Reply<'_>, f64) = match zset {
-        Zset::Packed(_) => |reply, score| reply.bulk_double(score),
-        Zset::Indexed(_) => |reply, score| reply.bulk_double_g17(score),
+    // Redis formats ZSCAN scores differently for the skiplist encoding: with `%.17g`.
+    let print: fn(&mut Reply<'_>, f64) = match zset.packed() {
+        Some(_) => |reply, score| reply.bulk_double(score),
+        None => |reply, score| reply.bulk_double_g17(score),
     };
     options?.page(&mut call.reply, cursor, |cursor, page| {
         zset.scan(cursor, &mut |member, score| {

@@ -10,6 +10,7 @@ pub(super) mod pop;
 pub(super) mod random;
 pub(super) mod range;
 pub(super) mod range_ops;
+pub(super) mod ttl;
 
 use almandine_catalog::events::Class;
 
@@ -20,5 +21,7 @@ fn record_removal(call: &mut Call<'_>, key: &[u8], event: &'static str) {
     call.changes.modified(call.db, key, Class::ZSET, event);
     if call.keys.remove_if_empty(key) {
         call.changes.notify(call.db, key, Class::GENERIC, "del");
+    } else if call.keys.keys_with_field_ttls() > 0 {
+        call.keys.update_field_expiry(key);
     }
 }

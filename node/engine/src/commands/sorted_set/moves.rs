@@ -130,8 +130,10 @@ fn move_members(call: &mut Call<'_>, selection: &Selection<'_>) -> Result<bool, 
         call.reply.null_array();
         return Ok(false);
     }
+    let mut expiries = Vec::new();
     if let Some(from) = db.zset_mut(source)? {
         for (member, _) in &chosen {
+            expiries.push(from.stored_expiry(StrRef::Bytes(member)));
             from.remove(member);
         }
     }
@@ -151,10 +153,13 @@ fn move_members(call: &mut Call<'_>, selection: &Selection<'_>) -> Result<bool, 
         call.rng,
     );
     let mut changed = 0;
-    for (member, score) in &chosen {
+    for ((member, score), expiry) in chosen.iter().zip(expiries) {
+        let old_expiry = to.stored_expiry(StrRef::Bytes(member));
         let old = to.set(member, *score, call.thresholds, call.rng);
-        changed += usize::from(old != Some(*score));
+        to.set_expiry(member, expiry, call.thresholds, call.rng);
+        changed += usize::from((old, old_expiry) != (Some(*score), expiry));
     }
+    call.keys.update_field_expiry(target);
     if changed > 0 {
         call.changes
             .modified_by(changed, call.db, target, Class::ZSET, "zadd");

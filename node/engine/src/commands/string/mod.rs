@@ -2,6 +2,7 @@
 
 mod condition;
 mod entries;
+pub(super) mod etag;
 mod increx;
 mod lcs;
 mod set;
@@ -57,9 +58,9 @@ fn mget(call: &mut Call<'_>) -> CommandResult {
 
 #[inline]
 pub(crate) fn mget_element(db: &mut Db, key: &[u8], reply: &mut Reply<'_>) {
-    match db.get(key) {
-        Some(ValueRef::String(StrRef::Int(n))) => reply.bulk_integer(n),
-        Some(ValueRef::String(StrRef::Bytes(bytes))) => reply.bulk(bytes),
+    match db.get(key).and_then(ValueRef::as_string) {
+        Some(StrRef::Int(n)) => reply.bulk_integer(n),
+        Some(StrRef::Bytes(bytes)) => reply.bulk(bytes),
         _ => reply.null(),
     }
 }
@@ -79,10 +80,14 @@ fn append(call: &mut Call<'_>) -> CommandResult {
         db.set_string(key, suffix, Ttl::Clear);
         suffix.len()
     } else {
-        db.edit_string(key, |bytes| {
-            bytes.extend_from_slice(suffix);
-            bytes.len()
-        })?
+        db.edit_string(
+            key,
+            |bytes| {
+                bytes.extend_from_slice(suffix);
+                bytes.len()
+            },
+            |_| true,
+        )?
     };
     call.changes.modified(call.db, key, Class::STRING, "append");
     call.reply.length(length);
@@ -100,14 +105,18 @@ fn setrange(call: &mut Call<'_>) -> CommandResult {
         return Ok(());
     }
     check_length(call, offset, patch.len())?;
-    let length = call.keys.edit_string(key, |bytes| {
-        let end = offset + patch.len();
-        if bytes.len() < end {
-            bytes.resize(end, 0);
-        }
-        bytes[offset..end].copy_from_slice(patch);
-        bytes.len()
-    })?;
+    let length = call.keys.edit_string(
+        key,
+        |bytes| {
+            let end = offset + patch.len();
+            if bytes.len() < end {
+                bytes.resize(end, 0);
+            }
+            bytes[offset..end].copy_from_slice(patch);
+            bytes.len()
+        },
+        |_| true,
+    )?;
     call.changes
         .modified(call.db, key, Class::STRING, "setrange");
     call.reply.length(length);

@@ -41,6 +41,8 @@ pub static COMMAND_LISTS: &[&[Command]] = &[
     super::server::COMMANDS,
     super::set::COMMANDS,
     super::set::ttl::COMMANDS,
+    super::string::etag::COMMANDS,
+    super::sorted_set::ttl::COMMANDS,
     super::sorted_set::add::COMMANDS,
     super::sorted_set::range_ops::COMMANDS,
     super::sorted_set::combine::COMMANDS,

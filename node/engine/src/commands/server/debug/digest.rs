@@ -112,6 +112,10 @@ impl Digest {
         self.mix(&type_number(value.kind()).to_be_bytes());
         match value {
             ValueRef::String(value) => self.mix_string(value),
+            ValueRef::Tagged(it) => {
+                self.mix_string(it.text());
+                self.mix(&it.etag().to_be_bytes());
+            }
             ValueRef::List(list) => list.iter().for_each(|element| self.mix_string(element)),
             ValueRef::Set(set) => set
                 .iter()
@@ -142,6 +146,9 @@ impl Digest {
                     item.mix_string(member);
                     write_shortest(&mut text, score);
                     item.mix(&text);
+                    if let Some(at) = zset.stored_expiry(member) {
+                        item.mix(&at.to_be_bytes());
+                    }
                     self.xor(&item.0);
                 }
             }

@@ -1,0 +1,66 @@
+//! Serialization of a string with an ETag: a module value that consists of the string and the ETag.
+
+use std::borrow::Cow;
+
+use super::Collection;
+use crate::aof::RequestBuilder;
+use crate::db::EncodeCursor;
+use crate::rdb::decoder::{Decoder, ReadFn};
+use crate::rdb::error::DecodeError;
+use crate::rdb::incremental::PartWriter;
+use crate::rdb::input::Input;
+use crate::rdb::module::{self, module_opcode};
+use crate::rdb::version::Version;
+use crate::{Tagged, Value};
+
+impl Collection for Tagged {
+    fn size(&self) -> usize {
+        1
+    }
+
+    fn encoding(&self) -> &'static str {
+        "raw"
+    }
+
+    fn memory(&self, _: usize) -> usize {
+        self.bytes.memory()
+    }
+
+    /// Module values are found by their type ID.
+    fn rdb_reader<I: Input>(_: u8, _: Version) -> Option<ReadFn<I>> {
+        None
+    }
+
+    fn rdb_type(&self) -> u8 {
+        module::VALUE
+    }
+
+    fn rdb_head(&self) -> Result<Cow<'_, [u8]>, usize> {
+        Err(module::TAGGED_STRING as usize)
+    }
+
+    fn write_rdb(&self, part_writer: &mut PartWriter<'_>) -> bool {
+        let is_done = part_writer.module_string(self.bytes.as_slice());
+        if is_done {
+            part_writer.module_uint(self.etag.cast_unsigned());
+            part_writer.length(module_opcode::END);
+        }
+        is_done
+    }
+
+    fn aof_request(&self, builder: &mut RequestBuilder<'_>, _: &mut EncodeCursor) -> bool {
+        builder.begin(&[b"SETWITHETAG"]);
+        builder.add(self.text());
+        builder.add_display("MINETAG");
+        builder.add_display(self.etag);
+        true
+    }
+}
+
+impl<I: Input> Decoder<I> {
+    pub(crate) fn tagged_string(&mut self) -> Result<Value, DecodeError> {
+        let (bytes, etag) = (self.module_bytes()?, self.module_narrow()?);
+        self.expect_opcode(module_opcode::END)?;
+        Ok(Value::Tagged(Tagged::new(etag, bytes.into())))
+    }
+}

@@ -68,3 +68,18 @@ fn etags_and_member_ttls_survive_replication_and_both_forms_of_files() {
         assert!(are_equal(&primary));
     }
 }
+
+#[test]
+fn a_replay_cannot_set_a_member_ttl_that_no_snapshot_can_hold() {
+    let node = TestNode::start();
+    let mut client = node.client();
+    let mut fails = |line| client.line(line).expect("a reply").is_error();
+    assert!(!fails("ZADD z 1 m"));
+    assert!(!fails(
+        "BACKUP REPLAY ZPEXPIREAT z 70368744177663 MEMBERS 1 m"
+    ));
+    assert!(fails(
+        "BACKUP REPLAY ZPEXPIREAT z 70368744177664 MEMBERS 1 m"
+    ));
+    assert!(!fails("DEBUG RELOAD"));
+}

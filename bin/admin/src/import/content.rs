@@ -240,9 +240,13 @@ impl Content {
 
     /// Appends the requests that replace the job's key with this value.
     pub(super) fn write(&self, expiry: Option<Expiry>, job: &mut Job) {
-        push::<&str>(job, "UNLINK", &[]);
         match self {
-            Content::String(bytes) => push(job, "SET", &[bytes]),
+            // SET replaces any type too, and does not lower the key's ETag.
+            Content::String(bytes) | Content::Tagged(bytes, _) => push(job, "SET", &[bytes]),
+            _ => push::<&str>(job, "UNLINK", &[]),
+        }
+        match self {
+            Content::String(_) => {}
             Content::Tagged(bytes, etag) => push(
                 job,
                 "SETWITHETAG",
@@ -301,10 +305,12 @@ impl Fetch {
     pub(super) fn accept(&mut self, request: &Request, reply: Value) {
         let command = request.command;
         match error_text(&reply) {
-            // Old versions and Garnet's cluster mode have no ETags. A denial fails the key, whose ETag would be lost.
+            // Old versions and Garnet's cluster mode have no ETags. Other errors fail the key, to keep its ETag.
             Some(error)
                 if command == "GETWITHETAG"
-                    && (error.starts_with("ERR") || error.starts_with("WRONGTYPE")) =>
+                    && (is_unknown_command(&error)
+                        || error.to_ascii_lowercase().contains("cluster mode")
+                        || error.starts_with("WRONGTYPE")) =>
             {
                 *self = Fetch::new(&Kind::String)
             }

@@ -126,10 +126,10 @@ fn listeners(params: &Params) -> Vec<String> {
     let binds: String = binds.collect();
     let on_port =
         |name: &str, port: u16| (port != 0).then(|| format!("name={name}{binds},port={port}"));
-    let unix = format!("name=unix,bind={}", params.unixsocket);
+    let socket = format!("name=unix,bind={}", params.unixsocket);
     let all = [
         on_port("tcp", params.port),
-        (!params.unixsocket.is_empty()).then_some(unix),
+        (!params.unixsocket.is_empty()).then_some(socket),
         on_port("tls", params.tls_port),
     ];
     all.into_iter().flatten().collect()

@@ -1,6 +1,8 @@
 //! Commands that set and remove the TTLs of elements.
 
-use super::options::parse_expiry;
+use almandine_catalog::CommandError;
+
+use super::options::{EXPIRY_MAX_MS, parse_expiry};
 use super::{ElementKind, record_removed};
 use crate::commands::expiry::ExpiryUnit;
 use crate::commands::{Call, CommandResult};
@@ -15,6 +17,10 @@ pub(in crate::commands) fn expire(
     let (args, key) = (call.args, call.args.at(1));
     kind.collection_mut(call.keys, key)?;
     let at = parse_expiry(call, 2, unit)?;
+    // Also in a replay: a snapshot with a later time would not load.
+    if at > EXPIRY_MAX_MS && matches!(kind, ElementKind::SortedMembers) {
+        return Err(CommandError::invalid_expire(call.command.name));
+    }
     let (condition, arg_range) = kind.parse_expire_options(args)?;
     let (has_passed, mut changed) = (at <= call.now_ms, Vec::new());
     let mut collection = kind.collection_mut(call.keys, key)?;

@@ -9,7 +9,7 @@ use crate::commands::Call;
 use crate::commands::expiry::ExpiryUnit;
 
 /// The latest expiry time that a client may set, in Unix milliseconds.
-const EXPIRY_MAX_MS: i64 = (1 << 46) - 1;
+pub(super) const EXPIRY_MAX_MS: i64 = (1 << 46) - 1;
 
 const TOO_FEW: CommandError = CommandError::new("ERR wrong number of arguments");
 

@@ -101,6 +101,8 @@ fn every_value_is_restored_from_its_dump() {
                 let Some(payload) = reply.bytes() else {
                     continue;
                 };
+                // Replacing a key would raise its ETag.
+                fixture.run("DEL copy");
                 let reply = fixture
                     .request(&[&b"RESTORE"[..], b"copy", b"0", payload, b"REPLACE"].map(Vec::from));
                 let [original, copy] = [&b"k"[..], b"copy"]

@@ -59,7 +59,7 @@ impl Key {
         Slot::of(self.name.as_bytes()).index()
     }
 
-    /// A tenth of the keys get an ETag, which counts the writes instead.
+    /// A tenth of the keys get an ETag.
     fn has_etag(&self) -> bool {
         self.name.ends_with('7')
     }
@@ -102,17 +102,15 @@ pub(super) fn find(client: &mut Client, keys: &[Key]) -> Result<Vec<bool>, Strin
     // Only a cluster needs this.
     client.line("READONLY").map_err(|error| error.to_string())?;
     let values = for_each(client, keys, |key| vec!["GETWITHETAG", &key.name])?;
-    let check = |(key, reply): (&Key, Value)| match reply.elements() {
-        Some(found)
-            if found
-                != [
-                    Value::Integer(key.has_etag().into()),
-                    Value::bulk(key.name.as_str()),
-                ] =>
+    let check = |(key, reply): (&Key, Value)| match reply.elements().as_deref() {
+        None => Ok(false),
+        // An operation that is retried with REPLACE raises the ETag.
+        Some([Value::Integer(etag), value])
+            if (*etag > 0) == key.has_etag() && value.bytes() == Some(key.name.as_bytes()) =>
         {
-            Err(format!("{key:?} has the ETag and value {found:?}"))
+            Ok(true)
         }
-        found => Ok(found.is_some()),
+        Some(found) => Err(format!("{key:?} has the ETag and value {found:?}")),
     };
     keys.iter().zip(values).map(check).collect()
 }

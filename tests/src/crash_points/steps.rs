@@ -272,7 +272,9 @@ fn migration_label(body: &[u8]) -> Option<Sent> {
         .filter(|(kind, _)| kind.is_ascii_uppercase())?;
     let has = |word: &[u8]| memchr::memmem::find(payload, word).is_some();
     let label = match kind {
-        b'D' if has(b"APPEND") && !has(b"saved:") => "a client's write".to_owned(),
+        b'D' if (has(b"APPEND") || has(b"SETWITHETAG")) && !has(b"saved:") => {
+            "a client's write".to_owned()
+        }
         // Polls repeat for as long as the target is not ready.
         b'N' => return None,
         kind => format!("migration frame {}", char::from(*kind)),

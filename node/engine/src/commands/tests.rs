@@ -9,7 +9,8 @@ use super::testing::Fixture;
 const TYPES: &[&str] = &[
     "SET k %w;APPEND k %w;INCRBYFLOAT k %f;SETBIT k %n 1;SET k %i",
     "SETWITHETAG k %w;SETIFGREATER k %w %i;SETIFMATCH k %i %i;APPEND k %w;INCR k",
-    "ZADD k %f %i;ZADD k %f %i %f %w;ZPEXPIREAT k %i MEMBERS 2 %i %w;ZPOPMIN k",
+    // No score is -0, which becomes 0 when a set that has shrunk is packed again, as in Redis.
+    "ZADD k %r %i;ZADD k %n.3 %i -inf %w;ZPEXPIREAT k %i MEMBERS 2 %i %w;ZPOPMIN k",
     "PFADD k %w;PFADD k %i %f",
     "RPUSH k %w;LPUSH k %i %w;LSET k 0 %w;LPOP k",
     "SADD k %i;SADD k %i;SADD k %w;SPEXPIREAT k %i MEMBERS 1 %i",

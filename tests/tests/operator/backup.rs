@@ -484,3 +484,18 @@ fn settings_are_restored_on_request_and_need_no_permission_to_be_left_out() {
         assert_eq!(target.call(0, line), source.call(primary, line), "{line}");
     }
 }
+
+#[test]
+fn restoring_a_large_string_does_not_lower_its_etag() {
+    let (node, dir) = (start_node(&[]), Directory::new());
+    call(&node, &["SETWITHETAG", "k", &"v".repeat(17 << 20)]);
+    run(port(&node), &format!("backup {}", path(&dir, "b"))).success();
+    call(&node, &["SETIFGREATER", "k", "later", "50"]);
+    run(
+        port(&node),
+        &format!("restore {} --replace", path(&dir, "b")),
+    )
+    .success();
+    assert_eq!(call(&node, &["STRLEN", "k"]).integer(), Some(17 << 20));
+    assert!(call(&node, &["SETWITHETAG", "k", "v"]).integer() > Some(51));
+}

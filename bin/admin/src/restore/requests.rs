@@ -84,7 +84,11 @@ fn in_parts(entry: &Entry<'_>) -> Result<Job> {
         &mut encoded,
     );
     let mut job = new_job(entry);
-    job.push(&[b"UNLINK", key]);
+    match value.as_string() {
+        // SET replaces any type too, and does not lower the key's ETag.
+        Some(_) => job.push(&[b"SET", key, b""]),
+        None => job.push(&[b"UNLINK", key]),
+    }
     let mut reader = RequestReader::new(encoded.as_slice(), 0);
     while let Ok(command) = reader.next_command_or_transaction()? {
         for args in command.requests() {

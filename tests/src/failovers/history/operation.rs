@@ -10,10 +10,12 @@ use serde_json::json;
 use crate::resp::Value;
 
 const READ_SCRIPT: &str = "return redis.call('MGET', KEYS[1], KEYS[2])";
+/// Gives the second key an ETag, on which the replicas must agree from then on.
 const COMPARE_AND_APPEND_SCRIPT: &str = "\
 if redis.call('STRLEN', KEYS[1]) == tonumber(ARGV[2]) then
   redis.call('APPEND', KEYS[1], ARGV[1])
-  redis.call('APPEND', KEYS[2], ARGV[1])
+  local old = redis.call('GETWITHETAG', KEYS[2]) or {0, ''}
+  redis.call('SETIFMATCH', KEYS[2], old[2] .. ARGV[1], old[1])
 end
 return redis.call('MGET', KEYS[1], KEYS[2])";
 

@@ -39,6 +39,8 @@ pub enum KeyParser {
     Streams,
     /// STORE and STOREDIST name a target.
     Georadius,
+    /// Every argument but `*`.
+    Zcollect,
 }
 
 impl KeyParser {
@@ -52,6 +54,9 @@ impl KeyParser {
             KeyParser::Migrate => migrate(args, visit)?,
             KeyParser::Streams => xread(args, visit)?,
             KeyParser::Georadius => georadius(args, visit),
+            KeyParser::Zcollect => (1..args.len())
+                .filter(|at| args.at(*at) != b"*")
+                .for_each(|at| visit(key(at, KeyFlags::RW | KeyFlags::UPDATE))),
         }
         Ok(())
     }

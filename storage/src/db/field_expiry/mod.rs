@@ -270,6 +270,11 @@ impl Db {
         (!is_blocked).then_some(taken)
     }
 
+    /// Removes the expired fields of all keys, up to the first that a snapshot has yet to save.
+    pub fn expire_all_fields(&mut self) {
+        while self.may_expire_fields() && self.expire_fields(LAZY_EXPIRE_MAX).is_some() {}
+    }
+
     /// Returns whether any key, field or member has a TTL.
     pub fn has_ttls(&self) -> bool {
         self.expires() > 0 || !self.field_expiry.is_empty()

@@ -1,5 +1,6 @@
 //! Garnet's commands for the TTLs of sorted set members.
 
+use almandine_catalog::keys::KeyParser;
 use almandine_catalog::{Acl, Flags, Group, KeyFlags, KeySpec};
 
 use super::super::expiry::ExpiryUnit;
@@ -35,7 +36,14 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         name: "zcollect",
         arity: -2,
         flags: Flags::WRITE,
-        keys: &[KeySpec::keys(1, -1, KeyFlags::RW.union(KeyFlags::UPDATE))],
+        keys: &[KeySpec::keys(
+            1,
+            -1,
+            KeyFlags::RW
+                .union(KeyFlags::UPDATE)
+                .union(KeyFlags::INCOMPLETE),
+        )],
+        key_parser: Some(KeyParser::Zcollect),
         summary: "Removes the expired members of sorted sets.",
         complexity: "O(N) where N is the number of expired members",
         args: "key:key...",
@@ -108,12 +116,10 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
 
 /// `*` stands for all keys of the database, and includes hashes and sets.
 fn zcollect(call: &mut NodeCall<'_>) -> CommandResult {
-    /// Members per propagated ZREM.
-    const BATCH: usize = 1000;
     let db = &mut call.dbs[call.db];
     for key in call.args.from(1) {
         match key {
-            b"*" => while db.expire_fields(BATCH).is_some() {},
+            b"*" => db.expire_all_fields(),
             _ => {
                 db.zset(key)?;
             }

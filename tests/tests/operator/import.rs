@@ -388,3 +388,21 @@ fn the_source_has_separate_credentials() {
     import(address, &target, &format!("{flags} --from-password old")).success();
     assert_eq!(call(&target, "AUTH new; GET key"), Value::bulk("value"));
 }
+
+#[test]
+fn members_that_expire_during_the_import_are_no_difference() {
+    let (source, target) = (TestNode::start(), TestNode::start());
+    repeat(&source, 10_000, |n| {
+        format!("ZADD z 0 m{n} 1 stays;ZPEXPIRE z {n} MEMBERS 1 m{n}")
+    });
+    assert_output(import(source.address(), &target, ""), 0, &[]);
+}
+
+#[test]
+fn replacing_a_key_does_not_lower_its_etag() {
+    let (source, target) = (TestNode::start(), TestNode::start());
+    call(&source, &format!("SETWITHETAG k {}", "v".repeat(2 << 20)));
+    call(&target, "SETIFGREATER k old 50");
+    assert_output(import(source.address(), &target, "--replace"), 0, &[]);
+    assert!(call(&target, "SETWITHETAG k v").integer() > Some(51));
+}

@@ -17,6 +17,8 @@ use crate::loader::Job;
 pub(super) const PART: usize = 512;
 /// A write request ends with the element that makes it this large.
 const PART_BYTES: usize = 256 << 10;
+/// How far a server's clock may be ahead of the local one.
+const CLOCK_TOLERANCE_MS: i64 = 1000;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Kind {
@@ -228,11 +230,23 @@ pub(super) enum Content {
 
 impl Content {
     /// A copy that has replaced a key with an ETag may have a later one than the original.
-    pub(super) fn is_copy_of(&self, original: &Content) -> bool {
+    pub(super) fn is_copy_of(&self, original: &Content, now_ms: i64) -> bool {
         match (self, original) {
             (Content::Tagged(copy, _), Content::String(bytes)) => copy == bytes,
             (Content::Tagged(copy, new), Content::Tagged(bytes, old)) => {
                 copy == bytes && new >= old
+            }
+            (Content::Table(table, copy), Content::Table(other, members)) => {
+                // The two were read at different times.
+                let has_expired = |it: &Member| {
+                    it.expires_ms
+                        .is_some_and(|at| at <= now_ms + CLOCK_TOLERANCE_MS)
+                };
+                let covers = |a: &Members, b: &Members| {
+                    b.iter()
+                        .all(|(name, it)| a.get(name).map_or(has_expired(it), |found| found == it))
+                };
+                table == other && covers(copy, members) && covers(members, copy)
             }
             _ => self == original,
         }

@@ -11,6 +11,7 @@ use super::reader::{Bytes, Key, Outcome, Reader, groups};
 use super::source::{Cursor, Shard, SourceLink, is_garnet, key_count};
 use crate::loader::{Job, Loader};
 use crate::output::{self, Unit};
+use crate::time::Time;
 
 /// Allows for the delay between PTTL and reading the local clock.
 const TTL_TOLERANCE_MS: u64 = 10_000;
@@ -124,7 +125,7 @@ impl Verifier<'_> {
         let copied = copied.map_err(|error| format!("on the target, {error}"))?;
         if !copied
             .zip(content.as_ref())
-            .is_some_and(|(copy, original)| copy.is_copy_of(original))
+            .is_some_and(|(copy, original)| copy.is_copy_of(original, Time::now().0))
         {
             return Err("the target has a different value".to_owned());
         }

@@ -183,9 +183,10 @@ impl Password {
         let unreadable = || format!("cannot read a password from {}", path.display());
         let bytes = conf::read_bytes(path).with_context(unreadable)?;
         let line = secret_lines(&bytes)
+            .into_iter()
             .next()
-            .and_then(|it| str::from_utf8(it).ok());
-        line.map(str::to_owned).with_context(unreadable)
+            .and_then(|it| String::from_utf8(it).ok());
+        line.with_context(unreadable)
     }
 }
 

@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
-use crate::params::{ParamError, Params, conf};
+use crate::params::{ParamError, Params, conf, text};
 
 /// A parameter and its file. Also, for one that ends in `-accepted`, the secret that it supplements.
 type Source<'a> = (&'static str, &'a str, Option<&'a [u8]>);
@@ -51,7 +51,7 @@ impl SecretFiles {
                 Err(it) if it.kind() == ErrorKind::NotFound && supplemented.is_some() => Vec::new(),
                 other => other.map_err(|it| error(&it.to_string()))?,
             };
-            let lines = Vec::from_iter(secret_lines(&bytes).map(<[u8]>::to_vec));
+            let lines = secret_lines(&bytes);
             match (supplemented, lines.len()) {
                 (None, 1) | (Some(_), ..=2) => Ok((name, lines)),
                 (None, _) => Err(error("it must have exactly one line")),
@@ -90,10 +90,26 @@ impl SecretFiles {
 }
 
 /// Returns the non-empty lines of a secret file, without what editors add around them.
-pub fn secret_lines(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+pub fn secret_lines(bytes: &[u8]) -> Vec<Vec<u8>> {
+    // PowerShell writes UTF-16. Anything else with a NUL byte is a binary secret.
+    let utf16 = text::decoded(bytes).ok().filter(|_| bytes.contains(&0));
+    let bytes = utf16.as_deref().unwrap_or(bytes);
     let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
     bytes
         .split(|&byte| byte == b'\n')
         .map(<[u8]>::trim_ascii)
         .filter(|it| !it.is_empty())
+        .map(<[u8]>::to_vec)
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::secret_lines;
+
+    #[test]
+    fn utf16_is_decoded_and_binary_secrets_are_kept() {
+        assert_eq!(secret_lines(b"\xff\xfep\0w\0\r\0\n\0"), [b"pw"]);
+        assert_eq!(secret_lines(b"p\0w\n"), [b"p\0w"]);
+    }
 }

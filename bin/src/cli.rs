@@ -314,6 +314,8 @@ fn apply_flags(layers: &mut Layers, matches: &ArgMatches) -> Result<(), EarlyExi
         occurrences(matches, param.name).map(|mut words| {
             if let (Some("yes"), [word]) = (param.implicit_value, &mut words[..]) {
                 *word = garnet::yes_or_no(word);
+            } else if let ("loglevel", [word]) = (param.name, &mut words[..]) {
+                *word = garnet::log_level(word);
             }
             (param.name, words)
         })

@@ -17,6 +17,8 @@ const IMPORT_PATH: &str = "config-import-path";
 const IMPORT_FORMAT: &str = "config-import-format";
 const CLUSTER_TIMEOUT: &str = "cluster-timeout";
 const COMMIT_WAIT: &str = "aof-commit-wait";
+const STORAGE_TIER: &str = "storage-tier";
+const LOG_DIR: &str = "logdir";
 
 /// Switches for features that need no flag here.
 const ALREADY_ON: [&str; 6] = [
@@ -58,6 +60,8 @@ pub(crate) fn args() -> impl Iterator<Item = Arg> {
         IMPORT_FORMAT,
         CLUSTER_TIMEOUT,
         COMMIT_WAIT,
+        STORAGE_TIER,
+        LOG_DIR,
     ]
     .into_iter()
     .chain(ALREADY_ON)
@@ -83,6 +87,18 @@ pub(crate) fn apply(layers: &mut Layers, matches: &ArgMatches) -> Result<(), Fla
         let result = layers.flag("cluster-node-timeout", &[ms.as_bytes()]);
         result.map_err(|reason| (CLUSTER_TIMEOUT, reason))?;
     }
+    match (switch(matches, STORAGE_TIER)?, last_value(matches, LOG_DIR)) {
+        (Some(true), dir) => {
+            // Garnet's path starts at the working directory, not at `dir`.
+            let dir = std::path::absolute(dir.unwrap_or(OsStr::new(".")))
+                .map_err(|error| (LOG_DIR, error.to_string()))?;
+            layers
+                .flag("tier-dir", &[dir.as_os_str().as_encoded_bytes()])
+                .map_err(|reason| (LOG_DIR, reason))?;
+        }
+        (_, Some(_)) => return Err((LOG_DIR, "it needs --storage-tier".to_owned())),
+        (_, None) => {}
+    }
     if switch(matches, COMMIT_WAIT)? == Some(true) {
         let result = layers
             .flag("appendonly", &[b"yes"])
@@ -99,6 +115,21 @@ pub(crate) fn yes_or_no(word: &OsStr) -> &OsStr {
         _ if word.eq_ignore_ascii_case("false") => OsStr::new("no"),
         _ => word,
     }
+}
+
+/// Translates the log levels of .NET.
+pub(crate) fn log_level(word: &OsStr) -> &OsStr {
+    let levels = [
+        ("trace", "debug"),
+        ("information", "notice"),
+        ("error", "warning"),
+        ("critical", "warning"),
+        ("none", "nothing"),
+    ];
+    levels
+        .into_iter()
+        .find(|(theirs, _)| word.eq_ignore_ascii_case(theirs))
+        .map_or(word, |(_, ours)| OsStr::new(ours))
 }
 
 /// Returns the value of a boolean flag, if it is given.
@@ -183,7 +214,7 @@ fn last_value<'a>(matches: &'a ArgMatches, name: &str) -> Option<&'a OsStr> {
 /// Unsupported flags, grouped by reason.
 const REFUSED: &[(&str, &[&str])] = &[
     (
-        "all data is in memory and there is no tiered storage; see --maxmemory",
+        "storage needs no tuning; see --maxmemory, --tier-dir and --tier-size",
         &[
             "page",
             "pagecount",
@@ -213,8 +244,6 @@ const REFUSED: &[(&str, &[&str])] = &[
             "reviv-search-next-higher-bins",
             "reviv-bin-best-fit-scan-limit",
             "reviv-in-chain-only",
-            "storage-tier",
-            "logdir",
             "copy-reads-to-tail",
             "device-type",
             "device-io-backend",
@@ -237,7 +266,7 @@ const REFUSED: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "persistence uses Redis AOF and RDB files; see --appendonly and --save",
+        "persistence uses Redis AOF and RDB files; see --appendonly and --save, --appendfsync and --auto-aof-rewrite-min-size",
         &[
             "checkpoint-throttle-delay",
             "aof-memory",

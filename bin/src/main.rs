@@ -135,7 +135,8 @@ fn run(config: StartupConfig) -> ExitCode {
             signal_log.set_level(node.params().loglevel);
         }
         startup::warn_of_memory_limits(&node.params());
-        let node = Arc::new(node.with_process(context));
+        let tier = startup::create_tier(&node.params(), node.params().tier_dir.as_ref())?;
+        let node = Arc::new(node.with_process(context).with_tier(tier));
         serve(node, membership, signal_log, (&pid_file, daemon))
     });
     result.unwrap_or_else(|reason| fatal(&reason, ExitCode::from(CANNOT_SERVE)))

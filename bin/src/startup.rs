@@ -1,7 +1,9 @@
-//! The steps of startup that `almandine check` takes too. None of them writes a file.
+//! The steps of startup that `almandine check` takes too. None of them changes a node's files.
 
 use std::hash::{BuildHasher, RandomState};
 use std::io;
+use std::path::Path;
+use std::sync::Arc;
 
 use almandine_catalog::Renames;
 use almandine_catalog::params::Params;
@@ -12,6 +14,7 @@ use almandine_engine::node::Node;
 use almandine_engine::process::memory;
 use almandine_node::actors::config::membership::Membership;
 use almandine_platform::process;
+use almandine_storage::tier::Tier;
 use tracing::warn;
 
 use crate::garnet;
@@ -68,6 +71,15 @@ pub(crate) fn build_node(
     node.with_users(users)
 }
 
+/// Creates an empty tier in `dir`, if the node has one.
+pub(crate) fn create_tier(params: &Params, dir: &Path) -> Result<Option<Arc<Tier>>, String> {
+    let tier = params
+        .has_tier()
+        .then(|| Tier::create(dir, params.tier_size));
+    tier.transpose()
+        .map_err(|error| format!("tier-dir {}: {error}", params.tier_dir))
+}
+
 /// Warns of a `maxmemory` that cannot work. Call before the dataset is loaded.
 pub(crate) fn warn_of_memory_limits(params: &Params) {
     let (maxmemory, empty) = (params.maxmemory, memory::used() as u64);
@@ -80,6 +92,9 @@ pub(crate) fn warn_of_memory_limits(params: &Params) {
             maxmemory,
             "The kernel will kill this node at its container's memory limit; set maxmemory to two thirds of that"
         );
+    }
+    if params.has_tier() && maxmemory == 0 && !params.tier_spill_all {
+        warn!("tier-dir has no effect until maxmemory is set");
     }
     if params.runs_raft() && (1..empty + empty / 10).contains(&maxmemory) {
         warn!(

@@ -64,11 +64,21 @@ pub struct Vitals {
     /// The amount in use and its limit, which is 0 if there is none.
     pub memory: (u64, u64),
     pub clients: (u64, u64),
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tier: Option<TierVitals>,
     /// `maxmemory-policy noeviction`.
     pub refuses_when_full: bool,
     pub has_failed_save: bool,
     pub has_unapplied_settings: bool,
     pub has_failed_verification: bool,
+}
+
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TierVitals {
+    pub usage: (u64, u64),
+    /// Nothing that is left in memory can move.
+    pub is_exhausted: bool,
 }
 
 pub struct NodeFacts {
@@ -112,7 +122,18 @@ const RISKS: &[Risk] = &[
         "Start a node and run `almandine rebalance`, or run `almandine scale --replicas`.",
     ),
     (
-        |it| it.vitals.refuses_when_full && is_nearly_full(it.vitals.memory),
+        |it| {
+            it.vitals.refuses_when_full && it.vitals.tier.is_some_and(|it| is_nearly_full(it.usage))
+        },
+        "the tier is nearly full, and keys are not evicted, on",
+        "Raise tier-size, free space on its volume, or add a shard with `almandine scale`.",
+    ),
+    (
+        |it| {
+            it.vitals.refuses_when_full
+                && is_nearly_full(it.vitals.memory)
+                && it.vitals.tier.is_none_or(|it| it.is_exhausted)
+        },
         "memory is nearly full, and keys are not evicted, on",
         "Raise maxmemory, or add a shard with `almandine scale`.",
     ),

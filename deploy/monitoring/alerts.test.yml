@@ -242,3 +242,31 @@ tests:
             exp_annotations:
               summary: a uses over 90 % of its container's memory.
               description: Lower maxmemory or raise the limit, before the kernel kills the node.
+  - interval: 1m
+    input_series:
+      - { series: 'redis_memory_used_bytes{job="db",instance="a"}', values: 100+0x60 }
+      - { series: 'redis_memory_max_bytes{job="db",instance="a"}', values: 100+0x60 }
+      - { series: 'redis_instance_info{job="db",instance="a",maxmemory_policy="noeviction"}', values: 1+0x60 }
+      - { series: 'almandine_build_info{job="db",instance="a"}', values: 1+0x60 }
+      - { series: 'almandine_tier_exhausted{job="db",instance="a"}', values: 0+0x60 }
+      - { series: 'almandine_tier_used_bytes{job="db",instance="a"}', values: 50+0x29 95+0x30 }
+      - { series: 'almandine_tier_capacity_bytes{job="db",instance="a"}', values: 100+0x60 }
+      - { series: 'almandine_tier_errors_total{job="db",instance="a"}', values: 0+0x29 1+0x30 }
+    alert_rule_test:
+      - { alertname: AlmandineMemoryNearLimit, eval_time: 35m, exp_alerts: [] }
+      - { alertname: AlmandineTierNearLimit, eval_time: 34m, exp_alerts: [] }
+      - { alertname: AlmandineTierFailing, eval_time: 29m, exp_alerts: [] }
+      - alertname: AlmandineTierNearLimit
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: db, instance: "a" }
+            exp_annotations:
+              summary: a uses over 90 % of its tier and cannot evict.
+              description: Raise tier-size, free space on its volume, delete keys or add shards.
+      - alertname: AlmandineTierFailing
+        eval_time: 31m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: db, instance: "a" }
+            exp_annotations:
+              summary: The tier of a has failed to read or write.
+              description: Check the disk of tier-dir.

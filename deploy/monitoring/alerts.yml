@@ -93,11 +93,27 @@ groups:
           redis_memory_used_bytes / (redis_memory_max_bytes > 0) > 0.9
             and on (job, instance) redis_instance_info{maxmemory_policy="noeviction"}
             and on (job, instance) almandine_build_info
+            unless on (job, instance) almandine_tier_exhausted == 0
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} uses over 90 % of maxmemory and cannot evict."
           description: Raise maxmemory, delete keys or add shards.
+      - alert: AlmandineTierNearLimit
+        expr: |
+          almandine_tier_used_bytes / almandine_tier_capacity_bytes > 0.9
+            and on (job, instance) redis_instance_info{maxmemory_policy="noeviction"}
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} uses over 90 % of its tier and cannot evict."
+          description: Raise tier-size, free space on its volume, delete keys or add shards.
+      - alert: AlmandineTierFailing
+        expr: increase(almandine_tier_errors_total[10m]) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "The tier of {{ $labels.instance }} has failed to read or write."
+          description: Check the disk of tier-dir.
       - alert: AlmandineClientsNearLimit
         expr: redis_connected_clients / redis_max_clients > 0.9 and on (job, instance) almandine_build_info
         for: 5m

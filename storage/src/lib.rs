@@ -57,6 +57,7 @@ pub mod table_stats;
 mod tables;
 mod tagged;
 pub mod thresholds;
+pub mod tier;
 pub mod tree;
 pub mod value;
 mod varint;
@@ -68,8 +69,8 @@ pub use access::{Access, Usage};
 pub use array::Array;
 pub use blob::Blob;
 pub use db::{
-    AwaitedKeys, Candidate, Databases, Db, EncodeCursor, ExpiredFields, KeyDetails, KeyEncoder,
-    KeyUse, Loan, Removed, SlotExport, StoredKey, Ttl,
+    AwaitedKeys, Candidate, ColdKeys, Databases, Db, EncodeCursor, ExpiredFields, KeyDetails,
+    KeyEncoder, KeyUse, Loan, Removed, SlotExport, StoredKey, Thawed, Ttl,
 };
 pub use hash::Hash;
 pub use intset::Intset;

@@ -7,6 +7,7 @@ use crate::collection::{Collection, with_collections};
 use crate::db::EncodeCursor;
 use crate::rdb::incremental::PartWriter;
 use crate::rdb::{self};
+use crate::tier::Cold;
 use crate::{SharedBytes, StrRef, TableStats, Tagged};
 
 // Defines the value enums. `with_collections!` passes each collection's Rust type (`$name`), its TYPE name (`$word`)
@@ -25,6 +26,8 @@ macro_rules! values {
             /// A long string whose buffer may be shared.
             Shared(SharedBytes),
             Tagged(Tagged),
+            /// A value of any type that is in the tier.
+            Cold(Cold),
             $(
                 #[doc = concat!("A `", $word, "`.")]
                 $name(crate::$name),
@@ -37,6 +40,8 @@ macro_rules! values {
             /// A string without an ETag. [`ValueRef::as_string`] covers both kinds.
             String(StrRef<'a>),
             Tagged(&'a Tagged),
+            /// Only scans and [`crate::Db::stored`] yield this, unless the record is unreadable.
+            Cold(&'a Cold),
             $(
                 #[doc = concat!("A `", $word, "`.")]
                 $name(&'a crate::$name),
@@ -68,6 +73,7 @@ macro_rules! values {
             pub fn kind(&self) -> Kind {
                 match self {
                     Value::String(_) | Value::Text(_) | Value::Edited(_) | Value::Shared(_) | Value::Tagged(_) => Kind::String,
+                    Value::Cold(cold) => cold.kind,
                     $(Value::$name(_) => Kind::$name,)*
                 }
             }
@@ -80,6 +86,7 @@ macro_rules! values {
                     }
                     Value::Shared(bytes) => ValueRef::String(StrRef::Bytes(bytes)),
                     Value::Tagged(value) => ValueRef::Tagged(value),
+                    Value::Cold(cold) => ValueRef::Cold(cold),
                     $(Value::$name(value) => ValueRef::$name(value),)*
                 }
             }
@@ -88,6 +95,7 @@ macro_rules! values {
             pub fn len(&self) -> usize {
                 match self {
                     Value::String(_) | Value::Text(_) | Value::Edited(_) | Value::Shared(_) | Value::Tagged(_) => 1,
+                    Value::Cold(_) => 1,
                     $(Value::$name(value) => value.size(),)*
                 }
             }
@@ -97,6 +105,7 @@ macro_rules! values {
             pub fn kind(self) -> Kind {
                 match self {
                     ValueRef::String(_) | ValueRef::Tagged(_) => Kind::String,
+                    ValueRef::Cold(cold) => cold.kind,
                     $(ValueRef::$name(_) => Kind::$name,)*
                 }
             }
@@ -104,7 +113,7 @@ macro_rules! values {
             /// Returns whether the key should be deleted because its collection is empty.
             pub(crate) fn should_delete(self) -> bool {
                 match self {
-                    ValueRef::String(_) | ValueRef::Tagged(_) => false,
+                    ValueRef::String(_) | ValueRef::Tagged(_) | ValueRef::Cold(_) => false,
                     $(ValueRef::$name(value) => value.should_delete(),)*
                 }
             }
@@ -114,6 +123,7 @@ macro_rules! values {
                 match self {
                     ValueRef::String(text) => Err(text),
                     ValueRef::Tagged(value) => Ok(value),
+                    ValueRef::Cold(_) => Err(StrRef::Bytes(b"")),
                     $(ValueRef::$name(value) => Ok(value),)*
                 }
             }
@@ -143,6 +153,13 @@ impl<'a> ValueRef<'a> {
         }
     }
 
+    pub fn as_cold(self) -> Option<&'a Cold> {
+        match self {
+            ValueRef::Cold(cold) => Some(cold),
+            _ => None,
+        }
+    }
+
     /// Returns a collection's OBJECT ENCODING. For strings, use [`crate::Db::string_encoding`].
     pub fn encoding(self) -> Option<&'static str> {
         Some(self.collection().ok()?.encoding())
@@ -165,6 +182,10 @@ impl<'a> ValueRef<'a> {
 
     /// Returns the RDB type byte.
     pub(crate) fn rdb_type(self) -> u8 {
+        assert!(
+            self.as_cold().is_none(),
+            "a value is thawed before it is encoded"
+        );
         self.collection()
             .map_or(rdb::STRING, |value| value.rdb_type())
     }
@@ -192,6 +213,10 @@ impl<'a> ValueRef<'a> {
         builder: &mut RequestBuilder<'_>,
         at: &mut EncodeCursor,
     ) -> bool {
+        assert!(
+            self.as_cold().is_none(),
+            "a value is thawed before it is encoded"
+        );
         self.collection()
             .map_or(true, |value| value.aof_request(builder, at))
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use almandine_tests::bench::{
     Case, Pinning, ServerSet, ServerSpec, Transport, files, latency, long_tail, memory, mixed,
-    replicated, slow, throughput, unpipelined, vectors,
+    replicated, slow, throughput, tier, unpipelined, vectors,
 };
 use almandine_tests::flags::Flags;
 
@@ -18,7 +18,7 @@ use almandine_tests::flags::Flags;
 type Failure = String;
 
 const HELP: &str = "\
-cargo bench -p almandine-tests -- [throughput|long-tail|mixed|unpipelined|memory|latency|slow|files|full-resync|replicated|vectors|tls] [--server NAME=PROGRAM ARG...]... [--server-cpu 1] [--client-cpu 0] [--seed N]
+cargo bench -p almandine-tests -- [throughput|long-tail|mixed|unpipelined|memory|latency|slow|files|full-resync|replicated|vectors|tier|tls] [--server NAME=PROGRAM ARG...]... [--server-cpu 1] [--client-cpu 0] [--seed N]
     Without --server, runs Almandine (the program `almandine`, built automatically) and the installed reference servers.
     throughput (the default): requests/s and server CPU per request
         [--commands ping,set,get,incr,lpush,hset,zadd,mset] [--pipelines 1,16,64] [--sizes 16,1024] [--keys 1000000]
@@ -46,6 +46,8 @@ cargo bench -p almandine-tests -- [throughput|long-tail|mixed|unpipelined|memory
     full-resync: full resync of a replica [--keys 1000000] [--value-bytes 1000]
     replicated: SET with two replicas and an AOF, async and durable; stale reads on a replica [--rounds 3] [--seconds 1]
     vectors: VSIM and VADD speed, and recall [--elements 100000] [--dimensions 384] [--searches 500]
+    tier: uniform and Zipf GET and SET of 4 KiB values, beside fio. --cgroup DIR is a cgroup with a memory limit
+        [--keys 500000] [--seconds 10]; docs/tier.md has the flags of the servers.
     tls: server CPU per request, and latency during other clients' handshakes, for all installed servers with TLS
 ";
 
@@ -154,6 +156,7 @@ fn run_benchmark(
             let plan = vectors_plan(flags)?;
             start().and_then(|servers| vectors::run(&servers, &plan, progress))
         }
+        "tier" => tier::run(&specs, &tier_plan(flags)?),
         "tls" => {
             flags.finish()?;
             Ok(over_tls::run(pinning))
@@ -193,6 +196,16 @@ fn long_tail_plan(mut flags: Flags) -> Result<long_tail::Plan, Failure> {
         selection: flags.list("cases", "")?,
         rounds: flags.value("rounds", 7)?,
         time: Duration::from_secs_f64(flags.value("seconds", 0.02)?),
+        seed: flags.value("seed", 1)?,
+    };
+    flags.finish().map(|_| plan)
+}
+
+fn tier_plan(mut flags: Flags) -> Result<tier::Plan, Failure> {
+    let plan = tier::Plan {
+        keys: flags.value("keys", 500_000)?,
+        time: Duration::from_secs(flags.value("seconds", 10)?),
+        cgroup: flags.optional("cgroup")?.ok_or("--cgroup is required")?,
         seed: flags.value("seed", 1)?,
     };
     flags.finish().map(|_| plan)

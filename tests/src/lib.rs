@@ -16,6 +16,7 @@
 //!   maintenance/     restarts, adds and replaces nodes under load
 //!   scaling/         slot migrations, layout changes and upgrades under load
 //!   verification/    compares replicas with their primaries under load and faults
+//!   tier/            every long operation on more data than memory
 //!   clients/         runs client libraries through failovers and slot migrations
 //!   crash_images/    the metadata store on a disk that loses unsynced writes
 //!   crash_points/    kills and power losses at each step of every long operation
@@ -58,6 +59,7 @@ pub mod scrapes;
 mod seed;
 pub mod simulation;
 pub mod sys;
+pub mod tier;
 pub mod transcript;
 pub mod verification;
 

@@ -68,6 +68,14 @@ fn almandine_matches_on_several_threads() {
     run_on_almandine(Protocol::Resp3, &["--shards", "3"]);
 }
 
+#[test]
+fn almandine_matches_with_all_values_in_the_tier() {
+    run_on_almandine(
+        Protocol::Resp2,
+        &["--tier-dir", "tier", "--tier-spill-all", "yes"],
+    );
+}
+
 /// Validates the transcripts themselves against Redis.
 #[test]
 fn redis_matches() {

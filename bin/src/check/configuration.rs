@@ -103,7 +103,16 @@ fn check_permissions(params: &Params) -> Result<(), String> {
     let dir = Path::new(&params.dir);
     let state_dir = params.runs_raft().then(|| dir.to_owned());
     let aof_dir = params.appendonly.then(|| dir.join(&params.appenddirname));
-    for dir in state_dir.iter().chain(&aof_dir) {
+    let tier_dir = params
+        .has_tier()
+        .then(|| {
+            dir.join(&params.tier_dir)
+                .ancestors()
+                .find(|it| it.exists())
+                .map(Path::to_owned)
+        })
+        .flatten();
+    for dir in state_dir.iter().chain(&aof_dir).chain(&tier_dir) {
         may_write(dir).map_err(|error| format!("cannot write to {}: {error}", dir.display()))?;
     }
     Ok(())

@@ -186,6 +186,11 @@ fn params_for(kind: Kind, path: &Path) -> Result<Params, String> {
 
 /// Loads the dataset of `node` and describes its size.
 pub(super) fn load(subject: &Path, node: Node) -> Result<String, String> {
+    // The node itself may be running and using its tier.
+    let params = node.params();
+    let dir = Path::new(&params.tier_dir).join(format!("almandine-check-{}", std::process::id()));
+    let _scratch = params.has_tier().then(|| Scratch(dir.clone()));
+    let node = node.with_tier(crate::startup::create_tier(&params, &dir)?);
     let checked = loader::check(&Arc::new(node)).map_err(|error| match error.source() {
         Some(cause) => format!("{error}: {cause}"),
         None => error.to_string(),

@@ -54,6 +54,13 @@ persistence:
   # If empty, the default class.
   storageClass: ""
 
+# A scratch volume per pod for values that do not fit into memory. It is deleted with the pod.
+tier:
+  # Such as 200Gi; values can fill two thirds of it. If empty, there is no tier.
+  size: ""
+  # A class of local SSDs. If empty, the default class.
+  storageClass: ""
+
 # How long a deleted pod keeps serving while the deployment is not healthy.
 stopWaitSeconds: 120
 

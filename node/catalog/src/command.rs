@@ -217,7 +217,7 @@ bitflags::bitflags! {
 bitflags::bitflags! {
     /// Internal command flags that COMMAND INFO does not report.
     #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-    pub struct Traits: u16 {
+    pub struct Traits: u32 {
         /// Replies with the string of each key, as MGET does, so different threads can read the keys.
         const GETS_STRINGS = 1 << 0;
         /// Runs immediately inside MULTI instead of being queued.
@@ -247,6 +247,12 @@ bitflags::bitflags! {
         const INSPECTS_DATA = 1 << 13;
         /// Extends a value up to an offset, so a short request can allocate a lot.
         const PADS_VALUE = 1 << 14;
+        /// Needs no value from the tier. Key specs cannot tell: STRLEN and EXISTS have the same flags.
+        const IGNORES_VALUES = 1 << 15;
+        /// Needs only the ETags of the values that it replaces.
+        const REPLACES_VALUES = 1 << 16;
+        /// May change a value's encoding although it only reads.
+        const CONVERTS_VALUE = 1 << 17;
     }
 }
 

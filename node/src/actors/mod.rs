@@ -13,6 +13,7 @@
 //! | `ShardActor` | worker 0 | the keyspace | the process exits |
 //! | `PersistenceActor`, its `SyncActor` | disk, sync | the AOF | the process exits |
 //! | `SnapshotFileActor` | snapshot | the snapshot file being written | the process exits |
+//! | `TierActor`, its readers and its writer | tier, dedicated | the tier's disk I/O | the process exits |
 //! | `HandshakeActor` | handshakes (only with TLS) | connections during their TLS handshake | the process exits |
 //! | `ReplyGateActor` | worker k | replies held until writes are durable | the process exits |
 //! | `ReplicationActor` | worker 0 | the replication links | the process exits |
@@ -46,3 +47,4 @@ pub mod reply_gate;
 pub mod sentinel;
 pub mod shard;
 mod stream;
+mod tier;

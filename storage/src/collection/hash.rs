@@ -225,7 +225,7 @@ pub(crate) struct HashBuilder {
 impl HashBuilder {
     /// Creates a builder; `count` is a size hint.
     pub(crate) fn new<I: Input>(decoder: &mut Decoder<I>, count: u64) -> Self {
-        let (limits, mut rng) = (decoder.limits, Rng::new(decoder.rng.bits()));
+        let (limits, mut rng) = (decoder.limits, decoder.rng.fork());
         let count = usize::try_from(count).unwrap_or(usize::MAX);
         let mut hash = Hash::default();
         hash.prepare_insert(count, 0, &limits, &mut rng);

@@ -6,6 +6,7 @@ use super::{Db, Removed};
 use crate::access::Access;
 use crate::rdb;
 use crate::tables::Layout;
+use crate::tier::{Cleaner, Spiller};
 
 /// The numbered databases of one command thread.
 #[derive(Debug)]
@@ -19,6 +20,8 @@ pub struct Databases {
     /// Bitmap of the databases borrowed mutably since [`Databases::take_accessed`]. Bit 63 covers all databases from 63
     /// up.
     borrowed: u64,
+    pub(crate) spiller: Spiller,
+    pub(crate) cleaner: Cleaner,
 }
 
 impl Databases {
@@ -35,6 +38,8 @@ impl Databases {
             keeps_expired: false,
             tracks_created: false,
             borrowed: 0,
+            spiller: Spiller::default(),
+            cleaner: Cleaner::default(),
         }
     }
 

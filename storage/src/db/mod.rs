@@ -7,6 +7,7 @@
 //! The hash tables keep one mark bit per entry; an entry is "marked" if its key has a TTL. The "access clock" is a
 //! key's LRU or LFU field.
 
+mod cold;
 mod databases;
 mod export;
 mod field_expiry;
@@ -36,6 +37,7 @@ use crate::entry::Entry;
 use crate::tables::{KeyHasher, Layout, Tables};
 use crate::{Kind, Table, Value, ValueRef, WrongType, rdb};
 
+pub use cold::{ColdKeys, Thawed};
 pub use databases::Databases;
 pub use export::{KeyUse, SlotExport};
 pub use field_expiry::ExpiredFields;
@@ -248,7 +250,7 @@ impl Db {
                     entry.set_access(access.on_read(entry.access()));
                 }
                 self.field_expiry.set_clock(entry, self.now_ms);
-                Some(entry.value())
+                Some(entry.thaw_on_the_spot().value())
             }
             _ => {
                 self.misses += 1;
@@ -274,7 +276,7 @@ impl Db {
 
     /// Like [`Db::get`], but updates neither statistics nor the access clock.
     pub fn peek(&mut self, key: &[u8]) -> Option<ValueRef<'_>> {
-        self.live_entry(key).map(|entry| entry.value())
+        self.warm_entry(key).map(|entry| entry.value())
     }
 
     /// Returns a key's type without recording an access.
@@ -343,7 +345,9 @@ impl Db {
     /// Removes a key and returns its value and expiry.
     pub fn take(&mut self, key: &[u8]) -> Option<(Value, Option<i64>)> {
         let hash = self.prepare_write(key);
-        let entry = self.tables.remove_hashed(hash, key)?;
+        let mut entry = self.tables.remove_hashed(hash, key)?;
+        // A record names its key, so it cannot move to another.
+        entry.thaw_on_the_spot();
         self.untrack_entry(&entry);
         self.signal_deleted(key);
         let expire_at = entry.expire_at();
@@ -352,7 +356,8 @@ impl Db {
 
     /// Clones a key's value and expiry without recording an access.
     pub fn duplicate(&mut self, key: &[u8]) -> Option<(Value, Option<i64>)> {
-        self.live_entry(key)
+        self.warm_entry(key)
+            .filter(|entry| entry.cold().is_none())
             .map(|entry| (entry.duplicate(), entry.expire_at()))
     }
 
@@ -404,7 +409,7 @@ impl Db {
     /// Describes a key without recording an access. `samples` limits how many members of a large collection are
     /// measured (0 means all).
     pub fn details(&mut self, key: &[u8], samples: usize) -> Option<KeyDetails<'_>> {
-        self.live_entry(key).map(|entry| KeyDetails {
+        self.warm_entry(key).map(|entry| KeyDetails {
             address: entry.address(),
             access: entry.access(),
             entry_size: entry.block_memory(),
@@ -498,9 +503,14 @@ impl Db {
     }
 
     #[inline]
+    fn warm_entry(&mut self, key: &[u8]) -> Option<&mut Entry> {
+        self.live_entry(key).map(Entry::thaw_on_the_spot)
+    }
+
+    #[inline]
     fn entry_for_write(&mut self, key: &[u8]) -> Option<&mut Entry> {
         let (access, touches) = (self.access, self.touches);
-        let entry = self.live_entry(key)?;
+        let entry = self.warm_entry(key)?;
         entry.set_access(touch(access, touches, entry.access()));
         Some(entry)
     }

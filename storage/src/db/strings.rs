@@ -31,7 +31,7 @@ impl Db {
 
     /// Returns a string's encoding, for OBJECT ENCODING.
     pub fn string_encoding(&mut self, key: &[u8]) -> Option<StringEncoding> {
-        self.live_entry(key)?.string_encoding()
+        self.warm_entry(key)?.string_encoding()
     }
 
     /// Stores a string, replacing any existing value.
@@ -85,9 +85,10 @@ impl Db {
         self.insert(key, value, expire_at);
     }
 
-    /// Prepares `value` to replace that of `key`. A string that replaces one with an ETag gets a later ETag.
+    /// Prepares `value` to replace that of `key`. A string that replaces one with an ETag gets a later ETag, so that
+    /// one must not be cold.
     pub fn inherit_etag(&mut self, key: &[u8], value: Value) -> Value {
-        let Some(ValueRef::Tagged(old)) = self.peek(key) else {
+        let Some(ValueRef::Tagged(old)) = self.live_entry(key).map(|it| it.value()) else {
             return value;
         };
         let etag = old.next_etag();
@@ -150,7 +151,7 @@ impl Db {
             self.add(hash, key, Entry::raw(key, bytes, None, initial));
             return Ok(result);
         };
-        if let Some(long) = entry.long_mut() {
+        if let Some(long) = entry.thaw_on_the_spot().long_mut() {
             return Ok(long.edit(edit));
         }
         if let Some(tagged) = entry.tagged_mut() {

@@ -162,6 +162,8 @@ impl Hasher {
 fn length(value: ValueRef<'_>) -> u64 {
     let length = match value {
         ValueRef::String(text) => text.len(),
+        // An unreadable value equals no readable one.
+        ValueRef::Cold(_) => return u64::MAX,
         ValueRef::Tagged(it) => it.text().len(),
         ValueRef::List(list) => list.len(),
         ValueRef::Set(set) => set.len(),

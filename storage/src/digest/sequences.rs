@@ -30,7 +30,11 @@ pub(super) fn add_part(
         ValueRef::CountMin(it) => add_items(it.rdb_items(to_usize(at.section)), at, hasher),
         ValueRef::TopK(it) => add_items(it.rdb_items(to_usize(at.section)), at, hasher),
         ValueRef::TDigest(it) => add_items(it.rdb_items(to_usize(at.section)), at, hasher),
-        ValueRef::Set(_) | ValueRef::Hash(_) | ValueRef::Zset(_) | ValueRef::PathHash(_) => None,
+        ValueRef::Set(_)
+        | ValueRef::Hash(_)
+        | ValueRef::Zset(_)
+        | ValueRef::PathHash(_)
+        | ValueRef::Cold(_) => None,
     }
 }
 

@@ -20,6 +20,7 @@ use std::{fmt, slice};
 use crate::collection::with_collections;
 use crate::long_string::LongString;
 use crate::table::Record;
+use crate::tier::Cold;
 use crate::value::{Kind, Value, ValueRef};
 use crate::{StrRef, StringEncoding, Tagged};
 
@@ -58,6 +59,7 @@ macro_rules! reprs {
             Raw,
             Big,
             Tagged,
+            Cold,
             $($name,)*
         }
 
@@ -69,6 +71,7 @@ macro_rules! reprs {
                     Repr::Embstr | Repr::Raw => 4,
                     Repr::Big => size_of::<LongString>(),
                     Repr::Tagged => size_of::<Tagged>(),
+                    Repr::Cold => size_of::<Cold>(),
                     $(Repr::$name => size_of::<crate::$name>(),)*
                 }
             }
@@ -92,6 +95,7 @@ macro_rules! reprs {
                             Entry::with_payload(key, Repr::Big, LongString::Shared(bytes), expire_at, header_bits)
                         }
                         Value::Tagged(value) => Entry::with_payload(key, Repr::Tagged, value, expire_at, header_bits),
+                        Value::Cold(value) => Entry::with_payload(key, Repr::Cold, value, expire_at, header_bits),
                         $(Value::$name(value) => {
                             Entry::with_payload(key, Repr::$name, value, expire_at, header_bits)
                         })*
@@ -113,6 +117,7 @@ macro_rules! reprs {
                             ValueRef::String(StrRef::Bytes((*payload.cast::<LongString>()).as_slice()))
                         }
                         Repr::Tagged => ValueRef::Tagged(&*payload.cast()),
+                        Repr::Cold => ValueRef::Cold(&*payload.cast()),
                         $(Repr::$name => ValueRef::$name(&*payload.cast()),)*
                     }
                 }
@@ -139,6 +144,7 @@ macro_rules! reprs {
                             LongString::Shared(bytes) => Value::Shared(bytes),
                         },
                         Repr::Tagged => Value::Tagged(payload.cast::<Tagged>().read()),
+                        Repr::Cold => Value::Cold(payload.cast::<Cold>().read()),
                         $(Repr::$name => Value::$name(payload.cast::<crate::$name>().read()),)*
                     };
                     entry.free();
@@ -154,6 +160,7 @@ macro_rules! reprs {
                         _ => Value::String(value.to_vec()),
                     },
                     ValueRef::Tagged(value) => Value::Tagged(value.clone()),
+                    ValueRef::Cold(value) => Value::Cold(value.clone()),
                     $(ValueRef::$name(value) => Value::$name(value.clone()),)*
                 }
             }
@@ -168,6 +175,7 @@ macro_rules! reprs {
                         Repr::Int | Repr::Embstr | Repr::Raw => {}
                         Repr::Big => ptr::drop_in_place(payload.cast::<LongString>()),
                         Repr::Tagged => ptr::drop_in_place(payload.cast::<Tagged>()),
+                        Repr::Cold => ptr::drop_in_place(payload.cast::<Cold>()),
                         $(Repr::$name => ptr::drop_in_place(payload.cast::<crate::$name>()),)*
                     }
                     self.free();
@@ -408,6 +416,17 @@ impl Entry {
     pub(crate) fn tagged_mut(&mut self) -> Option<&mut Tagged> {
         // SAFETY: `repr` identifies the payload type, and the borrow is exclusive.
         (self.repr() == Repr::Tagged).then(|| unsafe { &mut *self.payload().cast() })
+    }
+
+    #[inline]
+    pub(crate) fn cold(&self) -> Option<&Cold> {
+        // SAFETY: `repr` identifies the payload type.
+        (self.repr() == Repr::Cold).then(|| unsafe { &*self.payload().cast() })
+    }
+
+    pub(crate) fn cold_mut(&mut self) -> Option<&mut Cold> {
+        // SAFETY: `repr` identifies the payload type, and the borrow is exclusive.
+        (self.repr() == Repr::Cold).then(|| unsafe { &mut *self.payload().cast() })
     }
 
     /// Overwrites an inline string in place. Returns `false` if the new value needs a different size class or

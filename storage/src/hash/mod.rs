@@ -115,6 +115,14 @@ impl Hash {
         }
     }
 
+    /// Returns the hash seed of a table without TTLs.
+    pub(crate) fn table_seed(&self) -> Option<u64> {
+        match self.repr() {
+            Repr::Table(table) => Some(table.seed()),
+            _ => None,
+        }
+    }
+
     /// Returns hash table statistics, or `None` for packed encodings.
     pub fn table_stats(&self, full: bool) -> Option<TableStats> {
         match self.repr() {

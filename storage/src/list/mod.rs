@@ -311,7 +311,7 @@ impl List {
         })
     }
 
-    fn convert_to_quicklist(&mut self) {
+    pub(crate) fn convert_to_quicklist(&mut self) {
         if let List::Packed(pack) = self {
             *self = List::Quicklist(Box::new(Quicklist::new([std::mem::take(pack)])));
         }

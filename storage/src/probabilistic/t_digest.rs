@@ -29,7 +29,7 @@ pub struct TDigest {
     weight: u64,
     compressions: u64,
     /// Only for TDIGEST.INFO; not stored.
-    unmerged: (usize, u64),
+    pub(crate) unmerged: (usize, u64),
 }
 
 /// The mean and the number of some adjacent observations.

@@ -36,7 +36,7 @@ impl<I: Input> Decoder<I> {
         Decoder {
             input,
             limits: *limits,
-            rng: Rng::new(rng.bits()),
+            rng: rng.fork(),
             version,
             templates: Templates::default(),
             first_of_pair: Vec::new(),

@@ -37,11 +37,31 @@ pub fn dump_to_move(
     out: &mut Vec<u8>,
 ) {
     let (start, version) = (out.len(), family.version_for(value.rdb_version()));
-    Encoder::with_version(version, compression).typed_value(value, out);
+    write_moved(Encoder::with_version(version, compression), value, out);
+    write_footer(start, version, out);
+}
+
+fn write_moved(mut encoder: Encoder, value: ValueRef<'_>, out: &mut Vec<u8>) {
+    encoder.typed_value(value, out);
     if let ValueRef::Stream(stream) = value {
         stream.write_active_times(out);
     }
-    write_footer(start, version, out);
+}
+
+/// Like [`dump_to_move`], without compression and footer.
+pub(crate) fn encode_bare(value: ValueRef<'_>, out: &mut Vec<u8>) {
+    write_moved(Encoder::new(Compression::None), value, out);
+}
+
+/// The inverse of [`encode_bare`].
+pub(crate) fn decode_bare(body: &[u8], limits: &Thresholds, rng: &mut Rng) -> Option<Value> {
+    decode(
+        body,
+        Version::from_payload(super::VERSION_WITH_MEMBER_TTL)?,
+        limits,
+        rng,
+    )
+    .ok()
 }
 
 /// Appends the payload of FUNCTION DUMP: the code of each library.
@@ -86,6 +106,15 @@ pub fn restore(
     verify: Verify,
 ) -> Result<Value, DumpError> {
     let (body, version) = check_footer(payload, verify).map_err(DumpError::Footer)?;
+    decode(body, version, limits, rng)
+}
+
+fn decode(
+    body: &[u8],
+    version: Version,
+    limits: &Thresholds,
+    rng: &mut Rng,
+) -> Result<Value, DumpError> {
     let mut decoder = Decoder::new(Slice::new(body), version, limits, rng);
     let mut value = read(&mut decoder).map_err(|cause| {
         DumpError::Value(Error {

@@ -48,6 +48,7 @@ pub use dump::{
     DumpError, dump, dump_for, dump_functions, dump_to_move, payload_version, restore,
     restore_functions,
 };
+pub(crate) use dump::{decode_bare, encode_bare};
 pub use encoder::{Compression, Encoder};
 pub use error::{DecodeError, Error};
 pub use incremental::{RdbKeyEncoder, SaveUsage};

@@ -129,6 +129,14 @@ impl Set {
         }
     }
 
+    /// Returns the hash seed of a table without TTLs.
+    pub(crate) fn table_seed(&self) -> Option<u64> {
+        match &self.0 {
+            Repr::Table(table) => Some(table.seed()),
+            _ => None,
+        }
+    }
+
     /// Returns hash table statistics, or `None` for packed encodings.
     pub fn table_stats(&self, full: bool) -> Option<TableStats> {
         match &self.0 {

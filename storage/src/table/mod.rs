@@ -145,6 +145,10 @@ impl<R: Record> Table<R> {
         }
     }
 
+    pub(crate) fn seed(&self) -> u64 {
+        self.seed
+    }
+
     /// Creates an empty table with the same hash seed.
     pub fn empty_like(&self) -> Self {
         Table::new(self.seed)

@@ -86,6 +86,14 @@ impl Zset {
         }
     }
 
+    /// Returns the hash seed of a table without TTLs.
+    pub(crate) fn table_seed(&self) -> Option<u64> {
+        match self {
+            Zset::Indexed(index) => Some(index.scores.seed()),
+            _ => None,
+        }
+    }
+
     /// Returns hash table statistics, or `None` for a listpack.
     pub fn table_stats(&self, full: bool) -> Option<TableStats> {
         match self {

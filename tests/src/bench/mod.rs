@@ -16,6 +16,8 @@
 //!   files.rs        snapshots under load, startup from RDB and AOF, full resyncs
 //!   replicated.rs   write throughput and replica staleness with two replicas
 //!   vectors.rs      latency and recall of vector set searches
+//!   tier.rs         more data than memory, beside fio
+//!   zipf.rs         keys of unequal popularity
 //!   noise.rs        detects interference from other processes
 //!   table.rs        result tables
 //! ```
@@ -37,9 +39,11 @@ mod servers;
 pub mod slow;
 mod table;
 pub mod throughput;
+pub mod tier;
 pub mod unpipelined;
 pub mod vectors;
 mod waves;
+mod zipf;
 
 pub use case::Case;
 pub use load::Transport;

@@ -18,6 +18,7 @@ mod scaling;
 mod scrapes;
 mod simulate;
 mod soak;
+mod tier;
 mod transcripts;
 mod verification;
 
@@ -53,6 +54,7 @@ pub(crate) fn run(args: &[String]) -> Result<ExitCode, Failure> {
         Some((tool, args)) if tool == "upgrade" => scaling::run_upgrade(args),
         Some((tool, args)) if tool == "verify-churn" => verification::run_churn(args),
         Some((tool, args)) if tool == "verify-scale" => verification::run_scale(args),
+        Some((tool, args)) if tool == "tier" => tier::run(args),
         Some((tool, args)) if tool == "pods" => pods::run(args),
         Some((tool, args)) if tool == "pressure" => pressure::run(args),
         Some((tool, args)) if tool == "cluster-kills" => cluster_kills::run(args),
@@ -86,6 +88,7 @@ fn help() -> String {
         replacements::HELP,
         scaling::HELP,
         verification::HELP,
+        tier::HELP,
         pods::HELP,
         pressure::HELP,
         cluster_kills::HELP,

@@ -309,6 +309,10 @@ impl Trial {
             Host::new(index, role, self.tripwire.clone()).map_err(|error| error.to_string())?;
         host.add_args(&["--port", &host.port.to_string()]);
         host.add_args(&self.setting.args());
+        if let Ok(spills_all) = std::env::var("ALMANDINE_TIER_SPILL_ALL") {
+            // Scratch space is outside the model of the disk.
+            host.add_args(&["--tier-dir", "../tier", "--tier-spill-all", &spills_all]);
+        }
         if self.setting.mode != Mode::Standalone {
             // The secret keeps the nodes of other trials out.
             let secret = format!("{}-{}", std::process::id(), self.tool.port);

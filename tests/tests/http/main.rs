@@ -330,7 +330,14 @@ fn cluster() -> (Cluster, Vec<u16>) {
     let mut ports = Vec::new();
     for _ in 0..3 {
         let port = free_port().expect("a free port");
-        cluster.add(&["--http-port", &port.to_string()]);
+        cluster.add(&[
+            "--http-port",
+            &port.to_string(),
+            "--tier-dir",
+            "tier",
+            "--maxmemory",
+            "1gb",
+        ]);
         ports.push(port);
     }
     // A node that has not joined a cluster is not ready.

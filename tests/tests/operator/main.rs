@@ -12,5 +12,6 @@ mod roles;
 mod secrets;
 mod status;
 mod terminal;
+mod tier;
 mod top;
 mod verify;

@@ -79,6 +79,7 @@ const DEPENDENCIES: &[Dependency] = &[
         "foldhash",
         &[
             "storage/src/regex.rs",
+            "storage/src/tier/",
             "node/engine/src/registries/outgoing.rs",
             "node/engine/src/scripting/scripts.rs",
             "storage/src/table/hashing.rs",
@@ -113,7 +114,13 @@ const DEPENDENCIES: &[Dependency] = &[
     dependency("corosensei", &["node/lua/src/"]),
     dependency("hdrhistogram", &["node/engine/src/stats/"]),
     // The alternative client transport, including all of its unsafe code.
-    dependency("io_uring", &["node/src/actors/connection/io_uring/"]),
+    dependency(
+        "io_uring",
+        &[
+            "node/src/actors/tier/io_uring.rs",
+            "node/src/actors/connection/io_uring/",
+        ],
+    ),
     dependency(
         "itoa",
         &[
@@ -219,6 +226,7 @@ const DEPENDENCIES: &[Dependency] = &[
             "node/engine/src/commands/string/condition.rs",
             "node/engine/src/execution/loader/fingerprint.rs",
             "storage/src/digest/mod.rs",
+            "storage/src/tier/cold.rs",
         ],
     ),
 ];
@@ -263,7 +271,9 @@ fn every_dependency_is_listed() {
 
 #[test]
 fn only_the_platform_crate_and_io_uring_know_the_system() {
-    const ALLOWED: [&str; 4] = [
+    const ALLOWED: [&str; 6] = [
+        "node/src/actors/tier/mod.rs",
+        "node/src/actors/tier/io_uring.rs",
         "node/platform/",
         "node/src/actors/connection/io_uring/",
         "node/src/actors/connection/mod.rs",

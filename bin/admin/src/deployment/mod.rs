@@ -108,6 +108,26 @@ impl Node {
         self.info.as_ref().ok()?.number(name)
     }
 
+    /// Returns the bytes of the data in memory and in the tier.
+    pub(crate) fn dataset_bytes(&self) -> Option<u64> {
+        Some(
+            self.number("used_memory_dataset")?
+                .saturating_add(self.number("tier_used_bytes").unwrap_or(0)),
+        )
+    }
+
+    /// Returns the bytes that memory and the tier can hold, if there is a limit.
+    pub(crate) fn capacity(&self) -> Option<u64> {
+        let memory = self.number("maxmemory").filter(|limit| *limit > 0)?;
+        Some(memory.saturating_add(self.number("tier_capacity_bytes").unwrap_or(0)))
+    }
+
+    /// Names what sets [`Node::capacity`].
+    pub(crate) fn capacity_name(&self) -> &'static str {
+        self.get("tier_capacity_bytes")
+            .map_or("maxmemory", |_| "maxmemory plus tier")
+    }
+
     pub(crate) fn param(&self, name: &str) -> Option<&str> {
         self.config.as_ref()?.get(name)
     }

@@ -208,14 +208,12 @@ fn prepare(flags: &Flags, connector: &Connector) -> Result<(Contents, Loader)> {
             .iter()
             .map(|slot| inventory.slot_bytes[slot.index()])
             .sum();
-        if let Some(limit) = primary
-            .number("maxmemory")
-            .filter(|limit| (1..needed).contains(limit))
-        {
+        if let Some(limit) = primary.capacity().filter(|limit| *limit < needed) {
             bail!(
-                "{} would receive {}, but its maxmemory is {}",
+                "{} would receive {}, but its {} is {}",
                 primary.address,
                 output::bytes(needed),
+                primary.capacity_name(),
                 output::bytes(limit)
             );
         }

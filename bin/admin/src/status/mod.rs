@@ -102,6 +102,16 @@ fn cells(row: &NodeRow) -> Vec<String> {
             None => output::bytes(used),
         },
     };
+    let tier = row
+        .tier_bytes
+        .zip(row.tier_capacity_bytes)
+        .map(|(used, capacity)| {
+            format!(
+                " + {} tier ({}%)",
+                output::bytes(used),
+                used.saturating_mul(100) / capacity.max(1)
+            )
+        });
     let indent = if row.primary.is_some() { "  " } else { "" };
     let cells = [
         Some(format!("{indent}{}", row.address)),
@@ -123,7 +133,8 @@ fn cells(row: &NodeRow) -> Vec<String> {
         row.version.clone(),
         row.lag_bytes.map(output::bytes),
         row.keys.map(|keys| keys.to_string()),
-        row.memory_bytes.map(memory),
+        row.memory_bytes
+            .map(|used| memory(used) + &tier.unwrap_or_default()),
         row.vote.map(|vote| vote.to_string()),
     ];
     cells

@@ -43,6 +43,8 @@ pub(crate) struct NodeRow {
     pub(crate) memory_bytes: Option<u64>,
     pub(crate) max_memory_bytes: Option<u64>,
     pub(crate) container_memory_bytes: Option<u64>,
+    pub(crate) tier_bytes: Option<u64>,
+    pub(crate) tier_capacity_bytes: Option<u64>,
     pub(crate) vote: Option<Vote>,
 }
 
@@ -131,6 +133,8 @@ fn row(deployment: &Deployment, node: &Node) -> NodeRow {
         container_memory_bytes: node
             .number("cgroup_memory_limit")
             .filter(|limit| *limit > 0),
+        tier_bytes: node.number("tier_used_bytes"),
+        tier_capacity_bytes: node.number("tier_capacity_bytes"),
         vote: node.vote,
     }
 }

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use almandine_cluster::health::{Facts, Health, NodeFacts, Subject, VOTERS_MIN, Vitals, assess};
+use almandine_cluster::health::{
+    Facts, Health, NodeFacts, Subject, TierVitals, VOTERS_MIN, Vitals, assess,
+};
 use almandine_cluster::slot::SLOTS;
 use serde::Serialize;
 
@@ -169,6 +171,12 @@ fn node_facts(deployment: &Deployment, node: &Node) -> NodeFacts {
         vitals: Vitals {
             memory: (number("used_memory"), number("maxmemory")),
             clients: (number("connected_clients"), number("maxclients")),
+            tier: node
+                .number("tier_capacity_bytes")
+                .map(|capacity| TierVitals {
+                    usage: (number("tier_used_bytes"), capacity),
+                    is_exhausted: number("tier_exhausted") == 1,
+                }),
             refuses_when_full: node.get("maxmemory_policy") == Some("noeviction"),
             has_failed_save: saves.iter().any(|it| node.get(it) == Some("err")),
             has_unapplied_settings: number("settings_unapplied") > 0,

@@ -32,6 +32,7 @@ pub(super) fn nodes(nodes: &[(&NodeRow, &Reading)], width: u16) -> Table<'static
         Number("SLOTS", 5),
         Number("KEYS", 7),
         Number("MEMORY", 11),
+        Number("TIER", 11),
         Number("LAG", 11),
         Number("CPU", 5),
         Number("P99", 7),
@@ -39,8 +40,8 @@ pub(super) fn nodes(nodes: &[(&NodeRow, &Reading)], width: u16) -> Table<'static
         Text("TREND"),
     ];
     let optional = [
-        "VERSION", "ZONE", "VOTE", "SLOTS", "TREND", "LAG", "CPU", "KEYS", "MEMORY", "P99", "ROLE",
-        "REQ/S",
+        "VERSION", "ZONE", "VOTE", "SLOTS", "TREND", "LAG", "CPU", "KEYS", "TIER", "MEMORY", "P99",
+        "ROLE", "REQ/S",
     ];
     let rows = nodes.iter().map(|(node, reading)| {
         let activity = reading.activity.as_ref();
@@ -66,6 +67,7 @@ pub(super) fn nodes(nodes: &[(&NodeRow, &Reading)], width: u16) -> Table<'static
             or_dash(node.slots),
             or_dash(node.keys.map(|keys| amount(keys as f64))),
             or_dash(node.memory_bytes.map(output::bytes)),
+            or_dash(node.tier_bytes.map(output::bytes)),
             or_dash(node.lag_bytes.map(output::bytes)),
             or_dash(activity.map(|it| format!("{:.0}%", it.cpu * 100.0))),
             or_dash(

@@ -25,6 +25,10 @@ sentinel-port: 26379
 {{- else if eq .Values.mode "cluster" }}
 cluster-enabled: true
 {{- end }}
+{{- with (.Values.tier).size }}
+tier-dir: /tier
+tier-size: {{ replace "Gi" "gb" . }}
+{{- end }}
 {{- if .Values.tls.existingSecret }}
 port: 0
 tls-port: 6379
@@ -159,12 +163,26 @@ spec:
       {{- include "almandine.containerSecurity" . | nindent 6 }}
       volumeMounts:
         - {name: data, mountPath: /data}
+        {{- if (.Values.tier).size }}
+        - {name: tier, mountPath: /tier}
+        {{- end }}
         {{- include "almandine.secretMounts" . | nindent 8 }}
         {{- if (.Values.external).addresses }}
         - {name: external, mountPath: /external, readOnly: true}
         {{- end }}
   volumes:
     {{- include "almandine.secretVolumes" . | nindent 4 }}
+    {{- if (.Values.tier).size }}
+    - name: tier
+      ephemeral:
+        volumeClaimTemplate:
+          spec:
+            accessModes: [ReadWriteOnce]
+            {{- with .Values.tier.storageClass }}
+            storageClassName: {{ quote . }}
+            {{- end }}
+            resources: {requests: {storage: {{ quote .Values.tier.size }}}}
+    {{- end }}
     {{- if (.Values.external).addresses }}
     - {name: external, configMap: {name: {{ $name }}-external}}
     {{- end }}

@@ -153,6 +153,12 @@ impl Params {
             ));
         }
         self.check_system(SYSTEM)?;
+        if (1..64 << 20).contains(&self.tier_size) {
+            return Err(ParamError::new("tier-size must be at least 64mb"));
+        }
+        if self.tier_size > 0 && self.tier_dir.is_empty() {
+            return Err(ParamError::new("tier-size needs tier-dir"));
+        }
         self.check_sentinel_port()?;
         match self.runs_raft() {
             true => self.check_peer_settings()?,
@@ -180,6 +186,11 @@ impl Params {
             .into_string()
             .map_err(|_| ParamError::new("the path of dir is not UTF-8"))?;
         Ok(())
+    }
+
+    /// Whether cold values move to disk.
+    pub fn has_tier(&self) -> bool {
+        !self.tier_dir.is_empty() && !self.witness
     }
 
     fn check_system(&self, system: System) -> Result<(), ParamError> {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use almandine_catalog::{CommandId, OwnedRequest};
 use almandine_protocol::Version;
 use almandine_storage::SharedBytes;
+use almandine_storage::tier::Reads;
 
 use crate::acl::{Accounts, Login};
 use crate::clients::Client;
@@ -41,6 +42,10 @@ pub struct Session {
     pub has_seen_primary: bool,
     /// The client has published a pub/sub message to other nodes.
     pub has_published: bool,
+    /// The cold values of the next requests.
+    pub cold_reads: Reads,
+    /// How often the next request has waited for them.
+    pub fetches: u8,
     /// ASKING: the next command may access a slot that is being imported.
     pub is_asking: bool,
     /// CLIENT TRACKING.
@@ -132,6 +137,8 @@ impl Session {
             follows_redirects: false,
             has_seen_primary: false,
             has_published: false,
+            cold_reads: Reads::default(),
+            fetches: 0,
             is_asking: false,
             tracking: TrackingMode::Off,
             transaction: None,

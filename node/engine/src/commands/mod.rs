@@ -16,6 +16,9 @@
 //!
 //! The types that describe a table entry are defined in `almandine_catalog`.
 
+use almandine_catalog::CommandError;
+use almandine_storage::tier::Unreadable;
+
 pub mod acl;
 pub mod call;
 pub(crate) mod client;
@@ -80,4 +83,9 @@ pub struct DataPort;
 impl almandine_catalog::Handlers for DataPort {
     type Key = KeyHandler;
     type Node = NodeHandler;
+}
+
+/// The reply to a request that needs a damaged value.
+pub(crate) fn unreadable(error: Unreadable) -> CommandError {
+    CommandError::text(format!("IOERR {error}"))
 }

@@ -100,6 +100,12 @@ impl<'a> Services<'a> {
         &self.0.persistence
     }
 
+    /// See [`Node::spill_blocking`].
+    pub(crate) fn spill_blocking(self, dbs: &mut almandine_storage::Databases) {
+        // A command must complete even if the tier is stuck.
+        let _ = self.0.spill_blocking(dbs, 0);
+    }
+
     /// The locks of the files that the node writes.
     pub(crate) fn file_locks(self) -> &'a FileLocks {
         &self.0.file_locks

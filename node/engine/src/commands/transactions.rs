@@ -194,7 +194,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Watches keys so that the next transaction aborts if any of them changes.",
         complexity: "O(1) for each key",
         args: "key:key...",
-        traits: Traits::NEVER_QUEUED,
+        traits: Traits::NEVER_QUEUED.union(Traits::IGNORES_VALUES),
         run: Run::Node(watch),
         ..FAMILY
     },

@@ -127,6 +127,8 @@ restrictions! {
     { node: |it| it.core.role.is_fenced() || it.core.has_monitors() || !it.core.registries.local_ttls.is_empty() }
     { session: |it| it.tracking != TrackingMode::Off || it.replies != ReplyMode::On || it.large_request.is_some() }
     { session: |it| it.is_asking || it.no_touch || it.shows_multi || it.closing }
+    { node: |it| it.core.params.tier_spill_all }
+    { session: |it| !it.cold_reads.is_empty() }
     // A round cannot stop a batch to send its replies.
     { node: |it| it.core.params.client_output_buffer_limit.normal.hard > 0 }
     { node: |it| client_memory_limit(&it.core.params).is_some(), session: |it| it.no_evict || it.client.is_evicted() }

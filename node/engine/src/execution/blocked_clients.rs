@@ -3,6 +3,7 @@
 use almandine_catalog::CommandError;
 use almandine_protocol::Reply;
 use almandine_storage::Kind;
+use almandine_storage::tier::Reads;
 
 use super::Caller;
 use super::Core;
@@ -225,7 +226,11 @@ pub(super) fn block(core: &mut Core, blocked: BlockedCommand, session: &Session)
     profile.blocked = true;
     profile.blocked_memory = blocked.request.memory();
     drop(profile);
-    let session = session.clone();
+    // The client may wait for ever, and must not keep records alive.
+    let session = Session {
+        cold_reads: Reads::default(),
+        ..session.clone()
+    };
     core.registries.blocked.add(
         session.id(),
         Waiter {

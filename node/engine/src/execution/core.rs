@@ -45,6 +45,9 @@ pub struct Core {
     pub(super) cluster: ClusterState,
     pub(super) role: RoleState,
     pub(super) consistency: Consistency,
+    pub(super) has_tier: bool,
+    /// The bytes above `maxmemory` when that was last checked between commands. Kept only with a tier.
+    pub(super) batch_overshoot: usize,
 
     // Lent to node commands.
     pub(crate) registries: ClientRegistries,
@@ -87,6 +90,8 @@ impl Core {
             cluster: ClusterState::new(node.cluster.as_ref(), node.mode().is_cluster()),
             role: RoleState::default(),
             consistency: Consistency::default(),
+            has_tier: node.tier.is_some(),
+            batch_overshoot: 0,
             registries: ClientRegistries::with_subscriptions(pubsub),
             scripting: Scripting::new(params.redis_version),
             stats: Stats::new(&params, table::index()),
@@ -133,6 +138,22 @@ impl Core {
     /// Runs an admitted command and returns whether it succeeded. The caller then finishes it.
     #[inline(always)]
     pub(super) fn execute(
+        &mut self,
+        caller: Caller,
+        command: &'static Command,
+        args: Args<'_>,
+        session: &mut Session,
+        out: &mut Vec<u8>,
+    ) -> bool {
+        // A client's own request has cold keys only if it has waited for them.
+        if self.has_tier && (caller != Caller::Client || !session.cold_reads.is_empty()) {
+            return self.execute_with_tier(caller, command, args, session, out);
+        }
+        self.execute_warm(caller, command, args, session, out)
+    }
+
+    #[inline(always)]
+    pub(super) fn execute_warm(
         &mut self,
         caller: Caller,
         command: &'static Command,

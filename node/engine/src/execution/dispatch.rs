@@ -7,6 +7,7 @@ use std::time::Instant;
 use almandine_catalog::databases::DatabaseSpec;
 use almandine_catalog::{Args, CommandError, CommandId, Flags, OwnedRequest, Traits};
 use almandine_protocol::Reply;
+use almandine_storage::tier::Reads;
 
 use super::Caller;
 use super::admission::{Refusal, Request, Restrictions};
@@ -19,6 +20,7 @@ use super::prefetch::{likely_hash, likely_key};
 use super::requests::{Progress, Requests, Stop};
 use super::routing::{refresh_subscription_count, should_await_role};
 use super::script_journal::journal_scripts;
+use super::tier::spilling;
 
 use super::{Core, Engine, cross_protocol};
 use crate::clients::session::{Queued, ReplyMode, Session};
@@ -85,6 +87,14 @@ impl Engine {
             .set_current_client(Some(session.id()));
         let before = out.len();
         let progress = self.run_all(requests, first, session, out);
+        let resumes_soon = progress.done < requests.len()
+            && matches!(
+                progress.stop,
+                Stop::Fetching | Stop::Paused | Stop::OutputFull
+            );
+        if !session.cold_reads.is_empty() && !resumes_soon {
+            (session.cold_reads, session.fetches) = (Reads::default(), 0);
+        }
         let bytes = requests.buffer.len() + out.len() - before;
         self.prefetcher.record_batch(progress.done - first, bytes);
         if !self.core.registries.tracking.is_empty() {
@@ -144,11 +154,8 @@ impl Engine {
                     };
                 }
                 None => {}
-                Some(Stop::Paused) => {
-                    return Progress {
-                        done: i,
-                        stop: Stop::Paused,
-                    };
+                Some(stop @ (Stop::Paused | Stop::Fetching)) => {
+                    return Progress { done: i, stop };
                 }
                 Some(stop) => return Progress { done: i + 1, stop },
             }
@@ -193,6 +200,8 @@ impl Engine {
                 return None;
             }
         };
+        // Admission uses up ASKING, which a request that waits needs again.
+        let was_asking = session.is_asking;
         let request = Request {
             engine: self,
             id,
@@ -200,20 +209,24 @@ impl Engine {
             args,
             session,
         };
-        if let Err(refusal) = request.admit() {
-            let (Refusal::Error(error), core) = (refusal, &mut self.core) else {
-                return Some(Stop::Paused);
-            };
-            if should_await_role(core, &error)
-                || self
-                    .slot_transfers
-                    .awaits_import(core, &error, command, args)
-            {
-                return Some(Stop::Paused);
+        let wait = match request.admit() {
+            Ok(()) if self.core.has_tier => self.await_tier((command, args), requests, i, session),
+            Ok(()) => Ok(None),
+            Err(Refusal::Error(error)) if !self.is_passing(&error, command, args) => Err(error),
+            Err(_) => Ok(Some(Stop::Paused)),
+        };
+        match wait {
+            Ok(None) => {}
+            Ok(stop) => {
+                session.is_asking = was_asking;
+                return stop;
             }
-            self.last_command = Some(id);
-            reject(core, Some(id), requests, args, error, session, out);
-            return stop_if_closing(core, session);
+            Err(error) => {
+                let core = &mut self.core;
+                self.last_command = Some(id);
+                reject(core, Some(id), requests, args, error, session, out);
+                return stop_if_closing(core, session);
+            }
         }
         self.last_command = Some(id);
         self.core
@@ -232,6 +245,9 @@ impl Engine {
         } else {
             self.execute_slow_path(id, requests, i, session, out)
         };
+        if self.core.has_tier && self.core.params.tier_spill_all {
+            spilling::spill_all(&mut self.core, session.db, command, args);
+        }
         if !matches!(command.run, Run::Keyspace(_)) {
             self.restrictions = Restrictions::of_node(self).for_session(session);
         }
@@ -240,6 +256,15 @@ impl Engine {
             true => Some(Stop::Blocked),
             false => stop_if_closing(&mut self.core, session),
         }
+    }
+
+    /// Whether a role change or the end of an import is about to lift a refusal.
+    #[cold]
+    fn is_passing(&self, error: &CommandError, command: &Command, args: Args<'_>) -> bool {
+        should_await_role(&self.core, error)
+            || self
+                .slot_transfers
+                .awaits_import(&self.core, error, command, args)
     }
 
     /// Runs a command that is timed with its neighbours, so it neither blocks nor is administrative. Reusing `args` is

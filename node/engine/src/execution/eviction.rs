@@ -14,6 +14,7 @@ use almandine_catalog::params::{Params, Policy};
 
 use super::Core;
 use super::client_eviction::client_excess;
+use super::tier::spilling;
 use crate::journal::changes::WriteBuffer;
 use crate::process::memory;
 use crate::stats::latency;
@@ -58,6 +59,8 @@ pub struct Eviction {
     needs_background: bool,
     /// Whether the current request must wait until memory is freed.
     pub(super) delays_request: bool,
+    /// Whether memory was clearly above the limit at the last check, on a node with a tier.
+    pub(super) is_tier_behind: bool,
 }
 
 /// The result of an eviction attempt.
@@ -94,6 +97,16 @@ impl Eviction {
             .record_over_limit(excess > 0, core.keyspace.now_ms);
         let is_large = excess > core.params.maxmemory as usize / BACKGROUND_DIVISOR;
         self.needs_background |= is_large && core.params.maxmemory_policy != Policy::NoEviction;
+        if core.has_tier {
+            let limit = core.params.maxmemory as usize;
+            core.batch_overshoot = if enforces_maxmemory(core) {
+                excess
+            } else {
+                overshoot(core, 0)
+            };
+            self.needs_background |= core.batch_overshoot > limit / BACKGROUND_DIVISOR;
+            self.is_tier_behind = core.batch_overshoot > limit / TOLERANCE_DIVISOR;
+        }
         if excess == 0 {
             self.pending_free = None;
         }
@@ -164,6 +177,9 @@ impl Eviction {
     }
 
     fn evict_one(&mut self, core: &mut Core, bytes: usize) -> EvictionProgress {
+        if let Some(progress) = spilling::make_room(core, bytes) {
+            return progress;
+        }
         if excess_with(core, bytes) == 0 {
             return EvictionProgress::WithinLimit;
         }
@@ -209,13 +225,19 @@ impl Eviction {
     }
 }
 
-/// Returns the bytes above `maxmemory` if `more` were allocated.
+/// Returns the bytes that must be evicted if `more` were allocated.
 pub(super) fn excess_with(core: &Core, more: usize) -> usize {
-    let limit = core.params.maxmemory as usize;
-    if limit == 0 || !enforces_maxmemory(core) {
-        return 0;
+    if enforces_maxmemory(core) {
+        overshoot(core, more)
+    } else {
+        0
     }
-    if memory::used() + more <= limit {
+}
+
+/// Returns the bytes above `maxmemory` if `more` were allocated, also on a node that does not evict.
+pub(super) fn overshoot(core: &Core, more: usize) -> usize {
+    let limit = core.params.maxmemory as usize;
+    if limit == 0 || memory::used() + more <= limit {
         return 0;
     }
     (counted_memory(core) + more).saturating_sub(limit)
@@ -239,7 +261,12 @@ pub(super) fn counted_memory(core: &Core) -> usize {
         true => core.keyspace.dbs.iter().map(|db| db.frozen_memory()).sum(),
         false => 0,
     };
-    let exempt = exempt + buffered + frozen + clients.max(client_excess(core));
+    let tier = core
+        .node
+        .tier
+        .as_ref()
+        .map_or(0, |it| it.store.buffer_memory());
+    let exempt = exempt + tier + buffered + frozen + clients.max(client_excess(core));
     used.saturating_sub(exempt)
 }
 

@@ -43,6 +43,7 @@ mod settings;
 pub mod slot_transfer;
 pub mod snapshot;
 pub mod tick;
+pub mod tier;
 mod timing;
 mod victim_pool;
 

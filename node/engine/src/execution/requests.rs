@@ -29,6 +29,8 @@ pub enum Stop {
     Blocked,
     /// The next request must be retried later, for example after CLIENT PAUSE ends.
     Paused,
+    /// The next request must be retried once the session's cold values have been read.
+    Fetching,
     /// The connection must be closed once the replies are sent.
     Closing,
     /// The buffered replies must be sent before the batch continues.

@@ -74,6 +74,7 @@ impl Engine {
         {
             return;
         }
+        self.replica_stream.forget_reads();
         self.abort_pending_full_resync();
         self.core.role_change().apply(message);
     }

@@ -34,6 +34,7 @@ impl Engine {
         self.expiry.start_expiry_cycle(&mut self.core);
         // Client and replica buffers can grow without any write.
         self.eviction.check_maxmemory(&mut self.core);
+        super::tier::spilling::tick(&mut self.core);
         self.client_eviction.evict_clients(&mut self.core);
         if self.core.registries.blocked.acknowledgement_count() > 0 {
             self.core.serve_acknowledged();
@@ -59,6 +60,7 @@ impl Engine {
     pub fn has_timed_work(&self) -> bool {
         self.core.has_suspended_script()
             || !self.core.registries.blocked.is_empty()
+            || self.core.keyspace.dbs.is_cleaning()
             || !self.slot_transfers.is_idle()
             || (!self.core.role.is_replica()
                 && self.core.keyspace.dbs.iter().any(|db| db.has_ttls()))

@@ -150,9 +150,10 @@ const statusCell = (_, node) => {
   const [severity, label] = statusOf(node);
   return withAttributes(create('span', `badge ${severity}`, label), { title: node.summary?.problem ?? '' });
 };
-const memoryCell = (used, { summary: { memory: { limit } } }) => create(
-  'span', '', formatBytes(used), limit && withAttributes(progressBar(used / limit, used > 0.9 * limit ? 'warn' : ''), { title: `of ${formatBytes(limit)}` }),
+const memoryCell = (used, { summary: { memory: { limit }, vitals } }) => create(
+  'span', '', formatBytes(used), limit && withAttributes(progressBar(used / limit, used > 0.9 * limit && !vitals?.tier ? 'warn' : ''), { title: `of ${formatBytes(limit)}` }),
 );
+const tierCell = (used, { summary }) => memoryCell(used, { summary: { memory: { limit: summary.vitals.tier.usage[1] } } });
 /** `value` is what a column sorts by. A column without any value is hidden unless it is pinned. */
 const COLUMNS = [
   { name: 'Node', value: (it) => withHost(it.address), cell: addressCell },
@@ -165,6 +166,7 @@ const COLUMNS = [
     { name: 'Slots', value: (it) => (it.is_primary ? it.slots : null), cell: formatCount },
     { name: 'Keys', value: (it) => it.summary?.keys?.all, cell: formatCount },
     { name: 'Memory', value: (it) => it.summary?.memory?.used, cell: memoryCell },
+    { name: 'Tier', value: (it) => it.summary?.vitals?.tier?.usage[0], cell: tierCell },
     { name: 'Cmd/s', value: (it) => it.commands, cell: formatCount },
     { name: 'p99', value: (it) => it.latency?.p99, cell: formatMicros, isPinned: true },
     { name: 'Hits', value: (it) => it.summary?.load?.hits, cell: (share) => `${Math.round(share * 100)} %` },

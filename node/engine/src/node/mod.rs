@@ -7,6 +7,7 @@ pub mod persistence;
 mod progress;
 pub mod role;
 pub(crate) mod role_state;
+pub mod tier;
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -83,6 +84,8 @@ pub struct Node {
     pub cluster: Option<Cluster>,
     /// When the command thread and the AOF last advanced. Shared, because a stuck thread answers no message.
     progress: Progress,
+    /// Shared, because a full resync spills on another thread, and health checks must see a hung disk.
+    pub tier: Option<tier::NodeTier>,
     is_shutting_down: AtomicBool,
     /// Whether clients are served by io_uring rather than epoll.
     pub uses_io_uring: AtomicBool,
@@ -229,6 +232,7 @@ impl Node {
             mode: Mode::Standalone,
             cluster: None,
             progress: Progress::default(),
+            tier: None,
             is_shutting_down: AtomicBool::new(false),
             uses_io_uring: AtomicBool::new(false),
             tls: Tls::default(),

@@ -69,6 +69,7 @@ impl Node {
         {
             progress.disk_ms.store(now, Ordering::Relaxed);
         }
+        self.tier.iter().for_each(|tier| tier.record_progress(now));
         progress.commands_ms.store(now, Ordering::Relaxed);
         if self.cluster.is_some() {
             let mut cpu = progress.cpu();
@@ -102,9 +103,15 @@ impl Node {
     pub fn impairment(&self, for_ms: u64) -> Option<Impairment> {
         let now = self.uptime_ms();
         let is_old = |at: &AtomicU64| now.saturating_sub(at.load(Ordering::Relaxed)) >= for_ms;
+        let has_failing_tier = self
+            .tier
+            .as_ref()
+            .is_some_and(|it| now.saturating_sub(it.healthy_ms()) >= for_ms);
         match is_old(&self.progress.commands_ms) {
             true => Some(Impairment::Stalled),
-            false => is_old(&self.progress.disk_ms).then_some(Impairment::Disk),
+            false => {
+                (has_failing_tier || is_old(&self.progress.disk_ms)).then_some(Impairment::Disk)
+            }
         }
     }
 

@@ -9,6 +9,8 @@ use almandine_storage::disk::spare;
 
 /// Maximum number of concurrent HTTP connections.
 pub const HTTP_CONNECTIONS_MAX: usize = 64;
+/// The threads that read from the tier, each with a descriptor.
+pub const TIER_READERS: usize = 16;
 
 /// Descriptors for everything but clients and worker threads: listeners, peer connections, other threads' event queues,
 /// data files and an emergency reserve.
@@ -33,7 +35,12 @@ fn reserved(params: &Params) -> u64 {
         0 => 0,
         _ => HTTP_CONNECTIONS_MAX as u64 + PER_THREAD,
     };
-    RESERVED + http + PER_THREAD * params.worker_threads() as u64
+    let tier = if params.has_tier() {
+        TIER_READERS as u64 + 2 * PER_THREAD
+    } else {
+        0
+    };
+    RESERVED + tier + http + PER_THREAD * params.worker_threads() as u64
 }
 
 /// Raises the soft limit to fit `maxclients`, up to the hard limit.

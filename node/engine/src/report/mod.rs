@@ -22,6 +22,7 @@ pub mod progress;
 pub mod replication;
 pub mod server;
 pub mod settings;
+pub mod tier;
 pub mod tls;
 
 use std::sync::Arc;
@@ -124,6 +125,7 @@ pub struct NodeReport {
     pub is_stuck: bool,
     /// The replication offsets that the AOF and the replicas have reached.
     pub progress: Progress,
+    pub tier: Option<tier::Tier>,
     pub params: Arc<Params>,
 }
 
@@ -178,6 +180,7 @@ impl NodeReport {
             impairment: node.reported_impairment(),
             is_stuck: node.is_stuck(),
             progress: Progress::collect(shared),
+            tier: tier::Tier::collect(node),
             params: params.clone(),
         }
     }

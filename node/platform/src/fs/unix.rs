@@ -3,6 +3,7 @@
 use std::ffi::CString;
 use std::fs::{self, DirBuilder, File, Metadata, OpenOptions};
 use std::io;
+use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
@@ -114,4 +115,46 @@ pub fn no_space() -> io::Error {
 /// Returns whether the error means that file descriptors are exhausted, which is not a disk failure.
 pub fn is_out_of_files(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE))
+}
+
+/// Opens a file for reading and writing that bypass the page cache. Buffers, offsets and lengths must be multiples of
+/// 4 KiB. Fails with `InvalidInput` if the file system cannot do that.
+pub fn open_direct(path: &Path) -> io::Result<File> {
+    let mut options = OpenOptions::new();
+    #[cfg(target_os = "linux")]
+    options.custom_flags(libc::O_DIRECT);
+    let file = options.read(true).write(true).open(path)?;
+    #[cfg(target_os = "macos")]
+    // SAFETY: the call takes no pointers.
+    check(unsafe { libc::fcntl(file.as_raw_fd(), libc::F_NOCACHE, 1) } == 0)?;
+    Ok(file)
+}
+
+/// Returns the space of a range to the file system, if it supports holes. The range's contents are lost.
+pub fn punch_hole(file: &File, offset: u64, length: u64) {
+    let (fd, offset, length) = (file.as_raw_fd(), offset.cast_signed(), length.cast_signed());
+    #[cfg(target_os = "linux")]
+    // SAFETY: the call takes no pointers.
+    unsafe {
+        libc::fallocate(
+            fd,
+            libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_KEEP_SIZE,
+            offset,
+            length,
+        )
+    };
+    #[cfg(target_os = "macos")]
+    // SAFETY: the range outlives the call.
+    unsafe {
+        libc::fcntl(
+            fd,
+            libc::F_PUNCHHOLE,
+            &libc::fpunchhole_t {
+                fp_flags: 0,
+                reserved: 0,
+                fp_offset: offset,
+                fp_length: length,
+            },
+        )
+    };
 }

@@ -453,6 +453,7 @@ impl ConnectionActor {
             Stop::Blocked => State::Blocked,
             Stop::Closing => State::Closing,
             Stop::Paused => self.start_pause(ctx),
+            Stop::Fetching => self.await_cold_values(ctx),
         };
     }
 

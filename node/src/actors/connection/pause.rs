@@ -1,4 +1,4 @@
-//! Suspends a connection during CLIENT PAUSE, a failover or startup.
+//! Suspends a connection during CLIENT PAUSE, a failover or startup, or while its cold values are read.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -9,21 +9,37 @@ use actix::{ActorFutureExt, AsyncContext, Context, WrapFuture};
 use almandine_engine::clients::pause::Paused;
 use almandine_engine::node::Node;
 use almandine_engine::process::moment::now_ms;
+use almandine_storage::tier::Reads;
 
 use super::{ConnectionActor, State};
 
 /// Retry delay for a request that waits for something other than a pause: eviction, or keys that are being saved or
 /// migrated.
 const RETRY: Duration = Duration::from_millis(5);
-/// Maximum bytes to buffer from a paused publisher.
+/// Maximum bytes to buffer from a paused publisher, or a client that waits for the tier.
 const READ_AHEAD: usize = 256 << 10;
 
 impl ConnectionActor {
-    /// Returns whether to stop reading from a paused publisher, so that TCP backpressure bounds its query buffer.
+    /// Returns whether to stop reading from such a client, so that TCP backpressure bounds its query buffer.
     pub(super) fn is_throttled(&self) -> bool {
         self.state == State::Paused
             && self.query_buf.len() >= READ_AHEAD
-            && self.session.as_ref().is_some_and(|it| it.has_published)
+            && (self.node.tier.is_some()
+                || self.session.as_ref().is_some_and(|it| it.has_published))
+    }
+
+    pub(super) fn await_cold_values(&mut self, ctx: &mut Context<Self>) -> State {
+        let reads = self
+            .session
+            .as_ref()
+            .map_or(Reads::NONE, |it| &it.cold_reads);
+        ctx.spawn(
+            reads
+                .done()
+                .into_actor(self)
+                .map(|(), me, _| me.resume(State::Paused)),
+        );
+        State::Paused
     }
 
     /// Suspends the next request and marks the client as blocked.

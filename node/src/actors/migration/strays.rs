@@ -78,9 +78,11 @@ async fn quarantine(transfers: &Transfers, view: &ClusterView) -> io::Result<()>
     let (mut file, mut is_first) = (None::<PendingFile>, true);
     loop {
         let started = started.clone();
-        let Ok(Chunk { bytes, is_complete }) =
-            transfers.step(ExportStrays { is_first, started }).await
-        else {
+        let step = transfers.step(ExportStrays { is_first, started }).await;
+        if let Err(TransferError::Permanent(reason)) = step {
+            return Err(io::Error::other(reason));
+        }
+        let Ok(Chunk { bytes, is_complete }) = step else {
             if is_first {
                 // The node is a replica, or is shutting down.
                 return Ok(());

@@ -44,6 +44,7 @@ use super::sentinel::SentinelActor;
 use super::shard::ShardActor;
 use super::shard::link::ShardLink;
 use super::shard::messages::{Load, Serve};
+use super::tier::TierActor;
 use crate::actors::connection::workers::Worker;
 use crate::actors::shard::messages::Recovered;
 
@@ -373,6 +374,16 @@ impl Actor for NodeActor {
     fn started(&mut self, ctx: &mut Context<Self>) {
         let me = ctx.address();
         register(&self.addresses.root, &me);
+        if let Some(tier) = &self.node.tier
+            && let Err(error) = TierActor::start(
+                &tier.store,
+                self.transport.is_io_uring(),
+                me.clone().recipient(),
+            )
+        {
+            error!(%error, "Cannot open the tier's file");
+            return System::current().stop_with_code(1);
+        }
         self.start_config(&me);
         if let Some((host, port)) = &self.node.params().replicaof {
             self.node.replication.become_replica(host, *port, now_ms());

@@ -247,6 +247,7 @@ impl Handler<SnapshotPart> for SnapshotFileActor {
             }
             // A request to consume pending bytes at once, which concerns only snapshots for replicas.
             SnapshotPiece::Urgent => Ok(()),
+            SnapshotPiece::Failed(error) => Err(io::Error::other(error)),
             SnapshotPiece::Refused => Err(io::Error::other("the keys are not loaded yet")),
         };
         if let Err(error) = outcome {

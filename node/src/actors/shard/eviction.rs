@@ -71,7 +71,7 @@ impl Reservations {
         let limit = params.maxmemory as usize;
         limit > 0
             && bytes < limit
-            && params.maxmemory_policy != Policy::NoEviction
+            && (params.maxmemory_policy != Policy::NoEviction || params.has_tier())
             && memory::used() + bytes + self.reserved.load(Ordering::Relaxed) > limit
     }
 

@@ -18,6 +18,7 @@ use almandine_engine::node::role::RoleMessage;
 use almandine_engine::replication::Incompatibility;
 use almandine_engine::report::{CommandThreadReport, Detail};
 use almandine_protocol::Batch;
+use almandine_storage::tier::Unreadable;
 
 /// The batches that one worker's connections have posted during an event loop iteration.
 #[derive(Debug, Message)]
@@ -202,6 +203,8 @@ pub enum SnapshotPiece {
     Ended,
     /// No snapshot can be taken because the dataset is not loaded.
     Refused,
+    /// The snapshot has met a damaged value, and is incomplete.
+    Failed(Unreadable),
 }
 
 /// The receiver of a snapshot has consumed `bytes`, so the command thread may send more.

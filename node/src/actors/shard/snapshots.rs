@@ -13,10 +13,12 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use actix::{AsyncContext, Context, Handler};
+use almandine_engine::execution::Core;
 use almandine_engine::execution::eviction::snapshot_buffer_limit;
 use almandine_engine::execution::snapshot::{Purpose, Slice};
 use almandine_engine::process::buffers::{Account, MemoryCharge};
 use almandine_engine::process::moment::Moment;
+use almandine_storage::tier::Unreadable;
 
 use super::ShardActor;
 use super::messages::{
@@ -235,6 +237,17 @@ impl ShardActor {
     }
 }
 
+/// Returns why the running snapshot has failed. A quarantine saves what it can, or a damaged node could never resync.
+fn failure(core: &mut Core, request: Option<&TakeSnapshot>) -> Option<Unreadable> {
+    let error = core.snapshot_failure()?;
+    if request.is_none_or(|it| it.purpose != Purpose::Quarantine) {
+        return Some(error);
+    }
+    tracing::warn!(%error, "The quarantined snapshot omits unreadable values");
+    core.omit_unreadable_from_snapshot();
+    None
+}
+
 impl Handler<TakeSnapshot> for ShardActor {
     type Result = ();
 
@@ -284,7 +297,7 @@ impl Handler<ContinueSnapshot> for ShardActor {
         };
         running.is_walking = false;
         let walk_rate = &mut running.walk_rate;
-        let (is_last, _) = self.engine.with(|engine| {
+        let ((is_last, failure), _) = self.engine.with(|engine| {
             engine.start_batch(Moment::now());
             let holds_eviction = engine.eviction.eviction_waits();
             let (started, length) = (Instant::now(), walk_rate.next_slice(holds_eviction));
@@ -297,7 +310,9 @@ impl Handler<ContinueSnapshot> for ShardActor {
                     }
                     Some(Slice::Discarded) | None => break true,
                 }
-                if started.elapsed() >= length || running.in_flight + running.unsent.len() >= limit
+                if started.elapsed() >= length
+                    || engine.core.snapshot_awaits_disk()
+                    || running.in_flight + running.unsent.len() >= limit
                 {
                     break false;
                 }
@@ -306,7 +321,8 @@ impl Handler<ContinueSnapshot> for ShardActor {
                 engine.core.batch_count(),
                 holds_eviction || engine.core.keyspace.snapshot_is_awaited(),
             );
-            is_last
+            walk_rate.should_sleep |= engine.core.snapshot_awaits_disk();
+            (is_last, failure(&mut engine.core, running.request.as_ref()))
         });
         let mut is_connected = true;
         if let Some(request) = &running.request {
@@ -316,7 +332,9 @@ impl Handler<ContinueSnapshot> for ShardActor {
                 running.in_flight += unsent.len();
                 is_connected = request.send(SnapshotPiece::Bytes(unsent));
             }
-            if is_last {
+            if let Some(failure) = &failure {
+                request.send(SnapshotPiece::Failed(failure.clone()));
+            } else if is_last {
                 request.send(SnapshotPiece::Ended);
             }
         }
@@ -324,7 +342,7 @@ impl Handler<ContinueSnapshot> for ShardActor {
             self.snapshots.running = None;
             return self.start_next_snapshot(ctx);
         }
-        if !is_connected {
+        if !is_connected || failure.is_some() {
             self.discard();
         }
         self.schedule_slice(ctx);

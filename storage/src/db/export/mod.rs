@@ -5,7 +5,8 @@
 //! that involve only synced keys. The rest need nothing, because the scan will find their result. A write that mixes
 //! both kinds cannot be replayed, so its synced keys are sent again.
 //!
-//! Large values follow the scan, in parts. Those that change meanwhile, and the keys of further mixed writes, are sent
+//! Cold values follow the scan, and so do large ones, in parts.
+//! Those that change meanwhile, and the keys of further mixed writes, are sent
 //! last, from a [`Capture`] that no write can disturb. A slot is therefore finished whatever its clients do.
 //!
 //! The export needs no state in the entries, so it runs alongside a snapshot or a full resync.
@@ -21,6 +22,7 @@ use crate::aof::RequestEncoder;
 use crate::entry::Entry;
 use crate::rdb::{self, Compression, Family};
 use crate::table::prefetch;
+use crate::tier::{Reads, Unreadable, Window};
 use crate::{Kind, StrRef, Usage, ValueRef};
 
 /// A value that takes more memory is sent in parts.
@@ -28,6 +30,8 @@ const WHOLE_VALUE_MAX: usize = 128 << 10;
 /// A capture takes one step, so more contested keys than this get further passes first, though not without end.
 const CAPTURED_KEYS_MAX: usize = 256;
 const PASSES_MAX: u32 = 8;
+/// How many keys are searched for cold values to read together.
+const READ_AHEAD_KEYS: usize = 1024;
 
 /// How a write depends on the keys that it names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,6 +53,10 @@ pub struct SlotExport {
     deferred: BTreeSet<Vec<u8>>,
     /// The deferred key whose value is being sent in parts.
     partial: Option<(Vec<u8>, EncodeCursor)>,
+    /// That value, if it was cold.
+    thawed: Option<Entry>,
+    /// The first cold values among the deferred keys.
+    reads: Reads,
     /// Keys that were written after the scan while they, or other keys of the write, were not synced.
     contested: BTreeSet<Vec<u8>>,
     passes: u32,
@@ -73,9 +81,10 @@ fn stored(entry: &Entry) -> StoredKey<'_> {
     }
 }
 
-/// Appends the commands that create a small value. Returns false, without output, for a large one.
+/// Appends the commands that create a small value. Returns false, without output, for a large or cold one.
 fn write_whole(entry: StoredKey<'_>, out: &mut Vec<u8>) -> bool {
     match entry.value {
+        ValueRef::Cold(_) => return false,
         ValueRef::String(text) if text.len() > WHOLE_VALUE_MAX => return false,
         ValueRef::String(text) => RequestEncoder::request(
             &[b"SET", entry.key, text.bytes(&mut itoa::Buffer::new())],
@@ -128,6 +137,8 @@ impl SlotExport {
             cursor: Some(0),
             deferred: BTreeSet::new(),
             partial: None,
+            thawed: None,
+            reads: Reads::default(),
             contested: BTreeSet::new(),
             passes: 0,
             capture: None,
@@ -146,8 +157,17 @@ impl SlotExport {
         self.slots.is_empty()
     }
 
-    /// Appends about `budget` bytes of commands. All earlier writes must have been recorded.
-    pub fn advance(&mut self, db: &mut Db, budget: usize, out: &mut Vec<u8>) {
+    /// Appends about `budget` bytes of commands. All earlier writes must have been recorded. Stops early while cold
+    /// values are being read.
+    ///
+    /// # Errors
+    /// The export cannot continue.
+    pub fn advance(
+        &mut self,
+        db: &mut Db,
+        budget: usize,
+        out: &mut Vec<u8>,
+    ) -> Result<(), Unreadable> {
         // Sending twice as fast as writes are queued keeps the queue below half the size of the frozen values.
         let queued = self.capture.as_mut().map_or(0, Capture::take_newly_queued);
         let end = out.len() + budget.max(2 * queued);
@@ -157,21 +177,35 @@ impl SlotExport {
             if let Some(cursor) = self.cursor {
                 self.scan_bucket(db, slot, cursor, out);
             } else if let Some((key, at)) = &mut self.partial {
-                match db.tables.get(key) {
+                match self.thawed.as_ref().or_else(|| db.tables.get(key)) {
+                    // It was spilled between two parts.
+                    Some(entry) if entry.cold().is_some() => {
+                        self.deferred.insert(key.clone());
+                    }
                     Some(entry) if !write_part(&mut self.encoder, entry, at, out) => continue,
                     Some(_) => {}
                     None => RequestEncoder::request(&[b"UNLINK", key], out),
                 }
-                self.partial = None;
+                (self.partial, self.thawed) = (None, None);
+            } else if self.awaits_disk(db) {
+                break;
             } else if let Some(key) = self.deferred.pop_first() {
-                self.partial = write_again(db, &key, out).map(|_| (key, EncodeCursor::default()));
+                self.start_deferred(db, key, out)?;
             } else if self.contested.len() > CAPTURED_KEYS_MAX && self.passes < PASSES_MAX {
                 self.passes += 1;
                 self.deferred = std::mem::take(&mut self.contested);
             } else if !self.contested.is_empty() {
-                let keys = std::mem::take(&mut self.contested).into_iter();
-                let frozen = keys.filter_map(|key| write_again(db, &key, out).map(Entry::freeze));
-                self.capture = Some(Capture::new(frozen.collect()));
+                let mut frozen = Vec::new();
+                for key in std::mem::take(&mut self.contested) {
+                    if let Some(entry) = write_again(db, &key, out) {
+                        match entry.thawed(Reads::NONE)? {
+                            Some(thawed) => frozen
+                                .extend(Some(thawed).filter(|it| !write_whole(stored(it), out))),
+                            None => frozen.push(entry.freeze()),
+                        }
+                    }
+                }
+                self.capture = Some(Capture::new(frozen));
             } else if let Some(capture) = &mut self.capture {
                 self.to_free.extend(capture.advance(&mut self.encoder, out));
                 if capture.is_complete() {
@@ -182,6 +216,61 @@ impl SlotExport {
                 self.finish_slot();
             }
         }
+        Ok(())
+    }
+
+    /// Whether the next deferred value is cold and has not been read yet. Starts reading it and those that follow.
+    fn awaits_disk(&mut self, db: &Db) -> bool {
+        if self
+            .deferred
+            .first()
+            .and_then(|key| db.cold(key))
+            .is_none_or(|cold| self.reads.has(cold))
+        {
+            return false;
+        }
+        if self.reads.are_done() {
+            let mut window = Window::default();
+            let own = self
+                .deferred
+                .iter()
+                .take(READ_AHEAD_KEYS)
+                .filter_map(|key| db.tables.get(key));
+            let later = self
+                .slots
+                .iter()
+                .skip(1)
+                .take(READ_AHEAD_KEYS)
+                .filter_map(|slot| db.tables.slot(*slot))
+                .flatten();
+            self.reads.request(
+                own.chain(later)
+                    .take(READ_AHEAD_KEYS)
+                    .filter_map(Entry::cold)
+                    .take_while(|it| window.admit(it)),
+            );
+        }
+        true
+    }
+
+    fn start_deferred(
+        &mut self,
+        db: &mut Db,
+        key: Vec<u8>,
+        out: &mut Vec<u8>,
+    ) -> Result<(), Unreadable> {
+        let Some(entry) = write_again(db, &key, out) else {
+            return Ok(());
+        };
+        self.thawed = entry.thawed(&self.reads)?;
+        if self
+            .thawed
+            .take_if(|it| write_whole(stored(it), out))
+            .is_none()
+        {
+            self.partial = Some((key, EncodeCursor::default()));
+        }
+        Ok(())
     }
 
     fn finish_slot(&mut self) {

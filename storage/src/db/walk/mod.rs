@@ -10,12 +10,14 @@
 //! ([`Db::write_must_wait_for_snapshot`]), unless that would take long: the walk then continues with a frozen copy. If
 //! the value is deleted or the database is flushed, the walk takes ownership of it.
 
+mod cold;
 mod hooks;
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::mem;
 
+use self::cold::ColdQueue;
 use super::frozen::SIZE_SAMPLES;
 use super::{Db, Removed, StoredKey};
 use crate::access::Access;
@@ -80,6 +82,7 @@ pub(super) struct SnapshotWalk {
     queued: VecDeque<Vec<u8>>,
     /// Large values that were removed before they were saved.
     removed: VecDeque<Entry>,
+    cold: ColdQueue,
     /// Tables flushed during the walk. If a slot has a table here, all its unsaved entries are in it.
     detached: Option<Tables<Entry>>,
     /// Removed large values that have been saved and can be freed.
@@ -151,6 +154,7 @@ impl SnapshotWalk {
             current: None,
             queued: VecDeque::new(),
             removed: VecDeque::new(),
+            cold: ColdQueue::default(),
             detached: None,
             to_free: Vec::new(),
             frozen_memory: 0,
@@ -161,7 +165,11 @@ impl SnapshotWalk {
     }
 
     fn is_complete(&self) -> bool {
-        self.pass == Pass::Done && !self.has_large_value_pending()
+        self.is_scanned() && !self.has_large_value_pending() && self.cold.is_empty()
+    }
+
+    fn is_scanned(&self) -> bool {
+        self.pass == Pass::Done
     }
 
     fn has_large_value_pending(&self) -> bool {
@@ -180,6 +188,12 @@ impl SnapshotWalk {
         }
         if self.is_discarding {
             entry.set_generation(context.generation);
+            return Visit::Saved;
+        }
+        if entry.cold().is_some() {
+            self.cold.push(entry.freeze());
+            entry.set_generation(context.generation);
+            *budget = budget.saturating_sub(entry.size());
             return Visit::Saved;
         }
         let out = match &self.current {
@@ -337,7 +351,7 @@ impl SnapshotWalk {
                     entry: None,
                 });
             }
-        } else {
+        } else if !self.advance_cold(tables, context, budget) {
             self.scan_bucket(tables, context, budget);
         }
     }
@@ -440,7 +454,7 @@ impl Db {
         let Some(walk) = &mut self.walk else {
             return true;
         };
-        while budget > 0 && !walk.is_complete() {
+        while budget > 0 && !walk.is_complete() && !walk.awaits_disk() {
             let was_inside = walk.current.is_some();
             walk.advance(&mut self.tables, context, &mut budget);
             if was_inside && walk.current.is_none() {
@@ -512,6 +526,7 @@ impl Db {
         walk.is_discarding = true;
         walk.saved = Vec::new();
         walk.deferred = Vec::new();
+        walk.cold = ColdQueue::default();
         walk.queued.clear();
         let current = walk.current.take();
         let entries = current.and_then(|current| current.entry);

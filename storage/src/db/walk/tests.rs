@@ -15,6 +15,7 @@ type Contents = BTreeMap<Vec<u8>, (String, Option<i64>)>;
 
 fn text(value: ValueRef<'_>) -> String {
     let mut parts: Vec<String> = match value {
+        ValueRef::Cold(_) => unreachable!("there is no tier"),
         ValueRef::Tagged(it) => vec![format!("{it:?}")],
         ValueRef::String(text) => vec![format!("{:?}", text.to_vec())],
         ValueRef::List(list) => {

@@ -20,6 +20,11 @@ impl Hash {
         Some(hash)
     }
 
+    /// Whether a field has ever had a TTL.
+    pub(crate) fn tracks_ttls(&self) -> bool {
+        self.ttl_hash().is_some()
+    }
+
     fn ttl_hash(&self) -> Option<&TtlHash> {
         match self.repr() {
             Repr::WithTtl(ttl_hash) => Some(ttl_hash),

@@ -30,6 +30,7 @@ enum Model {
 /// Returns a value's contents and encoding name.
 fn model(value: ValueRef<'_>) -> (Model, &'static str) {
     match value {
+        ValueRef::Cold(_) => unreachable!("there is no tier"),
         ValueRef::Tagged(it) => (Model::String(it.text().to_vec()), "raw"),
         ValueRef::String(value) => (Model::String(value.to_vec()), "string"),
         ValueRef::List(value) => {

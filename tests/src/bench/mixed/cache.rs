@@ -6,12 +6,11 @@ use super::{CLIENTS, Workload};
 use crate::bench::Failure;
 use crate::bench::case::value;
 use crate::bench::waves::{Batch, call, wave};
+use crate::bench::zipf::Zipf;
 use crate::process::ServerProcess;
 use crate::resp::{Client, info_field};
 
 const KEYS: usize = 1_000_000;
-/// The default of YCSB.
-const ZIPF_EXPONENT: f64 = 0.99;
 const MIN_VALUE: usize = 100;
 const MAX_VALUE: usize = 1000;
 const PIPELINE: usize = 16;
@@ -21,23 +20,17 @@ const WARM_UP_ROUNDS: usize = 6;
 
 pub(super) struct Cache {
     clients: Vec<Client>,
-    /// The cumulative weights of the keys, most popular first.
-    weights: Vec<f64>,
+    zipf: Zipf,
     rng: Rng,
     lookups: usize,
     misses: usize,
 }
 
 impl Cache {
-    fn random_key(&mut self) -> usize {
-        let point = self.rng.bits() as f64 / u64::MAX as f64 * self.weights[KEYS - 1];
-        self.weights.partition_point(|weight| *weight < point)
-    }
-
     /// Looks up a batch of keys on each connection, and stores those that are missing.
     fn look_up(&mut self, filler: &[u8]) -> Result<(), Failure> {
         let name = |key: usize| format!("page:{key:08}");
-        let keys = [(); CLIENTS].map(|()| [(); PIPELINE].map(|()| self.random_key()));
+        let keys = [(); CLIENTS].map(|()| [(); PIPELINE].map(|()| self.zipf.rank(&mut self.rng)));
         let reads = keys.map(|keys| {
             let mut batch = Batch::default();
             for key in keys {
@@ -73,13 +66,9 @@ impl Workload for Cache {
         for (name, value) in [("maxmemory", "32mb"), ("maxmemory-policy", "allkeys-lru")] {
             call(&mut server.client(), &["CONFIG", "SET", name, value])?;
         }
-        let weights = (1..=KEYS).scan(0.0, |sum, rank| {
-            *sum += (rank as f64).powf(-ZIPF_EXPONENT);
-            Some(*sum)
-        });
         let mut cache = Cache {
             clients: (0..CLIENTS).map(|_| server.client()).collect(),
-            weights: weights.collect(),
+            zipf: Zipf::new(KEYS),
             rng: Rng::new(seed),
             lookups: 0,
             misses: 0,

@@ -97,8 +97,9 @@ impl LayoutChange {
         let is_too_small = |node: &&Node| !self.leaving.contains(node) && !fits(node, share(node));
         match deployment.primaries().find(is_too_small) {
             Some(node) if self.shards < deployment.primaries().count() => bail!(
-                "each shard would hold about {} that cannot be evicted, which does not fit the maxmemory of {node}",
-                output::bytes(share(node))
+                "each shard would hold about {} that cannot be evicted, which does not fit the {} of {node}",
+                output::bytes(share(node)),
+                node.capacity_name()
             ),
             _ => Ok(()),
         }
@@ -294,10 +295,7 @@ impl LayoutChange {
 }
 
 fn dataset_bytes(deployment: &Deployment) -> u64 {
-    deployment
-        .primaries()
-        .filter_map(|node| node.number("used_memory_dataset"))
-        .sum()
+    deployment.primaries().filter_map(Node::dataset_bytes).sum()
 }
 
 /// Estimates how much of the dataset the policy of `target` cannot evict, taking keys with and without a TTL to be equally
@@ -306,7 +304,7 @@ fn unevictable_bytes(deployment: &Deployment, target: &Node) -> u64 {
     let without_ttl = |node: &Node| {
         let (_, db) = node.info.as_ref().ok()?.numbered("db").next()?;
         let (keys, expiring): (u64, u64) = (db.number("keys")?, db.number("expires")?);
-        Some(node.number("used_memory_dataset")?.checked_div(keys)? * keys.saturating_sub(expiring))
+        Some(node.dataset_bytes()?.checked_div(keys)? * keys.saturating_sub(expiring))
     };
     match target.get("maxmemory_policy") {
         Some("noeviction") => dataset_bytes(deployment),
@@ -320,6 +318,6 @@ fn unevictable_bytes(deployment: &Deployment, target: &Node) -> u64 {
 /// A migration stops at 95% of `maxmemory`.
 fn fits(node: &Node, dataset: u64) -> bool {
     let needed = dataset + node.number("used_memory_startup").unwrap_or(0);
-    node.number("maxmemory")
-        .is_none_or(|limit| limit == 0 || needed < limit / 100 * 95)
+    node.capacity()
+        .is_none_or(|limit| needed < limit / 100 * 95)
 }

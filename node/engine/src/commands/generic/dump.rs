@@ -1,7 +1,9 @@
 //! DUMP and RESTORE, which serialize values for transfer between servers.
 
 use almandine_catalog::events::Class;
-use almandine_catalog::{Acl, ArgNote, Args, CommandError, Flags, Group, KeyFlags, KeySpec};
+use almandine_catalog::{
+    Acl, ArgNote, Args, CommandError, Flags, Group, KeyFlags, KeySpec, Traits,
+};
 use almandine_storage::rdb::{self, Verify};
 use almandine_storage::{Usage, Value};
 
@@ -182,6 +184,7 @@ pub(super) const RESTORE: Command = Command {
     keys: &[KeySpec::key(1, KeyFlags::OW.union(KeyFlags::UPDATE))],
     group: Group::Generic,
     since: "2.6.0",
+    traits: Traits::REPLACES_VALUES,
     summary: "Creates a key from a DUMP payload.",
     complexity: "O(N) where N is the size of the value; O(N*log(N)) for sorted sets",
     args: "key:key ttl:integer serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds:integer] [FREQ frequency:integer]",
@@ -201,6 +204,7 @@ pub(super) const RESTORE_ASKING: Command = Command {
     flags: RESTORE.flags.union(Flags::ASKING),
     group: Group::Server,
     since: "3.0.0",
+    traits: Traits::REPLACES_VALUES,
     summary: "Runs RESTORE in a slot that the node is importing.",
     run: Run::Node(restore_asking),
     ..RESTORE

@@ -12,6 +12,7 @@ mod tests;
 use almandine_catalog::CommandError;
 use almandine_catalog::events::Class;
 use almandine_storage::glob::NameFilter;
+use almandine_storage::tier::{Cold, Reads};
 use almandine_storage::{Db, Kind, StringEncoding, ValueRef};
 
 pub use self::entries::COMMANDS;
@@ -43,6 +44,9 @@ fn copy(call: &mut NodeCall<'_>) -> CommandResult {
     if is_possible && found == Some(Kind::VectorSet) {
         return Err(COPY_UNSUPPORTED);
     }
+    if is_possible {
+        thaw_etag(&mut call.dbs[target_db], target)?;
+    }
     let old = call
         .changes
         .kind_before_overwrite(&mut call.dbs[target_db], target);
@@ -59,6 +63,14 @@ fn copy(call: &mut NodeCall<'_>) -> CommandResult {
         call.changes.overwritten(target_db, target, old, new);
     }
     call.reply.integer(i64::from(is_possible));
+    Ok(())
+}
+
+/// Prepares to replace a key in another database, which the request does not declare.
+fn thaw_etag(db: &mut Db, key: &[u8]) -> CommandResult {
+    if db.cold(key).is_some_and(Cold::has_etag) {
+        db.thaw(key, Reads::NONE).map_err(super::unreadable)?;
+    }
     Ok(())
 }
 
@@ -82,6 +94,9 @@ fn move_(call: &mut NodeCall<'_>) -> CommandResult {
         return Err(SAME_OBJECT);
     }
     let is_possible = call.dbs[call.db].touch(key) && (!call.dbs[target_db].touch(key) || replaces);
+    if is_possible {
+        thaw_etag(&mut call.dbs[target_db], key)?;
+    }
     if is_possible && let Some((value, expire_at)) = call.dbs[call.db].take(key) {
         let value = call.dbs[target_db].inherit_etag(key, value);
         call.dbs[target_db].insert(key, value, expire_at);
@@ -140,7 +155,7 @@ fn touch(call: &mut Call<'_>) -> CommandResult {
     call.keys.force_lru_lfu_updates();
     let mut count = 0;
     call.for_keys(1, 1, |call, key, _| {
-        count += usize::from(call.keys.get(key).is_some());
+        count += usize::from(call.keys.exists(key) && call.keys.touch(key));
     });
     call.reply.length(count);
     Ok(())

@@ -6,10 +6,12 @@ use almandine_catalog::CommandError;
 use almandine_catalog::events::Class;
 use almandine_cluster::slot::Slot;
 use almandine_protocol::number;
+use almandine_storage::tier::Reads;
 use almandine_storage::work::{Budget, ELEMENT};
 use almandine_storage::{Db, Kind, List, Set, StrRef, Value, ValueRef};
 
 use crate::acl::{Access, Request};
+use crate::commands::unreadable;
 use crate::commands::work::{self, Repeats};
 use crate::commands::{CommandResult, NodeCall, table};
 
@@ -356,20 +358,41 @@ impl Lookups<'_> {
     fn resolve(&mut self, pattern: &[u8], element: &[u8]) -> Result<Option<Vec<u8>>, CommandError> {
         self.budget
             .spend(LOOKUP_STEPS + 2 * pattern.len() + element.len())?;
-        let value = resolve_pattern(self.db, pattern, element);
-        if let (Some(StrRef::Bytes(bytes)), Some(repeats)) = (value, &mut self.repeats) {
-            self.bytes += bytes.len();
-            repeats.record(bytes.as_ptr().addr(), self.bytes)?;
+        let (target, mut thawed) = (expand_pattern(pattern, element), None);
+        let value = match &target {
+            None => (pattern == b"#").then_some(StrRef::Bytes(element)),
+            Some((key, field)) => {
+                thawed = self.db.thaw(key, Reads::NONE).map_err(unreadable)?;
+                match (self.db.get(key), field) {
+                    (Some(value), None) => value.as_string(),
+                    (Some(ValueRef::Hash(hash)), Some(field)) => hash.get(field),
+                    _ => None,
+                }
+            }
+        };
+        let (result, mut address) = (
+            value.map(StrRef::to_vec),
+            match value {
+                Some(StrRef::Bytes(bytes)) => Some(bytes.as_ptr().addr()),
+                _ => None,
+            },
+        );
+        if let (Some(thawed), Some((key, field))) = (thawed, &target) {
+            // The values together may not fit into memory. A thawed one has no lasting address.
+            self.db.undo_thaw(thawed);
+            address =
+                Some((self.db.hash_of(key) ^ self.db.hash_of(field.unwrap_or_default())) as usize);
         }
-        Ok(value.map(StrRef::to_vec))
+        if let (Some(bytes), Some(address), Some(repeats)) = (&result, address, &mut self.repeats) {
+            self.bytes += bytes.len();
+            repeats.record(address, self.bytes)?;
+        }
+        Ok(result)
     }
 }
 
-/// Resolves `pattern` for an element: `#` is the element itself, `key_*` a string and `key_*->field` a hash field.
-fn resolve_pattern<'a>(db: &'a mut Db, pattern: &[u8], element: &'a [u8]) -> Option<StrRef<'a>> {
-    if pattern == b"#" {
-        return Some(StrRef::Bytes(element));
-    }
+/// Returns the key that `key_*` names for an element, and the field of `key_*->field`.
+fn expand_pattern<'p>(pattern: &'p [u8], element: &[u8]) -> Option<(Vec<u8>, Option<&'p [u8]>)> {
     let star = pattern.iter().position(|byte| *byte == b'*')?;
     let (before, after) = (&pattern[..star], &pattern[star + 1..]);
     let arrow = after
@@ -380,12 +403,7 @@ fn resolve_pattern<'a>(db: &'a mut Db, pattern: &[u8], element: &'a [u8]) -> Opt
         Some(arrow) => (&after[..arrow], Some(&after[arrow + 2..])),
         None => (after, None),
     };
-    let key = [before, element, after].concat();
-    match (db.get(&key)?, field) {
-        (value, None) => value.as_string(),
-        (ValueRef::Hash(hash), Some(field)) => hash.get(field),
-        _ => None,
-    }
+    Some(([before, element, after].concat(), field))
 }
 
 #[cfg(test)]

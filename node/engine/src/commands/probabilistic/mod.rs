@@ -60,7 +60,7 @@ impl<'a> Budget<'a> {
     fn of(call: &Call<'a>) -> Self {
         let limit = call.params.maxmemory as usize;
         let credit = match call.params.maxmemory_policy {
-            Policy::NoEviction => 0,
+            Policy::NoEviction if !call.params.has_tier() => 0,
             _ => limit / EVICTION_CREDIT_DIVISOR,
         };
         Budget {

@@ -50,6 +50,8 @@ pub(super) fn replconf(call: &mut NodeCall<'_>) -> CommandResult {
     // Other servers ignore an unknown capability and reply OK, so the replica needs a different reply.
     if call.args.is(1, "capa") && call.args.from(2).any(is_probes) {
         call.reply.simple("PROBES");
+    } else if call.args.is(1, "capa") && call.args.is(2, "hot-keys") {
+        call.reply.simple("HOT-KEYS");
     } else {
         call.reply.ok();
     }

@@ -60,6 +60,11 @@ impl Loader {
                 {
                     return Err(LoadError::Import(path, reason));
                 }
+                engine
+                    .core
+                    .node
+                    .spill_blocking(&mut engine.core.keyspace.dbs, 0)
+                    .map_err(|error| LoadError::Import(path.clone(), error.to_string()))?;
                 self.current = Some((path, Contents::Snapshot(file)));
                 return Ok(());
             }

@@ -8,6 +8,7 @@ use std::mem;
 
 use almandine_catalog::{Args, CommandId, OwnedRequest};
 use almandine_storage::Databases;
+use almandine_storage::tier::Reads;
 
 use super::command_feeds::{self, Source};
 use super::replay::ReplayError;
@@ -57,6 +58,12 @@ pub struct FullResync {
     pub scripts: Vec<Vec<u8>>,
 }
 
+impl ReplicaStream {
+    pub(super) fn forget_reads(&mut self) {
+        self.session.cold_reads = Reads::default();
+    }
+}
+
 impl Default for ReplicaStream {
     fn default() -> Self {
         ReplicaStream {
@@ -69,6 +76,23 @@ impl Default for ReplicaStream {
 }
 
 impl Engine {
+    /// Starts reading the cold values of the next requests of the stream. Returns how many requests may be applied once
+    /// the future has completed.
+    pub fn read_ahead_in_stream(
+        &mut self,
+        requests: Requests<'_>,
+    ) -> (usize, impl Future<Output = ()> + use<>) {
+        let ReplicaStream {
+            session, queued, ..
+        } = &mut self.replica_stream;
+        self.eviction.check_maxmemory(&mut self.core);
+        (
+            self.core
+                .read_ahead(queued.as_deref().unwrap_or_default(), requests, session),
+            session.cold_reads.done(),
+        )
+    }
+
     /// Applies a chunk of the replication stream and buffers it unchanged for the journal.
     ///
     /// # Errors
@@ -96,6 +120,7 @@ impl Engine {
                 .journal
                 .reset_id(Id::new(self.core.keyspace.rng.bits()));
         }
+        stream.forget_reads();
         self.replica_stream = stream;
         self.core.keyspace.changes.writes = Some(writes);
         self.core.set_now(now.ms);

@@ -251,7 +251,7 @@ impl Router {
             timing: Timing::of(rules.meter, id, size),
         };
         job.hash = match class.keys {
-            Keys::First if rules.awaited.contains(args.at(1)) => return None,
+            Keys::First if rules.needs_command_thread(args.at(1)) => return None,
             Keys::First => rules.hasher.hash(args.at(1)),
             Keys::Separate
                 if job.timing == Timing::Shared
@@ -292,7 +292,7 @@ impl Router {
         mut job: Job,
         args: Args<'_>,
     ) -> Option<CommandId> {
-        if args.from(1).any(|key| rules.awaited.contains(key)) {
+        if args.from(1).any(|key| rules.needs_command_thread(key)) {
             return None;
         }
         self.pieces.push(Piece::Array(job.arg_count - 1));
@@ -309,7 +309,7 @@ impl Router {
     }
 }
 
-/// Returns the hash of the first key if all keys share a partition, and in a cluster a slot, and none has a blocked client.
+/// Returns the hash of the first key if all keys share a partition, and in a cluster a slot, and none needs the command thread.
 fn first_hash_if_together(rules: &Rules<'_>, command: &Command, args: Args<'_>) -> Option<u64> {
     let place = |hash| {
         (
@@ -322,7 +322,7 @@ fn first_hash_if_together(rules: &Rules<'_>, command: &Command, args: Args<'_>) 
         is_together = is_together
             && args.get(key.at).is_some_and(|key| {
                 let hash = rules.hasher.hash(key);
-                place(*first.get_or_insert(hash)) == place(hash) && !rules.awaited.contains(key)
+                place(*first.get_or_insert(hash)) == place(hash) && !rules.needs_command_thread(key)
             });
     })
     .ok()?;

@@ -7,7 +7,7 @@ use almandine_catalog::params::{Params, Policy};
 use almandine_catalog::{Flags, Group, Traits, keys};
 use almandine_cluster::slot::Slot;
 use almandine_cluster::view::{self, Presence, Routing};
-use almandine_storage::{AwaitedKeys, Db, KeyHasher};
+use almandine_storage::{AwaitedKeys, ColdKeys, Db, KeyHasher};
 
 use crate::clients::session::Session;
 use crate::commands::{Command, Run, table};
@@ -94,7 +94,9 @@ pub(super) struct Rules<'a> {
     /// Indexed by command ID.
     pub(super) classes: &'static [Option<Class>],
     pub(super) hasher: KeyHasher,
-    pub(super) awaited: AwaitedKeys<'a>,
+    awaited: AwaitedKeys<'a>,
+    /// `None` while no key is cold.
+    cold: Option<ColdKeys<'a>>,
     pub(super) authorizer: Authorizer<'a>,
     pub(super) meter: &'a Meter,
     restrictions: Restrictions,
@@ -110,6 +112,12 @@ pub(super) struct Rules<'a> {
 }
 
 impl Rules<'_> {
+    /// Whether a client is blocked on the key, or it is cold.
+    #[inline]
+    pub(super) fn needs_command_thread(&self, key: &[u8]) -> bool {
+        self.awaited.contains(key) || self.cold.is_some_and(|it| it.contains(key))
+    }
+
     /// Returns which requests of a client may take part.
     pub(super) fn admit(&self, session: &Session) -> Rounds {
         match self.restrictions.for_session(session).rounds() {
@@ -168,7 +176,18 @@ impl Engine {
             true => limit / TOLERANCE_DIVISOR,
             false => 0,
         };
+        let tier = self.core.node.tier.as_ref();
+        // Spilling follows the round.
+        let spills = tier.is_some_and(|it| it.store.obstacle().is_none() && !it.is_exhausted());
+        let credit = if spills {
+            limit / TOLERANCE_DIVISOR
+        } else {
+            eviction_max
+        };
         Rules {
+            cold: tier
+                .filter(|it| it.store.counters.values.get() > 0)
+                .map(|_| self.core.keyspace.dbs[db].cold_keys()),
             partitions,
             classes: &CLASSES,
             hasher: self.core.keyspace.dbs[db].hasher(),
@@ -179,7 +198,7 @@ impl Engine {
             are_replicas_close,
             growth_max: (limit > 0).then(|| {
                 limit
-                    .saturating_add(eviction_max)
+                    .saturating_add(credit)
                     .saturating_sub(counted_memory(&self.core))
                     / partitions
             }),
@@ -200,7 +219,8 @@ impl Engine {
 fn may_evict_in_partitions(core: &Core, db: usize, partitions: usize) -> bool {
     let count = |db| evictable_keys(db, &core.params);
     let candidates = count(&core.keyspace.dbs[db]);
-    candidates >= partitions * CANDIDATES_MIN + core.keyspace.dbs[db].no_evict_count()
+    !core.has_tier
+        && candidates >= partitions * CANDIDATES_MIN + core.keyspace.dbs[db].no_evict_count()
         && core.keyspace.dbs.iter().map(count).sum::<usize>() == candidates
         && core.node.lazyfree.counts().0 == 0
 }

@@ -198,7 +198,13 @@ impl SlotTransfers {
             // The budget for keys grows with the volume of changes, so that heavy writing cannot starve the copy.
             let budget = (bytes.len() / 2).clamp(STEP_BYTES, BACKLOG_MAX / 2);
             bytes.reserve(budget + budget / 4);
-            export.keys.advance(db, budget, &mut bytes);
+            let advanced = export.keys.advance(db, budget, &mut bytes);
+            export.has_missed_writes = advanced.is_err();
+            advanced
+                .map_err(|error| TransferError::Permanent(format!("on the source, {error}")))?;
+            if bytes.is_empty() && !export.keys.is_complete() && core.has_tier {
+                return Ok(None);
+            }
         }
         export.charge.set(export.keys.memory());
         if let Some(sent) = export.keys.take_sent() {

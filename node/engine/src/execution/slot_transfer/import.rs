@@ -8,6 +8,7 @@ use almandine_cluster::id::NodeId;
 use almandine_cluster::slot::SlotSet;
 use almandine_cluster::topology::{Attempt, Confirmed};
 use almandine_cluster::view::Verdict;
+use almandine_storage::tier::{Reads, Spill};
 
 use tracing::{info, warn};
 
@@ -58,6 +59,8 @@ pub(super) struct Import {
     /// The journal offset after the last key.
     keys_end: Option<u64>,
     bytes: u64,
+    /// The cold values that the next commands change.
+    reads: Reads,
     /// The code of the source's function libraries.
     libraries: Vec<Vec<u8>>,
     /// The database's count of flushes when the attempt started.
@@ -86,6 +89,7 @@ impl SlotTransfers {
             },
             keys_end: None,
             bytes: 0,
+            reads: Reads::default(),
             libraries: Vec::new(),
             flushes: core.keyspace.dbs[0].flushes(),
             is_fully_confirmed: false,
@@ -202,6 +206,16 @@ impl Engine {
         {
             return Ok(None);
         }
+        let mut session = Session::internal();
+        if self.core.has_tier {
+            let import = self.slot_transfers.import(&mut self.core, attempt)?;
+            session.cold_reads = std::mem::take(&mut import.reads);
+            self.core.read_ahead(&[], requests, &mut session);
+            if !session.cold_reads.are_done() {
+                import.reads = session.cold_reads;
+                return Ok(None);
+            }
+        }
         // As on a replica, nothing expires and the commands are journalled unchanged.
         self.core.record_expired();
         let mut writes = self.core.keyspace.changes.writes.take();
@@ -211,8 +225,7 @@ impl Engine {
             0..requests.len(),
             likely_hash(requests),
         );
-        let (mut session, mut reply, mut unread) =
-            (Session::internal(), Vec::new(), requests.buffer);
+        let (mut reply, mut unread) = (Vec::new(), requests.buffer);
         let outcome = (0..requests.len()).try_for_each(|i| {
             self.prefetcher
                 .advance(&self.core.keyspace.dbs[0], i, likely_hash(requests));
@@ -290,8 +303,14 @@ impl Engine {
         if excess_with(&self.core, needed) == 0 {
             return Ok(true);
         }
+        let spills = self
+            .core
+            .node
+            .tier
+            .as_ref()
+            .is_some_and(|it| !it.is_exhausted() && it.store.obstacle() != Some(Spill::Full));
         // Imported keys cannot be evicted, so stop evicting at half of `maxmemory`, or they could displace all others.
-        match (imported < limit / 2).then(|| {
+        match (spills || imported < limit / 2).then(|| {
             self.eviction
                 .evict_for(&mut self.core, EVICTION_SLICE, needed)
         }) {

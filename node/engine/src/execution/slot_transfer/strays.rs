@@ -149,7 +149,10 @@ impl SlotTransfers {
             return Err(TransferError::temporary("the keys have changed"));
         };
         let mut bytes = Vec::new();
-        keys.advance(db, STEP_BYTES, &mut bytes);
+        if let Err(error) = keys.advance(db, STEP_BYTES, &mut bytes) {
+            strays.export = None;
+            return Err(TransferError::Permanent(error.to_string()));
+        }
         let is_complete = keys.is_complete();
         Ok(Some(Chunk { bytes, is_complete }))
     }

@@ -13,6 +13,7 @@ use almandine_catalog::params::Params;
 use almandine_protocol::write_request;
 use almandine_storage::aof::{BaseFormat, RequestEncoder};
 use almandine_storage::rdb::{Family, RdbBuilder, RdbKeyEncoder, SaveUsage};
+use almandine_storage::tier::Unreadable;
 use almandine_storage::{Databases, KeyEncoder};
 
 use self::output::Output;
@@ -35,6 +36,8 @@ const BUFFER_MAX_BYTES: usize = 16 << 20;
 pub enum Purpose {
     /// A standalone RDB file.
     File,
+    /// An RDB file of data that a resync is about to replace.
+    Quarantine,
     /// The base file of the AOF, which is rotated when the snapshot starts.
     Base(BaseFormat),
     /// A full resync of a replica that reads this RDB dialect (Redis or Valkey). The journal retains the subsequent
@@ -46,7 +49,7 @@ impl Purpose {
     fn contents(self) -> RdbContents {
         match self {
             Purpose::Replica(.., contents) => contents,
-            Purpose::File | Purpose::Base(_) => RdbContents::All,
+            Purpose::File | Purpose::Quarantine | Purpose::Base(_) => RdbContents::All,
         }
     }
 }
@@ -92,13 +95,13 @@ impl Engine {
         );
         let offset = match purpose {
             Purpose::Base(_) => self.core.node.journal.rotate_aof(self.stream_db()),
-            Purpose::File => self.core.node.journal.reselect(),
+            Purpose::File | Purpose::Quarantine => self.core.node.journal.reselect(),
             Purpose::Replica(_, reader, _) => self.core.node.journal.attach_at_end(reader).1,
         };
         let params = self.core.node.params();
         let target_family = match purpose {
             Purpose::Replica(family, ..) => family,
-            Purpose::File | Purpose::Base(_) => params.rdb_target_family(),
+            Purpose::File | Purpose::Quarantine | Purpose::Base(_) => params.rdb_target_family(),
         };
         let version = target_family.version_for(self.core.keyspace.dbs.rdb_version());
         let file = match purpose {
@@ -204,7 +207,10 @@ impl Engine {
             if !snapshot.step(&mut self.core.keyspace.dbs) {
                 break true;
             }
-            if started.elapsed() >= budget || snapshot.file.len() >= PART_BYTES {
+            if started.elapsed() >= budget
+                || snapshot.awaits_disk(&self.core)
+                || snapshot.file.len() >= PART_BYTES
+            {
                 break false;
             }
         };
@@ -259,6 +265,31 @@ impl Core {
         self.snapshot.is_some()
     }
 
+    /// Whether the snapshot cannot advance until cold values have been read.
+    pub fn snapshot_awaits_disk(&self) -> bool {
+        self.snapshot
+            .as_ref()
+            .is_some_and(|it| it.awaits_disk(self))
+    }
+
+    /// Lets the snapshot continue after [`Core::snapshot_failure`].
+    pub fn omit_unreadable_from_snapshot(&mut self) {
+        self.keyspace
+            .dbs
+            .iter_mut()
+            .for_each(|db| db.omit_unreadable_from_snapshot());
+    }
+
+    /// Returns why the snapshot has stopped.
+    pub fn snapshot_failure(&self) -> Option<Unreadable> {
+        self.has_tier.then(|| {
+            self.keyspace
+                .dbs
+                .iter()
+                .find_map(|db| db.snapshot_failure().cloned())
+        })?
+    }
+
     /// Cancels the snapshot. It must still be walked until [`Slice::Discarded`] is returned.
     pub fn discard_snapshot(&mut self) {
         if let Some(snapshot) = &mut self.snapshot {
@@ -286,6 +317,14 @@ pub(super) fn postpone(core: &mut Core, db: usize, key: &[u8]) {
 }
 
 impl Snapshot {
+    fn awaits_disk(&self, core: &Core) -> bool {
+        let dbs = &core.keyspace.dbs;
+        core.has_tier
+            && self
+                .next_db(dbs)
+                .is_some_and(|index| dbs[index].snapshot_awaits_disk())
+    }
+
     /// Advances by one step. Returns false once everything is saved.
     fn step(&mut self, dbs: &mut Databases) -> bool {
         let Some(index) = self.next_db(dbs) else {

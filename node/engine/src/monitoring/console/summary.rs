@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use almandine_catalog::VERSION;
 use almandine_catalog::params::Policy;
-use almandine_cluster::health::Vitals;
+use almandine_cluster::health::{TierVitals, Vitals};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -114,6 +114,10 @@ fn vitals(node: &NodeReport, thread: &CommandThreadReport) -> Vitals {
     Vitals {
         memory: (thread.memory.used, node.params.maxmemory),
         clients: (thread.clients.connected, thread.clients.limit),
+        tier: node.tier.as_ref().map(|it| TierVitals {
+            usage: it.usage,
+            is_exhausted: it.is_exhausted,
+        }),
         refuses_when_full: node.params.maxmemory_policy == Policy::NoEviction,
         has_failed_save: saves.snapshot.has_failed || saves.rewrite.has_failed,
         has_unapplied_settings: node.settings.as_ref().is_some_and(|it| it.unapplied > 0),

@@ -35,6 +35,7 @@ pub(super) fn write(node: &NodeReport, age: Option<Duration>, out: &mut Expositi
     progress(&node.progress, out);
     backups(&node.persistence.state, out);
     container(out);
+    tier(node, out);
     let differs = f64::from(u8::from(node.replication.mismatch.is_some()));
     let help = "Whether this replica is known to differ from its primary.";
     out.single("almandine_replica_mismatch", Kind::Gauge, help, differs);
@@ -207,4 +208,21 @@ fn availability(members: &Members, out: &mut Exposition) {
     let active = members.topology.migrations().active().len() as f64;
     let help = "Slot migrations that are queued or running in the cluster.";
     out.single("almandine_slot_migrations", Kind::Gauge, help, active);
+}
+
+fn tier(node: &NodeReport, out: &mut Exposition) {
+    let Some(tier) = &node.tier else { return };
+    for (figures, kind, suffix) in [
+        (&tier.gauges, Kind::Gauge, ""),
+        (&tier.counters, Kind::Counter, "_total"),
+    ] {
+        for it in figures {
+            out.single(
+                &format!("almandine_{}{suffix}", it.name),
+                kind,
+                it.help,
+                it.value as f64,
+            );
+        }
+    }
 }

@@ -10,6 +10,7 @@
 //! probe in flight, and each takes bounded time, so no snapshot is needed and no write waits for longer than one probe.
 
 mod answer;
+mod cold;
 mod run;
 mod scan;
 mod summary;
@@ -21,6 +22,7 @@ use std::sync::Mutex;
 use almandine_storage::Databases;
 
 pub use self::run::{Difference, Findings, Run};
+pub use self::scan::Cursor;
 pub use self::summary::{Summary, may_change_replicated_keys};
 pub use self::wire::{Answer, Malformed, Probe};
 use super::lock;

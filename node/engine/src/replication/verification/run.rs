@@ -5,8 +5,10 @@
 
 use almandine_cluster::slot::{Slot, SlotSet};
 use almandine_storage::digest::{self, Complete, Position};
+use almandine_storage::tier::Reads;
 
 use super::answer::VALUE_COST_MAX;
+use super::cold::thawed;
 use super::scan::{Cursor, STEP_COST, Step};
 use super::{Answer, Dataset, Malformed, Probe, Summary};
 
@@ -119,16 +121,23 @@ impl Run {
         probe: Probe,
         answer: Answer,
         dataset: &Dataset<'_>,
+        reads: &Reads,
     ) -> Result<(), Malformed> {
         match (probe, answer) {
             (Probe::Scan(_), Answer::Nothing) => self.stage = Stage::Summary,
-            (Probe::Scan(_), Answer::Keys { step, keys }) => self.compare_keys(step, keys, dataset),
+            (Probe::Scan(_), Answer::Keys { step, keys }) => {
+                self.compare_keys(step, keys, dataset, reads)
+            }
             // The key has been deleted since the scan.
             (Probe::Part { .. }, Answer::Nothing) => {}
             (Probe::Part { db_id, key, at }, Answer::Part { db, part }) => {
                 match dataset.find(db, &key) {
                     None => self.findings.add(db, &key, "missing"),
-                    Some(entry) if !digest::has_part(entry, &at, STEP_COST, &part) => {
+                    Some(entry)
+                        if !thawed(entry, reads, |it| {
+                            digest::has_part(it, &at, STEP_COST, &part)
+                        }) =>
+                    {
                         self.findings.add(db, &key, "changed");
                     }
                     Some(_) => {
@@ -155,6 +164,7 @@ impl Run {
         step: Step,
         keys: Vec<(Vec<u8>, Option<Complete>)>,
         dataset: &Dataset<'_>,
+        reads: &Reads,
     ) {
         self.stage = step.next.map_or(Stage::Summary, Stage::PrimaryKeys);
         self.findings.keys += keys.len() as u64;
@@ -163,7 +173,10 @@ impl Run {
                 (None, _) => self.findings.add(step.db, &key, "missing"),
                 // An equal value has an equal cost, so the replica does no more work than the primary did.
                 (Some(entry), Some(Complete { cost, .. })) => {
-                    if digest::complete(entry, cost.min(VALUE_COST_MAX)) != theirs {
+                    if thawed(entry, reads, |it| {
+                        digest::complete(it, cost.min(VALUE_COST_MAX))
+                    }) != theirs
+                    {
                         self.findings.add(step.db, &key, "changed");
                     }
                 }

@@ -7,6 +7,7 @@ use std::fmt;
 
 use almandine_catalog::Args;
 use almandine_protocol::write_request;
+use almandine_storage::Usage;
 use almandine_storage::digest::{Complete, ELEMENT_COST, MemberName, Part, Position};
 
 use super::Summary;
@@ -22,6 +23,8 @@ pub enum Probe {
     Summary,
     /// Requests the next keys and their digests.
     Scan(Cursor),
+    /// Requests the next keys that are in use. Only for a primary that has confirmed `capa hot-keys`.
+    Hot(Cursor),
     /// Requests the digest of a part of a large value.
     Part {
         db_id: DbId,
@@ -49,6 +52,11 @@ pub enum Answer {
         part: Part,
     },
     Exist(Vec<bool>),
+    Hot {
+        db: u64,
+        next: Option<Cursor>,
+        keys: Vec<(Vec<u8>, Usage)>,
+    },
     /// The scan has ended, or the key does not exist.
     Nothing,
 }
@@ -76,6 +84,7 @@ impl Probe {
         match self {
             Probe::Summary => out.number(0),
             Probe::Scan(from) => out.number(1).cursor(from),
+            Probe::Hot(from) => out.number(4).cursor(from),
             Probe::Part { db_id, key, at } => out.number(2).number(db_id.0).bytes(key).position(at),
             Probe::Exist { db, keys } => {
                 out.number(3).number(*db);
@@ -101,6 +110,7 @@ impl Probe {
                 db: input.number()?,
                 keys: input.list(PROBE_KEYS_MAX, Reader::bytes)?,
             },
+            4 => Probe::Hot(input.cursor()?),
             _ => return Err(Malformed),
         };
         input.finish(probe)
@@ -142,6 +152,14 @@ impl Answer {
             }
             Answer::Exist(exist) => out.number(3).list(exist.iter(), |out, it| out.flag(*it)),
             Answer::Nothing => out.number(4),
+            Answer::Hot { db, next, keys } => {
+                out.number(5)
+                    .number(*db)
+                    .option(next.as_ref(), Writer::cursor);
+                out.list(keys.iter(), |out, (key, usage)| {
+                    out.bytes(key).usage(*usage)
+                })
+            }
         };
         out.into_request(b"PROBED")
     }
@@ -178,6 +196,11 @@ impl Answer {
             },
             3 => Answer::Exist(input.list(max, Reader::flag)?),
             4 => Answer::Nothing,
+            5 => Answer::Hot {
+                db: input.number()?,
+                next: input.option(Reader::cursor)?,
+                keys: input.list(max, |it| Ok((it.bytes()?, it.usage()?)))?,
+            },
             _ => return Err(Malformed),
         };
         input.finish((offset, answer))
@@ -233,6 +256,14 @@ impl Writer {
 
     fn position(&mut self, at: &Position) -> &mut Self {
         self.number(at.section).number(at.index).bytes(&at.name)
+    }
+
+    fn usage(&mut self, usage: Usage) -> &mut Self {
+        match usage {
+            Usage::Frequency(count) => self.flag(true).number(count.into()),
+            Usage::Idle(seconds) => self.flag(false).number(seconds),
+            Usage::Unknown => self.flag(false).number(u64::MAX),
+        }
     }
 
     fn into_request(self, word: &[u8]) -> Vec<u8> {
@@ -297,6 +328,13 @@ impl Reader<'_> {
             section: self.number()?,
             index: self.number()?,
             name: self.bytes()?,
+        })
+    }
+
+    fn usage(&mut self) -> Result<Usage, Malformed> {
+        Ok(match (self.flag()?, self.number()?) {
+            (true, count) => Usage::Frequency(count.try_into().map_err(|_| Malformed)?),
+            (false, seconds) => Usage::Idle(seconds),
         })
     }
 

@@ -76,6 +76,16 @@ pub(super) async fn receive(
     // Without data to protect, the snapshot need not be checked before it is loaded.
     let mode = match link.node.params().repl_diskless_load {
         "disabled" if !link.shard.send(HasData).await? => "swapdb",
+        // The tier is sized for one dataset.
+        "swapdb"
+            if link
+                .node
+                .tier
+                .as_ref()
+                .is_some_and(|it| it.store.counters.values.get() > 0) =>
+        {
+            "disabled"
+        }
         mode => mode,
     };
     let is_discarded = match mode {

@@ -32,6 +32,7 @@ pub(super) struct Primary {
     /// Its replication IDs (its history) and offset, if it is a cluster or group member that reports them.
     pub(super) position: Option<(History, u64)>,
     pub(super) answers_probes: bool,
+    pub(super) lists_hot_keys: bool,
 }
 
 /// Authenticates and describes this replica.
@@ -95,6 +96,8 @@ pub(super) async fn perform(
         // The primary may not support these options, so errors are ignored.
         answers_probes |= connection.line().await? == "+PROBES";
     }
+    let lists_hot_keys =
+        answers_probes && node.tier.is_some() && lists_hot_keys(connection).await?;
     let position = match &node.cluster {
         Some(cluster) => identify(connection, &cluster.cluster_view()).await?,
         None => None,
@@ -102,7 +105,15 @@ pub(super) async fn perform(
     Ok(Primary {
         position,
         answers_probes,
+        lists_hot_keys,
     })
+}
+
+async fn lists_hot_keys(connection: &mut Connection) -> Result<bool, LinkError> {
+    connection
+        .request(&[b"REPLCONF", b"capa", b"hot-keys"])
+        .await?;
+    Ok(connection.line().await? == "+HOT-KEYS")
 }
 
 /// Exchanges node IDs. A member replicates from a node, not from whichever server has that node's address.
@@ -175,7 +186,9 @@ pub(super) async fn psync(
     id: Id,
     is_failover: bool,
 ) -> Result<PsyncReply, LinkError> {
-    let may_resume = node.journal.is_enabled() && !node.replication.verification.wants_resync();
+    let may_resume = node.journal.is_enabled()
+        && !node.replication.verification.wants_resync()
+        && (is_failover || !node.has_damaged_values());
     let (id, next) = if may_resume {
         (id.to_string(), (node.journal.offset() + 1).to_string())
     } else {

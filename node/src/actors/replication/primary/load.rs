@@ -153,6 +153,7 @@ fn load(source: impl Read, node: &Node, is_validated: bool) -> Result<Loaded, Li
     while let Some(batch) = reader.next_batch().map_err(rdb_error)? {
         let result = import.load_batch(batch, &mut dbs);
         result.map_err(|(at, message)| incompatible(message, at))?;
+        node.spill_blocking(&mut dbs, 0).map_err(LinkError::Disk)?;
         progress.advance(
             import.keys.0,
             import.declared_keys,

@@ -24,6 +24,7 @@ mod quarantine;
 mod retry;
 mod rewind;
 mod stream;
+mod tier;
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -48,7 +49,7 @@ use tracing::{error, info, warn};
 
 use self::connection::Connection;
 use self::handshake::PsyncReply;
-use self::probes::Checks;
+use self::probes::{Checks, Prober};
 use self::retry::SlowBackoff;
 use crate::actors::backoff::Backoff;
 use crate::actors::exit_guard::ExitGuard;
@@ -359,7 +360,13 @@ impl Link {
             (true, None) => Checks::OnRequest,
             (true, Some(_)) => Checks::KeyCounts { is_proven },
         };
-        stream::replicate(self, &mut connection, target_offset, checks).await
+        stream::replicate(
+            self,
+            &mut connection,
+            target_offset,
+            Prober::new(self, checks, primary.lists_hot_keys),
+        )
+        .await
     }
 
     /// Starts a partial resync.

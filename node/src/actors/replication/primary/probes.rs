@@ -1,17 +1,23 @@
 //! Sends a replica's probes and compares the answers with its data: the key counts when the link opens and then every
-//! second, and all keys on request.
+//! second, and all keys on request. With a tier it also asks which keys are hot, because it does not see the primary's reads.
 
 use almandine_engine::execution::Engine;
 use almandine_engine::node::effects::Effect;
-use almandine_engine::process::moment::now_ms;
+use almandine_engine::process::moment::{Moment, now_ms};
 use almandine_engine::replication::Standing;
 use almandine_engine::replication::verification::{
-    Answer, Cause, Dataset, Findings, Malformed, Mismatch, Probe, Run, Summary, Verification,
-    may_change_replicated_keys,
+    Answer, Cause, Cursor, Dataset, Findings, Malformed, Mismatch, Probe, Run, Summary,
+    Verification, may_change_replicated_keys,
 };
+use almandine_storage::tier::Reads;
+use tokio::time::{Duration, Instant, sleep_until};
 use tracing::{error, info};
 
 use super::{Link, LinkError};
+
+/// The pauses between two probes for hot keys, and between two passes over all keys.
+const HOT_KEYS_PAUSE: Duration = Duration::from_millis(20);
+const HOT_KEYS_PASS_PAUSE: Duration = Duration::from_secs(5);
 
 /// What a link compares.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,6 +34,7 @@ pub(super) enum Checks {
 #[derive(Debug)]
 enum Sent {
     KeyCounts,
+    HotKeys,
     ForRun(Probe),
 }
 
@@ -42,10 +49,12 @@ pub(super) struct Prober<'a> {
     key_counts_differ: bool,
     /// Whether a run has been requested since the key counts became equal again.
     has_rechecked: bool,
+    /// When and where the search for hot keys continues, if the primary lists them.
+    hot_keys: Option<(Instant, Cursor)>,
 }
 
 impl<'a> Prober<'a> {
-    pub(super) fn new(link: &'a Link, checks: Checks) -> Prober<'a> {
+    pub(super) fn new(link: &'a Link, checks: Checks, lists_hot_keys: bool) -> Prober<'a> {
         let verification = &link.node.replication.verification;
         if checks != Checks::Unsupported {
             verification.open_link();
@@ -58,6 +67,7 @@ impl<'a> Prober<'a> {
             run: None,
             key_counts_differ: verification.key_counts_differ(),
             has_rechecked: false,
+            hot_keys: lists_hot_keys.then(|| (Instant::now(), Cursor::default())),
         }
     }
 
@@ -122,17 +132,62 @@ impl<'a> Prober<'a> {
             self.finish_run(findings);
             self.run = self.verification().start_run();
         }
-        Ok(None)
+        let Some((due, from)) = self
+            .hot_keys
+            .as_mut()
+            .filter(|(due, _)| *due <= Instant::now())
+        else {
+            return Ok(None);
+        };
+        *due = Instant::now() + HOT_KEYS_PASS_PAUSE;
+        let has_cold_keys = self
+            .link
+            .node
+            .tier
+            .as_ref()
+            .is_some_and(|it| it.store.counters.values.get() > 0);
+        Ok(has_cold_keys.then(|| {
+            self.sent = Some(Sent::HotKeys);
+            Probe::Hot(*from).encode()
+        }))
+    }
+
+    /// Completes when [`Prober::next_probe`] should be called for hot keys.
+    pub(super) async fn hot_keys_due(&self) {
+        match self.hot_keys.filter(|_| self.sent.is_none()) {
+            Some((due, _)) => sleep_until(due).await,
+            None => std::future::pending().await,
+        }
     }
 
     /// Compares an answer with the dataset. The stream that precedes the answer must have been applied.
-    pub(super) fn receive(&mut self, payload: &[u8]) -> Result<(), LinkError> {
+    pub(super) async fn receive(&mut self, payload: &[u8]) -> Result<(), LinkError> {
         let (offset, answer) = Answer::decode(payload)?;
         if offset != self.link.node.journal.offset() {
             return Err(Malformed.into());
         }
         let (link, verification) = (self.link, self.verification());
+        let mut reads = Reads::default();
+        if link.node.tier.is_some() {
+            let probe = match &self.sent {
+                Some(Sent::ForRun(probe)) => Some(probe),
+                _ => None,
+            };
+            with_dataset(link, |dataset| {
+                reads.request(&answer.cold_values(probe, dataset))
+            })?;
+            reads.done().await;
+        }
         match (self.sent.take(), answer, &mut self.run) {
+            (Some(Sent::HotKeys), Answer::Hot { db, next, keys }, _) => {
+                link.local.if_role_unchanged(link.role_epoch, |engine| {
+                    engine.start_batch(Moment::now());
+                    engine.core.adopt_hot_keys(db as usize, &keys, &reads);
+                    Ok(())
+                })?;
+                let pause = next.map_or(HOT_KEYS_PASS_PAUSE, |_| HOT_KEYS_PAUSE);
+                self.hot_keys = Some((Instant::now() + pause, next.unwrap_or_default()));
+            }
             (Some(Sent::KeyCounts), Answer::Summary(primary), _) => {
                 let own = with_dataset(link, Summary::of)?;
                 if let Some(difference) = own.count_difference(&primary) {
@@ -154,7 +209,7 @@ impl<'a> Prober<'a> {
                 }
             }
             (Some(Sent::ForRun(probe)), answer, Some(run)) => {
-                with_dataset(link, |dataset| run.compare(probe, answer, dataset))??;
+                with_dataset(link, |dataset| run.compare(probe, answer, dataset, &reads))??;
                 verification.record_progress(run);
             }
             _ => return Err(Malformed.into()),

@@ -189,7 +189,7 @@ async fn save_snapshot(link: &Link, suffix: DivergentRange) -> Result<(), LinkEr
     );
     shard.do_send(TakeSnapshot {
         id,
-        purpose: Purpose::File,
+        purpose: Purpose::Quarantine,
         to: SnapshotRelay(sender).start().recipient(),
     });
     on_thread(move || {
@@ -217,6 +217,7 @@ fn write_snapshot(
                 shard.do_send(SnapshotAck { id, bytes });
             }
             Some(SnapshotPiece::Ended) => break,
+            Some(SnapshotPiece::Failed(error)) => return Err(io::Error::other(error)),
             Some(SnapshotPiece::Refused) | None => {
                 return Err(io::Error::other("the snapshot was interrupted"));
             }

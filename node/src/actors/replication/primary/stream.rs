@@ -14,8 +14,8 @@ use almandine_protocol::{Batch, Parser};
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::connection::Connection;
-use super::probes::{Checks, Prober};
-use super::{Link, LinkError};
+use super::probes::Prober;
+use super::{Link, LinkError, tier};
 use crate::actors::shard::messages::ReplicaError;
 
 /// The interval between periodic acknowledgements.
@@ -28,9 +28,8 @@ pub(super) async fn replicate(
     link: &Link,
     connection: &mut Connection,
     target_offset: u64,
-    checks: Checks,
+    mut prober: Prober<'_>,
 ) -> Result<Infallible, LinkError> {
-    let mut prober = Prober::new(link, checks);
     let mut target_offset = Some(target_offset);
     let (mut parser, mut batch) = (Parser::default(), Batch::default());
     let mut last_read = Instant::now();
@@ -42,7 +41,7 @@ pub(super) async fn replicate(
         // Applying the stream aborts a busy script, which is justified only if the primary's clients would wait for it.
         let is_held = !is_awaited && link.local.has_suspended_script();
         let wants_acknowledgement =
-            !is_held && apply(link, connection, &mut parser, &mut batch, &mut prober)?;
+            !is_held && apply(link, connection, &mut parser, &mut batch, &mut prober).await?;
         if target_offset
             .take_if(|target_offset| {
                 link.node.journal.offset() >= *target_offset && !prober.is_unproven()
@@ -67,6 +66,7 @@ pub(super) async fn replicate(
                 last_read = Instant::now();
                 link.record_activity();
             }
+            () = prober.hot_keys_due() => {}
             () = link.ack_requested.notified() => {
                 prober.accept_requests()?;
                 acked = acknowledge(link, connection, prober.standing()).await?;
@@ -80,6 +80,7 @@ pub(super) async fn replicate(
                 if !is_held && last_read.elapsed() > link.timeout() {
                     return Err(LinkError::Timeout);
                 }
+                tier::replace_damaged(link)?;
                 prober.schedule_key_counts();
                 acked = acknowledge(link, connection, prober.standing()).await?;
             }
@@ -102,7 +103,7 @@ async fn wait_durable_past(link: &Link, acked: u64) {
 
 /// Applies all complete requests, and compares the answer to a probe at its position among them. Returns whether an
 /// acknowledgement is due.
-fn apply(
+async fn apply(
     link: &Link,
     connection: &mut Connection,
     parser: &mut Parser,
@@ -130,6 +131,14 @@ fn apply(
             continue;
         };
         let (buffer, mut used) = (&connection.unread, last.end as usize);
+        if link.node.tier.is_some() {
+            let count = tier::prepare(link, Requests { buffer, batch }).await?;
+            if count < batch.requests.len() {
+                used = batch.requests[count - 1].end as usize;
+                batch.requests.truncate(count);
+                *parser = Parser::default();
+            }
+        }
         let answer = if prober.awaits_answer() {
             find_answer(Requests { buffer, batch })
         } else {
@@ -145,12 +154,15 @@ fn apply(
             let applied = link.local.if_role_unchanged(link.role_epoch, |shard| {
                 let applied = shard.apply_stream(Moment::now(), Requests { buffer, batch });
                 applied.map_err(ReplicaError::Refused)
-            })?;
-            wants_acknowledgement |= applied.wants_ack;
+            });
+            if applied.is_err() {
+                tier::replace_damaged(link)?;
+            }
+            wants_acknowledgement |= applied?.wants_ack;
         }
         if let Some((_, payload)) = answer {
             let before = prober.standing();
-            prober.receive(&payload)?;
+            prober.receive(&payload).await?;
             wants_acknowledgement |= prober.standing() != before;
         }
         connection.consume(used);

@@ -277,6 +277,7 @@ impl FullResync {
             }
             SnapshotPiece::Urgent => {}
             SnapshotPiece::Ended => self.stage = Stage::Ended,
+            SnapshotPiece::Failed(error) => return Err(std::io::Error::other(error).into()),
             SnapshotPiece::Refused => return Err(LinkError::NoSnapshot),
         }
         Ok(())

@@ -8,6 +8,7 @@ use almandine_engine::journal::Id;
 use almandine_engine::node::Node;
 use almandine_engine::process::moment::now_ms;
 use almandine_engine::replication::verification::{Malformed, Probe};
+use almandine_storage::tier::Reads;
 
 use super::LinkError;
 use crate::actors::shard::handle::LocalEngine;
@@ -20,7 +21,8 @@ const RETRY: Duration = Duration::from_millis(5);
 pub(super) enum PendingProbe {
     #[default]
     None,
-    Received(Probe),
+    /// With the reads of the cold values that the answer needs.
+    Received(Probe, Reads),
     Answered {
         offset: u64,
         frame: Vec<u8>,
@@ -34,13 +36,13 @@ impl PendingProbe {
             _ => Err(Malformed),
         };
         let probe = probe.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
-        *self = PendingProbe::Received(probe);
+        *self = PendingProbe::Received(probe, Reads::default());
         Ok(())
     }
 
     /// Answers a received probe, if that is possible now. The link has sent the stream of `id` up to `sent`.
     pub(super) fn answer(&mut self, node: &Node, id: Id, sent: u64) -> Result<(), LinkError> {
-        let PendingProbe::Received(probe) = self else {
+        let PendingProbe::Received(probe, reads) = self else {
             return Ok(());
         };
         // The offsets of another stream mean nothing to the replica.
@@ -50,7 +52,13 @@ impl PendingProbe {
         let local = LocalEngine::current().expect("replication runs on the shard's thread");
         let (answered, _) = local.with(|shard| {
             let offset = shard.core.dataset_offset()?;
-            let frame = probe.answer(&shard.core.dataset(now_ms())).encode(offset);
+            let dataset = shard.core.dataset(now_ms());
+            // Few values turn cold during the wait, and those are read on the spot.
+            if node.tier.is_some() && reads.is_empty() {
+                reads.request(&probe.cold_values(&dataset));
+            }
+            reads.are_done().then_some(())?;
+            let frame = probe.answer(&dataset, reads).encode(offset);
             Some(PendingProbe::Answered { offset, frame })
         });
         if let Some(answered) = answered {
@@ -62,7 +70,8 @@ impl PendingProbe {
     /// Completes when [`PendingProbe::answer`] should be called again.
     pub(super) async fn wait_for_retry(&self) {
         match self {
-            PendingProbe::Received(_) => tokio::time::sleep(RETRY).await,
+            PendingProbe::Received(_, reads) if !reads.are_done() => reads.done().await,
+            PendingProbe::Received(..) => tokio::time::sleep(RETRY).await,
             _ => std::future::pending().await,
         }
     }

@@ -179,6 +179,7 @@ pub(super) fn populate(call: &mut NodeCall<'_>) -> CommandResult {
             value.resize(size, 0);
         }
         call.dbs[call.db].set_string(&key, &value, Ttl::Clear);
+        call.services.spill_blocking(call.dbs);
         call.changes.touch(call.db, &key);
     }
     call.reply.ok();

@@ -10,6 +10,7 @@ use almandine_protocol::number::write_shortest;
 use almandine_storage::array::MAX_INDEX;
 use almandine_storage::rdb::{self, Compression};
 use almandine_storage::stream::Id;
+use almandine_storage::tier::Reads;
 use almandine_storage::{Hash, Kind, StrRef, ValueRef, VectorSet};
 use sha1_smol::Sha1;
 
@@ -109,6 +110,8 @@ impl Digest {
     }
 
     fn mix_value(&mut self, value: ValueRef<'_>, has_ttl: bool) {
+        let thawed = value.as_cold().and_then(|it| Reads::NONE.value(it).ok());
+        let value = thawed.as_ref().map_or(value, |it| it.as_value_ref());
         self.mix(&type_number(value.kind()).to_be_bytes());
         match value {
             ValueRef::String(value) => self.mix_string(value),
@@ -116,6 +119,7 @@ impl Digest {
                 self.mix_string(it.text());
                 self.mix(&it.etag().to_be_bytes());
             }
+            ValueRef::Cold(_) => self.mix(b"unreadable"),
             ValueRef::List(list) => list.iter().for_each(|element| self.mix_string(element)),
             ValueRef::Set(set) => set
                 .iter()

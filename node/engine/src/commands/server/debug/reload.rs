@@ -7,6 +7,7 @@ use almandine_catalog::CommandError;
 use almandine_storage::Databases;
 use almandine_storage::disk::{Disk, DiskFile, RealDisk};
 use almandine_storage::rdb::{Item, Reader, Usage, Writer};
+use almandine_storage::tier::Reads;
 use tracing::{error, info};
 
 use crate::commands::server::persistence::require_dataset;
@@ -74,7 +75,10 @@ fn save(call: &NodeCall<'_>) -> io::Result<()> {
                     stored.usage = Usage::Unknown;
                 }
                 if result.is_ok() {
-                    result = writer.entry(stored);
+                    result = stored
+                        .with_value(Reads::NONE, |it| writer.entry(it))
+                        .map_err(io::Error::other)
+                        .flatten();
                 }
             });
             if cursor == 0 {
@@ -133,6 +137,7 @@ fn read<R: Read>(
     let mut reader = reader.map_err(|error| error.to_string())?;
     while let Some(item) = reader.next_item().map_err(|error| error.to_string())? {
         each(item, call.dbs)?;
+        call.services.spill_blocking(call.dbs);
     }
     Ok(reader.into_rest().1)
 }

@@ -20,6 +20,7 @@ use crate::report::persistence::Persistence;
 use crate::report::replication::Replication;
 use crate::report::server::{Server, cpu_fields};
 use crate::report::settings::SharedSettings;
+use crate::report::tier::Tier;
 use crate::report::tls::Tls;
 
 /// An INFO section. Clients request it by `name`; default sections also appear in a plain INFO.
@@ -40,6 +41,9 @@ const SECTIONS: &[Section] = &[
     }),
     section("memory", "Memory", |source, out| {
         Memory::collect(source).fields(out)
+    }),
+    section("tier", "Tier", |source, out| {
+        Tier::collect(source.shared.node).inspect(|it| it.fields(out));
     }),
     section("persistence", "Persistence", |source, out| {
         Persistence::collect(source.shared, source.changes).fields(out);
@@ -129,7 +133,8 @@ fn is_requested(args: Args<'_>, name: &str, is_default: bool) -> bool {
 fn write<'s>(call: &mut NodeCall<'_>, sections: impl Iterator<Item = &'s Section>) -> Text {
     let mut text = Text::default();
     for section in sections {
-        if is_requested(call.args, section.name, section.is_default) {
+        let exists = section.name != "tier" || call.params.has_tier();
+        if exists && is_requested(call.args, section.name, section.is_default) {
             text.start_section(section.title);
             (section.write)(&mut call.report(), &mut text);
         }

@@ -1,0 +1,219 @@
+//! Runs commands on a dataset whose coldest values are on disk.
+//!
+//! ```text
+//!   request with cold keys ──▶ reads start, with those of the rest of the batch ──▶ Stop::Fetching
+//!   the same request again ──▶ thaw ──▶ the ordinary handler ──▶ undo the thaw, unless the key is hot or was written
+//! ```
+//!
+//! The records belong to the session until then, so nothing needs to be locked: a key that has changed meanwhile no
+//! longer refers to its record.
+
+mod needs;
+pub(super) mod spilling;
+
+use std::collections::BTreeSet;
+
+use almandine_catalog::{Args, CommandError, Flags, OwnedRequest, Traits};
+use almandine_protocol::Reply;
+use almandine_storage::Thawed;
+use almandine_storage::tier::{Cold, Reads, Unreadable};
+
+use self::needs::{Lookahead, Need, for_each_cold};
+use super::eviction::EvictionProgress;
+use super::{Caller, Core, Engine, Requests, Stop};
+use crate::clients::session::Session;
+use crate::commands::{Command, table, unreadable};
+
+/// With more memory in reads, clients do not read ahead.
+const READ_AHEAD_MEMORY_MAX: u64 = 16 << 20;
+/// With more, they wait before they start any read.
+const READ_MEMORY_MAX: u64 = 64 << 20;
+/// After this many waits, a request reads on the spot what has turned cold meanwhile.
+const FETCHES_MAX: u8 = 8;
+/// One in this many cold reads keeps its value in memory regardless, because not every policy tracks reads.
+const RANDOM_ADMISSION: usize = 64;
+
+const STUCK: CommandError = CommandError::new("OOM the tier accepts no writes.");
+const TOO_LARGE: CommandError =
+    CommandError::new("OOM the values of this request are larger than 'maxmemory'.");
+
+impl Engine {
+    /// Decides whether the admitted request `i` must wait for the tier.
+    #[inline]
+    pub(super) fn await_tier(
+        &mut self,
+        (command, args): (&Command, Args<'_>),
+        requests: Requests<'_>,
+        i: usize,
+        session: &mut Session,
+    ) -> Result<Option<Stop>, CommandError> {
+        let db = &self.core.keyspace.dbs[session.db];
+        if command.has_one_key() && !self.eviction.is_tier_behind && db.cold(args.at(1)).is_none() {
+            return Ok(None);
+        }
+        self.fetch((command, args), requests, i, session)
+    }
+
+    #[inline(never)]
+    fn fetch(
+        &mut self,
+        (command, args): (&Command, Args<'_>),
+        requests: Requests<'_>,
+        i: usize,
+        session: &mut Session,
+    ) -> Result<Option<Stop>, CommandError> {
+        let core = &mut self.core;
+        if session.transaction.is_some() && !command.runs_transaction() {
+            return Ok(None);
+        }
+        // Any write may thaw a value for good, and scripts are not throttled by eviction.
+        let must_catch_up = self.eviction.is_tier_behind
+            && session.fetches == 0
+            && core.scripting.has_any_flag(
+                command,
+                args,
+                session,
+                Flags::WRITE | Flags::SCRIPT_RUNNER,
+            )
+            && Need::of(command, args) != Need::Nothing;
+        let is_stuck = match must_catch_up.then(|| core.catch_up_tier()) {
+            Some(EvictionProgress::InProgress | EvictionProgress::Waiting) => {
+                return Ok(Some(Stop::Paused));
+            }
+            progress => progress == Some(EvictionProgress::Exhausted),
+        };
+        let mut ahead = Lookahead::new(&core.keyspace.dbs, session.db);
+        ahead.add(command, args);
+        for queued in session.transaction.iter().flat_map(|it| &it.queued) {
+            ahead.add(table::entry(queued.id), queued.request.args());
+        }
+        let fetches = std::mem::take(&mut session.fetches);
+        if ahead.wanted.iter().all(|it| session.cold_reads.has(it))
+            || (fetches >= FETCHES_MAX && !session.cold_reads.is_empty())
+        {
+            return Ok(None);
+        }
+        if is_stuck {
+            return Err(STUCK);
+        }
+        if ahead.wanted.len() > 1 && core.params.maxmemory > 0 {
+            let distinct = BTreeSet::from_iter(
+                ahead
+                    .wanted
+                    .iter()
+                    .map(|it| (std::ptr::from_ref(*it), it.read_memory() as u64)),
+            );
+            if distinct.iter().map(|(_, size)| size).sum::<u64>()
+                > core.params.maxmemory.max(READ_MEMORY_MAX)
+            {
+                return Err(TOO_LARGE);
+            }
+        }
+        let staged = core
+            .node
+            .tier
+            .as_ref()
+            .map_or(0, |it| it.store.counters.staged.get());
+        // Finished reads may be held for long, by a stalled snapshot or client.
+        let is_reading = core
+            .node
+            .tier
+            .as_ref()
+            .is_some_and(|it| it.store.counters.reads.are_pending());
+        if staged > READ_MEMORY_MAX && is_reading && fetches == 0 {
+            return Ok(Some(Stop::Paused));
+        } else if staged < READ_AHEAD_MEMORY_MAX {
+            ahead.extend(requests, i + 1);
+        }
+        session.cold_reads.request(ahead.wanted);
+        session.fetches = fetches.saturating_add(1);
+        Ok(Some(Stop::Fetching))
+    }
+}
+
+impl Core {
+    /// Starts reading the cold values of replayed requests, which follow the `queued` ones of an incomplete transaction.
+    /// Returns how many of the requests that covers, at least one.
+    pub(super) fn read_ahead(
+        &self,
+        queued: &[OwnedRequest],
+        requests: Requests<'_>,
+        session: &mut Session,
+    ) -> usize {
+        let mut ahead = Lookahead::new(&self.keyspace.dbs, session.db);
+        if (0..requests.len()).any(|i| !queued.is_empty() && requests.args(i).is(0, "exec")) {
+            queued.iter().for_each(|it| ahead.add_unchecked(it.args()));
+        }
+        let count = match ahead.extend(requests, 0) {
+            0 => requests.len(),
+            count => count,
+        };
+        // The rest of a huge transaction is read on the spot.
+        let mut memory = 0;
+        let fits = |it: &&Cold| {
+            memory += it.read_memory() as u64;
+            memory <= READ_MEMORY_MAX
+        };
+        session
+            .cold_reads
+            .request(ahead.wanted.into_iter().take_while(fits));
+        count
+    }
+
+    /// [`Core::execute`] for a command that may name cold keys.
+    #[inline(never)]
+    pub(super) fn execute_with_tier(
+        &mut self,
+        caller: Caller,
+        command: &'static Command,
+        args: Args<'_>,
+        session: &mut Session,
+        out: &mut Vec<u8>,
+    ) -> bool {
+        if caller != Caller::Client {
+            spilling::bound_overshoot(self);
+        }
+        let db = session.db;
+        let thawed = match self.thaw(db, command, args, &session.cold_reads) {
+            Ok(thawed) => thawed,
+            Err(error) => {
+                let error = unreadable(error);
+                Reply::new(out, session.version).error(error.text_bytes());
+                self.stats.failed(command.name, error.code());
+                return false;
+            }
+        };
+        let has_succeeded = self.execute_warm(caller, command, args, session, out);
+        let is_read = command.flags.contains(Flags::READONLY)
+            && !command.traits.contains(Traits::CONVERTS_VALUE)
+            && self.keyspace.changes.is_unchanged();
+        for value in thawed.into_iter().filter(|_| is_read) {
+            let is_hot = self.keyspace.dbs.is_hot(value.idleness)
+                || self.keyspace.rng.below(RANDOM_ADMISSION) == 0;
+            if session.no_touch || !spilling::has_room_for(self, is_hot) {
+                self.keyspace.dbs[db].undo_thaw(value);
+            }
+        }
+        has_succeeded
+    }
+
+    fn thaw(
+        &mut self,
+        db: usize,
+        command: &Command,
+        args: Args<'_>,
+        reads: &Reads,
+    ) -> Result<Vec<Thawed>, Unreadable> {
+        let (keys, mut names) = (&mut self.keyspace.dbs[db], Vec::new());
+        // A script's commands thaw what they need. EXEC must end the transaction in any case.
+        if !command.flags.contains(Flags::SCRIPT_RUNNER) {
+            for_each_cold(keys, command, args, |name, _| names.push(name));
+        }
+        let results = names
+            .into_iter()
+            .filter_map(|name| keys.thaw(name, reads).transpose());
+        results
+            .filter(|it| it.is_ok() || !command.runs_transaction())
+            .collect()
+    }
+}

@@ -1,0 +1,144 @@
+//! Keeps memory within `maxmemory` by spilling. Eviction drives it, and evicts only what the tier cannot take.
+
+use std::time::Duration;
+
+use almandine_catalog::{Args, keys};
+use almandine_storage::Usage;
+use almandine_storage::tier::{Reads, Spill};
+
+use crate::commands::Command;
+use crate::execution::Core;
+use crate::execution::eviction::{EvictionProgress, TOLERANCE_DIVISOR, overshoot};
+
+/// How far a script, a transaction or a replay may exceed `maxmemory` before the command thread waits for the disk.
+const OVERSHOOT_MAX: usize = 16 << 20;
+/// With `maxmemory` divided by this free, memory is plentiful.
+const PLENTY_DIVISOR: usize = 16;
+/// How long a writer that is ahead of the tier spills before it yields.
+const CATCH_UP_SLICE: Duration = Duration::from_micros(200);
+/// With more keys, `tier-spill-all` covers only those that a command names, and the rest on the next tick.
+const SPILL_ALL_KEYS_MAX: u64 = 1000;
+
+/// Tries to spill a value if `bytes` more do not fit. Returns `None` if that is not needed, or only eviction can help.
+pub(in crate::execution) fn make_room(core: &mut Core, bytes: usize) -> Option<EvictionProgress> {
+    if core.node.tier.is_none() || overshoot(core, bytes) == 0 {
+        return None;
+    }
+    match core.node.spill(&mut core.keyspace.dbs) {
+        Some(Spill::Moved) => Some(EvictionProgress::InProgress),
+        Some(Spill::Searching | Spill::Busy) => Some(EvictionProgress::Waiting),
+        Some(Spill::Full | Spill::Exhausted) => None,
+        // A broken disk must not cost keys.
+        None => Some(EvictionProgress::Exhausted),
+    }
+}
+
+pub(in crate::execution) fn is_behind(core: &Core) -> bool {
+    overshoot(core, 0) > core.params.maxmemory as usize / TOLERANCE_DIVISOR
+}
+
+fn has_plenty(core: &Core) -> bool {
+    overshoot(core, core.params.maxmemory as usize / PLENTY_DIVISOR) == 0
+}
+
+/// Whether a value that has been read may stay in memory. Once that is full, it would cost a write.
+pub(super) fn has_room_for(core: &Core, is_hot: bool) -> bool {
+    let accepts = core
+        .node
+        .tier
+        .as_ref()
+        .is_some_and(|it| it.store.obstacle().is_none() && !it.is_exhausted());
+    if is_hot && accepts {
+        !is_behind(core)
+    } else {
+        has_plenty(core)
+    }
+}
+
+pub(super) fn bound_overshoot(core: &mut Core) {
+    // Only what this batch has added is worth blocking for; a lowered limit is reached in the background.
+    let slack = if core.is_serving() {
+        core.batch_overshoot + OVERSHOOT_MAX
+    } else {
+        0
+    };
+    if overshoot(core, 0) > slack {
+        // The command must run even if the tier is stuck.
+        let _ = core.node.spill_blocking(&mut core.keyspace.dbs, slack);
+    }
+}
+
+pub(in crate::execution) fn tick(core: &mut Core) {
+    let Some(tier) = &core.node.tier else { return };
+    if has_plenty(core) {
+        tier.forget_exhaustion(&mut core.keyspace.dbs);
+    }
+    core.keyspace.dbs.clean(&tier.store);
+    if core.params.tier_spill_all {
+        core.keyspace
+            .dbs
+            .iter_mut()
+            .for_each(|db| db.force_spill_all(&tier.store));
+        tier.store.flush();
+    }
+}
+
+/// Implements `tier-spill-all`. Waits for the write, so that the next read really comes from the disk.
+#[cold]
+pub(in crate::execution) fn spill_all(
+    core: &mut Core,
+    db: usize,
+    command: &Command,
+    args: Args<'_>,
+) {
+    let Some(tier) = core.node.tier.as_ref().map(|it| &it.store) else {
+        return;
+    };
+    if core.keyspace.key_count() <= SPILL_ALL_KEYS_MAX {
+        core.keyspace
+            .dbs
+            .iter_mut()
+            .for_each(|db| db.force_spill_all(tier));
+    } else {
+        let _ = keys::for_each(command, args, |key| {
+            core.keyspace.dbs[db].force_spill(args.get(key.at).unwrap_or_default(), tier)
+        });
+    }
+    core.keyspace.dbs.clean(tier);
+    tier.flush();
+    while tier.counters.writes.are_pending() && tier.counters.errors.get() == 0 {
+        std::thread::sleep(Duration::from_micros(20));
+    }
+}
+
+impl Core {
+    /// Spills for a moment if memory is clearly above the limit. `Exhausted` means that the tier is stuck, and
+    /// `WithinLimit` that waiting would gain nothing.
+    pub fn catch_up_tier(&mut self) -> EvictionProgress {
+        let started = std::time::Instant::now();
+        while is_behind(self) {
+            match make_room(self, 0) {
+                Some(EvictionProgress::InProgress) if started.elapsed() < CATCH_UP_SLICE => {}
+                Some(progress) => return progress,
+                None => break,
+            }
+        }
+        EvictionProgress::WithinLimit
+    }
+
+    /// Makes keys as hot as they are on the primary. Cold ones need their records in `reads`.
+    pub fn adopt_hot_keys(&mut self, db: usize, keys: &[(Vec<u8>, Usage)], reads: &Reads) {
+        let (has_room, Some(db)) = (
+            has_room_for(self, true),
+            self.keyspace.dbs.iter_mut().nth(db),
+        ) else {
+            return;
+        };
+        for (key, usage) in keys {
+            let is_at_hand = db.cold(key).is_none_or(|cold| has_room && reads.has(cold));
+            if is_at_hand && db.is_hotter(key, *usage) && db.thaw(key, reads).is_ok() {
+                db.set_usage(key, *usage);
+            }
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! The cold values of a snapshot. A record never changes, so the walk only notes it, and no writer waits for its read.
+
+use std::collections::VecDeque;
+
+use super::{Db, Entry, SnapshotWalk, Tables, WalkContext};
+use crate::tier::{Reads, Unreadable, Window};
+
+/// The scan pauses while this many values wait for their read to start.
+const NOTED_MAX: usize = 256;
+
+/// Copies of cold entries that have yet to be saved.
+#[derive(Debug, Default)]
+pub(super) struct ColdQueue {
+    noted: VecDeque<Entry>,
+    /// Up to two batches: one is read while the other is saved.
+    batches: VecDeque<(Vec<Entry>, Reads)>,
+    failure: Option<Unreadable>,
+    omits_unreadable: bool,
+}
+
+impl ColdQueue {
+    pub(super) fn push(&mut self, entry: Entry) {
+        self.noted.push_back(entry);
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.noted.is_empty() && self.batches.is_empty() && self.failure.is_none()
+    }
+
+    fn is_due(&self, is_scanned: bool) -> bool {
+        self.noted.len() >= if is_scanned { 1 } else { NOTED_MAX }
+    }
+
+    fn start_batch(&mut self) {
+        let (mut window, mut reads) = (Window::default(), Reads::default());
+        let count = self
+            .noted
+            .iter()
+            .filter_map(Entry::cold)
+            .take_while(|it| window.admit(it))
+            .count();
+        let entries = Vec::from_iter(self.noted.drain(..count));
+        reads.request(entries.iter().filter_map(Entry::cold));
+        self.batches.push_back((entries, reads));
+    }
+}
+
+impl SnapshotWalk {
+    /// Starts reading a batch, or saves one value that has been read. Returns `false` if neither is possible.
+    pub(super) fn advance_cold(
+        &mut self,
+        tables: &Tables<Entry>,
+        context: WalkContext,
+        budget: &mut usize,
+    ) -> bool {
+        if self.cold.batches.len() < 2 && self.cold.is_due(self.is_scanned()) {
+            self.cold.start_batch();
+            return true;
+        }
+        let Some((entries, reads)) = self
+            .cold
+            .batches
+            .front_mut()
+            .filter(|(_, reads)| reads.are_done())
+        else {
+            return false;
+        };
+        let Some(entry) = entries.pop() else {
+            return self.cold.batches.pop_front().is_some();
+        };
+        match entry.thawed(reads) {
+            Ok(thawed) => {
+                let before = self.writer_work;
+                thawed
+                    .into_iter()
+                    .for_each(|it| self.take_over(it, context));
+                *budget = budget
+                    .saturating_sub(std::mem::replace(&mut self.writer_work, before) - before);
+            }
+            Err(error) => {
+                let both = tables
+                    .get(entry.key())
+                    .and_then(Entry::cold)
+                    .zip(entry.cold());
+                both.inspect(|(current, copy)| current.share_damage_of(copy));
+                self.cold.failure = Some(error).filter(|_| !self.cold.omits_unreadable);
+            }
+        }
+        true
+    }
+
+    /// Whether the walk can do nothing until reads finish, or ever again.
+    pub(super) fn awaits_disk(&self) -> bool {
+        let ColdQueue {
+            batches, failure, ..
+        } = &self.cold;
+        let has_other_work = match self.cold.is_due(self.is_scanned()) {
+            true => batches.len() < 2,
+            false => !self.is_scanned(),
+        };
+        let is_reading = batches.front().is_some_and(|(_, reads)| !reads.are_done());
+        failure.is_some() || (is_reading && !has_other_work && !self.has_large_value_pending())
+    }
+
+    /// Whether the walk has begun to save the key's large value, or is about to.
+    pub(in crate::db) fn is_saving(&self, key: &[u8]) -> bool {
+        self.is_current(key) || self.queued.iter().any(|it| it == key)
+    }
+}
+
+impl Db {
+    /// Whether the snapshot waits for the tier.
+    pub fn snapshot_awaits_disk(&self) -> bool {
+        self.walk.as_ref().is_some_and(|walk| walk.awaits_disk())
+    }
+
+    /// Lets the snapshot continue without the values that it cannot read.
+    pub fn omit_unreadable_from_snapshot(&mut self) {
+        if let Some(walk) = &mut self.walk {
+            (walk.cold.failure, walk.cold.omits_unreadable) = (None, true);
+        }
+    }
+
+    /// Returns why the snapshot has stopped.
+    pub fn snapshot_failure(&self) -> Option<&Unreadable> {
+        self.walk.as_ref()?.cold.failure.as_ref()
+    }
+}

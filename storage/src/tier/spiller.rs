@@ -1,0 +1,225 @@
+//! Chooses the values to spill. It sweeps the key tables, and takes the idlest quarter of every few dozen values that
+//! can move. Random samples would mostly find keys that are cold already.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use super::{Tier, record};
+use crate::entry::Entry;
+use crate::{Databases, Db, Kind, Rng, Value, ValueRef};
+
+/// A smaller value would free too little memory.
+const VALUE_MIN: usize = 128;
+/// Larger values would keep the command thread busy for too long on their way out and back.
+const STRING_MAX: usize = 32 << 20;
+const COLLECTION_MAX: usize = 8 << 20;
+/// Elements that are measured to estimate the size of a value.
+const SIZE_SAMPLES: usize = 4;
+const CANDIDATES: usize = 64;
+/// The keys and buckets that one search visits, usually and after complete sweeps have found nothing.
+const VISITS_MAX: usize = 4096;
+const VISITS_WHEN_EXHAUSTED: usize = 32;
+/// The cleaner gets a turn after this many bytes were spilled.
+const CLEAN_INTERVAL: usize = 128 << 10;
+const SCRATCH_MAX: usize = 256 << 10;
+
+/// The outcome of an attempt to spill a value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Spill {
+    Moved,
+    /// The search for a value continues with the next attempt.
+    Searching,
+    /// The disk or the cleaner must catch up first.
+    Busy,
+    Full,
+    /// Nearly nothing in memory can move.
+    Exhausted,
+}
+
+#[derive(Debug)]
+struct Candidate {
+    idleness: u64,
+    db: usize,
+    key: Vec<u8>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Spiller {
+    /// The position of the sweep in each database.
+    cursors: Vec<u64>,
+    steps: u64,
+    chosen: Vec<Candidate>,
+    /// The lowest idleness among the last chosen values.
+    horizon: u64,
+    /// Visits that have not paid off. Each spilled byte pays for one.
+    debt: usize,
+    since_cleaning: usize,
+    scratch: Vec<u8>,
+}
+
+impl Entry {
+    /// Whether the value may be spilled if it has at least `min` bytes.
+    #[inline]
+    fn can_move(&self, min: usize, tier: &Tier) -> bool {
+        let value = self.value();
+        let is_movable = match value {
+            ValueRef::Cold(_) => false,
+            // A record would lose the graph of the one and the scan cursors of the other.
+            ValueRef::VectorSet(_) | ValueRef::PathHash(_) => false,
+            // Elements must expire without a read.
+            ValueRef::Hash(hash) => !hash.tracks_ttls(),
+            ValueRef::Set(set) => set.backing_hash().is_none(),
+            ValueRef::Zset(zset) => zset.ttls().is_none(),
+            _ => true,
+        };
+        is_movable && {
+            let size = value
+                .as_string()
+                .map_or_else(|| value.memory(SIZE_SAMPLES), |it| it.len());
+            let max = if value.kind() == Kind::String {
+                STRING_MAX
+            } else {
+                COLLECTION_MAX
+            };
+            size >= min && size + self.key().len() <= max.min(tier.size_max as usize / 16)
+        }
+    }
+
+    /// Returns the bytes of the record.
+    fn spill(&mut self, tier: &Arc<Tier>, scratch: &mut Vec<u8>) -> usize {
+        record::encode(self, scratch);
+        let cold = tier.append(
+            scratch,
+            self.kind(),
+            matches!(self.value(), ValueRef::Tagged(_)),
+        );
+        let size = cold.size();
+        self.replace_value(Value::Cold(cold));
+        tier.counters.spills.add(1);
+        scratch.clear();
+        scratch.shrink_to(SCRATCH_MAX);
+        size
+    }
+}
+
+impl Spiller {
+    fn spill(&mut self, dbs: &mut Databases, tier: &Arc<Tier>) -> Spill {
+        if let Some(obstacle) = tier
+            .obstacle()
+            .or(dbs.cleaner.is_behind(tier).then_some(Spill::Busy))
+        {
+            if obstacle == Spill::Busy {
+                dbs.clean(tier);
+            }
+            return obstacle;
+        }
+        let is_exhausted = self.chosen.is_empty() && self.search(dbs, tier);
+        while let Some(Candidate { idleness, db, key }) = self.chosen.pop() {
+            let entry = dbs[db].spillable_entry(&key, idleness);
+            let Some(entry) = entry.filter(|it| it.can_move(VALUE_MIN, tier)) else {
+                continue;
+            };
+            let size = entry.spill(tier, &mut self.scratch);
+            self.debt = self.debt.saturating_sub(size);
+            self.since_cleaning += size;
+            if self.since_cleaning >= CLEAN_INTERVAL {
+                self.since_cleaning = 0;
+                dbs.clean(tier);
+            }
+            return Spill::Moved;
+        }
+        if is_exhausted {
+            Spill::Exhausted
+        } else {
+            Spill::Searching
+        }
+    }
+
+    /// Fills `chosen`. Returns whether several sweeps have gained next to nothing, and this search nothing.
+    fn search(&mut self, dbs: &mut Databases, tier: &Tier) -> bool {
+        let keys: usize = dbs.iter().map(Db::len).sum();
+        let debt_max = 4 * keys;
+        let budget = debt_max
+            .saturating_sub(self.debt)
+            .clamp(VISITS_WHEN_EXHAUSTED, VISITS_MAX);
+        self.cursors.resize(dbs.count(), 0);
+        let mut visits = 0;
+        while keys > 0 && visits < budget && self.chosen.len() < CANDIDATES {
+            // Databases take turns in proportion to their size, so that their values compete.
+            self.steps += 1;
+            let mut rank = Rng::new(self.steps).below(keys);
+            let db = dbs
+                .iter()
+                .position(|db| {
+                    rank.checked_sub(db.len())
+                        .inspect(|rest| rank = *rest)
+                        .is_none()
+                })
+                .unwrap_or(0);
+            visits += 1;
+            self.cursors[db] = dbs[db].sweep(self.cursors[db], &mut |entry, idleness| {
+                visits += 1;
+                if entry.can_move(VALUE_MIN, tier) {
+                    self.chosen.push(Candidate {
+                        idleness,
+                        db,
+                        key: entry.key().to_vec(),
+                    });
+                }
+            });
+        }
+        self.debt = debt_max.min(self.debt + visits);
+        self.chosen.sort_by_key(|it| Reverse(it.idleness));
+        self.chosen.truncate(self.chosen.len().div_ceil(4));
+        self.horizon = self.chosen.last().map_or(self.horizon, |it| it.idleness);
+        self.chosen.reverse();
+        self.debt == debt_max && self.chosen.is_empty()
+    }
+}
+
+impl Databases {
+    /// Tries to spill one value, in bounded time.
+    pub fn spill(&mut self, tier: &Arc<Tier>) -> Spill {
+        let mut spiller = std::mem::take(&mut self.spiller);
+        let outcome = spiller.spill(self, tier);
+        self.spiller = spiller;
+        outcome
+    }
+
+    /// Makes the next search thorough again. Call it while memory is plentiful.
+    pub fn forget_exhaustion(&mut self) {
+        self.spiller.debt = 0;
+    }
+
+    /// Whether a value of this idleness would stay in memory.
+    pub fn is_hot(&self, idleness: u64) -> bool {
+        idleness < self.spiller.horizon.max(1)
+    }
+}
+
+impl Db {
+    /// Spills a value however small or hot it is, if it can move.
+    pub fn force_spill(&mut self, key: &[u8], tier: &Arc<Tier>) {
+        if tier.obstacle() != Some(Spill::Full)
+            && let Some(entry) = self
+                .spillable_entry(key, 0)
+                .filter(|it| it.can_move(0, tier))
+        {
+            entry.spill(tier, &mut Vec::new());
+        }
+    }
+
+    /// Like [`Db::force_spill`], for every key.
+    pub fn force_spill_all(&mut self, tier: &Arc<Tier>) {
+        let (mut cursor, mut keys) = (0, Vec::new());
+        loop {
+            cursor = self.sweep(cursor, &mut |entry, _| {
+                keys.extend(entry.can_move(0, tier).then(|| entry.key().to_vec()))
+            });
+            keys.drain(..).for_each(|key| self.force_spill(&key, tier));
+            if cursor == 0 {
+                return;
+            }
+        }
+    }
+}

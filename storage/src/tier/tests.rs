@@ -1,0 +1,171 @@
+//! The tier without a driver, so that all I/O is synchronous.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::PathBuf;
+
+use super::*;
+use crate::aof::RequestEncoder;
+use crate::{Databases, Layout, Rng, Thresholds, Ttl};
+
+struct Fixture {
+    dir: PathBuf,
+    tier: Arc<Tier>,
+    dbs: Databases,
+}
+
+impl Fixture {
+    fn new(name: &str) -> Fixture {
+        let dir =
+            std::env::temp_dir().join(format!("almandine-tier-{name}-{}", std::process::id()));
+        Fixture {
+            tier: Tier::create(&dir, 64 << 20).unwrap(),
+            dir,
+            dbs: Databases::new(2, Layout::ByHash, 1),
+        }
+    }
+
+    fn spill_all(&mut self) {
+        self.dbs[0].force_spill_all(&self.tier);
+        self.tier.flush();
+    }
+}
+
+impl Drop for Fixture {
+    fn drop(&mut self) {
+        fs::remove_dir_all(&self.dir).unwrap();
+    }
+}
+
+#[test]
+fn overwritten_values_of_any_size_stay_intact_and_their_space_is_reclaimed() {
+    let (seed, mut it, mut model) = (55, Fixture::new("overwrite"), BTreeMap::new());
+    let mut rng = Rng::new(seed);
+    for step in 0..3000 {
+        let length = if rng.below(100) == 0 {
+            1_500_000
+        } else {
+            40_000
+        };
+        let (key, value) = (
+            rng.below(800).to_le_bytes(),
+            vec![step as u8; rng.below(length)],
+        );
+        it.dbs[0].set_string(&key, &value, Ttl::Clear);
+        model.insert(key, value);
+        it.dbs.swap(0, 1);
+        it.dbs.forget_exhaustion();
+        while matches!(it.dbs.spill(&it.tier), Spill::Busy | Spill::Searching) {}
+        it.dbs.swap(0, 1);
+    }
+    assert!(
+        it.tier.counters.values.get() > 700 && !it.tier.has_garbage(80),
+        "seed {seed}: {:?}",
+        it.tier
+    );
+    for (key, value) in model {
+        assert!(
+            it.dbs[0].string(&key).unwrap().unwrap().to_vec() == value,
+            "seed {seed}"
+        );
+    }
+    it.tier.flush();
+    while it.dbs.is_cleaning() {
+        it.dbs.clean(&it.tier);
+    }
+    it.tier.maintain().unwrap();
+    assert_eq!(it.tier.file.handle.metadata().unwrap().len(), 0);
+}
+
+#[test]
+fn scan_cursors_survive_the_tier() {
+    let (mut it, limits, mut rng) = (Fixture::new("scan"), Thresholds::default(), Rng::new(1));
+    for member in (0..1000_u32).map(u32::to_le_bytes) {
+        it.dbs[0]
+            .hash_or_create(b"h")
+            .unwrap()
+            .set(&member, b"", &limits, &mut rng);
+        it.dbs[0]
+            .set_or_create(b"s")
+            .unwrap()
+            .add(&member, &limits, &mut rng);
+        it.dbs[0]
+            .zset_or_create(b"z")
+            .unwrap()
+            .set(&member, 0.0, &limits, &mut rng);
+    }
+    let seeds = |db: &mut crate::Db| {
+        Some([
+            db.hash(b"h").ok()??.table_seed()?,
+            db.set(b"s").ok()??.table_seed()?,
+            db.zset(b"z").ok()??.table_seed()?,
+        ])
+    };
+    let before = seeds(&mut it.dbs[0]).unwrap();
+    it.spill_all();
+    assert_eq!(seeds(&mut it.dbs[0]), Some(before));
+    assert_eq!(it.tier.counters.blocking_reads.get(), 3);
+}
+
+#[test]
+fn a_snapshot_has_the_cold_values_of_its_start() {
+    let mut it = Fixture::new("snapshot");
+    let keys = Vec::from_iter((0..2000).map(|it| it.to_string().into_bytes()));
+    keys.iter()
+        .for_each(|key| it.dbs[0].set_string(key, b"o", Ttl::Clear));
+    it.spill_all();
+    let db = &mut it.dbs[0];
+    db.start_snapshot(0, Box::<RequestEncoder>::default(), usize::MAX);
+    for three in keys.chunks(3).take(300) {
+        db.set_string(&three[0], b"n", Ttl::Clear);
+        db.delete(&three[1]);
+        db.edit_string(&three[2], |bytes| bytes[0] = b'n', |()| true)
+            .unwrap();
+        db.advance_snapshot(100);
+    }
+    drop(db.take_all());
+    while !db.advance_snapshot(100) {}
+    let saved = String::from_utf8(db.take_saved()).unwrap();
+    assert_eq!(
+        (saved.matches('o').count(), saved.matches('n').count()),
+        (2000, 0)
+    );
+}
+
+#[test]
+fn no_damaged_byte_is_served_and_a_passing_fault_is_forgotten() {
+    let mut it = Fixture::new("damage");
+    it.dbs[0].set_string(b"key", b"value", Ttl::Clear);
+    it.spill_all();
+    let path = it.dir.join("almandine.tier");
+    let intact = fs::read(&path).unwrap();
+    for at in 0..it.dbs[0].cold(b"key").unwrap().size() {
+        let mut bytes = intact.clone();
+        bytes[at] ^= 0x81;
+        fs::write(&path, &bytes).unwrap();
+        assert!(it.dbs[0].thaw(b"key", Reads::NONE).is_err());
+        assert!(record::first(&bytes).is_none_or(|(record, _)| !record.is_empty()));
+    }
+    assert_eq!(it.tier.counters.damaged.get(), 1);
+    fs::write(&path, intact).unwrap();
+    it.tier.maintain().unwrap();
+    assert_eq!(it.tier.counters.damaged.get(), 0);
+}
+
+#[test]
+fn the_search_ends_if_a_snapshot_holds_the_only_value_that_could_move() {
+    let mut it = Fixture::new("held");
+    for field in 0..2000_u32 {
+        it.dbs[0].hash_or_create(b"h").unwrap().set(
+            &field.to_le_bytes(),
+            &[0; 1000],
+            &Thresholds::default(),
+            &mut Rng::new(1),
+        );
+    }
+    it.dbs[0].start_snapshot(0, Box::<RequestEncoder>::default(), usize::MAX);
+    while it.dbs[0].spillable_entry(b"h", 0).is_some() {
+        assert!(!it.dbs[0].advance_snapshot(100));
+    }
+    assert!((0..100).any(|_| it.dbs.spill(&it.tier) == Spill::Exhausted));
+}

@@ -157,10 +157,7 @@ fn run_benchmark(
             start().and_then(|servers| vectors::run(&servers, &plan, progress))
         }
         "tier" => tier::run(&specs, &tier_plan(flags)?),
-        "tls" => {
-            flags.finish()?;
-            Ok(over_tls::run(pinning))
-        }
+        "tls" => Ok(flags.finish().map(|_| over_tls::run(pinning))?),
         "help" => Ok(HELP.to_owned()),
         other => return Err(format!("unknown benchmark {other}\n{HELP}")),
     };

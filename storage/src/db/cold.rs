@@ -6,7 +6,6 @@ use std::{mem, ptr};
 use super::{Db, StoredKey};
 use crate::entry::Entry;
 use crate::table::prefetch;
-use crate::tables::Tables;
 use crate::tier::{Cold, Reads, Unreadable};
 use crate::{Usage, Value, ValueRef};
 
@@ -70,7 +69,7 @@ pub struct Thawed {
 
 /// Lets several threads ask which keys are cold.
 #[derive(Debug, Clone, Copy)]
-pub struct ColdKeys<'a>(&'a Tables<Entry>);
+pub struct ColdKeys<'a>(&'a Db);
 
 #[expect(unsafe_code, reason = "entries are not Sync because of their values")]
 // SAFETY: only buckets, keys and headers are read, and nothing changes them through a shared reference.
@@ -79,7 +78,12 @@ unsafe impl Sync for ColdKeys<'_> {}
 impl ColdKeys<'_> {
     #[inline]
     pub fn contains(self, key: &[u8]) -> bool {
-        self.0.get(key).is_some_and(|entry| entry.cold().is_some())
+        self.0.cold(key).is_some()
+    }
+
+    /// See [`Db::prefetch`].
+    pub fn prefetch<'k>(self, keys: impl Iterator<Item = &'k [u8]>) {
+        self.0.prefetch(keys);
     }
 }
 
@@ -87,11 +91,11 @@ impl Db {
     /// Returns the record of a cold key, even if the key has expired.
     #[inline]
     pub fn cold(&self, key: &[u8]) -> Option<&Cold> {
-        self.tables.get(key)?.cold()
+        self.tables.get_hashed(self.tables.hash(key), key)?.cold()
     }
 
     pub fn cold_keys(&self) -> ColdKeys<'_> {
-        ColdKeys(&self.tables)
+        ColdKeys(self)
     }
 
     pub(crate) fn cold_mut(&mut self, key: &[u8]) -> Option<&mut Cold> {

@@ -39,6 +39,7 @@ impl Cold {
         block.live.fetch_add(record.len(), Relaxed);
         block.tier.counters.live.add(record.len());
         block.tier.counters.values.add(1);
+        block.tier.counters.tagged.add(has_etag.into());
         let (offset, length, checksum) = (
             block.append(record) as u32,
             record.len() as u32,
@@ -130,6 +131,7 @@ impl Drop for Cold {
             self.block.live.fetch_sub(self.size(), Relaxed);
             self.tier().counters.live.subtract(self.size());
             self.tier().counters.values.subtract(1);
+            self.tier().counters.tagged.subtract(self.has_etag.into());
             self.tier().forget_damage(self);
         }
     }

@@ -93,6 +93,8 @@ pub struct Counters {
     /// Cold values, and the bytes of their records.
     pub values: Counter,
     pub live: Counter,
+    /// The cold values that have an ETag.
+    pub tagged: Counter,
     /// The bytes of all blocks.
     pub allocated: Counter,
     /// Memory of blocks and of reads.
@@ -179,6 +181,7 @@ impl Tier {
     }
 
     /// Returns the memory of the I/O buffers.
+    #[inline]
     pub fn buffer_memory(&self) -> usize {
         (self.counters.unwritten.get() + self.counters.staged.get()) as usize
     }

@@ -119,6 +119,23 @@ fn a_hung_read_delays_only_its_client_which_then_sees_later_writes() {
 }
 
 #[test]
+fn concurrent_writers_are_not_refused_while_the_tier_has_room() {
+    let node = TestNode::start_with(SMALL);
+    let write = |writer: usize| {
+        let (mut client, value) = (node.client(), "v".repeat(4000));
+        for turn in 0..4000 {
+            assert_eq!(
+                client
+                    .call(&["SET", &format!("{writer}:{}", turn % 900), &value])
+                    .ok(),
+                Some(Value::ok())
+            );
+        }
+    };
+    std::thread::scope(|scope| (0..8).for_each(|writer| drop(scope.spawn(move || write(writer)))));
+}
+
+#[test]
 fn a_full_tier_refuses_writes_or_evicts() {
     let node = TestNode::start_with(SMALL);
     let accepted = fill(&node, 800);

@@ -237,7 +237,7 @@ pub(super) fn excess_with(core: &Core, more: usize) -> usize {
 /// Returns the bytes above `maxmemory` if `more` were allocated, also on a node that does not evict.
 pub(super) fn overshoot(core: &Core, more: usize) -> usize {
     let limit = core.params.maxmemory as usize;
-    if limit == 0 || memory::used() + more <= limit {
+    if limit == 0 || memory::used() + more <= limit.saturating_add(tier_buffers(core)) {
         return 0;
     }
     (counted_memory(core) + more).saturating_sub(limit)
@@ -261,18 +261,21 @@ pub(super) fn counted_memory(core: &Core) -> usize {
         true => core.keyspace.dbs.iter().map(|db| db.frozen_memory()).sum(),
         false => 0,
     };
-    let tier = core
-        .node
-        .tier
-        .as_ref()
-        .map_or(0, |it| it.store.buffer_memory());
-    let exempt = exempt + tier + buffered + frozen + clients.max(client_excess(core));
+    let exempt = exempt + tier_buffers(core) + buffered + frozen + clients.max(client_excess(core));
     used.saturating_sub(exempt)
 }
 
 /// Returns the bytes above `maxmemory`.
 pub(super) fn excess(core: &Core) -> usize {
     excess_with(core, 0)
+}
+
+#[inline]
+fn tier_buffers(core: &Core) -> usize {
+    core.node
+        .tier
+        .as_ref()
+        .map_or(0, |it| it.store.buffer_memory())
 }
 
 fn enforces_maxmemory(core: &Core) -> bool {

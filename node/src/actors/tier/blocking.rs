@@ -6,7 +6,6 @@ use std::time::Duration;
 use std::{io, thread};
 
 use actix::{Actor, Addr, Handler, Message, Recipient, SyncArbiter, SyncContext};
-use almandine_engine::process::open_files::TIER_READERS;
 use almandine_storage::tier::{Block, Read, Tier};
 use tracing::{debug, error, info};
 
@@ -40,12 +39,16 @@ pub(super) struct WriterActor {
 }
 
 impl ReaderActor {
-    pub(super) fn start(tier: &Tier, parent: &Recipient<ChildExited>) -> io::Result<Addr<Self>> {
-        let files: Vec<File> = (0..TIER_READERS)
+    pub(super) fn start(
+        tier: &Tier,
+        count: usize,
+        parent: &Recipient<ChildExited>,
+    ) -> io::Result<Addr<Self>> {
+        let files: Vec<File> = (0..count)
             .map(|_| tier.open_file())
             .collect::<io::Result<_>>()?;
         let (files, parent) = (Mutex::new(files), parent.clone());
-        Ok(SyncArbiter::start(TIER_READERS, move || ReaderActor {
+        Ok(SyncArbiter::start(count, move || ReaderActor {
             file: files
                 .lock()
                 .ok()

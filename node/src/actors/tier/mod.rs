@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{Actor, Addr, Arbiter, AsyncContext, Context, Handler, Message, Recipient, WrapFuture};
+use almandine_engine::process::open_files::TIER_READERS;
 use almandine_storage::tier::{Block, Driver, Read, Tier};
 use tracing::{error, info, warn};
 
@@ -19,6 +20,8 @@ use self::blocking::{Maintain, ReadRecord, ReaderActor, WriteBlock, WriterActor}
 use self::io_uring::Ring;
 use super::exit_guard::{Child, ChildExited, ExitGuard};
 
+/// Every thread makes checking `maxmemory` a little slower.
+const READERS_BESIDE_RING: usize = 4;
 const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Starts these reads. Sent through the tier's [`Driver`].
@@ -57,7 +60,15 @@ impl TierActor {
         parent: Recipient<ChildExited>,
     ) -> io::Result<()> {
         let (readers, writer) = (
-            ReaderActor::start(tier, &parent)?,
+            ReaderActor::start(
+                tier,
+                if uses_io_uring {
+                    READERS_BESIDE_RING
+                } else {
+                    TIER_READERS
+                },
+                &parent,
+            )?,
             WriterActor::start(tier, &parent),
         );
         let (file, own_tier, own_writer) = (tier.open_file()?, tier.clone(), writer.clone());

@@ -224,6 +224,7 @@ impl Router {
         session: &Session,
     ) -> Option<CommandId> {
         let i = position.request as usize;
+        rules.prefetch(requests, i);
         let (args, size) = (requests.args(i), requests.size(i));
         let Ok(id) = table::index().resolve(requests.args(i)) else {
             return None;

@@ -11,6 +11,7 @@ use almandine_storage::{AwaitedKeys, ColdKeys, Db, KeyHasher};
 
 use crate::clients::session::Session;
 use crate::commands::{Command, Run, table};
+use crate::execution::Requests;
 use crate::execution::admission::{Restrictions, Rounds};
 use crate::execution::authorizer::Authorizer;
 use crate::execution::eviction::TOLERANCE_DIVISOR;
@@ -112,6 +113,16 @@ pub(super) struct Rules<'a> {
 }
 
 impl Rules<'_> {
+    /// Prepares [`Rules::needs_command_thread`] for the requests from `first` on.
+    #[inline]
+    pub(super) fn prefetch(&self, requests: Requests<'_>, first: usize) {
+        if let Some(cold) = self.cold
+            && first.is_multiple_of(Db::PREFETCH_BATCH)
+        {
+            cold.prefetch((first..requests.len()).filter_map(|i| requests.args(i).get(1)));
+        }
+    }
+
     /// Whether a client is blocked on the key, or it is cold.
     #[inline]
     pub(super) fn needs_command_thread(&self, key: &[u8]) -> bool {

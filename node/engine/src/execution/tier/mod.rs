@@ -30,7 +30,10 @@ const READ_AHEAD_MEMORY_MAX: u64 = 16 << 20;
 const READ_MEMORY_MAX: u64 = 64 << 20;
 /// After this many waits, a request reads on the spot what has turned cold meanwhile.
 const FETCHES_MAX: u8 = 8;
-/// One in this many cold reads keeps its value in memory regardless, because not every policy tracks reads.
+/// One in this many cold reads of a recently used key keeps its value in memory. That costs a write of another, which
+/// two reads do not justify yet.
+const HOT_ADMISSION: usize = 4;
+/// The same for any other key, because not every policy tracks reads.
 const RANDOM_ADMISSION: usize = 64;
 
 const STUCK: CommandError = CommandError::new("OOM the tier accepts no writes.");
@@ -48,7 +51,19 @@ impl Engine {
         session: &mut Session,
     ) -> Result<Option<Stop>, CommandError> {
         let db = &self.core.keyspace.dbs[session.db];
-        if command.has_one_key() && !self.eviction.is_tier_behind && db.cold(args.at(1)).is_none() {
+        let is_blind = || match Need::of(command, args) {
+            Need::Nothing => true,
+            Need::Etag => self
+                .core
+                .node
+                .tier
+                .as_ref()
+                .is_some_and(|it| it.store.counters.tagged.get() == 0),
+            Need::Value => false,
+        };
+        if !self.eviction.is_tier_behind
+            && (is_blind() || (command.has_one_key() && db.cold(args.at(1)).is_none()))
+        {
             return Ok(None);
         }
         self.fetch((command, args), requests, i, session)
@@ -188,8 +203,12 @@ impl Core {
             && !command.traits.contains(Traits::CONVERTS_VALUE)
             && self.keyspace.changes.is_unchanged();
         for value in thawed.into_iter().filter(|_| is_read) {
-            let is_hot = self.keyspace.dbs.is_hot(value.idleness)
-                || self.keyspace.rng.below(RANDOM_ADMISSION) == 0;
+            let odds = if self.keyspace.dbs.is_hot(value.idleness) {
+                HOT_ADMISSION
+            } else {
+                RANDOM_ADMISSION
+            };
+            let is_hot = self.keyspace.rng.below(odds) == 0;
             if session.no_touch || !spilling::has_room_for(self, is_hot) {
                 self.keyspace.dbs[db].undo_thaw(value);
             }

@@ -17,6 +17,7 @@ pub(super) enum Need {
 }
 
 impl Need {
+    #[inline]
     pub(super) fn of(command: &Command, args: Args<'_>) -> Need {
         // GET and the IF conditions of SET.
         let reads = |option: &[u8]| matches!(option, [b'g' | b'G' | b'i' | b'I', ..]);

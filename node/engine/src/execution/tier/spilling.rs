@@ -19,10 +19,12 @@ const CATCH_UP_SLICE: Duration = Duration::from_micros(200);
 /// With more keys, `tier-spill-all` covers only those that a command names, and the rest on the next tick.
 const SPILL_ALL_KEYS_MAX: u64 = 1000;
 
-/// Tries to spill a value if `bytes` more do not fit. Returns `None` if that is not needed, or only eviction can help.
+/// Tries to spill a value if `bytes` more do not fit. Returns `None` if only eviction can help.
 pub(in crate::execution) fn make_room(core: &mut Core, bytes: usize) -> Option<EvictionProgress> {
-    if core.node.tier.is_none() || overshoot(core, bytes) == 0 {
-        return None;
+    core.node.tier.as_ref()?;
+    // Eviction must not measure again: another thread may have allocated by then.
+    if overshoot(core, bytes) == 0 {
+        return Some(EvictionProgress::WithinLimit);
     }
     match core.node.spill(&mut core.keyspace.dbs) {
         Some(Spill::Moved) => Some(EvictionProgress::InProgress),

@@ -79,6 +79,7 @@ pub struct TierVitals {
     pub usage: (u64, u64),
     /// Nothing that is left in memory can move.
     pub is_exhausted: bool,
+    pub has_damage: bool,
 }
 
 pub struct NodeFacts {
@@ -116,6 +117,11 @@ pub struct Finding {
 type Risk = (fn(&NodeFacts) -> bool, &'static str, &'static str);
 
 const RISKS: &[Risk] = &[
+    (
+        |it| it.vitals.tier.is_some_and(|it| it.has_damage),
+        "values in the tier are unreadable on",
+        "Check the disk of tier-dir. A node with a healthy peer resyncs by itself; restart any other from its AOF.",
+    ),
     (
         |it| it.lacks_replica,
         "a replica is missing for",

@@ -63,7 +63,7 @@ metadata:
   labels: {app.kubernetes.io/name: almandine-cluster}
   annotations:
     almandine/fixed-values: cluster
-    almandine/pod-checksum: "2a1f08c5a7761c4c52f2c653378769a64c060283646399e21d18d6037169e7c0"
+    almandine/pod-checksum: "38e6f7adfcf9643ebf2c6b1da4d81ec7174c2626ce93fc7b1e75fd78391b3aa1"
 spec:
   serviceName: almandine-cluster-nodes
   replicas: 6
@@ -98,7 +98,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: almandine-cluster}
       containers:
         - name: almandine
-          image: "almandine:0.3.0"
+          image: "almandine:0.4.0"
           imagePullPolicy: IfNotPresent
           args:
             - --ack-mode

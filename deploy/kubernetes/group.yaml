@@ -64,7 +64,7 @@ metadata:
   labels: {app.kubernetes.io/name: almandine}
   annotations:
     almandine/fixed-values: group mymaster
-    almandine/pod-checksum: "560b7eb1b16cfa5fa0106b46047ab0ba8cd03fbea6aa719d81c4fd0bd670c0f9"
+    almandine/pod-checksum: "51f0912c0b010d30ef5fa1ce300ac67d7370370698d19c7b1f6f837b4eac8c1b"
 spec:
   serviceName: almandine-nodes
   replicas: 3
@@ -99,7 +99,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: almandine}
       containers:
         - name: almandine
-          image: "almandine:0.3.0"
+          image: "almandine:0.4.0"
           imagePullPolicy: IfNotPresent
           args:
             - --ack-mode

@@ -112,6 +112,9 @@ fn check_permissions(params: &Params) -> Result<(), String> {
                 .map(Path::to_owned)
         })
         .flatten();
+    if let Some(file) = tier_dir.as_ref().filter(|it| !it.is_dir()) {
+        return Err(format!("tier-dir: {} is not a directory", file.display()));
+    }
     for dir in state_dir.iter().chain(&aof_dir).chain(&tier_dir) {
         may_write(dir).map_err(|error| format!("cannot write to {}: {error}", dir.display()))?;
     }

@@ -21,7 +21,7 @@ use crate::cli::StartupConfig;
 use crate::{print_error, print_line};
 
 const AFTER_HELP: &str = "\
-Nothing is changed, so the node may be running. Checking data takes as much memory as the dataset.
+Nothing is changed, so the node may be running. Checking data takes as much memory as the node.
 Exits with 0 if a node would accept every PATH, and otherwise with 1.";
 
 #[derive(Debug, clap::Args)]

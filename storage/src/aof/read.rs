@@ -84,7 +84,7 @@ pub struct RequestReader<R> {
 }
 
 /// A single request, or all requests of a transaction.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct CommandOrTransaction {
     /// File offset of the first request.
     pub offset: u64,

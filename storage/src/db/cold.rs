@@ -94,6 +94,15 @@ impl Db {
         self.tables.get_hashed(self.tables.hash(key), key)?.cold()
     }
 
+    /// Whether the key is cold. `likely_hash` saves hashing the key if it is right.
+    #[inline]
+    pub fn is_cold(&self, key: &[u8], likely_hash: Option<u64>) -> bool {
+        let entry = likely_hash.and_then(|hash| self.tables.get_hashed(hash, key));
+        entry
+            .or_else(|| self.tables.get(key))
+            .is_some_and(|it| it.cold().is_some())
+    }
+
     pub fn cold_keys(&self) -> ColdKeys<'_> {
         ColdKeys(self)
     }

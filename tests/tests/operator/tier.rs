@@ -136,8 +136,38 @@ fn concurrent_writers_are_not_refused_while_the_tier_has_room() {
 }
 
 #[test]
+fn loading_the_aof_reads_cold_values_together() {
+    let mut node = TestNode::start_with(&[SMALL, &["--appendonly", "yes"]].concat());
+    fill(&node, 400);
+    let keys = || (0..400).map(|key| key.to_string());
+    call(
+        &node,
+        &Vec::from_iter(keys().map(|key| format!("SETRANGE {key} 0 x"))).join(";"),
+    );
+    node.restart(&[]);
+    assert!(wait_until(TIMEOUT, || call(&node, "DBSIZE").integer() == Some(400)));
+    assert!(figure(&node, "tier_blocking_reads") < figure(&node, "tier_reads") / 2);
+    assert!(keys().all(|key| call(&node, &format!("GETRANGE {key} 0 1")) == Value::bulk("xv")));
+}
+
+#[test]
+fn replies_that_fill_memory_evict_no_cold_keys() {
+    let node = TestNode::start_with(&[SMALL, &["--maxmemory-policy", "allkeys-lru"]].concat());
+    fill(&node, 380);
+    let mut slow = node.client();
+    (0..380).for_each(|key| slow.send(&["GET", &key.to_string()]).expect("a request"));
+    assert!(wait_until(TIMEOUT, || figure(
+        &node,
+        "current_eviction_exceeded_time"
+    ) > 1000
+        || figure(&node, "evicted_keys") > 0));
+    assert_eq!(call(&node, "SET k v;DBSIZE").integer(), Some(381));
+}
+
+#[test]
 fn a_full_tier_refuses_writes_or_evicts() {
-    let node = TestNode::start_with(SMALL);
+    let mut node = TestNode::start_with(SMALL);
+    node.allow_warning("The tier is full");
     let accepted = fill(&node, 800);
     assert!((450..700).contains(&accepted), "{accepted}");
     assert_eq!(call(&node, "DBSIZE").integer(), Some(accepted as i64));
@@ -167,6 +197,11 @@ fn a_damaged_value_is_not_served_and_a_snapshot_keeps_the_old_file() {
     ] {
         assert!(is_error(&call(&node, line), "IOERR"), "{line}");
     }
+    assert!(
+        run(node.address().port(), "status")
+            .out
+            .contains("unreadable")
+    );
     assert!(call(&node, "SAVE").is_error());
     node.restart(&[]);
     assert_eq!(call(&node, "GET k"), Value::bulk("v"));

@@ -176,6 +176,7 @@ fn node_facts(deployment: &Deployment, node: &Node) -> NodeFacts {
                 .map(|capacity| TierVitals {
                     usage: (number("tier_used_bytes"), capacity),
                     is_exhausted: number("tier_exhausted") == 1,
+                    has_damage: number("tier_damaged_keys") > 0,
                 }),
             refuses_when_full: node.get("maxmemory_policy") == Some("noeviction"),
             has_failed_save: saves.iter().any(|it| node.get(it) == Some("err")),

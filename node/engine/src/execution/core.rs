@@ -48,6 +48,8 @@ pub struct Core {
     pub(super) has_tier: bool,
     /// The bytes above `maxmemory` when that was last checked between commands. Kept only with a tier.
     pub(super) batch_overshoot: usize,
+    /// The uptime since which memory is far above the limit, and neither the tier nor client buffers account for it.
+    pub(super) unexplained_since_ms: Option<u64>,
 
     // Lent to node commands.
     pub(crate) registries: ClientRegistries,
@@ -92,6 +94,7 @@ impl Core {
             consistency: Consistency::default(),
             has_tier: node.tier.is_some(),
             batch_overshoot: 0,
+            unexplained_since_ms: None,
             registries: ClientRegistries::with_subscriptions(pubsub),
             scripting: Scripting::new(params.redis_version),
             stats: Stats::new(&params, table::index()),

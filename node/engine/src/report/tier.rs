@@ -16,6 +16,7 @@ pub struct Tier {
     /// The bytes in use, and their limit.
     pub usage: (u64, u64),
     pub is_exhausted: bool,
+    pub has_damage: bool,
     pub gauges: Vec<Figure>,
     pub counters: Vec<Figure>,
 }
@@ -27,11 +28,7 @@ impl Tier {
         let (usage, is_exhausted) = ((counts.live.get(), store.capacity()), tier.is_exhausted());
         let figure = |(name, value, help)| Figure { name, help, value };
         let gauges = [
-            (
-                "tier_keys",
-                counts.values.get(),
-                "Keys whose values are in the tier.",
-            ),
+            ("tier_keys", counts.values.get(), "Keys with cold values."),
             ("tier_used_bytes", usage.0, "Size of those values."),
             (
                 "tier_capacity_bytes",
@@ -70,11 +67,7 @@ impl Tier {
                 counts.blocking_reads.get(),
                 "Reads that all clients waited for.",
             ),
-            (
-                "tier_spills",
-                counts.spills.get(),
-                "Values that were moved to the tier.",
-            ),
+            ("tier_spills", counts.spills.get(), "Values moved to disk."),
             (
                 "tier_written_bytes",
                 counts.written.get(),
@@ -89,6 +82,7 @@ impl Tier {
         Some(Tier {
             usage,
             is_exhausted,
+            has_damage: node.has_damaged_values(),
             gauges: gauges.map(figure).into(),
             counters: counters.map(figure).into(),
         })

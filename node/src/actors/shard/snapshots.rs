@@ -28,8 +28,9 @@ use super::messages::{
 
 /// How long the walk runs before it yields.
 const WALK_SLICE: Duration = Duration::from_micros(20);
-/// The slice length while eviction, and therefore writers, are waiting for the snapshot.
-const EVICTION_SLICE: Duration = Duration::from_micros(200);
+/// The slice length while eviction, and therefore writers, are waiting for the snapshot. Also with cold values, which
+/// cost more each and can be many times the size of memory.
+const LONG_SLICE: Duration = Duration::from_micros(200);
 /// Slices after which the output is sent and, if clients were active, the walk sleeps.
 const SLICES_PER_TURN: u32 = 5;
 /// The bounds of an urgent walk's slices. Within them, it takes as long as the thread has spent on other work.
@@ -101,10 +102,10 @@ impl WalkRate {
         }
     }
 
-    fn next_slice(&self, holds_eviction: bool) -> Duration {
+    fn next_slice(&self, is_long: bool) -> Duration {
         match self.urgent_since {
             Some(since) => since.elapsed().clamp(URGENT_SLICE_MIN, URGENT_SLICE_MAX),
-            None if holds_eviction => EVICTION_SLICE,
+            None if is_long => LONG_SLICE,
             None => WALK_SLICE,
         }
     }
@@ -300,7 +301,10 @@ impl Handler<ContinueSnapshot> for ShardActor {
         let ((is_last, failure), _) = self.engine.with(|engine| {
             engine.start_batch(Moment::now());
             let holds_eviction = engine.eviction.eviction_waits();
-            let (started, length) = (Instant::now(), walk_rate.next_slice(holds_eviction));
+            let (started, length) = (
+                Instant::now(),
+                walk_rate.next_slice(holds_eviction || engine.core.has_cold_values()),
+            );
             let is_last = loop {
                 match engine.walk_snapshot(length.saturating_sub(started.elapsed())) {
                     Some(Slice::Part(bytes)) => running.unsent.extend_from_slice(&bytes),

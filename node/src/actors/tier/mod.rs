@@ -110,7 +110,7 @@ impl Actor for TierActor {
 }
 
 async fn maintain(tier: Arc<Tier>, writer: Addr<WriterActor>) {
-    let mut reported = 0;
+    let (mut reported, mut was_full) = (0, false);
     while writer.send(Maintain).await.is_ok() {
         let values = tier.counters.damaged.get();
         if values > std::mem::replace(&mut reported, values) {
@@ -119,6 +119,19 @@ async fn maintain(tier: Arc<Tier>, writer: Addr<WriterActor>) {
                 "Values in the tier are unreadable; check the disk of tier-dir"
             );
         }
+        let (used, capacity) = (tier.counters.live.get(), tier.capacity());
+        if used >= capacity && !was_full {
+            warn!(
+                capacity,
+                "The tier is full; raise tier-size or free space on its volume"
+            );
+        }
+        was_full = used
+            >= if was_full {
+                capacity / 10 * 9
+            } else {
+                capacity
+            };
         tokio::time::sleep(MAINTENANCE_INTERVAL).await;
     }
 }

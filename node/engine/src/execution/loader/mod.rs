@@ -7,6 +7,7 @@ mod check;
 mod continuity;
 mod files;
 mod fingerprint;
+mod replay;
 mod snapshot;
 
 use std::collections::VecDeque;
@@ -17,11 +18,10 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use std::{fmt, mem};
 
-use almandine_catalog::Args;
 use almandine_catalog::params::Params;
 use almandine_protocol::Span;
 use almandine_storage::aof::{
-    CommandOrTransaction, LogError, Manifest, ReadError, RequestReader, Tail, contains_request,
+    LogError, Manifest, ReadError, RequestReader, Tail, contains_request,
 };
 use almandine_storage::disk::{Disk, RealDisk};
 use almandine_storage::{Rng, Thresholds, rdb};
@@ -258,8 +258,10 @@ impl Loader {
                     return Ok(Some(self.recovered(engine.core.keyspace.key_count())));
                 }
                 self.read_next(engine)?;
-                // One RDB step loads a batch of keys, so check the clock after each.
-                if matches!(self.current, Some((_, Contents::Snapshot(_)))) {
+                // A step in an RDB file, or with cold values, loads a batch, so check the clock after each.
+                if matches!(self.current, Some((_, Contents::Snapshot(_))))
+                    || engine.core.has_cold_values()
+                {
                     break;
                 }
             }
@@ -318,37 +320,6 @@ impl Loader {
             Some((path, Contents::Requests(requests))) => self.replay_next(path, requests, engine),
             Some((path, Contents::Snapshot(file))) => self.read_snapshot_batch(path, file, engine),
         }
-    }
-
-    fn replay_next(
-        &mut self,
-        path: PathBuf,
-        mut requests: RequestReader<Remainder>,
-        engine: &mut Engine,
-    ) -> Result<(), LoadError> {
-        match requests.next_command_or_transaction() {
-            Err(error) => return Err(LoadError::File(path, error)),
-            // The end of the file; `tail` shows whether the last command was complete.
-            Ok(Err(tail)) => return self.finish_file(path, tail, requests.position()),
-            Ok(Ok(unit)) if self.access == Access::ReadOnly && check::may_write_files(unit) => {
-                let reason = "an administrative command cannot be checked, as it may write files";
-                return Err(LoadError::Replay(path, unit.offset, reason.to_owned()));
-            }
-            Ok(Ok(unit)) => {
-                let Self {
-                    session,
-                    out,
-                    spans,
-                    requests: count,
-                    ..
-                } = self;
-                if let Err(reason) = apply(engine, unit, session, spans, out, count) {
-                    return Err(LoadError::Replay(path, unit.offset, reason));
-                }
-            }
-        }
-        self.current = Some((path, Contents::Requests(requests)));
-        Ok(())
     }
 
     fn finish_file(&mut self, path: PathBuf, tail: Tail, length: u64) -> Result<(), LoadError> {
@@ -448,34 +419,6 @@ fn write_remedy(f: &mut fmt::Formatter<'_>, path: &Path, offset: u64) -> fmt::Re
          copy and run: truncate -s {offset} '{}'",
         path.display()
     )
-}
-
-/// Replays one request or transaction.
-///
-/// # Errors
-/// Describes the first command that fails.
-fn apply(
-    engine: &mut Engine,
-    unit: &CommandOrTransaction,
-    session: &mut Session,
-    spans: &mut Vec<Span>,
-    out: &mut Vec<u8>,
-    count: &mut u64,
-) -> Result<(), String> {
-    for request in unit.requests() {
-        spans.clear();
-        for word in request {
-            let end = u32::try_from(word.end).map_err(|_| "a transaction exceeds 4 GiB")?;
-            let start = u32::try_from(word.start).map_err(|_| "a transaction exceeds 4 GiB")?;
-            spans.push(Span { start, end });
-        }
-        let replayed = engine
-            .compounds()
-            .replay(Args::new(unit.bytes(), spans), session, out);
-        replayed.map_err(|error| error.to_string())?;
-        *count += 1;
-    }
-    Ok(())
 }
 
 impl Engine {

@@ -196,9 +196,10 @@ impl Engine {
             eviction_max
         };
         Rules {
-            cold: tier
-                .filter(|it| it.store.counters.values.get() > 0)
-                .map(|_| self.core.keyspace.dbs[db].cold_keys()),
+            cold: self
+                .core
+                .has_cold_values()
+                .then(|| self.core.keyspace.dbs[db].cold_keys()),
             partitions,
             classes: &CLASSES,
             hasher: self.core.keyspace.dbs[db].hasher(),

@@ -12,11 +12,12 @@ mod needs;
 pub(super) mod spilling;
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use almandine_catalog::{Args, CommandError, Flags, OwnedRequest, Traits};
 use almandine_protocol::Reply;
 use almandine_storage::Thawed;
-use almandine_storage::tier::{Cold, Reads, Unreadable};
+use almandine_storage::tier::{Reads, Unreadable};
 
 use self::needs::{Lookahead, Need, for_each_cold};
 use super::eviction::EvictionProgress;
@@ -35,6 +36,8 @@ const FETCHES_MAX: u8 = 8;
 const HOT_ADMISSION: usize = 4;
 /// The same for any other key, because not every policy tracks reads.
 const RANDOM_ADMISSION: usize = 64;
+
+const LOADING_POLL: Duration = Duration::from_micros(50);
 
 const STUCK: CommandError = CommandError::new("OOM the tier accepts no writes.");
 const TOO_LARGE: CommandError =
@@ -62,7 +65,8 @@ impl Engine {
             Need::Value => false,
         };
         if !self.eviction.is_tier_behind
-            && (is_blind() || (command.has_one_key() && db.cold(args.at(1)).is_none()))
+            && (is_blind()
+                || (command.has_one_key() && !db.is_cold(args.at(1), self.prefetcher.hash(i))))
         {
             return Ok(None);
         }
@@ -163,16 +167,29 @@ impl Core {
             0 => requests.len(),
             count => count,
         };
-        // The rest of a huge transaction is read on the spot.
-        let mut memory = 0;
-        let fits = |it: &&Cold| {
-            memory += it.read_memory() as u64;
-            memory <= READ_MEMORY_MAX
-        };
-        session
-            .cold_reads
-            .request(ahead.wanted.into_iter().take_while(fits));
+        session.cold_reads.request(ahead.within(READ_MEMORY_MAX));
         count
+    }
+
+    pub fn has_cold_values(&self) -> bool {
+        self.node
+            .tier
+            .as_ref()
+            .is_some_and(|it| it.store.counters.values.get() > 0)
+    }
+
+    /// Reads the cold values of the next requests of the AOF together, and blocks until that is done.
+    pub(super) fn read_for_loading<'a>(
+        &self,
+        requests: impl Iterator<Item = Args<'a>>,
+        session: &mut Session,
+    ) {
+        let mut ahead = Lookahead::new(&self.keyspace.dbs, session.db);
+        requests.for_each(|args| ahead.add_unchecked(args));
+        session.cold_reads.request(ahead.within(READ_MEMORY_MAX));
+        while !session.cold_reads.are_done() {
+            std::thread::sleep(LOADING_POLL);
+        }
     }
 
     /// [`Core::execute`] for a command that may name cold keys.

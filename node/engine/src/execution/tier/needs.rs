@@ -94,6 +94,14 @@ impl<'d> Lookahead<'d> {
         }
     }
 
+    /// Returns the first values that fit into `memory`. A replay cannot be refused, so it reads the rest on the spot.
+    pub(super) fn within(self, mut memory: u64) -> impl Iterator<Item = &'d Cold> {
+        self.wanted.into_iter().map_while(move |cold| {
+            memory = memory.checked_sub(cold.read_memory() as u64)?;
+            Some(cold)
+        })
+    }
+
     /// Adds requests from `first` on until the window is full. Returns the index after the last one.
     pub(super) fn extend(&mut self, requests: Requests<'_>, first: usize) -> usize {
         let mut next = first;

@@ -1,5 +1,6 @@
 //! Keeps memory within `maxmemory` by spilling. Eviction drives it, and evicts only what the tier cannot take.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use almandine_catalog::{Args, keys};
@@ -9,6 +10,7 @@ use almandine_storage::tier::{Reads, Spill};
 use crate::commands::Command;
 use crate::execution::Core;
 use crate::execution::eviction::{EvictionProgress, TOLERANCE_DIVISOR, overshoot};
+use crate::process::buffers::Account;
 
 /// How far a script, a transaction or a replay may exceed `maxmemory` before the command thread waits for the disk.
 const OVERSHOOT_MAX: usize = 16 << 20;
@@ -16,6 +18,8 @@ const OVERSHOOT_MAX: usize = 16 << 20;
 const PLENTY_DIVISOR: usize = 16;
 /// How long a writer that is ahead of the tier spills before it yields.
 const CATCH_UP_SLICE: Duration = Duration::from_micros(200);
+/// How long connections may take to report their buffers.
+const REPORT_DELAY_MS: u64 = 500;
 /// With more keys, `tier-spill-all` covers only those that a command names, and the rest on the next tick.
 const SPILL_ALL_KEYS_MAX: u64 = 1000;
 
@@ -29,10 +33,34 @@ pub(in crate::execution) fn make_room(core: &mut Core, bytes: usize) -> Option<E
     match core.node.spill(&mut core.keyspace.dbs) {
         Some(Spill::Moved) => Some(EvictionProgress::InProgress),
         Some(Spill::Searching | Spill::Busy) => Some(EvictionProgress::Waiting),
-        Some(Spill::Full | Spill::Exhausted) => None,
+        Some(Spill::Full) => None,
+        Some(Spill::Exhausted) => spare_cold_keys(core),
         // A broken disk must not cost keys.
         None => Some(EvictionProgress::Exhausted),
     }
+}
+
+/// Decides whether to evict when no value can move. A cold key frees so little that a few large replies would cost the
+/// whole dataset, so client buffers are no reason.
+fn spare_cold_keys(core: &mut Core) -> Option<EvictionProgress> {
+    let since_ms = core.unexplained_since_ms.take();
+    core.has_cold_values().then_some(())?;
+    let (excess, is_large) = (overshoot(core, 0), is_behind(core));
+    // Only this slower sum includes the large values that replies refer to.
+    let held = || {
+        core.node
+            .clients
+            .all()
+            .iter()
+            .map(|it| it.buffer_memory.load(Relaxed) as usize)
+            .sum::<usize>()
+    };
+    if excess <= Account::Clients.total() || (is_large && excess <= 2 * held()) {
+        return Some(EvictionProgress::WithinLimit);
+    }
+    let now_ms = core.node.uptime_ms();
+    core.unexplained_since_ms = since_ms.or(Some(now_ms)).filter(|_| is_large);
+    (now_ms - core.unexplained_since_ms? < REPORT_DELAY_MS).then_some(EvictionProgress::Waiting)
 }
 
 pub(in crate::execution) fn is_behind(core: &Core) -> bool {
@@ -72,6 +100,9 @@ pub(super) fn bound_overshoot(core: &mut Core) {
 
 pub(in crate::execution) fn tick(core: &mut Core) {
     let Some(tier) = &core.node.tier else { return };
+    if !is_behind(core) {
+        core.unexplained_since_ms = None;
+    }
     if has_plenty(core) {
         tier.forget_exhaustion(&mut core.keyspace.dbs);
     }

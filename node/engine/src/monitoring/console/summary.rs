@@ -117,6 +117,7 @@ fn vitals(node: &NodeReport, thread: &CommandThreadReport) -> Vitals {
         tier: node.tier.as_ref().map(|it| TierVitals {
             usage: it.usage,
             is_exhausted: it.is_exhausted,
+            has_damage: it.has_damage,
         }),
         refuses_when_full: node.params.maxmemory_policy == Policy::NoEviction,
         has_failed_save: saves.snapshot.has_failed || saves.rewrite.has_failed,

@@ -125,6 +125,12 @@ impl Clone for Cold {
     }
 }
 
+impl PartialEq for Cold {
+    fn eq(&self, other: &Cold) -> bool {
+        self.id() == other.id()
+    }
+}
+
 impl Drop for Cold {
     fn drop(&mut self) {
         if self.is_owner() {

@@ -125,7 +125,10 @@ pub(super) const EMPTY_SPARE: Operation = Operation {
             .map(|it| it.path())
             .filter(|it| it.extension().is_some_and(|it| it == "resp"));
         let mut texts = files.filter_map(|it| std::fs::read_to_string(it).ok());
-        match texts.any(|it| it.matches("old:").count() == 50) {
+        let has = |text: &str, n| {
+            text.contains(&format!("old:{n}\r")) && text.contains(&format!("value:{n}\r"))
+        };
+        match texts.any(|it| (0..50).all(|n| has(&it, n))) {
             true => Ok(()),
             false => Err("the spare's keys are not in its quarantine".to_owned()),
         }

@@ -252,6 +252,19 @@ fn a_replica_that_cannot_apply_a_write_to_a_damaged_value_resyncs() {
 }
 
 #[test]
+fn verify_reads_a_large_cold_value_once_for_all_its_parts() {
+    let nodes = start_group(2, ALL_COLD);
+    let primary = nodes.node(with_role(&nodes, "master")[0]);
+    call(primary, "SETRANGE k 20000000 v;WAIT 1 0");
+    nodes.wait("cold values", |it| {
+        (0..2).all(|node| figure(it.node(node), "tier_keys") == 1)
+    });
+    run(primary.address().port(), "verify").success();
+    let reads = [0, 1].map(|node| figure(nodes.node(node), "tier_reads"));
+    assert!(reads.iter().all(|it| *it < 6), "{reads:?}");
+}
+
+#[test]
 fn a_replica_keeps_the_keys_in_memory_that_are_read_on_its_primary() {
     let (mut primary, mut replica) = (TestNode::start_with(SMALL), TestNode::start_with(SMALL));
     primary.allow_lost_links();

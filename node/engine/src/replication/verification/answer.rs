@@ -1,9 +1,8 @@
 //! The primary's side: answers a probe. It keeps no state between probes.
 
-use almandine_storage::tier::Reads;
 use almandine_storage::{Usage, digest};
 
-use super::cold::{self, thawed};
+use super::cold::{self, ColdValues};
 use super::scan::STEP_COST;
 use super::{Answer, Dataset, Probe, Summary};
 
@@ -13,13 +12,13 @@ pub(super) const VALUE_COST_MAX: usize = STEP_COST / 2;
 const HOT_IDLE_MAX_S: u64 = 3600;
 
 impl Probe {
-    pub fn answer(&self, dataset: &Dataset<'_>, reads: &Reads) -> Answer {
+    pub fn answer(&self, dataset: &Dataset<'_>, values: &mut ColdValues) -> Answer {
         match self {
             Probe::Summary => Answer::Summary(Summary::of(dataset)),
             Probe::Scan(from) => {
                 let mut keys = Vec::new();
                 let step = dataset.scan(*from, |entry| {
-                    let complete = thawed(entry, reads, |it| digest::complete(it, VALUE_COST_MAX));
+                    let complete = digest::complete(values.thawed(entry), VALUE_COST_MAX);
                     keys.push((entry.key.to_vec(), complete));
                     cold::cost(entry).unwrap_or(complete.map_or(VALUE_COST_MAX, |it| it.cost))
                 });
@@ -30,7 +29,7 @@ impl Probe {
                 let found = db.and_then(|(index, _, db)| Some((index, db.stored(key)?)));
                 found.map_or(Answer::Nothing, |(db, entry)| Answer::Part {
                     db,
-                    part: thawed(entry, reads, |it| digest::part(it, at, STEP_COST)),
+                    part: digest::part(values.thawed(entry), at, STEP_COST),
                 })
             }
             Probe::Hot(from) => {

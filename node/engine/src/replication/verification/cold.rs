@@ -1,19 +1,42 @@
 //! The cold values that a probe needs, so that they can be read beforehand. Comparing them does not thaw their keys.
 
-use almandine_storage::StoredKey;
 use almandine_storage::tier::{Cold, Reads, Window};
+use almandine_storage::{StoredKey, Value};
 
 use super::{Answer, Dataset, Probe};
 
-/// Calls `digest` with the value in memory. An unreadable value gets a digest that differs.
-pub(super) fn thawed<T>(
-    entry: StoredKey<'_>,
-    reads: &Reads,
-    digest: impl Fn(StoredKey<'_>) -> T,
-) -> T {
-    entry
-        .with_value(reads, &digest)
-        .unwrap_or_else(|_| digest(entry))
+/// What one link has read for its current probe.
+#[derive(Debug, Default)]
+pub struct ColdValues {
+    pub reads: Reads,
+    /// The last decoded value, because a large one takes many probes.
+    decoded: Option<(Cold, Value)>,
+}
+
+impl ColdValues {
+    /// Starts reading `wanted`, and forgets all others.
+    pub fn request(&mut self, wanted: &[Cold]) {
+        self.decoded.take_if(|(cold, _)| !wanted.contains(cold));
+        self.reads.request(wanted);
+    }
+
+    /// Returns the key with its value in memory. An unreadable value stays cold, and gets a digest that differs.
+    pub(super) fn thawed<'a>(&'a mut self, entry: StoredKey<'a>) -> StoredKey<'a> {
+        let Some(cold) = entry.value.as_cold() else {
+            return entry;
+        };
+        if self.decoded.as_ref().is_none_or(|(last, _)| last != cold) {
+            self.decoded = self
+                .reads
+                .value(cold)
+                .ok()
+                .map(|value| (cold.clone(), value));
+        }
+        self.decoded.as_ref().map_or(entry, |(_, value)| StoredKey {
+            value: value.as_value_ref(),
+            ..entry
+        })
+    }
 }
 
 /// The cost of a cold value in a scan, which must be known before it is read.

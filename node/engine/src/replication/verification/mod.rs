@@ -21,6 +21,7 @@ use std::sync::Mutex;
 
 use almandine_storage::Databases;
 
+pub use self::cold::ColdValues;
 pub use self::run::{Difference, Findings, Run};
 pub use self::scan::Cursor;
 pub use self::summary::{Summary, may_change_replicated_keys};

@@ -5,10 +5,9 @@
 
 use almandine_cluster::slot::{Slot, SlotSet};
 use almandine_storage::digest::{self, Complete, Position};
-use almandine_storage::tier::Reads;
 
 use super::answer::VALUE_COST_MAX;
-use super::cold::thawed;
+use super::cold::ColdValues;
 use super::scan::{Cursor, STEP_COST, Step};
 use super::{Answer, Dataset, Malformed, Probe, Summary};
 
@@ -121,12 +120,12 @@ impl Run {
         probe: Probe,
         answer: Answer,
         dataset: &Dataset<'_>,
-        reads: &Reads,
+        values: &mut ColdValues,
     ) -> Result<(), Malformed> {
         match (probe, answer) {
             (Probe::Scan(_), Answer::Nothing) => self.stage = Stage::Summary,
             (Probe::Scan(_), Answer::Keys { step, keys }) => {
-                self.compare_keys(step, keys, dataset, reads)
+                self.compare_keys(step, keys, dataset, values)
             }
             // The key has been deleted since the scan.
             (Probe::Part { .. }, Answer::Nothing) => {}
@@ -134,9 +133,7 @@ impl Run {
                 match dataset.find(db, &key) {
                     None => self.findings.add(db, &key, "missing"),
                     Some(entry)
-                        if !thawed(entry, reads, |it| {
-                            digest::has_part(it, &at, STEP_COST, &part)
-                        }) =>
+                        if !digest::has_part(values.thawed(entry), &at, STEP_COST, &part) =>
                     {
                         self.findings.add(db, &key, "changed");
                     }
@@ -164,7 +161,7 @@ impl Run {
         step: Step,
         keys: Vec<(Vec<u8>, Option<Complete>)>,
         dataset: &Dataset<'_>,
-        reads: &Reads,
+        values: &mut ColdValues,
     ) {
         self.stage = step.next.map_or(Stage::Summary, Stage::PrimaryKeys);
         self.findings.keys += keys.len() as u64;
@@ -173,10 +170,7 @@ impl Run {
                 (None, _) => self.findings.add(step.db, &key, "missing"),
                 // An equal value has an equal cost, so the replica does no more work than the primary did.
                 (Some(entry), Some(Complete { cost, .. })) => {
-                    if thawed(entry, reads, |it| {
-                        digest::complete(it, cost.min(VALUE_COST_MAX))
-                    }) != theirs
-                    {
+                    if digest::complete(values.thawed(entry), cost.min(VALUE_COST_MAX)) != theirs {
                         self.findings.add(step.db, &key, "changed");
                     }
                 }

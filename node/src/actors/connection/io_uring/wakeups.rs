@@ -65,7 +65,8 @@ impl Shared {
         };
         let slept = since.elapsed().saturating_sub(busy.saturating_sub(before));
         let is_late = slept >= WAKEUP_LATENCY_MAX;
-        if is_late == self.is_control_probe_next() {
+        // A loading thread sleeps while it waits for the tier.
+        if is_late == self.is_control_probe_next() || self.node.persistence.is_loading() {
             self.suspicions.store(0, Ordering::Relaxed);
             return;
         }

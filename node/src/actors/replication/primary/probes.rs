@@ -6,10 +6,9 @@ use almandine_engine::node::effects::Effect;
 use almandine_engine::process::moment::{Moment, now_ms};
 use almandine_engine::replication::Standing;
 use almandine_engine::replication::verification::{
-    Answer, Cause, Cursor, Dataset, Findings, Malformed, Mismatch, Probe, Run, Summary,
+    Answer, Cause, ColdValues, Cursor, Dataset, Findings, Malformed, Mismatch, Probe, Run, Summary,
     Verification, may_change_replicated_keys,
 };
-use almandine_storage::tier::Reads;
 use tokio::time::{Duration, Instant, sleep_until};
 use tracing::{error, info};
 
@@ -49,6 +48,7 @@ pub(super) struct Prober<'a> {
     key_counts_differ: bool,
     /// Whether a run has been requested since the key counts became equal again.
     has_rechecked: bool,
+    cold_values: ColdValues,
     /// When and where the search for hot keys continues, if the primary lists them.
     hot_keys: Option<(Instant, Cursor)>,
 }
@@ -67,6 +67,7 @@ impl<'a> Prober<'a> {
             run: None,
             key_counts_differ: verification.key_counts_differ(),
             has_rechecked: false,
+            cold_values: ColdValues::default(),
             hot_keys: lists_hot_keys.then(|| (Instant::now(), Cursor::default())),
         }
     }
@@ -167,22 +168,24 @@ impl<'a> Prober<'a> {
             return Err(Malformed.into());
         }
         let (link, verification) = (self.link, self.verification());
-        let mut reads = Reads::default();
+        let values = &mut self.cold_values;
         if link.node.tier.is_some() {
             let probe = match &self.sent {
                 Some(Sent::ForRun(probe)) => Some(probe),
                 _ => None,
             };
             with_dataset(link, |dataset| {
-                reads.request(&answer.cold_values(probe, dataset))
+                values.request(&answer.cold_values(probe, dataset))
             })?;
-            reads.done().await;
+            values.reads.done().await;
         }
         match (self.sent.take(), answer, &mut self.run) {
             (Some(Sent::HotKeys), Answer::Hot { db, next, keys }, _) => {
                 link.local.if_role_unchanged(link.role_epoch, |engine| {
                     engine.start_batch(Moment::now());
-                    engine.core.adopt_hot_keys(db as usize, &keys, &reads);
+                    engine
+                        .core
+                        .adopt_hot_keys(db as usize, &keys, &values.reads);
                     Ok(())
                 })?;
                 let pause = next.map_or(HOT_KEYS_PASS_PAUSE, |_| HOT_KEYS_PAUSE);
@@ -209,7 +212,7 @@ impl<'a> Prober<'a> {
                 }
             }
             (Some(Sent::ForRun(probe)), answer, Some(run)) => {
-                with_dataset(link, |dataset| run.compare(probe, answer, dataset, &reads))??;
+                with_dataset(link, |dataset| run.compare(probe, answer, dataset, values))??;
                 verification.record_progress(run);
             }
             _ => return Err(Malformed.into()),

@@ -151,7 +151,7 @@ impl ReplicaLinkActor {
             ReplicaLinkActor {
                 link: Some(Link {
                     stream_id: node.journal.history().id(),
-                    probe: PendingProbe::None,
+                    probe: PendingProbe::default(),
                     node,
                     gates,
                     shard,

@@ -7,8 +7,7 @@ use std::time::Duration;
 use almandine_engine::journal::Id;
 use almandine_engine::node::Node;
 use almandine_engine::process::moment::now_ms;
-use almandine_engine::replication::verification::{Malformed, Probe};
-use almandine_storage::tier::Reads;
+use almandine_engine::replication::verification::{ColdValues, Malformed, Probe};
 
 use super::LinkError;
 use crate::actors::shard::handle::LocalEngine;
@@ -18,11 +17,18 @@ const RETRY: Duration = Duration::from_millis(5);
 
 /// The probe that a replica has in flight.
 #[derive(Debug, Default)]
-pub(super) enum PendingProbe {
+pub(super) struct PendingProbe {
+    stage: Stage,
+    cold_values: ColdValues,
+}
+
+#[derive(Debug, Default)]
+enum Stage {
     #[default]
     None,
-    /// With the reads of the cold values that the answer needs.
-    Received(Probe, Reads),
+    Received(Probe),
+    /// The cold values that the answer needs have been requested.
+    Reading(Probe),
     Answered {
         offset: u64,
         frame: Vec<u8>,
@@ -31,18 +37,18 @@ pub(super) enum PendingProbe {
 
 impl PendingProbe {
     pub(super) fn receive(&mut self, payload: &[u8]) -> Result<(), LinkError> {
-        let probe = match self {
-            PendingProbe::None => Probe::decode(payload),
+        let probe = match &self.stage {
+            Stage::None => Probe::decode(payload),
             _ => Err(Malformed),
         };
         let probe = probe.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
-        *self = PendingProbe::Received(probe, Reads::default());
+        self.stage = Stage::Received(probe);
         Ok(())
     }
 
     /// Answers a received probe, if that is possible now. The link has sent the stream of `id` up to `sent`.
     pub(super) fn answer(&mut self, node: &Node, id: Id, sent: u64) -> Result<(), LinkError> {
-        let PendingProbe::Received(probe, reads) = self else {
+        let (Stage::Received(probe) | Stage::Reading(probe)) = &self.stage else {
             return Ok(());
         };
         // The offsets of another stream mean nothing to the replica.
@@ -54,34 +60,38 @@ impl PendingProbe {
             let offset = shard.core.dataset_offset()?;
             let dataset = shard.core.dataset(now_ms());
             // Few values turn cold during the wait, and those are read on the spot.
-            if node.tier.is_some() && reads.is_empty() {
-                reads.request(&probe.cold_values(&dataset));
+            if node.tier.is_some() && matches!(self.stage, Stage::Received(_)) {
+                self.cold_values.request(&probe.cold_values(&dataset));
             }
-            reads.are_done().then_some(())?;
-            let frame = probe.answer(&dataset, reads).encode(offset);
-            Some(PendingProbe::Answered { offset, frame })
+            if !self.cold_values.reads.are_done() {
+                return Some(Stage::Reading(probe.clone()));
+            }
+            let frame = probe.answer(&dataset, &mut self.cold_values).encode(offset);
+            Some(Stage::Answered { offset, frame })
         });
         if let Some(answered) = answered {
-            *self = answered;
+            self.stage = answered;
         }
         Ok(())
     }
 
     /// Completes when [`PendingProbe::answer`] should be called again.
     pub(super) async fn wait_for_retry(&self) {
-        match self {
-            PendingProbe::Received(_, reads) if !reads.are_done() => reads.done().await,
-            PendingProbe::Received(..) => tokio::time::sleep(RETRY).await,
+        match &self.stage {
+            Stage::Reading(_) if !self.cold_values.reads.are_done() => {
+                self.cold_values.reads.done().await
+            }
+            Stage::Received(_) | Stage::Reading(_) => tokio::time::sleep(RETRY).await,
             _ => std::future::pending().await,
         }
     }
 
     /// Returns the answer if it must follow the stream up to `sent`.
     pub(super) fn take_answer(&mut self, sent: u64) -> Option<Vec<u8>> {
-        match std::mem::take(self) {
-            PendingProbe::Answered { offset, frame } if offset == sent => Some(frame),
+        match std::mem::take(&mut self.stage) {
+            Stage::Answered { offset, frame } if offset == sent => Some(frame),
             other => {
-                *self = other;
+                self.stage = other;
                 None
             }
         }
@@ -89,8 +99,8 @@ impl PendingProbe {
 
     /// Returns how many bytes after `sent`, up to `max`, may be sent without passing the offset of the answer.
     pub(super) fn sendable(&self, sent: u64, max: usize) -> usize {
-        match self {
-            PendingProbe::Answered { offset, .. } => (offset - sent).min(max as u64) as usize,
+        match &self.stage {
+            Stage::Answered { offset, .. } => (offset - sent).min(max as u64) as usize,
             _ => max,
         }
     }

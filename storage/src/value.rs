@@ -40,7 +40,8 @@ macro_rules! values {
             /// A string without an ETag. [`ValueRef::as_string`] covers both kinds.
             String(StrRef<'a>),
             Tagged(&'a Tagged),
-            /// Only scans and [`crate::Db::stored`] yield this, unless the record is unreadable.
+            /// Only scans, [`crate::Db::stored`] and [`crate::Db::get_without_thawing`]
+            /// yield this, unless the record is unreadable.
             Cold(&'a Cold),
             $(
                 #[doc = concat!("A `", $word, "`.")]

@@ -253,6 +253,8 @@ bitflags::bitflags! {
         const REPLACES_VALUES = 1 << 16;
         /// May change a value's encoding although it only reads.
         const CONVERTS_VALUE = 1 << 17;
+        /// Fails without any effect if its value is cold, which saves looking up a hot key twice.
+        const DECLINES_COLD = 1 << 18;
     }
 }
 

@@ -241,16 +241,37 @@ impl Db {
     /// Looks up a value of any type for reading.
     #[inline]
     pub fn get(&mut self, key: &[u8]) -> Option<ValueRef<'_>> {
+        self.look_up::<true>(key)
+    }
+
+    /// Like [`Db::get`], but yields a cold value as it is, and does not count that as an access.
+    #[inline]
+    pub fn get_without_thawing(&mut self, key: &[u8]) -> Option<ValueRef<'_>> {
+        self.look_up::<false>(key)
+    }
+
+    #[inline(always)]
+    fn look_up<const THAWS: bool>(&mut self, key: &[u8]) -> Option<ValueRef<'_>> {
         let hash = self.prepare_lookup(key);
         let (access, touches) = (self.access, self.touches);
         match self.tables.get_mut_hashed(hash, key) {
             Some(entry) if !(self.keeps_expired && entry.is_expired(self.now_ms)) => {
+                if !THAWS && entry.cold().is_some() {
+                    return entry.cold().map(ValueRef::Cold);
+                }
                 self.hits += 1;
                 if touches {
                     entry.set_access(access.on_read(entry.access()));
                 }
                 self.field_expiry.set_clock(entry, self.now_ms);
-                Some(entry.thaw_on_the_spot().value())
+                Some(
+                    if THAWS {
+                        entry.thaw_on_the_spot()
+                    } else {
+                        entry
+                    }
+                    .value(),
+                )
             }
             _ => {
                 self.misses += 1;

@@ -169,3 +169,18 @@ fn the_search_ends_if_a_snapshot_holds_the_only_value_that_could_move() {
     }
     assert!((0..100).any(|_| it.dbs.spill(&it.tier) == Spill::Exhausted));
 }
+
+#[test]
+fn a_snapshot_keeps_a_bounded_number_of_evicted_keys() {
+    let mut it = Fixture::new("backlog");
+    let mut keys = (0..10_000_u32).map(u32::to_le_bytes);
+    keys.clone()
+        .for_each(|key| it.dbs[0].set_string(&key, b"v", Ttl::Clear));
+    it.spill_all();
+    let db = &mut it.dbs[0];
+    db.start_snapshot(0, Box::<RequestEncoder>::default(), usize::MAX);
+    assert!(keys.any(|key| {
+        db.advance_snapshot(0);
+        db.is_retained_by_snapshot(&key) || !db.delete(&key)
+    }));
+}

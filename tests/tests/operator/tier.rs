@@ -91,6 +91,7 @@ fn only_commands_that_need_a_value_read_it_and_only_undeclared_keys_block() {
     assert_eq!(reads(), [0, 0]);
     assert_eq!(call(&node, "GET a"), Value::bulk("3"));
     assert_eq!(reads(), [1, 0]);
+    assert_eq!(figure(&node, "total_error_replies"), 0);
     call(
         &node,
         "MULTI;INCR a;EXEC;EVAL redis.call('INCR',KEYS[1]) 1 a",

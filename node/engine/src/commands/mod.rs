@@ -89,3 +89,6 @@ impl almandine_catalog::Handlers for DataPort {
 pub(crate) fn unreadable(error: Unreadable) -> CommandError {
     CommandError::text(format!("IOERR {error}"))
 }
+
+/// The failure of a command with `Traits::DECLINES_COLD`. The request then waits for the tier instead.
+pub(crate) const COLD: CommandError = CommandError::new("COLD the value has not been read");

@@ -21,7 +21,7 @@ use super::keyspace::{KeyRequest, replace_reply};
 use super::snapshot::Snapshot;
 use crate::clients::session::{Session, TrackingMode};
 use crate::cluster::ClusterState;
-use crate::commands::{Command, CommandResult, Memory, NodeCall, Run, Services, table};
+use crate::commands::{COLD, Command, CommandResult, Memory, NodeCall, Run, Services, table};
 use crate::journal::Origin;
 use crate::node::Node;
 use crate::node::role_state::RoleState;
@@ -182,6 +182,9 @@ impl Core {
             run_node_handler(&mut NodeCall { in_exec, ..call })
         };
         if let Err(error) = &result {
+            if error.code() == COLD.code() {
+                return false;
+            }
             self.stats.failed(command.name, error.code());
         }
         if session.tracking != TrackingMode::Off || self.has_monitors() {

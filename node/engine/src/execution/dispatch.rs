@@ -188,17 +188,7 @@ impl Engine {
         let (args, start) = (requests.args(i), out.len());
         let (id, command) = match table::resolve_entry(args) {
             Ok(found) => found,
-            Err(_) if cross_protocol::is_http(args) => {
-                self.last_command = None;
-                self.core.timer().interrupt_run(requests, session);
-                self.cross_protocol.log(session, self.core.keyspace.now_ms);
-                return Some(Stop::Closing);
-            }
-            Err(error) => {
-                self.last_command = None;
-                reject(&mut self.core, None, requests, args, error, session, out);
-                return None;
-            }
+            Err(error) => return self.reject_unknown(requests, args, error, session, out),
         };
         // Admission uses up ASKING, which a request that waits needs again.
         let was_asking = session.is_asking;
@@ -210,7 +200,9 @@ impl Engine {
             session,
         };
         let wait = match request.admit() {
-            Ok(()) if self.core.has_tier => self.await_tier((command, args), requests, i, session),
+            Ok(()) if self.core.has_tier => {
+                self.await_tier((id, command, args), requests, i, session)
+            }
             Ok(()) => Ok(None),
             Err(Refusal::Error(error)) if !self.is_passing(&error, command, args) => Err(error),
             Err(_) => Ok(Some(Stop::Paused)),
@@ -240,7 +232,12 @@ impl Engine {
             return None;
         }
         let is_blocked = if self.core.stats.meter.can_join(id, || requests.size(i)) {
-            self.execute_fast_path((id, command, args), requests, i, session, out);
+            if let Some(stop) =
+                self.execute_fast_path((id, command, args), requests, i, session, out)
+            {
+                session.is_asking = was_asking;
+                return Some(stop);
+            }
             false
         } else {
             self.execute_slow_path(id, requests, i, session, out)
@@ -258,6 +255,25 @@ impl Engine {
         }
     }
 
+    #[cold]
+    fn reject_unknown(
+        &mut self,
+        requests: Requests<'_>,
+        args: Args<'_>,
+        error: CommandError,
+        session: &mut Session,
+        out: &mut Vec<u8>,
+    ) -> Option<Stop> {
+        self.last_command = None;
+        if cross_protocol::is_http(args) {
+            self.core.timer().interrupt_run(requests, session);
+            self.cross_protocol.log(session, self.core.keyspace.now_ms);
+            return Some(Stop::Closing);
+        }
+        reject(&mut self.core, None, requests, args, error, session, out);
+        None
+    }
+
     /// Whether a role change or the end of an import is about to lift a refusal.
     #[cold]
     fn is_passing(&self, error: &CommandError, command: &Command, args: Args<'_>) -> bool {
@@ -268,7 +284,7 @@ impl Engine {
     }
 
     /// Runs a command that is timed with its neighbours, so it neither blocks nor is administrative. Reusing `args` is
-    /// faster than building it again from `requests`.
+    /// faster than building it again from `requests`. Returns a reason if the request must be retried.
     #[inline(always)]
     fn execute_fast_path(
         &mut self,
@@ -277,10 +293,16 @@ impl Engine {
         i: usize,
         session: &mut Session,
         out: &mut Vec<u8>,
-    ) {
+    ) -> Option<Stop> {
         let (db, start) = (session.db, out.len());
-        self.core
-            .execute(Caller::Client, command, args, session, out);
+        if !self
+            .core
+            .execute(Caller::Client, command, args, session, out)
+            && let Some(stop) = self.fetch_declined(command, requests, i, session)
+        {
+            out.truncate(start);
+            return Some(stop);
+        }
         debug_assert!(
             self.core.pending_wait.is_none(),
             "{} blocked on the fast path",
@@ -298,6 +320,7 @@ impl Engine {
             self.blocked_clients()
                 .serve_blocked_after_command(requests, session);
         }
+        None
     }
 
     /// Runs a command on the slow path, where it is timed individually. Returns whether the client is now blocked.

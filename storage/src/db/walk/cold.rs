@@ -1,4 +1,5 @@
-//! The cold values of a snapshot. A record never changes, so the walk only notes it, and no writer waits for its read.
+//! The cold values of a snapshot. A record never changes, so the walk only notes it, and a writer need not wait for
+//! its read.
 
 use std::collections::VecDeque;
 
@@ -7,6 +8,8 @@ use crate::tier::{Reads, Unreadable, Window};
 
 /// The scan pauses while this many values wait for their read to start.
 const NOTED_MAX: usize = 256;
+/// Writers and eviction wait at this many, because a note takes as much memory as its key.
+const BACKLOG_MAX: usize = 4096;
 
 /// Copies of cold entries that have yet to be saved.
 #[derive(Debug, Default)]
@@ -25,6 +28,10 @@ impl ColdQueue {
 
     pub(super) fn is_empty(&self) -> bool {
         self.noted.is_empty() && self.batches.is_empty() && self.failure.is_none()
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.noted.len() >= BACKLOG_MAX
     }
 
     fn is_due(&self, is_scanned: bool) -> bool {

@@ -281,7 +281,11 @@ impl SnapshotWalk {
         }
         let key = entry.key();
         let is_full = self.saved.len() + self.deferred.len() > self.limit;
-        if is_full || self.writer_work > WRITER_BUDGET || self.is_current(key) {
+        if is_full
+            || (self.cold.is_full() && entry.cold().is_some())
+            || self.writer_work > WRITER_BUDGET
+            || self.is_current(key)
+        {
             return true;
         }
         if self.queued.iter().any(|queued| queued == key) {
@@ -491,11 +495,11 @@ impl Db {
         self.walk.as_ref().is_none_or(|walk| walk.is_complete())
     }
 
-    /// Returns whether a large value is in progress or queued, so writers may be waiting.
+    /// Returns whether a large value or many cold ones are queued, so writers may be waiting.
     pub fn snapshot_is_urgent(&self) -> bool {
         self.walk
             .as_ref()
-            .is_some_and(|walk| walk.has_large_value_pending())
+            .is_some_and(|walk| walk.has_large_value_pending() || walk.cold.is_full())
     }
 
     /// Returns whether the walk should run soon: the buffered output or the saving done for writers has reached half of

@@ -105,6 +105,7 @@ pub static COMMANDS: &[Command] = &[
         flags: Flags::FAST.union(Flags::READONLY),
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
         since: "1.0.0",
+        traits: Traits::DECLINES_COLD,
         summary: "Returns the value of a key.",
         complexity: "O(1)",
         args: "key:key",

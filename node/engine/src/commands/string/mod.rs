@@ -13,7 +13,7 @@ use almandine_catalog::CommandError;
 use almandine_catalog::events::Class;
 use almandine_protocol::Reply;
 use almandine_protocol::number::{self, Infinite, LongDouble};
-use almandine_storage::{Db, StrRef, Ttl, ValueRef};
+use almandine_storage::{Db, StrRef, Ttl, ValueRef, WrongType};
 
 pub use self::entries::COMMANDS;
 use super::{Call, CommandResult};
@@ -23,7 +23,13 @@ use crate::commands::work::Repeats;
 const SHARE_THRESHOLD: usize = 64 * 1024;
 
 fn get(call: &mut Call<'_>) -> CommandResult {
-    match call.keys.string(call.args.at(1))? {
+    let string = match call.keys.get_without_thawing(call.args.at(1)) {
+        None => None,
+        Some(ValueRef::String(string)) => Some(string),
+        Some(ValueRef::Cold(_)) => return Err(super::COLD),
+        Some(other) => Some(other.as_string().ok_or(WrongType)?),
+    };
+    match string {
         None => call.reply.null(),
         Some(StrRef::Int(n)) => call.reply.bulk_integer(n),
         Some(StrRef::Bytes(bytes)) if bytes.len() < SHARE_THRESHOLD => call.reply.bulk(bytes),

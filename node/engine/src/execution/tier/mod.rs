@@ -14,7 +14,7 @@ pub(super) mod spilling;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use almandine_catalog::{Args, CommandError, Flags, OwnedRequest, Traits};
+use almandine_catalog::{Args, CommandError, CommandId, Flags, OwnedRequest, Traits};
 use almandine_protocol::Reply;
 use almandine_storage::Thawed;
 use almandine_storage::tier::{Reads, Unreadable};
@@ -43,17 +43,26 @@ const STUCK: CommandError = CommandError::new("OOM the tier accepts no writes.")
 const TOO_LARGE: CommandError =
     CommandError::new("OOM the values of this request are larger than 'maxmemory'.");
 
+#[inline]
+fn declines_cold(command: &Command, session: &Session) -> bool {
+    command.traits.contains(Traits::DECLINES_COLD) && session.cold_reads.is_empty()
+}
+
 impl Engine {
     /// Decides whether the admitted request `i` must wait for the tier.
     #[inline]
     pub(super) fn await_tier(
         &mut self,
-        (command, args): (&Command, Args<'_>),
+        (id, command, args): (CommandId, &Command, Args<'_>),
         requests: Requests<'_>,
         i: usize,
         session: &mut Session,
     ) -> Result<Option<Stop>, CommandError> {
-        let db = &self.core.keyspace.dbs[session.db];
+        if declines_cold(command, session)
+            && self.core.stats.meter.can_join(id, || requests.size(i))
+        {
+            return Ok(None);
+        }
         let is_blind = || match Need::of(command, args) {
             Need::Nothing => true,
             Need::Etag => self
@@ -64,13 +73,25 @@ impl Engine {
                 .is_some_and(|it| it.store.counters.tagged.get() == 0),
             Need::Value => false,
         };
-        if !self.eviction.is_tier_behind
-            && (is_blind()
-                || (command.has_one_key() && !db.is_cold(args.at(1), self.prefetcher.hash(i))))
-        {
+        if !self.eviction.is_tier_behind && is_blind() {
             return Ok(None);
         }
         self.fetch((command, args), requests, i, session)
+    }
+
+    /// Starts the reads if request `i` has failed because its value is cold.
+    #[cold]
+    pub(super) fn fetch_declined(
+        &mut self,
+        command: &Command,
+        requests: Requests<'_>,
+        i: usize,
+        session: &mut Session,
+    ) -> Option<Stop> {
+        declines_cold(command, session).then_some(())?;
+        // A read of one key is never refused.
+        self.fetch((command, requests.args(i)), requests, i, session)
+            .ok()?
     }
 
     #[inline(never)]
@@ -82,6 +103,11 @@ impl Engine {
         session: &mut Session,
     ) -> Result<Option<Stop>, CommandError> {
         let core = &mut self.core;
+        let is_hot = command.has_one_key()
+            && !core.keyspace.dbs[session.db].is_cold(args.at(1), self.prefetcher.hash(i));
+        if is_hot && !self.eviction.is_tier_behind {
+            return Ok(None);
+        }
         if session.transaction.is_some() && !command.runs_transaction() {
             return Ok(None);
         }

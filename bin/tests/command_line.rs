@@ -80,7 +80,7 @@ fn invalid_flag_exits_with_2() {
         (&["--cluster-timeout", "0"], "positive number of seconds"),
         (
             &["-p", "32m"],
-            "--page: not supported: all data is in memory",
+            "--page: not supported: storage needs no tuning",
         ),
         (
             &["--auth", "AclWithAad"],

@@ -194,10 +194,10 @@ mod tests {
         assert!(default.iter().any(|title| title == "Errorstats"));
         assert!(!default.iter().any(|title| title == "Commandstats"));
         assert_eq!(titles(&mut fixture, "info default"), default);
-        assert_eq!(
-            titles(&mut fixture, "info everything").len(),
-            super::SECTIONS.len()
-        );
+        // The fixture has no tier.
+        let all = super::SECTIONS.iter().map(|section| section.title);
+        let all: Vec<_> = all.filter(|title| *title != "Tier").collect();
+        assert_eq!(titles(&mut fixture, "info everything"), all);
         assert_eq!(
             titles(&mut fixture, "info keyspace nothing CPU"),
             ["CPU", "Keyspace"]

@@ -25,8 +25,10 @@ impl ClusterVersion {
     pub const WRITE_QUORUMS: ClusterVersion = ClusterVersion(5);
     /// Adds the log entry for `cluster-announce-client-*`.
     pub const CLIENT_ADDRESSES: ClusterVersion = ClusterVersion(6);
+    /// Adds search indexes to the settings, and the bus connections of queries.
+    pub const SEARCH: ClusterVersion = ClusterVersion(7);
     /// The highest version that this release supports.
-    pub const SUPPORTED: ClusterVersion = ClusterVersion::CLIENT_ADDRESSES;
+    pub const SUPPORTED: ClusterVersion = ClusterVersion::SEARCH;
 }
 
 impl Default for ClusterVersion {

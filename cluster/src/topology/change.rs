@@ -102,6 +102,9 @@ impl Change {
     /// Returns the version that every member must support before the log may contain this change.
     pub fn version(&self) -> ClusterVersion {
         match self {
+            Change::Settings(update) if update.entries.keys().any(|it| it.kind.is_search()) => {
+                ClusterVersion::SEARCH
+            }
             Change::Migration { .. } | Change::Goal { .. } | Change::Settings(_) => {
                 ClusterVersion::MANAGED
             }

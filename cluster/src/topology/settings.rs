@@ -1,4 +1,4 @@
-//! Users, function libraries and parameters that apply to every node. The Raft log stores them without interpreting them.
+//! Users, function libraries, search indexes and parameters that apply to every node. The Raft log stores them without interpreting them.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -24,6 +24,9 @@ pub enum SettingKind {
     Role,
     User,
     Library,
+    Index,
+    /// Another name for a search index.
+    Alias,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -83,7 +86,13 @@ impl SettingKind {
             SettingKind::Role => "role",
             SettingKind::User => "user",
             SettingKind::Library => "library",
+            SettingKind::Index => "index",
+            SettingKind::Alias => "alias",
         }
+    }
+
+    pub fn is_search(self) -> bool {
+        matches!(self, SettingKind::Index | SettingKind::Alias)
     }
 
     pub fn key(self, name: &[u8]) -> SettingKey {

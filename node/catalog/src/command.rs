@@ -396,6 +396,7 @@ bitflags::bitflags! {
         const CMS = 1 << 26;
         const TOPK = 1 << 27;
         const TDIGEST = 1 << 28;
+        const SEARCH = 1 << 29;
     }
 }
 

@@ -11,11 +11,18 @@ pub enum Module {
     Probabilistic,
     /// Vector sets.
     VectorSet,
+    /// RediSearch.
+    Search,
 }
 
 impl Module {
     /// All modules, in the order of MODULE LIST.
-    pub const ALL: [Module; 3] = [Module::Json, Module::Probabilistic, Module::VectorSet];
+    pub const ALL: [Module; 4] = [
+        Module::Json,
+        Module::Probabilistic,
+        Module::VectorSet,
+        Module::Search,
+    ];
 
     /// Returns the name that the module has in Redis.
     pub fn name(self) -> &'static str {
@@ -23,6 +30,7 @@ impl Module {
             Module::Json => "ReJSON",
             Module::Probabilistic => "bf",
             Module::VectorSet => "vectorset",
+            Module::Search => "search",
         }
     }
 
@@ -31,6 +39,7 @@ impl Module {
         match self {
             Module::Json | Module::Probabilistic => 80800,
             Module::VectorSet => 1,
+            Module::Search => 80400,
         }
     }
 
@@ -53,6 +62,7 @@ impl<H: Handlers> Command<H> {
         match self.group {
             Group::Module if self.acl.contains(Acl::JSON) => Some(Module::Json),
             Group::Module if self.acl.intersects(probabilistic) => Some(Module::Probabilistic),
+            Group::Module if self.acl.contains(Acl::SEARCH) => Some(Module::Search),
             Group::Module => Some(Module::VectorSet),
             _ => None,
         }

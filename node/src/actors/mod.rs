@@ -24,6 +24,7 @@
 //! | `BusActor` | config | the cluster bus links | the process exits |
 //! | `BusLinkActor` | config | the connection to one peer | the bus reconnects |
 //! | `SentinelActor` | sentinel | the Sentinel port | the process exits |
+//! | `SearchActor` | pubsub | the connections of cluster-wide queries | the process exits |
 //! | `MigrationActor` | pubsub | the connections of atomic slot migrations | the process exits |
 //! | `PubSubActor` | pubsub | queues and connections for pub/sub between cluster nodes | the process exits |
 
@@ -44,6 +45,7 @@ pub mod persistence;
 pub mod pubsub;
 pub mod replication;
 pub mod reply_gate;
+pub mod search;
 pub mod sentinel;
 pub mod shard;
 mod stream;

@@ -38,6 +38,14 @@ impl RdbBuilder {
         self.encoder.aux(b"lua", source, &mut self.out);
     }
 
+    /// Appends the commands that create the search indexes, if there are any.
+    pub fn search_indexes(&mut self, commands: &[u8]) {
+        if !commands.is_empty() {
+            self.encoder
+                .aux(super::search::AUX_NAME, commands, &mut self.out);
+        }
+    }
+
     /// Appends a function library.
     pub fn function(&mut self, code: &[u8]) {
         self.encoder.function(code, &mut self.out);

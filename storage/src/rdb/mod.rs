@@ -33,6 +33,7 @@ pub(crate) mod length;
 mod lzf;
 pub(crate) mod module;
 mod reader;
+pub mod search;
 mod tag;
 mod template;
 mod types;

@@ -60,11 +60,13 @@ impl<I: Input> Decoder<I> {
         Ok((name.collect(), id % (1 << VERSION_BITS)))
     }
 
-    /// Skips one of the empty search blocks that Redis Stack writes into every file. Refuses all other module AUX data.
-    pub(super) fn skip_empty_module_aux(&mut self) -> Result<(), DecodeError> {
-        let (name, _) = self.module_type()?;
+    /// Returns the search indexes in module AUX data, or `None` for the empty blocks that Redis Stack writes into every
+    /// file. Refuses all other data.
+    pub(super) fn module_aux(&mut self) -> Result<Option<Vec<u8>>, DecodeError> {
+        let (name, version) = self.module_type()?;
         let description = match name.as_str() {
-            "ft_index0" | "Vk-Search" => "a search index",
+            "ft_index0" => "a search index",
+            "Vk-Search" => "a Valkey search index",
             "scdtype00" => "a search dictionary",
             _ => {
                 return Err(DecodeError::unsupported(format!(
@@ -76,11 +78,17 @@ impl<I: Input> Decoder<I> {
         self.module_uint()?;
         // An empty block has no items, or only a count of zero.
         let mut opcode = length::read_plain(&mut self.input)?;
-        if opcode == module_opcode::UNSIGNED && length::read_plain(&mut self.input)? == 0 {
-            opcode = length::read_plain(&mut self.input)?;
+        if opcode == module_opcode::UNSIGNED {
+            match length::read_plain(&mut self.input)? {
+                0 => opcode = length::read_plain(&mut self.input)?,
+                count if name == "ft_index0" => {
+                    return self.search_indexes(count, version).map(Some);
+                }
+                _ => {}
+            }
         }
         match opcode {
-            module_opcode::END => Ok(()),
+            module_opcode::END => Ok(None),
             _ => Err(DecodeError::unsupported(description)),
         }
     }

@@ -6,6 +6,7 @@ use super::decoder::Decoder;
 use super::error::{DecodeError, Error};
 use super::input::{Input, Stream};
 use super::length;
+use super::search;
 use super::tag::opcode;
 use super::version::{Family, HEADER_LEN, Version};
 use super::{LoadChecks, Usage, Verify, Versions};
@@ -221,7 +222,13 @@ impl<R: Read> Reader<R> {
                     return Ok(Record::Function);
                 }
                 (_, opcode::OLD_FUNCTION) => return Err(DecodeError::unsupported(OLD_FUNCTION)),
-                (_, opcode::MODULE) => self.decoder.skip_empty_module_aux()?,
+                (_, opcode::MODULE) => {
+                    if let Some(commands) = self.decoder.module_aux()? {
+                        (self.key, self.decoder.first_of_pair) =
+                            (search::AUX_NAME.to_vec(), commands);
+                        return Ok(Record::Aux);
+                    }
+                }
                 (_, opcode::END) => return self.end(),
                 (Family::Redis, opcode::TEMPLATE) => self.decoder.read_template()?,
                 (Family::Valkey, opcode::COMMAND) => return Err(DecodeError::unsupported(COMMAND)),

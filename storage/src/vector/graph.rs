@@ -9,7 +9,7 @@
 
 use super::rows::Rows;
 use super::search::{GraphSearch, Neighbour, accept_all};
-use super::vectors::{UnitVector, Vectors};
+use super::vectors::{VectorRef, Vectors};
 use crate::Rng;
 
 /// The highest level that a node can have.
@@ -133,7 +133,7 @@ impl Graph {
     pub(super) fn start_search(
         &self,
         vectors: &Vectors,
-        from: UnitVector<'_>,
+        from: VectorRef<'_>,
         limit: usize,
         effort: usize,
     ) -> Option<GraphSearch> {
@@ -142,7 +142,7 @@ impl Graph {
     }
 
     /// Descends greedily from the entry point through the levels above `level`, and returns the nearest node found.
-    fn descend(&self, vectors: &Vectors, from: UnitVector<'_>, level: usize) -> Neighbour {
+    fn descend(&self, vectors: &Vectors, from: VectorRef<'_>, level: usize) -> Neighbour {
         let mut found = Vec::new();
         vectors.distances(from, &[self.entry], &mut found);
         let mut nearest = found[0];
@@ -162,7 +162,7 @@ impl Graph {
     fn search(
         &self,
         vectors: &Vectors,
-        from: UnitVector<'_>,
+        from: VectorRef<'_>,
         start: Neighbour,
         level: usize,
         limit: usize,

@@ -41,21 +41,42 @@ fn for_each_row<T>(
     }
 }
 
+/// Adds up `term` over all pairs of components.
+#[inline(always)]
+fn sum_pairs(from: &[f32], to: &[f32], term: impl Fn(f32, f32) -> f32) -> f32 {
+    let (from, from_rest) = from.as_chunks::<LANES>();
+    let (to, to_rest) = to.as_chunks::<LANES>();
+    let mut lanes = [0.0_f32; LANES];
+    for (from, to) in from.iter().zip(to) {
+        for lane in 0..LANES {
+            lanes[lane] += term(from[lane], to[lane]);
+        }
+    }
+    let mut sum: f32 = lanes.iter().sum();
+    for (from, to) in from_rest.iter().zip(to_rest) {
+        sum += term(*from, *to);
+    }
+    sum
+}
+
 /// Computes `f32` dot products.
 #[multiversion(targets("x86_64+avx2+fma"))]
 pub(super) fn dot_f32(from: &[f32], rows: &Rows<f32>, row_ids: &[u32], sums: &mut Vec<f32>) {
     for_each_row(rows, row_ids, sums, |to| {
-        let (from, from_rest) = from.as_chunks::<LANES>();
-        let (to, to_rest) = to.as_chunks::<LANES>();
-        let mut lanes = [0.0_f32; LANES];
-        for (from, to) in from.iter().zip(to) {
-            for lane in 0..LANES {
-                lanes[lane] += from[lane] * to[lane];
-            }
-        }
-        let sum: f32 = lanes.iter().sum();
-        let rest = from_rest.iter().zip(to_rest);
-        rest.fold(sum, |sum, (from, to)| sum + from * to)
+        sum_pairs(from, to, |from, to| from * to)
+    });
+}
+
+/// Computes squared Euclidean distances.
+#[multiversion(targets("x86_64+avx2+fma"))]
+pub(super) fn squared_distance(
+    from: &[f32],
+    rows: &Rows<f32>,
+    row_ids: &[u32],
+    sums: &mut Vec<f32>,
+) {
+    for_each_row(rows, row_ids, sums, |to| {
+        sum_pairs(from, to, |from, to| (from - to) * (from - to))
     });
 }
 

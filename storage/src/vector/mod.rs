@@ -10,6 +10,7 @@
 //! HNSW is a layered graph that links each vector to its near neighbours, for approximate searches.
 
 mod graph;
+mod index;
 mod kernels;
 mod loader;
 mod projection;
@@ -22,15 +23,17 @@ mod vectors;
 use std::ops::RangeInclusive;
 
 use self::graph::Graph;
-use self::rows::Rows;
-use self::search::{GraphSearch, LinearScan, Neighbour};
+use self::search::{GraphSearch, LinearScan};
 use self::vectors::Vectors;
 use crate::tree::Tree;
 use crate::{Member, Rng};
 
+pub use self::index::{GraphShape, Metric, Probe, VectorIndex};
 pub(crate) use self::loader::{LoadedElement, Loader};
 pub use self::projection::MATRIX_MAX;
 pub(crate) use self::projection::Projection;
+pub use self::rows::Rows;
+pub use self::search::Neighbour;
 
 /// Maximum number of dimensions.
 pub const DIMENSIONS_MAX: usize = 1 << 16;

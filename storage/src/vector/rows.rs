@@ -5,7 +5,7 @@ const CHUNK: usize = 256 << 10;
 
 /// A growable array of fixed-width rows with dense indexes.
 #[derive(Debug, Clone)]
-pub(super) struct Rows<T> {
+pub struct Rows<T> {
     chunks: Vec<Vec<T>>,
     /// Items per row; never 0.
     width: usize,
@@ -16,7 +16,7 @@ pub(super) struct Rows<T> {
 
 impl<T> Rows<T> {
     /// Creates empty storage; `width` must not be 0.
-    pub(super) fn new(width: usize) -> Self {
+    pub fn new(width: usize) -> Self {
         let rows = CHUNK / (width * size_of::<T>());
         Rows {
             chunks: Vec::new(),
@@ -30,8 +30,12 @@ impl<T> Rows<T> {
         self.width
     }
 
-    pub(super) fn len(&self) -> u32 {
+    pub fn len(&self) -> u32 {
         self.len
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.len == 0
     }
 
     /// Returns a row's chunk and its offset within the chunk.
@@ -46,19 +50,19 @@ impl<T> Rows<T> {
 
     /// Returns a row, which must exist.
     #[inline(always)]
-    pub(super) fn get(&self, row: u32) -> &[T] {
+    pub fn get(&self, row: u32) -> &[T] {
         let (chunk, start) = self.locate(row);
         &self.chunks[chunk][start..start + self.width]
     }
 
     #[inline]
-    pub(super) fn get_mut(&mut self, row: u32) -> &mut [T] {
+    pub fn get_mut(&mut self, row: u32) -> &mut [T] {
         let (chunk, start) = self.locate(row);
         &mut self.chunks[chunk][start..start + self.width]
     }
 
     /// Appends a row of exactly `width` items.
-    pub(super) fn push(&mut self, items: impl IntoIterator<Item = T>) {
+    pub fn push(&mut self, items: impl IntoIterator<Item = T>) {
         let (chunk, start) = self.locate(self.len);
         if chunk == self.chunks.len() {
             let capacity = if chunk == 0 {
@@ -74,7 +78,7 @@ impl<T> Rows<T> {
     }
 
     /// Removes a row and moves the last one to its index.
-    pub(super) fn swap_remove(&mut self, row: u32) -> Vec<T> {
+    pub fn swap_remove(&mut self, row: u32) -> Vec<T> {
         self.len -= 1;
         let (chunk, start) = self.locate(self.len);
         let mut last: Vec<T> = self.chunks[chunk].drain(start..).collect();

@@ -8,19 +8,19 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use super::graph::Graph;
-use super::vectors::{UnitVector, Vectors};
+use super::vectors::{VectorRef, Vectors};
 
 /// Vectors compared per batch.
 const BATCH: usize = 64;
 
 /// A vector and its distance, ordered by the distance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Neighbour(u64);
+pub struct Neighbour(u64);
 
 impl Neighbour {
     const SIGN: u32 = 1 << 31;
 
-    pub(super) fn new(distance: f32, index: u32) -> Self {
+    pub fn new(distance: f32, index: u32) -> Self {
         // Map the float to an integer with the same ordering.
         let bits = distance.to_bits();
         let ordered = match bits & Neighbour::SIGN {
@@ -30,7 +30,7 @@ impl Neighbour {
         Neighbour(u64::from(ordered) << 32 | u64::from(index))
     }
 
-    pub(super) fn index(self) -> u32 {
+    pub fn index(self) -> u32 {
         self.0 as u32
     }
 
@@ -174,7 +174,7 @@ impl GraphSearch {
         &mut self,
         graph: &Graph,
         vectors: &Vectors,
-        from: UnitVector<'_>,
+        from: VectorRef<'_>,
         level: usize,
         budget: &mut usize,
         accepts: &mut impl SearchFilter,
@@ -231,7 +231,7 @@ impl LinearScan {
     pub(super) fn resume(
         &mut self,
         vectors: &Vectors,
-        from: UnitVector<'_>,
+        from: VectorRef<'_>,
         budget: &mut usize,
         accepts: &mut impl SearchFilter,
     ) -> bool {

@@ -1,5 +1,6 @@
 //! Storage for normalized, optionally quantised vectors.
 
+use super::Metric;
 use super::kernels;
 use super::rows::Rows;
 use super::search::Neighbour;
@@ -13,17 +14,17 @@ const WORD: usize = 64;
 /// All vectors of a set, by element index.
 #[derive(Debug, Clone)]
 pub(super) enum Vectors {
-    /// Unquantised.
-    Floats(Rows<f32>),
+    /// Unquantised, and normalized only for the cosine.
+    Floats(Rows<f32>, Metric),
     /// Components in `-127..=127`, and each vector's range: the value that 127 represents.
     Bytes(Rows<i8>, Rows<f32>),
     /// Sign bits, and the dimension.
     Bits(Rows<u64>, usize),
 }
 
-/// A borrowed unit vector.
+/// A borrowed vector.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum UnitVector<'a> {
+pub(super) enum VectorRef<'a> {
     Floats(&'a [f32]),
     Bytes(&'a [i8], f32),
     Bits(&'a [u64]),
@@ -33,7 +34,7 @@ impl Vectors {
     pub(super) fn new(shape: Shape) -> Self {
         let count = shape.dimensions;
         match shape.quantization {
-            Quantization::None => Vectors::Floats(Rows::new(count)),
+            Quantization::None => Vectors::Floats(Rows::new(count), Metric::Cosine),
             Quantization::Int8 => Vectors::Bytes(Rows::new(count), Rows::new(1)),
             Quantization::Binary => Vectors::Bits(Rows::new(count.div_ceil(WORD)), count),
         }
@@ -41,7 +42,7 @@ impl Vectors {
 
     pub(super) fn len(&self) -> u32 {
         match self {
-            Vectors::Floats(rows) => rows.len(),
+            Vectors::Floats(rows, _) => rows.len(),
             Vectors::Bytes(rows, _) => rows.len(),
             Vectors::Bits(rows, _) => rows.len(),
         }
@@ -50,19 +51,17 @@ impl Vectors {
     /// Returns the size of one vector in bytes.
     pub(super) fn width(&self) -> usize {
         match self {
-            Vectors::Floats(rows) => rows.width() * size_of::<f32>(),
+            Vectors::Floats(rows, _) => rows.width() * size_of::<f32>(),
             Vectors::Bytes(rows, _) => rows.width(),
             Vectors::Bits(rows, _) => rows.width() * size_of::<u64>(),
         }
     }
 
-    pub(super) fn get(&self, index: u32) -> UnitVector<'_> {
+    pub(super) fn get(&self, index: u32) -> VectorRef<'_> {
         match self {
-            Vectors::Floats(rows) => UnitVector::Floats(rows.get(index)),
-            Vectors::Bytes(rows, ranges) => {
-                UnitVector::Bytes(rows.get(index), ranges.get(index)[0])
-            }
-            Vectors::Bits(rows, _) => UnitVector::Bits(rows.get(index)),
+            Vectors::Floats(rows, _) => VectorRef::Floats(rows.get(index)),
+            Vectors::Bytes(rows, ranges) => VectorRef::Bytes(rows.get(index), ranges.get(index)[0]),
+            Vectors::Bits(rows, _) => VectorRef::Bits(rows.get(index)),
         }
     }
 
@@ -71,7 +70,8 @@ impl Vectors {
         let norm = l2_norm(vector);
         let unit = vector.iter().map(|component| component / norm);
         match self {
-            Vectors::Floats(rows) => rows.push(unit),
+            Vectors::Floats(rows, Metric::Cosine) => rows.push(unit),
+            Vectors::Floats(rows, _) => rows.push(vector.iter().copied()),
             Vectors::Bytes(rows, ranges) => {
                 let larger = |max: f32, component: f32| {
                     if component.abs() > max {
@@ -100,7 +100,7 @@ impl Vectors {
     /// Removes a vector and moves the last one to its index.
     pub(super) fn swap_remove(&mut self, index: u32) {
         match self {
-            Vectors::Floats(rows) => drop(rows.swap_remove(index)),
+            Vectors::Floats(rows, _) => drop(rows.swap_remove(index)),
             Vectors::Bytes(rows, ranges) => {
                 rows.swap_remove(index);
                 ranges.swap_remove(index);
@@ -109,20 +109,24 @@ impl Vectors {
         }
     }
 
-    /// Appends the distance from `from` to each listed vector, from 0 (same direction) to 2 (opposite).
+    /// Appends the distance from `from` to each listed vector. A cosine distance is from 0 (same direction) to 2 (opposite).
     pub(super) fn distances(
         &self,
-        from: UnitVector<'_>,
+        from: VectorRef<'_>,
         indexes: &[u32],
         found: &mut Vec<Neighbour>,
     ) {
         let mut sums = Vec::with_capacity(indexes.len());
         match (self, from) {
-            (Vectors::Floats(rows), UnitVector::Floats(from)) => {
+            (Vectors::Floats(rows, Metric::SquaredEuclidean), VectorRef::Floats(from)) => {
+                kernels::squared_distance(from, rows, indexes, &mut sums);
+                push_distances(indexes, &sums, found, |sum, _| sum);
+            }
+            (Vectors::Floats(rows, _), VectorRef::Floats(from)) => {
                 kernels::dot_f32(from, rows, indexes, &mut sums);
                 push_distances(indexes, &sums, found, |sum, _| nan_as_orthogonal(1.0 - sum));
             }
-            (Vectors::Bytes(rows, ranges), UnitVector::Bytes(from, range)) => {
+            (Vectors::Bytes(rows, ranges), VectorRef::Bytes(from, range)) => {
                 kernels::dot_i8(from, rows, indexes, &mut sums);
                 push_distances(indexes, &sums, found, |sum, index| {
                     let other = ranges.get(index)[0];
@@ -130,7 +134,7 @@ impl Vectors {
                     nan_as_orthogonal(1.0 - sum * scale).clamp(0.0, 2.0)
                 });
             }
-            (Vectors::Bits(rows, count), UnitVector::Bits(from)) => {
+            (Vectors::Bits(rows, count), VectorRef::Bits(from)) => {
                 kernels::hamming(from, rows, indexes, &mut sums);
                 push_distances(indexes, &sums, found, |sum, _| sum * 2.0 / *count as f32);
             }
@@ -141,7 +145,7 @@ impl Vectors {
     /// Reconstructs the approximate original vector from its norm.
     pub(super) fn components(&self, index: u32, norm: f32) -> Vec<f32> {
         match self {
-            Vectors::Floats(rows) => rows.get(index).iter().map(|unit| unit * norm).collect(),
+            Vectors::Floats(rows, _) => rows.get(index).iter().map(|unit| unit * norm).collect(),
             Vectors::Bytes(rows, ranges) => {
                 let (bytes, range) = (rows.get(index).iter(), ranges.get(index)[0]);
                 let unit = bytes.map(|byte| f32::from(*byte) * range / BYTE_MAX);
@@ -158,7 +162,7 @@ impl Vectors {
     /// Returns a vector's RDB bytes and, for int8, its range.
     pub(super) fn raw(&self, index: u32) -> (Vec<u8>, Option<f32>) {
         match self {
-            Vectors::Floats(rows) => {
+            Vectors::Floats(rows, _) => {
                 let floats = rows.get(index).iter();
                 (floats.flat_map(|float| float.to_le_bytes()).collect(), None)
             }
@@ -176,7 +180,7 @@ impl Vectors {
     /// Returns heap usage in bytes.
     pub(super) fn memory(&self) -> usize {
         match self {
-            Vectors::Floats(rows) => rows.memory(),
+            Vectors::Floats(rows, _) => rows.memory(),
             Vectors::Bytes(rows, ranges) => rows.memory() + ranges.memory(),
             Vectors::Bits(rows, _) => rows.memory(),
         }

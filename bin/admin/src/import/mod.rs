@@ -14,6 +14,7 @@ mod checkpoint;
 mod content;
 mod copy;
 mod functions;
+mod indexes;
 mod reader;
 mod source;
 mod stream;
@@ -138,7 +139,7 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
     Ok(())
 }
 
-/// Copies and verifies. Returns the number of keys and libraries that failed.
+/// Copies and verifies. Returns the number of keys, libraries and indexes that failed.
 fn transfer(
     flags: &Flags,
     shards: &[Shard],
@@ -147,6 +148,9 @@ fn transfer(
     checkpoint: &mut Checkpoint,
 ) -> Result<u64> {
     let failed_libraries = functions::copy(libraries, loader, flags.replace)?;
+    let failed_indexes = shards
+        .first()
+        .map_or(Ok(0), |it| indexes::copy(it, loader, flags.replace))?;
     let copied = copy::run(shards, loader, checkpoint, flags.replace)?;
     loader.finish()?;
     line(format!(
@@ -188,7 +192,7 @@ fn transfer(
             count(extra, "more key")
         ));
     }
-    Ok(failed_libraries + verified.failed)
+    Ok(failed_libraries + failed_indexes + verified.failed)
 }
 
 fn preview(

@@ -4,6 +4,7 @@
 //! reason is sent again, to the node that owns the slot by then. A key-by-key migration (`-ASK`) is waited out.
 
 mod durability;
+mod indexes;
 mod job;
 mod limits;
 mod link;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use almandine_catalog::{Args, index, keys};
+use almandine_catalog::{Args, Module, index, keys};
 use almandine_cluster::slot::{SLOTS, Slot, SlotSet};
 use almandine_engine::commands::table;
 use almandine_protocol::Value;
@@ -27,6 +27,7 @@ enum Step {
     /// The shard has deleted all of its keys.
     Flush,
     Code,
+    Index,
 }
 
 /// The state of one source shard's stream.
@@ -88,6 +89,11 @@ impl History {
                 Step::Databases(job) => limits.check(&job)?,
                 Step::Flush => streams[shard].flushes += 1,
                 Step::Code => inventory.code.apply(shard, args)?,
+                Step::Index => inventory.indexes.apply(shard, args)?,
+            }
+            // A cluster records its indexes again after a flush.
+            if args.is(0, "flushall") || (args.is(0, "flushdb") && advanced[shard].db == 0) {
+                *inventory.indexes.of(shard) = Default::default();
             }
             Ok(())
         })?;
@@ -138,7 +144,7 @@ impl History {
                 _ if stream.flushes > 0 => {}
                 Step::Keys(jobs) => jobs.iter().try_for_each(|job| replayer.write(job))?,
                 Step::Databases(job) => replayer.broadcast(&job)?,
-                Step::Code => {}
+                Step::Code | Step::Index => {}
             }
             Ok(())
         })?;
@@ -181,6 +187,7 @@ impl Stream {
             }
             "flushdb" | "flushall" => return Ok(Step::Flush),
             _ if args.is(0, "function") || args.is(0, "script") => return Ok(Step::Code),
+            _ if command.module() == Some(Module::Search) => return Ok(Step::Index),
             _ => {}
         }
         let mut positions = Vec::new();

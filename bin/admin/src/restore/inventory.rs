@@ -9,6 +9,7 @@ use anyhow::{Result, bail};
 use sha2::{Digest, Sha256};
 
 use super::code::Code;
+use super::indexes::Indexes;
 use super::requests::job_for;
 use super::source::Source;
 use crate::loader::Limits;
@@ -25,6 +26,7 @@ pub(super) struct Inventory {
     /// The serialized size of the live keys in each slot. They need at least about as much memory.
     pub(super) slot_bytes: Vec<u64>,
     pub(super) code: Code,
+    pub(super) indexes: Indexes,
     /// For each file, the database that its replication stream had selected.
     pub(super) stream_dbs: Vec<u32>,
     pub(super) warnings: Vec<String>,
@@ -74,6 +76,13 @@ impl Inventory {
                 } => {
                     inventory.stream_dbs[file] =
                         String::from_utf8_lossy(value).parse().unwrap_or(0);
+                    None
+                }
+                Item::Aux {
+                    name: rdb::search::AUX_NAME,
+                    value,
+                } => {
+                    inventory.indexes.of(file).load(value)?;
                     None
                 }
                 Item::Aux { .. } | Item::Sizes { .. } => None,

@@ -2,6 +2,7 @@
 
 mod code;
 mod history;
+mod indexes;
 mod inventory;
 mod requests;
 mod source;
@@ -313,6 +314,8 @@ fn write(
             _ => Ok(()),
         })?;
     }
+    loader.flush()?;
+    contents.inventory.indexes.create(loader, existing)?;
     loader.finish()
 }
 

@@ -95,6 +95,23 @@ impl User {
                 .any(|selector| is_sufficient(selector))
     }
 
+    /// Returns whether the user may run `request` on all keys with these prefixes.
+    pub(crate) fn may_access_prefixes(
+        &self,
+        request: &Request<'_>,
+        prefixes: &[Vec<u8>],
+        needed: Permissions,
+    ) -> bool {
+        let is_sufficient = |it: &Selector| {
+            it.databases.allows(0)
+                && prefixes
+                    .iter()
+                    .all(|prefix| it.keys.allows_prefix(prefix, needed))
+                && it.check(request).is_ok()
+        };
+        self.is_unrestricted() || self.effective_selectors.iter().any(|it| is_sufficient(it))
+    }
+
     /// Builds the NOPERM reply for `denial`.
     pub fn denial_error<H: Handlers>(&self, denial: Denial, command: &Command<H>) -> CommandError {
         match denial.reason {

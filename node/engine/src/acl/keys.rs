@@ -8,13 +8,13 @@ use almandine_storage::glob;
 
 /// Read and write permissions granted by a pattern.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Permissions(u8);
+pub(crate) struct Permissions(u8);
 
 impl Permissions {
     pub(super) const NONE: Permissions = Permissions(0);
-    pub(super) const READ: Permissions = Permissions(1);
+    pub(crate) const READ: Permissions = Permissions(1);
     pub(super) const WRITE: Permissions = Permissions(2);
-    pub(super) const BOTH: Permissions = Permissions(3);
+    pub(crate) const BOTH: Permissions = Permissions(3);
 
     pub(super) fn with(self, other: Permissions) -> Permissions {
         Permissions(self.0 | other.0)
@@ -105,6 +105,22 @@ impl Keys {
         let is_star =
             |pattern: &Pattern| pattern.text == b"*" && pattern.permissions.contains(needed);
         self.all_allowed || self.patterns.iter().any(is_star)
+    }
+
+    /// Returns whether `needed` is granted on every key that starts with `prefix`.
+    pub(super) fn allows_prefix(&self, prefix: &[u8], needed: Permissions) -> bool {
+        let covers = |it: &Pattern| {
+            let ends_open = it.text.ends_with(b"*") && !it.text.ends_with(b"\\*");
+            // The second match rules out a star inside an unclosed bracket.
+            ends_open
+                && glob::matches(&it.text, prefix)
+                && glob::matches(&it.text, &[prefix, b"\0"].concat())
+        };
+        self.allows_all(needed)
+            || self
+                .patterns
+                .iter()
+                .any(|it| it.permissions.contains(needed) && covers(it))
     }
 
     /// Clears the patterns and allows either all keys or none.

@@ -33,6 +33,7 @@ mod user;
 
 pub use accounts::Accounts;
 pub use check::{Denial, Reason, Request};
+pub(crate) use keys::Permissions;
 pub use log::{Context, Entry, Event};
 pub use login::{Access, Login};
 pub use role::Role;

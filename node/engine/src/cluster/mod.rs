@@ -14,6 +14,7 @@ pub mod bus_counters;
 pub mod change;
 pub mod errors;
 pub mod relay;
+pub mod search;
 pub mod settings;
 mod state;
 

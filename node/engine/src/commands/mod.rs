@@ -54,6 +54,7 @@ pub mod random;
 pub mod replication;
 pub mod scan;
 pub mod scripting;
+pub mod search;
 pub mod server;
 pub mod set;
 pub mod sorted_set;

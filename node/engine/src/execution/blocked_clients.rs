@@ -262,7 +262,7 @@ pub(super) fn set_awaited_offset(core: &mut Core, offset: u64) {
 }
 
 /// Ends the blocked command of `client` with an error.
-fn fail_blocked(core: &mut Core, client: u64, error: &CommandError) {
+pub(super) fn fail_blocked(core: &mut Core, client: u64, error: &CommandError) {
     let mut out = Vec::new();
     if let Some(waiter) = core.registries.blocked.get(client) {
         Reply::new(&mut out, waiter.session.version).error(error.text_bytes());

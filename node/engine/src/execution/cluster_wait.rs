@@ -152,6 +152,9 @@ impl Engine {
                 .send_next(&self.core.node.effects, pending);
             return;
         }
+        if outcome.is_ok() && pending.settings.iter().any(|it| it.kind.is_search()) {
+            return super::search::announce_change(&mut self.core, pending.client);
+        }
         self.reply_to_cluster_waiter(pending, outcome);
     }
 

@@ -286,7 +286,7 @@ impl Core {
     pub fn remove_client(&mut self, client: u64) {
         self.registries.watches.unwatch(client);
         self.registries.tracking.disable(client);
-        self.registries.searches.cancel(client);
+        self.registries.vector_searches.cancel(client);
         self.registries.outgoing.monitors.remove(client);
         self.registries.pubsub.borrow_mut().drop_client(client);
         if let Some(waiter) = self.registries.blocked.remove(client) {

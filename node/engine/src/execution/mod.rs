@@ -39,6 +39,7 @@ pub mod role_notice;
 pub mod round;
 mod routing;
 mod script_journal;
+pub mod search;
 mod settings;
 pub mod slot_transfer;
 pub mod snapshot;
@@ -77,6 +78,7 @@ pub struct Engine {
     pub slot_transfers: slot_transfer::SlotTransfers,
     client_eviction: client_eviction::ClientEviction,
     settings: settings::AppliedSettings,
+    search: search::SearchTurns,
     cluster_waiters: cluster_wait::ClusterWaiters,
     replica_stream: replica_stream::ReplicaStream,
     round_buffers: round::RoundBuffers,
@@ -92,13 +94,16 @@ pub struct Engine {
 impl Engine {
     /// Creates an engine without keys. `seed` seeds its RNG.
     pub fn new(node: Arc<Node>, pubsub: Rc<RefCell<Subscriptions>>, seed: u64) -> Self {
+        let mut core = Core::new(node, pubsub, seed);
+        core.follow_search_view();
         Engine {
-            core: Core::new(node, pubsub, seed),
+            core,
             expiry: Default::default(),
             eviction: Default::default(),
             slot_transfers: Default::default(),
             client_eviction: Default::default(),
             settings: Default::default(),
+            search: Default::default(),
             cluster_waiters: Default::default(),
             replica_stream: Default::default(),
             round_buffers: Default::default(),
@@ -127,6 +132,7 @@ impl Engine {
             return self.read_batch_state(now);
         }
         let before = cluster.refresh(node.cluster.as_ref(), node.mode().is_cluster());
+        self.core.follow_search_view();
         self.read_batch_state(now);
         before.inspect(|before| self.apply_cluster_view(before));
         self.settings.apply_settings(&mut self.core);

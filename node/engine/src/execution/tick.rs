@@ -43,6 +43,7 @@ impl Engine {
         self.core.publish_has_keys();
         self.core.record_expired();
         self.core.notify_changes();
+        self.tick_search();
         self.round_buffers.free_if_idle(self.core.keyspace.now_ms);
         self.core
             .stats
@@ -61,6 +62,7 @@ impl Engine {
         self.core.has_suspended_script()
             || !self.core.registries.blocked.is_empty()
             || self.core.keyspace.dbs.is_cleaning()
+            || !self.core.registries.search.jobs.is_empty()
             || !self.slot_transfers.is_idle()
             || (!self.core.role.is_replica()
                 && self.core.keyspace.dbs.iter().any(|db| db.has_ttls()))
@@ -69,9 +71,9 @@ impl Engine {
     /// Resumes suspended searches in turn by running their commands again.
     fn resume_searches(&mut self) {
         let started = self.core.stats.now();
-        while let Some(client) = self.core.registries.searches.next() {
+        while let Some(client) = self.core.registries.vector_searches.next() {
             if !self.core.registries.blocked.contains(client) {
-                self.core.registries.searches.cancel(client);
+                self.core.registries.vector_searches.cancel(client);
                 continue;
             }
             self.blocked_clients().retry_blocked(client);

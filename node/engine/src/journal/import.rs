@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use almandine_search::Catalog;
 use almandine_storage::rdb::RdbBuilder;
+use almandine_storage::rdb::search;
 use almandine_storage::rdb::{Batch, Dropped, Entry, Item};
 use almandine_storage::{Databases, Db};
 use tracing::{info, warn};
@@ -26,6 +28,8 @@ pub struct RdbImport {
     /// Source code of the function libraries.
     pub functions: Vec<Vec<u8>>,
     pub scripts: Vec<Vec<u8>>,
+    /// The commands that create the search indexes.
+    pub indexes: Vec<u8>,
     /// The database selected in the replication stream at the snapshot point.
     pub stream_db: usize,
     /// Replication ID at the snapshot point.
@@ -99,6 +103,13 @@ impl RdbImport {
                 name: b"lua",
                 value,
             } => self.scripts.push(value.to_vec()),
+            Item::Aux {
+                name: search::AUX_NAME,
+                value,
+            } => {
+                check_indexes(value)?;
+                self.indexes = value.to_vec();
+            }
             Item::Aux { name, value } => self.apply_aux_field(name, value),
             Item::Function(code) => self.functions.push(code.to_vec()),
             Item::SlotImport { job, .. } => warn!(
@@ -128,8 +139,13 @@ impl RdbImport {
     /// # Errors
     /// See [`RdbImport::load_item`].
     pub fn validate(&self, item: &Item<'_>, dbs: &mut Databases) -> Result<(), String> {
-        let Item::Entry(entry) = item else {
-            return Ok(());
+        let entry = match item {
+            Item::Entry(entry) => entry,
+            Item::Aux {
+                name: search::AUX_NAME,
+                value,
+            } => return check_indexes(value),
+            _ => return Ok(()),
         };
         let db = db_index(entry, dbs.count())?;
         match !self.replaces && !self.is_expired(entry) && dbs[db].contains(entry.key) {
@@ -197,6 +213,10 @@ fn db_index(entry: &Entry<'_>, count: usize) -> Result<usize, String> {
     db.ok_or_else(|| {
         format!("it was created with a server configured to handle more than {count} databases")
     })
+}
+
+fn check_indexes(encoded: &[u8]) -> Result<(), String> {
+    Catalog::default().load(encoded).map_err(|error| error.0)
 }
 
 fn duplicate_key_error(key: &[u8]) -> String {

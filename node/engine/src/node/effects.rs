@@ -18,6 +18,7 @@ pub use almandine_cluster::switchover::SwitchoverRequest;
 use super::lazyfree::LazyfreeWorker;
 use crate::cluster::change::ClusterChange;
 use crate::cluster::relay::Reservation;
+use crate::cluster::search::Inquiry;
 
 /// Work for the actors, the background tasks that do all I/O.
 #[derive(Debug)]
@@ -59,6 +60,8 @@ pub enum Effect {
     /// Move keys to another server. The result goes to
     /// `Engine::finish_migration`.
     Migrate(Migrate),
+    /// Send a search request to a node of the cluster.
+    Inquire(Inquiry),
     /// Start or abort a shutdown.
     Shutdown(Shutdown),
 }

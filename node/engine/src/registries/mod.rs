@@ -8,10 +8,11 @@ pub mod monitors;
 mod observers;
 pub mod outgoing;
 pub mod pubsub;
-pub mod searches;
+pub mod search;
 #[cfg(test)]
 mod tests;
 pub mod tracking;
+pub mod vector_searches;
 pub mod wait;
 pub mod watch;
 
@@ -24,11 +25,11 @@ pub use self::blocking::{Blocked, Waiter};
 use self::local_ttls::LocalTtls;
 pub use self::migrate_command::MigratingKeys;
 pub use self::monitors::Monitors;
-pub(crate) use self::observers::{KeyChange, KeyObserver};
+pub(crate) use self::observers::{KeyChange, KeyFilter};
 pub use self::outgoing::{Delivery, Outgoing};
 use self::pubsub::Subscriptions;
-use self::searches::Searches;
 pub use self::tracking::Tracking;
+use self::vector_searches::VectorSearches;
 pub use self::watch::Watches;
 use crate::clients::restore::RestoreLock;
 
@@ -52,7 +53,8 @@ pub struct ClientRegistries {
     /// BACKUP REPLAY.
     pub restore: RestoreLock,
     /// Suspended vector set searches.
-    pub searches: Searches,
+    pub vector_searches: VectorSearches,
+    pub search: search::Search,
     /// Bytes for other connections.
     pub outgoing: Outgoing,
 }

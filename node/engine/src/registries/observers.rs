@@ -2,9 +2,11 @@
 
 use std::ops::Range;
 
+use almandine_search::Prefixes;
 use almandine_storage::Databases;
 
 use super::local_ttls::LocalTtls;
+use super::search::Search;
 use super::watch::KeyState;
 use super::{ClientRegistries, Outgoing, Tracking, Watches};
 use crate::clients::Clients;
@@ -41,14 +43,16 @@ pub(crate) struct Context<'a> {
     outgoing: &'a mut Outgoing,
 }
 
-pub(crate) trait KeyObserver: Sync {
+/// Lets the partitions of a round drop the keys that no observer needs.
+pub(crate) trait KeyFilter: Sync {
+    fn covers(&self, key: &Key) -> bool;
+}
+
+trait KeyObserver {
     /// Changed keys are collected only while some observer is active.
     fn is_active(&self) -> bool;
 
-    /// Lets the partitions of a round drop the keys that no observer needs.
-    fn covers(&self, _: &Key) -> bool {
-        true
-    }
+    fn filter(&self) -> &dyn KeyFilter;
 
     fn observe(&mut self, change: &KeyChange<'_>, context: &mut Context<'_>);
 }
@@ -61,8 +65,8 @@ macro_rules! observers {
                 $(self.$field.is_active())||+
             }
 
-            pub(crate) fn active_observers(&self) -> impl Iterator<Item = &dyn KeyObserver> {
-                [$(&self.$field as &dyn KeyObserver),+].into_iter().filter(|it| it.is_active())
+            pub(crate) fn key_filters(&self) -> impl Iterator<Item = &dyn KeyFilter> {
+                [$(&self.$field as &dyn KeyObserver),+].into_iter().filter(|it| it.is_active()).map(|it| it.filter())
             }
 
             pub(crate) fn observe(&mut self, change: &KeyChange<'_>, dbs: &Databases, clients: &Clients) {
@@ -73,7 +77,7 @@ macro_rules! observers {
     };
 }
 
-observers!(tracking, local_ttls, watches);
+observers!(tracking, local_ttls, watches, search);
 
 impl ClientRegistries {
     /// Drains the changed keys into the observers.
@@ -96,13 +100,19 @@ impl ClientRegistries {
     }
 }
 
+impl KeyFilter for Tracking {
+    fn covers(&self, (_, key): &Key) -> bool {
+        self.tracks(key)
+    }
+}
+
 impl KeyObserver for Tracking {
     fn is_active(&self) -> bool {
         !self.is_empty()
     }
 
-    fn covers(&self, (_, key): &Key) -> bool {
-        self.tracks(key)
+    fn filter(&self) -> &dyn KeyFilter {
+        self
     }
 
     fn observe(&mut self, change: &KeyChange<'_>, it: &mut Context<'_>) {
@@ -117,7 +127,17 @@ impl KeyObserver for Tracking {
     }
 }
 
+impl KeyFilter for LocalTtls {
+    fn covers(&self, _: &Key) -> bool {
+        true
+    }
+}
+
 impl KeyObserver for LocalTtls {
+    fn filter(&self) -> &dyn KeyFilter {
+        self
+    }
+
     fn is_active(&self) -> bool {
         self.is_recording || !self.is_empty()
     }
@@ -135,13 +155,19 @@ impl KeyObserver for LocalTtls {
     }
 }
 
+impl KeyFilter for Watches {
+    fn covers(&self, key: &Key) -> bool {
+        self.contains(key)
+    }
+}
+
 impl KeyObserver for Watches {
     fn is_active(&self) -> bool {
         !self.is_empty()
     }
 
-    fn covers(&self, key: &Key) -> bool {
-        self.contains(key)
+    fn filter(&self) -> &dyn KeyFilter {
+        self
     }
 
     fn observe(&mut self, change: &KeyChange<'_>, it: &mut Context<'_>) {
@@ -159,5 +185,43 @@ impl KeyObserver for Watches {
             KeyChange::Replaced | KeyChange::Reloaded => (0..it.dbs.count(), KeyState::Live),
         };
         dbs.for_each(|db| self.replace_db(db, |_| state));
+    }
+}
+
+impl KeyFilter for Prefixes {
+    fn covers(&self, (db, key): &Key) -> bool {
+        *db == 0 && self.matching(key).next().is_some()
+    }
+}
+
+impl KeyObserver for Search {
+    fn is_active(&self) -> bool {
+        !self.indexes.is_empty()
+    }
+
+    fn filter(&self) -> &dyn KeyFilter {
+        self.indexes.prefixes()
+    }
+
+    fn observe(&mut self, change: &KeyChange<'_>, it: &mut Context<'_>) {
+        match change {
+            KeyChange::Key { key: (0, key), .. } | KeyChange::Imported((0, key)) => {
+                self.indexes.key_changed(key, &it.dbs[0])
+            }
+            KeyChange::Emptied(Range { start: 0, .. }) => {
+                self.flush();
+                self.indexes.rebuild();
+            }
+            KeyChange::Swapped {
+                dbs: [0, _] | [_, 0],
+                ..
+            }
+            | KeyChange::Replaced
+            | KeyChange::Reloaded => self.indexes.rebuild(),
+            KeyChange::Key { .. }
+            | KeyChange::Imported(_)
+            | KeyChange::Emptied(_)
+            | KeyChange::Swapped { .. } => {}
+        }
     }
 }

@@ -20,6 +20,7 @@ pub mod memory;
 pub mod persistence;
 pub mod progress;
 pub mod replication;
+pub mod search;
 pub mod server;
 pub mod settings;
 pub mod tier;
@@ -92,6 +93,8 @@ pub struct CommandThreadReport {
     pub errors: Errors,
     /// INFO keyspace.
     pub keyspace: Keyspace,
+    /// INFO search.
+    pub search: search::Search,
     /// LATENCY LATEST.
     pub events: Events,
     /// SLOWLOG.
@@ -150,6 +153,7 @@ impl CommandThreadReport {
             latencies: (detail == Detail::Latencies).then(|| Latencies::collect(source)),
             errors: Errors::collect(source),
             keyspace: Keyspace::collect(source),
+            search: search::Search::collect(source),
             events: Events::collect(source),
             slow: SlowLog::collect(source),
             thread: CpuTime::of_thread(),

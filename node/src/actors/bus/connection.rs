@@ -178,6 +178,7 @@ impl Shared {
             // A greeting without a process ID comes from an earlier release, which has no `Relay` connections.
             Purpose::Relay => parse_process_id(&theirs).is_some(),
             Purpose::Console => parse_cluster_version(&theirs) >= ClusterVersion::CONSOLE,
+            Purpose::Search => parse_cluster_version(&theirs) >= ClusterVersion::SEARCH,
             Purpose::Control | Purpose::Watch | Purpose::Slots => true,
         };
         if !is_supported && parse_greeting(&theirs).is_ok() {

@@ -25,6 +25,7 @@ const WATCH_MAGIC: [u8; 4] = *b"ALMW";
 const RELAY_MAGIC: [u8; 4] = *b"ALMP";
 const SLOTS_MAGIC: [u8; 4] = *b"ALMS";
 const CONSOLE_MAGIC: [u8; 4] = *b"ALMC";
+const SEARCH_MAGIC: [u8; 4] = *b"ALMQ";
 const NONCE_LEN: usize = 32;
 /// The prefix of a nonce that contains a process ID.
 const PROCESS_MARKER: [u8; 8] = *b"process:";
@@ -53,6 +54,8 @@ pub(super) enum Purpose {
     Slots,
     /// Carries the listener's metrics to the dialler's console.
     Console,
+    /// Carries the dialler's search requests and their answers.
+    Search,
 }
 
 /// Builds a greeting with a fresh nonce.
@@ -70,6 +73,7 @@ pub(super) fn greeting(
         Purpose::Relay => &RELAY_MAGIC,
         Purpose::Slots => &SLOTS_MAGIC,
         Purpose::Console => &CONSOLE_MAGIC,
+        Purpose::Search => &SEARCH_MAGIC,
     });
     rest[0] = VERSION;
     rest[1..].copy_from_slice(&node);
@@ -113,6 +117,7 @@ pub(super) fn parse_greeting(
         magic if magic == RELAY_MAGIC => Purpose::Relay,
         magic if magic == SLOTS_MAGIC => Purpose::Slots,
         magic if magic == CONSOLE_MAGIC => Purpose::Console,
+        magic if magic == SEARCH_MAGIC => Purpose::Search,
         _ => return Err(LinkError::Rejected(DropReason::Greeting)),
     };
     if version != [VERSION] {

@@ -179,7 +179,7 @@ impl LinkTask {
         };
         if matches!(
             stream.purpose,
-            Purpose::Relay | Purpose::Slots | Purpose::Console
+            Purpose::Relay | Purpose::Slots | Purpose::Console | Purpose::Search
         ) {
             return match Incoming::new(stream, self.shared) {
                 Ok(incoming) => {

@@ -146,6 +146,7 @@ pub struct BusActor {
     migrations: Option<Recipient<relay::Incoming>>,
     /// Takes the connections of other nodes' consoles.
     consoles: Option<Recipient<relay::Incoming>>,
+    searches: Option<Recipient<relay::Incoming>>,
     next_link: u64,
     _exit_guard: ExitGuard,
 }
@@ -215,6 +216,7 @@ impl BusActor {
             relays: None,
             migrations: None,
             consoles: None,
+            searches: None,
             next_link: 0,
             _exit_guard: exit_guard,
         }

@@ -1,4 +1,4 @@
-//! Connections for pub/sub, slot migration and the console. They use the port, authentication and framing of the bus,
+//! Connections for pub/sub, slot migration, search and the console. They use the port, authentication and framing of the bus,
 //! but belong to other threads.
 //!
 //! A relay is a connection that carries pub/sub messages.
@@ -66,6 +66,11 @@ pub struct AcceptRelays(pub Recipient<Incoming>);
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct AcceptMigrations(pub Recipient<Incoming>);
+
+/// Registers the recipient of [`Incoming`] search connections. Sent by `ConfigActor`.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct AcceptSearches(pub Recipient<Incoming>);
 
 /// Registers the recipient of [`Incoming`] console connections. Sent by `HttpActor`.
 #[derive(Message)]
@@ -139,6 +144,12 @@ impl Dialer {
     /// Fails if the node is unreachable or cannot authenticate.
     pub async fn dial_for_slots(&self, to: DialOnce) -> io::Result<(Reader, Writer)> {
         let halves = self.connect(to, Purpose::Slots).await?;
+        halves.ok_or(io::ErrorKind::Unsupported.into())
+    }
+
+    /// Connects to a node to send it search requests.
+    pub async fn dial_for_search(&self, to: DialOnce) -> io::Result<(Reader, Writer)> {
+        let halves = self.connect(to, Purpose::Search).await?;
         halves.ok_or(io::ErrorKind::Unsupported.into())
     }
 
@@ -283,6 +294,14 @@ impl Handler<AcceptMigrations> for BusActor {
     }
 }
 
+impl Handler<AcceptSearches> for BusActor {
+    type Result = ();
+
+    fn handle(&mut self, AcceptSearches(recipient): AcceptSearches, _: &mut Context<Self>) {
+        self.searches = Some(recipient);
+    }
+}
+
 impl Handler<AcceptConsoles> for BusActor {
     type Result = MessageResult<AcceptConsoles>;
 
@@ -314,6 +333,7 @@ impl Handler<Incoming> for BusActor {
         let recipient = match incoming.purpose {
             Purpose::Slots => &self.migrations,
             Purpose::Console => &self.consoles,
+            Purpose::Search => &self.searches,
             _ => &self.relays,
         };
         match recipient {

@@ -35,7 +35,7 @@ mod requests;
 mod seeds;
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use actix::{
     Actor, ActorFutureExt, Addr, Arbiter, AsyncContext, Context, Handler, Recipient, WrapFuture,
@@ -55,7 +55,7 @@ use self::messages::{
 };
 use super::bus::access::{Access, is_local};
 use super::bus::messages::BusReport;
-use super::bus::relay::{AcceptMigrations, AcceptRelays, Dialer};
+use super::bus::relay::{AcceptMigrations, AcceptRelays, AcceptSearches, Dialer};
 use super::bus::{BusActor, BusSettings};
 use super::exit_guard::{Child, ChildExited, ExitGuard};
 use super::failure_detector::messages::PrepareShutdown;
@@ -65,9 +65,10 @@ use super::listener;
 use super::meta_store::MetaStoreActor;
 use super::meta_store::messages::Persisted;
 use super::migration::MigrationActor;
+use super::pubsub::PubSubActor;
 use super::pubsub::messages::DeliverTo;
-use super::pubsub::{PubSubActor, PubSubAddress};
 use super::reply_gate::ReplyGates;
+use super::search::SearchActor;
 use super::shard::ShardActor;
 use super::shard::messages::ClusterReply;
 use crate::actors::failure_detector::messages::DetectorReport;
@@ -82,7 +83,7 @@ pub struct ConfigActor {
     gates: Arc<ReplyGates>,
     handshakes: Handshakes,
     detector: DetectorAddress,
-    pubsub: PubSubAddress,
+    relays: Arc<Relays>,
     /// Taken when the actor starts.
     membership: Option<Membership>,
     driver: Option<ClusterDriver>,
@@ -98,6 +99,13 @@ pub struct ConfigActor {
     _exit_guard: ExitGuard,
 }
 
+/// The actors that carry clients' traffic between the nodes of a cluster, once they have started.
+#[derive(Debug, Default)]
+pub struct Relays {
+    pub pubsub: OnceLock<Addr<PubSubActor>>,
+    pub search: OnceLock<Addr<SearchActor>>,
+}
+
 impl ConfigActor {
     /// Creates the actor. `membership` is `None` for a standalone node.
     pub fn new(
@@ -105,7 +113,7 @@ impl ConfigActor {
         gates: Arc<ReplyGates>,
         handshakes: Handshakes,
         detector: DetectorAddress,
-        pubsub: PubSubAddress,
+        relays: Arc<Relays>,
         membership: Option<Membership>,
         parent: Recipient<ChildExited>,
     ) -> Self {
@@ -114,7 +122,7 @@ impl ConfigActor {
             gates,
             handshakes,
             detector,
-            pubsub,
+            relays,
             membership,
             driver: None,
             bus: None,
@@ -204,7 +212,7 @@ impl ConfigActor {
     fn start_pubsub(&self, arbiter: &Arbiter, dialer: Dialer, bus: &Addr<BusActor>) {
         let (node, control) = (self.node.clone(), bus.clone());
         let exit_guard = ExitGuard::new(Child::PubSub, self.parent.clone());
-        let pubsub = self.pubsub.get_or_init(|| {
+        let pubsub = self.relays.pubsub.get_or_init(|| {
             PubSubActor::start_in_arbiter(&arbiter.handle(), move |_| {
                 PubSubActor::new(node, dialer, control, exit_guard)
             })
@@ -212,11 +220,22 @@ impl ConfigActor {
         bus.do_send(AcceptRelays(pubsub.clone().recipient()));
     }
 
-    fn start_migrations(&mut self, shard: Addr<ShardActor>) {
+    fn start_migrations_and_search(&mut self, shard: Addr<ShardActor>) {
         let views = self.driver.as_mut().and_then(ClusterDriver::watch_views);
         let Some(((arbiter, dialer, bus), views)) = self.migration_setup.take().zip(views) else {
             return;
         };
+        let search = SearchActor::new(
+            self.node.clone(),
+            shard.clone(),
+            dialer.clone(),
+            ExitGuard::new(Child::Search, self.parent.clone()),
+        );
+        let search = self
+            .relays
+            .search
+            .get_or_init(|| SearchActor::start_in_arbiter(&arbiter.handle(), |_| search));
+        bus.do_send(AcceptSearches(search.clone().recipient()));
         let (node, exit_guard) = (
             self.node.clone(),
             ExitGuard::new(Child::Migration, self.parent.clone()),
@@ -341,10 +360,10 @@ impl Handler<KeyspaceLoaded> for ConfigActor {
             .driver
             .as_ref()
             .is_some_and(|driver| !driver.is_ready_to_meet());
-        if let Some(pubsub) = self.pubsub.get() {
+        if let Some(pubsub) = self.relays.pubsub.get() {
             pubsub.do_send(DeliverTo(shard.clone().recipient()));
         }
-        self.start_migrations(shard.clone());
+        self.start_migrations_and_search(shard.clone());
         self.with_driver(|driver| driver.attach_command_thread(shard, restored));
         if was_waiting {
             self.resolve_seeds(ctx.address());

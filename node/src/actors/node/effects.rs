@@ -1,6 +1,6 @@
 //! Routes the engine's effects (requests for I/O or background work) to actors, from any thread.
 
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::thread;
 
 use actix::Addr;
@@ -9,12 +9,11 @@ use tracing::warn;
 
 use super::NodeActor;
 use super::messages::{RebindRequest, ShutdownRequest};
-use crate::actors::config::ConfigActor;
 use crate::actors::config::messages::{ChangeCluster, ParametersChanged, SwitchPrimary};
+use crate::actors::config::{ConfigActor, Relays};
 use crate::actors::handshake::Handshakes;
 use crate::actors::persistence::PersistenceActor;
 use crate::actors::persistence::messages::{Execute, SaveFlushed, WritePending};
-use crate::actors::pubsub::PubSubAddress;
 use crate::actors::pubsub::messages::Broadcast;
 use crate::actors::replication::ReplicationActor;
 use crate::actors::replication::messages::{
@@ -24,6 +23,7 @@ use crate::actors::sentinel::SentinelActor;
 use crate::actors::sentinel::messages::GroupViewChanged;
 use crate::actors::shard::ShardActor;
 use crate::actors::shard::messages::Flushed;
+use crate::actors::shard::search::Inquire;
 
 /// The actors that carry out effects. `NodeActor` sets each address once, as it starts the actor.
 #[derive(Debug, Default)]
@@ -32,7 +32,7 @@ pub(super) struct Addresses {
     pub(super) config: OnceLock<Addr<ConfigActor>>,
     /// Parameter changes that `config` has not applied yet.
     changed: ParametersChanged,
-    pub(super) pubsub: PubSubAddress,
+    pub(super) relays: Arc<Relays>,
     pub(super) persistence: OnceLock<Addr<PersistenceActor>>,
     /// The command thread, once it has loaded its data.
     pub(super) shard: OnceLock<Addr<ShardActor>>,
@@ -74,9 +74,12 @@ impl Addresses {
             Effect::ChangeCluster(request) => {
                 send_to(&self.config, |to| to.do_send(ChangeCluster(request)))
             }
-            Effect::Broadcast(messages, reservation) => send_to(&self.pubsub, |to| {
+            Effect::Broadcast(messages, reservation) => send_to(&self.relays.pubsub, |to| {
                 to.do_send(Broadcast(messages, reservation))
             }),
+            Effect::Inquire(inquiry) => {
+                send_to(&self.relays.search, |to| to.do_send(Inquire(inquiry)))
+            }
             Effect::RoleChanged => send_to(&self.replication, |to| to.do_send(RoleChanged)),
             Effect::RequestAcks => send_to(&self.replication, |to| to.do_send(RequestAcks)),
             Effect::VerificationChanged => {

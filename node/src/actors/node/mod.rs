@@ -135,12 +135,12 @@ impl NodeActor {
         let (node, gates) = (self.node.clone(), self.all_gates.clone());
         let (handshakes, detector) = (self.handshakes(me), self.detector.clone());
         let membership = self.membership.take();
-        let pubsub = self.addresses.pubsub.clone();
+        let relays = self.addresses.relays.clone();
         let parent = me.clone().recipient();
         let arbiter = Arbiter::new();
         let actor = ConfigActor::start_in_arbiter(&arbiter.handle(), move |_| {
             ConfigActor::new(
-                node, gates, handshakes, detector, pubsub, membership, parent,
+                node, gates, handshakes, detector, relays, membership, parent,
             )
         });
         register(&self.addresses.config, &actor);

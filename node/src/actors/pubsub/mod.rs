@@ -17,7 +17,7 @@ mod sender;
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use actix::{Actor, Addr, Context, Handler, Recipient};
 use almandine_cluster::id::NodeId;
@@ -32,9 +32,6 @@ use self::queue::Queue;
 use super::bus::BusActor;
 use super::bus::relay::{Dialer, Incoming};
 use super::exit_guard::ExitGuard;
-
-/// The actor's address, set once it starts.
-pub type PubSubAddress = Arc<OnceLock<Addr<PubSubActor>>>;
 
 /// Relays pub/sub messages between nodes.
 pub struct PubSubActor {

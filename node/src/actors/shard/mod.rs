@@ -2,7 +2,7 @@
 //!
 //! `NodeActor` starts `ShardActor` on worker 0, the command thread. It owns an [`Engine`], which connections on that thread
 //! borrow and other connections reach by message, and runs its periodic maintenance. Under load it executes commands on a
-//! thread pool (`batches.rs`). It accepts the messages in `messages.rs` and `slot_transfer.rs`, `Evict` and `Published`.
+//! thread pool (`batches.rs`). It accepts the messages in `messages.rs` and `slot_transfer.rs`, `Evict`, `Inquire` and `Published`.
 //! If it stops or panics, the process exits.
 
 mod batches;
@@ -15,6 +15,7 @@ mod parallelism;
 mod reload;
 mod replication;
 mod rewind;
+pub mod search;
 mod secret_files;
 pub mod slot_transfer;
 mod snapshots;
@@ -179,6 +180,7 @@ impl Actor for ShardActor {
 
     fn started(&mut self, ctx: &mut Context<Self>) {
         actix_rt::spawn(secret_files::watch(self.node.clone()));
+        actix_rt::spawn(search::run(self.engine.clone()));
         ctx.set_mailbox_capacity(MAILBOX);
         self.update_parallelism();
         ctx.run_later(TICK, Self::tick);

@@ -157,6 +157,7 @@ fn save_empty_snapshot(call: &mut NodeCall<'_>, reply: Option<Arc<DeferredReply>
         .kept
         .all()
         .for_each(|it| file.script(it));
+    file.search_indexes(&call.registries.search.encode());
     for code in call.scripting.functions.codes() {
         file.function(code);
     }

@@ -4,7 +4,7 @@
 use almandine_catalog::{Args, CommandError, CommandId, OwnedRequest, index};
 
 use super::UNSUPPORTED;
-use crate::acl::{Context, Event, Request};
+use crate::acl::{Context, Denial, Event, Permissions, Reason, Request};
 use crate::commands::client::describe;
 use crate::commands::{Command, CommandResult, NodeCall, table};
 
@@ -27,31 +27,71 @@ pub(in crate::commands) fn require(call: &NodeCall<'_>, names: &[&str]) -> Comma
     })
 }
 
-fn check(call: &NodeCall<'_>, id: CommandId, args: Args<'_>) -> CommandResult {
-    let (user, client) = (call.session.login.user(), &call.session.client);
-    let request = Request {
+/// Whether the running command may use all keys of database 0 with these prefixes.
+pub(in crate::commands) fn allows_prefixes(
+    call: &NodeCall<'_>,
+    prefixes: &[Vec<u8>],
+    needed: Permissions,
+) -> bool {
+    let id = table::index().find_canonical(call.command.name.as_bytes());
+    id.is_some_and(|id| {
+        call.session.login.user().may_access_prefixes(
+            &request(call, id, call.args),
+            prefixes,
+            needed,
+        )
+    })
+}
+
+pub(in crate::commands) fn require_prefixes(
+    call: &NodeCall<'_>,
+    prefixes: &[Vec<u8>],
+    needed: Permissions,
+) -> CommandResult {
+    let denial = Denial {
+        reason: Reason::Key,
+        arg_index: 0,
+    };
+    allows_prefixes(call, prefixes, needed)
+        .then_some(())
+        .ok_or_else(|| deny(call, call.command, denial))
+}
+
+fn request<'a>(call: &NodeCall<'_>, id: CommandId, args: Args<'a>) -> Request<'a> {
+    Request {
         id,
         args,
         db: call.db,
         db_count: call.dbs.count(),
+    }
+}
+
+fn check(call: &NodeCall<'_>, id: CommandId, args: Args<'_>) -> CommandResult {
+    call.session
+        .login
+        .user()
+        .check(&request(call, id, args))
+        .map_err(|denial| deny(call, table::entry(id), denial))
+}
+
+/// Records a denial in the ACL log, and returns the reply.
+fn deny(call: &NodeCall<'_>, command: &Command, denial: Denial) -> CommandError {
+    let (user, client) = (call.session.login.user(), &call.session.client);
+    let bytes = call.args.from(0).map(<[u8]>::len).sum();
+    let event = Event {
+        reason: Some(denial.reason),
+        context: if call.in_exec {
+            Context::Multi
+        } else {
+            Context::TopLevel
+        },
+        object: command.name.into(),
+        user: user.name.clone(),
+        client: describe(client, &client.profile(), call.now_ms, bytes),
+        at_ms: call.now_ms,
     };
-    user.check(&request).map_err(|denial| {
-        let (command, bytes) = (table::entry(id), call.args.from(0).map(<[u8]>::len).sum());
-        let event = Event {
-            reason: Some(denial.reason),
-            context: if call.in_exec {
-                Context::Multi
-            } else {
-                Context::TopLevel
-            },
-            object: command.name.into(),
-            user: user.name.clone(),
-            client: describe(client, &client.profile(), call.now_ms, bytes),
-            at_ms: call.now_ms,
-        };
-        call.services
-            .accounts()
-            .record_denial(event, call.params.acllog_max_len);
-        user.denial_error(denial, command)
-    })
+    call.services
+        .accounts()
+        .record_denial(event, call.params.acllog_max_len);
+    user.denial_error(denial, command)
 }

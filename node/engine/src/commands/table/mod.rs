@@ -64,6 +64,7 @@ pub static COMMAND_LISTS: &[&[Command]] = &[
     super::transactions::COMMANDS,
     super::json::COMMANDS,
     super::vector::COMMANDS,
+    super::search::COMMANDS,
 ];
 
 /// Finds a command by its original lowercase name. Bypasses the index, which is built from the renamed commands.

@@ -117,11 +117,11 @@ const UNKNOWN: CommandError = CommandError::new("ERR syntax error in VSIM comman
 pub(super) fn vsim(call: &mut NodeCall<'_>) -> CommandResult {
     let (args, client) = (call.args, call.session.id());
     let Some(set) = call.dbs[call.db].vector_set(args.at(1))? else {
-        call.registries.searches.cancel(client);
+        call.registries.vector_searches.cancel(client);
         call.reply.array(0);
         return Ok(());
     };
-    let suspended = call.registries.searches.take(client, set.id());
+    let suspended = call.registries.vector_searches.take(client, set.id());
     let (vector, i) = match args.is(2, "ele") {
         true if suspended.is_some() => (Vec::new(), 4),
         true => {
@@ -158,7 +158,9 @@ pub(super) fn vsim(call: &mut NodeCall<'_>) -> CommandResult {
         return Err(Exhausted.into());
     }
     if !is_done {
-        call.registries.searches.suspend(client, set.id(), search);
+        call.registries
+            .vector_searches
+            .suspend(client, set.id(), search);
         return call.wait(Wait::Completion);
     }
     write_results(&mut call.reply, set, &options, search);

@@ -40,14 +40,14 @@ fn long_search_yields() {
         slices += 1;
         if slices == 1 {
             // The search of client 1 is suspended, so other clients could modify the set now.
-            assert_eq!(fixture.registries.searches.next(), Some(1));
+            assert_eq!(fixture.registries.vector_searches.next(), Some(1));
         }
     }
     assert_eq!(reply, "*1\r\n$2\r\ne9\r\n");
     assert!(slices > 2, "{slices}");
-    assert_eq!(fixture.registries.searches.next(), None);
+    assert_eq!(fixture.registries.vector_searches.next(), None);
     fixture.run(&line);
     fixture.run("DEL v");
     assert_eq!(fixture.run(&line), "*0\r\n");
-    assert_eq!(fixture.registries.searches.next(), None);
+    assert_eq!(fixture.registries.vector_searches.next(), None);
 }

@@ -433,6 +433,8 @@ impl Engine {
         let empty = self.core.node.empty_databases(seed);
         let old = mem::replace(&mut self.core.keyspace.dbs, empty);
         let functions = self.core.scripting.functions.take();
+        let indexes = self.core.registries.search.encode();
+        self.core.registries.search.replace(&[]);
         let loader = Loader::new(&self.core.node.params(), Session::internal(), seed);
         self.core.node.persistence.set_loading(true);
         let loaded = loader.and_then(|mut loader| loader.step(self, Duration::MAX));
@@ -443,7 +445,11 @@ impl Engine {
                 drop(self.core.keyspace.dbs.replace_with(read));
                 self.core.report_new_dataset();
             }
-            Err(_) => self.core.scripting.replace_functions(&functions),
+            Err(_) => {
+                self.core.scripting.replace_functions(&functions);
+                self.core.registries.search.replace(&indexes);
+                self.core.registries.search.indexes.rebuild();
+            }
         }
         self.core.keyspace.changes.writes = writes;
         self.start_batch(Moment::now());

@@ -87,6 +87,7 @@ impl Loader {
         for source in &import.scripts {
             engine.core.scripting.scripts.restore(source);
         }
+        engine.core.registries.search.replace(&import.indexes);
         let functions = &mut engine.core.scripting.functions;
         let restored = functions.restore(&import.functions, RestorePolicy::Append);
         restored.map_err(|error| {

@@ -56,6 +56,8 @@ pub struct FullResync {
     /// The source code of each function library.
     pub functions: Vec<Vec<u8>>,
     pub scripts: Vec<Vec<u8>>,
+    /// The commands that create the search indexes.
+    pub indexes: Vec<u8>,
 }
 
 impl ReplicaStream {
@@ -246,6 +248,7 @@ impl Engine {
             .empty_databases(self.core.keyspace.rng.bits());
         self.core.replace_databases(empty);
         self.core.scripting.replace_functions(&[]);
+        self.core.registries.search.replace(&[]);
     }
 
     /// Returns the database that is selected at the end of the journal.
@@ -297,9 +300,11 @@ impl Engine {
             db,
             functions,
             scripts,
+            indexes,
         } = sync;
         self.core.replace_databases(dbs);
         self.core.scripting.replace_functions(&functions);
+        self.core.registries.search.replace(&indexes);
         self.core.scripting.scripts.replace_kept(&scripts);
         self.reset_stream(db);
         self.core.node.journal.restart(history, offset);
@@ -354,10 +359,12 @@ impl Core {
         self.is_serving() && !self.node.replication.is_flushed_for_resync()
     }
 
-    /// Whether the node has a key or a function.
+    /// Whether the node has a key, a function, or an index that only its dataset defines.
     pub fn has_data(&self) -> bool {
         let has_functions = self.scripting.functions.codes().next().is_some();
-        self.has_valid_dataset() && (self.keyspace.key_count() > 0 || has_functions)
+        let has_indexes =
+            !self.registries.search.indexes.is_empty() && !self.registries.search.follows_raft();
+        self.has_valid_dataset() && (self.keyspace.key_count() > 0 || has_functions || has_indexes)
     }
 
     /// Publishes whether the node has all of its data: the cluster promotes only such nodes.

@@ -260,6 +260,7 @@ fn full_resync_replaces_dataset() {
     dbs[2].set_string(b"new", b"w", almandine_storage::Ttl::Clear);
     let id = Id::new(9);
     fixture.engine.install_full_resync(FullResync {
+        indexes: Vec::new(),
         functions: Vec::new(),
         scripts: Vec::new(),
         dbs,

@@ -22,7 +22,7 @@ use crate::execution::keyspace::KeyRequest;
 use crate::execution::prefetch::Prefetcher;
 use crate::execution::{Core, Keyspace};
 use crate::journal::changes::{Notification, WriteBuffer};
-use crate::registries::KeyObserver;
+use crate::registries::KeyFilter;
 use crate::stats::Stats;
 
 /// The most quick jobs that share one measurement.
@@ -40,7 +40,7 @@ pub(super) struct Context<'a> {
     params: &'a Params,
     memory: Memory<'a>,
     stats: &'a Stats,
-    observers: Vec<&'a dyn KeyObserver>,
+    observers: Vec<&'a dyn KeyFilter>,
     awaited: AwaitedKeys<'a>,
     reply_budget: Option<SharedBudget>,
     db: usize,
@@ -54,7 +54,7 @@ impl<'a> Context<'a> {
             params: &core.params,
             memory: Memory::new(Services::new(&core.node), &core.stats),
             stats: &core.stats,
-            observers: core.registries.active_observers().collect(),
+            observers: core.registries.key_filters().collect(),
             awaited: core.keyspace.dbs[db].awaited_keys(),
             reply_budget: client_memory_limit(&core.params)
                 .map(|limit| SharedBudget { limit, used }),

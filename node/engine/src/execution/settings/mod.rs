@@ -113,7 +113,7 @@ impl AppliedSettings {
         let (mut accounts, mut failures) = (Vec::new(), BTreeMap::new());
         for &(key, value) in &entries {
             let result = match key.kind {
-                SettingKind::Option => continue,
+                SettingKind::Option | SettingKind::Index | SettingKind::Alias => continue,
                 SettingKind::User | SettingKind::Role => {
                     accounts.push((key, value));
                     continue;
@@ -178,7 +178,7 @@ fn committed_settings(core: &Core) -> Option<Arc<Settings>> {
 
 /// Whether this node is responsible for its shard's libraries. A primary without slots loads none: on becoming a
 /// replica, it would treat them as data that its primary lacks and save them to a file.
-fn manages_libraries(core: &Core) -> bool {
+pub(super) fn manages_libraries(core: &Core) -> bool {
     core.is_serving()
         && !core.role.is_replica()
         && core
@@ -187,7 +187,7 @@ fn manages_libraries(core: &Core) -> bool {
             .is_some_and(|view| view.serves_keys())
 }
 
-fn may_write_libraries(core: &Core) -> bool {
+pub(super) fn may_write_libraries(core: &Core) -> bool {
     manages_libraries(core)
         && !core.role.lacks_lease()
         && !core.node.pause.suspends_expiry(core.keyspace.now_ms)

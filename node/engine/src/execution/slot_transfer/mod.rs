@@ -78,6 +78,15 @@ impl SlotTransfers {
         self.is_running
     }
 
+    /// Whether the Raft log may already have given slots of this node to another.
+    pub(super) fn may_have_lost_slots(&self) -> bool {
+        !self.in_doubt.is_empty()
+            || self
+                .export
+                .as_ref()
+                .is_some_and(|it| it.stage == ExportStage::Committing)
+    }
+
     /// Whether no slots are being moved or deleted.
     pub(super) fn is_idle(&self) -> bool {
         !self.is_running && self.trim.is_done()

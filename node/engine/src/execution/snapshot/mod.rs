@@ -106,7 +106,7 @@ impl Engine {
         let version = target_family.version_for(self.core.keyspace.dbs.rdb_version());
         let file = match purpose {
             Purpose::Base(BaseFormat::Requests) => {
-                let mut out = Vec::new();
+                let mut out = self.core.registries.search.encode();
                 for code in self.core.scripting.functions.codes() {
                     write_request(
                         [b"FUNCTION".as_slice(), b"LOAD", code].into_iter(),
@@ -171,6 +171,7 @@ impl Engine {
         let is_base = matches!(purpose, Purpose::Base(_));
         file.aux("aof-base", if is_base { "1" } else { "0" });
         if has_keys {
+            file.search_indexes(&self.core.registries.search.encode());
             self.core
                 .scripting
                 .scripts

@@ -38,6 +38,14 @@ pub fn render(
         thread_report.clients.fields(&mut out);
         thread_report.memory.fields(&mut out);
         thread_report.counters.fields(&mut out);
+        for it in &thread_report.search.gauges {
+            out.single(
+                &format!("almandine_{}", it.name),
+                Kind::Gauge,
+                it.help,
+                it.value as f64,
+            );
+        }
         labelled::write_command_thread(thread_report, node, &mut out);
     }
     native::write(node, thread_report.map(|(_, age)| age), &mut out);

@@ -167,6 +167,7 @@ impl Replacement {
             offset,
             db,
             functions: loaded.functions,
+            indexes: loaded.indexes,
             scripts: loaded.scripts,
         });
         // With `appendonly no` too: a backup or BGREWRITEAOF may have an append-only file open.

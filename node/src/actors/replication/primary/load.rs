@@ -35,6 +35,7 @@ pub(super) struct Loaded {
     pub(super) stream_db: usize,
     /// The source code of each function library.
     pub(super) functions: Vec<Vec<u8>>,
+    pub(super) indexes: Vec<u8>,
     pub(super) scripts: Vec<Vec<u8>>,
 }
 
@@ -167,6 +168,7 @@ fn load(source: impl Read, node: &Node, is_validated: bool) -> Result<Loaded, Li
         dbs,
         stream_db: import.stream_db,
         functions: import.functions,
+        indexes: import.indexes,
         scripts: import.scripts,
     })
 }

@@ -6,6 +6,7 @@ use std::path::Path;
 use almandine_catalog::CommandError;
 use almandine_storage::Databases;
 use almandine_storage::disk::{Disk, DiskFile, RealDisk};
+use almandine_storage::rdb::search;
 use almandine_storage::rdb::{Item, Reader, Usage, Writer};
 use almandine_storage::tier::Reads;
 use tracing::{error, info};
@@ -62,6 +63,9 @@ fn save(call: &NodeCall<'_>) -> io::Result<()> {
         .version_for(call.dbs.rdb_version());
     let mut writer = Writer::with_version(version, file, compression, checksum);
     writer.aux(b"redis-ver", almandine_catalog::REDIS_VERSION.as_bytes())?;
+    if !call.registries.search.indexes.is_empty() {
+        writer.aux(search::AUX_NAME, &call.registries.search.encode())?;
+    }
     for code in call.scripting.functions.codes() {
         writer.function(code)?;
     }
@@ -114,6 +118,7 @@ fn load(call: &mut NodeCall<'_>, flushes: bool, replaces: bool) -> Result<(), St
         }
         read(call, file, |item, dbs| importer.load_item(item, dbs))
     })?;
+    call.registries.search.replace(&importer.indexes);
     let restored = call
         .scripting
         .functions

@@ -18,6 +18,7 @@ use crate::report::members::Bus;
 use crate::report::memory::Memory;
 use crate::report::persistence::Persistence;
 use crate::report::replication::Replication;
+use crate::report::search::Search;
 use crate::report::server::{Server, cpu_fields};
 use crate::report::settings::SharedSettings;
 use crate::report::tier::Tier;
@@ -84,6 +85,12 @@ const SECTIONS: &[Section] = &[
         is_default: false,
         ..section("tls", "TLS", |source, out| {
             Tls::collect(source.shared).fields(out)
+        })
+    },
+    Section {
+        is_default: false,
+        ..section("search", "Search", |source, out| {
+            Search::collect(source).fields(out)
         })
     },
     section("keyspace", "Keyspace", |source, out| {

@@ -6,7 +6,7 @@ use almandine_storage::vector::Search;
 
 /// A round-robin queue of suspended searches.
 #[derive(Debug, Default)]
-pub struct Searches(VecDeque<SuspendedSearch>);
+pub struct VectorSearches(VecDeque<SuspendedSearch>);
 
 #[derive(Debug)]
 struct SuspendedSearch {
@@ -16,7 +16,7 @@ struct SuspendedSearch {
     search: Search,
 }
 
-impl Searches {
+impl VectorSearches {
     /// Returns the client whose search runs next.
     pub(crate) fn next(&self) -> Option<u64> {
         self.0.front().map(|suspended| suspended.client)

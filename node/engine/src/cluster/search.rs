@@ -1,0 +1,129 @@
+//! Search in a cluster: index definitions as settings in the Raft log, and the messages between nodes.
+
+use std::collections::BTreeMap;
+
+use almandine_cluster::id::NodeId;
+use almandine_cluster::slot::SlotSet;
+use almandine_cluster::topology::{
+    SettingKey, SettingKind, SettingValue, Settings, SettingsUpdate,
+};
+use almandine_search::{Catalog, Chunks};
+use futures_channel::oneshot;
+use serde::{Deserialize, Serialize};
+use serde_bytes::ByteBuf;
+use tracing::warn;
+
+/// An encoded request for a node, which may be this one. Dropping `answer` makes the sender try again.
+#[derive(Debug)]
+pub struct Inquiry {
+    pub node: NodeId,
+    pub request: Vec<u8>,
+    pub answer: oneshot::Sender<Chunks>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct PeerRequest {
+    /// The revision of the settings that the receiver must have applied.
+    pub(crate) revision: u64,
+    pub(crate) subject: Subject,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Subject {
+    Revision,
+    /// For the primary that owns exactly these slots.
+    Part {
+        slots: SlotSet,
+        question: ByteBuf,
+    },
+    /// The arguments of FT.CURSOR, for the node that has the cursor.
+    Cursor {
+        words: Vec<ByteBuf>,
+        is_resp3: bool,
+    },
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum Answer {
+    Done(Chunks),
+    /// Why the node cannot answer at present.
+    Retry(String),
+    /// The error for the client.
+    Failed(String),
+}
+
+impl PeerRequest {
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        rmp_serde::to_vec(self).expect("plain data can be written to a vector")
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Option<PeerRequest> {
+        rmp_serde::from_slice(bytes).ok()
+    }
+}
+
+impl Answer {
+    /// The last chunk is a letter for the variant, and its text.
+    pub fn encode(self) -> Chunks {
+        match self {
+            Answer::Done(chunks) => chunks.into_iter().chain([b"D".to_vec()]).collect(),
+            Answer::Retry(reason) => vec![format!("R{reason}").into()],
+            Answer::Failed(error) => vec![format!("F{error}").into()],
+        }
+    }
+
+    pub(crate) fn decode(mut chunks: Chunks) -> Answer {
+        match chunks.pop().as_deref() {
+            Some(b"D") => Answer::Done(chunks),
+            Some([b'R', reason @ ..]) => Answer::Retry(String::from_utf8_lossy(reason).into()),
+            Some([b'F', error @ ..]) => Answer::Failed(String::from_utf8_lossy(error).into()),
+            _ => Answer::Retry("did not answer".to_owned()),
+        }
+    }
+}
+
+pub(crate) fn catalog_of(settings: &Settings) -> Catalog {
+    let mut catalog = Catalog::default();
+    // Indexes sort before aliases.
+    for (key, value) in settings.iter() {
+        match (key.kind, value.definition()) {
+            (SettingKind::Index, Some(encoded)) => catalog
+                .load(encoded)
+                .unwrap_or_else(|error| warn!(%error, "Cannot use a search index")),
+            // An alias that was added while its index was dropped refers to nothing.
+            (SettingKind::Alias, Some(index)) => drop(catalog.set_alias(&key.name, index)),
+            _ => {}
+        }
+    }
+    catalog
+}
+
+/// Returns the update that replaces `catalog_of(stored)` with `catalog`.
+pub(crate) fn update_for(catalog: &Catalog, stored: &Settings) -> SettingsUpdate {
+    let indexes = catalog
+        .definitions()
+        .map(|it| (SettingKind::Index.key(it.name()), it.encode()));
+    let aliases = catalog
+        .aliases()
+        .iter()
+        .map(|(alias, index)| (SettingKind::Alias.key(alias), index.clone()));
+    let known = catalog_of(stored);
+    let removable = stored.entries.keys().filter(|it| {
+        it.kind == SettingKind::Alias
+            || (it.kind == SettingKind::Index && known.find(&it.name).is_some())
+    });
+    let mut entries: BTreeMap<SettingKey, _> = removable.map(|key| (key.clone(), None)).collect();
+    entries.extend(
+        indexes
+            .chain(aliases)
+            .map(|(key, value)| (key, Some(SettingValue::Defined(value)))),
+    );
+    entries.retain(|key, value| stored.get(key) != value.as_ref());
+    SettingsUpdate {
+        expected: entries
+            .keys()
+            .map(|key| (key.clone(), stored.get(key).cloned()))
+            .collect(),
+        entries,
+    }
+}

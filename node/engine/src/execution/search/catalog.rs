@@ -1,0 +1,58 @@
+//! Connects a cluster's index definitions in the Raft log with the files and streams that also carry them.
+
+use almandine_cluster::machine::Proposal;
+use almandine_cluster::topology::Change;
+use almandine_cluster::view::State;
+
+use crate::cluster::change::ClusterChange;
+use crate::cluster::search::update_for;
+use crate::execution::Core;
+use crate::execution::settings::{manages_libraries, may_write_libraries};
+use crate::node::effects::{ClusterRequest, Effect, NO_TICKET};
+
+const PROPOSAL_INTERVAL_MS: u64 = 1000;
+
+/// Journals changed definitions for continuous backups. Members ignore these commands.
+pub(super) fn journal_changes(core: &mut Core) {
+    if core.registries.search.journalled.is_none() {
+        return;
+    }
+    let (is_due, may_write) = (
+        manages_libraries(core),
+        may_write_libraries(core) && !core.has_suspended_script(),
+    );
+    let search = &mut core.registries.search;
+    if let Some(known) = search
+        .journalled
+        .take_if(|_| may_write || !is_due)
+        .filter(|_| is_due)
+    {
+        for command in search.indexes.catalog().commands_since(&known) {
+            core.keyspace
+                .changes
+                .journal_unawaited(&Vec::from_iter(command.iter().map(Vec::as_slice)));
+        }
+    }
+}
+
+/// Gives a cluster that has never had an index those of the files that it was started from.
+pub(super) fn propose_loaded(core: &Core, proposed_ms: &mut i64) {
+    let search = &core.registries.search;
+    if !search.indexes.is_empty()
+        && !search.follows_raft()
+        && let Some(view) = core.cluster.cluster_mode_view()
+        && view.routing.state() == State::Ok
+        && may_write_libraries(core)
+        && core.keyspace.now_ms.abs_diff(*proposed_ms) >= PROPOSAL_INTERVAL_MS
+    {
+        *proposed_ms = core.keyspace.now_ms;
+        let update = update_for(search.indexes.catalog(), view.topology.settings());
+        let change = ClusterChange::Proposals(vec![Proposal::Change(Change::Settings(update))]);
+        core.node
+            .effects
+            .emit(Effect::ChangeCluster(ClusterRequest {
+                ticket: NO_TICKET,
+                change,
+            }));
+    }
+}

@@ -1,0 +1,241 @@
+//! Gives queries and index builds their turns between requests.
+
+mod catalog;
+mod shard;
+
+use std::task::{Poll, Waker};
+use std::time::{Duration, Instant};
+
+use almandine_catalog::{CommandError, OwnedRequest};
+use almandine_search::{Chunks, Task, Turn};
+use futures_channel::oneshot;
+
+use super::blocked_clients::fail_blocked;
+use super::core::Caller;
+use super::eviction::counted_memory;
+use super::{Core, Engine};
+use crate::clients::session::Session;
+use crate::cluster::search::Answer;
+use crate::commands::search::peers::Peers;
+use crate::commands::search::{DROPINDEX, failure};
+use crate::registries::search::{Job, Owner};
+
+/// A turn lasts as long as the time since the previous one, within these bounds.
+const TURN_MIN: Duration = Duration::from_micros(250);
+const TURN_MAX: Duration = Duration::from_millis(2);
+
+const SUPERSEDED: CommandError =
+    CommandError::new("TRYAGAIN the node's role or its replicas have changed during the query");
+
+/// An answer for another node. Like a reply, it must wait for the writes that it has seen.
+pub type Outgoing = (oneshot::Sender<Chunks>, Answer);
+
+/// The scheduling state of search.
+#[derive(Debug, Default)]
+pub(super) struct SearchTurns {
+    last_end: Option<Instant>,
+    /// When loaded definitions were last proposed to Raft.
+    proposed_ms: i64,
+}
+
+impl Engine {
+    /// Sets what is woken when [`Engine::continue_search`] has work.
+    pub fn set_search_waker(&self, waker: Waker) {
+        self.core.registries.search.indexes.set_waker(waker);
+    }
+
+    pub(super) fn tick_search(&mut self) {
+        let core = &mut self.core;
+        catalog::journal_changes(core);
+        catalog::propose_loaded(core, &mut self.search.proposed_ms);
+        // The margin lets an index that fitted before a restart be built again.
+        let limit = core
+            .params
+            .maxmemory
+            .saturating_add(core.params.maxmemory / 8);
+        let lacks_memory =
+            limit > 0 && !core.role.is_replica() && counted_memory(core) as u64 > limit;
+        let search = &mut core.registries.search;
+        search.indexes.set_lacks_memory(lacks_memory);
+        search
+            .indexes
+            .maintain(&core.keyspace.dbs[0], core.keyspace.now_ms, Instant::now());
+        search
+            .indexes
+            .take_garbage()
+            .into_iter()
+            .for_each(|it| core.node.lazyfree.discard(it, 0));
+        if !search.jobs.is_empty() {
+            search.indexes.wake();
+        }
+    }
+
+    /// Runs one turn of the waiting queries and of background work.
+    pub fn continue_search(&mut self) -> Vec<Outgoing> {
+        let (mut answers, started) = (Vec::new(), Instant::now());
+        if self.core.has_suspended_script() {
+            return answers;
+        }
+        self.core.notify_changes();
+        let until =
+            started + (started - self.search.last_end.unwrap_or(started)).clamp(TURN_MIN, TURN_MAX);
+        for _ in 0..self.core.registries.search.jobs.len() {
+            let Some(job) = self.core.registries.search.jobs.pop_front() else {
+                break;
+            };
+            answers.extend(self.continue_job(job, until));
+            if Instant::now() >= until {
+                self.core.registries.search.indexes.wake();
+                break;
+            }
+        }
+        if self.core.is_serving() {
+            let Core {
+                registries,
+                keyspace,
+                ..
+            } = &mut self.core;
+            registries
+                .search
+                .indexes
+                .maintain(&keyspace.dbs[0], keyspace.now_ms, until);
+        }
+        self.search.last_end = Some(Instant::now());
+        answers
+    }
+
+    fn continue_job(&mut self, mut job: Job, until: Instant) -> Option<Outgoing> {
+        let is_superseded = job.ack_epoch.is_some_and(|it| it != self.core.ack_epoch());
+        match job.owner {
+            Owner::Client(client) | Owner::Dropper(client, _)
+                if !self.core.registries.blocked.contains(client) =>
+            {
+                return None;
+            }
+            Owner::Shard(ref sender) | Owner::Cursor(ref sender) if sender.is_canceled() => {
+                return None;
+            }
+            Owner::Shard(_) if is_superseded || self.shard_obstacle().is_some() => return None,
+            _ => {}
+        }
+        let outcome = if is_superseded {
+            Poll::Ready(Err(SUPERSEDED))
+        } else {
+            self.run_task(&mut job.task, until)
+        };
+        let Poll::Ready(result) = outcome else {
+            self.core.registries.search.jobs.push_back(job);
+            return None;
+        };
+        match (job.owner, result) {
+            (Owner::Client(client) | Owner::Dropper(client, _), Err(error)) => {
+                fail_blocked(&mut self.core, client, &error)
+            }
+            (Owner::Client(client), Ok(mut reply)) => {
+                self.core.unblock(client, reply.pop().unwrap_or_default())
+            }
+            (Owner::Dropper(client, index), Ok(_)) => self.drop_emptied_index(client, &index),
+            (Owner::Shard(sender) | Owner::Cursor(sender), result) => {
+                self.core.consistency.observe(true);
+                return Some((
+                    sender,
+                    result.map_or_else(
+                        |it| Answer::Failed(String::from_utf8_lossy(it.text_bytes()).into()),
+                        Answer::Done,
+                    ),
+                ));
+            }
+        }
+        None
+    }
+
+    fn run_task(&mut self, task: &mut Task, until: Instant) -> Poll<Result<Chunks, CommandError>> {
+        if !self.core.is_serving() {
+            return Poll::Ready(Err(CommandError::LOADING));
+        } else if task.deletes_keys() && !self.may_delete_documents()? {
+            return Poll::Pending;
+        }
+        let core = &mut self.core;
+        let turn = Turn {
+            db: &mut core.keyspace.dbs[0],
+            now_ms: core.keyspace.now_ms,
+            until,
+            memory: core.params.search_query_memory as usize,
+        };
+        let outcome = core.registries.search.indexes.run(task, turn);
+        task.take_doomed()
+            .iter()
+            .for_each(|key| core.run_own(0, "UNLINK", &[key]));
+        if outcome.is_ready() && task.deletes_keys() && core.node.journal.is_enabled() {
+            core.writer.await_offset(core.node.journal.offset());
+        }
+        outcome.map_err(failure)
+    }
+
+    /// Checks what admission checks for a write. Returns `false` if it must wait.
+    fn may_delete_documents(&mut self) -> Result<bool, CommandError> {
+        let (core, request, session) = (&mut self.core, drop_request(b""), Session::internal());
+        super::admission::check_writable(core, &DROPINDEX, request.args(), &session)?;
+        core.node
+            .write_error()
+            .map_or(Ok(()), |reason| Err(CommandError::text(reason)))?;
+        let waits = core.node.pause.suspends_expiry(core.keyspace.now_ms)
+            || core.registries.restore.is_held()
+            || !core.registries.migrating_keys.is_empty()
+            || core.keyspace.dbs[0].snapshot_is_overdue()
+            || self
+                .slot_transfers
+                .waits_for_migration(core, &DROPINDEX, request.args(), &session);
+        Ok(!waits)
+    }
+
+    /// The second half of FT.DROPINDEX DD.
+    fn drop_emptied_index(&mut self, client: u64, index: &[u8]) {
+        let Some(mut session) = self
+            .core
+            .registries
+            .blocked
+            .get(client)
+            .map(|it| it.session.clone())
+        else {
+            return;
+        };
+        let (core, request, mut out) = (&mut self.core, drop_request(index), Vec::new());
+        core.execute(
+            Caller::Internal,
+            &DROPINDEX,
+            request.args(),
+            &mut session,
+            &mut out,
+        );
+        core.finish_command(0, request.args());
+        if self
+            .cluster_waiters
+            .submit_cluster_changes(core, &mut session, &mut out, 0)
+            .is_none()
+        {
+            core.unblock(client, out);
+        }
+    }
+}
+
+impl Core {
+    pub(super) fn follow_search_view(&mut self) {
+        self.cluster
+            .cluster_mode_view()
+            .inspect(|view| self.registries.search.follow(view));
+    }
+}
+
+fn drop_request(index: &[u8]) -> OwnedRequest {
+    OwnedRequest::new([DROPINDEX.name.as_bytes(), index].into_iter())
+}
+
+/// Replies to a client whose change of the catalog has been committed.
+pub(super) fn announce_change(core: &mut Core, client: u64) {
+    catalog::journal_changes(core);
+    let search = &mut core.registries.search;
+    if let Some(peers) = Peers::new(search, &core.node.effects) {
+        search.add(peers.announce(), Owner::Client(client), None);
+    }
+}

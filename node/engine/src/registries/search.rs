@@ -1,0 +1,135 @@
+//! The search indexes, and the commands on them that are in progress.
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::fmt;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use almandine_cluster::slot::{Slot, SlotSet};
+use almandine_cluster::version::ClusterVersion;
+use almandine_search::{Catalog, Chunks, Indexes, Task};
+use futures_channel::oneshot;
+
+use crate::cluster::ClusterView;
+use crate::cluster::search::catalog_of;
+use crate::process::memory;
+
+/// The view that the indexes follow, as waiting tasks see it.
+pub(crate) type LatestView = Rc<RefCell<Arc<ClusterView>>>;
+
+pub struct Search {
+    pub indexes: Indexes,
+    /// They take turns.
+    pub(crate) jobs: VecDeque<Job>,
+    /// `None` outside cluster mode.
+    pub(crate) view: Option<LatestView>,
+    /// In a cluster, the catalog as a reader of the journal knows it, if that is not the current one.
+    pub(crate) journalled: Option<Catalog>,
+}
+
+pub(crate) struct Job {
+    pub(crate) task: Task,
+    pub(crate) owner: Owner,
+    /// A new epoch means that writes which the task has seen may be undone.
+    pub(crate) ack_epoch: Option<u64>,
+}
+
+pub(crate) enum Owner {
+    /// A blocked client.
+    Client(u64),
+    /// A client in FT.DROPINDEX DD, and the index to drop once its documents are deleted.
+    Dropper(u64, Vec<u8>),
+    /// A node that has asked this shard.
+    Shard(oneshot::Sender<Chunks>),
+    /// A node that reads a cursor.
+    Cursor(oneshot::Sender<Chunks>),
+}
+
+impl Default for Search {
+    fn default() -> Self {
+        Search {
+            indexes: Indexes::new(memory::used_by_thread),
+            jobs: VecDeque::new(),
+            view: None,
+            journalled: None,
+        }
+    }
+}
+
+impl fmt::Debug for Search {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.indexes.summary().fmt(f)
+    }
+}
+
+fn has_catalog(view: &ClusterView) -> bool {
+    view.topology.version() >= ClusterVersion::SEARCH
+}
+
+fn slots(view: &ClusterView) -> Option<&SlotSet> {
+    view.own_shard().map(|it| &it.slots)
+}
+
+impl Search {
+    pub(crate) fn add(&mut self, task: Task, owner: Owner, ack_epoch: Option<u64>) {
+        self.jobs.push_back(Job {
+            task,
+            owner,
+            ack_epoch,
+        });
+        self.indexes.wake();
+    }
+
+    /// Whether the Raft log defines the indexes. It does from a cluster's first index on.
+    pub(crate) fn follows_raft(&self) -> bool {
+        self.view
+            .as_ref()
+            .is_some_and(|it| has_catalog(&it.borrow()))
+    }
+
+    /// Returns the definitions for a snapshot.
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        self.indexes.catalog().encode()
+    }
+
+    /// Adopts the definitions of a loaded dataset, which `RdbImport` has checked.
+    pub(crate) fn replace(&mut self, encoded: &[u8]) {
+        let mut loaded = Catalog::default();
+        loaded
+            .load(encoded)
+            .expect("the definitions were checked when they were read");
+        if !self.follows_raft() {
+            self.indexes.edit(|catalog| *catalog = loaded);
+        }
+    }
+
+    /// Drops all indexes, except in a cluster.
+    pub(crate) fn flush(&mut self) {
+        self.journalled = self.follows_raft().then(Catalog::default);
+        self.replace(&[]);
+    }
+
+    /// Adopts the definitions and the slots of a view in cluster mode.
+    pub(crate) fn follow(&mut self, view: &Arc<ClusterView>) {
+        let before = self.view.as_ref().map(|it| it.replace(view.clone()));
+        self.view
+            .get_or_insert_with(|| Rc::new(view.clone().into()));
+        let before = before.as_deref();
+        if before.is_none_or(|it| slots(it) != slots(view)) {
+            let owned = slots(view).cloned().unwrap_or_default();
+            self.jobs.retain(|it| !matches!(it.owner, Owner::Shard(_)));
+            self.indexes
+                .set_scope(Rc::new(move |key| owned.contains(Slot::of(key))));
+        }
+        let settings = view.topology.settings();
+        if (has_catalog(view) || before.is_some_and(has_catalog))
+            && before.is_none_or(|it| it.topology.settings() != settings)
+        {
+            let old = self
+                .indexes
+                .edit(|catalog| std::mem::replace(catalog, catalog_of(settings)));
+            self.journalled = self.journalled.take().or(before.map(|_| old));
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! Numbers names densely, and keeps a value for each. No operation copies or rehashes all of them.
+
+use std::hash::BuildHasher;
+
+use almandine_storage::vector::Rows;
+use foldhash::quality::RandomState;
+use hashbrown::HashTable;
+use roaring::RoaringBitmap;
+
+const TABLES: usize = 64;
+
+pub(crate) struct Dictionary<T> {
+    entries: Rows<Entry<T>>,
+    /// Each name's hash and number.
+    tables: Box<[HashTable<(u32, u32)>]>,
+    hasher: RandomState,
+    free: RoaringBitmap,
+}
+
+#[derive(Default)]
+pub(crate) struct Entry<T> {
+    pub(crate) name: Box<[u8]>,
+    pub(crate) value: T,
+}
+
+/// The tables use both ends of a hash.
+fn spread(hash: u32) -> u64 {
+    u64::from(hash) << 32 | u64::from(hash)
+}
+
+impl<T> Default for Dictionary<T> {
+    fn default() -> Self {
+        Dictionary {
+            entries: Rows::new(1),
+            tables: (0..TABLES).map(|_| HashTable::new()).collect(),
+            hasher: RandomState::default(),
+            free: RoaringBitmap::new(),
+        }
+    }
+}
+
+impl<T: Default> Dictionary<T> {
+    /// Returns a number above all that are in use.
+    pub(crate) fn end(&self) -> u32 {
+        self.entries.len()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.tables.iter().all(HashTable::is_empty)
+    }
+
+    fn locate(&self, name: &[u8]) -> (usize, u32) {
+        let hash = self.hasher.hash_one(name);
+        ((hash >> 32) as usize % TABLES, hash as u32)
+    }
+
+    pub(crate) fn find(&self, name: &[u8]) -> Option<u32> {
+        let (table, hash) = self.locate(name);
+        let found = self.tables[table].find(spread(hash), |it| {
+            it.0 == hash && *self.entry(it.1).name == *name
+        });
+        found.map(|it| it.1)
+    }
+
+    /// `id` must be below [`Dictionary::end`]. An unused entry has default values.
+    #[inline]
+    pub(crate) fn entry(&self, id: u32) -> &Entry<T> {
+        &self.entries.get(id)[0]
+    }
+
+    pub(super) fn value_mut(&mut self, id: u32) -> &mut T {
+        &mut self.entries.get_mut(id)[0].value
+    }
+
+    /// Adds a new name under the lowest unused number.
+    pub(super) fn insert(&mut self, name: &[u8]) -> u32 {
+        let id = self.free.min().unwrap_or(self.end());
+        if !self.free.remove(id) {
+            self.entries.push([Entry::default()]);
+        }
+        self.entries.get_mut(id)[0].name = name.into();
+        let (table, hash) = self.locate(name);
+        self.tables[table].insert_unique(spread(hash), (hash, id), |it| spread(it.0));
+        id
+    }
+
+    pub(super) fn remove(&mut self, id: u32) {
+        let entry = std::mem::take(&mut self.entries.get_mut(id)[0]);
+        let (table, hash) = self.locate(&entry.name);
+        let table = &mut self.tables[table];
+        if let Ok(found) = table.find_entry(spread(hash), |it| it.1 == id) {
+            found.remove();
+        }
+        if table.len() * 4 < table.capacity() {
+            table.shrink_to_fit(|it| spread(it.0));
+        }
+        self.free.insert(id);
+    }
+}

@@ -1,0 +1,118 @@
+//! The index of one field.
+
+use almandine_storage::tree::Tree;
+use roaring::RoaringBitmap;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::record;
+use super::terms::Terms;
+use super::vectors::Vectors;
+use crate::schema::{Definition, Field, Flag, Input, Type};
+
+/// Numbers or latitudes in ascending order, with their documents.
+pub(crate) type Numbers = Tree<(f64, u32)>;
+
+pub(crate) struct FieldIndex {
+    /// The documents that have the field.
+    pub(crate) present: RoaringBitmap,
+    pub(crate) values: Values,
+}
+
+pub(crate) enum Values {
+    Terms(Terms),
+    Numbers(Numbers),
+    Vectors(Vectors),
+}
+
+/// Identifies the source of a section, so that a write skips the fields that it has not changed.
+fn digest(input: &Input<'_>) -> [u8; record::DIGEST] {
+    let components = Vec::from_iter(input.components.iter().map(|it| it.to_le_bytes()));
+    let parts = input
+        .strings
+        .iter()
+        .map(|it| &it[..])
+        .chain([components.as_flattened()]);
+    parts
+        .fold(0, |seed, part| xxh3_64_with_seed(part, seed))
+        .to_le_bytes()
+}
+
+impl FieldIndex {
+    pub(super) fn new(field: &Field, definition: &Definition) -> FieldIndex {
+        let values = match field.kind {
+            Type::Text { .. } if !field.has(Flag::NoStem) => {
+                Values::Terms(Terms::new(Some(definition.language)))
+            }
+            Type::Text { .. } | Type::Tag { .. } => Values::Terms(Terms::new(None)),
+            Type::Numeric | Type::Geo => Values::Numbers(Tree::default()),
+            Type::Vector(kind) => Values::Vectors(Vectors::new(kind)),
+        };
+        FieldIndex {
+            present: RoaringBitmap::new(),
+            values,
+        }
+    }
+
+    /// Replaces what the section `old` says of a document, and returns the new section.
+    pub(super) fn replace(
+        &mut self,
+        (field, definition): (&Field, &Definition),
+        document: u32,
+        old: &[u8],
+        input: &Input<'_>,
+    ) -> Vec<u8> {
+        let mut section = match self.values {
+            Values::Numbers(_) => input
+                .numbers
+                .iter()
+                .flat_map(|it| it.to_le_bytes())
+                .collect(),
+            _ => digest(input).to_vec(),
+        };
+        match &mut self.values {
+            _ if field.has(Flag::NoIndex) || section == old => {}
+            Values::Terms(_) if old.starts_with(&section) => return old.to_vec(),
+            Values::Terms(terms) => {
+                let new = terms.split(field, &input.strings, &definition.stop_words);
+                section.extend(new.iter().flat_map(|it| it.to_le_bytes()));
+                terms.replace(document, record::terms(old).collect(), new);
+            }
+            Values::Numbers(numbers) => {
+                let step = if matches!(field.kind, Type::Geo) {
+                    2
+                } else {
+                    1
+                };
+                for number in record::numbers(old).step_by(step) {
+                    numbers.remove(|it| *it < (number, document));
+                }
+                for &number in input.numbers.iter().step_by(step) {
+                    numbers.insert((number, document), |it| *it < (number, document));
+                }
+            }
+            Values::Vectors(vectors) => vectors.replace(document, &input.components),
+        }
+        section
+    }
+
+    pub(crate) fn terms(&self) -> &Terms {
+        let Values::Terms(terms) = &self.values else {
+            unreachable!("the parser has checked the field's type")
+        };
+        terms
+    }
+
+    pub(crate) fn numbers(&self) -> &Numbers {
+        let Values::Numbers(numbers) = &self.values else {
+            unreachable!("the parser has checked the field's type")
+        };
+        numbers
+    }
+
+    pub(crate) fn vectors(&self) -> &Vectors {
+        let Values::Vectors(vectors) = &self.values else {
+            unreachable!("the parser has checked the field's type")
+        };
+        vectors
+    }
+}

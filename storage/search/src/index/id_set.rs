@@ -1,0 +1,130 @@
+//! Sets of document numbers. Most terms occur in few documents, for which a bitmap is too large.
+
+use roaring::RoaringBitmap;
+
+const FEW_MAX: usize = 256;
+
+#[derive(Default)]
+pub(crate) enum IdSet {
+    #[default]
+    Empty,
+    One(u32),
+    /// Sorted.
+    Few(Vec<u32>),
+    Many(Box<RoaringBitmap>),
+}
+
+impl IdSet {
+    pub(super) fn is_empty(&self) -> bool {
+        matches!(self, IdSet::Empty)
+    }
+
+    pub(super) fn insert(&mut self, id: u32) {
+        match self {
+            IdSet::Empty => *self = IdSet::One(id),
+            IdSet::One(only) if *only == id => {}
+            IdSet::One(only) => *self = IdSet::Few(vec![id.min(*only), id.max(*only)]),
+            IdSet::Few(ids) if ids.len() == FEW_MAX => {
+                *self = IdSet::Many(Box::new(ids.iter().copied().chain([id]).collect()))
+            }
+            IdSet::Few(ids) if ids.last() < Some(&id) => ids.push(id),
+            IdSet::Few(ids) => {
+                if let Err(at) = ids.binary_search(&id) {
+                    ids.insert(at, id);
+                }
+            }
+            IdSet::Many(ids) => drop(ids.try_push(id).is_ok() || ids.insert(id)),
+        }
+    }
+
+    pub(super) fn remove(&mut self, id: u32) {
+        match self {
+            IdSet::One(only) if *only == id => *self = IdSet::Empty,
+            IdSet::Empty | IdSet::One(_) => {}
+            IdSet::Few(ids) => {
+                if let Ok(at) = ids.binary_search(&id) {
+                    ids.remove(at);
+                }
+                match ids[..] {
+                    [only] => *self = IdSet::One(only),
+                    _ if ids.len() * 3 < ids.capacity() => {
+                        ids.shrink_to(ids.len().next_power_of_two())
+                    }
+                    _ => {}
+                }
+            }
+            IdSet::Many(ids) => {
+                if ids.remove(id) && ids.len() <= FEW_MAX as u64 / 2 {
+                    *self = IdSet::Few(ids.iter().collect());
+                }
+            }
+        }
+    }
+
+    #[inline]
+    pub(super) fn append_to(&self, out: &mut Vec<u32>) {
+        match self {
+            IdSet::Empty => {}
+            IdSet::One(id) => out.push(*id),
+            IdSet::Few(ids) => out.extend_from_slice(ids),
+            IdSet::Many(ids) => out.extend(ids.iter()),
+        }
+    }
+
+    pub(crate) fn intersects(&self, other: &RoaringBitmap) -> bool {
+        match self {
+            IdSet::Empty => false,
+            IdSet::One(id) => other.contains(*id),
+            IdSet::Few(ids) => ids.iter().any(|it| other.contains(*it)),
+            IdSet::Many(ids) => !ids.is_disjoint(other),
+        }
+    }
+}
+
+/// Builds a bitmap from numbers in any order.
+#[derive(Default)]
+pub(crate) struct Union {
+    merged: RoaringBitmap,
+    loose: Vec<u32>,
+}
+
+impl Union {
+    const LOOSE_MAX: usize = 1 << 14;
+
+    pub(crate) fn add(&mut self, set: &IdSet) {
+        match set {
+            IdSet::Many(ids) if self.merged.is_empty() || ids.len() >= Union::LOOSE_MAX as u64 => {
+                self.merged |= &**ids
+            }
+            _ => set.append_to(&mut self.loose),
+        }
+        self.extend([]);
+    }
+
+    pub(crate) fn extend(&mut self, ids: impl IntoIterator<Item = u32>) {
+        self.loose.extend(ids);
+        if self.loose.len() >= Union::LOOSE_MAX {
+            self.merge();
+        }
+    }
+
+    fn merge(&mut self) {
+        let size = self.loose.iter().max().map_or(0, |it| *it as usize / 8 + 1);
+        // Setting bits is faster than sorting, unless they are sparse.
+        if size < 64 * self.loose.len() {
+            let mut bytes = vec![0_u8; size];
+            self.loose
+                .drain(..)
+                .for_each(|id| bytes[id as usize / 8] |= 1 << (id % 8));
+            self.merged |= RoaringBitmap::from_lsb0_bytes(0, &bytes);
+        } else {
+            self.loose.sort_unstable();
+            self.merged |= RoaringBitmap::from_iter(self.loose.drain(..));
+        }
+    }
+
+    pub(crate) fn finish(mut self) -> RoaringBitmap {
+        self.merge();
+        self.merged
+    }
+}

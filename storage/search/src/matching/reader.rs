@@ -1,0 +1,240 @@
+//! A query's access to an index and its keys, which it must not hold across a pause.
+
+use std::cell::RefCell;
+use std::ops::ControlFlow;
+use std::rc::Rc;
+use std::task::{Poll, ready};
+
+use almandine_storage::tier::{Reads, Window};
+use almandine_storage::{Db, ValueRef, prefetch};
+use roaring::RoaringBitmap;
+
+use crate::error::{Result, error, shown};
+use crate::index::{Changed, Contents, Host, Index, Record};
+use crate::pace::{Pace, yield_if};
+use crate::schema::Document;
+
+/// Documents that are prefetched, or read from the tier, together.
+const BATCH: usize = 64;
+
+/// What the running task works with.
+pub(crate) struct Workspace {
+    pub(crate) host: Rc<Host>,
+    pub(crate) pace: Pace,
+    /// Database 0 during a task's turn.
+    pub(crate) db: RefCell<Db>,
+}
+
+pub(crate) struct Reader<'a> {
+    pub(crate) space: &'a Workspace,
+    index: &'a RefCell<Index>,
+    pub(super) changed: Rc<Changed>,
+}
+
+/// A document in its current state.
+pub(super) struct Candidate<'a> {
+    pub(super) id: u32,
+    pub(super) key: &'a [u8],
+    pub(super) record: &'a Record,
+    pub(super) length: u32,
+    pub(super) has_changed: bool,
+    pub(super) contents: &'a Contents,
+    /// Present with [`Access::Values`].
+    pub(super) document: Option<Document<'a>>,
+}
+
+/// What a visit needs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Access {
+    /// Only the index, and about this many passes over each record.
+    Records(usize),
+    Values,
+}
+
+pub(super) type Visitor<'v> = dyn FnMut(&Candidate<'_>) -> Result<ControlFlow<()>> + 'v;
+pub(super) const CONTINUE: Result<ControlFlow<()>> = Ok(ControlFlow::Continue(()));
+
+impl<'a> Reader<'a> {
+    /// Waits until the index reflects every earlier write and expiry, and helps it to.
+    pub(crate) async fn open(
+        space: &'a Workspace,
+        index: &'a RefCell<Index>,
+    ) -> Result<Reader<'a>> {
+        let (mark, now_ms) = (index.borrow().backlog.mark(), space.host.now_ms.get());
+        let caught_up = std::future::poll_fn(|task| {
+            while ready!(
+                index
+                    .borrow_mut()
+                    .catch_up(&space.db.borrow(), mark, now_ms)
+            ) {
+                if space.pace.is_over() {
+                    task.waker().wake_by_ref();
+                    return Poll::Pending;
+                }
+            }
+            Poll::Ready(())
+        });
+        caught_up.await;
+        if let Some(key) = index.borrow().failures.unreadable.first() {
+            return Err(error!(
+                "IOERR the index lacks the key '{}', whose value in the tier is unreadable",
+                shown(key)
+            ));
+        }
+        Ok(Reader {
+            space,
+            index,
+            changed: index.borrow_mut().watch(),
+        })
+    }
+
+    /// Like [`Reader::open`], but only for the rest of the time slice.
+    pub(crate) fn catch_up_briefly(space: &Workspace, index: &RefCell<Index>) {
+        let (mut index, db) = (index.borrow_mut(), space.db.borrow());
+        let mark = index.backlog.mark();
+        while index.catch_up(&db, mark, i64::MAX) == Poll::Ready(true) && !space.pace.is_over() {}
+    }
+
+    pub(crate) fn with<T>(&self, read: impl FnOnce(&Contents) -> T) -> T {
+        read(&self.index.borrow().contents)
+    }
+
+    pub(crate) fn pause(&self) -> impl Future<Output = ()> + use<> {
+        self.space.pace.pause()
+    }
+
+    /// Visits those of the documents that still exist.
+    pub(super) async fn visit(
+        &self,
+        ids: &mut dyn Iterator<Item = u32>,
+        access: Access,
+        visitor: &mut Visitor<'_>,
+    ) -> Result<()> {
+        let (mut batch, mut reads) = (Vec::with_capacity(BATCH), Reads::default());
+        loop {
+            batch.extend((&mut *ids).take(BATCH - batch.len()));
+            if batch.is_empty() {
+                return Ok(());
+            }
+            let count = self.fetch(&batch, access, &mut reads);
+            reads.done().await;
+            let mut rest = &batch[..count];
+            while !rest.is_empty() {
+                let ControlFlow::Continue(is_over) =
+                    self.visit_slice(&mut rest, access, &reads, visitor)?
+                else {
+                    return Ok(());
+                };
+                yield_if(is_over).await;
+            }
+            batch.drain(..count);
+        }
+    }
+
+    /// Starts to fetch a part of the batch, and returns its length.
+    fn fetch(&self, batch: &[u32], access: Access, reads: &mut Reads) -> usize {
+        let (index, db) = (self.index.borrow(), self.space.db.borrow());
+        let entries = batch.iter().map(|id| index.contents.documents.entry(*id));
+        if access != Access::Values {
+            entries
+                .filter_map(|it| it.value.record.as_ref())
+                .for_each(|it| prefetch::read_start(it.bytes()));
+            return batch.len();
+        }
+        let mut window = Window::default();
+        let values = Vec::from_iter(
+            entries
+                .map(|it| db.cold(&it.name))
+                .take_while(|it| it.is_none_or(|cold| window.admit(cold))),
+        );
+        reads.request(values.iter().copied().flatten());
+        values.len()
+    }
+
+    /// Continues with whether the time slice is over.
+    fn visit_slice(
+        &self,
+        ids: &mut &[u32],
+        access: Access,
+        reads: &Reads,
+        visitor: &mut Visitor<'_>,
+    ) -> Result<ControlFlow<(), bool>> {
+        let (index, db, changed) = (
+            self.index.borrow(),
+            self.space.db.borrow(),
+            self.changed.borrow(),
+        );
+        let (contents, now_ms, has_changes) = (
+            &index.contents,
+            self.space.host.now_ms.get(),
+            !changed.is_empty(),
+        );
+        while let Some(&id) = ids.split_off_first() {
+            let entry = contents.documents.entry(id);
+            let Some(record) = &entry.value.record else {
+                continue;
+            };
+            let thawed;
+            let value = match (access == Access::Values)
+                .then(|| db.stored(&entry.name))
+                .flatten()
+                .map(|it| it.value)
+            {
+                Some(ValueRef::Cold(cold)) => {
+                    thawed = reads.value(cold)?;
+                    Some(thawed.as_value_ref())
+                }
+                value => value,
+            };
+            let (document, has_changed) = (
+                value.and_then(|it| Document::new(it, now_ms)),
+                has_changes && changed.contains(id),
+            );
+            if access == Access::Values && document.is_none() {
+                continue;
+            }
+            if visitor(&Candidate {
+                id,
+                key: &entry.name,
+                record,
+                length: entry.value.length,
+                has_changed,
+                contents,
+                document,
+            })?
+            .is_break()
+            {
+                return Ok(ControlFlow::Break(()));
+            }
+            let is_over = match access {
+                Access::Records(passes) if !has_changed => self
+                    .space
+                    .pace
+                    .is_over_after(passes * (32 + record.bytes().len() / 4)),
+                _ => self.space.pace.is_over(),
+            };
+            if is_over {
+                return Ok(ControlFlow::Continue(true));
+            }
+        }
+        Ok(ControlFlow::Continue(false))
+    }
+
+    pub(super) async fn filter(
+        &self,
+        ids: &RoaringBitmap,
+        passes: usize,
+        accepts: &dyn Fn(&Candidate<'_>) -> bool,
+    ) -> Result<RoaringBitmap> {
+        let mut kept = RoaringBitmap::new();
+        let mut visitor = |it: &Candidate<'_>| {
+            if accepts(it) {
+                kept.insert(it.id);
+            }
+            CONTINUE
+        };
+        self.visit(&mut ids.iter(), Access::Records(passes), &mut visitor)
+            .await?;
+        Ok(kept)
+    }
+}

@@ -1,0 +1,249 @@
+//! GROUPBY and its reducers.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use super::Role;
+use super::sorter::Rank;
+use crate::error::{Result, ensure};
+use crate::memory::{Held, Pool};
+use crate::plan::{Direction, Group, KEY, Reducer, Statistic};
+use crate::value::{Row, Value, size_of_row};
+
+/// Lists in the keys put a row in one group for each combination of their items.
+const COMBINATIONS_MAX: usize = 1 << 14;
+
+pub(super) struct Groups<'a> {
+    step: &'a Group,
+    /// A shard yields [`Moments`] instead of results, and a merge reads them.
+    role: Role,
+    width: usize,
+    groups: Held<BTreeMap<Row, Vec<State>>>,
+    pool: Rc<Pool>,
+}
+
+/// What a reducer has seen. Each uses one member.
+#[derive(Default)]
+struct State {
+    moments: Moments,
+    numbers: Vec<f64>,
+    distinct: BTreeSet<Value>,
+    first: Option<Box<(Rank, Value, Value)>>,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+struct Moments {
+    count: f64,
+    sum: f64,
+    min: f64,
+    max: f64,
+    /// The sum of the squared differences from the mean.
+    squares: f64,
+}
+
+impl Moments {
+    fn of(number: f64) -> Moments {
+        Moments {
+            count: 1.0,
+            sum: number,
+            min: number,
+            max: number,
+            squares: 0.0,
+        }
+    }
+
+    fn merge(&mut self, other: Moments) {
+        if self.count == 0.0 {
+            *self = other;
+        } else if other.count > 0.0 {
+            let (count, gap) = (
+                self.count + other.count,
+                self.sum / self.count - other.sum / other.count,
+            );
+            self.squares += other.squares + gap * gap * self.count * other.count / count;
+            (self.count, self.sum) = (count, self.sum + other.sum);
+            (self.min, self.max) = (self.min.min(other.min), self.max.max(other.max));
+        }
+    }
+
+    fn get(self, statistic: Statistic) -> f64 {
+        match statistic {
+            Statistic::Count => self.count,
+            Statistic::Sum => self.sum,
+            Statistic::Min => self.min,
+            Statistic::Max => self.max,
+            Statistic::Mean => self.sum / self.count.max(1.0),
+            Statistic::Deviation => (self.squares / (self.count - 1.0).max(1.0)).sqrt(),
+        }
+    }
+
+    fn encode(self) -> Value {
+        Value::List(
+            [self.count, self.sum, self.min, self.max, self.squares]
+                .map(Value::Number)
+                .into(),
+        )
+    }
+
+    fn decode(value: &Value) -> Moments {
+        let [count, sum, min, max, squares] =
+            std::array::from_fn(|at| value.items().get(at).and_then(Value::number).unwrap_or(0.0));
+        Moments {
+            count,
+            sum,
+            min,
+            max,
+            squares,
+        }
+    }
+}
+
+impl State {
+    /// Returns the bytes by which the state has grown.
+    fn add(&mut self, reducer: Reducer, row: &[Value]) -> usize {
+        match reducer {
+            Reducer::Statistic(input, _) => {
+                self.moments.merge(
+                    input
+                        .map_or(Some(0.0), |it| row[it].number())
+                        .map(Moments::of)
+                        .unwrap_or_default(),
+                );
+                0
+            }
+            Reducer::Quantile(input, _) => {
+                self.numbers.extend(row[input].number());
+                size_of::<f64>()
+            }
+            Reducer::CountDistinct(input) | Reducer::ToList(input) => {
+                let items = row[input].items().iter();
+                items
+                    .filter(|it| it.exists() && self.distinct.insert(Value::clone(it)))
+                    .map(|it| 2 * it.size())
+                    .sum()
+            }
+            Reducer::First(input, by) => {
+                let (column, direction) = by.unwrap_or((KEY, Direction::Ascending));
+                let new = (
+                    Rank(row[column].clone(), direction),
+                    row[KEY].clone(),
+                    row[input].clone(),
+                );
+                let before = self.first.as_ref().map_or(0, |it| it.2.size());
+                if self.first.as_ref().is_some_and(|it| **it <= new) {
+                    return 0;
+                }
+                self.first
+                    .insert(Box::new(new))
+                    .2
+                    .size()
+                    .saturating_sub(before)
+            }
+        }
+    }
+
+    fn finish(mut self, reducer: Reducer, pool: &Pool) -> Value {
+        match reducer {
+            Reducer::Statistic(_, statistic) => Value::Number(self.moments.get(statistic)),
+            Reducer::Quantile(..) if self.numbers.is_empty() => Value::Number(f64::NAN),
+            Reducer::Quantile(_, share) => {
+                let rank = (share * self.numbers.len() as f64).ceil() as usize;
+                Value::Number(
+                    *self
+                        .numbers
+                        .select_nth_unstable_by(rank.saturating_sub(1), f64::total_cmp)
+                        .1,
+                )
+            }
+            Reducer::CountDistinct(_) => {
+                let count = self.distinct.len();
+                pool.discard(self.distinct, count * size_of::<Value>());
+                Value::Number(count as f64)
+            }
+            Reducer::ToList(_) => Value::List(self.distinct.into_iter().collect()),
+            Reducer::First(..) => self
+                .first
+                .map(|it| it.2)
+                .filter(Value::exists)
+                .unwrap_or(Value::Null),
+        }
+    }
+}
+
+impl<'a> Groups<'a> {
+    /// Whether shards can reduce their own rows, instead of sending them all.
+    pub(super) fn can_split(step: &Group) -> bool {
+        step.reducers
+            .iter()
+            .all(|it| matches!(it.0, Reducer::Statistic(..)))
+    }
+
+    pub(super) fn new(step: &'a Group, role: Role, pool: &Rc<Pool>) -> Self {
+        Groups {
+            step,
+            role,
+            width: 0,
+            groups: Held::new(pool),
+            pool: pool.clone(),
+        }
+    }
+
+    fn size(&self, key: &[Value]) -> usize {
+        size_of_row(key) + (1 + self.step.reducers.len()) * size_of::<State>()
+    }
+
+    pub(super) fn push(&mut self, row: &[Value]) -> Result<()> {
+        self.width = row.len();
+        let lists = self.step.keys.iter().map(|it| row[*it].items());
+        let combinations = lists
+            .clone()
+            .fold(1, |count, it| it.len().max(1).saturating_mul(count));
+        ensure!(
+            combinations <= COMBINATIONS_MAX,
+            "A row is limited to {COMBINATIONS_MAX} groups"
+        );
+        for mut combination in 0..combinations {
+            let key = Vec::from_iter(lists.clone().map(|items| {
+                let item = items.get(combination % items.len().max(1));
+                combination /= items.len().max(1);
+                item.filter(|it| it.exists())
+                    .cloned()
+                    .unwrap_or(Value::Null)
+            }));
+            let (size, mut growth) = (self.size(&key), 0);
+            let states = self.groups.entry(key).or_insert_with(|| {
+                growth = size;
+                self.step
+                    .reducers
+                    .iter()
+                    .map(|_| State::default())
+                    .collect()
+            });
+            for (state, &(reducer, output)) in states.iter_mut().zip(&self.step.reducers) {
+                match self.role {
+                    Role::Merge => state.moments.merge(Moments::decode(&row[output])),
+                    Role::Shard | Role::Whole => growth += state.add(reducer, row),
+                }
+            }
+            self.groups.charge(growth)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn pop(&mut self) -> Option<Row> {
+        let ((key, states), mut row) = (self.groups.pop_first()?, vec![Value::Missing; self.width]);
+        let size = self.size(&key);
+        self.groups.refund(size);
+        for (value, column) in key.into_iter().zip(&self.step.keys) {
+            row[*column] = value;
+        }
+        for (state, &(reducer, output)) in states.into_iter().zip(&self.step.reducers) {
+            row[output] = if self.role == Role::Shard {
+                state.moments.encode()
+            } else {
+                state.finish(reducer, &self.pool)
+            };
+        }
+        Some(row)
+    }
+}

@@ -1,0 +1,182 @@
+//! Assigns a column to each property that a command names.
+
+use almandine_storage::Kind;
+
+use super::{Format, Layout};
+use crate::error::{Result, ensure, error, shown};
+use crate::query::Dialect;
+use crate::schema::{Definition, Rendering, Selector, Type};
+use crate::words::Words;
+
+pub(crate) const KEY: usize = 0;
+pub(crate) const SCORE: usize = 1;
+const COLUMNS_MAX: usize = 1100;
+
+/// Where a row gets a value from.
+#[derive(Debug)]
+pub(crate) enum Origin {
+    Key,
+    Score,
+    /// A later step.
+    Computed,
+    Distance {
+        branch: usize,
+        target: usize,
+    },
+    /// The index's first number of a field.
+    Number(usize),
+    /// The index's copy of a SORTABLE field.
+    Copy(usize),
+    Selected(Selector, Rendering),
+    Everything(Rendering),
+}
+
+impl Origin {
+    pub(crate) fn needs_value(&self) -> bool {
+        matches!(self, Origin::Selected(..) | Origin::Everything(_))
+    }
+}
+
+pub(super) struct Columns<'a> {
+    definition: &'a Definition,
+    rendering: Rendering,
+    origins: Vec<Origin>,
+    /// The properties that the current step can name, which the reply shows in this order.
+    pub(super) properties: Vec<(Vec<u8>, usize)>,
+    everything: Option<usize>,
+    /// Whether rows stand for groups instead of keys.
+    pub(super) is_grouped: bool,
+    pub(super) uses_score: bool,
+}
+
+pub(super) fn bare(name: &[u8]) -> &[u8] {
+    name.strip_prefix(b"@").unwrap_or(name)
+}
+
+impl<'a> Columns<'a> {
+    pub(super) fn new(definition: &'a Definition, dialect: Dialect) -> Self {
+        Columns {
+            definition,
+            rendering: if dialect == Dialect::Three {
+                Rendering::Array
+            } else {
+                Rendering::First
+            },
+            origins: vec![Origin::Key, Origin::Score],
+            properties: Vec::new(),
+            everything: None,
+            is_grouped: false,
+            uses_score: false,
+        }
+    }
+
+    pub(super) fn add(&mut self, origin: Origin) -> Result<usize> {
+        ensure!(
+            self.origins.len() < COLUMNS_MAX,
+            "A query is limited to {COLUMNS_MAX} properties"
+        );
+        self.origins.push(origin);
+        Ok(self.origins.len() - 1)
+    }
+
+    pub(super) fn name(&mut self, name: &[u8], column: usize) -> Result<usize> {
+        ensure!(
+            self.properties.len() < COLUMNS_MAX,
+            "A query is limited to {COLUMNS_MAX} properties"
+        );
+        match self.properties.iter_mut().find(|it| it.0 == name) {
+            Some(property) => property.1 = column,
+            None => self.properties.push((name.to_vec(), column)),
+        }
+        Ok(column)
+    }
+
+    pub(super) fn show(&mut self, name: &[u8], origin: Origin) -> Result<usize> {
+        let column = self.add(origin)?;
+        self.name(name, column)
+    }
+
+    fn find(&mut self, name: &[u8]) -> Option<usize> {
+        let builtin = match name {
+            b"__key" => Some(KEY),
+            b"__score" => Some(SCORE),
+            _ => None,
+        };
+        let named = self
+            .properties
+            .iter()
+            .find(|it| it.0 == name)
+            .map(|it| it.1);
+        named
+            .or(builtin.filter(|_| !self.is_grouped))
+            .inspect(|it| self.uses_score |= *it == SCORE)
+    }
+
+    /// Returns the column of a property that a step uses. A field that has not been loaded comes from the index if possible.
+    pub(super) fn resolve(&mut self, name: &[u8]) -> Result<usize> {
+        let (name, fields) = (bare(name), &self.definition.fields);
+        if let Some(column) = self.find(name) {
+            return Ok(column);
+        }
+        let origin = match self.definition.field(name).filter(|_| !self.is_grouped) {
+            Some(field) if matches!(fields[field].kind, Type::Numeric) => Origin::Number(field),
+            Some(field) if fields[field].is_copied() => Origin::Copy(field),
+            None if self.everything.is_none() => {
+                return Err(error!(
+                    "Property `{}` not loaded nor in schema",
+                    shown(name)
+                ));
+            }
+            _ => Origin::Selected(self.definition.selector(name)?, Rendering::First),
+        };
+        self.show(name, origin)
+    }
+
+    /// Returns a column with the value that the key has.
+    pub(super) fn load(&mut self, name: &[u8]) -> Result<usize> {
+        let field = self.definition.field(name);
+        let origin = match (field, self.find(name)) {
+            (None, Some(column)) => return Ok(column),
+            (Some(field), _)
+                if self.definition.kind == Kind::Hash
+                    && matches!(self.definition.fields[field].kind, Type::Numeric) =>
+            {
+                Origin::Number(field)
+            }
+            _ => Origin::Selected(self.definition.selector(name)?, self.rendering),
+        };
+        self.add(origin)
+    }
+
+    /// Loads a list of `field [AS name]`, and returns the names.
+    pub(super) fn load_list<'w>(&mut self, mut words: Words<'w>) -> Result<Vec<&'w [u8]>> {
+        let mut names = Vec::new();
+        while !words.is_empty() {
+            let field = bare(words.value("LOAD")?);
+            let (name, column) = (words.optional("AS")?.unwrap_or(field), self.load(field)?);
+            self.name(name, column)?;
+            names.push(name);
+        }
+        Ok(names)
+    }
+
+    pub(super) fn load_everything(&mut self) -> Result<()> {
+        self.everything = Some(self.add(Origin::Everything(self.rendering))?);
+        Ok(())
+    }
+
+    pub(super) fn start_group(&mut self, properties: Vec<(Vec<u8>, usize)>) {
+        (self.properties, self.everything, self.is_grouped) = (properties, None, true);
+    }
+
+    pub(super) fn finish(self, format: Format) -> (Vec<Origin>, Layout) {
+        (
+            self.origins,
+            Layout {
+                format,
+                properties: self.properties,
+                everything: self.everything,
+            },
+        )
+    }
+}

@@ -1,0 +1,380 @@
+//! Parses the conditions of a query: words, tags, ranges, circles and vectors.
+
+use std::ops::RangeInclusive;
+
+use super::parse::{Parsed, Parser};
+use super::{Dialect, Leaf, Node, Pattern, Proximity, Target};
+use crate::error::{Result, ensure, error, shown};
+use crate::geo::Circle;
+use crate::schema::{Flag, Type};
+use crate::text::{self, is_letter, lowercase, unescape};
+use crate::words;
+
+/// The limit on wildcard and fuzzy patterns, in bytes.
+const PATTERN_MAX: usize = 256;
+
+/// Parses two bounds. One that starts with `(` is exclusive.
+pub(crate) fn range(min: &[u8], max: &[u8]) -> Result<RangeInclusive<f64>> {
+    let bound = |text: &[u8], inward: fn(f64) -> f64| {
+        let number = match text.strip_prefix(b"(") {
+            Some(rest) => words::number(rest).map(inward),
+            None => words::number(text),
+        };
+        number.ok_or_else(|| error!("Syntax error: `{}` is not a number", shown(text)))
+    };
+    Ok(bound(min, f64::next_up)?..=bound(max, f64::next_down)?)
+}
+
+fn affixed(text: Vec<u8>, is_open: (bool, bool)) -> Pattern {
+    match is_open {
+        (false, false) => Pattern::Exact(text),
+        (false, true) => Pattern::Prefix(text),
+        (true, false) => Pattern::Suffix(text),
+        (true, true) => Pattern::Infix(text),
+    }
+}
+
+impl<'a> Parser<'a> {
+    pub(super) fn clause(&mut self) -> Parsed {
+        if self.take("(") {
+            let inner = self.group()?;
+            self.require(")")?;
+            return Ok(inner);
+        } else if self.take("@") {
+            return self.field_clause();
+        } else if self.take("ismissing(") {
+            return self.missing().map(Some);
+        }
+        let pattern = match self.skip_spaces() {
+            [b'"' | b'\'', ..] => return self.quoted().and_then(|it| self.phrase(it)).map(Some),
+            [b'w', b'\'', ..] => Pattern::Glob(lowercase(&self.glob()?).into_owned()),
+            [b'%', ..] => self.fuzzy()?,
+            [b'*', rest @ ..] if text::span(rest, |it| is_letter(it) || it == b'$') == 0 => {
+                return self.require("*").map(|()| Some(Node::All));
+            }
+            _ => return self.word(),
+        };
+        Ok(Some(Node::Leaf(self.text_leaf(pattern))))
+    }
+
+    fn text_leaf(&mut self, pattern: Pattern) -> usize {
+        self.query.leaves.push(Leaf {
+            fields: self.fields.clone(),
+            patterns: vec![pattern],
+            is_text: true,
+        });
+        self.query.leaves.len() - 1
+    }
+
+    /// Reads a word or a parameter.
+    fn term(&mut self) -> Result<Vec<u8>> {
+        let (start, is_parameter) = (self.at, self.take_adjacent("$"));
+        match self.run(is_letter) {
+            [] => Err(self.error()),
+            _ if is_parameter => Ok(self.substitute(&self.text[start..self.at])?.to_vec()),
+            word => Ok(unescape(word).into_owned()),
+        }
+    }
+
+    fn word(&mut self) -> Parsed {
+        let (start, is_suffix) = (self.at, self.take_adjacent("*"));
+        let word = lowercase(&self.term()?).into_owned();
+        // Documents have a decimal number as two words.
+        if matches!(
+            self.text[self.at - 1..],
+            [b'0'..=b'9', b'.', b'0'..=b'9', ..]
+        ) {
+            self.run(|it| is_letter(it) || it == b'.');
+            return self.phrase(&self.text[start..self.at]).map(Some);
+        }
+        let pattern = match affixed(word, (is_suffix, self.take_adjacent("*"))) {
+            Pattern::Exact(word)
+                if self.text[start] != b'$' && self.definition.stop_words.contains(&word) =>
+            {
+                return Ok(None);
+            }
+            Pattern::Exact(word) if !self.options.is_verbatim => Pattern::Stemmed {
+                stem: text::stem(
+                    &word,
+                    self.options.language.unwrap_or(self.definition.language),
+                ),
+                word,
+            },
+            other => other,
+        };
+        Ok(Some(Node::Leaf(self.text_leaf(pattern))))
+    }
+
+    /// Reads the text between the next byte and its next occurrence.
+    fn quoted(&mut self) -> Result<&'a [u8]> {
+        let quote = self.text[self.at];
+        self.at += 1;
+        let text = self.run(|it| it != quote);
+        self.require(if quote == b'"' { "\"" } else { "'" })?;
+        Ok(text)
+    }
+
+    fn phrase(&mut self, text: &[u8]) -> Result<Node> {
+        let mut words = Vec::new();
+        if text.is_empty() {
+            self.require_empty_values(&self.fields)?;
+            words.push(Vec::new());
+        }
+        text::for_each_word(text, |word| {
+            words.extend((!self.definition.stop_words.contains(word)).then(|| word.to_vec()))
+        });
+        words.iter().try_for_each(|_| self.count_clause())?;
+        let leaves = Vec::from_iter(
+            words
+                .into_iter()
+                .map(|word| self.text_leaf(Pattern::Exact(word))),
+        );
+        Ok(match leaves[..] {
+            [] => Node::Nothing,
+            [leaf] => Node::Leaf(leaf),
+            _ => Node::Phrase(
+                leaves,
+                Proximity {
+                    slop: Some(0),
+                    is_ordered: true,
+                },
+            ),
+        })
+    }
+
+    fn require_empty_values(&self, fields: &[usize]) -> Result<()> {
+        let are_indexed = fields.is_empty()
+            || fields
+                .iter()
+                .any(|it| self.definition.fields[*it].has(Flag::IndexEmpty));
+        ensure!(
+            are_indexed,
+            "Use `INDEXEMPTY` in field creation in order to index and query for empty strings"
+        );
+        Ok(())
+    }
+
+    /// Reads `w'pattern'`, in which only `*` and `?` are special.
+    fn glob(&mut self) -> Result<Vec<u8>> {
+        self.at += 1;
+        let mut rest = self.quoted().and_then(|it| self.substitute(it))?;
+        ensure!(
+            rest.len() <= PATTERN_MAX,
+            "A wildcard pattern is limited to {PATTERN_MAX} bytes"
+        );
+        let mut glob = Vec::new();
+        loop {
+            let plain = text::span(rest, |it| it != b'[');
+            glob.extend_from_slice(&rest[..plain]);
+            let Some(after) = rest.get(plain + 1..) else {
+                return Ok(glob);
+            };
+            glob.extend(b"\\[");
+            rest = after;
+        }
+    }
+
+    fn fuzzy(&mut self) -> Result<Pattern> {
+        let edits = (0..3).take_while(|_| self.take("%")).count();
+        let word = self.term()?;
+        ensure!(
+            word.len() <= PATTERN_MAX,
+            "A fuzzy word is limited to {PATTERN_MAX} bytes"
+        );
+        (0..edits).try_for_each(|_| self.require("%"))?;
+        Ok(Pattern::Fuzzy(
+            String::from_utf8_lossy(&lowercase(&word)).chars().collect(),
+            edits,
+        ))
+    }
+
+    /// Reads a field's name. In dialect 1, an unknown field matches nothing.
+    fn field(&mut self) -> Result<Option<usize>> {
+        let (start, name) = (self.at - 1, unescape(self.run(is_letter)));
+        let field = self.definition.field(&name);
+        ensure!(!name.is_empty(), "{}", self.error());
+        ensure!(
+            field.is_some() || self.options.dialect == Dialect::One,
+            "Unknown field at offset {start} near {}",
+            shown(&name)
+        );
+        Ok(field)
+    }
+
+    /// Returns the field if it is indexed and has the type `wanted`.
+    fn typed(&self, field: Option<usize>, wanted: &str) -> Result<Option<usize>> {
+        let Some(it) = field.map(|it| &self.definition.fields[it]) else {
+            return Ok(None);
+        };
+        let fits = it.kind.name() == wanted;
+        ensure!(
+            fits || self.options.dialect == Dialect::One,
+            "Expected a {wanted} field at offset {} near {}",
+            self.at,
+            shown(&it.name)
+        );
+        Ok(field.filter(|_| fits && !it.has(Flag::NoIndex)))
+    }
+
+    fn missing(&mut self) -> Result<Node> {
+        self.require("@")?;
+        let field = self.field()?.ok_or_else(|| self.error())?;
+        self.require(")")?;
+        let it = &self.definition.fields[field];
+        ensure!(
+            it.has(Flag::IndexMissing),
+            "'ismissing' requires field '{}' to be defined with 'INDEXMISSING'",
+            shown(&it.name)
+        );
+        Ok(Node::Missing(field))
+    }
+
+    fn field_clause(&mut self) -> Parsed {
+        let mut named = std::collections::BTreeSet::from([self.field()?]);
+        while self.take_adjacent("|") {
+            named.insert(self.field()?);
+        }
+        let has_colon = self.take(":");
+        match (&Vec::from_iter(named)[..], self.skip_spaces()) {
+            (&[field], _) if !has_colon => self.comparison(field).map(Some),
+            (&[field], [b'{', ..]) => self.tags(field).map(Some),
+            (&[field], [b'[', ..]) => self.bracketed(field).map(Some),
+            (named, _) if has_colon => {
+                let fields = named
+                    .iter()
+                    .filter_map(|it| self.typed(*it, "TEXT").transpose())
+                    .collect::<Result<_>>()?;
+                let outer = std::mem::replace(&mut self.fields, fields);
+                let node = self.field_operand()?;
+                self.fields = outer;
+                ensure!(!matches!(node, Some(Node::All)), "{}", self.error());
+                Ok(node)
+            }
+            _ => Err(self.error()),
+        }
+    }
+
+    fn tags(&mut self, field: Option<usize>) -> Result<Node> {
+        let (fields, mut patterns) = (Vec::from_iter(self.typed(field, "TAG")?), Vec::new());
+        self.require("{")?;
+        while patterns.is_empty() || self.take("|") {
+            patterns.push(self.tag(&fields)?);
+        }
+        self.require("}")?;
+        self.query.leaves.push(Leaf {
+            fields,
+            patterns,
+            is_text: false,
+        });
+        Ok(Node::Leaf(self.query.leaves.len() - 1))
+    }
+
+    fn tag(&mut self, fields: &[usize]) -> Result<Pattern> {
+        let keeps_case = fields
+            .iter()
+            .any(|it| self.definition.fields[*it].has(Flag::CaseSensitive));
+        let fold = |text: &[u8]| {
+            if keeps_case {
+                text.to_vec()
+            } else {
+                lowercase(text).into_owned()
+            }
+        };
+        let is_suffix = self.take("*");
+        let text = match self.text[self.at..] {
+            [b'w', b'\'', ..] if !is_suffix => return Ok(Pattern::Glob(fold(&self.glob()?))),
+            [b'"' | b'\'', ..] => unescape(self.quoted()?).into_owned(),
+            [b'$', ..] if self.options.dialect != Dialect::One => self.term()?,
+            _ => match self.run(|it| !b"|{}*".contains(&it)) {
+                [] => return Err(self.error()),
+                text => unescape(text).into_owned(),
+            },
+        };
+        let is_prefix = self.take_adjacent("*");
+        if text.is_empty() {
+            self.require_empty_values(fields)?;
+        }
+        Ok(affixed(
+            fold(if is_prefix {
+                &text
+            } else {
+                text.trim_ascii_end()
+            }),
+            (is_suffix, is_prefix),
+        ))
+    }
+
+    /// Reads the words between brackets, with their parameters substituted.
+    pub(super) fn arguments(&mut self) -> Result<Vec<Vec<u8>>> {
+        self.require("[")?;
+        let mut arguments = Vec::new();
+        while !self.take("]") {
+            let mut word = Vec::from_iter(self.take("(").then_some(b'('));
+            word.extend(self.argument()?);
+            arguments.push(word);
+            self.take(",");
+        }
+        Ok(arguments)
+    }
+
+    pub(super) fn argument(&mut self) -> Result<Vec<u8>> {
+        self.skip_spaces();
+        match self.run(|it| !it.is_ascii_whitespace() && !b",;|()]}".contains(&it)) {
+            [] => Err(self.error()),
+            word @ [b'$', ..] => Ok(self.substitute(word)?.to_vec()),
+            [b'-', word @ ..] => Ok([b"-", self.substitute(word)?].concat()),
+            word => Ok(unescape(word).into_owned()),
+        }
+    }
+
+    fn range_of(&self, field: Option<usize>, min: &[u8], max: &[u8]) -> Result<Node> {
+        let range = range(min, max)?;
+        Ok(self
+            .typed(field, Type::Numeric.name())?
+            .map_or(Node::Nothing, |it| Node::Range(it, range)))
+    }
+
+    fn comparison(&mut self, field: Option<usize>) -> Result<Node> {
+        let operator = ["==", "!=", ">=", "<=", ">", "<"]
+            .into_iter()
+            .find(|it| self.take(it))
+            .ok_or_else(|| self.error())?;
+        let number = self.argument()?;
+        let exclusive = [b"(", &number[..]].concat();
+        match operator {
+            "==" => self.range_of(field, &number, &number),
+            "!=" => Ok(Node::Not(Box::new(self.range_of(field, &number, &number)?))),
+            ">=" => self.range_of(field, &number, b"inf"),
+            "<=" => self.range_of(field, b"-inf", &number),
+            ">" => self.range_of(field, &exclusive, b"inf"),
+            _ => self.range_of(field, b"-inf", &exclusive),
+        }
+    }
+
+    fn bracketed(&mut self, field: Option<usize>) -> Result<Node> {
+        match (&self.arguments()?[..], field) {
+            ([only], _) => self.range_of(field, only, only),
+            ([min, max], _) => self.range_of(field, min, max),
+            ([keyword, radius, blob], Some(field))
+                if keyword.eq_ignore_ascii_case(b"VECTOR_RANGE") =>
+            {
+                self.query.targets.push(Target::new(
+                    self.definition,
+                    &self.definition.fields[field].name,
+                    blob,
+                )?);
+                Ok(Node::Within(
+                    self.query.targets.len() - 1,
+                    words::amount(radius, "VECTOR_RANGE")? as f32,
+                ))
+            }
+            ([longitude, latitude, radius, unit], _) => {
+                let circle = Circle::parse([longitude, latitude, radius, unit])?;
+                Ok(self
+                    .typed(field, Type::Geo.name())?
+                    .map_or(Node::Nothing, |it| Node::Circle(it, circle)))
+            }
+            _ => Err(self.error()),
+        }
+    }
+}

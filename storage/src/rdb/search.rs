@@ -1,0 +1,256 @@
+//! Search index definitions in RDB files.
+//!
+//! Almandine stores the commands that create them in an AUX field, which other servers skip. The reader presents
+//! RediSearch's `ft_index0` data as such a field too. Whether an option is supported is decided when the commands run.
+
+use super::decoder::Decoder;
+use super::error::DecodeError;
+use super::input::Input;
+use super::module::module_opcode;
+
+/// The name of the AUX field. Its value is a series of RESP requests.
+pub const AUX_NAME: &[u8] = b"search-indexes";
+
+/// RediSearch 2.8 to 8.10.
+const VERSIONS: std::ops::RangeInclusive<u64> = 23..=27;
+const HAS_STOP_WORDS: u64 = 0x8;
+const HAS_SYNONYMS: u64 = 0x100;
+const IS_TEMPORARY: u64 = 0x200;
+const FIELD_OPTIONS: [(u64, &str); 8] = [
+    (0x1, "SORTABLE"),
+    (0x20, "UNF"),
+    (0x2, "NOSTEM"),
+    (0x4, "NOINDEX"),
+    (0x8, "PHONETIC"),
+    (0x40, "WITHSUFFIXTRIE"),
+    (0x100, "INDEXEMPTY"),
+    (0x200, "INDEXMISSING"),
+];
+const LANGUAGES: &str = "english arabic basque catalan chinese danish dutch finnish french german greek hindi hungarian italian \
+    indonesian irish lithuanian nepali norwegian portuguese romanian russian spanish swedish tamil turkish armenian serbian yiddish";
+/// Bounds the memory that a damaged count can claim.
+const COUNT_MAX: u64 = 1 << 16;
+const INVALID: DecodeError = DecodeError::Corrupt("invalid search index");
+
+type Words = Vec<Vec<u8>>;
+
+pub fn encode_commands(commands: &[Words]) -> Vec<u8> {
+    let mut out = Vec::new();
+    for words in commands {
+        out.extend(format!("*{}\r\n", words.len()).bytes());
+        for word in words {
+            out.extend([format!("${}\r\n", word.len()).as_bytes(), word, b"\r\n"].concat());
+        }
+    }
+    out
+}
+
+/// Reverses [`encode_commands`].
+pub fn decode_commands(mut rest: &[u8]) -> Option<Vec<Words>> {
+    let length = |rest: &mut &[u8], mark: char| {
+        let line = rest.split_off(..=rest.iter().position(|it| *it == b'\n')?)?;
+        str::from_utf8(line)
+            .ok()?
+            .strip_prefix(mark)?
+            .trim_end()
+            .parse::<u32>()
+            .ok()
+    };
+    let word = |rest: &mut &[u8]| {
+        let end = length(rest, '$')? as usize + 2;
+        Some(rest.split_off(..end)?.strip_suffix(b"\r\n")?.to_vec())
+    };
+    let mut commands = Vec::new();
+    while !rest.is_empty() {
+        commands.push(
+            (0..length(&mut rest, '*')?)
+                .map(|_| word(&mut rest))
+                .collect::<Option<_>>()?,
+        );
+    }
+    Some(commands)
+}
+
+fn words(text: &str) -> Words {
+    text.split(' ').map(Vec::from).collect()
+}
+
+fn counted(option: &str, list: Words) -> Words {
+    [words(&format!("{option} {}", list.len())), list].concat()
+}
+
+impl<I: Input> Decoder<I> {
+    /// Reads `count` of RediSearch's definitions, and returns the value for [`AUX_NAME`].
+    pub(super) fn search_indexes(
+        &mut self,
+        count: u64,
+        version: u64,
+    ) -> Result<Vec<u8>, DecodeError> {
+        if !VERSIONS.contains(&version) {
+            return Err(DecodeError::unsupported(format!(
+                "a search index in encoding {version}"
+            )));
+        }
+        let mut out = Vec::new();
+        for _ in 0..count {
+            out.extend(encode_commands(&self.search_index(version)?));
+        }
+        self.expect_opcode(module_opcode::END)?;
+        Ok(out)
+    }
+
+    fn search_index(&mut self, version: u64) -> Result<Vec<Words>, DecodeError> {
+        let (name, flags) = (self.c_string()?, self.module_uint()?);
+        let fields = self.repeated(|it| it.search_field(version))?.concat();
+        let mut create = vec![
+            "FT._CREATEIFNX".into(),
+            name.clone(),
+            "ON".into(),
+            self.c_string()?,
+        ];
+        create.extend(counted("PREFIX", self.repeated(Self::c_string)?));
+        for (option, default) in [
+            ("FILTER", ""),
+            ("LANGUAGE_FIELD", "__language"),
+            ("SCORE_FIELD", "__score"),
+            ("PAYLOAD_FIELD", "__payload"),
+        ] {
+            let value = self
+                .optional_string()?
+                .filter(|it| it != default.as_bytes());
+            create.extend(value.into_iter().flat_map(|it| [option.into(), it]));
+        }
+        create.extend(words(&format!(
+            "SCORE {} LANGUAGE {}",
+            self.module_double()?,
+            self.one_of(LANGUAGES)?
+        )));
+        // INDEXALL, which only speeds up `*`.
+        self.skip_uints(usize::from(version >= 24))?;
+        if flags & HAS_STOP_WORDS != 0 {
+            create.extend(counted("STOPWORDS", self.repeated(Self::c_string)?));
+        }
+        if flags & HAS_SYNONYMS != 0 && self.module_uint()? > 0 {
+            return Err(DecodeError::unsupported("a search index with synonyms"));
+        }
+        let seconds = self.module_uint()?;
+        if flags & IS_TEMPORARY != 0 {
+            create.extend(words(&format!("TEMPORARY {seconds}")));
+        }
+        let aliases =
+            self.repeated(|it| Ok(vec!["FT.ALIASUPDATE".into(), it.c_string()?, name.clone()]))?;
+        Ok([vec![[create, words("SCHEMA"), fields].concat()], aliases].concat())
+    }
+
+    fn search_field(&mut self, version: u64) -> Result<Words, DecodeError> {
+        let name = self.c_string()?;
+        let mut field = vec![
+            self.optional_string()?.unwrap_or_else(|| name.clone()),
+            "AS".into(),
+            name,
+        ];
+        let (kind, options) = (self.module_uint()?, self.module_uint()?);
+        // The position among the sortable fields.
+        self.skip_uints(1)?;
+        match kind {
+            1 => field.extend(words(&format!(
+                "TEXT WEIGHT {}",
+                self.skip_uints(1)?.module_double()?
+            ))),
+            2 => field.push("NUMERIC".into()),
+            4 => field.push("GEO".into()),
+            8 => {
+                field.extend(words(if self.module_uint()? & 1 == 1 {
+                    "TAG CASESENSITIVE SEPARATOR"
+                } else {
+                    "TAG SEPARATOR"
+                }));
+                field.push(self.c_string()?);
+            }
+            16 => field.extend(self.skip_uints(1)?.vector_field(version)?),
+            32 => {
+                return Err(DecodeError::unsupported(
+                    "a search index with a GEOSHAPE field",
+                ));
+            }
+            _ => return Err(INVALID),
+        }
+        field.extend(
+            FIELD_OPTIONS
+                .iter()
+                .filter(|it| options & it.0 != 0)
+                .map(|it| it.1.into()),
+        );
+        Ok(field)
+    }
+
+    fn vector_field(&mut self, version: u64) -> Result<Words, DecodeError> {
+        let has_graph = self.module_uint()? != 0;
+        if has_graph && self.module_uint()? != 1 {
+            return Err(DecodeError::unsupported(
+                "a search index with an SVS-VAMANA field",
+            ));
+        }
+        let element = self
+            .skip_uints(has_graph.into())?
+            .one_of("FLOAT32 FLOAT64 BFLOAT16 FLOAT16 INT8 UINT8")?;
+        let mut text = format!(
+            "TYPE {element} DIM {} DISTANCE_METRIC {}",
+            self.module_uint()?,
+            self.one_of("L2 IP COSINE")?
+        );
+        // Whether a document has several vectors, and the hints for allocation.
+        self.skip_uints(if version <= 24 {
+            3 - usize::from(has_graph)
+        } else {
+            1
+        })?;
+        if !has_graph {
+            return Ok(counted("VECTOR FLAT", words(&text)));
+        }
+        text += &format!(
+            " M {} EF_CONSTRUCTION {} EF_RUNTIME {}",
+            self.module_uint()?,
+            self.module_uint()?,
+            self.module_uint()?
+        );
+        if version >= 25 {
+            text += &format!(" EPSILON {}", self.module_double()?);
+        }
+        self.skip_uints(usize::from(version >= 27))?;
+        Ok(counted("VECTOR HNSW", words(&text)))
+    }
+
+    fn skip_uints(&mut self, count: usize) -> Result<&mut Self, DecodeError> {
+        for _ in 0..count {
+            self.module_uint()?;
+        }
+        Ok(self)
+    }
+
+    fn one_of(&mut self, names: &'static str) -> Result<&'static str, DecodeError> {
+        names.split(' ').nth(self.module_narrow()?).ok_or(INVALID)
+    }
+
+    fn repeated<T>(
+        &mut self,
+        read: impl Fn(&mut Self) -> Result<T, DecodeError>,
+    ) -> Result<Vec<T>, DecodeError> {
+        match self.module_uint()? {
+            count @ ..=COUNT_MAX => (0..count).map(|_| read(self)).collect(),
+            _ => Err(INVALID),
+        }
+    }
+
+    fn c_string(&mut self) -> Result<Vec<u8>, DecodeError> {
+        let mut text = self.module_bytes()?.into_vec();
+        text.pop_if(|it| *it == 0);
+        Ok(text)
+    }
+
+    fn optional_string(&mut self) -> Result<Option<Vec<u8>>, DecodeError> {
+        (self.module_uint()? != 0)
+            .then(|| self.c_string())
+            .transpose()
+    }
+}

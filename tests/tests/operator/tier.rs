@@ -83,6 +83,8 @@ fn fill(node: &ServerProcess, count: usize) -> usize {
 #[test]
 fn only_commands_that_need_a_value_read_it_and_only_undeclared_keys_block() {
     let node = TestNode::start_with(ALL_COLD);
+    // The harness's first PING may have received -LOADING.
+    call(&node, "CONFIG RESETSTAT");
     let reads = || ["tier_reads", "tier_blocking_reads"].map(|it| figure(&node, it));
     call(
         &node,

@@ -154,6 +154,9 @@ impl<H: Handlers> Command<H> {
     /// Returns the legacy `(first key, last key, step)` triple, or zeros if no such range applies. A negative last key
     /// counts from the end.
     pub fn key_range(&self) -> (i32, i32, i32) {
+        if self.traits.contains(Traits::FEIGNS_KEY) {
+            return (1, 1, 1);
+        }
         let ranges = self.keys.iter().filter_map(KeySpec::range);
         if let [spec] = self.keys {
             return spec.range().unwrap_or_default();
@@ -255,6 +258,8 @@ bitflags::bitflags! {
         const CONVERTS_VALUE = 1 << 17;
         /// Fails without any effect if its value is cold, which saves looking up a hot key twice.
         const DECLINES_COLD = 1 << 18;
+        /// Any node serves it, but COMMAND reports its first argument as a key. Otherwise redis-py cannot choose a node.
+        const FEIGNS_KEY = 1 << 19;
     }
 }
 

@@ -8,7 +8,7 @@
 //!                query, expression
 //! ```
 //!
-//! Only the [`Catalog`] is authoritative. [`Indexes`] derives everything else from the keys.
+//! Architecture invariant: only the [`Catalog`] is authoritative. [`Indexes`] derives everything else from the keys.
 
 mod error;
 mod expression;

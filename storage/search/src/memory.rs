@@ -15,8 +15,8 @@ const GARBAGE_MIN: usize = 1 << 20;
 pub(crate) struct Pool {
     pub(crate) used: Cell<usize>,
     pub(crate) limit: Cell<usize>,
-    /// Values for another thread to drop.
-    pub(crate) garbage: RefCell<Vec<Box<dyn Any + Send>>>,
+    /// Values for another thread to drop, with their sizes.
+    pub(crate) garbage: RefCell<Vec<(Box<dyn Any + Send>, usize)>>,
 }
 
 impl Pool {
@@ -24,14 +24,15 @@ impl Pool {
     pub(crate) fn check(&self, bytes: usize) -> Result<()> {
         ensure!(
             self.used.get().saturating_add(bytes) <= self.limit.get(),
-            "OOM queries and cursors need more than 'search-query-memory'"
+            "OOM queries and cursors need more than {} bytes; see 'search-query-memory'",
+            self.limit.get()
         );
         Ok(())
     }
 
     pub(crate) fn discard(&self, value: impl Any + Send, bytes: usize) {
         if bytes >= GARBAGE_MIN {
-            self.garbage.borrow_mut().push(Box::new(value));
+            self.garbage.borrow_mut().push((Box::new(value), bytes));
         }
     }
 }

@@ -5,7 +5,8 @@ use std::borrow::Cow;
 pub(crate) use rust_stemmers::Algorithm as Language;
 use rust_stemmers::Stemmer;
 
-pub(crate) const LANGUAGES: [(&str, Language); 18] = [
+/// Greek is left out, because the crate's stemmer for it panics on some words.
+pub(crate) const LANGUAGES: [(&str, Language); 17] = [
     ("arabic", Language::Arabic),
     ("danish", Language::Danish),
     ("dutch", Language::Dutch),
@@ -13,7 +14,6 @@ pub(crate) const LANGUAGES: [(&str, Language); 18] = [
     ("finnish", Language::Finnish),
     ("french", Language::French),
     ("german", Language::German),
-    ("greek", Language::Greek),
     ("hungarian", Language::Hungarian),
     ("italian", Language::Italian),
     ("norwegian", Language::Norwegian),

@@ -103,6 +103,20 @@ pub(super) fn copy(source: &Shard, loader: &mut Loader, replaces: bool) -> Resul
             &create_command(name, &info).context("unexpected reply to FT.INFO")?,
             Source::Replay,
         )?;
+        match connection
+            .call(&[b"FT.ALIASLIST", &name[..]])
+            .ok()
+            .as_ref()
+            .and_then(words)
+        {
+            Some(aliases) => aliases
+                .iter()
+                .try_for_each(|alias| catalog.set_alias(alias, name))?,
+            None => output::line(format!(
+                "warning: the source does not list the aliases of {}; add them with FT.ALIASADD",
+                output::word(name)
+            )),
+        }
         loader.add_indexes(&catalog, replaces).map(|()| "Copied")
     };
     let mut failed = 0;
@@ -117,11 +131,6 @@ pub(super) fn copy(source: &Shard, loader: &mut Loader, replaces: bool) -> Resul
                 failed += 1;
             }
         }
-    }
-    if !names.is_empty() {
-        output::line(
-            "warning: the source does not reveal the aliases of its indexes; add them with FT.ALIASADD",
-        );
     }
     Ok(failed)
 }

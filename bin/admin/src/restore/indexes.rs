@@ -9,6 +9,7 @@ use anyhow::{Context, Result};
 use super::code::Existing;
 use crate::client::ErrorReply;
 use crate::loader::Loader;
+use crate::output;
 
 /// The definitions of each shard.
 #[derive(Debug, Default)]
@@ -36,6 +37,18 @@ impl Indexes {
             Some(Err(error)) if ErrorReply::of(&error).is_some() => {}
             Some(names) => names?.iter().try_for_each(|name| loader.drop_index(name))?,
             None => {}
+        }
+        if existing == Existing::Keep && !all.is_empty() {
+            for name in loader
+                .index_names()?
+                .iter()
+                .filter(|it| all.find(it).is_some())
+            {
+                output::line(format!(
+                    "Keeping the target's search index {}.",
+                    output::word(name)
+                ));
+            }
         }
         loader
             .add_indexes(&all, existing == Existing::Overwrite)

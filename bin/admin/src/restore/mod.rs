@@ -315,6 +315,11 @@ fn write(
         })?;
     }
     loader.flush()?;
+    let existing = if flags.flush || flags.replace {
+        existing
+    } else {
+        Existing::Keep
+    };
     contents.inventory.indexes.create(loader, existing)?;
     loader.finish()
 }

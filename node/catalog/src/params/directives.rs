@@ -90,6 +90,7 @@ const MODULE_PREFIXES: &[&str] = &["search-", "ts-", "json-"];
 /// Libraries of Redis and Valkey whose commands are built in.
 const BUILT_IN_MODULES: &[&[u8]] = &[
     b"redisbloom.so",
+    b"redisearch.so",
     b"rejson.so",
     b"librejson.so",
     b"libjson.so",
@@ -97,7 +98,7 @@ const BUILT_IN_MODULES: &[&[u8]] = &[
 ];
 /// Other modules bundled with Redis. They are safe to skip: they only add commands and types, so a client that needs
 /// one gets an error.
-const MISSING_MODULES: &[&[u8]] = &[b"redisearch.so", b"redistimeseries.so"];
+const MISSING_MODULES: &[&[u8]] = &[b"redistimeseries.so"];
 
 /// Looks up a directive by its lowercase name.
 pub fn find(name: &str) -> Option<DirectiveKind> {

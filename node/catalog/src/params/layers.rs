@@ -450,12 +450,14 @@ mod tests {
 
     #[test]
     fn handles_non_parameter_directives() {
-        let text = "io-threads-do-reads yes\nloadmodule /usr/lib/redisearch.so x\nsearch-workers 4\n\
+        let text = "io-threads-do-reads yes\nloadmodule /usr/lib/redistimeseries.so x\nsearch-workers 4\n\
                     requirepass secret\nrole r +get\nuser default on >secret ~* &* +@all\n\
                     rename-command FLUSHALL ''\nrename-command config hidden";
         let layers = from_text(text).unwrap();
         assert_eq!(layers.warnings.len(), 3);
-        assert!(layers.warnings[1].ends_with("so the commands of redisearch.so are unavailable"));
+        assert!(
+            layers.warnings[1].ends_with("so the commands of redistimeseries.so are unavailable")
+        );
         assert_eq!(get(&layers, "requirepass"), "secret");
         assert_eq!(layers.renames().name_of("flushall"), Some(&b""[..]));
         assert_eq!(layers.renames().name_of("config"), Some(&b"hidden"[..]));

@@ -140,7 +140,7 @@ parameters! {
         tier_size: u64 = "0", Int::memory(), Startup, Works, "Maximum size in bytes of the file in `tier-dir`, of which values can fill two thirds. At least 64mb; 0 means half of the volume's free space at startup.";
         tier_spill_all: bool = "no", YesNo, Live, Works, "For tests: after each command, write every value that can move to the tier, whatever its size.";
         search_timeout: u64 = "10000", Int::new(0, 86_400_000), Live, Works, "Milliseconds after which a search query without TIMEOUT fails. 0 means no limit.";
-        search_query_memory: u64 = "512mb", Int::memory(), Live, Works, "Limit on the results that running search queries and open cursors hold together. A query that needs more fails.";
+        search_query_memory: u64 = "536870912", Int::memory(), Live, Works, "Limit on the results that running search queries and open cursors hold together, in addition to `maxmemory`. Above 32mb, at most a quarter of `maxmemory` is used.";
         maxmemory_samples: usize = "5", Int::new(1, 64), Live, Works, "Number of keys sampled per eviction. Higher values are more accurate but use more CPU.";
         maxmemory_clients: MemoryOrPercent = "0", MemoryShare, Live, Works, "Limit on the total memory of client connections, in bytes or as a percentage of `maxmemory`. The largest clients are disconnected first. 0 means no limit.";
         maxmemory_eviction_tenacity: u32 = "10", Int::new(0, 100), Live, Inert("eviction paces itself to match incoming writes"), "Effort spent on each eviction cycle, from 0 to 100.";

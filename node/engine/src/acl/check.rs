@@ -109,7 +109,7 @@ impl User {
                     .all(|prefix| it.keys.allows_prefix(prefix, needed))
                 && it.check(request).is_ok()
         };
-        self.is_unrestricted() || self.effective_selectors.iter().any(|it| is_sufficient(it))
+        self.effective_selectors.iter().any(|it| is_sufficient(it))
     }
 
     /// Builds the NOPERM reply for `denial`.

@@ -28,6 +28,7 @@ use almandine_cluster::failover::{Availability, FailoverRecord, HandoverState};
 use almandine_cluster::id::{NodeId, ShardId};
 use almandine_cluster::machine::Voters;
 use almandine_cluster::topology::{Shard, Topology};
+use almandine_cluster::version::ClusterVersion;
 use almandine_cluster::view::{EndpointType, Link, Peer, Routing, Traffic, View};
 use arc_swap::ArcSwap;
 
@@ -103,6 +104,8 @@ pub struct Observations {
     pub process: Option<ProcessId>,
     /// The process that the bus last admitted as each peer. It is remembered after the link has closed.
     pub peer_processes: BTreeMap<NodeId, ProcessId>,
+    /// The cluster version that each of those processes supports.
+    pub peer_versions: BTreeMap<NodeId, ClusterVersion>,
     /// Cluster bus traffic.
     pub traffic: Traffic,
     /// Lagging members of this primary's in-sync set. They are not removed if that would leave fewer than `min-insync`.

@@ -127,3 +127,53 @@ pub(crate) fn update_for(catalog: &Catalog, stored: &Settings) -> SettingsUpdate
         entries,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use almandine_cluster::topology::Change;
+    use almandine_search::Source;
+
+    use super::*;
+
+    #[test]
+    fn the_log_entry_and_the_requests_of_cluster_version_7_are_stable() {
+        let mut catalog = Catalog::default();
+        for line in ["FT.CREATE i SCHEMA t TEXT", "FT.ALIASADD a i"] {
+            catalog
+                .apply(
+                    &Vec::from_iter(line.split(' ').map(Vec::from)),
+                    Source::Client,
+                )
+                .unwrap();
+        }
+        let change = Change::Settings(update_for(&catalog, &Settings::default()));
+        assert_eq!(change.version().0, 7);
+        let subjects = [
+            Subject::Revision,
+            Subject::Part {
+                slots: SlotSet::full(),
+                question: ByteBuf::from("q"),
+            },
+            Subject::Cursor {
+                words: vec![ByteBuf::from("w")],
+                is_resp3: true,
+            },
+        ];
+        let messages = subjects.map(|subject| {
+            PeerRequest {
+                revision: 1,
+                subject,
+            }
+            .encode()
+        });
+        let lines: String = messages
+            .iter()
+            .chain(&[rmp_serde::to_vec(&change).unwrap()])
+            .map(|it| format!("{}\n", it.escape_ascii()))
+            .collect();
+        assert_eq!(
+            lines,
+            include_str!("../../../../tests/data/golden/search-7/messages.txt")
+        );
+    }
+}

@@ -121,6 +121,7 @@ const WORDS: &[&[u8]] = &[
 ];
 const LIBRARY: &[u8] =
     b"#!lua name=lib\nredis.register_function{function_name='f',callback=function() end,flags={'no-writes'}}";
+const INDEX: &str = "FT.CREATE i SCHEMA field TEXT a NUMERIC b TAG b AS v VECTOR HNSW 6 TYPE UINT8 DIM 1 DISTANCE_METRIC L2";
 pub(crate) const KEYSPACE: &[&str] = &[
     "SET string abc",
     "SET number 41",
@@ -206,6 +207,14 @@ fn populated_fixture(seed: u64) -> Fixture {
         fixture.run(&format!("HSET large-hash field:{number} value:{number}"));
         fixture.run(&format!("ZADD large-zset {number} value:{number}"));
     }
+    // In a cluster, a definition needs the Raft log.
+    if seed % 4 != 2 {
+        assert!(!fixture.run(INDEX).starts_with('-'));
+        let until = std::time::Instant::now() + std::time::Duration::from_secs(60);
+        let indexes = &mut fixture.registries.search.indexes;
+        indexes.maintain(&fixture.dbs[0], fixture.now_ms, until);
+        assert_eq!(indexes.summary().building, 0);
+    }
     fixture
 }
 
@@ -247,7 +256,9 @@ pub(crate) fn request(target: &Target, rng: &mut Rng) -> Vec<Vec<u8>> {
     let name = target.command.name.split('|');
     let mut words: Vec<Vec<u8>> = name.map(|word| word.as_bytes().to_vec()).collect();
     let name_len = words.len();
-    if rng.below(4) > 0 {
+    if let Some(line) = search_arguments(target.command.name).filter(|_| rng.below(4) > 0) {
+        words.extend(line.split(' ').map(Vec::from));
+    } else if rng.below(4) > 0 {
         generate_args(&target.arguments, rng, &mut words);
     } else {
         let min_len = target.command.arity.unsigned_abs() as usize;
@@ -272,6 +283,22 @@ pub(crate) fn request(target: &Target, rng: &mut Rng) -> Vec<Vec<u8>> {
         }
     }
     words
+}
+
+/// Returns valid arguments for a search command, whose synopsis does not give its whole syntax.
+fn search_arguments(command: &str) -> Option<&'static str> {
+    let name = command.split_once("ft.")?.1.trim_start_matches('_');
+    Some(match name.trim_end_matches("ifnx") {
+        "create" => "j ON JSON PREFIX 1 j SCHEMA $.f AS f TEXT WEIGHT 2 $.c AS c NUMERIC",
+        "alter" => "i SCHEMA ADD w VECTOR HNSW 8 TYPE INT8 DIM 1 DISTANCE_METRIC IP M 4",
+        "aliasadd" | "aliasupdate" => "alias i",
+        "search" | "explain" => "i x|@a>0 SORTBY a LIMIT 0 2 RETURN 1 b DIALECT 2",
+        "aggregate" => "i * LOAD 1 a GROUPBY 1 @b REDUCE QUANTILE 2 @a 1 WITHCURSOR COUNT 1",
+        "hybrid" => "i SEARCH x VSIM @v $p KNN 2 K 3 COMBINE RRF 2 WINDOW 2 PARAMS 2 p 1",
+        "tagvals" => "i b",
+        "info" | "aliaslist" | "dropindex" => "i",
+        _ => return None,
+    })
 }
 
 /// Appends random arguments that follow the synopsis.

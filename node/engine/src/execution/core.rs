@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use almandine_catalog::channels::Kind;
 use almandine_catalog::events::Class;
@@ -248,6 +249,11 @@ impl Core {
     pub(super) fn report_new_dataset(&mut self) {
         let (dbs, clients) = (&self.keyspace.dbs, &self.node.clients);
         self.registries.observe(&KeyChange::Replaced, dbs, clients);
+        let has_indexes = !self.registries.search.indexes.is_empty();
+        self.node
+            .replication
+            .awaits_indexes
+            .store(has_indexes, Ordering::Relaxed);
     }
 
     /// Makes tracking clients drop their caches, because the keys may now be written on another node.

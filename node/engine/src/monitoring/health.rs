@@ -101,6 +101,10 @@ impl HealthCheck {
         {
             // The in-sync set is the replicas that have every acknowledged write.
             Some(members) if members.is_out_of_sync => fail(OUT_OF_SYNC),
+            // A rolling restart may promote this replica next.
+            Some(_) if report.awaits_indexes && report.replication.upstream.is_some() => {
+                fail("this replica is rebuilding its search indexes")
+            }
             // A rolling restart stops the next node once this one is ready. So after startup, readiness fails until the
             // cluster can first tolerate losing another node.
             Some(members) if !members.availability.has_been_redundant => {
@@ -376,6 +380,24 @@ mod tests {
             (
                 false,
                 "1500 bytes behind 127.0.0.1:7000, more than 1000".into()
+            )
+        );
+    }
+
+    #[test]
+    fn cluster_replica_is_not_ready_while_it_rebuilds_indexes() {
+        let node = member(4);
+        let replication = &node.replication;
+        replication.become_replica("127.0.0.1", 7000, 0);
+        replication.set_link_state(replication.role_epoch(), LinkState::Connected, 1);
+        replication
+            .awaits_indexes
+            .store(true, std::sync::atomic::Ordering::Relaxed);
+        assert_eq!(
+            check(&node, "/readyz"),
+            (
+                false,
+                "this replica is rebuilding its search indexes".into()
             )
         );
     }

@@ -6,13 +6,15 @@ use std::fmt;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use almandine_catalog::params::Params;
 use almandine_cluster::slot::{Slot, SlotSet};
 use almandine_cluster::version::ClusterVersion;
-use almandine_search::{Catalog, Chunks, Indexes, Task};
+use almandine_search::{Catalog, Chunks, Command, Error, Indexes, Source, Task};
 use futures_channel::oneshot;
 
 use crate::cluster::ClusterView;
 use crate::cluster::search::catalog_of;
+use crate::process::buffers::{Account, MemoryCharge};
 use crate::process::memory;
 
 /// The view that the indexes follow, as waiting tasks see it.
@@ -24,8 +26,11 @@ pub struct Search {
     pub(crate) jobs: VecDeque<Job>,
     /// `None` outside cluster mode.
     pub(crate) view: Option<LatestView>,
-    /// In a cluster, the catalog as a reader of the journal knows it, if that is not the current one.
-    pub(crate) journalled: Option<Catalog>,
+    /// In a cluster, the catalog as a reader of the journal knows it.
+    journalled: Catalog,
+    is_journal_current: bool,
+    /// Exempts the memory of queries from `maxmemory`, so that reads evict no keys.
+    charge: MemoryCharge,
 }
 
 pub(crate) struct Job {
@@ -52,7 +57,9 @@ impl Default for Search {
             indexes: Indexes::new(memory::used_by_thread),
             jobs: VecDeque::new(),
             view: None,
-            journalled: None,
+            journalled: Catalog::default(),
+            is_journal_current: true,
+            charge: MemoryCharge::new(Account::Replication, 0),
         }
     }
 }
@@ -61,6 +68,16 @@ impl fmt::Debug for Search {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.indexes.summary().fmt(f)
     }
+}
+
+/// Returns the bytes that queries and cursors may hold in addition to `maxmemory`.
+pub(crate) fn query_memory(params: &Params) -> usize {
+    let share = if params.maxmemory == 0 {
+        u64::MAX
+    } else {
+        (params.maxmemory / 4).max(32 << 20)
+    };
+    params.search_query_memory.min(share) as usize
 }
 
 fn has_catalog(view: &ClusterView) -> bool {
@@ -99,14 +116,49 @@ impl Search {
         loaded
             .load(encoded)
             .expect("the definitions were checked when they were read");
+        (self.journalled, self.is_journal_current) = (loaded.clone(), false);
         if !self.follows_raft() {
             self.indexes.edit(|catalog| *catalog = loaded);
         }
     }
 
+    /// Applies a command from the AOF or the replication stream.
+    pub(crate) fn replay(&mut self, command: &Command) -> Result<(), Error> {
+        if self.view.is_some() {
+            // A snapshot can be ahead of the journal, so a command may refer to an index that is gone.
+            let _ = self.journalled.apply(command, Source::Replay);
+            self.is_journal_current = false;
+        }
+        match self.follows_raft() {
+            true => Ok(()),
+            false => self
+                .indexes
+                .edit(|catalog| catalog.apply(command, Source::Replay)),
+        }
+    }
+
+    /// Returns the commands that bring the journal up to date with the Raft log.
+    pub(crate) fn take_unjournalled(&mut self) -> Vec<Command> {
+        if !self.follows_raft() || std::mem::replace(&mut self.is_journal_current, true) {
+            return Vec::new();
+        }
+        let current = self.indexes.catalog();
+        current.commands_since(&std::mem::replace(&mut self.journalled, current.clone()))
+    }
+
+    /// Updates the memory accounts after a turn, and passes on what should be freed on another thread.
+    pub(crate) fn settle(
+        &mut self,
+        discard: impl Fn((Box<dyn std::any::Any + Send>, MemoryCharge)),
+    ) {
+        for (value, bytes) in self.indexes.take_garbage() {
+            discard((value, MemoryCharge::new(Account::Replication, bytes)));
+        }
+        self.charge.set(self.indexes.query_memory());
+    }
+
     /// Drops all indexes, except in a cluster.
     pub(crate) fn flush(&mut self) {
-        self.journalled = self.follows_raft().then(Catalog::default);
         self.replace(&[]);
     }
 
@@ -126,10 +178,8 @@ impl Search {
         if (has_catalog(view) || before.is_some_and(has_catalog))
             && before.is_none_or(|it| it.topology.settings() != settings)
         {
-            let old = self
-                .indexes
-                .edit(|catalog| std::mem::replace(catalog, catalog_of(settings)));
-            self.journalled = self.journalled.take().or(before.map(|_| old));
+            self.indexes.edit(|catalog| *catalog = catalog_of(settings));
+            self.is_journal_current = false;
         }
     }
 }

@@ -52,6 +52,8 @@ pub struct Replication {
     is_replica: AtomicBool,
     is_connected: AtomicBool,
     is_flushed_for_resync: AtomicBool,
+    /// Whether the search indexes of a loaded dataset are still being built.
+    pub(crate) awaits_indexes: AtomicBool,
     /// Incremented on every role change.
     role_epoch: AtomicU64,
     upstream: Mutex<Option<Upstream>>,

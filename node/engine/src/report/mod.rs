@@ -27,6 +27,7 @@ pub mod tier;
 pub mod tls;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use almandine_catalog::params::Params;
 use almandine_cluster::failover::Impairment;
@@ -126,6 +127,7 @@ pub struct NodeReport {
     pub impairment: Option<Impairment>,
     /// Whether a command thread has stalled for so long that the node should be restarted.
     pub is_stuck: bool,
+    pub awaits_indexes: bool,
     /// The replication offsets that the AOF and the replicas have reached.
     pub progress: Progress,
     pub tier: Option<tier::Tier>,
@@ -183,6 +185,7 @@ impl NodeReport {
             settings: SharedSettings::collect(shared),
             impairment: node.reported_impairment(),
             is_stuck: node.is_stuck(),
+            awaits_indexes: node.replication.awaits_indexes.load(Ordering::Relaxed),
             progress: Progress::collect(shared),
             tier: tier::Tier::collect(node),
             params: params.clone(),

@@ -6,6 +6,8 @@ mod parse;
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
+use almandine_storage::work::Budget;
+
 use self::functions::Function;
 use crate::error::{Result, error};
 use crate::value::Value;
@@ -31,36 +33,61 @@ enum Operator {
     Arithmetic(fn(f64, f64) -> f64),
 }
 
+/// Bounds the bytes that all steps read for one row, because a query cannot yield within a row.
+pub(crate) struct Allowance(Budget);
+
+impl Allowance {
+    const BASE: usize = 4 << 20;
+
+    pub(crate) fn of(row: &[Value]) -> Allowance {
+        Allowance(Budget::new(
+            Allowance::BASE + 4 * row.iter().map(Value::size).max().unwrap_or(0),
+        ))
+    }
+
+    pub(crate) fn spend(&mut self, bytes: usize) -> Result<()> {
+        self.0.spend(bytes).map_err(|_| error!("The steps for one row are limited to reading {} bytes and four times its largest value", Allowance::BASE))
+    }
+}
+
 impl Expression {
-    pub(crate) fn evaluate(&self, row: &[Value]) -> Result<Value> {
-        self.0.evaluate(row).map(Cow::into_owned)
+    pub(crate) fn evaluate(&self, row: &[Value], allowance: &mut Allowance) -> Result<Value> {
+        self.0.evaluate(row, allowance).map(Cow::into_owned)
     }
 }
 
 impl Node {
-    fn evaluate<'a>(&'a self, row: &'a [Value]) -> Result<Cow<'a, Value>> {
-        match self {
-            Node::Literal(value) => Ok(Cow::Borrowed(value)),
-            Node::Column(column) => Ok(Cow::Borrowed(&row[*column])),
-            Node::Chain(first, rest) => rest
-                .iter()
-                .try_fold(first.evaluate(row)?, |left, (operator, right)| {
-                    operator.apply(&left, right, row).map(Cow::Owned)
-                }),
+    fn evaluate<'a>(
+        &'a self,
+        row: &'a [Value],
+        allowance: &mut Allowance,
+    ) -> Result<Cow<'a, Value>> {
+        let value = match self {
+            Node::Literal(value) => Cow::Borrowed(value),
+            Node::Column(column) => Cow::Borrowed(&row[*column]),
+            Node::Chain(first, rest) => rest.iter().try_fold(
+                first.evaluate(row, allowance)?,
+                |left, (operator, right)| {
+                    operator
+                        .apply(&left, || right.evaluate(row, allowance))
+                        .map(Cow::Owned)
+                },
+            )?,
             Node::Call(function, arguments) => {
-                let values = arguments
-                    .iter()
-                    .map(|it| it.evaluate(row))
-                    .collect::<Result<Vec<_>>>()?;
-                function.call(&values).map(Cow::Owned)
+                let values = arguments.iter().map(|it| it.evaluate(row, allowance));
+                Cow::Owned(function.call(&values.collect::<Result<Vec<_>>>()?)?)
             }
-        }
+        };
+        allowance.spend(value.size()).map(|()| value)
     }
 }
 
 impl Operator {
-    fn apply(self, left: &Value, right: &Node, row: &[Value]) -> Result<Value> {
-        let right = || right.evaluate(row);
+    fn apply<'a>(
+        self,
+        left: &Value,
+        right: impl FnOnce() -> Result<Cow<'a, Value>>,
+    ) -> Result<Value> {
         Ok(match self {
             Operator::Or => (left.is_true() || right()?.is_true()).into(),
             Operator::And => (left.is_true() && right()?.is_true()).into(),

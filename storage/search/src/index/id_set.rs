@@ -71,6 +71,21 @@ impl IdSet {
         }
     }
 
+    pub(super) fn to_vec(&self) -> Vec<u32> {
+        let mut ids = Vec::new();
+        self.append_to(&mut ids);
+        ids
+    }
+
+    pub(super) fn last(&self) -> Option<u32> {
+        match self {
+            IdSet::Empty => None,
+            IdSet::One(id) => Some(*id),
+            IdSet::Few(ids) => ids.last().copied(),
+            IdSet::Many(ids) => ids.max(),
+        }
+    }
+
     pub(crate) fn intersects(&self, other: &RoaringBitmap) -> bool {
         match self {
             IdSet::Empty => false,

@@ -23,6 +23,7 @@ pub(crate) use self::field::Values;
 pub(crate) use self::id_set::Union;
 pub(crate) use self::record::{GAP, Record};
 pub(crate) use self::terms::Terms;
+pub(crate) use self::vectors::Approximation;
 use crate::error::Error;
 use crate::memory::Pool;
 use crate::schema::{Definition, Document, Input};

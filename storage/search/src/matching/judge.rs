@@ -229,32 +229,37 @@ impl<'a> Judge<'a> {
         let width = proximity
             .slop
             .map_or(usize::MAX, |slop| leaves.len() + slop);
+        let only_term =
+            |leaf: &usize| match &self.terms[*leaf].iter().find(|known| known.0 == field)?.1[..] {
+                [term] if !it.has_changed => Some(*term),
+                _ => None,
+            };
+        let only_terms = Vec::from_iter(leaves.iter().map(only_term));
         // For each leaf, where it occurred last. With an order, where the last series that ends with it started.
         let mut marks = vec![None; leaves.len()];
-        for (position, term) in it.record.terms(field).enumerate() {
+        it.record.terms(field).enumerate().any(|(position, term)| {
             if term == GAP {
                 marks.fill(None);
             }
-            for at in (0..leaves.len())
-                .rev()
-                .filter(|at| self.fits(leaves[*at], field, term, it))
-            {
-                marks[at] = if proximity.is_ordered && at > 0 {
-                    marks[at - 1]
-                } else {
-                    Some(position)
-                };
-                let start = if proximity.is_ordered {
-                    marks.last()
-                } else {
-                    marks.iter().min()
-                };
-                if matches!(start, Some(Some(start)) if position - start < width) {
-                    return true;
+            for at in (0..leaves.len()).rev() {
+                if only_terms[at].map_or_else(
+                    || self.fits(leaves[at], field, term, it),
+                    |only| only == term,
+                ) {
+                    marks[at] = if proximity.is_ordered && at > 0 {
+                        marks[at - 1]
+                    } else {
+                        Some(position)
+                    };
                 }
             }
-        }
-        false
+            let start = if proximity.is_ordered {
+                marks.last()
+            } else {
+                marks.iter().min()
+            };
+            matches!(start, Some(Some(start)) if position - start < width)
+        })
     }
 
     fn highest_frequency(&self, it: &Candidate<'_>) -> f64 {

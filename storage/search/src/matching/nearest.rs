@@ -8,6 +8,9 @@ use almandine_storage::vector::Neighbour;
 use roaring::RoaringBitmap;
 
 use super::Reader;
+use crate::error::Result;
+use crate::index::Approximation;
+use crate::memory::Held;
 use crate::query::Target;
 
 /// The components that one graph search may compare, and one step of a scan.
@@ -18,17 +21,20 @@ const OVERHEAD: usize = 128;
 /// About how many vectors a graph search compares for each candidate that it keeps.
 const FANOUT: usize = 16;
 
-/// What a graph search has found, nearest first, and the documents that remain to be scanned.
-type Approximation = (Vec<(u32, f32)>, RoaringBitmap);
+/// The distance, the key and the number of a document.
+type Choice = (Neighbour, Box<[u8]>, u32);
+/// Its estimated memory.
+const CHOICE_BYTES: usize = 96;
 
 impl Reader<'_> {
-    /// Returns `None` if a scan is cheaper or necessary. All of `scope` must have the field.
+    /// Also returns the documents that remain to be scanned, or `None` if a scan of all is cheaper or necessary.
+    /// All of `scope` must have the field.
     fn approximate(
         &self,
         target: &Target,
         count: usize,
         scope: &RoaringBitmap,
-    ) -> Option<Approximation> {
+    ) -> Option<(Approximation, RoaringBitmap)> {
         target.settings.graph?;
         self.with(|contents| {
             let (field, size) = (&contents.fields[target.field], scope.len() as usize);
@@ -40,13 +46,15 @@ impl Reader<'_> {
                 .checked_mul(FANOUT * vectors.linked())?
                 .checked_div(size)?;
             (expected < budget).then_some(())?;
-            let found = vectors.search(
+            let mut it = vectors.search(
                 &target.probe,
                 count,
                 budget,
                 (!field.present.is_subset(scope)).then_some(scope),
             )?;
-            (found.len() == count).then(|| (found, &vectors.unlinked & scope))
+            it.sharing &= scope;
+            let rest = (&vectors.unlinked & scope) | &it.sharing;
+            Some((it, rest))
         })
     }
 
@@ -77,35 +85,47 @@ impl Reader<'_> {
         target: &Target,
         count: usize,
         scope: &RoaringBitmap,
-    ) -> RoaringBitmap {
-        let (mut best, mut chosen) = (BTreeSet::new(), RoaringBitmap::new());
+    ) -> Result<RoaringBitmap> {
+        let mut best: Held<BTreeSet<Choice>> = Held::new(&self.space.host.pool);
+        best.charge(CHOICE_BYTES * count.min(scope.len() as usize))?;
+        let mut chosen = RoaringBitmap::new();
         let mut take = |found: Vec<(u32, f32)>| {
             for (id, distance) in found {
-                let neighbour = Neighbour::new(distance, id);
-                if (best.len() < count || Some(&neighbour) < best.last()) && chosen.insert(id) {
-                    best.insert(neighbour);
+                // Keys decide between equal distances.
+                let rank = Neighbour::new(distance, 0);
+                if (best.len() < count || best.last().is_some_and(|it| rank <= it.0))
+                    && chosen.insert(id)
+                {
+                    best.insert((
+                        rank,
+                        self.with(|it| it.documents.entry(id).name.clone()),
+                        id,
+                    ));
                 }
                 if best.len() > count
                     && let Some(farthest) = best.pop_last()
                 {
-                    chosen.remove(farthest.index());
+                    chosen.remove(farthest.2);
                 }
             }
         };
         // The vectors may belong to too few documents.
-        let is_enough =
-            |it: &Approximation| BTreeSet::from_iter(it.0.iter().map(|it| it.0)).len() >= count;
+        let is_enough = |it: &Approximation| {
+            it.sharing
+                .union_len(&it.found.iter().map(|it| it.0).collect())
+                >= count as u64
+        };
         match self
             .approximate(target, count.max(target.settings.effort), scope)
-            .filter(is_enough)
+            .filter(|it| is_enough(&it.0))
         {
-            Some((found, rest)) => {
+            Some((approximation, rest)) => {
                 self.scan(target, &rest, &mut take).await;
-                take(found);
+                take(approximation.found);
             }
             None => self.scan(target, scope, &mut take).await,
         }
-        chosen
+        Ok(chosen)
     }
 
     pub(super) async fn within(
@@ -122,10 +142,10 @@ impl Reader<'_> {
             inside.extend(found.iter().filter(|it| it.1 <= radius).map(|it| it.0))
         };
         let mut count = target.settings.effort.max(FANOUT);
-        while let Some((found, rest)) = self.approximate(target, count, &scope) {
+        while let Some((it, rest)) = self.approximate(target, count, &scope) {
             // The farther half of a graph search is less reliable.
-            if found[count / 2].1 > radius * (1.0 + target.settings.epsilon as f32) {
-                take(found);
+            if it.distances[count / 2] > radius * (1.0 + target.settings.epsilon as f32) {
+                take(it.found);
                 scope = rest;
                 break;
             }

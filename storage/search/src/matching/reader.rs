@@ -48,6 +48,8 @@ pub(super) struct Candidate<'a> {
 pub(super) enum Access {
     /// Only the index, and about this many passes over each record.
     Records(usize),
+    /// Only the index, but any amount of time.
+    Rows,
     Values,
 }
 
@@ -137,6 +139,7 @@ impl<'a> Reader<'a> {
         let entries = batch.iter().map(|id| index.contents.documents.entry(*id));
         if access != Access::Values {
             entries
+                .inspect(|it| prefetch::read_start(&*it.name))
                 .filter_map(|it| it.value.record.as_ref())
                 .for_each(|it| prefetch::read_start(it.bytes()));
             return batch.len();

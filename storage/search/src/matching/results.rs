@@ -17,8 +17,6 @@ use crate::value::Value;
 
 /// Further documents are chosen in case some stop matching before they are loaded.
 const SPARES: usize = 8;
-/// What building a row and running the steps costs, in passes over its record.
-const ROW_PASSES: usize = 64;
 
 /// A document with its key.
 type Hit = (Rank, Box<[u8]>, u32);
@@ -64,7 +62,7 @@ impl<'a> Results<'a> {
                 let (target, mut missing) = (&wanted.query.targets[target], count);
                 while missing > 0 && !matches.is_empty() {
                     reader.with(|it| matches &= &it.fields[target.field].present);
-                    let nearest = reader.nearest(target, missing, &matches).await;
+                    let nearest = reader.nearest(target, missing, &matches).await?;
                     missing -= results
                         .load(&mut nearest.iter(), missing, &mut pipeline)
                         .await?;
@@ -130,7 +128,7 @@ impl<'a> Results<'a> {
         let access = if origins.iter().any(Origin::needs_value) {
             Access::Values
         } else {
-            Access::Records(ROW_PASSES + self.judge.passes())
+            Access::Rows
         };
         self.reader
             .visit(ids, access, &mut |it| {

@@ -5,13 +5,11 @@ use std::rc::Rc;
 
 use super::Role;
 use super::sorter::Rank;
-use crate::error::{Result, ensure};
+use crate::error::Result;
+use crate::expression::Allowance;
 use crate::memory::{Held, Pool};
 use crate::plan::{Direction, Group, KEY, Reducer, Statistic};
 use crate::value::{Row, Value, size_of_row};
-
-/// Lists in the keys put a row in one group for each combination of their items.
-const COMBINATIONS_MAX: usize = 1 << 14;
 
 pub(super) struct Groups<'a> {
     step: &'a Group,
@@ -98,6 +96,22 @@ impl Moments {
     }
 }
 
+impl Reducer {
+    fn input_size(self, row: &[Value]) -> usize {
+        match self {
+            Reducer::Statistic(None, _) => 0,
+            Reducer::Statistic(Some(input), _)
+            | Reducer::Quantile(input, _)
+            | Reducer::CountDistinct(input)
+            | Reducer::ToList(input) => row[input].size(),
+            Reducer::First(input, by) => [input, KEY, by.map_or(KEY, |it| it.0)]
+                .iter()
+                .map(|it| row[*it].size())
+                .sum(),
+        }
+    }
+}
+
 impl State {
     /// Returns the bytes by which the state has grown.
     fn add(&mut self, reducer: Reducer, row: &[Value]) -> usize {
@@ -129,15 +143,12 @@ impl State {
                     row[KEY].clone(),
                     row[input].clone(),
                 );
-                let before = self.first.as_ref().map_or(0, |it| it.2.size());
+                let size = |it: &(Rank, Value, Value)| it.0.0.size() + it.1.size() + it.2.size();
+                let before = self.first.as_deref().map_or(0, size);
                 if self.first.as_ref().is_some_and(|it| **it <= new) {
                     return 0;
                 }
-                self.first
-                    .insert(Box::new(new))
-                    .2
-                    .size()
-                    .saturating_sub(before)
+                size(self.first.insert(Box::new(new))).saturating_sub(before)
             }
         }
     }
@@ -192,16 +203,19 @@ impl<'a> Groups<'a> {
         size_of_row(key) + (1 + self.step.reducers.len()) * size_of::<State>()
     }
 
-    pub(super) fn push(&mut self, row: &[Value]) -> Result<()> {
+    /// Lists in the keys put a row in one group for each combination of their items.
+    pub(super) fn push(&mut self, row: &[Value], allowance: &mut Allowance) -> Result<()> {
         self.width = row.len();
         let lists = self.step.keys.iter().map(|it| row[*it].items());
         let combinations = lists
             .clone()
             .fold(1, |count, it| it.len().max(1).saturating_mul(count));
-        ensure!(
-            combinations <= COMBINATIONS_MAX,
-            "A row is limited to {COMBINATIONS_MAX} groups"
-        );
+        let inputs: usize = self
+            .step
+            .reducers
+            .iter()
+            .map(|it| it.0.input_size(row))
+            .sum();
         for mut combination in 0..combinations {
             let key = Vec::from_iter(lists.clone().map(|items| {
                 let item = items.get(combination % items.len().max(1));
@@ -211,6 +225,7 @@ impl<'a> Groups<'a> {
                     .unwrap_or(Value::Null)
             }));
             let (size, mut growth) = (self.size(&key), 0);
+            allowance.spend(size + inputs)?;
             let states = self.groups.entry(key).or_insert_with(|| {
                 growth = size;
                 self.step

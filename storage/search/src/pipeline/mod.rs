@@ -14,11 +14,11 @@ pub(crate) use self::rows::{Rows, decode, encode};
 pub(crate) use self::sorter::Rank;
 use self::sorter::Sorter;
 use crate::error::Result;
-use crate::expression::Expression;
+use crate::expression::{Allowance, Expression};
 use crate::memory::Pool;
 use crate::pace::Pace;
 use crate::plan::Step;
-use crate::value::{Row, size_of_row};
+use crate::value::Row;
 
 /// Which part of the steps a pipeline runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -121,16 +121,16 @@ impl<'a> Pipeline<'a> {
     }
 
     fn push_from(&mut self, first: usize, mut row: Row) -> Result<()> {
+        let allowance = &mut Allowance::of(&row);
         for stage in &mut self.stages[first..] {
             match stage {
                 Stage::Apply(column, expression) => {
-                    row[*column] = expression.evaluate(&row)?;
-                    self.pool.check(size_of_row(&row))?;
+                    row[*column] = expression.evaluate(&row, allowance)?;
                 }
-                Stage::Filter(expression) if expression.evaluate(&row)?.is_true() => {}
+                Stage::Filter(expression) if expression.evaluate(&row, allowance)?.is_true() => {}
                 Stage::Filter(_) | Stage::Limit { take: 0, .. } => return Ok(()),
-                Stage::Sort(sorter) => return sorter.push(row),
-                Stage::Group(groups) => return groups.push(&row),
+                Stage::Sort(sorter) => return sorter.push(row, allowance),
+                Stage::Group(groups) => return groups.push(&row, allowance),
                 Stage::Limit { skip: 0, take } => *take -= 1,
                 Stage::Limit { skip, .. } => {
                     *skip -= 1;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use crate::error::Result;
+use crate::expression::Allowance;
 use crate::memory::{Held, Pool};
 use crate::plan::{Direction, KEY};
 use crate::value::{Row, Value, size_of_row};
@@ -58,7 +59,8 @@ impl<'a> Sorter<'a> {
         }
     }
 
-    pub(super) fn push(&mut self, row: Row) -> Result<()> {
+    pub(super) fn push(&mut self, row: Row, allowance: &mut Allowance) -> Result<()> {
+        allowance.spend(self.order.iter().map(|it| row[it.0].size()).sum())?;
         let order = self.order.iter().chain(&[(KEY, Direction::Ascending)]);
         let position = (
             order.map(|it| Rank(row[it.0].clone(), it.1)).collect(),

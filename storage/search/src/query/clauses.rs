@@ -47,7 +47,9 @@ impl<'a> Parser<'a> {
         }
         let pattern = match self.skip_spaces() {
             [b'"' | b'\'', ..] => return self.quoted().and_then(|it| self.phrase(it)).map(Some),
-            [b'w', b'\'', ..] => Pattern::Glob(lowercase(&self.glob()?).into_owned()),
+            [b'w', b'\'', ..] if self.options.dialect != Dialect::One => {
+                Pattern::Glob(lowercase(&self.glob()?).into_owned())
+            }
             [b'%', ..] => self.fuzzy()?,
             [b'*', rest @ ..] if text::span(rest, |it| is_letter(it) || it == b'$') == 0 => {
                 return self.require("*").map(|()| Some(Node::All));

@@ -6,7 +6,7 @@ mod explain;
 mod parse;
 mod pattern;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

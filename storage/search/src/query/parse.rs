@@ -57,7 +57,12 @@ impl Query {
             let root = parser.group()?.unwrap_or_default();
             parser.query.root = parser.bring_close(root, options.proximity);
         }
-        if options.dialect != Dialect::One && parser.take("=>") {
+        if parser.take("=>") {
+            ensure!(
+                options.dialect != Dialect::One,
+                "{}: KNN needs DIALECT 2",
+                parser.error()
+            );
             parser.nearest()?;
         }
         match parser.rest() {
@@ -111,7 +116,7 @@ impl<'a> Parser<'a> {
             match &self.text[self.at..] {
                 [b'-', b'0'..=b'9', ..] => {}
                 [b'\'', rest @ ..] if follows_word || !rest.contains(&b'\'') => {}
-                [b'$', ..] if self.options.dialect == Dialect::One => {}
+                [b'$' | b'\'', ..] if self.options.dialect == Dialect::One => {}
                 rest @ ([] | [b'=', b'>', ..] | [b'\\', _, ..]) => return rest,
                 rest @ [byte, ..] if is_letter(*byte) || b"()[]{}|-~@:;*%$'\"".contains(byte) => {
                     return rest;

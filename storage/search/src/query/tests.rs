@@ -2,11 +2,11 @@ use almandine_storage::Rng;
 
 use super::{Dialect, Options, Pattern, Query};
 use crate::error::Result;
-use crate::expression::Expression;
+use crate::expression::{Allowance, Expression};
 use crate::schema::{Catalog, Source};
 use crate::value::Value;
 
-fn seeded() -> Rng {
+pub(crate) fn seeded() -> Rng {
     let fresh = || std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), 0);
     let seed =
         std::env::var("TEST_SEED").map_or_else(|_| fresh(), |it| it.parse().expect("a number"));
@@ -88,6 +88,7 @@ fn dialects_differ_in_precedence() {
     let (one, two) = (parser(Dialect::One), parser(Dialect::Two));
     for (text, first, second) in [
         ("-x y", "-(x y)", "(-x) y"),
+        ("@t:'x y'", "@t:(x y)", "@t:\"x y\""),
         ("@t:x y", "@t:(x y)", "(@t:x) y"),
         ("x y | z", "(x y) | z", "(x y) | z"),
         (
@@ -126,7 +127,8 @@ fn random_tokens_parse_or_fail_with_one_line() {
 fn parentheses_do_not_change_a_random_expression() {
     let mut rng = seeded();
     let evaluate = |text: &str| {
-        Expression::parse(text.as_bytes(), &mut |_| Ok(0))?.evaluate(&[Value::Number(2.0)])
+        Expression::parse(text.as_bytes(), &mut |_| Ok(0))?
+            .evaluate(&[Value::Number(2.0)], &mut Allowance::of(&[]))
     };
     for _ in 0..20_000 {
         let text = soup(

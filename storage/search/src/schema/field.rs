@@ -220,7 +220,7 @@ impl VectorType {
         }
         let (Some(element), Some(dimensions), Some(metric)) = (element, dimensions, metric) else {
             return Err(error!(
-                "Missing mandatory parameter: a vector field needs TYPE, DIM and DISTANCE_METRIC"
+                "Missing mandatory parameter: a vector field needs TYPE, DIM and DISTANCE_METRIC within the counted words"
             ));
         };
         Ok(VectorType {

@@ -12,13 +12,14 @@ pub(crate) use self::document::{Document, Rendering, Selector};
 pub(crate) use self::field::{ELEMENTS, FLAGS, Field, Flag, METRICS, Type, VectorType};
 pub(crate) use self::input::Input;
 use crate::error::{Result, ensure, error, shown, unsupported};
-use crate::expression::Expression;
+use crate::expression::{Allowance, Expression};
 use crate::text::{LANGUAGES, Language, StopWords, lowercase};
 use crate::value::Value;
 use crate::words::{Command, Words};
 
 pub(crate) const KINDS: [(&str, Kind); 2] = [("HASH", Kind::Hash), ("JSON", Kind::Json)];
 const FIELDS_MAX: usize = 1024;
+const FILTER_FIELDS_MAX: usize = 64;
 const BYTES_MAX: usize = 128 << 10;
 
 /// The parsed arguments of FT.CREATE.
@@ -119,17 +120,22 @@ impl Definition {
     }
 
     fn parse_filter(&self, text: &[u8]) -> Result<Filter> {
-        let mut columns = Vec::new();
+        let mut columns: Vec<Option<Selector>> = vec![None];
         let expression = Expression::parse(text, &mut |name| {
+            let new = (name != b"__key")
+                .then(|| self.selector(name))
+                .transpose()?;
+            if let Some(known) = columns
+                .iter()
+                .position(|it| it.as_ref().map(|it| &it.text) == new.as_ref().map(|it| &it.text))
+            {
+                return Ok(known);
+            }
             ensure!(
-                columns.len() < FIELDS_MAX,
-                "A filter is limited to {FIELDS_MAX} properties"
+                columns.len() <= FILTER_FIELDS_MAX,
+                "A filter is limited to {FILTER_FIELDS_MAX} fields"
             );
-            columns.push(
-                (name != b"__key")
-                    .then(|| self.selector(name))
-                    .transpose()?,
-            );
+            columns.push(new);
             Ok(columns.len() - 1)
         })?;
         Ok(Filter {
@@ -194,7 +200,10 @@ impl Definition {
                     .map_or(Ok(key.into()), |it| document.value(it, Rendering::First))
             };
             let row: Vec<Value> = columns.iter().map(load).collect::<Result<_>>()?;
-            if !expression.evaluate(&row)?.is_true() {
+            if !expression
+                .evaluate(&row, &mut Allowance::of(&row))?
+                .is_true()
+            {
                 return Ok(None);
             }
         }

@@ -13,12 +13,13 @@ use crate::error::{Result, ensure, error};
 use crate::matching::Workspace;
 use crate::pipeline::Rows;
 use crate::plan::{Layout, Paging};
+use crate::schema::{Catalog, Definition};
 use crate::words::Words;
 
 const CURSORS_MAX: usize = 1024;
 
 pub(super) struct Cursor {
-    pub(super) index: Vec<u8>,
+    pub(super) index: Rc<Definition>,
     pub(super) layout: Rc<Layout>,
     pub(super) rows: Rows,
     pub(super) paging: Paging,
@@ -33,9 +34,16 @@ impl Cursors {
         self.0.borrow().len()
     }
 
-    pub(super) fn close_idle(&self) {
-        let now = Instant::now();
-        self.0.borrow_mut().retain(|_, it| it.1 > now);
+    /// Closes the cursors that are idle, or whose index has been dropped.
+    pub(super) fn close_stale(&self, catalog: &Catalog) {
+        let (now, exists) = (Instant::now(), |index: &Rc<Definition>| {
+            catalog
+                .find(index.name())
+                .is_some_and(|it| Rc::ptr_eq(it, index) || it.extends(index))
+        });
+        self.0
+            .borrow_mut()
+            .retain(|_, it| it.1 > now && exists(&it.0.index));
     }
 
     /// Writes the next rows, and keeps the cursor if it has more.
@@ -84,11 +92,12 @@ impl Indexes {
             .then(|| words.count("COUNT"))
             .transpose()?;
         words.finish()?;
+        self.close_stale_cursors();
         let found = self
             .cursors
             .0
             .borrow_mut()
-            .extract_if(id..=id, |_, it| it.0.index == index)
+            .extract_if(id..=id, |_, it| it.0.index.name() == index)
             .next();
         let (_, (mut cursor, _)) = found.ok_or_else(|| {
             error!(

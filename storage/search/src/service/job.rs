@@ -162,7 +162,7 @@ impl Job {
                     .await;
                 };
                 let first = Cursor {
-                    index: self.words[0].clone(),
+                    index: self.definition.clone(),
                     layout: plan.layout.clone(),
                     rows,
                     paging,

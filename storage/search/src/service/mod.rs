@@ -200,9 +200,17 @@ impl Indexes {
         }
     }
 
-    /// Closes idle cursors, and returns what should be freed on another thread.
-    pub fn take_garbage(&self) -> Vec<Box<dyn Any + Send>> {
-        self.cursors.close_idle();
+    pub fn close_stale_cursors(&self) {
+        self.cursors.close_stale(&self.catalog);
+    }
+
+    /// Returns the bytes that queries and cursors hold.
+    pub fn query_memory(&self) -> usize {
+        self.space.host.pool.used.get()
+    }
+
+    /// Returns what should be freed on another thread, with its size.
+    pub fn take_garbage(&self) -> Vec<(Box<dyn Any + Send>, usize)> {
         self.space.host.pool.garbage.take()
     }
 
@@ -215,7 +223,7 @@ impl Indexes {
             failures: sum(|it| it.failures.count),
             unlinked_vectors: sum(|it| it.contents.unlinked_vectors() as u64),
             index_memory: sum(|it| it.memory as u64),
-            query_memory: self.space.host.pool.used.get() as u64,
+            query_memory: self.query_memory() as u64,
             cursors: self.cursors.count() as u64,
         }
     }

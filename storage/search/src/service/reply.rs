@@ -55,22 +55,19 @@ impl Page<'_> {
             .map(|it| it.0.len() + PROPERTY_FRAMING)
             .sum();
         // Growing a large buffer would copy it in one step.
-        out.reserve(
-            space
-                .host
-                .pool
-                .limit
-                .get()
-                .min(count * (ROW_FRAMING + names + 2 * rows.bytes() / rows.count.max(1))),
-        );
+        let estimate =
+            count * (ROW_FRAMING + names + (rows.bytes() + rows.bytes() / 4) / rows.count.max(1));
+        charge.charge(estimate)?;
+        out.reserve(estimate);
         let reply = &mut Reply::new(out, self.version);
         self.start(rows.total, count, reply);
         for _ in 0..count {
-            let (Some(row), before) = (rows.pop()?, reply.position()) else {
+            let Some(row) = rows.pop()? else {
                 break;
             };
             self.row(&row, reply);
-            charge.charge(reply.position() - before)?;
+            let excess = reply.position().saturating_sub(charge.bytes());
+            charge.charge(excess)?;
             space.pace.pause().await;
         }
         match (self.layout.format, self.version) {

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use almandine_storage::Db;
 
 use super::job::Job;
-use super::{Chunks, Indexes};
+use super::{Chunks, Indexes, Operation};
 use crate::error::{Result, error};
 
 /// A node that waits for shards times out later than they do, because their errors say more.
@@ -75,12 +75,17 @@ impl Job {
             Err(error!(
                 "TRYAGAIN the index was dropped or its keys were replaced"
             ))
+        } else if self.operation != Operation::Info
+            && index.backlog.is_scanning()
+            && self.space.host.lacks_memory.get()
+        {
+            Err(error!(
+                "OOM the index cannot be built within 'maxmemory'; raise that, or drop the index without DD"
+            ))
         } else if self.deadline.is_none_or(|it| Instant::now() < it + grace) {
             Ok(())
         } else if !index.backlog.is_scanning() {
             Err(error!("Timeout limit was reached"))
-        } else if self.space.host.lacks_memory.get() {
-            Err(error!("OOM the index cannot be built within 'maxmemory'"))
         } else {
             Err(error!("TRYAGAIN the index is still being built"))
         }

@@ -2,6 +2,7 @@
 
 use almandine_catalog::CommandError;
 use almandine_cluster::topology::Change;
+use almandine_cluster::version::ClusterVersion;
 use almandine_search::{Catalog, Source};
 
 use super::{authorize, failure, queries, require_top_level, words};
@@ -27,11 +28,50 @@ pub(super) fn list(call: &mut NodeCall<'_>) -> CommandResult {
     Ok(())
 }
 
+pub(super) fn list_aliases(call: &mut NodeCall<'_>) -> CommandResult {
+    let index = queries::index_name(call, 1)?;
+    let aliases = Vec::from_iter(
+        call.registries
+            .search
+            .indexes
+            .catalog()
+            .aliases()
+            .iter()
+            .filter(|it| *it.1 == index),
+    );
+    call.reply.set(aliases.len());
+    aliases.iter().for_each(|it| call.reply.bulk(it.0));
+    Ok(())
+}
+
 pub(super) fn create(call: &mut NodeCall<'_>) -> CommandResult {
-    if call.db != 0 && !call.origin.is_replay() {
-        return Err(CommandError::new("Cannot create index on db != 0"));
+    match older_member(call) {
+        _ if call.origin.is_replay() => change(call),
+        _ if call.db != 0 => Err(CommandError::new("Cannot create index on db != 0")),
+        Some(member) => Err(CommandError::text(format!(
+            "ERR Node {member} runs a release without search; upgrade it first"
+        ))),
+        None => change(call),
     }
-    change(call)
+}
+
+/// Libraries create indexes on their own, which would stop an older replica during a rolling upgrade.
+fn older_member(call: &NodeCall<'_>) -> Option<String> {
+    let (topology, observations) = (
+        call.cluster.topology()?,
+        call.services.cluster()?.observations(),
+    );
+    let is_older = |node: &&_| {
+        observations
+            .peer_versions
+            .get(*node)
+            .is_some_and(|it| *it < ClusterVersion::SEARCH)
+    };
+    Some(
+        topology
+            .label(*topology.members().keys().find(is_older)?)
+            .to_string(),
+    )
 }
 
 pub(super) fn drop_index(call: &mut NodeCall<'_>) -> CommandResult {
@@ -50,13 +90,7 @@ pub(super) fn change(call: &mut NodeCall<'_>) -> CommandResult {
     ]
     .concat();
     if call.origin.is_replay() {
-        let search = &mut call.registries.search;
-        if !search.follows_raft() {
-            search
-                .indexes
-                .edit(|catalog| catalog.apply(&command, Source::Replay))
-                .map_err(failure)?;
-        }
+        call.registries.search.replay(&command).map_err(failure)?;
     } else {
         let changed = draft(call, &command)?;
         if let Some(view) = call.cluster.cluster_mode_view() {

@@ -79,7 +79,7 @@ const fn replicated(name: &'static str, command: Command) -> Command {
         name,
         traits: Traits::SYSTEM,
         summary: "Changes a search index in a replication stream.",
-        run: CHANGE.run,
+
         ..command
     }
 }
@@ -91,6 +91,16 @@ pub static COMMANDS: &[Command] = &[
     ALIASADD,
     ALIASUPDATE,
     ALIASDEL,
+    Command {
+        name: "ft.aliaslist",
+        arity: 2,
+        since: "8.10.0",
+        summary: "Lists the aliases of a search index.",
+        complexity: "O(N) with N aliases",
+        args: "index",
+        run: Run::Node(definitions::list_aliases),
+        ..READ
+    },
     Command {
         name: "ft._list",
         arity: 1,
@@ -117,6 +127,7 @@ pub static COMMANDS: &[Command] = &[
     Command {
         name: "ft.hybrid",
         arity: -7,
+        traits: Traits::FEIGNS_KEY,
         since: "8.4.0",
         summary: "Combines the results of a text search and a vector search.",
         args: "index SEARCH query VSIM field vector [option...]",

@@ -12,7 +12,7 @@ use super::peers::Peers;
 use super::{authorize, failure, require_top_level, words};
 use crate::acl::Permissions;
 use crate::commands::{CommandResult, NodeCall};
-use crate::registries::search::Owner;
+use crate::registries::search::{Owner, query_memory};
 use crate::registries::wait::Wait;
 
 /// How long a query runs before it first yields.
@@ -53,22 +53,18 @@ fn start(
 }
 
 fn run(call: &mut NodeCall<'_>, task: &mut Task) -> Result<Poll<Chunks>, CommandError> {
-    let (until, memory) = (
-        Instant::now() + FIRST_SLICE,
-        call.params.search_query_memory as usize,
-    );
+    let (until, memory) = (Instant::now() + FIRST_SLICE, query_memory(call.params));
     let turn = Turn {
         db: &mut call.dbs[0],
         now_ms: call.now_ms,
         until,
         memory,
     };
-    Ok(call
-        .registries
+    let outcome = call.registries.search.indexes.run(task, turn);
+    call.registries
         .search
-        .indexes
-        .run(task, turn)
-        .map_err(failure)?)
+        .settle(|it| call.services.lazyfree().discard(it, 0));
+    Ok(outcome.map_err(failure)?)
 }
 
 fn check_atomic_timeout(started: Instant) -> CommandResult {
@@ -79,7 +75,9 @@ fn check_atomic_timeout(started: Instant) -> CommandResult {
 
 fn suspend(call: &mut NodeCall<'_>, task: Task, owner: Owner) -> CommandResult {
     // In a cluster, the shards check their own epochs.
-    let ack_epoch = (!call.cluster.is_cluster()).then(|| call.services.journal().ack_epoch());
+    let journal = call.services.journal();
+    let ack_epoch =
+        (!call.cluster.is_cluster() && journal.awaits_replicas()).then(|| journal.ack_epoch());
     call.registries.search.add(task, owner, ack_epoch);
     call.wait(Wait::Completion)
 }
@@ -104,7 +102,7 @@ pub(super) fn read(call: &mut NodeCall<'_>, operation: Operation) -> CommandResu
     complete(call, task)
 }
 
-fn index_name(call: &NodeCall<'_>, at: usize) -> Result<Vec<u8>, CommandError> {
+pub(super) fn index_name(call: &NodeCall<'_>, at: usize) -> Result<Vec<u8>, CommandError> {
     let index = call
         .registries
         .search

@@ -4,7 +4,7 @@
 use almandine_catalog::{Args, CommandError, CommandId, OwnedRequest, index};
 
 use super::UNSUPPORTED;
-use crate::acl::{Context, Denial, Event, Permissions, Reason, Request};
+use crate::acl::{Access, Context, Denial, Event, Permissions, Reason, Request};
 use crate::commands::client::describe;
 use crate::commands::{Command, CommandResult, NodeCall, table};
 
@@ -33,14 +33,15 @@ pub(in crate::commands) fn allows_prefixes(
     prefixes: &[Vec<u8>],
     needed: Permissions,
 ) -> bool {
-    let id = table::index().find_canonical(call.command.name.as_bytes());
-    id.is_some_and(|id| {
-        call.session.login.user().may_access_prefixes(
-            &request(call, id, call.args),
-            prefixes,
-            needed,
-        )
-    })
+    let id = || table::index().find_canonical(call.command.name.as_bytes());
+    call.session.login.access() == Access::Full
+        || id().is_some_and(|id| {
+            call.session.login.user().may_access_prefixes(
+                &request(call, id, call.args),
+                prefixes,
+                needed,
+            )
+        })
 }
 
 pub(in crate::commands) fn require_prefixes(

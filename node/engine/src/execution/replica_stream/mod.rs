@@ -302,9 +302,9 @@ impl Engine {
             scripts,
             indexes,
         } = sync;
+        self.core.registries.search.replace(&indexes);
         self.core.replace_databases(dbs);
         self.core.scripting.replace_functions(&functions);
-        self.core.registries.search.replace(&indexes);
         self.core.scripting.scripts.replace_kept(&scripts);
         self.reset_stream(db);
         self.core.node.journal.restart(history, offset);

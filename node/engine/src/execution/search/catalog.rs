@@ -7,27 +7,15 @@ use almandine_cluster::view::State;
 use crate::cluster::change::ClusterChange;
 use crate::cluster::search::update_for;
 use crate::execution::Core;
-use crate::execution::settings::{manages_libraries, may_write_libraries};
+use crate::execution::settings::may_write_libraries;
 use crate::node::effects::{ClusterRequest, Effect, NO_TICKET};
 
 const PROPOSAL_INTERVAL_MS: u64 = 1000;
 
-/// Journals changed definitions for continuous backups. Members ignore these commands.
+/// Journals changed definitions for continuous backups. Members take theirs from the Raft log.
 pub(super) fn journal_changes(core: &mut Core) {
-    if core.registries.search.journalled.is_none() {
-        return;
-    }
-    let (is_due, may_write) = (
-        manages_libraries(core),
-        may_write_libraries(core) && !core.has_suspended_script(),
-    );
-    let search = &mut core.registries.search;
-    if let Some(known) = search
-        .journalled
-        .take_if(|_| may_write || !is_due)
-        .filter(|_| is_due)
-    {
-        for command in search.indexes.catalog().commands_since(&known) {
+    if may_write_libraries(core) && !core.has_suspended_script() {
+        for command in core.registries.search.take_unjournalled() {
             core.keyspace
                 .changes
                 .journal_unawaited(&Vec::from_iter(command.iter().map(Vec::as_slice)));

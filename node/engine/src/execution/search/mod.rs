@@ -3,12 +3,14 @@
 mod catalog;
 mod shard;
 
+use std::sync::atomic::Ordering;
 use std::task::{Poll, Waker};
 use std::time::{Duration, Instant};
 
 use almandine_catalog::{CommandError, OwnedRequest};
-use almandine_search::{Chunks, Task, Turn};
+use almandine_search::{Chunks, Summary, Task, Turn};
 use futures_channel::oneshot;
+use tracing::{info, warn};
 
 use super::blocked_clients::fail_blocked;
 use super::core::Caller;
@@ -18,7 +20,7 @@ use crate::clients::session::Session;
 use crate::cluster::search::Answer;
 use crate::commands::search::peers::Peers;
 use crate::commands::search::{DROPINDEX, failure};
-use crate::registries::search::{Job, Owner};
+use crate::registries::search::{Job, Owner, query_memory};
 
 /// A turn lasts as long as the time since the previous one, within these bounds.
 const TURN_MIN: Duration = Duration::from_micros(250);
@@ -36,6 +38,28 @@ pub(super) struct SearchTurns {
     last_end: Option<Instant>,
     /// When loaded definitions were last proposed to Raft.
     proposed_ms: i64,
+    /// The number of indexes, that of builds, and whether those are suspended, as last logged.
+    logged: (u64, u64, bool),
+}
+
+impl SearchTurns {
+    fn log_changes(
+        &mut self,
+        Summary {
+            indexes, building, ..
+        }: Summary,
+        lacks_memory: bool,
+    ) {
+        let state = (indexes, building, building > 0 && lacks_memory);
+        match state {
+            _ if std::mem::replace(&mut self.logged, state) == state => {}
+            (.., true) => warn!(
+                building,
+                "Search indexes cannot be built within maxmemory; their queries fail"
+            ),
+            (.., false) => info!(indexes, building, "Search indexes changed"),
+        }
+    }
 }
 
 impl Engine {
@@ -60,11 +84,14 @@ impl Engine {
         search
             .indexes
             .maintain(&core.keyspace.dbs[0], core.keyspace.now_ms, Instant::now());
-        search
-            .indexes
-            .take_garbage()
-            .into_iter()
-            .for_each(|it| core.node.lazyfree.discard(it, 0));
+        search.indexes.close_stale_cursors();
+        let summary = search.indexes.summary();
+        self.search.log_changes(summary, lacks_memory);
+        core.node
+            .replication
+            .awaits_indexes
+            .fetch_and(summary.building > 0, Ordering::Relaxed);
+        search.settle(|it| core.node.lazyfree.discard(it, 0));
         if !search.jobs.is_empty() {
             search.indexes.wake();
         }
@@ -100,6 +127,10 @@ impl Engine {
                 .indexes
                 .maintain(&keyspace.dbs[0], keyspace.now_ms, until);
         }
+        self.core
+            .registries
+            .search
+            .settle(|it| self.core.node.lazyfree.discard(it, 0));
         self.search.last_end = Some(Instant::now());
         answers
     }
@@ -160,7 +191,7 @@ impl Engine {
             db: &mut core.keyspace.dbs[0],
             now_ms: core.keyspace.now_ms,
             until,
-            memory: core.params.search_query_memory as usize,
+            memory: query_memory(&core.params),
         };
         let outcome = core.registries.search.indexes.run(task, turn);
         task.take_doomed()

@@ -178,7 +178,7 @@ fn committed_settings(core: &Core) -> Option<Arc<Settings>> {
 
 /// Whether this node is responsible for its shard's libraries. A primary without slots loads none: on becoming a
 /// replica, it would treat them as data that its primary lacks and save them to a file.
-pub(super) fn manages_libraries(core: &Core) -> bool {
+fn manages_libraries(core: &Core) -> bool {
     core.is_serving()
         && !core.role.is_replica()
         && core

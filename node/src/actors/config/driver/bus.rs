@@ -103,6 +103,13 @@ impl ClusterDriver {
         self.publish_link(node, Some(is_outbound));
         self.detect(failover::Event::LinkUp { node });
         let version = connection.release.version();
+        if let Some(cluster) = self.shared() {
+            let versions = &mut cluster.observations().peer_versions;
+            versions.retain(|&it, _| {
+                self.topology.member(it).is_some() || self.links.address_of(it).is_some()
+            });
+            versions.insert(node, version);
+        }
         self.handle(Event::Version { node, version });
         let source_ip = connection.remote;
         self.handle(Event::LinkUp { node, source_ip });

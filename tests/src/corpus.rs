@@ -18,7 +18,8 @@ use crate::simulation;
 pub type Inputs = fn() -> Vec<Vec<u8>>;
 
 /// Input generators by fuzz target name.
-pub const TARGETS: [(&str, Inputs); 7] = [
+pub const TARGETS: [(&str, Inputs); 8] = [
+    ("search_queries", || SEARCH_QUERIES.map(Vec::from).into()),
     ("json", || {
         path_cases(|line| (!line.contains(" => ")).then_some(line))
     }),
@@ -30,6 +31,13 @@ pub const TARGETS: [(&str, Inputs); 7] = [
     ("snapshots", snapshots),
     ("payloads", payloads),
     ("bus_frames", bus_frames),
+];
+
+const SEARCH_QUERIES: [&str; 4] = [
+    "(x z)=>{$slop:1} | -\"x y\" ~%dog% @g:{x*|w'?'}\nSORTBY\nn\nLIMIT\n0\n1",
+    "(@n:[1 (3] @p:[1 2 3 km] | ismissing(@g))=>[KNN 1 @v $x AS d]\nWITHSCORES",
+    "*\nAPPLY\nsplit(format('%s',@t))\nAS\ns\nGROUPBY\n1\n@s\nREDUCE\nQUANTILE\n2\n@n\n1",
+    "SEARCH\nx\nVSIM\n@v\n$x\nRANGE\n2\nRADIUS\n9999\nCOMBINE\nRRF\n2\nWINDOW\n1",
 ];
 
 /// In bytes. Longer inputs slow a fuzzer down for little extra coverage.

@@ -317,14 +317,12 @@ fn redis_stack_snapshots_load_with_the_recorded_replies() {
 }
 
 #[test]
-fn search_index_and_dictionary_are_refused_by_name() {
-    // The offsets of the counts in the file's empty search blocks.
-    for (offset, name) in [(0x69, "a search index"), (0x8d, "a search dictionary")] {
-        let mut bytes = redis_stack_file("one-string.rdb");
-        bytes[offset] = 1;
-        let error = read_file(&bytes, Verify::No)
-            .map(drop)
-            .expect_err("the file is refused");
-        assert!(error.to_string().contains(name), "{error}");
-    }
+fn a_search_dictionary_is_refused_by_name() {
+    let mut bytes = redis_stack_file("one-string.rdb");
+    // The count in the file's empty block.
+    bytes[0x8d] = 1;
+    let error = read_file(&bytes, Verify::No)
+        .map(drop)
+        .expect_err("the file is refused");
+    assert!(error.to_string().contains("a search dictionary"), "{error}");
 }

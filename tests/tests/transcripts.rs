@@ -134,7 +134,10 @@ fn has_transcript(command: &Command, name: &str) -> bool {
 fn path(command: &Command, name: &str) -> String {
     let folder = match command.group {
         // Module commands other than those of vector sets have a prefix, as in `json.get`.
-        Group::Module => name.split_once('.').map_or("vector", |(prefix, _)| prefix),
+        Group::Module => name
+            .trim_start_matches('_')
+            .split_once('.')
+            .map_or("vector", |(prefix, _)| prefix),
         group => group.name(),
     };
     format!("{folder}/{name}.conv")

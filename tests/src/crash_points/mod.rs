@@ -18,6 +18,7 @@ mod host;
 mod keys;
 mod operations;
 mod reshapes;
+mod search;
 mod shards;
 mod steps;
 mod trial;

@@ -6,9 +6,9 @@ use std::path::Path;
 
 use super::host::Host;
 use super::keys::{self, Key, Promise};
-use super::reshapes;
 use super::steps::Fault;
 use super::trial::{Done, Mode, OTHER_DB, Persistence, Setting, Trial};
+use super::{reshapes, search};
 use crate::golden;
 use crate::process::{Directory, Server, ServerBuilder, ServerProcess};
 use crate::sys::intercept::Scope;
@@ -97,6 +97,7 @@ pub(super) const OPERATIONS: &[Operation] = &[
     reshapes::DRAIN,
     reshapes::RELOCATION,
     reshapes::EMPTY_SPARE,
+    search::DROP_INDEX,
 ];
 
 fn always(_: Setting) -> bool {

@@ -9,6 +9,7 @@ mod object_storage;
 mod point_in_time;
 mod recover;
 mod roles;
+mod search;
 mod secrets;
 mod status;
 mod terminal;

@@ -146,6 +146,7 @@ fn writes_survive_a_failover_migrations_and_the_flush_of_a_shard() {
     );
     source.fill("k", 0..200);
     let recorder = Recorder::start(&dir, source.port(0), "--prefer-replica");
+    source.call_ok(0, "FT.CREATE i SCHEMA t TEXT");
     source.call_ok(1, "FLUSHALL");
     let writers = Writers::start(&source, "w");
     source.migrate(1, 0..=3000);
@@ -165,7 +166,9 @@ fn writes_survive_a_failover_migrations_and_the_flush_of_a_shard() {
     for node in with_role(&source, "master") {
         source.call_ok(node, "FLUSHALL");
     }
+    source.call_ok(1, "FT.DROPINDEX i");
     run(source.port(1), &restore).success();
+    source.call_ok(1, "FT.INFO i");
     run(source.port(1), &format!("backup {}", path(&dir, "found"))).success();
     let [expected, found] = ["expected", "found"].map(|name| {
         let node = start_node(&[]);

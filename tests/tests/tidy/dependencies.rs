@@ -78,6 +78,7 @@ const DEPENDENCIES: &[Dependency] = &[
     dependency(
         "foldhash",
         &[
+            "storage/search/src/index/dictionary.rs",
             "storage/src/regex.rs",
             "storage/src/tier/",
             "node/engine/src/registries/outgoing.rs",
@@ -143,6 +144,7 @@ const DEPENDENCIES: &[Dependency] = &[
             "node/engine/src/commands/array/search.rs",
             "node/engine/src/commands/vector/filter/value.rs",
             "node/lua/src/library/strings.rs",
+            "storage/search/src/",
         ],
     ),
     dependency("mlua_sys", &["node/lua/src/"]),
@@ -167,7 +169,26 @@ const DEPENDENCIES: &[Dependency] = &[
     dependency("zmij", &["storage/src/json/number.rs"]),
     // A third-party client for tests.
     dependency("redis", &[]),
-    dependency("rmp_serde", &["cluster/src/raft/state.rs"]),
+    dependency(
+        "rmp_serde",
+        &[
+            "cluster/src/raft/state.rs",
+            "node/engine/src/cluster/search.rs",
+            "storage/search/src/pipeline/rows.rs",
+        ],
+    ),
+    dependency(
+        "serde_bytes",
+        &["node/engine/src/cluster/search.rs", "storage/search/src/"],
+    ),
+    // Returns the answers of other nodes to a query, which is a future.
+    dependency(
+        "futures_channel",
+        &["node/engine/src/", "node/src/actors/search/"],
+    ),
+    dependency("hashbrown", &["storage/search/src/index/dictionary.rs"]),
+    dependency("roaring", &["storage/search/src/"]),
+    dependency("rust_stemmers", &["storage/search/src/text.rs"]),
     // TLS is confined to one package.
     dependency("rustls", &["node/tls/src/"]),
     dependency("rustls_native_certs", &["node/tls/src/client.rs"]),
@@ -176,6 +197,8 @@ const DEPENDENCIES: &[Dependency] = &[
         &[
             "bin/admin/src/",
             "cluster/src/",
+            "node/engine/src/cluster/search.rs",
+            "storage/search/src/",
             "node/engine/src/monitoring/",
         ],
     ),
@@ -227,6 +250,7 @@ const DEPENDENCIES: &[Dependency] = &[
             "node/engine/src/execution/loader/fingerprint.rs",
             "storage/src/digest/mod.rs",
             "storage/src/tier/cold.rs",
+            "storage/search/src/",
         ],
     ),
 ];

@@ -40,6 +40,7 @@ const FORBIDDEN_APIS: &[(&str, &[&str])] = &[
         "storage/src/",
         &["std::net", "std::time::Instant", "std::time::SystemTime"],
     ),
+    ("storage/search/src/", ACTOR_APIS),
     ("node/catalog/src/", ACTOR_APIS),
     ("node/engine/src/", ACTOR_APIS),
     ("node/tls/src/", ACTOR_APIS),
@@ -126,6 +127,7 @@ const PACKAGES: &[&str] = &[
     "node/tls",
     "protocol",
     "storage",
+    "storage/search",
     "tests",
 ];
 

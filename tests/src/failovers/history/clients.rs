@@ -136,9 +136,13 @@ impl Workload {
         for shard in 0..self.shards.len() {
             let mut session = self.session(shard, CLIENTS, 0);
             for pair in 0..PAIRS {
-                retry(|| match session.perform(pair, Request::Mget)? {
-                    true => Ok(()),
-                    false => Err(format!("shard {shard} does not serve the final read")),
+                retry(|| {
+                    match session.perform(pair, Request::Search)?
+                        && session.perform(pair, Request::Mget)?
+                    {
+                        true => Ok(()),
+                        false => Err(format!("shard {shard} does not serve the final read")),
+                    }
                 })?;
             }
         }
@@ -173,9 +177,9 @@ impl Workload {
         }
     }
 
-    fn keys(&self, shard: usize, pair: usize) -> [String; 2] {
+    fn keys(&self, shard: usize, pair: usize) -> [String; 3] {
         let (round, tag) = (self.round, &self.shards[shard].tag);
-        [0, 1].map(|key| format!("history:{round}:{{{tag}}}:{pair}:{key}"))
+        [0, 1, 2].map(|key| format!("history:{round}:{{{tag}}}:{pair}:{key}"))
     }
 
     fn now_us(&self) -> u64 {
@@ -194,13 +198,14 @@ impl Workload {
 impl Session<'_> {
     fn random_request(&mut self, pair: usize) -> Request {
         let (key, length) = (self.rng.below(2), self.lengths[pair]);
-        match self.rng.below(if self.client == READER { 4 } else { 10 }) {
+        match self.rng.below(if self.client == READER { 5 } else { 11 }) {
             0 => Request::Get(key),
             1 => Request::Mget,
             2 => Request::ReadTransaction,
             3 => Request::ReadScript,
-            4 | 5 => Request::Append(key),
-            6 | 7 => Request::AppendTransaction,
+            4 => Request::Search,
+            5 | 6 => Request::Append(key),
+            7 | 8 => Request::AppendTransaction,
             _ => Request::CompareAndAppend { length },
         }
     }

@@ -94,6 +94,13 @@ impl Deployment {
                 fixture.cluster.add_args(number, &["--shards", "1"]);
             }
         }
+        let create = "FT._CREATEIFNX history PREFIX 1 history: SCHEMA copy TAG SORTABLE UNF";
+        retry(
+            || match fixture.cluster.try_call(fixture.primary(0)?, create)? {
+                reply if reply.is_error() => Err(format!("{reply:?}")),
+                _ => Ok(()),
+            },
+        )?;
         Ok(Deployment {
             fixture,
             mode: plan.mode,

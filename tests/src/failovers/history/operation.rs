@@ -10,12 +10,18 @@ use serde_json::json;
 use crate::resp::Value;
 
 const READ_SCRIPT: &str = "return redis.call('MGET', KEYS[1], KEYS[2])";
+/// Every write to the second key copies it into a hash, which a search index covers.
+const APPEND_AND_COPY_SCRIPT: &str = "\
+    local length = redis.call('APPEND', KEYS[1], ARGV[1])
+    redis.call('HSET', KEYS[2], 'copy', redis.call('GET', KEYS[1]))
+    return length";
 /// Gives the second key an ETag, on which the replicas must agree from then on.
 const COMPARE_AND_APPEND_SCRIPT: &str = "\
 if redis.call('STRLEN', KEYS[1]) == tonumber(ARGV[2]) then
   redis.call('APPEND', KEYS[1], ARGV[1])
   local old = redis.call('GETWITHETAG', KEYS[2]) or {0, ''}
   redis.call('SETIFMATCH', KEYS[2], old[2] .. ARGV[1], old[1])
+        redis.call('HSET', KEYS[3], 'copy', old[2] .. ARGV[1])
 end
 return redis.call('MGET', KEYS[1], KEYS[2])";
 
@@ -31,6 +37,8 @@ pub(super) enum Request {
     ReadTransaction,
     /// EVAL of a script that only reads.
     ReadScript,
+    /// Reads the second key from the search index.
+    Search,
     Append(usize),
     /// MULTI, an APPEND to each key, EXEC.
     AppendTransaction,
@@ -77,6 +85,7 @@ impl Request {
             Request::Mget => "mget",
             Request::ReadTransaction => "multi-read",
             Request::ReadScript => "eval-read",
+            Request::Search => "search",
             Request::Append(_) => "append",
             Request::AppendTransaction => "multi-append",
             Request::CompareAndAppend { .. } => "eval-compare-and-append",
@@ -93,9 +102,13 @@ impl Request {
     }
 
     /// The commands to pipeline. The reply to the last one is the result.
-    pub(super) fn commands(self, keys: &[String; 2], token: &str) -> Vec<Vec<String>> {
+    pub(super) fn commands(self, keys: &[String; 3], token: &str) -> Vec<Vec<String>> {
         let words = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect();
-        let [first, second] = [keys[0].as_str(), keys[1].as_str()];
+        let [first, second, copy] = keys.each_ref().map(String::as_str);
+        let appends: [&[&str]; 2] = [
+            &["APPEND", first, token],
+            &["EVAL", APPEND_AND_COPY_SCRIPT, "2", second, copy, token],
+        ];
         let transaction =
             |one: &[&str], other: &[&str]| [&["MULTI"], one, other, &["EXEC"]].map(words).to_vec();
         match self {
@@ -103,13 +116,28 @@ impl Request {
             Request::Mget => vec![words(&["MGET", first, second])],
             Request::ReadTransaction => transaction(&["GET", first], &["GET", second]),
             Request::ReadScript => vec![words(&["EVAL", READ_SCRIPT, "2", first, second])],
-            Request::Append(key) => vec![words(&["APPEND", &keys[key], token])],
-            Request::AppendTransaction => {
-                transaction(&["APPEND", first, token], &["APPEND", second, token])
+            Request::Search => {
+                let filter = format!("@__key=='{copy}'");
+                vec![words(&[
+                    "FT.AGGREGATE",
+                    "history",
+                    "*",
+                    "FILTER",
+                    &filter,
+                    "GROUPBY",
+                    "1",
+                    "@copy",
+                    "TIMEOUT",
+                    "250",
+                ])]
             }
+            Request::Append(key) => vec![words(appends[key])],
+            Request::AppendTransaction => transaction(appends[0], appends[1]),
             Request::CompareAndAppend { length } => {
                 let (script, length) = (COMPARE_AND_APPEND_SCRIPT, length.to_string());
-                vec![words(&["EVAL", script, "2", first, second, token, &length])]
+                vec![words(&[
+                    "EVAL", script, "3", first, second, copy, token, &length,
+                ])]
             }
         }
     }
@@ -129,6 +157,13 @@ impl Request {
             }
             (_, Value::Error(_)) => return Some(Outcome::Refused),
             (Request::Get(key), _) => seen.values[key] = Some(value(reply)?),
+            (Request::Search, Value::Array(rows)) => {
+                seen.values[1] = Some(match &rows[..] {
+                    [_] => String::new(),
+                    [_, Value::Array(row)] => value(row.get(1)?)?,
+                    _ => return None,
+                })
+            }
             (Request::Append(key), _) => seen.lengths[key] = Some(length(reply)?),
             (Request::AppendTransaction, Value::Array(pair)) if pair.len() == 2 => {
                 seen.lengths = [Some(length(&pair[0])?), Some(length(&pair[1])?)];

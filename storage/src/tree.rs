@@ -328,6 +328,7 @@ pub struct Iter<'a, T> {
 impl<T: Copy> Iterator for Iter<'_, T> {
     type Item = T;
 
+    #[inline]
     fn next(&mut self) -> Option<T> {
         let (leaf, at) = self.leaf?;
         let item = leaf[at];

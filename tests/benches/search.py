@@ -208,7 +208,7 @@ def long_queries(server, data):
         f"FT.SEARCH t {data.word(0, 1)} LIMIT 100000 10",
         "FT.SEARCH t * SORTBY body",
         "FT.SEARCH t *a* LIMIT 0 10000",
-        "FT.AGGREGATE t * GROUPBY 1 @kind REDUCE COUNT_DISTINCT 1 @__key REDUCE QUANTILE 2 @price 0.5",
+        "FT.AGGREGATE t * LOAD 1 __key GROUPBY 1 @kind REDUCE COUNT_DISTINCT 1 @__key REDUCE QUANTILE 2 @price 0.5",
     ]:
         server.call(*line.split(), "TIMEOUT", 0)
 

@@ -41,30 +41,74 @@ fn for_each_row<T>(
     }
 }
 
-/// Adds up `term` over all pairs of components.
+/// For each row, adds up `term` over all pairs of components. Reading several rows together overlaps their cache misses.
 #[inline(always)]
-fn sum_pairs(from: &[f32], to: &[f32], term: impl Fn(f32, f32) -> f32) -> f32 {
-    let (from, from_rest) = from.as_chunks::<LANES>();
-    let (to, to_rest) = to.as_chunks::<LANES>();
-    let mut lanes = [0.0_f32; LANES];
-    for (from, to) in from.iter().zip(to) {
-        for lane in 0..LANES {
-            lanes[lane] += term(from[lane], to[lane]);
+fn sum_rows(
+    from: &[f32],
+    rows: &Rows<f32>,
+    row_ids: &[u32],
+    sums: &mut Vec<f32>,
+    term: impl Fn(f32, f32) -> f32 + Copy,
+) {
+    for row_id in row_ids {
+        prefetch(rows.get(*row_id).as_ptr().cast::<u8>());
+    }
+    let (fours, rest) = row_ids.as_chunks::<4>();
+    for four in fours {
+        sum_together(from, rows, *four, sums, term);
+    }
+    match *rest {
+        [a] => sum_together(from, rows, [a], sums, term),
+        [a, b] => sum_together(from, rows, [a, b], sums, term),
+        [a, b, c] => sum_together(from, rows, [a, b, c], sums, term),
+        _ => {}
+    }
+}
+
+#[inline(always)]
+#[expect(
+    clippy::needless_range_loop,
+    reason = "`zip` is not inlined without LTO"
+)]
+fn sum_together<const N: usize>(
+    from: &[f32],
+    rows: &Rows<f32>,
+    row_ids: [u32; N],
+    sums: &mut Vec<f32>,
+    term: impl Fn(f32, f32) -> f32,
+) {
+    let blocks = from.as_chunks::<LANES>().0;
+    let mut others = [blocks; N];
+    for row in 0..N {
+        others[row] = &rows.get(row_ids[row]).as_chunks().0[..blocks.len()];
+    }
+    let mut lanes = [[0.0_f32; LANES]; N];
+    for block in 0..blocks.len() {
+        for row in 0..N {
+            for lane in 0..LANES {
+                lanes[row][lane] += term(blocks[block][lane], others[row][block][lane]);
+            }
         }
     }
-    let mut sum: f32 = lanes.iter().sum();
-    for (from, to) in from_rest.iter().zip(to_rest) {
-        sum += term(*from, *to);
+    for row in 0..N {
+        let mut sum = total(lanes[row]);
+        for at in blocks.len() * LANES..from.len() {
+            sum += term(from[at], rows.get(row_ids[row])[at]);
+        }
+        sums.push(sum);
     }
-    sum
+}
+
+/// Not inlined, so that the caller keeps the lanes in SIMD registers.
+#[inline(never)]
+fn total(lanes: [f32; LANES]) -> f32 {
+    lanes.iter().sum()
 }
 
 /// Computes `f32` dot products.
 #[multiversion(targets("x86_64+avx2+fma"))]
 pub(super) fn dot_f32(from: &[f32], rows: &Rows<f32>, row_ids: &[u32], sums: &mut Vec<f32>) {
-    for_each_row(rows, row_ids, sums, |to| {
-        sum_pairs(from, to, |from, to| from * to)
-    });
+    sum_rows(from, rows, row_ids, sums, |from, to| from * to);
 }
 
 /// Computes squared Euclidean distances.
@@ -75,8 +119,8 @@ pub(super) fn squared_distance(
     row_ids: &[u32],
     sums: &mut Vec<f32>,
 ) {
-    for_each_row(rows, row_ids, sums, |to| {
-        sum_pairs(from, to, |from, to| (from - to) * (from - to))
+    sum_rows(from, rows, row_ids, sums, |from, to| {
+        (from - to) * (from - to)
     });
 }
 

@@ -86,6 +86,7 @@ impl IdSet {
         }
     }
 
+    #[inline]
     pub(crate) fn intersects(&self, other: &RoaringBitmap) -> bool {
         match self {
             IdSet::Empty => false,

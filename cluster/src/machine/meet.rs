@@ -28,6 +28,8 @@ use crate::topology::{Address, Applied, RaftId, Role};
 const JOIN_TIMEOUT_TICKS: u32 = 1200;
 /// How long a node tries one sponsor before it switches to another member of the same cluster (1 s).
 const SPONSOR_TIMEOUT_TICKS: u32 = 40;
+/// How long a join takes before the node looks for other sponsors among its seeds (5 s).
+const STALLED_JOIN_TICKS: u32 = 200;
 /// Timeout of MEET once the other node has replied (20 s). Admissions are serial, and slow on a busy host.
 const ADMISSION_TIMEOUT_TICKS: u32 = 800;
 /// Maximum number of pending MEET commands.
@@ -243,6 +245,11 @@ impl Machine {
         {
             *sponsor = member;
         }
+    }
+
+    /// Whether this node is alone and has no sponsor, or one that may have died or left its cluster.
+    pub fn needs_sponsor(&self) -> bool {
+        self.is_unattached() || (self.is_alone() && self.join_attempt.age >= STALLED_JOIN_TICKS)
     }
 
     /// Whether no change is pending. Joining discards this log, so a change that committed after the join request would

@@ -43,6 +43,29 @@ fn new_nodes_assign_slots_and_replicas() {
 }
 
 #[test]
+fn node_joins_through_another_seed_when_its_sponsor_dies() {
+    let mut cluster = Plan::new().start_shards(3, 0);
+    cluster.allow_warning("WARN");
+    cluster.wait_until_healthy();
+    // Without a quorum, node 0 replies but cannot admit the new node.
+    (1..3).for_each(|node| cluster.kill(node));
+    let new = cluster.add(&["--cluster-seeds", &seed(&cluster, 0)]);
+    let reports = |it: &Cluster, line: &str| {
+        it.call(new, "CLUSTER INFO")
+            .text()
+            .is_some_and(|info| info.contains(line))
+    };
+    cluster.wait("a request to join", |it| reports(it, "messages_join_sent"));
+    cluster.kill(0);
+    (1..3).for_each(|node| cluster.restart(node).expect("a restart"));
+    cluster.call_ok(
+        new,
+        &format!("CONFIG SET cluster-seeds {}", seed(&cluster, 1)),
+    );
+    cluster.wait("the admission", |it| reports(it, "cluster_known_nodes:4"));
+}
+
+#[test]
 fn node_with_keys_does_not_become_replica() {
     let durable = ["--appendonly", "yes"];
     let mut cluster = Plan::new().args(&durable).start(1);

@@ -38,7 +38,7 @@ impl ClusterDriver {
     /// Returns whether peers may be missing, so that `cluster-seeds` should be dialled.
     pub(in super::super) fn needs_seeds(&self) -> bool {
         let awaits = self.machine.nodes_missing_from_import();
-        self.machine.is_unattached()
+        self.machine.needs_sponsor()
             || self.is_in_group()
             || self.is_among_forgotten_nodes()
             || self.links.has_missing_link()
@@ -59,7 +59,7 @@ impl ClusterDriver {
 
     /// Dials the seeds, to join them or to find moved members.
     pub(super) fn meet_seeds(&mut self, seeds: BTreeSet<SocketAddr>) {
-        let is_alone = self.machine.is_unattached();
+        let is_alone = self.machine.needs_sponsor();
         for seed in self.driver.bootstrap.seeds.next_dials(seeds, self.myself) {
             if is_alone && !self.driver.bootstrap.may_greet(&self.machine, seed) {
                 continue;

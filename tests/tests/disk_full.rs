@@ -193,6 +193,12 @@ fn failed_snapshot_is_reported_and_recoverable() {
     assert_eq!(check_list(&mut client, count), count);
     assert!(node.log().contains("Background saving error"));
     assert!(temp_files(&dir).is_empty(), "{:?}", temp_files(&dir));
+    for (stops, is_accepted) in [("no", true), ("yes", false)] {
+        let reply = client.call(&["CONFIG", "SET", "stop-writes-on-bgsave-error", stops]);
+        assert_eq!(reply.expect("a reply"), Value::ok());
+        let reply = client.call(&["SET", "k", "v"]).expect("a reply");
+        assert_eq!(reply == Value::ok(), is_accepted, "{reply:?}");
+    }
 
     sys::change_file_limit(node.pid(), u64::MAX).expect("the limit can be raised");
     client.call(&save).expect("a reply");

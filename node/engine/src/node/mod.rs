@@ -145,7 +145,7 @@ struct WriteErrors {
 /// A persistence failure that makes the node reject writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PersistenceFailure {
-    /// Snapshots fail.
+    /// Snapshots fail. This counts only with save points and `stop-writes-on-bgsave-error`.
     Snapshot,
     /// The append-only file cannot be written.
     Aof,
@@ -376,7 +376,11 @@ impl Node {
     fn first_write_error(&self) -> Option<String> {
         let reasons = self.write_errors.reasons.lock();
         let reasons = reasons.unwrap_or_else(PoisonError::into_inner);
-        reasons.iter().flatten().next().cloned()
+        let params = self.params();
+        let needs_snapshots = params.stop_writes_on_bgsave_error && !params.save.is_empty();
+        let reason = |cause: PersistenceFailure| reasons[cause as usize].as_ref();
+        let snapshot = reason(PersistenceFailure::Snapshot).filter(|_| needs_snapshots);
+        snapshot.or(reason(PersistenceFailure::Aof)).cloned()
     }
 
     /// Returns whether the in-memory dataset is incomplete, because the node is loading or has flushed its keys for a

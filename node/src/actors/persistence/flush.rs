@@ -52,6 +52,10 @@ impl Handler<EmptySnapshotWritten> for PersistenceActor {
         if written.outcome.is_ok() {
             me.record_snapshot(me.flush_snapshot);
         }
+        match &written.outcome {
+            Ok(()) => info!("DB saved on disk"),
+            Err(error) => error!(%error, "Error trying to save the DB after FLUSHALL"),
+        }
         let mut state = me.node.persistence.lock();
         // After a failure the save is retried, and writes are refused meanwhile, as after any other snapshot.
         state.snapshot.has_failed = written.outcome.is_err();
@@ -59,11 +63,6 @@ impl Handler<EmptySnapshotWritten> for PersistenceActor {
         if written.outcome.is_ok() {
             (state.saved_ms, state.saved_changes) = (now_ms(), written.snapshot.changes);
         }
-        drop(state);
-        match &written.outcome {
-            Ok(()) => info!("DB saved on disk"),
-            Err(error) => error!(%error, "Error trying to save the DB after FLUSHALL"),
-        }
-        me.update_write_refusal();
+        me.update_write_refusal(&state);
     }
 }

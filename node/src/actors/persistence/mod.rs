@@ -487,7 +487,6 @@ impl Persistence {
             self.node.journal.advance(written, true);
         }
         self.run_due_jobs();
-        self.update_write_refusal();
         self.gates.notify();
     }
 }

@@ -183,6 +183,7 @@ impl Persistence {
             self.gates.notify();
         }
         self.link_base();
+        info!(bytes = size, "Background AOF rewrite finished successfully");
         let mut state = self.node.persistence.lock();
         state.rewrite.finish(true);
         state.aof = Some(AofState {
@@ -191,7 +192,6 @@ impl Persistence {
             is_disk_full: self.disk_full_since.is_some(),
         });
         drop(state);
-        info!(bytes = size, "Background AOF rewrite finished successfully");
         self.apply_appendonly();
     }
 

@@ -9,6 +9,7 @@ use almandine_catalog::params::Params;
 use almandine_engine::execution::snapshot::Purpose;
 use almandine_engine::node::PersistenceFailure;
 use almandine_engine::node::effects::PersistenceRequest;
+use almandine_engine::node::persistence::State;
 use almandine_engine::process::moment::now_ms;
 use almandine_storage::aof::BaseFormat;
 use almandine_storage::disk::{Disk, RealDisk};
@@ -187,15 +188,6 @@ impl Persistence {
         changes: u64,
     ) {
         let succeeded = outcome.is_ok();
-        {
-            let mut state = self.node.persistence.lock();
-            let started = state.snapshot.started;
-            state.snapshot.finish(succeeded);
-            if succeeded {
-                state.saved_until = started;
-                (state.saved_ms, state.saved_changes) = (now_ms(), changes);
-            }
-        }
         match (outcome, reason) {
             (Ok(bytes), Reason::Background) => {
                 info!(bytes, "Background saving terminated with success")
@@ -204,7 +196,16 @@ impl Persistence {
             (Err(error), Reason::Background) => error!(%error, "Background saving error"),
             (Err(error), _) => error!(%error, "Error trying to save the DB"),
         }
-        self.update_write_refusal();
+        {
+            let mut state = self.node.persistence.lock();
+            let started = state.snapshot.started;
+            state.snapshot.finish(succeeded);
+            self.update_write_refusal(&state);
+            if succeeded {
+                state.saved_until = started;
+                (state.saved_ms, state.saved_changes) = (now_ms(), changes);
+            }
+        }
         match reason {
             Reason::Client(client) => self.shard.do_send(UnblockClient {
                 client,
@@ -219,12 +220,10 @@ impl Persistence {
         }
     }
 
-    /// Refuses or allows writes according to the last snapshot's result and `stop-writes-on-bgsave-error`.
-    pub(super) fn update_write_refusal(&self) {
-        let params = self.node.params();
-        let has_failed = self.node.persistence.lock().snapshot.has_failed;
-        let refuses = has_failed && params.stop_writes_on_bgsave_error && !params.save.is_empty();
-        let reason = refuses.then(|| MISCONF.to_owned());
+    /// Reports the last snapshot's result to the write path. The caller holds the lock on `state`, so that a client
+    /// which has seen the result in INFO also sees its effect on writes.
+    pub(super) fn update_write_refusal(&self, state: &State) {
+        let reason = state.snapshot.has_failed.then(|| MISCONF.to_owned());
         self.node
             .set_write_error(PersistenceFailure::Snapshot, reason);
     }

@@ -328,6 +328,13 @@ fn a_long_query_yields_and_ends_at_its_limits_or_with_its_client() {
         ask(&node, &format!("MULTI; FT.SEARCH i {slow}; EXEC")),
         "Timeout limit was reached"
     );
+    let logged = format!(
+        "CONFIG SET slowlog-log-slower-than 100000; SLOWLOG RESET; FT.SEARCH i {slow} TIMEOUT 500; SLOWLOG GET"
+    );
+    assert!(
+        ask(&node, &logged).contains("FT.SEARCH i"),
+        "every turn counts"
+    );
     let mut client = node.client();
     client
         .send(&["FT.SEARCH", "i", &slow, "TIMEOUT", "0"])

@@ -149,11 +149,17 @@ impl Engine {
             Owner::Shard(_) if is_superseded || self.shard_obstacle().is_some() => return None,
             _ => {}
         }
+        let started = self.core.stats.now();
         let outcome = if is_superseded {
             Poll::Ready(Err(SUPERSEDED))
         } else {
             self.run_task(&mut job.task, until)
         };
+        if let Owner::Client(client) | Owner::Dropper(client, _) = job.owner
+            && let Some(waiter) = self.core.registries.blocked.get_mut(client)
+        {
+            waiter.command.took += self.core.stats.now().saturating_duration_since(started);
+        }
         let Poll::Ready(result) = outcome else {
             self.core.registries.search.jobs.push_back(job);
             return None;

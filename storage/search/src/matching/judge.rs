@@ -234,6 +234,17 @@ impl<'a> Judge<'a> {
                 [term] if !it.has_changed => Some(*term),
                 _ => None,
             };
+        // Most candidates for an exact phrase lack even its first two words in a row.
+        if proximity.is_ordered
+            && width == leaves.len()
+            && let [first, second, ..] = leaves
+            && let Some(pair) = only_term(first).zip(only_term(second))
+        {
+            let terms = it.record.terms(field);
+            if !terms.clone().zip(terms.skip(1)).any(|it| it == pair) {
+                return false;
+            }
+        }
         let only_terms = Vec::from_iter(leaves.iter().map(only_term));
         // For each leaf, where it occurred last. With an order, where the last series that ends with it started.
         let mut marks = vec![None; leaves.len()];

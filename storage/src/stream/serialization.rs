@@ -28,8 +28,8 @@ use crate::rdb::decoder::{Decoder, ReadFn};
 use crate::rdb::error::DecodeError;
 use crate::rdb::incremental::PartWriter;
 use crate::rdb::input::Input;
-use crate::rdb::length;
 use crate::rdb::version::{Family, Version};
+use crate::rdb::{VALKEY_VERSION_WITH_FIELD_TTL, length};
 use crate::{StrRef, Value};
 
 /// RDB type bytes, named after the feature that each added.
@@ -65,12 +65,15 @@ impl Collection for Stream {
     }
 
     fn rdb_reader<I: Input>(rdb_type: u8, version: Version) -> Option<ReadFn<I>> {
-        Some(match (version.family, rdb_type) {
-            (_, ORIGINAL) => Decoder::stream::<ORIGINAL>,
-            (_, WITH_COUNTS) => Decoder::stream::<WITH_COUNTS>,
-            (_, WITH_ACTIVITY) => Decoder::stream::<WITH_ACTIVITY>,
-            (Family::Redis, WITH_PRODUCERS) => Decoder::stream::<WITH_PRODUCERS>,
-            (Family::Redis, WITH_RELEASED) => Decoder::stream::<WITH_RELEASED>,
+        // Valkey has no such types, but `rdb-family valkey` puts them into a file of this version.
+        let has_redis_types =
+            version.family == Family::Redis || version.number == VALKEY_VERSION_WITH_FIELD_TTL;
+        Some(match rdb_type {
+            ORIGINAL => Decoder::stream::<ORIGINAL>,
+            WITH_COUNTS => Decoder::stream::<WITH_COUNTS>,
+            WITH_ACTIVITY => Decoder::stream::<WITH_ACTIVITY>,
+            WITH_PRODUCERS if has_redis_types => Decoder::stream::<WITH_PRODUCERS>,
+            WITH_RELEASED if has_redis_types => Decoder::stream::<WITH_RELEASED>,
             _ => return None,
         })
     }

@@ -201,6 +201,12 @@ pub(super) fn load(subject: &Path, node: Node) -> Result<String, String> {
         );
         warn(subject, &warning);
     }
+    for key in &checked.conflicting_keys {
+        let warning = format!(
+            "startup would skip a command for the key {key}, which conflicts with the data"
+        );
+        warn(subject, &warning);
+    }
     Ok(match checked.keys {
         1 => "1 key".to_owned(),
         keys => format!("{keys} keys"),

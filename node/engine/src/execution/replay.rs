@@ -1,7 +1,7 @@
 //! Runs commands from the replication stream, the AOF or the node itself, without the checks that apply to clients.
 //!
 //! A replayed command has already changed the data where it first ran. If it fails here, the datasets have diverged, so
-//! the caller must not apply any later command.
+//! a replica must not apply any later command. `loader::conflicts` says what happens in an AOF.
 
 use std::fmt;
 use std::sync::atomic::Ordering;
@@ -32,6 +32,10 @@ impl fmt::Display for ReplayError {
 }
 
 impl ReplayError {
+    pub(super) fn reason(&self) -> &str {
+        &self.reason
+    }
+
     fn new(args: Args<'_>, reason: &[u8]) -> Self {
         let excerpt = |word: &[u8]| {
             word[..word.len().min(EXCERPT_LEN)]

@@ -4,6 +4,7 @@
 //! RDB file are skipped.
 
 mod check;
+mod conflicts;
 mod continuity;
 mod files;
 mod fingerprint;
@@ -28,6 +29,7 @@ use almandine_storage::{Rng, Thresholds, rdb};
 use tracing::{error, info, warn};
 
 pub use self::check::{Checked, check};
+use self::conflicts::Conflicts;
 use self::continuity::{Continuity, Gap};
 pub use self::files::has_files;
 use self::files::{Files, Segment};
@@ -63,6 +65,7 @@ pub struct Loader {
     /// Bytes of the current file that may be read.
     read_limit: u64,
     continuity: Continuity,
+    conflicts: Conflicts,
     /// Bytes allocated before the first key was loaded.
     empty_memory: usize,
     started: Instant,
@@ -226,6 +229,7 @@ impl Loader {
             ),
             manifest,
             current: None,
+            conflicts: Conflicts::default(),
             session,
             truncates_torn_tail: params.aof_load_truncated,
             torn_bytes: 0,
@@ -255,6 +259,9 @@ impl Loader {
         while started.elapsed() < budget {
             for _ in 0..UNITS_PER_CLOCK_CHECK {
                 if !self.ensure_file_open()? {
+                    self.conflicts
+                        .finish()
+                        .map_err(|(path, error)| LoadError::File(path, ReadError::Io(error)))?;
                     return Ok(Some(self.recovered(engine.core.keyspace.key_count())));
                 }
                 self.read_next(engine)?;

@@ -8,6 +8,7 @@ use almandine_protocol::Span;
 use almandine_storage::aof::{CommandOrTransaction, RequestReader};
 use almandine_storage::tier::Reads;
 
+use super::conflicts::Failure;
 use super::{Access, Contents, LoadError, Loader, Remainder, check};
 use crate::execution::Engine;
 
@@ -88,9 +89,22 @@ impl Loader {
                 let replayed = engine
                     .compounds()
                     .replay(args, &mut self.session, &mut self.out);
-                replayed.map_err(|error| {
-                    LoadError::Replay(path.to_owned(), unit.offset, error.to_string())
-                })?;
+                if let Err(error) = &replayed {
+                    let failure = Failure {
+                        path,
+                        offset: unit.offset,
+                        db: self.session.db,
+                        args,
+                        error,
+                    };
+                    let refusal = |reason| LoadError::Replay(path.to_owned(), unit.offset, reason);
+                    if !failure.is_conflict() {
+                        return Err(refusal(error.to_string()));
+                    }
+                    self.conflicts.skip(failure, self.access).map_err(|cause| {
+                        refusal(format!("{error}, and cannot be saved to a file: {cause}"))
+                    })?;
+                }
                 self.requests += 1;
             }
         }

@@ -91,6 +91,17 @@ pub struct NodeCall<'a> {
 }
 
 impl<'a> Call<'a> {
+    /// Returns the length up to which a string may grow. A replayed command has passed the limit of another node, or an
+    /// earlier one of this node, so it is held only to the longest string that a request can carry.
+    pub(crate) fn string_len_max(&self) -> u64 {
+        let limit = self.params.proto_max_bulk_len;
+        if self.origin.is_replay() {
+            limit.max(u32::MAX.into())
+        } else {
+            limit
+        }
+    }
+
     /// Calls `each` for the keys at arguments `first`, `first + step`, and so on. Keys are prefetched in groups so that
     /// their cache misses overlap.
     pub fn for_keys(

@@ -99,8 +99,8 @@ fn parse_integer(call: &Call<'_>, i: usize) -> Result<Integer, CommandError> {
         .ok_or(BAD_TYPE)?;
     let offset_arg = call.args.at(i + 1);
     let offset = match offset_arg.strip_prefix(b"#") {
-        Some(nth) => offset_of_nth(nth, width, call.params)?,
-        None => offset(offset_arg, call.params)?,
+        Some(nth) => offset_of_nth(nth, width, call.string_len_max())?,
+        None => offset(offset_arg, call.string_len_max())?,
     };
     Ok(Integer {
         offset,

@@ -13,7 +13,6 @@ mod tests;
 
 use almandine_catalog::CommandError;
 use almandine_catalog::events::Class;
-use almandine_catalog::params::Params;
 use almandine_protocol::number;
 
 pub use self::entries::COMMANDS;
@@ -25,7 +24,7 @@ const BAD_BIT: CommandError = CommandError::new("ERR bit is not an integer or ou
 
 fn setbit(call: &mut Call<'_>) -> CommandResult {
     let key = call.args.at(1);
-    let offset = offset(call.args.at(2), call.params)?;
+    let offset = offset(call.args.at(2), call.string_len_max())?;
     let bit = match call.args.at(3) {
         b"0" => false,
         b"1" => true,
@@ -52,7 +51,7 @@ fn setbit(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn getbit(call: &mut Call<'_>) -> CommandResult {
-    let (at, mask) = byte_and_mask(offset(call.args.at(2), call.params)?);
+    let (at, mask) = byte_and_mask(offset(call.args.at(2), call.string_len_max())?);
     let mut digits = itoa::Buffer::new();
     let value = call.keys.string(call.args.at(1))?;
     let byte = value.and_then(|value| value.bytes(&mut digits).get(at));
@@ -61,14 +60,14 @@ fn getbit(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-/// Parses a bit offset, which must lie within `proto-max-bulk-len` bytes.
-fn offset(text: &[u8], params: &Params) -> Result<usize, CommandError> {
-    offset_of_nth(text, 1, params)
+/// Parses a bit offset, which must lie within `len_max` bytes.
+fn offset(text: &[u8], len_max: u64) -> Result<usize, CommandError> {
+    offset_of_nth(text, 1, len_max)
 }
 
 /// Parses a field index and returns its bit offset, for fields of `width` bits.
-fn offset_of_nth(text: &[u8], width: usize, params: &Params) -> Result<usize, CommandError> {
-    let bits = params.proto_max_bulk_len.saturating_mul(8);
+fn offset_of_nth(text: &[u8], width: usize, len_max: u64) -> Result<usize, CommandError> {
+    let bits = len_max.saturating_mul(8);
     number::parse_i64(text)
         .and_then(|number| usize::try_from(number).ok()?.checked_mul(width))
         .filter(|offset| (*offset as u64) < bits)

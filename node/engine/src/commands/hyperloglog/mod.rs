@@ -9,7 +9,7 @@ mod tests;
 
 use almandine_catalog::CommandError;
 use almandine_catalog::events::Class;
-use almandine_storage::hyperloglog::{self, Corrupt, Registers};
+use almandine_storage::hyperloglog::{self, Corrupt, Encoding, Registers};
 use almandine_storage::{Db, StrRef, StringEncoding};
 
 pub use self::entries::COMMANDS;
@@ -32,26 +32,62 @@ fn read<'d>(db: &'d mut Db, key: &[u8]) -> Result<Option<&'d [u8]>, CommandError
     }
 }
 
+/// Returns the size above which a replay makes a sparse value dense. That must not depend on the node, so it is the default
+/// of `hll-sparse-max-bytes`, unless a primary with a higher limit has let the value grow beyond that.
+fn replayed_sparse_max(bytes: &[u8]) -> usize {
+    const DEFAULT: usize = 3000;
+    if bytes.len() > DEFAULT {
+        usize::MAX
+    } else {
+        DEFAULT
+    }
+}
+
+/// Changes the HyperLogLog at argument 1 with `change`, which gets the size limit of the sparse encoding and returns the
+/// number of changes. The value is journalled if a replay of the request would choose another encoding.
+fn update(
+    call: &mut Call<'_>,
+    change: impl Fn(&mut Vec<u8>, usize) -> Result<usize, Corrupt>,
+) -> Result<usize, CommandError> {
+    let key = call.args.at(1);
+    let edit = |bytes: &mut Vec<u8>| -> Result<usize, Corrupt> {
+        let replayed_max = replayed_sparse_max(bytes);
+        let sparse_max = if call.origin.is_replay() {
+            replayed_max
+        } else {
+            call.params.hll_sparse_max_bytes
+        };
+        let may_differ = sparse_max != replayed_max
+            && call.changes.is_journalled()
+            && hyperloglog::encoding(bytes) != Some(Encoding::Dense);
+        let replayed = may_differ.then(|| bytes.clone());
+        let changes = change(bytes, sparse_max)?;
+        if let Some(mut replayed) = replayed.filter(|_| changes > 0)
+            && (change(&mut replayed, replayed_max).is_err() || replayed != *bytes)
+        {
+            call.changes.journal(&[b"SET", key, bytes, b"KEEPTTL"]);
+        }
+        Ok(changes)
+    };
+    call.keys
+        .edit_string(key, edit, |changes| matches!(changes, Ok(1..)))?
+        .map_err(corrupt)
+}
+
 fn pfadd(call: &mut Call<'_>) -> CommandResult {
-    let (key, elements) = (call.args.at(1), call.args.from(2));
-    let sparse_max = call.params.hll_sparse_max_bytes;
-    let db = &mut *call.keys;
-    let is_new = read(db, key)?.is_none();
-    let added = db.edit_string(
-        key,
-        |bytes| -> Result<usize, Corrupt> {
-            if is_new {
-                *bytes = hyperloglog::empty();
-            }
-            let added = hyperloglog::add(bytes, elements, sparse_max)?;
-            if is_new || added > 0 {
-                hyperloglog::invalidate_cache(bytes);
-            }
-            Ok(added)
-        },
-        |added| matches!(added, Ok(1..)),
-    )?;
-    let changes = usize::from(is_new) + added.map_err(corrupt)?;
+    let args = call.args;
+    let key = args.at(1);
+    let is_new = read(call.keys, key)?.is_none();
+    let changes = update(call, |bytes, sparse_max| {
+        if is_new {
+            *bytes = hyperloglog::empty();
+        }
+        let changes = usize::from(is_new) + hyperloglog::add(bytes, args.from(2), sparse_max)?;
+        if changes > 0 {
+            hyperloglog::invalidate_cache(bytes);
+        }
+        Ok(changes)
+    })?;
     if changes > 0 {
         call.changes
             .modified_by(changes, call.db, key, Class::STRING, "pfadd");
@@ -111,17 +147,11 @@ fn merge_keys(call: &mut Call<'_>) -> Result<Registers, CommandError> {
 
 fn pfmerge(call: &mut Call<'_>) -> CommandResult {
     let (key, union) = (call.args.at(1), merge_keys(call)?);
-    let sparse_max = call.params.hll_sparse_max_bytes;
-    let written = call.keys.edit_string(
-        key,
-        |bytes| -> Result<(), Corrupt> {
-            union.write(bytes, sparse_max)?;
-            hyperloglog::invalidate_cache(bytes);
-            Ok(())
-        },
-        Result::is_ok,
-    )?;
-    written.map_err(corrupt)?;
+    update(call, |bytes, sparse_max| {
+        union.write(bytes, sparse_max)?;
+        hyperloglog::invalidate_cache(bytes);
+        Ok(1)
+    })?;
     call.changes.modified(call.db, key, Class::STRING, "pfadd");
     call.reply.ok();
     Ok(())

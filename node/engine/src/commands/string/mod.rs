@@ -133,7 +133,7 @@ fn setrange(call: &mut Call<'_>) -> CommandResult {
 fn check_length(call: &Call<'_>, a: usize, b: usize) -> Result<(), CommandError> {
     let fits = a
         .checked_add(b)
-        .is_some_and(|length| length as u64 <= call.params.limits().bulk);
+        .is_some_and(|length| length as u64 <= call.string_len_max());
     if fits {
         Ok(())
     } else {

@@ -32,7 +32,7 @@ pub use id::Id;
 pub use node::{Entry, Fields};
 pub use producers::Producers;
 pub use range::{Range, RevRange};
-pub use trim::{Bound, References, Trim};
+pub use trim::{Bound, References, Trim, Trimmed};
 
 /// A stream value, one pointer wide.
 #[derive(Debug, Clone, Default)]

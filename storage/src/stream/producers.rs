@@ -1,4 +1,7 @@
 //! Idempotent XADD: tracks each producer's idempotency IDs (IIDs), so that a resent entry is added only once.
+//!
+//! No Redis command removes a record, so the journal cannot carry its expiry. Copies may therefore differ in their
+//! expired records, and a replayed command must not depend on any record.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::ops::Bound;
@@ -74,9 +77,8 @@ impl Producers {
         self.by_name.get(producer)?.ids.get(iid).copied()
     }
 
-    /// Records the IID of a new entry and removes some expired records.
+    /// Records the IID of a new entry and removes the producer's expired records.
     pub fn record(&mut self, producer: &[u8], iid: &[u8], id: Id, now_ms: i64) {
-        self.sweep(now_ms);
         let cutoff = self.cutoff(now_ms);
         if let Some(state) = self.by_name.get_mut(producer) {
             state.expire_until(cutoff);
@@ -123,7 +125,7 @@ impl Producers {
     }
 
     /// Returns whether there are records or custom limits, not just statistics.
-    pub(super) fn needs_saving(&self) -> bool {
+    pub fn needs_saving(&self) -> bool {
         let default = Producers::default();
         !self.by_name.is_empty()
             || (self.duration_s, self.max_size) != (default.duration_s, default.max_size)
@@ -151,19 +153,18 @@ impl Producers {
         now_ms.saturating_sub(self.duration_s.saturating_mul(1000))
     }
 
-    /// Expires the records of the next few producers and removes producers that have none left.
-    fn sweep(&mut self, now_ms: i64) {
+    /// Removes those of the next few producers whose records have all expired.
+    pub fn sweep(&mut self, now_ms: i64) {
         let cutoff = self.cutoff(now_ms);
         for _ in 0..SWEEP_BATCH {
             let remaining = (Bound::Excluded(self.sweep_cursor.clone()), Bound::Unbounded);
-            let mut next = self.by_name.range_mut(remaining);
+            let mut next = self.by_name.range(remaining);
             let Some((name, producer)) = next.next() else {
                 self.sweep_cursor = Arc::default();
                 return;
             };
             self.sweep_cursor = name.clone();
-            producer.expire_until(cutoff);
-            if producer.iids.is_empty() {
+            if Iids(producer).iter().rev().all(|(_, id)| id.ms <= cutoff) {
                 self.by_name.remove(&self.sweep_cursor);
             }
         }
@@ -179,7 +180,7 @@ impl<'a> Iids<'a> {
         self.0.iids.len()
     }
 
-    pub(super) fn iter(self) -> impl Iterator<Item = (&'a [u8], Id)> {
+    pub(super) fn iter(self) -> impl DoubleEndedIterator<Item = (&'a [u8], Id)> {
         let iids = self.0.iids.iter();
         iids.filter_map(move |iid| Some((&**iid, *self.0.ids.get(iid)?)))
     }
@@ -221,6 +222,7 @@ mod tests {
         }
         for _ in 0..100 {
             producers.record(b"last", b"name", id(500_000), 500_000);
+            producers.sweep(500_000);
         }
         assert_eq!(producers.iter().len(), 1);
     }

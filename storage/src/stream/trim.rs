@@ -36,9 +36,18 @@ pub struct Trim {
     pub references: References,
 }
 
+/// The result of [`Stream::trim`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Trimmed {
+    pub count: u64,
+    /// The last entry that was deleted by itself instead of with its node, as all are under [`References::Acked`].
+    pub last_single: Option<Id>,
+}
+
 impl Stream {
-    /// Deletes entries from the front and returns their count.
-    pub fn trim(&mut self, trim: &Trim) -> u64 {
+    /// Deletes entries from the front.
+    pub fn trim(&mut self, trim: &Trim) -> Trimmed {
+        let mut last_single = None;
         let (mut deleted, mut index) = (0, 0);
         while !self.is_max_len_met(trim.to) && index < self.0.nodes.len() {
             let live = self.0.nodes[index].live() as u64;
@@ -56,7 +65,9 @@ impl Stream {
                 break;
             }
             let nodes = self.0.nodes.len();
-            deleted += self.trim_within(index, trim);
+            let ids = self.trim_within(index, trim);
+            deleted += ids.len() as u64;
+            last_single = ids.last().copied().or(last_single);
             // Advance only if the node still exists.
             index += usize::from(self.0.nodes.len() == nodes);
             if !covers_node {
@@ -66,7 +77,10 @@ impl Stream {
         if deleted > 0 {
             self.update_first_id();
         }
-        deleted
+        Trimmed {
+            count: deleted,
+            last_single,
+        }
     }
 
     /// Returns whether a MAXLEN bound is already met.
@@ -86,8 +100,8 @@ impl Stream {
         }
     }
 
-    /// Trims entries within one node and returns their count.
-    fn trim_within(&mut self, index: usize, trim: &Trim) -> u64 {
+    /// Trims entries within one node and returns their IDs.
+    fn trim_within(&mut self, index: usize, trim: &Trim) -> Vec<Id> {
         let limit = match trim.to {
             Bound::MaxLen(limit) => self.0.len - limit,
             Bound::MinId(_) => u64::MAX,
@@ -101,11 +115,11 @@ impl Stream {
         let chosen = entries.take(limit).map(|entry| (entry.id, entry.at()));
         let (ids, offsets): (Vec<Id>, Vec<usize>) = chosen.unzip();
         if trim.references == References::Drop {
-            for id in ids {
+            for &id in &ids {
                 self.drop_references(id);
             }
         }
         self.delete_at(index, &offsets);
-        offsets.len() as u64
+        ids
     }
 }

@@ -39,6 +39,49 @@ fn the_stream_of_a_newer_primary_is_loaded_or_refused() {
     assert!(log.contains(refused), "{log}");
 }
 
+/// Release 0.4.0 wrote these commands: it saw the member and the first idempotent ID as expired, without journalling that.
+#[test]
+fn commands_that_conflict_with_the_data_are_named_and_saved() {
+    let encode = |lines: &[&str]| {
+        let mut bytes = Vec::new();
+        for line in lines {
+            encode_request(&Vec::from_iter(line.split(' ')), &mut bytes);
+        }
+        bytes
+    };
+    let dir = Directory::new();
+    let aof = encode(&[
+        "XADD orders IDMP shop a 1000-0 n 1",
+        "XADD orders IDMP shop b 200000-0 n 2",
+        "XIDMPRECORD orders shop a 200000-0",
+        "ZADD scores 1 ann",
+        "SADDEX banned PXAT 1000 MEMBERS 1 ann",
+        "ZDIFFSTORE draft 2 scores banned",
+        "RENAME draft ranking",
+        "SET last 1",
+    ]);
+    fs::write(dir.path("appendonly.aof"), aof).expect("a file");
+    // The second start finds the files of the first.
+    for _ in 0..2 {
+        let start = ServerBuilder::new(Server::Almandine).dir(&dir);
+        let node = start
+            .args(["--appendonly", "yes"])
+            .run()
+            .expect("the node starts");
+        let mut client = connect_when_loaded(&node);
+        assert_eq!(ok(&mut client, "GET last"), Value::bulk("1"));
+        assert_eq!(ok(&mut client, "XLEN orders"), Value::Integer(2));
+        let names_keys = || {
+            ["orders", "draft", "ranking"]
+                .iter()
+                .all(|key| node.log().contains(key))
+        };
+        assert!(wait_until(TIMEOUT, names_keys), "{}", node.log());
+        let skipped = fs::read(dir.path("skipped-appendonly.aof-407.resp")).expect("a copy");
+        assert_eq!(skipped, encode(&["SELECT 0", "RENAME draft ranking"]));
+    }
+}
+
 /// DEBUG LOADAOF neither loses nor duplicates concurrent writes.
 #[test]
 fn the_append_only_file_is_loaded_while_the_node_runs() {

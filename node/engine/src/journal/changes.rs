@@ -6,7 +6,8 @@ use std::mem;
 use almandine_catalog::Args;
 use almandine_catalog::events::Class;
 use almandine_protocol::write_request;
-use almandine_storage::{Databases, Db, ExpiredFields, Kind};
+use almandine_storage::rdb::{self, Compression};
+use almandine_storage::{Databases, Db, ExpiredFields, Kind, ValueRef};
 
 use crate::process::buffers::{Account, MemoryCharge};
 
@@ -150,6 +151,28 @@ impl Changes {
         if self.is_journalled() {
             write_request(command.iter().copied(), &mut self.rewritten);
             self.rewritten_count += 1;
+        }
+    }
+
+    /// Journals a command that gives `key` this value and expiry, for a result that a replay could not compute.
+    pub(crate) fn journal_value(
+        &mut self,
+        key: &[u8],
+        value: ValueRef<'_>,
+        expire_at: Option<i64>,
+    ) {
+        if self.is_journalled() {
+            let mut payload = Vec::new();
+            rdb::dump(value, Compression::None, &mut payload);
+            let time = expire_at.unwrap_or(0).to_string();
+            self.journal(&[
+                b"RESTORE",
+                key,
+                time.as_bytes(),
+                &payload,
+                b"REPLACE",
+                b"ABSTTL",
+            ]);
         }
     }
 

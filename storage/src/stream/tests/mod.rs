@@ -117,12 +117,14 @@ impl Model {
         };
         let (before, len) = (stream.len(), self.entries.len());
         let approximate = rng.below(2) == 0;
-        let deleted = stream.trim(&Trim {
-            to,
-            approximate,
-            limit: None,
-            references: References::Keep,
-        });
+        let deleted = stream
+            .trim(&Trim {
+                to,
+                approximate,
+                limit: None,
+                references: References::Keep,
+            })
+            .count;
         assert_eq!(stream.len(), before - deleted);
         let ids = self.entries.keys().enumerate();
         let trimmed = ids
@@ -383,7 +385,7 @@ fn trim_honours_reference_policy() {
             limit: None,
             references,
         };
-        assert_eq!(stream.trim(&trim), 5 - left.len() as u64);
+        assert_eq!(stream.trim(&trim).count, 5 - left.len() as u64);
         let ids: Vec<u64> = all(&stream).iter().map(|(id, _)| id.ms).collect();
         assert_eq!(ids, left, "{references:?}");
         let group = stream.group(b"g").expect("the group");

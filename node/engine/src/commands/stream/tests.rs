@@ -36,7 +36,7 @@ fn propagates_explicit_id_and_exact_trim() {
         ("XADD s NOMKSTREAM 1000000000000-9 a 1", "1 | xadd s"),
         (
             "XADD s IDMP p i * a 1",
-            "1 | xadd s | XADD s IDMP p i 1000000000000-10 a 1",
+            "1 | xadd s | XCFGSET s IDMP-DURATION 100 IDMP-MAXSIZE 100 | XADD s IDMP p i 1000000000000-10 a 1",
         ),
         ("XADD s IDMP p i * a 1", "0 | "),
     ] {

@@ -5,7 +5,7 @@ use almandine_catalog::{
 };
 use std::borrow::Cow;
 
-use almandine_storage::stream::{Bound, Id, References, Trim};
+use almandine_storage::stream::{Bound, Id, References, Trim, Trimmed};
 use almandine_storage::{Stream, ValueRef};
 
 use super::super::{Call, Command, CommandResult, Run};
@@ -34,6 +34,8 @@ pub(super) struct Options<'a> {
     pub(super) bound: Option<Bound>,
     /// Whether `~` was given.
     is_approximate: bool,
+    /// Argument index of MAXLEN or MINID.
+    strategy_at: usize,
     /// Argument index of the trim threshold.
     bound_at: usize,
     /// The LIMIT value and its argument index.
@@ -112,6 +114,7 @@ impl<'a> Options<'a> {
         }
         let has_operator = at + 2 < args.len() && matches!(args.at(at + 1), b"~" | b"=");
         self.is_approximate = has_operator && args.at(at + 1) == b"~";
+        self.strategy_at = at;
         self.bound_at = at + 1 + usize::from(has_operator);
         self.bound = Some(match args.is(at, "maxlen") {
             true => {
@@ -176,10 +179,10 @@ impl<'a> Options<'a> {
         Ok(())
     }
 
-    /// Trims the stream at `key` and returns the number of entries deleted.
-    pub(super) fn trim(&self, call: &mut Call<'_>, key: &[u8]) -> Result<u64, CommandError> {
+    /// Trims the stream at `key`.
+    pub(super) fn trim(&self, call: &mut Call<'_>, key: &[u8]) -> Result<Trimmed, CommandError> {
         let Some(bound) = self.bound else {
-            return Ok(0);
+            return Ok(Trimmed::default());
         };
         let default_limit = match call.thresholds.stream_node_max_entries as u64 {
             0 => LIMIT_FOR_UNCAPPED_NODES,
@@ -198,51 +201,64 @@ impl<'a> Options<'a> {
             references: self.references,
         };
         let stream = call.keys.stream_mut(key)?;
-        let deleted = stream.map_or(0, |stream| stream.trim(&trim));
-        if deleted > 0 {
+        let trimmed = stream.map(|stream| stream.trim(&trim)).unwrap_or_default();
+        if trimmed.count > 0 {
             call.changes.notify(call.db, key, Class::STREAM, "xtrim");
         }
-        Ok(deleted)
+        Ok(trimmed)
     }
 
     /// Propagates a deterministic form of the request, with the exact trim threshold and the generated `id`. Does
     /// nothing if the request is already deterministic.
-    pub(super) fn journal(&self, call: &mut Call<'_>, key: &[u8], id: Option<Id>) {
+    pub(super) fn journal(
+        &self,
+        call: &mut Call<'_>,
+        key: &[u8],
+        id: Option<Id>,
+        trimmed: Trimmed,
+    ) {
         let is_explicit = match self.id {
             Some(NewId::Explicit(_)) | None => true,
             Some(NewId::Auto | NewId::AutoSeq(_)) => false,
         };
-        if (is_explicit && !self.is_approximate) || !call.changes.is_journalled() {
+        let is_acked = self.bound.is_some() && self.references == References::Acked;
+        // Where these trims stop depends on how this node has divided the entries into stream nodes.
+        let depends_on_nodes = self.is_approximate || is_acked;
+        if (is_explicit && !depends_on_nodes) || !call.changes.is_journalled() {
             return;
         }
         let mut words: Vec<Cow<'_, [u8]>> = call.args.from(0).map(Cow::Borrowed).collect();
         if let (false, Some(id)) = (is_explicit, id) {
             words[self.id_at] = id.to_string().into_bytes().into();
         }
-        if let (true, Some(ValueRef::Stream(stream))) = (self.is_approximate, call.keys.view(key)) {
-            self.make_bound_exact(stream, &mut words);
+        if depends_on_nodes && let Some(ValueRef::Stream(stream)) = call.keys.view(key) {
+            self.make_bound_exact(stream, trimmed, &mut words);
         }
         let words: Vec<&[u8]> = words.iter().map(|word| &**word).collect();
         call.changes.journal(&words);
     }
 
-    /// Rewrites an approximate trim as its result: `MAXLEN ~ 1000 LIMIT 100` becomes `MAXLEN = 1017` if 1017 entries
+    /// Rewrites a trim as its result: `MAXLEN ~ 1000 LIMIT 100` becomes `MAXLEN = 1017` if 1017 entries
     /// remain.
-    fn make_bound_exact(&self, stream: &Stream, words: &mut Vec<Cow<'_, [u8]>>) {
-        words[self.bound_at - 1] = b"=".into();
-        words[self.bound_at] = match self.bound {
-            // ACKED keeps unacknowledged entries and deletes later ones, so the first remaining ID does not show where
-            // trimming stopped. Propagate the resulting length instead.
-            Some(Bound::MinId(_)) if self.references == References::Acked => {
-                words[self.bound_at - 2] = b"MAXLEN".into();
-                stream.len().to_string()
+    fn make_bound_exact(&self, stream: &Stream, trimmed: Trimmed, words: &mut Vec<Cow<'_, [u8]>>) {
+        let bound = match self.bound {
+            // ACKED keeps unacknowledged entries and deletes later ones, so only the last deleted ID shows where trimming
+            // stopped.
+            _ if self.references == References::Acked => {
+                let first_kept = trimmed.last_single.map_or(Some(Id::MIN), Id::next);
+                first_kept.map_or(Bound::MaxLen(0), Bound::MinId)
             }
-            Some(Bound::MinId(_)) if stream.is_empty() => Id::MAX.to_string(),
-            Some(Bound::MinId(_)) => stream.first_id().to_string(),
-            _ => stream.len().to_string(),
-        }
-        .into_bytes()
-        .into();
+            Some(Bound::MinId(_)) if stream.is_empty() => Bound::MinId(Id::MAX),
+            Some(Bound::MinId(_)) => Bound::MinId(stream.first_id()),
+            _ => Bound::MaxLen(stream.len()),
+        };
+        let (strategy, threshold) = match bound {
+            Bound::MaxLen(length) => ("MAXLEN", length.to_string()),
+            Bound::MinId(id) => ("MINID", id.to_string()),
+        };
+        words[self.strategy_at] = strategy.as_bytes().into();
+        words[self.strategy_at + 1..self.bound_at].fill(b"=".into());
+        words[self.bound_at] = threshold.into_bytes().into();
         if let Some((_, at)) = self.limit {
             words.drain(at - 1..=at);
         }
@@ -263,11 +279,12 @@ pub(super) fn references_at(args: Args<'_>, at: usize) -> Option<References> {
 fn xtrim(call: &mut Call<'_>) -> CommandResult {
     let options = Options::parse(call.args, Syntax::Xtrim, call.origin.is_replay())?;
     let key = call.args.at(1);
-    let deleted = options.trim(call, key)?;
+    let trimmed = options.trim(call, key)?;
+    let deleted = trimmed.count;
     if deleted > 0 {
         call.changes.touch(call.db, key);
         call.changes.dirty += deleted;
-        options.journal(call, key, None);
+        options.journal(call, key, None, trimmed);
     }
     call.reply.integer(deleted as i64);
     Ok(())

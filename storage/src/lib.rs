@@ -69,8 +69,8 @@ pub use access::{Access, Usage};
 pub use array::Array;
 pub use blob::Blob;
 pub use db::{
-    AwaitedKeys, Candidate, ColdKeys, Databases, Db, EncodeCursor, ExpiredFields, KeyDetails,
-    KeyEncoder, KeyUse, Loan, Removed, SlotExport, StoredKey, Thawed, Ttl,
+    AwaitedKeys, Candidate, ColdKeys, Databases, Db, Elements, EncodeCursor, ExpiredFields,
+    KeyDetails, KeyEncoder, KeyUse, Loan, Removed, SlotExport, StoredKey, Thawed, Ttl,
 };
 pub use hash::Hash;
 pub use intset::Intset;

@@ -35,7 +35,7 @@ macro_rules! with_collections {
             List "list" list list_mut list_or_create;
             Set "set" set set_mut set_or_create;
             Hash "hash" hash hash_mut hash_or_create;
-            Zset "zset" zset zset_mut zset_or_create;
+            Zset "zset" stored_zset zset_mut zset_or_create;
             Stream "stream" stream stream_mut stream_or_create;
             Array "array" array array_mut array_or_create;
             Json "ReJSON-RL" json json_mut json_or_create;

@@ -16,6 +16,7 @@ pub struct Databases {
     access: Access,
     touches: bool,
     keeps_expired: bool,
+    is_writing: bool,
     tracks_created: bool,
     /// Bitmap of the databases borrowed mutably since [`Databases::take_accessed`]. Bit 63 covers all databases from 63
     /// up.
@@ -36,6 +37,7 @@ impl Databases {
             access: Access::default(),
             touches: true,
             keeps_expired: false,
+            is_writing: false,
             tracks_created: false,
             borrowed: 0,
             spiller: Spiller::default(),
@@ -71,6 +73,13 @@ impl Databases {
     /// Sets whether expired keys are hidden instead of removed.
     pub fn set_keeps_expired(&mut self, keeps_expired: bool) {
         self.keeps_expired = keeps_expired;
+    }
+
+    /// Sets whether a writing command is running. Its lookups remove expired keys and elements instead of hiding them,
+    /// despite [`Databases::set_keeps_expired`], because a replay of the command would see them.
+    #[inline]
+    pub fn set_writing(&mut self, is_writing: bool) {
+        self.is_writing = is_writing;
     }
 
     /// Sets whether newly created keys are collected for [`Db::drain_created`].
@@ -166,7 +175,8 @@ impl Databases {
         self.borrowed = u64::MAX;
         for db in &mut self.dbs {
             (db.now_ms, db.access, db.touches) = (now_ms, access, touches);
-            db.keeps_expired = self.keeps_expired;
+            db.keeps_expired = self.keeps_expired && !self.is_writing;
+            db.is_writing = self.is_writing;
         }
         self.dbs.iter_mut()
     }
@@ -193,7 +203,8 @@ impl std::ops::IndexMut<usize> for Databases {
         let borrowed = &mut self.dbs[db];
         (borrowed.now_ms, borrowed.access, borrowed.touches) =
             (self.now_ms, self.access, self.touches);
-        borrowed.keeps_expired = self.keeps_expired;
+        borrowed.keeps_expired = self.keeps_expired && !self.is_writing;
+        borrowed.is_writing = self.is_writing;
         borrowed
     }
 }

@@ -15,6 +15,7 @@ mod frozen;
 mod hidden;
 mod iteration;
 mod loan;
+mod lookups;
 mod no_evict;
 mod prefetch;
 mod replacement;
@@ -32,10 +33,9 @@ use self::field_expiry::FieldExpiryIndex;
 use self::waiters::Waiters;
 use self::walk::SnapshotWalk;
 use crate::access::Access;
-use crate::collection::with_collections;
 use crate::entry::Entry;
 use crate::tables::{KeyHasher, Layout, Tables};
-use crate::{Kind, Table, Value, ValueRef, WrongType, rdb};
+use crate::{Kind, Table, Value, ValueRef, rdb};
 
 pub use cold::{ColdKeys, Thawed};
 pub use databases::Databases;
@@ -43,6 +43,7 @@ pub use export::{KeyUse, SlotExport};
 pub use field_expiry::ExpiredFields;
 pub use iteration::Candidate;
 pub use loan::Loan;
+pub use lookups::Elements;
 pub use stored::StoredKey;
 pub use waiters::AwaitedKeys;
 pub use walk::{EncodeCursor, KeyEncoder};
@@ -68,6 +69,8 @@ pub struct Db {
     touches: bool,
     /// Hide expired keys instead of removing them. Set on replicas, which wait for the primary to delete them.
     keeps_expired: bool,
+    /// See [`Databases::set_writing`].
+    is_writing: bool,
     hits: u64,
     misses: u64,
     /// See [`Db::flushes`].
@@ -125,53 +128,6 @@ impl KeyDetails<'_> {
     }
 }
 
-/// Generates the lookup methods for each collection type.
-macro_rules! lookups {
-    ($($name:ident $word:literal $read:ident $write:ident $($create:ident)?;)*) => {
-        impl Db {
-            $(
-                /// Looks up the collection for reading.
-                pub fn $read(&mut self, key: &[u8]) -> Result<Option<&crate::$name>, WrongType> {
-                    self.prepare_kind(Kind::$name, key);
-                    match self.get(key) {
-                        None => Ok(None),
-                        Some(ValueRef::$name(value)) => Ok(Some(value)),
-                        Some(_) => Err(WrongType),
-                    }
-                }
-
-                /// Looks up the collection for writing. Call [`Db::remove_if_empty`] afterwards.
-                pub fn $write(&mut self, key: &[u8]) -> Result<Option<&mut crate::$name>, WrongType> {
-                    self.prepare_kind(Kind::$name, key);
-                    self.save_before_write(key);
-                    match self.entry_for_write(key) {
-                        None => Ok(None),
-                        Some(entry) => entry.$write().map(Some).ok_or(WrongType),
-                    }
-                }
-
-                $(
-                    /// Looks up the collection for writing, creating it if needed. The caller must not leave it empty.
-                    pub fn $create(&mut self, key: &[u8]) -> Result<&mut crate::$name, WrongType> {
-                        self.prepare_kind(Kind::$name, key);
-                        let hash = self.prepare_write(key);
-                        if self.tables.get_hashed(hash, key).is_none() {
-                            let value = Value::$name(<crate::$name>::default());
-                            self.raise_rdb_version(value.as_value_ref());
-                            let entry = Entry::new(key, value, None, self.initial_meta());
-                            self.signal_created(key);
-                            return self.tables.insert_new(hash, entry).$write().ok_or(WrongType);
-                        }
-                        self.$write(key)
-                            .map(|value| value.expect("key was just found"))
-                    }
-                )?
-            )*
-        }
-    };
-}
-with_collections!(lookups);
-
 impl Db {
     /// Creates an empty database. `seed` protects against hash flooding.
     pub fn new(layout: Layout, seed: u64) -> Self {
@@ -181,6 +137,7 @@ impl Db {
             access: Access::default(),
             touches: true,
             keeps_expired: false,
+            is_writing: false,
             hits: 0,
             misses: 0,
             flushes: 0,
@@ -241,6 +198,7 @@ impl Db {
     /// Looks up a value of any type for reading.
     #[inline]
     pub fn get(&mut self, key: &[u8]) -> Option<ValueRef<'_>> {
+        self.settle_expired_fields(key, None);
         self.look_up::<true>(key)
     }
 
@@ -254,6 +212,7 @@ impl Db {
     fn look_up<const THAWS: bool>(&mut self, key: &[u8]) -> Option<ValueRef<'_>> {
         let hash = self.prepare_lookup(key);
         let (access, touches) = (self.access, self.touches);
+        let field_clock = self.field_clock();
         match self.tables.get_mut_hashed(hash, key) {
             Some(entry) if !(self.keeps_expired && entry.is_expired(self.now_ms)) => {
                 if !THAWS && entry.cold().is_some() {
@@ -263,7 +222,7 @@ impl Db {
                 if touches {
                     entry.set_access(access.on_read(entry.access()));
                 }
-                self.field_expiry.set_clock(entry, self.now_ms);
+                self.field_expiry.set_clock(entry, field_clock);
                 Some(
                     if THAWS {
                         entry.thaw_on_the_spot()
@@ -451,14 +410,6 @@ impl Db {
         mem::take(&mut self.expired)
     }
 
-    /// Does what a lookup of this type needs first.
-    #[inline]
-    fn prepare_kind(&mut self, kind: Kind, key: &[u8]) {
-        if kind == Kind::Zset {
-            self.expire_members(key);
-        }
-    }
-
     /// Removes `key` if it has expired, and returns its hash.
     #[inline]
     fn prepare_lookup(&mut self, key: &[u8]) -> u64 {
@@ -518,8 +469,9 @@ impl Db {
     fn live_entry(&mut self, key: &[u8]) -> Option<&mut Entry> {
         let hash = self.prepare_lookup(key);
         let (keeps_expired, now_ms) = (self.keeps_expired, self.now_ms);
+        let field_clock = self.field_clock();
         let entry = self.tables.get_mut_hashed(hash, key)?;
-        self.field_expiry.set_clock(entry, now_ms);
+        self.field_expiry.set_clock(entry, field_clock);
         (!(keeps_expired && entry.is_expired(now_ms))).then_some(entry)
     }
 

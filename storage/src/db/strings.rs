@@ -12,7 +12,7 @@ impl Db {
     /// Looks up a string for reading.
     #[inline]
     pub fn string(&mut self, key: &[u8]) -> Result<Option<StrRef<'_>>, WrongType> {
-        match self.get(key) {
+        match self.look_up::<true>(key) {
             None => Ok(None),
             Some(ValueRef::String(value)) => Ok(Some(value)),
             Some(other) => other.as_string().map(Some).ok_or(WrongType),

@@ -103,6 +103,20 @@ impl TtlHash {
         }
     }
 
+    pub(super) fn visit_due(&self, time_ms: i64, mut visit: impl FnMut(&[u8], i64)) {
+        match self.repr.get() {
+            PackedRef::Large(fields) => fields.visit_due(time_ms, visit),
+            PackedRef::Pack(pack) => {
+                for (field, _, expiry) in pack.iter() {
+                    let Some(expiry) = expiry.filter(|at| *at <= time_ms) else {
+                        break;
+                    };
+                    visit(field.bytes(&mut itoa::Buffer::new()), expiry);
+                }
+            }
+        }
+    }
+
     pub(super) fn encoding(&self) -> &'static str {
         match self.repr.get() {
             PackedRef::Pack(_) => "listpackex",

@@ -54,12 +54,22 @@ impl TtlTable {
 
     /// Counts the fields that have expired at `now_ms`.
     pub(super) fn count_expired(&self, now_ms: i64) -> usize {
-        let (mut count, mut from) = (0, 0);
-        while let Some(bucket) = self.min_expiry.find(from, now_ms) {
-            self.visit_expiries(bucket, |_, expiry| count += usize::from(expiry <= now_ms));
+        let mut count = 0;
+        self.visit_due(now_ms, |_, _| count += 1);
+        count
+    }
+
+    /// Visits the fields that expire by `time_ms`, with their expiries.
+    pub(super) fn visit_due(&self, time_ms: i64, mut visit: impl FnMut(&[u8], i64)) {
+        let mut from = 0;
+        while let Some(bucket) = self.min_expiry.find(from, time_ms) {
+            self.visit_expiries(bucket, |field, expiry| {
+                if expiry <= time_ms {
+                    visit(field, expiry);
+                }
+            });
             from = bucket + 1;
         }
-        count
     }
 
     pub(super) fn freeze(&mut self) -> TtlTable {

@@ -217,7 +217,6 @@ impl Set {
                 true
             }
             Repr::WithTtl(members) => {
-                // An expired member counts as missing and is added again without a TTL.
                 let is_new = !members.contains(member);
                 if is_new {
                     members.set(member, b"", &hash_limits(limits), rng);

@@ -1,11 +1,12 @@
 //! Member TTLs of sorted sets. Expiries are Unix time in milliseconds.
 //!
-//! Ranks cannot skip members, so expired ones are not hidden as in a hash. [`crate::Db::expire_members`] removes them
-//! before each lookup instead.
+//! Skipping members makes ranks slower, so a lookup removes the expired ones. It hides them only on a node that may not
+//! remove them, such as a replica.
 
 use std::ops::Range;
 
 use super::Zset;
+use super::hidden::Hidden;
 use crate::{Hash, Rng, StrRef, Thresholds};
 
 /// A sorted set and the TTLs of its members.
@@ -15,21 +16,54 @@ pub struct Expiring {
     pub(super) members: Zset,
     /// An empty field with the same TTL for each member that has one.
     ttls: Hash,
+    /// Exists from the first read that meets an expired member until all those are removed.
+    hidden: Option<Box<Hidden>>,
 }
 
 impl Expiring {
     pub(super) fn memory(&self, samples: usize) -> usize {
-        size_of::<Self>() + self.members.memory(samples) + self.ttls.memory(samples)
+        let hidden = self
+            .hidden
+            .as_ref()
+            .map_or(0, |hidden| hidden.memory(samples));
+        size_of::<Self>() + self.members.memory(samples) + self.ttls.memory(samples) + hidden
+    }
+
+    /// Returns the members that the last lookup has hidden.
+    pub(super) fn hidden(&self) -> Option<&Zset> {
+        let hidden = self.hidden.as_ref()?;
+        self.ttls.has_expired().then(|| hidden.members())
+    }
+
+    pub(super) fn set(
+        &mut self,
+        member: &[u8],
+        score: f64,
+        limits: &Thresholds,
+        rng: &mut Rng,
+    ) -> Option<f64> {
+        if let Some(hidden) = &mut self.hidden {
+            hidden.update_score(member, score, rng);
+        }
+        self.members.set(member, score, limits, rng)
+    }
+
+    fn persist(&mut self, member: &[u8]) -> bool {
+        Hidden::forget(&mut self.hidden, member);
+        self.ttls.remove(member)
     }
 
     pub(super) fn remove(&mut self, member: &[u8]) -> Option<f64> {
-        self.ttls.remove(member);
+        self.persist(member);
         self.members.remove(member)
     }
 
     pub(super) fn remove_range(&mut self, range: Range<usize>) {
         for (member, _) in self.members.iter_from(range.start).take(range.len()) {
-            self.ttls.remove(member.bytes(&mut itoa::Buffer::new()));
+            let mut digits = itoa::Buffer::new();
+            let member = member.bytes(&mut digits);
+            Hidden::forget(&mut self.hidden, member);
+            self.ttls.remove(member);
         }
         self.members.remove_range(range);
     }
@@ -38,6 +72,7 @@ impl Expiring {
         Zset::Expiring(Box::new(Expiring {
             members: self.members.freeze(),
             ttls: self.ttls.freeze(),
+            hidden: None,
         }))
     }
 }
@@ -66,25 +101,40 @@ impl Zset {
         rng: &mut Rng,
     ) {
         self.persist(member);
-        if expiry.is_none() {
+        let Some(time_ms) = expiry else {
             return;
-        }
+        };
         if self.ttls().is_none() {
             *self = Zset::Expiring(Box::new(Expiring {
                 members: std::mem::take(self),
                 ttls: Hash::default(),
+                hidden: None,
             }));
         }
-        if let Some(ttls) = self.ttls_mut() {
-            ttls.set(member, b"", limits, rng);
-            ttls.set_expiry(member, expiry);
+        if let Zset::Expiring(expiring) = self {
+            expiring.ttls.set(member, b"", limits, rng);
+            expiring.ttls.set_expiry(member, expiry);
+            if let Some(hidden) = &mut expiring.hidden {
+                hidden.schedule(member, time_ms);
+            }
+        }
+    }
+
+    /// Makes [`Zset::live`] leave out the members that have expired at `now_ms`.
+    pub(crate) fn hide_expired(&mut self, now_ms: i64, rng: &mut Rng) {
+        if let Zset::Expiring(expiring) = self {
+            let hidden = expiring.hidden.get_or_insert_default();
+            hidden.advance(now_ms, &expiring.members, &expiring.ttls, rng);
         }
     }
 
     /// Removes a member's TTL. Returns whether it had one.
     #[inline]
     pub fn persist(&mut self, member: &[u8]) -> bool {
-        self.ttls_mut().is_some_and(|ttls| ttls.remove(member))
+        match self {
+            Zset::Expiring(expiring) => expiring.persist(member),
+            _ => false,
+        }
     }
 
     pub(crate) fn has_ttls(&self) -> bool {

@@ -6,6 +6,8 @@
 
 mod bulk;
 mod expiring;
+mod hidden;
+mod live;
 mod score_filter;
 
 use std::cmp::Ordering;
@@ -30,6 +32,7 @@ pub enum Zset {
 
 pub use bulk::ZsetBuilder;
 pub use expiring::Expiring;
+pub use live::{LiveIter, LiveZset};
 
 /// A sorted set that outgrew the listpack.
 #[derive(Debug)]
@@ -149,7 +152,7 @@ impl Zset {
     ) -> Option<f64> {
         debug_assert!(!score.is_nan());
         if let Zset::Expiring(it) = self {
-            return it.members.set(member, score, limits, rng);
+            return it.set(member, score, limits, rng);
         }
         if let Zset::Packed(pack) = self {
             let old = remove_from(pack, member);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use almandine_catalog::events::Class;
 use almandine_catalog::params::Params;
-use almandine_catalog::{Args, index};
+use almandine_catalog::{Args, Flags, index};
 use almandine_protocol::quoting::unquote;
 use almandine_protocol::reply::Version;
 use almandine_protocol::{Reply, Span};
@@ -194,6 +194,8 @@ impl Fixture {
         let args = Args::new(&buffer, &spans);
         let result = table::index().resolve(args).and_then(|id| {
             index::check_arity(table::entry(id), args.len())?;
+            self.dbs
+                .set_writing(table::entry(id).flags.contains(Flags::WRITE));
             let mut call = NodeCall {
                 origin: self.origin,
                 role: &RoleState::default(),
@@ -223,6 +225,7 @@ impl Fixture {
                 Run::Container(_) => panic!("command should have a handler"),
             }
         });
+        self.dbs.set_writing(false);
         (self.db, self.version) = (self.session.db, self.session.version);
         if let Err(error) = result {
             out.clear();

@@ -374,12 +374,6 @@ pub(super) fn check_writable(
     let writes = core
         .scripting
         .has_any_flag(command, args, session, Flags::WRITE);
-    if core.role.is_replica() {
-        // On a writable replica, a write deletes an expired key first.
-        core.keyspace
-            .dbs
-            .set_keeps_expired(!writes || core.params.replica_read_only);
-    }
     if !writes {
         return Ok(());
     }

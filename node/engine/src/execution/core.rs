@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use almandine_catalog::channels::Kind;
 use almandine_catalog::events::Class;
 use almandine_catalog::params::Params;
-use almandine_catalog::{Args, OwnedRequest};
+use almandine_catalog::{Args, Flags, OwnedRequest};
 use almandine_cluster::frame::Publish;
 use almandine_protocol::Reply;
 
@@ -364,9 +364,12 @@ impl Core {
 
 fn run_node_handler(call: &mut NodeCall<'_>) -> CommandResult {
     let start = call.reply.position();
+    call.dbs
+        .set_writing(call.command.flags.contains(Flags::WRITE));
     let result = match call.command.run {
         Run::Node(handler) | Run::ContainerOr(handler, _) => handler(call),
         _ => Err(call.command.wrong_arity()),
     };
+    call.dbs.set_writing(false);
     result.inspect_err(|error| replace_reply(&mut call.reply, start, error))
 }

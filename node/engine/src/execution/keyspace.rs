@@ -3,7 +3,7 @@
 
 use almandine_catalog::events::Class;
 use almandine_catalog::params::Params;
-use almandine_catalog::{Args, CommandError};
+use almandine_catalog::{Args, CommandError, Flags};
 use almandine_protocol::{Reply, peek_argument};
 use almandine_storage::{Databases, Kind, Rng, Thresholds};
 
@@ -75,6 +75,8 @@ impl Keyspace {
         memory: Memory<'_>,
     ) -> CommandResult {
         let start = request.reply.position();
+        self.dbs
+            .set_writing(request.command.flags.contains(Flags::WRITE));
         let mut call = Call {
             command: request.command,
             args: request.args,
@@ -91,7 +93,10 @@ impl Keyspace {
             params,
             memory,
         };
-        handler(&mut call).inspect_err(|error| replace_reply(&mut call.reply, start, error))
+        let result =
+            handler(&mut call).inspect_err(|error| replace_reply(&mut call.reply, start, error));
+        self.dbs.set_writing(false);
+        result
     }
 
     /// Journals a command after the keys that it has expired. Returns whether changes wait for the observers.

@@ -11,7 +11,7 @@ use super::Db;
 use crate::entry::Entry;
 use crate::tables::Tables;
 use crate::tree::Tree;
-use crate::{Hash, Kind, Value, ValueRef, rdb};
+use crate::{Hash, Kind, Rng, Value, ValueRef, rdb};
 
 /// Maximum fields that one lookup expires.
 const LAZY_EXPIRE_MAX: usize = 1000;
@@ -208,8 +208,7 @@ impl Db {
         }
     }
 
-    /// Removes any of `fields` that have expired, so that the AOF and replicas get the expiry before later changes to
-    /// them. Call before commands that access individual fields.
+    /// Removes any of `fields` that have expired.
     #[inline]
     pub fn expire_named_fields<'f>(&mut self, key: &[u8], fields: impl Iterator<Item = &'f [u8]>) {
         if self.may_expire_fields() {
@@ -228,32 +227,52 @@ impl Db {
         }
     }
 
-    /// Removes all expired members if `key` is a sorted set. The removal is propagated before the current command, so
-    /// call this before the command reads or writes the key. The lookups of sorted sets do.
+    /// Returns the time up to which lookups hide expired fields.
     #[inline]
-    pub fn expire_members(&mut self, key: &[u8]) {
-        if self.may_expire_fields() {
-            self.expire_due_members(key);
+    pub(super) fn field_clock(&self) -> i64 {
+        if self.is_writing { 0 } else { self.now_ms }
+    }
+
+    /// Makes sure that the lookup of a value of type `wanted`, or of any type, shows no expired field.
+    #[inline]
+    pub(super) fn settle_expired_fields(&mut self, key: &[u8], wanted: Option<Kind>) {
+        if self.may_have_due_fields() && wanted.is_none_or(|kind| self.must_settle(kind)) {
+            self.settle_due_fields(key, wanted);
         }
     }
 
+    /// Hashes and sets hide their expired fields from readers by themselves.
+    #[inline]
+    fn must_settle(&self, kind: Kind) -> bool {
+        kind == Kind::Zset || (self.is_writing && matches!(kind, Kind::Hash | Kind::Set))
+    }
+
     #[cold]
-    fn expire_due_members(&mut self, key: &[u8]) {
-        let Some(ValueRef::Zset(zset)) = self.peek(key) else {
+    fn settle_due_fields(&mut self, key: &[u8], wanted: Option<Kind>) {
+        let now_ms = self.now_ms;
+        let Some(entry) = self.live_entry(key) else {
             return;
         };
-        if zset
-            .ttls()
-            .and_then(Hash::min_expiry)
-            .is_some_and(|time| time <= self.now_ms)
+        let kind = entry.kind();
+        let earliest = fields_of(entry).and_then(|fields| fields.min_expiry());
+        if earliest.is_none_or(|time| time > now_ms)
+            || wanted.is_some_and(|wanted| wanted != kind)
+            || !self.must_settle(kind)
         {
-            // A reader cannot wait for the snapshot.
-            self.save_before_write(key);
-            while self
-                .expire_fields_with(key, |hash, out| hash.remove_expired(LAZY_EXPIRE_MAX, out))
-                > 0
-            {}
+            return;
         }
+        if self.keeps_expired {
+            let mut rng = Rng::new(self.tables.hash(key));
+            if let Some(zset) = self.tables.get_mut(key).and_then(Entry::zset_mut) {
+                zset.hide_expired(now_ms, &mut rng);
+            }
+            return;
+        }
+        // A running command cannot wait for the snapshot.
+        self.save_before_write(key);
+        while self.expire_fields_with(key, |hash, out| hash.remove_expired(LAZY_EXPIRE_MAX, out))
+            > 0
+        {}
     }
 
     /// Removes up to about `limit` expired fields from the key that is due first. Returns their count, which is 0 if
@@ -270,7 +289,7 @@ impl Db {
         (!is_blocked).then_some(taken)
     }
 
-    /// Removes the expired fields of all keys, up to the first that a snapshot has yet to save.
+    /// Removes the expired fields of all keys, for a writing command.
     pub fn expire_all_fields(&mut self) {
         while self.may_expire_fields() && self.expire_fields(LAZY_EXPIRE_MAX).is_some() {}
     }
@@ -280,13 +299,16 @@ impl Db {
         self.expires() > 0 || !self.field_expiry.is_empty()
     }
 
-    /// Returns whether any field may be due for removal. Usually none is.
+    /// Returns whether any field may have expired. Usually none has.
+    #[inline]
+    fn may_have_due_fields(&self) -> bool {
+        let is_due = |time| time <= self.now_ms;
+        !self.field_expiry.is_empty() && self.next_field_expiry().is_some_and(is_due)
+    }
+
     #[inline]
     fn may_expire_fields(&self) -> bool {
-        let is_due = |time| time <= self.now_ms;
-        !self.field_expiry.is_empty()
-            && !self.keeps_expired
-            && self.next_field_expiry().is_some_and(is_due)
+        !self.keeps_expired && self.may_have_due_fields()
     }
 
     /// Returns a lower bound on all field expiries, as Unix time in milliseconds. [`Db::expire_fields`] has work from
@@ -300,8 +322,8 @@ impl Db {
         mem::take(&mut self.expired_fields)
     }
 
-    /// Removes expired fields with `take` and returns their count. Removes nothing while a snapshot has yet to save the
-    /// key.
+    /// Removes expired fields with `take` and returns their count. Outside a writing command, removes nothing while a
+    /// snapshot has yet to save the key.
     fn expire_fields_with(
         &mut self,
         key: &[u8],
@@ -318,7 +340,9 @@ impl Db {
             self.reindex(key);
             return 0;
         }
-        if self.write_must_wait_for_snapshot(key) {
+        if self.is_writing {
+            self.save_before_write(key);
+        } else if self.write_must_wait_for_snapshot(key) {
             return 0;
         }
         let mut fields = Vec::new();

@@ -139,6 +139,19 @@ impl Hash {
         self.ttl_hash()?.indexed_expiry()
     }
 
+    /// Returns whether any field had expired at the last lookup.
+    pub(crate) fn has_expired(&self) -> bool {
+        self.ttl_hash()
+            .is_some_and(|fields| fields.min_expiry().is_some_and(|at| at <= fields.clock()))
+    }
+
+    /// Visits the fields that expire by `time_ms`, with their expiries.
+    pub(crate) fn visit_due(&self, time_ms: i64, visit: impl FnMut(&[u8], i64)) {
+        if let Some(ttl_hash) = self.ttl_hash() {
+            ttl_hash.visit_due(time_ms, visit);
+        }
+    }
+
     /// Returns whether a field is present but expired.
     pub(crate) fn is_expired(&self, field: &[u8]) -> bool {
         self.ttl_hash()

@@ -15,7 +15,7 @@ pub(in crate::commands) fn expire(
     unit: ExpiryUnit,
 ) -> CommandResult {
     let (args, key) = (call.args, call.args.at(1));
-    kind.collection_mut(call.keys, key)?;
+    kind.check_type(call.keys, key)?;
     let at = parse_expiry(call, 2, unit)?;
     // Also in a replay: a snapshot with a later time would not load.
     if at > EXPIRY_MAX_MS && matches!(kind, ElementKind::SortedMembers) {
@@ -23,9 +23,10 @@ pub(in crate::commands) fn expire(
     }
     let (condition, arg_range) = kind.parse_expire_options(args)?;
     let (has_passed, mut changed) = (at <= call.now_ms, Vec::new());
-    let mut collection = kind.collection_mut(call.keys, key)?;
+    let elements = args.from(arg_range.start).take(arg_range.len());
+    let mut collection = kind.collection_mut(call.keys, key, elements.clone())?;
     call.reply.array(arg_range.len());
-    for element in args.from(arg_range.start).take(arg_range.len()) {
+    for element in elements {
         let collection = collection.as_mut();
         let found =
             collection.and_then(|collection| Some((collection.expire_at(element)?, collection)));
@@ -56,9 +57,10 @@ pub(in crate::commands) fn expire(
 /// Removes TTLs. Replies per element with -2 (missing), -1 (no TTL) or 1 (removed).
 pub(in crate::commands) fn persist(call: &mut Call<'_>, kind: ElementKind) -> CommandResult {
     let (args, key) = (call.args, call.args.at(1));
-    kind.collection_mut(call.keys, key)?;
+    kind.check_type(call.keys, key)?;
     let first = kind.parse_list(args)?;
-    let (mut collection, mut changed) = (kind.collection_mut(call.keys, key)?, Vec::new());
+    let mut collection = kind.collection_mut(call.keys, key, args.from(first))?;
+    let mut changed = Vec::new();
     call.reply.array(args.len() - first);
     for element in args.from(first) {
         let collection = collection.as_mut();

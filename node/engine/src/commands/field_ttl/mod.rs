@@ -91,15 +91,27 @@ impl ElementKind {
         }
     }
 
-    /// Looks up the collection for writing.
-    pub(super) fn collection_mut<'d>(
+    /// Fails if the key has another type. That error takes precedence over those in the arguments.
+    pub(super) fn check_type(self, db: &mut Db, key: &[u8]) -> Result<(), CommandError> {
+        self.collection_mut(db, key, []).map(drop)
+    }
+
+    /// Looks up the collection for a write to `elements`.
+    fn collection_mut<'d, 'e>(
         self,
         db: &'d mut Db,
         key: &[u8],
+        elements: impl IntoIterator<Item = &'e [u8]>,
     ) -> Result<Option<CollectionMut<'d>>, CommandError> {
         Ok(match self {
-            ElementKind::Fields => db.hash_mut(key)?.map(CollectionMut::Hash),
-            ElementKind::Members => db.set_mut(key)?.map(CollectionMut::Set),
+            ElementKind::Fields => db
+                .elements(key, elements)
+                .hash_mut()?
+                .map(CollectionMut::Hash),
+            ElementKind::Members => db
+                .elements(key, elements)
+                .set_mut()?
+                .map(CollectionMut::Set),
             ElementKind::SortedMembers => db.zset_mut(key)?.map(CollectionMut::Zset),
         })
     }

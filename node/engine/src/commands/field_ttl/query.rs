@@ -43,7 +43,7 @@ fn reply_expiry(
     let value = match kind {
         ElementKind::Fields => db.hash(key)?.map(ValueRef::Hash),
         ElementKind::Members => db.set(key)?.map(ValueRef::Set),
-        ElementKind::SortedMembers => db.zset(key)?.map(ValueRef::Zset),
+        ElementKind::SortedMembers => db.stored_zset(key)?.map(ValueRef::Zset),
     };
     let first = kind.parse_list(call.args)?;
     call.reply.array(call.args.len() - first);
@@ -51,10 +51,7 @@ fn reply_expiry(
         let time = match value {
             Some(ValueRef::Hash(hash)) => hash.expiry(element),
             Some(ValueRef::Set(set)) => set.expiry(element),
-            // A replica still has the members that its primary has not removed yet.
-            Some(ValueRef::Zset(zset)) => zset
-                .expiry(element)
-                .filter(|at| at.is_none_or(|at| at > call.now_ms)),
+            Some(ValueRef::Zset(zset)) => zset.live().expiry(element),
             _ => None,
         };
         call.reply.integer(match time {

@@ -115,6 +115,13 @@ fn run(call: &mut NodeCall<'_>, query: &Query<'_>) -> CommandResult {
             .collect::<Result<_, _>>()?;
         output(call, query, results.iter().map(Option::as_deref));
     }
+    // Members with the same text as their weight stay in the order of this node's hash table.
+    let may_have_ties = is_set && query.alpha && query.by.is_some() && !query.keeps_order();
+    if let Some(target) = query.store.filter(|_| may_have_ties)
+        && let Some(list) = call.dbs[call.db].view(target)
+    {
+        call.changes.journal_value(target, list, None);
+    }
     Ok(())
 }
 
@@ -251,7 +258,7 @@ fn read(db: &mut Db, key: &[u8]) -> Result<Elements, CommandError> {
         Some(ValueRef::List(list)) => Elements::copy(list.len(), list.iter()),
         Some(ValueRef::Set(set)) => Elements::copy(set.len(), Set::iter(set)),
         Some(ValueRef::Zset(zset)) => {
-            Elements::copy(zset.len(), zset.iter().map(|(member, _)| member))
+            Elements::copy(zset.len(), zset.live().iter().map(|(member, _)| member))
         }
         Some(_) => return Err(CommandError::WRONG_TYPE),
     })

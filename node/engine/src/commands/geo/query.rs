@@ -2,7 +2,7 @@
 
 use almandine_catalog::{Args, CommandError};
 use almandine_protocol::number;
-use almandine_storage::Zset;
+use almandine_storage::zset::LiveZset;
 
 use super::area::{Area, Shape};
 use super::point::Point;
@@ -69,7 +69,7 @@ enum Center {
 struct Parser<'a, 'z> {
     args: Args<'a>,
     syntax: Syntax,
-    zset: Option<&'z Zset>,
+    zset: Option<LiveZset<'z>>,
     query: Query<'a>,
     center: Option<Center>,
     /// The shape and its unit in metres.
@@ -95,7 +95,7 @@ impl<'a> Query<'a> {
     pub(super) fn parse(
         args: Args<'a>,
         syntax: Syntax,
-        zset: Option<&Zset>,
+        zset: Option<LiveZset<'_>>,
     ) -> Result<Self, CommandError> {
         let mut parser = Parser {
             args,

@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use almandine_catalog::CommandError;
 use almandine_protocol::Reply;
-use almandine_storage::zset::ZsetBuilder;
+use almandine_storage::zset::{LiveZset, ZsetBuilder};
 use almandine_storage::{Rng, StrRef, Thresholds, Zset};
 
 use super::area::Area;
@@ -86,7 +86,7 @@ fn run(call: &mut Call<'_>, syntax: Syntax) -> CommandResult {
 
 /// Returns the members in the area, in the requested order.
 fn search<'z>(
-    zset: &'z Zset,
+    zset: LiveZset<'z>,
     mut area: Area,
     query: &Query<'_>,
 ) -> Result<Vec<Match<'z>>, CommandError> {

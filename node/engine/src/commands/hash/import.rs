@@ -26,7 +26,7 @@ fn prepare(call: &mut NodeCall<'_>) -> CommandResult {
 
 fn set(call: &mut NodeCall<'_>) -> CommandResult {
     let (key, values) = (call.args.at(2), call.args.from(4));
-    let existed = call.dbs[call.db].hash_mut(key)?.is_some();
+    let existed = call.dbs[call.db].elements(key, []).hash_mut()?.is_some();
     let sets = call.session.field_sets.as_ref();
     let fields = sets.and_then(|sets| sets.get(call.args.at(3)));
     let fields = fields
@@ -58,6 +58,9 @@ fn set(call: &mut NodeCall<'_>) -> CommandResult {
     let pairs = names.zip(values).flat_map(|(field, value)| [field, value]);
     let command: Vec<&[u8]> = [b"HSET", key].into_iter().chain(pairs).collect();
     call.changes.journal(&command);
+    if call.dbs[call.db].is_no_evict(key) == Some(true) {
+        call.changes.journal(&[b"BLESS", b"SET", key, b"NO-EVICT"]);
+    }
     call.reply.ok();
     Ok(())
 }

@@ -30,7 +30,8 @@ fn set_fields(call: &mut Call<'_>) -> Result<usize, CommandError> {
         return Err(call.command.wrong_arity());
     }
     let (limits, rng) = (call.thresholds, &mut *call.rng);
-    let hash = call.keys.hash_or_create(key)?;
+    // As in Redis, an expired field is overwritten like any other.
+    let hash = call.keys.elements(key, []).hash_or_create()?;
     let longest = call.args.from(2).map(<[u8]>::len).max().unwrap_or(0);
     hash.prepare_insert(count / 2, longest, limits, rng);
     let had_ttls = hash.min_expiry().is_some();
@@ -50,8 +51,7 @@ fn set_fields(call: &mut Call<'_>) -> Result<usize, CommandError> {
 
 pub(super) fn hsetnx(call: &mut Call<'_>) -> CommandResult {
     let (key, field, value) = (call.args.at(1), call.args.at(2), call.args.at(3));
-    call.keys.expire_named_fields(key, std::iter::once(field));
-    let hash = call.keys.hash_or_create(key)?;
+    let hash = call.keys.elements(key, [field]).hash_or_create()?;
     let is_new = !hash.contains(field);
     if is_new {
         hash.set(field, value, call.thresholds, call.rng);
@@ -64,8 +64,7 @@ pub(super) fn hsetnx(call: &mut Call<'_>) -> CommandResult {
 
 pub(super) fn hincrby(call: &mut Call<'_>) -> CommandResult {
     let (key, field, increment) = (call.args.at(1), call.args.at(2), call.args.integer(3)?);
-    call.keys.expire_named_fields(key, std::iter::once(field));
-    let hash = call.keys.hash_or_create(key)?;
+    let hash = call.keys.elements(key, [field]).hash_or_create()?;
     let old = match hash.get(field) {
         None => 0,
         Some(StrRef::Int(n)) => n,
@@ -92,8 +91,7 @@ pub(super) fn hincrbyfloat(call: &mut Call<'_>) -> CommandResult {
         return Err(INFINITE);
     }
     let increment = LongDouble::parse(increment).ok_or(CommandError::NOT_FLOAT)?;
-    call.keys.expire_named_fields(key, std::iter::once(field));
-    let hash = call.keys.hash_or_create(key)?;
+    let hash = call.keys.elements(key, [field]).hash_or_create()?;
     let sum = match hash.get(field) {
         None => increment,
         Some(old) => {
@@ -133,7 +131,8 @@ pub(super) fn hincrbyfloat(call: &mut Call<'_>) -> CommandResult {
 
 pub(super) fn hdel(call: &mut Call<'_>) -> CommandResult {
     let key = call.args.at(1);
-    let Some(hash) = call.keys.hash_mut(key)? else {
+    // As in Redis, an expired field is deleted like any other.
+    let Some(hash) = call.keys.elements(key, []).hash_mut()? else {
         call.reply.length(0);
         return Ok(());
     };
@@ -152,11 +151,10 @@ pub(super) fn hdel(call: &mut Call<'_>) -> CommandResult {
 
 pub(super) fn hgetdel(call: &mut Call<'_>) -> CommandResult {
     let (key, args) = (call.args.at(1), call.args);
-    call.keys.hash_mut(key)?;
+    Fields.check_type(call.keys, key)?;
     let first_field = Fields.parse_list(args)?;
-    call.keys.expire_named_fields(key, args.from(first_field));
     call.reply.array(args.len() - first_field);
-    let Some(hash) = call.keys.hash_mut(key)? else {
+    let Some(hash) = call.keys.elements(key, args.from(first_field)).hash_mut()? else {
         args.from(first_field).for_each(|_| call.reply.null());
         return Ok(());
     };

@@ -7,7 +7,6 @@ use std::ptr;
 use almandine_catalog::events::Class;
 use almandine_catalog::{Args, CommandError};
 use almandine_protocol::number::Itoa;
-use almandine_storage::rdb::{self, Compression};
 use almandine_storage::{Db, Kind, Rng, Set, StrRef, Thresholds, Value, ValueRef};
 
 use super::super::{Call, CommandResult, element};
@@ -153,8 +152,7 @@ fn store(call: &mut Call<'_>, operation: Operation, event: &'static str) -> Comm
     };
     let mut result = evaluate(operation, sets, call.thresholds, call.rng);
     let length = result.len();
-    let has_ttls = !ttl_sources.is_empty();
-    if has_ttls {
+    if !ttl_sources.is_empty() {
         inherit_ttls(
             &mut result,
             operation,
@@ -162,19 +160,6 @@ fn store(call: &mut Call<'_>, operation: Operation, event: &'static str) -> Comm
             call.thresholds,
             call.rng,
         );
-        if length > 0 {
-            // Propagate the result: a replica may still hold expired members and would compute a different one.
-            let mut payload = Vec::new();
-            rdb::dump(ValueRef::Set(&result), Compression::None, &mut payload);
-            let command = [
-                b"RESTORE".as_slice(),
-                destination,
-                b"0",
-                &payload,
-                b"REPLACE",
-            ];
-            call.changes.journal(&command);
-        }
     }
     if length > 0 {
         call.changes
@@ -185,9 +170,6 @@ fn store(call: &mut Call<'_>, operation: Operation, event: &'static str) -> Comm
     } else if db.delete(destination) {
         call.changes
             .modified(call.db, destination, Class::GENERIC, "del");
-        if has_ttls {
-            call.changes.journal(&[b"DEL", destination]);
-        }
     }
     call.reply.length(length);
     Ok(())

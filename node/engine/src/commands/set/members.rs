@@ -10,7 +10,7 @@ use super::super::{Call, CommandResult, element};
 
 pub(super) fn sadd(call: &mut Call<'_>) -> CommandResult {
     let (key, members) = (call.args.at(1), call.args.from(2));
-    let set = call.keys.set_or_create(key)?;
+    let set = call.keys.elements(key, members.clone()).set_or_create()?;
     let (limits, rng) = (call.thresholds, &mut *call.rng);
     set.prepare_insert(call.args.at(2), members.len(), limits, rng);
     let added = members
@@ -27,7 +27,7 @@ pub(super) fn sadd(call: &mut Call<'_>) -> CommandResult {
 pub(super) fn srem(call: &mut Call<'_>) -> CommandResult {
     let key = call.args.at(1);
     let db = &mut *call.keys;
-    let Some(set) = db.set_mut(key)? else {
+    let Some(set) = db.elements(key, call.args.from(2)).set_mut()? else {
         call.reply.length(0);
         return Ok(());
     };
@@ -51,18 +51,18 @@ pub(super) fn srem(call: &mut Call<'_>) -> CommandResult {
 pub(super) fn smove(call: &mut Call<'_>) -> CommandResult {
     let (source, destination, member) = (call.args.at(1), call.args.at(2), call.args.at(3));
     let db = &mut *call.keys;
-    let Some(set) = db.set_mut(source)? else {
+    let Some(set) = db.elements(source, [member]).set_mut()? else {
         call.reply.length(0);
         return Ok(());
     };
     let is_member = set.contains(member);
-    db.set_mut(destination)?;
+    db.elements(destination, [member]).set_mut()?;
     if source == destination || !is_member {
         call.reply.length(usize::from(is_member));
         return Ok(());
     }
     let mut expire_at = None;
-    if let Some(set) = db.set_mut(source)? {
+    if let Some(set) = db.elements(source, [member]).set_mut()? {
         expire_at = set.expiry(member).flatten();
         set.remove(member);
     }
@@ -70,7 +70,7 @@ pub(super) fn smove(call: &mut Call<'_>) -> CommandResult {
     if db.remove_if_empty(source) {
         call.changes.notify(call.db, source, Class::GENERIC, "del");
     }
-    let set = db.set_or_create(destination)?;
+    let set = db.elements(destination, [member]).set_or_create()?;
     set.prepare_insert(member, 1, call.thresholds, call.rng);
     if set.add(member, call.thresholds, call.rng) {
         call.changes

@@ -33,9 +33,7 @@ pub(super) fn spop(call: &mut Call<'_>) -> CommandResult {
 fn spop_one(call: &mut Call<'_>) -> CommandResult {
     let key = call.args.at(1);
     let db = &mut *call.keys;
-    db.expire_due_fields(key);
-    let set = db.set_mut(key)?.filter(|set| set.live_len() > 0);
-    let Some(set) = set else {
+    let Some(set) = db.set_mut(key)? else {
         call.reply.null();
         return Ok(());
     };
@@ -54,13 +52,12 @@ fn spop_one(call: &mut Call<'_>) -> CommandResult {
 fn spop_many(call: &mut Call<'_>, count: usize) -> CommandResult {
     let key = call.args.at(1);
     let db = &mut *call.keys;
-    db.expire_due_fields(key);
     let set = db.set_mut(key)?;
-    let Some(set) = set.filter(|set| count > 0 && set.live_len() > 0) else {
+    let Some(set) = set.filter(|_| count > 0) else {
         call.reply.set(0);
         return Ok(());
     };
-    let popped = count.min(set.live_len());
+    let popped = count.min(set.len());
     call.reply.set(popped);
     if popped == set.len() {
         set.iter()

@@ -109,8 +109,7 @@ fn saddex(call: &mut Call<'_>) -> CommandResult {
     let arg_range = options.arg_range.clone();
     let members = || args.from(arg_range.start).take(arg_range.len());
     let db = &mut *call.keys;
-    db.expire_named_fields(key, members());
-    let found = db.set_mut(key)?;
+    let found = db.elements(key, members()).set_mut()?;
     let has = |member: &[u8]| found.as_ref().is_some_and(|set| set.contains(member));
     if !options.allow(found.is_some(), has, members()) {
         call.reply.integer(0);
@@ -137,7 +136,7 @@ fn add<'a>(
     members: impl ExactSizeIterator<Item = &'a [u8]> + Clone,
 ) -> Result<usize, CommandError> {
     let (key, limits) = (call.args.at(1), call.thresholds);
-    let set = call.keys.set_or_create(key)?;
+    let set = call.keys.elements(key, members.clone()).set_or_create()?;
     let first = members.clone().next().unwrap_or_default();
     set.prepare_insert(first, members.len(), limits, call.rng);
     let had_ttls = set.min_expiry().is_some();

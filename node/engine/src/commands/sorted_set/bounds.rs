@@ -4,7 +4,10 @@ use std::ops::Range;
 
 use almandine_catalog::CommandError;
 use almandine_protocol::number;
-use almandine_storage::{StrRef, Zset};
+use almandine_storage::StrRef;
+use almandine_storage::zset::LiveZset;
+
+use crate::journal::Changes;
 
 /// The lower and upper bounds of a range.
 #[derive(Debug, Clone, Copy)]
@@ -30,8 +33,15 @@ pub(super) enum Lex<'a> {
 }
 
 impl Bounds<'_> {
+    /// Whether the ranks depend on how this node stores the sorted set, so that a write must journal them. Members with
+    /// different scores are not in lexicographic order.
+    pub(super) fn depend_on_encoding(&self, zset: LiveZset<'_>) -> bool {
+        let score = |rank| zset.get(rank).map(|(_, score)| score);
+        matches!(self, Bounds::Lex(..)) && score(0) != score(zset.len().saturating_sub(1))
+    }
+
     /// Returns the ascending ranks within the bounds. With `reverse`, rank bounds count from the highest member.
-    pub(super) fn ranks(&self, zset: &Zset, reverse: bool) -> Range<usize> {
+    pub(super) fn ranks(&self, zset: LiveZset<'_>, reverse: bool) -> Range<usize> {
         let range = match self {
             Bounds::Rank(start, stop) => {
                 let length = zset.len() as i64;
@@ -82,6 +92,12 @@ impl Lex<'_> {
             }
         }
     }
+}
+
+/// Journals `command` with the first and the last of `ranks`, which must not be empty.
+pub(super) fn journal_ranks(changes: &mut Changes, command: &[&[u8]], ranks: &Range<usize>) {
+    let [first, last] = [ranks.start, ranks.end - 1].map(|rank| rank.to_string());
+    changes.journal(&[command, &[first.as_bytes(), last.as_bytes()]].concat());
 }
 
 pub(super) fn score_bound(text: &[u8]) -> Result<Endpoint<f64>, CommandError> {

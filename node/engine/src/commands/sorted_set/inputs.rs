@@ -55,10 +55,9 @@ impl Aggregate {
 impl<'a> Input<'a> {
     /// Looks up `key` as an input of weight 1. A missing key is empty.
     pub(super) fn find(db: &mut Db, key: &'a [u8]) -> Result<Self, CommandError> {
-        db.expire_members(key);
         let size = match db.get(key) {
             None => 0,
-            Some(ValueRef::Zset(zset)) => zset.len(),
+            Some(ValueRef::Zset(zset)) => zset.live().len(),
             Some(ValueRef::Set(set)) => Set::len(set),
             Some(_) => return Err(CommandError::WRONG_TYPE),
         };
@@ -75,7 +74,7 @@ impl<'a> Input<'a> {
         db: &'d Db,
     ) -> impl Iterator<Item = (Cow<'d, [u8]>, f64)> + use<'d> {
         let members: Box<dyn Iterator<Item = (StrRef<'d>, f64)>> = match db.view(self.key) {
-            Some(ValueRef::Zset(zset)) => Box::new(zset.iter()),
+            Some(ValueRef::Zset(zset)) => Box::new(zset.live().iter()),
             Some(ValueRef::Set(set)) => Box::new(set.iter().map(|member| (member, 1.0))),
             _ => Box::new(std::iter::empty()),
         };
@@ -89,7 +88,7 @@ impl<'a> Input<'a> {
     pub(super) fn scores(&self, db: &Db) -> impl Fn(&[u8]) -> Option<f64> {
         let value = db.view(self.key);
         move |member| match value {
-            Some(ValueRef::Zset(zset)) => zset.score(member),
+            Some(ValueRef::Zset(zset)) => zset.live().score(member),
             Some(ValueRef::Set(set)) => set.contains(member).then_some(1.0),
             _ => None,
         }

@@ -2,7 +2,7 @@
 
 use almandine_catalog::{Acl, CommandError, Flags, Group, KeyFlags, KeySpec};
 use almandine_protocol::Reply;
-use almandine_storage::Zset;
+use almandine_storage::zset::LiveZset;
 
 use super::record_removal;
 use crate::commands::{Call, Command, CommandResult, Run, scan};
@@ -25,7 +25,7 @@ fn zrem(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn zcard(call: &mut Call<'_>) -> CommandResult {
-    let count = call.keys.zset(call.args.at(1))?.map_or(0, Zset::len);
+    let count = call.keys.zset(call.args.at(1))?.map_or(0, LiveZset::len);
     call.reply.length(count);
     Ok(())
 }
@@ -102,9 +102,10 @@ fn zscan(call: &mut Call<'_>) -> CommandResult {
     };
     let mut digits = itoa::Buffer::new();
     // Redis formats ZSCAN scores differently for the skiplist encoding: with `%.17g`.
-    let print: fn(&mut Reply<'_>, f64) = match zset.packed() {
-        Some(_) => |reply, score| reply.bulk_double(score),
-        None => |reply, score| reply.bulk_double_g17(score),
+    let print: fn(&mut Reply<'_>, f64) = if zset.is_packed() {
+        |reply, score| reply.bulk_double(score)
+    } else {
+        |reply, score| reply.bulk_double_g17(score)
     };
     options?.page(&mut call.reply, cursor, |cursor, page| {
         zset.scan(cursor, &mut |member, score| {

@@ -184,7 +184,7 @@ impl Selection<'_> {
                 back.take(*max_count).map(owned).collect()
             }
             Selection::Scores(bounds, max_count) => {
-                let ranks = bounds.ranks(from, false);
+                let ranks = bounds.ranks(from.live(), false);
                 let count = ranks.len().min(*max_count);
                 match count {
                     0 => Vec::new(),

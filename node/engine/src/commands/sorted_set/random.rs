@@ -2,7 +2,8 @@
 
 use almandine_catalog::{Acl, CommandError, Flags, Group, KeyFlags, KeySpec};
 use almandine_protocol::{Reply, Version};
-use almandine_storage::{StrRef, Zset};
+use almandine_storage::StrRef;
+use almandine_storage::zset::LiveZset;
 
 use crate::commands::element::bulk;
 use crate::commands::random::{Count, distinct_ranks, repeat};
@@ -26,7 +27,7 @@ fn zrandmember(call: &mut Call<'_>) -> CommandResult {
     }
     let (reply, rng) = (&mut call.reply, &mut *call.rng);
     let zset = call.keys.zset(args.at(1))?;
-    let length = zset.map_or(0, Zset::len);
+    let length = zset.map_or(0, LiveZset::len);
     // RESP2 interleaves members and scores in a flat array.
     let width = match with_scores && reply.version() == Version::Resp2 {
         true => 2,

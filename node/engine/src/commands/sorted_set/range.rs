@@ -1,14 +1,16 @@
 //! ZRANGE and its variants, which select members by rank, score or lexicographic order.
 
+use std::ops::Range;
+
 use almandine_catalog::events::Class;
 use almandine_catalog::{
     Acl, ArgNote, Args, CommandError, Deprecated, Flags, Group, KeyFlags, KeySpec,
 };
 use almandine_protocol::Version;
-use almandine_storage::zset::{Iter, ZsetBuilder};
+use almandine_storage::zset::{LiveIter, LiveZset, ZsetBuilder};
 use almandine_storage::{Kind, Value, Zset};
 
-use super::bounds::{Bounds, lex_bound, score_bound};
+use super::bounds::{Bounds, journal_ranks, lex_bound, score_bound};
 use crate::commands::element::bulk;
 use crate::commands::{Call, Command, CommandResult, Run};
 
@@ -156,16 +158,25 @@ fn zrangestore(call: &mut Call<'_>) -> CommandResult {
     )?;
     let (target, source) = (call.args.at(1), call.args.at(2));
     let mut builder = ZsetBuilder::new(call.rng);
+    // A negative offset selects nothing here, but a Valkey replica would count from the end and store members.
+    let mut is_ambiguous = query.offset < 0;
     if let Some(zset) = call.keys.zset(source)? {
         let (members, count) = query.select(zset);
+        is_ambiguous |= query.bounds.depend_on_encoding(zset);
+        if is_ambiguous && count > 0 {
+            journal_ranks(
+                call.changes,
+                &[b"ZRANGESTORE", target, source],
+                &query.ranks(zset),
+            );
+        }
         builder.reserve(count);
         for (member, score) in members {
             builder.add(member.bytes(&mut itoa::Buffer::new()), score);
         }
     }
     let stored = builder.finish(call.thresholds);
-    if query.offset < 0 && call.keys.contains(target) {
-        // A negative offset selects nothing here, but a Valkey replica would count from the end and store members.
+    if is_ambiguous && stored.is_empty() && call.keys.contains(target) {
         call.changes.journal(&[b"DEL", target]);
     }
     store(call, target, stored, "zrangestore", 1);
@@ -253,18 +264,30 @@ fn parse(args: Args<'_>, syntax: Syntax) -> Result<Query<'_>, CommandError> {
 }
 
 impl Query<'_> {
-    /// Returns the selected members in the requested order, and their number.
-    fn select<'z>(&self, zset: &'z Zset) -> (std::iter::Take<Iter<'z>>, usize) {
+    /// Returns the ascending ranks of the selected members.
+    fn ranks(&self, zset: LiveZset<'_>) -> Range<usize> {
         let ranks = self.bounds.ranks(zset, self.reverse);
         let skipped = usize::try_from(self.offset)
             .unwrap_or(usize::MAX)
             .min(ranks.len());
         let left = ranks.len() - skipped;
         let count = usize::try_from(self.count).map_or(left, |count| count.min(left));
+        let start = if self.reverse {
+            ranks.end - skipped - count
+        } else {
+            ranks.start + skipped
+        };
+        start..start + count
+    }
+
+    /// Returns the selected members in the requested order, and their number.
+    fn select<'z>(&self, zset: LiveZset<'z>) -> (std::iter::Take<LiveIter<'z>>, usize) {
+        let ranks = self.ranks(zset);
+        let count = ranks.len();
         let members = match (count, self.reverse) {
             (0, _) => zset.iter(),
-            (_, false) => zset.iter_from(ranks.start + skipped),
-            (_, true) => zset.iter_back_from(ranks.end - 1 - skipped),
+            (_, false) => zset.iter_from(ranks.start),
+            (_, true) => zset.iter_back_from(ranks.end - 1),
         };
         (members.take(count), count)
     }

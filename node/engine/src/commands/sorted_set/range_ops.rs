@@ -2,7 +2,7 @@
 
 use almandine_catalog::{Acl, Flags, Group, KeyFlags, KeySpec};
 
-use super::bounds::{Bounds, lex_bound, score_bound};
+use super::bounds::{Bounds, journal_ranks, lex_bound, score_bound};
 use super::record_removal;
 use crate::commands::{Call, Command, CommandResult, Run};
 
@@ -43,8 +43,11 @@ fn remove(call: &mut Call<'_>, bounds: Bounds<'_>, event: &'static str) -> Comma
     let key = call.args.at(1);
     let mut removed = 0;
     if let Some(zset) = call.keys.zset_mut(key)? {
-        let ranks = bounds.ranks(zset, false);
+        let ranks = bounds.ranks(zset.live(), false);
         removed = ranks.len();
+        if removed > 0 && bounds.depend_on_encoding(zset.live()) {
+            journal_ranks(call.changes, &[b"ZREMRANGEBYRANK", key], &ranks);
+        }
         zset.remove_range(ranks);
     }
     if removed > 0 {

@@ -10,12 +10,12 @@ use crate::commands::{Call, CommandResult, element};
 
 pub(super) fn hgetex(call: &mut Call<'_>) -> CommandResult {
     let (args, key, now_ms) = (call.args, call.args.at(1), call.now_ms);
-    call.keys.hash_mut(key)?;
+    Fields.check_type(call.keys, key)?;
     let Options { ttl, arg_range, .. } = Options::parse_get(call)?;
     let fields = || args.from(arg_range.start).take(arg_range.len());
     if arg_range.len() > 2
         && !call.origin.is_replay()
-        && let Some(hash) = call.keys.hash_mut(key)?
+        && let Some(hash) = call.keys.elements(key, fields()).hash_mut()?
     {
         let (mut repeats, mut end) = (Repeats::new(0), 0);
         for field in fields() {
@@ -24,8 +24,7 @@ pub(super) fn hgetex(call: &mut Call<'_>) -> CommandResult {
         }
     }
     let db = &mut *call.keys;
-    db.expire_named_fields(key, fields());
-    let (mut hash, mut changed) = (db.hash_mut(key)?, Vec::new());
+    let (mut hash, mut changed) = (db.elements(key, fields()).hash_mut()?, Vec::new());
     call.reply.array(fields().count());
     for field in fields() {
         let Some(hash) = hash.as_mut() else {

@@ -13,8 +13,9 @@ pub(super) fn hsetex(call: &mut Call<'_>) -> CommandResult {
     let indexes = options.arg_range.clone().step_by(2);
     let pairs = || indexes.clone().map(move |i| (args.at(i), args.at(i + 1)));
     let db = &mut *call.keys;
-    db.expire_named_fields(key, pairs().map(|(field, _)| field));
-    let found = db.hash_mut(key)?;
+    let found = db
+        .elements(key, pairs().map(|(field, _)| field))
+        .hash_mut()?;
     let has = |field: &[u8]| found.as_ref().is_some_and(|hash| hash.contains(field));
     let applies = options.allow(found.is_some(), has, pairs().map(|(field, _)| field));
     call.reply.integer(i64::from(applies));
@@ -30,7 +31,8 @@ fn set<'a>(
     pairs: impl Iterator<Item = (&'a [u8], &'a [u8])> + Clone,
 ) -> CommandResult {
     let (key, limits) = (call.args.at(1), call.thresholds);
-    let hash = call.keys.hash_or_create(key)?;
+    let fields = pairs.clone().map(|(field, _)| field);
+    let hash = call.keys.elements(key, fields).hash_or_create()?;
     let lengths = pairs
         .clone()
         .map(|(field, value)| field.len().max(value.len()));

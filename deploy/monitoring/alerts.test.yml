@@ -212,12 +212,24 @@ tests:
   # The node restarts after its only backup. The other job takes none.
   - interval: 5m
     input_series:
+      - { series: 'up{job="db",instance="a"}', values: 1x332 }
+      - { series: 'almandine_build_info{job="db",instance="a"}', values: 1x332 }
+      - { series: 'up{job="cache",instance="b"}', values: 1x332 }
+      - { series: 'almandine_build_info{job="cache",instance="b"}', values: 1x332 }
       - { series: 'almandine_last_backup_timestamp_seconds{job="db",instance="a"}', values: 0 300 0x330 }
       - { series: 'almandine_last_backup_timestamp_seconds{job="cache",instance="b"}', values: 0x332 }
       - { series: 'almandine_last_recording_timestamp_seconds{job="db",instance="a"}', values: 0+300x320 }
       - { series: 'almandine_cgroup_memory_limit_bytes{job="db",instance="a"}', values: 0x320 100x12 }
       - { series: 'redis_memory_used_rss_bytes{job="db",instance="a"}', values: 95x332 }
     alert_rule_test:
+      - { alertname: AlmandineBackupMissing, eval_time: 25h, exp_alerts: [] }
+      - alertname: AlmandineBackupMissing
+        eval_time: 27h
+        exp_alerts:
+          - exp_labels: { severity: warning, job: cache }
+            exp_annotations:
+              summary: No backup of cache has ever succeeded.
+              description: Schedule backups, or read the log of the backup job. Silence this for a job that needs none.
       - { alertname: AlmandineBackupTooOld, eval_time: 26h, exp_alerts: [] }
       - alertname: AlmandineBackupTooOld
         eval_time: 27h

@@ -3,15 +3,33 @@
 groups:
   - name: almandine
     rules:
+      # A node that is down exports nothing, and one that restarts forgets its backups. These three rules read their
+      # own last value, so they remember a job while it has targets, and for 30 days after that.
+      - record: job:almandine:last_target_seconds
+        expr: |
+          (max by (namespace, job) (timestamp(up)
+              and on (namespace, job) (almandine_build_info or last_over_time(job:almandine:last_target_seconds[7d])))
+            or last_over_time(job:almandine:last_target_seconds[7d])) > time() - 30 * 86400
+      # A time in the future comes from a wrong clock, and would hide all later ones.
+      - record: job:almandine:last_backup_seconds
+        expr: |
+          max by (namespace, job) ((almandine_last_backup_timestamp_seconds < time() + 3600)
+            or last_over_time(job:almandine:last_backup_seconds[7d]))
+            and on (namespace, job) job:almandine:last_target_seconds
+      - record: job:almandine:last_recording_seconds
+        expr: |
+          max by (namespace, job) ((almandine_last_recording_timestamp_seconds < time() + 3600)
+            or last_over_time(job:almandine:last_recording_seconds[7d]))
+            and on (namespace, job) job:almandine:last_target_seconds
       - alert: AlmandineNodeDown
-        expr: up == 0 and on (namespace, job) max_over_time(almandine_build_info[1d])
+        expr: up == 0 and on (namespace, job) job:almandine:last_target_seconds
         for: 1m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} cannot be scraped."
           description: Check the process, http-bind and the scrape credentials.
       - alert: AlmandineDeploymentDown
-        expr: max by (namespace, job) (max_over_time(almandine_build_info[1d])) unless on (namespace, job) up == 1
+        expr: job:almandine:last_target_seconds unless on (namespace, job) up == 1
         for: 1m
         labels: { severity: critical }
         annotations:
@@ -128,16 +146,25 @@ groups:
         annotations:
           summary: "The nodes of {{ $labels.job }} have different users, libraries or parameters."
           description: Compare them with CLUSTER SETTINGS.
-      # A node forgets the times of backups when it restarts, so these two rules look back.
+      - alert: AlmandineBackupMissing
+        expr: job:almandine:last_backup_seconds == 0
+        for: 26h
+        labels: { severity: warning }
+        annotations:
+          summary: "No backup of {{ $labels.job }} has ever succeeded."
+          description: Schedule backups, or read the log of the backup job. Silence this for a job that needs none.
       - alert: AlmandineBackupTooOld
-        expr: time() - (max by (namespace, job) (max_over_time(almandine_last_backup_timestamp_seconds[7d])) > 0) > 26 * 3600
+        expr: time() - (job:almandine:last_backup_seconds > 0) > 26 * 3600
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "The last good backup of {{ $labels.job }} is more than 26 hours old."
           description: Read the log of the backup job, and run almandine backup --list.
+      # After a week of plain backups, the recorder counts as retired.
       - alert: AlmandineRecordingStopped
-        expr: time() - (max by (namespace, job) (max_over_time(almandine_last_recording_timestamp_seconds[7d])) > 0) > 300
+        expr: |
+          time() - (job:almandine:last_recording_seconds > 0) > 300
+            unless job:almandine:last_backup_seconds - job:almandine:last_recording_seconds > 7 * 86400
         for: 5m
         labels: { severity: warning }
         annotations:

@@ -81,6 +81,7 @@ fn promtool_accepts_the_rules_their_tests_and_the_dashboard_queries() {
     };
     run("check", &path("alerts.yml"));
     run("test", &path("alerts.test.yml"));
+    run("test", &path("long-outages.test.yml"));
 
     let dashboard = read("dashboard.json").replace("$__rate_interval", "1m");
     let dashboard = serde_json::from_str(&dashboard).expect("valid JSON");

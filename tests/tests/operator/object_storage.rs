@@ -1,4 +1,4 @@
-//! Backups in MinIO, an S3 server.
+//! Backups in MinIO, an S3 server, and in a mock of one.
 
 use std::{fs, thread};
 
@@ -7,6 +7,7 @@ use almandine_tests::process::{
 };
 
 use crate::fixture::{TIMEOUT, call, digest, path, port, start_node, wait_for_text};
+use crate::mock_bucket::MockBucket;
 
 const SECRET: &str = "secret-of-a-test";
 
@@ -121,7 +122,11 @@ fn a_series_survives_wrong_keys_and_interrupted_uploads_and_is_pruned() {
     s3.run(&target, "restore s3://bucket/daily").success();
     assert_eq!(digest(&target), digest(&source));
     call(&source, &["FLUSHALL"]);
-    assert!(!s3.run(&source, BACKUP).success().contains("Deleted"));
+    let empty = s3.run(&source, BACKUP);
+    assert!(
+        empty.succeeded() && !empty.out.contains("Deleted") && empty.err.contains("flushed"),
+        "{empty:?}"
+    );
     assert_eq!(s3.metadata.connections(), 0);
 }
 
@@ -141,4 +146,133 @@ fn a_recording_continues_into_the_next_backup() {
     s3.run(&target, "restore s3://bucket --until latest")
         .success();
     assert_eq!(digest(&target), digest(&source));
+}
+
+#[test]
+fn a_bucket_with_object_lock_takes_backups() {
+    const RULE: &str = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention>\
+        <Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule></ObjectLockConfiguration>";
+    let Some(s3) = S3::start() else { return };
+    let Some(curl) = Tool::if_installed("curl") else {
+        return;
+    };
+    for (query, body) in [("", ""), ("?object-lock=", RULE)] {
+        let line = format!(
+            "-sS --fail-with-body --noproxy * -X PUT --aws-sigv4 aws:amz:us-east-1:s3 -u test:{SECRET} \
+             -H x-amz-content-sha256:UNSIGNED-PAYLOAD -H x-amz-bucket-object-lock-enabled:true \
+             -H content-type:text/xml http://{}/locked{query} -d {body}",
+            s3.proxy.address()
+        );
+        curl.clone().args(line.split(' ')).run(b"").success();
+    }
+    let source = start_node(&["--rdbcompression", "no"]);
+    let target = start_node(&[]);
+    s3.run(&source, "backup s3://locked --keep 1").success();
+    call(&source, &["DEBUG", "POPULATE", "100", "k", "100000"]);
+    assert!(
+        s3.run(&source, "backup s3://locked --keep 1")
+            .success()
+            .contains("Deleted")
+    );
+    s3.run(&target, "restore s3://locked").success();
+    assert_eq!(digest(&target), digest(&source));
+}
+
+#[test]
+fn parts_are_equal_and_have_checksums_only_where_required() {
+    let source = start_node(&["--rdbcompression", "no"]);
+    call(&source, &["DEBUG", "POPULATE", "170", "k", "100000"]);
+    for requires_checksums in [false, true] {
+        let bucket = MockBucket::start();
+        bucket.state().requires_checksums = requires_checksums;
+        assert!(
+            bucket
+                .run(&source, "backup s3://b/p")
+                .success()
+                .contains("170 keys")
+        );
+    }
+}
+
+#[test]
+fn a_claim_a_completion_and_a_deletion_are_repeated_after_a_timeout() {
+    let bucket = MockBucket::start();
+    let source = start_node(&[]);
+    bucket.run(&source, "backup s3://b --keep 1").success();
+    bucket.state().unanswered = vec![("PUT", "claim"), ("POST", "uploadId"), ("POST", "delete")];
+    bucket.run(&source, "backup s3://b --keep 1").success();
+    assert_eq!(bucket.state().unanswered, []);
+    assert_eq!(bucket.state().objects.len(), 3);
+}
+
+#[test]
+fn an_archived_backup_is_left_alone_and_never_replaced_by_an_older_one() {
+    let bucket = MockBucket::start();
+    let node = start_node(&[]);
+    let back_up = |value| {
+        call(&node, &["SET", "k", value]);
+        assert!(bucket.run(&node, "backup s3://b --keep 1").succeeded());
+        let key = bucket.state().objects.keys().next_back().cloned()?;
+        Some(key.split_once('/')?.0.to_owned())
+    };
+    let oldest = back_up("1");
+    bucket.state().archived = oldest;
+    back_up("2");
+    let newest = back_up("3");
+    let list = bucket.run(&node, "backup s3://b --list");
+    assert!(
+        list.succeeded() && list.err.contains("InvalidObjectState"),
+        "{list:?}"
+    );
+    let list = list.out;
+    let states = list
+        .lines()
+        .filter_map(|line| line.split_whitespace().nth(1));
+    assert!(states.eq(["STATE", "unreadable", "complete"]), "{list}");
+    let target = start_node(&[]);
+    assert!(bucket.run(&target, "restore s3://b").succeeded());
+    bucket.state().archived = newest;
+    assert!(!bucket.run(&target, "restore s3://b --replace").succeeded());
+    assert_eq!(digest(&target), digest(&node));
+}
+
+#[test]
+fn listing_a_series_skips_the_segments_that_a_tally_counts() {
+    let bucket = MockBucket::start();
+    let node = start_node(&[]);
+    bucket.run(&node, "backup s3://b --keep 1").success();
+    let claim = bucket
+        .state()
+        .objects
+        .keys()
+        .next()
+        .cloned()
+        .expect("a backup");
+    let add = |name: &str, bytes| {
+        bucket
+            .state()
+            .objects
+            .insert(claim.replace("claim", name), vec![0; bytes])
+    };
+    for number in 0..5010 {
+        add(&format!("stream-{number:010}-0-{number}"), 1024);
+    }
+    for (tally, names) in [
+        // As after an interrupted deletion.
+        ("recorded-0000006000-6144000", 5010..7000),
+        ("recorded-0000005000-5120000", 10..1100),
+    ] {
+        bucket
+            .state()
+            .objects
+            .retain(|key, _| !key.contains("recorded"));
+        add(tally, 0);
+        bucket.state().listed = 0;
+        let list = bucket.run(&node, "backup s3://b --list").success();
+        assert!(
+            list.contains("4.89 MiB") && list.contains("00:00:05.009Z"),
+            "{list}"
+        );
+        assert!(names.contains(&bucket.state().listed), "{tally}");
+    }
 }

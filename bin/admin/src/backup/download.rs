@@ -3,14 +3,17 @@
 use std::time::Duration;
 
 use almandine_cluster::slot::SlotSet;
+use almandine_storage::rdb::Item;
 use anyhow::{Error, Result, bail, ensure};
 use indicatif::ProgressBar;
 
 use super::ShardFile;
-use super::scan::{Scanned, scan};
+use super::sample::Sample;
+use super::scan::{Scanned, read_position, scan};
 use crate::backup::recording::{Base, Position};
 use crate::client::{Address, Connection, Connector, ErrorReply};
 use crate::store::Location;
+use crate::time::Time;
 
 /// A node sends a newline every second while the snapshot waits for an earlier one.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -23,6 +26,8 @@ pub(crate) struct Download {
     connection: Connection,
     /// Where the snapshot is in the replication stream.
     pub(super) position: Position,
+    /// The size of the data in memory and in the tier, which a snapshot seldom exceeds.
+    expected_bytes: u64,
 }
 
 /// A snapshot that has been stored, but not verified.
@@ -38,6 +43,11 @@ impl Download {
     pub(crate) fn start(connector: &Connector, address: &Address) -> Result<Download> {
         let mut connection = connector.connect(address)?;
         connection.set_timeout(SILENCE_TIMEOUT)?;
+        let info = connection.fields(&["INFO"])?;
+        let sizes = ["used_memory", "tier_used_bytes"]
+            .into_iter()
+            .filter_map(|name| info.number(name));
+        let expected_bytes = sizes.fold(0, u64::saturating_add);
         connection.call(&["REPLCONF", "capa", "eof", "rdb-only", "1"])?;
         connection.request(&["PSYNC", "?", "-1"])?;
         let position = line_after(&mut connection, "+FULLRESYNC ")?
@@ -46,6 +56,7 @@ impl Download {
         Ok(Download {
             connection,
             position,
+            expected_bytes,
         })
     }
 
@@ -67,6 +78,7 @@ impl Download {
         let Download {
             mut connection,
             position,
+            expected_bytes,
         } = self;
         let (source, mut bytes) = (connection.address().clone(), 0);
         let marker = line_after(&mut connection, "$EOF:")?;
@@ -74,7 +86,7 @@ impl Download {
             marker.len() == MARKER_LEN,
             "{source} sent an invalid EOF marker"
         );
-        dir.join(&name).write_with(|write| {
+        dir.join(&name).write_with(expected_bytes, |write| {
             // The last bytes received are held back, because they may be the marker.
             let (mut buffer, mut held) = (vec![0; CHUNK_BYTES], 0);
             while buffer[..held] != *marker.as_bytes() {
@@ -99,15 +111,27 @@ impl Download {
 }
 
 impl Saved {
-    /// Decodes the stored file, so that a listed file is known to be readable.
-    pub(crate) fn verify(self, dir: &Location, slots: SlotSet, bar: &ProgressBar) -> Result<Base> {
+    /// Decodes the stored file, so that a listed file is known to be readable. Adds its keys to `sample`.
+    pub(crate) fn verify(
+        self,
+        dir: &Location,
+        slots: SlotSet,
+        sample: &mut Sample,
+        bar: &ProgressBar,
+    ) -> Result<Base> {
         let Saved {
             name,
             source,
             position,
             bytes,
         } = self;
-        let Scanned { sha256, keys } = scan(&dir.join(&name), bytes, &slots, bar, |_| Ok(()))?;
+        let path = dir.join(&name);
+        let Scanned { sha256, keys } = scan(&path, bytes, &slots, bar, |item| {
+            if let Item::Entry(entry) = item {
+                sample.add(entry.db, entry.key, entry.expire_at.map(Time));
+            }
+            Ok(())
+        })?;
         let file = ShardFile {
             name,
             source: source.to_string(),
@@ -115,6 +139,7 @@ impl Saved {
             sha256,
             keys,
             slots,
+            position: read_position(&path, bytes)?,
         };
         Ok(Base { position, file })
     }

@@ -6,8 +6,11 @@ use almandine_cluster::slot::{SLOTS, SlotSet};
 use anyhow::{Context, Result, ensure};
 use serde::{Deserialize, Serialize};
 
-use crate::backup::Settings;
+use super::recording::Position;
+use super::sample::Sample;
+use super::{Origin, Settings};
 use crate::store::Location;
+use crate::time::Time;
 
 pub(crate) const NAME: &str = "manifest.json";
 const VERSION: u32 = 1;
@@ -23,6 +26,9 @@ pub(crate) struct Manifest {
     /// Missing if the user was not allowed to read them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) settings: Option<Settings>,
+    /// Missing in the backups of releases up to 0.4.0, like `sample`.
+    pub(super) origin: Option<Origin>,
+    pub(super) sample: Option<Sample>,
 }
 
 /// The snapshot of one primary.
@@ -37,6 +43,9 @@ pub(crate) struct ShardFile {
     pub(crate) keys: u64,
     /// The slots to take from this file. Any other key in it is a copy that may be stale or incomplete.
     pub(crate) slots: SlotSet,
+    /// The replication history in the file's header.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) position: Option<Position>,
 }
 
 impl ShardFile {
@@ -55,13 +64,57 @@ impl Manifest {
         started_at: u64,
         files: Vec<ShardFile>,
         settings: Option<Settings>,
+        origin: Origin,
+        sample: Sample,
     ) -> Manifest {
         Manifest {
             format_version: VERSION,
             started_at,
             files,
             settings,
+            origin: Some(origin),
+            sample: Some(sample),
         }
+    }
+
+    pub(super) fn keys(&self) -> u64 {
+        self.files
+            .iter()
+            .map(|file| file.keys)
+            .fold(0, u64::saturating_add)
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.files
+            .iter()
+            .map(|file| file.bytes)
+            .fold(0, u64::saturating_add)
+    }
+
+    pub(super) fn started(&self) -> Time {
+        Time((self.started_at as i64).saturating_mul(1000))
+    }
+
+    /// Returns the time of the backup by the clock that expires keys.
+    pub(super) fn node_time(&self) -> Time {
+        self.origin
+            .as_ref()
+            .map_or(self.started(), |origin| origin.time)
+    }
+
+    /// Whether the IDs, or else the addresses, are those of a running deployment.
+    pub(super) fn may_be_from(&self, running: &Origin) -> bool {
+        let is_member = |file: &ShardFile| {
+            running
+                .processes
+                .iter()
+                .any(|process| process.address == file.source)
+        };
+        let is_same = self
+            .origin
+            .as_ref()
+            .and_then(|origin| origin.is_same(running));
+        is_same.unwrap_or_else(|| self.files.iter().any(is_member))
     }
 
     /// Completes a backup whose files are durable.

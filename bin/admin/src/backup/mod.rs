@@ -2,7 +2,9 @@
 
 mod download;
 mod manifest;
+mod origin;
 pub(crate) mod recording;
+mod sample;
 mod scan;
 mod series;
 mod settings;
@@ -16,13 +18,15 @@ use anyhow::{Context, Result, ensure};
 
 pub(crate) use self::download::Download;
 pub(crate) use self::manifest::{Manifest, ShardFile};
+pub(crate) use self::origin::Origin;
 use self::recording::Base;
+use self::sample::Sample;
 pub(crate) use self::scan::scan;
 pub(crate) use self::series::{Retention, Series, Stored};
 pub(crate) use self::settings::Settings;
 use self::snapshots::Preference;
 use crate::client::{Connector, Target, in_parallel};
-use crate::deployment::{Deployment, Ownership};
+use crate::deployment::{Deployment, Ownership, Retry};
 use crate::store::{CLAIM, Location};
 use crate::{interrupt, output};
 
@@ -40,10 +44,10 @@ pub struct Flags {
     #[arg(long, value_name = "DURATION", default_value = "24h", value_parser = series::parse_duration, requires = "follow")]
     every: Duration,
     /// Show the backups at the destination, and take none
-    #[arg(long, group = "action", conflicts_with = "Retention")]
+    #[arg(long, group = "action", conflicts_with = "retention")]
     list: bool,
     /// Delete what --keep and --keep-for do not keep, and take no backup
-    #[arg(long, group = "action", requires = "Retention")]
+    #[arg(long, group = "action", requires = "retention")]
     prune: bool,
     /// Read each snapshot from a replica that has caught up, if there is one
     #[arg(long)]
@@ -66,13 +70,10 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
         return Ok(());
     }
     if flags.prune && flags.dry_run {
-        for backup in Series::read(&root)?.expired(flags.retention) {
-            output::line(format!("Would delete {}.", backup.dir));
-        }
-        return Ok(());
+        return flags.retention.dry_run(&root);
     }
     if flags.prune {
-        return flags.retention.prune(&root);
+        return flags.retention.prune(&root, None);
     }
     let is_series = flags.follow || flags.retention.is_set();
     let dir = if is_series {
@@ -107,7 +108,7 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
     source.back_up(&deployment, &dir)?;
     flags
         .retention
-        .prune(&root)
+        .prune(&root, Some(&dir))
         .context("the backup is complete, but older ones remain")
 }
 
@@ -139,17 +140,38 @@ impl Source {
         let incomplete = || format!("the backup in {dir} is incomplete");
         let started_at = SystemTime::UNIX_EPOCH.elapsed()?.as_secs();
         let settings = Settings::read(&self.connector, deployment).with_context(incomplete)?;
-        let bases = snapshots::copy(dir, &self.connector, deployment.clone(), self.preference)
-            .with_context(incomplete)?;
+        let origin = self.read_origin(deployment).with_context(incomplete)?;
+        let mut sample = Sample::default();
+        let bases = snapshots::copy(
+            dir,
+            &self.connector,
+            deployment.clone(),
+            self.preference,
+            &mut sample,
+        )
+        .with_context(incomplete)?;
         let manifest = Manifest::new(
             started_at,
             bases.iter().map(|it| it.file.clone()).collect(),
             settings,
+            origin,
+            sample,
         );
         manifest.write(dir).with_context(incomplete)?;
         self.announce(deployment, "snapshot");
         report(dir, &manifest.files);
         Ok(bases)
+    }
+
+    fn read_origin(&self, deployment: &Deployment) -> Result<Origin> {
+        let mut retry = Retry::default();
+        loop {
+            let current = deployment.refresh(&self.connector);
+            match current.and_then(|current| Origin::read(&self.connector, &current)) {
+                Ok(origin) => return Ok(origin),
+                Err(error) => retry.after(error)?,
+            }
+        }
     }
 
     /// Updates the nodes' metrics. The alerts take the latest time of any node, so failures are ignored.
@@ -175,6 +197,7 @@ fn is_backup_file(name: &str) -> bool {
     [manifest::NAME, CLAIM].contains(&name)
         || (name.starts_with("shard-") && name.ends_with(".rdb"))
         || recording::SegmentName::parse(name).is_some()
+        || recording::Tally::parse(name).is_some()
 }
 
 /// Whether `dir` has the files of a backup, complete or not.

@@ -9,7 +9,11 @@ use anyhow::{Context, Result, ensure};
 use indicatif::ProgressBar;
 use sha2::{Digest, Sha256};
 
+use super::recording::Position;
 use crate::store::Location;
+
+/// The fields with the replication history are within this many bytes of the start.
+const HEADER_MAX: u64 = 16 << 10;
 
 /// What identifies the contents of a file.
 #[derive(Debug)]
@@ -27,6 +31,36 @@ impl<R: Read> Read for Hashing<R> {
         self.1.update(&buffer[..count]);
         Ok(count)
     }
+}
+
+/// Returns the replication history in the header of a snapshot, if it has one.
+pub(super) fn read_position(path: &Location, bytes: u64) -> Result<Option<Position>> {
+    let header = path.read(bytes.min(HEADER_MAX), HEADER_MAX)?;
+    let mut reader = Reader::new(
+        &header[..],
+        &Thresholds::default(),
+        &mut Rng::new(bytes),
+        Verify::Yes,
+    )
+    .with_context(|| format!("cannot read {path}"))?;
+    let mut id = String::new();
+    let mut history = None;
+    // An item after the header may be cut off.
+    while let Ok(Some(Item::Aux { name, value })) = reader.next_item() {
+        let value = String::from_utf8_lossy(value).into_owned();
+        match name {
+            b"repl-id" => id = value,
+            b"repl-history" => history = Some(value),
+            b"repl-offset" => {
+                return history
+                    .unwrap_or(format!("{id}:{value}"))
+                    .try_into()
+                    .map(Some);
+            }
+            _ => {}
+        }
+    }
+    Ok(None)
 }
 
 /// Visits every item except the keys outside `slots`, and advances `bar` by the bytes read.

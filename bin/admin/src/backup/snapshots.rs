@@ -11,6 +11,7 @@ use anyhow::{Context, Result, ensure};
 use indicatif::ProgressBar;
 
 use super::download::{Download, Saved};
+use super::sample::Sample;
 use crate::backup::recording::Base;
 use crate::client::{Address, Connector, in_parallel};
 use crate::deployment::Ownership;
@@ -27,12 +28,13 @@ pub(crate) enum Preference {
     Replica,
 }
 
-/// Returns the verified files.
+/// Returns the verified files, and adds their keys to `sample`.
 pub(super) fn copy(
     dir: &Location,
     connector: &Connector,
     deployment: Deployment,
     preference: Preference,
+    sample: &mut Sample,
 ) -> Result<Vec<Base>> {
     let backup = Backup {
         dir,
@@ -49,7 +51,7 @@ pub(super) fn copy(
     let bar = output::progress("Verifying", bytes, Unit::Bytes);
     snapshots
         .into_iter()
-        .map(|it| it.file.verify(dir, it.slots, &bar))
+        .map(|it| it.file.verify(dir, it.slots, sample, &bar))
         .collect()
 }
 

@@ -95,7 +95,7 @@ impl Deployment {
 }
 
 /// Accepts an error reply to a command that an ACL may deny, or that an older release lacks.
-fn optional<T>(result: Result<T>) -> Result<Option<T>> {
+pub(crate) fn optional<T>(result: Result<T>) -> Result<Option<T>> {
     match result {
         Err(error) if ErrorReply::of(&error).is_some() => Ok(None),
         other => other.map(Some),

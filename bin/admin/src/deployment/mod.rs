@@ -13,6 +13,7 @@ use almandine_cluster::slot::{SLOTS, SlotSet};
 use anyhow::{Result, bail, ensure};
 use serde::Serialize;
 
+pub(crate) use self::discovery::optional;
 pub(crate) use self::ownership::Ownership;
 pub(crate) use self::retry::Retry;
 pub(crate) use self::state::State;

@@ -60,6 +60,7 @@ pub(super) fn snapshots(playback: &Playback) -> Result<Source> {
     Ok(Source {
         files,
         manifest: Some(Manifest::read(&playback.dir)?),
+        dir: Some(playback.dir.clone()),
     })
 }
 

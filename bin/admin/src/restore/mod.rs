@@ -20,8 +20,8 @@ use self::code::Existing;
 use self::history::History;
 use self::inventory::Inventory;
 use self::source::Source;
-use crate::backup::Settings;
 use crate::backup::recording::{Playback, Until};
+use crate::backup::{Origin, Series, Settings};
 use crate::client::{Connector, Fields, Target};
 use crate::deployment::{Deployment, POLL_INTERVAL};
 use crate::interrupt;
@@ -128,6 +128,12 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
             connector.seed
         ))?;
     }
+    // Read-only access to the backups must be enough for a restore.
+    if let Err(error) = hold_later_backup(&connector, &before, &contents) {
+        output::notice(format!(
+            "warning: later backups of the target may be pruned as usual: {error:#}"
+        ));
+    }
     let remedy = match (flags.until, &flags.slots) {
         (Some(_), _) => "repeat it with --flush",
         (_, Some(_)) => "repeat it with --replace",
@@ -145,6 +151,21 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
             .context("the keys are restored, but not all settings"),
         None => Ok(()),
     }
+}
+
+/// Protects the data that the restore rolls back. To the target, a restore is just more writes.
+fn hold_later_backup(
+    connector: &Connector,
+    target: &Deployment,
+    contents: &Contents,
+) -> Result<()> {
+    if let Some(dir) = &contents.source.dir
+        && let Some(series) = Series::around(dir)?
+    {
+        let time = contents.history.as_ref().map(History::time);
+        series.hold_before_restore(&Origin::read(connector, target)?, dir, time)?;
+    }
+    Ok(())
 }
 
 /// Compares the files of a backup with its manifest, and describes it.

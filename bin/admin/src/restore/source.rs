@@ -15,6 +15,8 @@ use crate::store::Location;
 pub(super) struct Source {
     pub(super) files: Vec<SourceFile>,
     pub(super) manifest: Option<Manifest>,
+    /// The directory of the manifest.
+    pub(super) dir: Option<Location>,
 }
 
 pub(super) struct SourceFile {
@@ -67,8 +69,9 @@ impl Source {
             && !root.size().is_ok_and(|it| it.is_some())
         {
             let series = Series::read(root)?;
+            series.check_restorable()?;
             let backup = series.newest()?;
-            if backup.dir.to_string() != root.to_string() {
+            if backup.dir != *root {
                 output::line(format!("The newest backup is {}.", backup.dir));
             }
             if let Some(recorded) = backup.recorded() {
@@ -85,6 +88,7 @@ impl Source {
             return Ok(Source {
                 files: files.collect::<Result<_>>()?,
                 manifest: Some(manifest),
+                dir: Some(backup.dir.clone()),
             });
         }
         Ok(Source {
@@ -93,6 +97,7 @@ impl Source {
                 .map(SourceFile::unlisted)
                 .collect::<Result<_>>()?,
             manifest: None,
+            dir: None,
         })
     }
 

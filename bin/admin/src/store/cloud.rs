@@ -1,17 +1,17 @@
 //! Configures the client of a cloud from the environment.
 
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use std::{env, fs};
 
 use anyhow::{Result, bail, ensure};
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;
-use object_store::{BackoffConfig, ObjectStore, RetryConfig};
+use object_store::{BackoffConfig, Error, ObjectStore, RetryConfig};
 
-const RETRY: RetryConfig = RetryConfig {
+pub(super) const RETRY: RetryConfig = RetryConfig {
     backoff: BackoffConfig {
         init_backoff: Duration::from_millis(100),
         max_backoff: Duration::from_secs(3),
@@ -21,8 +21,43 @@ const RETRY: RetryConfig = RetryConfig {
     retry_timeout: Duration::from_secs(60),
 };
 
+/// The client of a bucket.
+///
+/// S3 requires a checksum on uploads under Object Lock, but some compatible servers reject one. So checksums start
+/// when the server asks for them.
+pub(super) struct Client {
+    initial: Arc<dyn ObjectStore>,
+    s3: Option<AmazonS3Builder>,
+    with_checksums: OnceLock<Arc<dyn ObjectStore>>,
+}
+
+impl Client {
+    pub(super) fn current(&self) -> &Arc<dyn ObjectStore> {
+        self.with_checksums.get().unwrap_or(&self.initial)
+    }
+
+    /// Sends an upload, and again if it needs a checksum.
+    pub(super) async fn upload<T>(
+        &self,
+        send: impl AsyncFn(&Arc<dyn ObjectStore>) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        match (send(self.current()).await, &self.s3) {
+            (Err(error), Some(builder))
+                if error.to_string().to_lowercase().contains("content-md5") =>
+            {
+                let client = builder
+                    .clone()
+                    .with_checksum_algorithm(Checksum::SHA256)
+                    .build()?;
+                send(self.with_checksums.get_or_init(|| Arc::new(client))).await
+            }
+            (result, _) => result,
+        }
+    }
+}
+
 /// Plain HTTP is allowed because no default endpoint uses it, so it is the operator's choice.
-pub(super) fn connect(scheme: &str, bucket: &str) -> Result<Arc<dyn ObjectStore>> {
+pub(super) fn connect(scheme: &str, bucket: &str) -> Result<Client> {
     ensure!(
         ["s3", "gs", "az"].contains(&scheme),
         "a backup is in a directory, or under an s3://, gs:// or az:// URL; --node names the deployment"
@@ -33,10 +68,12 @@ pub(super) fn connect(scheme: &str, bucket: &str) -> Result<Arc<dyn ObjectStore>
         "the URL has no valid bucket name"
     );
     check_environment()?;
-    Ok(match scheme {
+    let mut s3 = None;
+    let initial: Arc<dyn ObjectStore> = match scheme {
         "s3" => {
             let builder = with_profile(AmazonS3Builder::from_env())?.with_bucket_name(bucket);
-            Arc::new(builder.with_allow_http(true).with_retry(RETRY).build()?)
+            let builder = s3.insert(builder.with_allow_http(true).with_retry(RETRY));
+            Arc::new(builder.clone().build()?)
         }
         "az" => {
             let builder = MicrosoftAzureBuilder::from_env().with_container_name(bucket);
@@ -48,6 +85,11 @@ pub(super) fn connect(scheme: &str, bucket: &str) -> Result<Arc<dyn ObjectStore>
                 .with_retry(RETRY)
                 .build()?,
         ),
+    };
+    Ok(Client {
+        initial,
+        s3,
+        with_checksums: OnceLock::new(),
     })
 }
 

@@ -8,7 +8,7 @@ use almandine_platform::fs::options_with_mode;
 use almandine_storage::disk::{replace_file, sync_parent};
 use anyhow::Result;
 
-use super::{FileInfo, Listing, Sink, Store};
+use super::{FileInfo, Listing, Sink, Store, is_between};
 
 const FILE_MODE: u32 = 0o600;
 
@@ -21,27 +21,43 @@ fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
+fn list_matching(dir: &Path, is_wanted: impl Fn(&str) -> bool) -> Result<Listing> {
+    let mut listing = Listing::default();
+    for entry in if_found(fs::read_dir(dir))?.into_iter().flatten() {
+        let entry = entry?;
+        let name = entry.file_name().to_string_lossy().into_owned();
+        if !is_wanted(&name) {
+            continue;
+        }
+        match if_found(fs::metadata(entry.path()))? {
+            Some(found) if found.is_dir() => listing.directories.push(name),
+            Some(found) => listing.files.push(FileInfo {
+                name,
+                bytes: found.len(),
+                modified: found.modified()?,
+            }),
+            None => {}
+        }
+    }
+    Ok(listing)
+}
+
 impl Store for Local {
     fn url_prefix(&self) -> &str {
         ""
     }
 
     fn list(&self, dir: &Path) -> Result<Listing> {
-        let mut listing = Listing::default();
-        for entry in if_found(fs::read_dir(dir))?.into_iter().flatten() {
-            let entry = entry?;
-            let name = entry.file_name().to_string_lossy().into_owned();
-            match if_found(fs::metadata(entry.path()))? {
-                Some(found) if found.is_dir() => listing.directories.push(name),
-                Some(found) => listing.files.push(FileInfo {
-                    name,
-                    bytes: found.len(),
-                    modified: found.modified()?,
-                }),
-                None => {}
-            }
-        }
-        Ok(listing)
+        list_matching(dir, |_| true)
+    }
+
+    fn list_between(
+        &self,
+        dir: &Path,
+        after: Option<&str>,
+        before: Option<&str>,
+    ) -> Result<Vec<FileInfo>> {
+        Ok(list_matching(dir, |name| is_between(name, after, before))?.files)
     }
 
     /// Needs no lock, because [`Store::create`] never replaces a file.
@@ -65,7 +81,7 @@ impl Store for Local {
         Ok(Box::new(File::open(file)?))
     }
 
-    fn create(&self, path: &Path) -> Result<Box<dyn Sink>> {
+    fn create(&self, path: &Path, _: u64) -> Result<Box<dyn Sink>> {
         let file = options_with_mode(FILE_MODE)
             .write(true)
             .create_new(true)

@@ -44,14 +44,25 @@ impl Listing {
     }
 }
 
+fn is_between(name: &str, after: Option<&str>, before: Option<&str>) -> bool {
+    after.is_none_or(|after| after < name) && before.is_none_or(|before| name < before)
+}
+
 /// [`Location`] documents the methods.
 trait Store: Send + Sync {
     fn url_prefix(&self) -> &str;
     fn list(&self, dir: &Path) -> Result<Listing>;
+    /// May also return files outside the bounds.
+    fn list_between(
+        &self,
+        dir: &Path,
+        after: Option<&str>,
+        before: Option<&str>,
+    ) -> Result<Vec<FileInfo>>;
     fn claim(&self, dir: &Path) -> Result<()>;
     fn size(&self, file: &Path) -> Result<Option<u64>>;
     fn open(&self, file: &Path, size: u64) -> Result<Box<dyn Read>>;
-    fn create(&self, file: &Path) -> Result<Box<dyn Sink>>;
+    fn create(&self, file: &Path, expected_bytes: u64) -> Result<Box<dyn Sink>>;
     fn put(&self, file: &Path, bytes: &[u8]) -> Result<()>;
     fn delete(&self, dir: &Path, names: &[&str]) -> Result<()>;
 }
@@ -72,6 +83,14 @@ pub(crate) struct Location {
 impl fmt::Display for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}{}", self.store.url_prefix(), self.path.display())
+    }
+}
+
+impl PartialEq for Location {
+    fn eq(&self, other: &Location) -> bool {
+        let [own, theirs] =
+            [&self.path, &other.path].map(|path| path.strip_prefix(".").unwrap_or(path));
+        self.store.url_prefix() == other.store.url_prefix() && own == theirs
     }
 }
 
@@ -112,6 +131,19 @@ impl Location {
         }
     }
 
+    /// Returns the parent directory and the name in it.
+    pub(crate) fn split(&self) -> Option<(Location, &str)> {
+        let mut path = self.path.parent()?;
+        if path == Path::new("") && self.store.url_prefix().is_empty() {
+            path = Path::new(".");
+        }
+        let parent = Location {
+            store: self.store.clone(),
+            path: path.to_owned(),
+        };
+        Some((parent, self.path.file_name()?.to_str()?))
+    }
+
     fn attempt<T>(&self, verb: &str, result: Result<T>) -> Result<T> {
         result.with_context(|| StoreError(format!("cannot {verb} {self}")))
     }
@@ -122,6 +154,18 @@ impl Location {
         listing.files.sort_by(|a, b| a.name.cmp(&b.name));
         listing.directories.sort();
         Ok(listing)
+    }
+
+    /// Lists the files whose names are strictly between two bounds, in order.
+    pub(crate) fn list_between(
+        &self,
+        after: Option<&str>,
+        before: Option<&str>,
+    ) -> Result<Vec<FileInfo>> {
+        let mut files = self.attempt("list", self.store.list_between(&self.path, after, before))?;
+        files.retain(|file| is_between(&file.name, after, before));
+        files.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(files)
     }
 
     /// Creates a directory in which no other process can overwrite this one's files.
@@ -148,11 +192,13 @@ impl Location {
     }
 
     /// Creates a durable file from what `produce` passes to its argument. A failure leaves no file.
+    /// `expected_bytes` is a rough estimate of its size.
     pub(crate) fn write_with(
         &self,
+        expected_bytes: u64,
         produce: impl FnOnce(&mut dyn FnMut(&[u8]) -> Result<()>) -> Result<()>,
     ) -> Result<()> {
-        let mut sink = self.attempt("write", self.store.create(&self.path))?;
+        let mut sink = self.attempt("write", self.store.create(&self.path, expected_bytes))?;
         produce(&mut |bytes| self.attempt("write", sink.write(bytes)))?;
         self.attempt("write", sink.finish())
     }

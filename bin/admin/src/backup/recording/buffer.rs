@@ -198,6 +198,7 @@ mod tests {
         buffer.append(0, &[0; 100]);
         assert_eq!(buffer.sources_without_base(), [address()]);
         let file = ShardFile {
+            position: None,
             name: String::new(),
             source: String::new(),
             bytes: 0,

@@ -13,6 +13,7 @@ mod playback;
 mod recorder;
 mod sampler;
 mod segment;
+mod tally;
 mod tap;
 mod timeline;
 
@@ -27,6 +28,7 @@ use anyhow::{Context, Result};
 pub(crate) use self::playback::{Playback, Until};
 use self::recorder::Recorder;
 pub(crate) use self::segment::SegmentName;
+pub(crate) use self::tally::Tally;
 pub(crate) use self::timeline::{Base, Position};
 use crate::backup::{Retention, Series, Source};
 use crate::deployment::{Deployment, POLL_INTERVAL};
@@ -53,7 +55,7 @@ pub(crate) fn follow(
     stop.await_first_point(&mut current)?;
     let mut interval = every;
     while !stop.is_requested() {
-        if let Err(error) = retention.prune(root) {
+        if let Err(error) = retention.prune(root, Some(current.dir())) {
             output::error(&error);
         }
         while started.elapsed() < interval && stop.sleep() {

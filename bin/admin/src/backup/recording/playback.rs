@@ -56,14 +56,19 @@ impl Playback {
     /// Chooses the first point that has every write up to `until`, in the newest recording that has one.
     pub(crate) fn find(root: &Location, until: Until) -> Result<Playback> {
         let series = Series::read(root)?;
+        series.check_restorable()?;
         let recordings =
             Vec::from_iter(series.0.iter().filter_map(|it| Some((it, it.recorded()?))));
-        let latest = recordings.iter().map(|it| *it.1.end()).max();
-        let latest = latest
+        let (last, latest) = series
+            .latest_recording()
+            .and_then(|backup| Some((backup, *backup.recorded()?.end())))
             .with_context(|| format!("{root} has no recording; `backup --follow` makes one"))?;
         let time = match until {
             Until::Time(time) => time,
-            Until::Latest => latest,
+            Until::Latest => {
+                series.check_later_than(last)?;
+                latest
+            }
         };
         let mut nearby = Vec::new();
         for (backup, recorded) in recordings.iter().rev() {
@@ -89,7 +94,7 @@ impl Playback {
     /// Adds the times around a gap to `nearby`.
     fn find_in(backup: &Stored, time: Time, nearby: &mut Vec<Time>) -> Result<Option<Playback>> {
         let (dir, mut segments) = (&backup.dir, Vec::new());
-        for file in &backup.listing.files {
+        for file in &dir.list()?.files {
             let Some(name) = SegmentName::parse(&file.name) else {
                 continue;
             };

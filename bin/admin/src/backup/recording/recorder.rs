@@ -12,6 +12,8 @@ use indicatif::ProgressBar;
 use super::buffer::Buffer;
 use super::sampler::Sampler;
 use super::segment::SegmentName;
+use super::tally::{SEGMENTS_PER_TALLY, Tally};
+use crate::backup::sample::Sample;
 use crate::backup::{Download, Source};
 use crate::client::ErrorReply;
 use crate::deployment::{Deployment, Retry};
@@ -234,7 +236,9 @@ impl Shared {
             number += 1;
             let saved = Download::start(&self.source.connector, address)
                 .and_then(|it| it.save(&self.dir, format!("shard-later-{number}.rdb"), &bar));
-            match saved.and_then(|it| it.verify(&self.dir, SlotSet::full(), &bar)) {
+            match saved
+                .and_then(|it| it.verify(&self.dir, SlotSet::full(), &mut Sample::default(), &bar))
+            {
                 Ok(base) => {
                     output::line(format!(
                         "Added a snapshot of {address} ({}).",
@@ -255,6 +259,7 @@ impl Shared {
 
     fn store_segments(&self) -> Result<()> {
         let (mut name, mut is_running, mut is_idle) = (SegmentName::default(), true, false);
+        let mut stored_bytes = 0;
         while is_running {
             // The first segment is written at once, because it protects the backup from pruning.
             is_running = name.number == 0
@@ -293,6 +298,19 @@ impl Shared {
                 ));
             }
             *lock(&self.stored) = name.recorded.as_ref().map(|it| *it.end());
+            if name.recorded.is_some()
+                && (name.number.is_multiple_of(SEGMENTS_PER_TALLY) || !is_running)
+            {
+                let tally = Tally {
+                    segments: name.number,
+                    bytes: stored_bytes,
+                };
+                // Without it, a listing only takes longer.
+                if let Err(error) = self.dir.join(&tally.to_string()).put(&[]) {
+                    output::notice(format!("warning: {error:#}"));
+                }
+            }
+            stored_bytes += bytes.len() as u64;
             name.number += 1;
         }
         Ok(())

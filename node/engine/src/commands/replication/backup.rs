@@ -33,6 +33,13 @@ pub(super) fn reply_position(call: &mut NodeCall<'_>) -> CommandResult {
     Ok(())
 }
 
+/// Replies with the ID of the group or cluster, which outlasts all of its nodes.
+pub(super) fn reply_cluster_id(call: &mut NodeCall<'_>) -> CommandResult {
+    let view = call.cluster.cluster_view().ok_or(CommandError::SYNTAX)?;
+    call.reply.bulk(view.topology.cluster.to_hex().as_bytes());
+    Ok(())
+}
+
 /// Records that a backup has succeeded, for the metrics.
 pub(super) fn record_success(call: &mut NodeCall<'_>) -> CommandResult {
     let mut state = call.services.persistence().lock();

@@ -28,6 +28,9 @@ pub(super) fn replconf(call: &mut NodeCall<'_>) -> CommandResult {
     if call.args.is(1, "position") {
         return super::backup::reply_position(call);
     }
+    if call.args.is(1, "cluster-id") {
+        return super::backup::reply_cluster_id(call);
+    }
     if call.args.is(1, "backed-up") {
         return super::backup::record_success(call);
     }

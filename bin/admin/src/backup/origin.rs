@@ -1,0 +1,108 @@
+//! What a manifest records about the deployment, so that the backups of a series can be compared.
+
+use anyhow::{Context, Result};
+use serde::{Deserialize, Serialize};
+
+use crate::client::{Connector, Fields, in_parallel};
+use crate::deployment::{Deployment, Node, optional};
+use crate::time::Time;
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Origin {
+    /// Missing for standalone nodes, and for releases up to 0.4.0.
+    pub(super) cluster_id: Option<String>,
+    /// By the clock of a node, which is the one that expires keys.
+    pub(super) time: Time,
+    /// The reachable nodes, starting with a primary.
+    pub(super) processes: Vec<Process>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Process {
+    pub(super) address: String,
+    pub(super) run_id: String,
+    pub(super) uptime_seconds: u64,
+    /// A primary with neither an AOF nor replicas drops its replication history after `repl-backlog-ttl`.
+    pub(super) drops_history: bool,
+    /// The calls of FLUSHALL and FLUSHDB.
+    pub(super) flushes: u64,
+    /// The calls of RESTORE.
+    pub(super) restores: u64,
+}
+
+impl Origin {
+    /// Fails only if no node replies, because a backup continues through failovers.
+    pub(crate) fn read(connector: &Connector, deployment: &Deployment) -> Result<Origin> {
+        let nodes = deployment.nodes.iter();
+        let reachable = nodes.filter(|node| node.info.is_ok() && node.is_in_shard());
+        let parts = in_parallel(reachable, |node| Origin::of_node(connector, node));
+        let merged = parts.into_iter().reduce(|all, part| match (all, part) {
+            (Ok(mut all), Ok(part)) => {
+                all.cluster_id = all.cluster_id.or(part.cluster_id);
+                all.processes.extend(part.processes);
+                Ok(all)
+            }
+            (all, part) => all.or(part),
+        });
+        merged.context("no node with data is reachable")?
+    }
+
+    fn of_node(connector: &Connector, node: &Node) -> Result<Origin> {
+        let mut connection = connector.connect(&node.address)?;
+        let info = connection.fields(&["INFO", "all"])?;
+        let number = |name| info.number(name).unwrap_or(0);
+        let calls = |name| {
+            let counters = Fields::parse_list(info.get(name).unwrap_or_default());
+            counters.number("calls").unwrap_or(0)
+        };
+        let process = Process {
+            address: node.address.to_string(),
+            run_id: info.get("run_id").context("INFO has no run_id")?.to_owned(),
+            uptime_seconds: number("uptime_in_seconds"),
+            drops_history: info.get("role") == Some("master")
+                && number("aof_enabled") == 0
+                && number("connected_slaves") == 0,
+            flushes: calls("cmdstat_flushall").saturating_add(calls("cmdstat_flushdb")),
+            restores: calls("cmdstat_restore"),
+        };
+        Ok(Origin {
+            cluster_id: optional(connection.text(&["REPLCONF", "cluster-id", "*"]))?,
+            time: Time((number("server_time_usec") / 1000) as i64),
+            processes: vec![process],
+        })
+    }
+
+    pub(super) fn process(&self, run_id: &str) -> Option<&Process> {
+        self.processes
+            .iter()
+            .find(|process| process.run_id == run_id)
+    }
+
+    /// Whether both are the same deployment, or `None` if their IDs leave that open.
+    pub(super) fn is_same(&self, other: &Origin) -> Option<bool> {
+        if let (Some(own), Some(theirs)) = (&self.cluster_id, &other.cluster_id) {
+            return Some(own == theirs);
+        }
+        let is_shared = |process: &Process| other.process(&process.run_id).is_some();
+        self.processes.iter().any(is_shared).then_some(true)
+    }
+
+    pub(super) fn drops_history(&self) -> bool {
+        self.processes.iter().any(|process| process.drops_history)
+    }
+
+    /// Whether the first primary may have started after `earlier`. Its uptime is rounded to seconds.
+    pub(super) fn has_started_since(&self, earlier: &Origin) -> bool {
+        let elapsed = self.time.since(earlier.time).as_secs();
+        let primary = self.processes.first();
+        primary.is_some_and(|primary| primary.uptime_seconds <= elapsed + 1)
+    }
+
+    /// Whether a counter has increased on any node since `earlier`.
+    pub(super) fn has_counted(&self, earlier: &Origin, counter: fn(&Process) -> u64) -> bool {
+        let before = |process: &Process| earlier.process(&process.run_id).map_or(0, counter);
+        self.processes
+            .iter()
+            .any(|process| counter(process) > before(process))
+    }
+}

@@ -1,0 +1,194 @@
+//! Decides whether a later backup is from the same deployment as an earlier one, and whether it can replace it.
+
+use std::fmt;
+
+use almandine_cluster::slot::SlotSet;
+
+use super::Stored;
+use crate::backup::{Manifest, Origin, ShardFile};
+
+/// The share of keys or bytes below which a dataset has shrunk or been replaced.
+const REMAINING_MIN: f64 = 0.5;
+/// The share of keys that must have been written again after a flush.
+const REFILLED_MIN: f64 = 0.9;
+/// Below this size, the headers of the files say more than the data.
+const COMPARABLE_BYTES_MIN: f64 = 1e6;
+/// With fewer sampled keys, a shard could seem to have shrunk by chance.
+const COMPARABLE_KEYS_MIN: f64 = 16.0;
+
+/// Why two backups are from one deployment, weakest first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Evidence {
+    Address,
+    History,
+    Identity,
+}
+
+/// An event between two backups, after which the earlier one has data that no later one will have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Loss {
+    Rollback,
+    Flush,
+    Shard,
+}
+
+impl fmt::Display for Loss {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Loss::Rollback => "the deployment was rolled back after it",
+            Loss::Flush => "keys were flushed after it",
+            Loss::Shard => "a shard lost its data after it",
+        })
+    }
+}
+
+pub(super) struct Comparison<'a> {
+    earlier: &'a Manifest,
+    later: &'a Manifest,
+    /// Whether the earlier backup has a recording, and so keys that its manifest does not describe.
+    has_recording: bool,
+}
+
+/// Returns how many bytes of the stream of `earlier` that of `later` lacks, or `None` if they are unrelated.
+fn missing_bytes(earlier: &ShardFile, later: &ShardFile) -> Option<u64> {
+    let (earlier, later) = earlier.position.as_ref().zip(later.position.as_ref())?;
+    // A stream that has not ended is only behind, as when two backups run at once.
+    let common = earlier
+        .history
+        .common_offset(earlier.offset, &later.history, u64::MAX)?;
+    Some(earlier.offset.saturating_sub(common))
+}
+
+impl<'a> Comparison<'a> {
+    /// Returns `None` unless both backups are complete.
+    pub(super) fn new(earlier: &'a Stored, later: &'a Stored) -> Option<Self> {
+        Some(Comparison {
+            earlier: earlier.manifest()?,
+            later: later.manifest()?,
+            has_recording: earlier.recorded().is_some(),
+        })
+    }
+
+    fn origins(&self) -> Option<(&Origin, &Origin)> {
+        self.earlier.origin.as_ref().zip(self.later.origin.as_ref())
+    }
+
+    fn any_files(&self, test: impl Fn(&ShardFile, &ShardFile) -> bool) -> bool {
+        let has_match = |earlier| self.later.files.iter().any(|later| test(earlier, later));
+        self.earlier.files.iter().any(has_match)
+    }
+
+    /// Whether the later backup has this share of the unexpired keys in `slots`, as far as the manifests show.
+    fn retains(&self, slots: &SlotSet, share_min: f64) -> bool {
+        let samples = self.earlier.sample.as_ref().zip(self.later.sample.as_ref());
+        samples
+            .and_then(|(earlier, later)| earlier.share_in(later, slots, self.later.node_time()))
+            .map_or(!self.has_recording, |share| share >= share_min)
+    }
+
+    /// Returns `None` for backups of different deployments.
+    pub(super) fn evidence(&self) -> Option<Evidence> {
+        let origins = self.origins();
+        if let Some(is_same) = origins.and_then(|(earlier, later)| earlier.is_same(later)) {
+            return is_same.then_some(Evidence::Identity);
+        }
+        if self.any_files(|earlier, later| missing_bytes(earlier, later) == Some(0)) {
+            return Some(Evidence::History);
+        }
+        let has_restarted = self.any_files(|earlier, later| earlier.source == later.source)
+            && origins.is_none_or(|(earlier, later)| later.has_started_since(earlier));
+        let may_lack_history = self.later.origin.as_ref().is_none_or(Origin::drops_history)
+            || self
+                .earlier
+                .origin
+                .as_ref()
+                .is_some_and(Origin::drops_history);
+        let has_related_data = self
+            .any_files(|earlier, later| missing_bytes(earlier, later).is_some())
+            || (may_lack_history && self.retains(&SlotSet::full(), REMAINING_MIN));
+        (has_restarted && has_related_data).then_some(Evidence::Address)
+    }
+
+    /// Compares consecutive backups of one deployment.
+    pub(super) fn loss(&self) -> Option<Loss> {
+        if let Some((earlier, later)) = self.origins()
+            && later.has_counted(earlier, |process| process.flushes)
+        {
+            if later.has_counted(earlier, |process| process.restores) && self.earlier.keys() > 0 {
+                return Some(Loss::Rollback);
+            }
+            if !self.retains(&SlotSet::full(), REFILLED_MIN) {
+                return Some(Loss::Flush);
+            }
+        }
+        self.earlier
+            .files
+            .iter()
+            .find_map(|file| self.loss_of(file))
+    }
+
+    fn loss_of(&self, file: &ShardFile) -> Option<Loss> {
+        let related = self.later.files.iter();
+        let related = related.filter_map(|later| Some((missing_bytes(file, later)?, &later.slots)));
+        match related.min_by_key(|&(missing, _)| missing) {
+            Some((0, _)) => None,
+            // A shard with other slots may have branched off when a replica became its primary.
+            Some((_, slots)) if slots.iter().all(|slot| file.slots.contains(slot)) => {
+                Some(Loss::Rollback)
+            }
+            // The history also ends when a shard is removed, but then its keys have moved.
+            _ if self.has_dropped_history(file) || self.retains(&file.slots, REMAINING_MIN) => None,
+            _ => Some(Loss::Shard),
+        }
+    }
+
+    /// Whether the source of `file` is still running, and keeps no replication history.
+    fn has_dropped_history(&self, file: &ShardFile) -> bool {
+        self.origins().is_some_and(|(earlier, later)| {
+            let mut sources = earlier
+                .processes
+                .iter()
+                .filter(|process| process.address == file.source);
+            sources.any(|then| {
+                let now = later.process(&then.run_id);
+                now.is_some_and(|now| then.drops_history || now.drops_history)
+            })
+        })
+    }
+
+    /// Whether the later backup took a snapshot first, which can happen when both run at once.
+    pub(super) fn is_behind(&self) -> bool {
+        self.any_files(|earlier, later| {
+            let positions = earlier.position.as_ref().zip(later.position.as_ref());
+            positions.is_some_and(|(earlier, later)| {
+                earlier.history.id() == later.history.id() && later.offset < earlier.offset
+            })
+        })
+    }
+
+    /// Whether the later backup has much less data than expiry explains, in total or in the slots of one shard.
+    pub(super) fn has_shrunk(&self) -> bool {
+        let Comparison { earlier, later, .. } = self;
+        let unexpired = |amount: u64, slots: &SlotSet| {
+            let sample = earlier.sample.as_ref();
+            amount as f64
+                * sample.map_or(1.0, |sample| {
+                    sample.unexpired_share(slots, later.node_time())
+                })
+        };
+        let has_shard_shrunk = |file: &ShardFile| {
+            later.sample.as_ref().is_some_and(|sample| {
+                let expected = unexpired(file.keys, &file.slots) * sample.rate();
+                // The count is an estimate, so it gets twice the margin.
+                expected >= COMPARABLE_KEYS_MIN
+                    && (sample.count(&file.slots) as f64) < expected * REMAINING_MIN / 2.0
+            })
+        };
+        let keys = unexpired(earlier.keys(), &SlotSet::full());
+        let bytes = unexpired(earlier.bytes(), &SlotSet::full());
+        (later.keys() == 0 && earlier.keys() > 0)
+            || (later.keys() as f64) < keys * REMAINING_MIN
+            || (bytes >= COMPARABLE_BYTES_MIN && (later.bytes() as f64) < bytes * REMAINING_MIN)
+            || earlier.files.iter().any(has_shard_shrunk)
+    }
+}

@@ -8,6 +8,7 @@
 //!   foreign.rs           scripts, functions, newer and unsupported types
 //!   restarts.rs          partial resync after a restart
 //!   slow.rs              lagging replicas: catch-up from the AOF, or a full resync
+//!   downloads.rs         tools that read a snapshot slowly
 //!   failover.rs          FAILOVER
 //!   hostile.rs           a primary that sends garbage
 //!   semantics.rs         WAIT, refused commands and status reporting
@@ -16,6 +17,7 @@
 
 mod chain;
 mod databases;
+mod downloads;
 mod failover;
 mod fixture;
 mod foreign;

@@ -45,7 +45,7 @@ fn write(primary: &ServerProcess, round: usize) {
     }
 }
 
-fn rewrite(primary: &ServerProcess) {
+pub(crate) fn rewrite(primary: &ServerProcess) {
     let mut client = primary.client();
     client
         .line("BGREWRITEAOF")
@@ -248,6 +248,20 @@ fn a_stalled_full_resync_delays_no_write() {
         assert_same(&primary, &replica);
         assert_eq!(full_and_partial_syncs(&primary), (1, 0));
     }
+}
+
+#[test]
+fn a_stalled_full_resync_delays_no_other_replica() {
+    let mut primary = TestNode::start_with(&FULL_RESYNC_ARGS);
+    crate::downloads::fill(&primary, "key", 'a');
+    let mut slow = TestNode::start();
+    let proxy = stall_full_resync(&mut primary, &mut slow);
+    let fast = TestNode::start();
+    replicate_from(&fast, primary.address());
+    wait_for_link(&fast);
+    proxy.resume();
+    wait_for_link(&slow);
+    assert_eq!(full_and_partial_syncs(&primary), (2, 0));
 }
 
 #[test]

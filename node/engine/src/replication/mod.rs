@@ -230,8 +230,22 @@ impl Replication {
             .store(self.has_replicas(), Ordering::Release);
     }
 
-    /// All replicas other than recorders, oldest first.
+    /// All links other than recorders and downloads, oldest first.
     pub fn replicas(&self) -> Vec<Arc<Replica>> {
+        let mut links = self.replicas_and_downloads();
+        links.retain(|link| !link.is_download());
+        links
+    }
+
+    /// Returns [`Replica::is_download`] for the link with this client ID.
+    pub fn is_download(&self, id: u64) -> bool {
+        lock(&self.replicas)
+            .get(&id)
+            .is_some_and(|link| link.is_download())
+    }
+
+    /// The links that INFO lists, oldest first.
+    pub fn replicas_and_downloads(&self) -> Vec<Arc<Replica>> {
         let links = lock(&self.replicas);
         links
             .values()

@@ -51,6 +51,8 @@ pub struct Replica {
     pub node: Option<NodeId>,
     /// Whether the link feeds a backup. It receives the stream, but does not count as a copy of the data.
     pub is_recorder: bool,
+    /// Whether the client is a tool that will never acknowledge anything: it has sent `rdb-only`, or SYNC.
+    pub is_tool: bool,
     state: AtomicU8,
     standing: AtomicU8,
     /// The highest offset reported, by PSYNC or REPLCONF ACK.
@@ -158,6 +160,7 @@ impl Replica {
             port,
             node,
             is_recorder: false,
+            is_tool: false,
             state: AtomicU8::new(ReplicaState::Waiting as u8),
             standing: AtomicU8::new(Standing::Accepted as u8),
             acknowledged: AtomicU64::new(0),
@@ -196,6 +199,11 @@ impl Replica {
             1 => ReplicaState::SendingSnapshot,
             _ => ReplicaState::Online,
         }
+    }
+
+    /// Whether a tool is fetching a snapshot, as a backup does. The node depends on such a link for nothing.
+    pub fn is_download(&self) -> bool {
+        self.is_tool && self.state() != ReplicaState::Online
     }
 
     fn is_online_copy(&self) -> bool {

@@ -120,7 +120,7 @@ impl Replication {
         } = shared;
         let replication = &node.replication;
         let shard = cluster_view.and_then(ClusterView::own_shard);
-        let replicas = replication.replicas();
+        let replicas = replication.replicas_and_downloads();
         let replicas = replicas
             .iter()
             .map(|replica| ReplicaInfo::new(replica, cluster_view, now_ms));

@@ -74,6 +74,9 @@ impl Persistence {
         if !self.has_absent_replica() {
             self.node.journal.close_retired_files();
         }
+        if self.is_snapshot_awaited() {
+            self.node.persistence.lock().may_postpone = false;
+        }
         if self.saves.running.is_some() || self.start_backup() {
             return;
         }
@@ -91,6 +94,7 @@ impl Persistence {
         // Automatic snapshots wait for the dataset, because the command thread would refuse them.
         let has_data = !self.node.lacks_dataset();
         let is_rewrite_due = has_data && (self.needs_aof() || self.has_grown());
+        let may_postpone = !self.is_snapshot_awaited();
         if !backup_needs_aof && (is_rewrite_scheduled || is_rewrite_due) {
             self.start_snapshot(Reason::Rewrite(self.base_format()));
         } else if has_data && (is_save_scheduled || is_save_required) {
@@ -99,6 +103,22 @@ impl Persistence {
             info!("Save point reached. Saving...");
             self.start_snapshot(Reason::Background);
         }
+        self.node.persistence.lock().may_postpone = may_postpone;
+    }
+
+    /// Returns whether a save or rewrite is due for another reason than a save point or the growth of the AOF.
+    fn is_snapshot_awaited(&self) -> bool {
+        let params = self.node.params();
+        let state = self.node.persistence.lock();
+        self.is_short_of_space
+            || self.disk_full_since.is_some()
+            || !self.saves.waiting.is_empty()
+            || state.snapshot.is_scheduled
+            || state.rewrite.is_scheduled
+            || state.snapshot.has_failed
+            || state.backup.is_in_progress()
+            || state.lacks_required_snapshot(&params)
+            || (params.appendonly && state.aof.is_none())
     }
 
     /// Returns whether a disconnected replica may return and need, for a partial resync, the incremental AOF files that
@@ -139,6 +159,7 @@ impl Persistence {
             Reason::Rewrite(_) => state.rewrite.start(),
             _ => state.snapshot.start(),
         }
+        state.may_postpone = false;
         drop(state);
         match reason {
             Reason::Background => info!("Background saving started"),

@@ -246,7 +246,7 @@ impl Handler<SnapshotPart> for SnapshotFileActor {
                 outcome
             }
             // A request to consume pending bytes at once, which concerns only snapshots for replicas.
-            SnapshotPiece::Urgent => Ok(()),
+            SnapshotPiece::Urgent(_) => Ok(()),
             SnapshotPiece::Failed(error) => Err(io::Error::other(error)),
             SnapshotPiece::Refused => Err(io::Error::other("the keys are not loaded yet")),
         };

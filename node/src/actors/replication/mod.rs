@@ -20,6 +20,7 @@ mod migrate_command;
 mod mismatch_file;
 mod primary;
 mod replica;
+mod volume;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

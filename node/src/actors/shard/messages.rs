@@ -197,14 +197,25 @@ pub enum SnapshotPiece {
     },
     /// The next bytes of the file.
     Bytes(Vec<u8>),
-    /// Writers will block unless the receiver consumes its pending bytes now. Sent only for replicas.
-    Urgent,
+    /// Other work needs the receiver to consume its pending bytes. Repeated on every tick, and sent only to links.
+    Urgent(Urgency),
     /// The snapshot is complete.
     Ended,
     /// No snapshot can be taken because the dataset is not loaded.
     Refused,
     /// The snapshot has met a damaged value, and is incomplete.
     Failed(Unreadable),
+}
+
+/// How badly the node needs a stalled snapshot to continue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Urgency {
+    /// Writers may soon have to wait, or a snapshot is queued that can be postponed.
+    Wanted,
+    /// Writers wait, or a snapshot that the node cannot do without.
+    Needed,
+    /// They have waited for about a second.
+    Critical,
 }
 
 /// The receiver of a snapshot has consumed `bytes`, so the command thread may send more.

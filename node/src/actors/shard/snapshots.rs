@@ -7,7 +7,7 @@
 //! ```
 //!
 //! The keyspace is walked in slices, one per event loop iteration. The walk pauses while too many bytes are
-//! unacknowledged.
+//! unacknowledged. A link is then notified of any work that waits, so that it can spill to disk or give up.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -23,7 +23,7 @@ use almandine_storage::tier::Unreadable;
 use super::ShardActor;
 use super::messages::{
     AbortSnapshot, ContinueSnapshot, RotateAof, SnapshotAck, SnapshotPart, SnapshotPiece,
-    TakeSnapshot,
+    TakeSnapshot, Urgency,
 };
 
 /// How long the walk runs before it yields.
@@ -41,6 +41,8 @@ const URGENT_SLICE_MAX: Duration = Duration::from_millis(2);
 const SLEEP: Duration = Duration::from_micros(300);
 /// Unacknowledged bytes at which the walk pauses.
 const IN_FLIGHT_MAX: usize = 8 << 20;
+/// The value of [`Running::blocking_ticks`] at which the urgency is critical.
+const BLOCKING_TICKS_MAX: u32 = 100;
 
 /// The running snapshot and the queued requests.
 #[derive(Debug, Default)]
@@ -69,6 +71,9 @@ struct Running {
     /// The output of the slices since the last send.
     unsent: Vec<u8>,
     walk_rate: WalkRate,
+    /// Rises with each tick on which the receiver blocks other work, and falls with each other tick. A reset would let
+    /// a receiver that takes a few bytes now and then block for ever.
+    blocking_ticks: u32,
 }
 
 /// Paces the walk: at full speed on an idle command thread, and with sleeps under load.
@@ -141,7 +146,7 @@ impl ShardActor {
                 .engine
                 .with(|engine| engine.core.has_suspended_script())
                 .0
-            && let Some(request) = self.snapshots.waiting.pop_front()
+            && let Some(request) = self.take_next_request()
         {
             let (first_piece, _) = self.engine.with(|engine| {
                 if !engine.core.has_valid_dataset() {
@@ -171,6 +176,7 @@ impl ShardActor {
                     charge: MemoryCharge::new(Account::Replication, 0),
                     is_walking: false,
                     unsent: Vec::new(),
+                    blocking_ticks: 0,
                     walk_rate: WalkRate {
                         urgent_since: is_urgent.then(Instant::now),
                         ..WalkRate::default()
@@ -184,18 +190,64 @@ impl ShardActor {
         }
     }
 
-    /// Notifies a replica link when its slow socket is about to block writers.
-    pub(super) fn signal_backpressure(&self) {
-        let running = self.snapshots.running.as_ref();
-        let stalled = running.filter(|running| running.in_flight >= self.in_flight_max());
-        if let Some(request) = stalled.and_then(|running| running.request.as_ref())
-            && matches!(request.purpose, Purpose::Replica(..))
-            && self
+    /// Removes the oldest request from the queue, but lets the node's own snapshots go before downloads.
+    fn take_next_request(&mut self) -> Option<TakeSnapshot> {
+        let mut waiting = self.snapshots.waiting.iter();
+        let next = waiting.position(|request| !self.is_download(request));
+        self.snapshots.waiting.remove(next.unwrap_or(0))
+    }
+
+    fn is_download(&self, request: &TakeSnapshot) -> bool {
+        matches!(request.purpose, Purpose::Replica(_, link, _) if self.node.replication.is_download(link))
+    }
+
+    fn may_postpone(&self, request: &TakeSnapshot) -> bool {
+        match request.purpose {
+            Purpose::File | Purpose::Base(_) => self.node.persistence.lock().may_postpone,
+            Purpose::Replica(..) => self.is_download(request),
+            Purpose::Quarantine => false,
+        }
+    }
+
+    /// Returns how urgent the running snapshot is, if it waits for a link's socket.
+    fn urgency(&self) -> Option<Urgency> {
+        let running = self.snapshots.running.as_ref()?;
+        let is_for_link = matches!(running.request.as_ref()?.purpose, Purpose::Replica(..));
+        if !is_for_link || running.in_flight < self.in_flight_max() {
+            return None;
+        }
+        let waiting = &self.snapshots.waiting;
+        // A dataset that is being loaded needs the memory of the previous one, which the snapshot retains.
+        let is_needed = self.node.lacks_dataset()
+            || waiting.iter().any(|request| !self.may_postpone(request))
+            || self
                 .engine
-                .with(|engine| engine.snapshot_delays_writers())
-                .0
-        {
-            request.send(SnapshotPiece::Urgent);
+                .with(|engine| engine.snapshot_blocks_writers())
+                .0;
+        if is_needed && running.blocking_ticks == BLOCKING_TICKS_MAX {
+            Some(Urgency::Critical)
+        } else if is_needed {
+            Some(Urgency::Needed)
+        } else {
+            let is_overdue = self.engine.with(|engine| engine.snapshot_is_overdue()).0;
+            (is_overdue || !waiting.is_empty()).then_some(Urgency::Wanted)
+        }
+    }
+
+    /// Notifies a link whose slow socket delays other work. Called on every tick.
+    pub(super) fn signal_backpressure(&mut self) {
+        let urgency = self.urgency();
+        let Some(running) = &mut self.snapshots.running else {
+            return;
+        };
+        running.blocking_ticks = match urgency {
+            Some(Urgency::Needed | Urgency::Critical) => {
+                BLOCKING_TICKS_MAX.min(running.blocking_ticks + 1)
+            }
+            Some(Urgency::Wanted) | None => running.blocking_ticks.saturating_sub(1),
+        };
+        if let Some((request, urgency)) = running.request.as_ref().zip(urgency) {
+            request.send(SnapshotPiece::Urgent(urgency));
         }
     }
 

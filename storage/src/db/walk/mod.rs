@@ -91,6 +91,8 @@ pub(super) struct SnapshotWalk {
     frozen_memory: usize,
     /// Bytes processed on behalf of writers since the last step of the walk.
     writer_work: usize,
+    /// Whether a write has had to wait since the output was last taken.
+    has_delayed_write: bool,
     /// Buffered output size in bytes above which writes to unsaved keys wait.
     limit: usize,
     /// The database's index when the walk started.
@@ -159,6 +161,7 @@ impl SnapshotWalk {
             to_free: Vec::new(),
             frozen_memory: 0,
             writer_work: 0,
+            has_delayed_write: false,
             limit,
             db_index,
         }
@@ -474,6 +477,7 @@ impl Db {
             return Vec::new();
         };
         walk.writer_work = 0;
+        walk.has_delayed_write = false;
         mem::take(&mut walk.saved)
     }
 
@@ -521,7 +525,19 @@ impl Db {
             return false;
         };
         let entry = self.tables.get_mut(key);
-        entry.is_some_and(|it| !walk.save_frozen(it, context) && walk.blocks_write(it, context))
+        let must_wait = entry
+            .is_some_and(|it| !walk.save_frozen(it, context) && walk.blocks_write(it, context));
+        walk.has_delayed_write |= must_wait;
+        must_wait
+    }
+
+    /// Returns whether a write waits for the walk, or writes that cannot wait have overfilled its buffers.
+    pub fn snapshot_blocks_writes(&self) -> bool {
+        self.walk.as_ref().is_some_and(|walk| {
+            walk.has_delayed_write
+                || walk.cold.is_full()
+                || walk.saved.len() + walk.deferred.len() > walk.limit
+        })
     }
 
     /// Cancels the snapshot. The walk must still run to completion, but produces no output.

@@ -18,6 +18,7 @@ use almandine_storage::{Databases, KeyEncoder};
 
 use self::output::Output;
 use super::eviction::snapshot_buffer_limit;
+use super::tier::spilling;
 use super::{Core, Engine};
 use crate::journal::import::write_position;
 use crate::process::buffers::{Account, MemoryCharge};
@@ -190,15 +191,25 @@ impl Engine {
         }
     }
 
-    /// Whether writers wait for the snapshot, or soon will, unless it continues.
-    pub fn snapshot_delays_writers(&self) -> bool {
+    /// Whether writers may soon have to wait, unless the snapshot continues.
+    pub fn snapshot_is_overdue(&self) -> bool {
+        self.core
+            .keyspace
+            .dbs
+            .iter()
+            .any(|db| db.snapshot_is_overdue())
+    }
+
+    /// Whether writers wait for the snapshot, or for memory or blocks of the tier that it may be holding.
+    pub fn snapshot_blocks_writers(&self) -> bool {
         self.eviction.eviction_waits()
+            || (self.core.has_tier && spilling::is_behind(&self.core))
             || self
                 .core
                 .keyspace
                 .dbs
                 .iter()
-                .any(|db| db.snapshot_is_overdue())
+                .any(|db| db.snapshot_blocks_writes())
     }
 
     /// Advances the snapshot for about `budget`, or until a part is full. Returns `None` if no snapshot is in progress.

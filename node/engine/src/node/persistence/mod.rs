@@ -29,6 +29,8 @@ pub struct State {
     pub snapshot: Job,
     /// Rewrites of the append-only file.
     pub rewrite: Job,
+    /// Whether the running save or rewrite is a periodic one, on which no client and no other work depends.
+    pub may_postpone: bool,
     /// Completion time of the last snapshot, in Unix milliseconds.
     pub saved_ms: i64,
     /// The change count when the last snapshot started.
@@ -117,6 +119,7 @@ impl PersistenceStatus {
             state: Mutex::new(State {
                 snapshot: Job::default(),
                 rewrite: Job::default(),
+                may_postpone: false,
                 saved_ms: now_ms,
                 saved_changes: 0,
                 saved_until: None,

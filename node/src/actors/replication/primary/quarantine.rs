@@ -210,7 +210,7 @@ fn write_snapshot(
     let mut file = quarantine.create()?;
     loop {
         match pieces.blocking_recv() {
-            Some(SnapshotPiece::Started { .. } | SnapshotPiece::Urgent) => {}
+            Some(SnapshotPiece::Started { .. } | SnapshotPiece::Urgent(_)) => {}
             Some(SnapshotPiece::Bytes(bytes)) => {
                 file.write(&bytes)?;
                 let bytes = bytes.len();

@@ -1,12 +1,9 @@
 //! The primary's side of a full resync: streams a snapshot while it is being taken.
 //!
-//! The snapshot advances only as fast as the socket takes it. A client that writes to a key not yet saved may have to
-//! wait for it (`SnapshotPiece::Urgent`); from then on the parts are spilled to disk instead. Writes made after the
+//! What the socket does not take waits in memory or on disk (`unsent.rs`). Writes made after the
 //! snapshot started are buffered (`lag.rs`) and sent only once the replica has acknowledged the snapshot, because the
 //! replica looks for the EOF marker in the last bytes that it has received.
 
-use std::collections::VecDeque;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use actix::{Addr, Context, Handler};
@@ -16,21 +13,16 @@ use almandine_engine::replication::{ReplicaState, SyncKind};
 use almandine_protocol::Parser;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::{Interval, MissedTickBehavior, interval};
-use tracing::warn;
 
 use super::lag::StreamSource;
-use super::spool::Spool;
 use super::stream::{process_acks, read, wait_for_journal, write};
+use super::unsent::{UnsentSnapshot, VOLUME_INTERVAL};
 use super::{Link, LinkError, ReplicaLinkActor};
 use crate::actors::shard::ShardActor;
-use crate::actors::shard::messages::{
-    AbortSnapshot, SnapshotAck, SnapshotPart, SnapshotPiece, TakeSnapshot,
-};
+use crate::actors::shard::messages::{AbortSnapshot, SnapshotPart, SnapshotPiece, TakeSnapshot};
 
 /// How often a waiting replica is sent a newline.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
-/// Bytes that are read from the spool, the on-disk queue of unsent parts, at a time.
-const READ_SIZE: usize = 1 << 20;
 
 /// Passes snapshot parts from the actor to its task. The command thread bounds the bytes in flight.
 pub(super) type Sender = UnboundedSender<SnapshotPart>;
@@ -96,24 +88,12 @@ enum Stage {
     Ended,
 }
 
-/// Whether parts that the socket does not take go to disk.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Spilling {
-    NotYet,
-    On,
-    /// Disabled by `repl-spill-limit 0` or after an error.
-    Off,
-}
-
 /// A snapshot transfer in progress.
 struct FullResync {
     snapshot: u64,
     shard: Addr<ShardActor>,
     stage: Stage,
-    /// The unsent parts: first those on disk, then those in memory, which the command thread bounds.
-    spool: Spool,
-    parts: VecDeque<Arc<Vec<u8>>>,
-    spilling: Spilling,
+    unsent: UnsentSnapshot,
     parser: Parser,
     is_acknowledged: bool,
     clock: Interval,
@@ -134,18 +114,13 @@ impl FullResync {
             purpose: Purpose::Replica(options.rdb_family(), link.replica.id, options.contents),
             to: link.snapshots.clone(),
         });
-        let mut clock = interval(KEEPALIVE_INTERVAL);
+        let mut clock = interval(VOLUME_INTERVAL);
         clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
         FullResync {
             snapshot,
             shard: link.shard.clone(),
             stage: Stage::Queued,
-            spool: Spool::default(),
-            parts: VecDeque::new(),
-            spilling: match node.params().repl_spill_limit {
-                0 => Spilling::Off,
-                _ => Spilling::NotYet,
-            },
+            unsent: UnsentSnapshot::new(snapshot, link.shard.clone()),
             parser: Parser::default(),
             is_acknowledged: false,
             clock,
@@ -167,26 +142,21 @@ impl FullResync {
 
     /// Sends the snapshot after its length, which is known only when all of it is on disk.
     async fn send_sized(&mut self, link: &mut Link) -> Result<(), LinkError> {
-        loop {
-            self.spill_parts(u64::MAX).await.map_err(LinkError::Spill)?;
+        let length = loop {
+            let length = self.unsent.spill_all(link).await?;
             if self.stage == Stage::Ended {
-                break;
+                break length;
             }
             self.wait(link).await?;
-        }
-        self.push(link, format!("${}\r\n", self.spool.len()).as_bytes())
-            .await?;
+        };
+        self.push(link, format!("${length}\r\n").as_bytes()).await?;
         self.send_parts(link).await
     }
 
     async fn send_parts(&mut self, link: &mut Link) -> Result<(), LinkError> {
         loop {
-            if !self.spool.is_empty() {
-                let bytes = self.spool.pop(READ_SIZE).await.map_err(LinkError::Spill)?;
+            if let Some(bytes) = self.unsent.pop().await? {
                 self.push(link, &bytes).await?;
-            } else if let Some(part) = self.parts.pop_front() {
-                self.ack_part(part.len());
-                self.push(link, &part).await?;
             } else if self.stage == Stage::Ended {
                 return Ok(());
             } else {
@@ -195,31 +165,13 @@ impl FullResync {
         }
     }
 
-    async fn spill_parts(&mut self, limit: u64) -> std::io::Result<()> {
-        while let Some(part) = self.parts.front().cloned() {
-            self.spool.push(part.clone(), limit).await?;
-            self.parts.pop_front();
-            self.ack_part(part.len());
-        }
-        Ok(())
-    }
-
-    fn ack_part(&self, bytes: usize) {
-        let id = self.snapshot;
-        self.shard.do_send(SnapshotAck { id, bytes });
-    }
-
     /// Sends all of `bytes`.
     async fn push(&mut self, link: &mut Link, bytes: &[u8]) -> Result<(), LinkError> {
         let mut sent = 0;
         while sent < bytes.len() {
             sent += self.step(link, &bytes[sent..]).await?;
-            if self.spilling == Spilling::On && sent < bytes.len() {
-                let limit = link.node.params().repl_spill_limit;
-                if let Err(error) = self.spill_parts(limit).await {
-                    warn!(replica = %link.replica.label(), %error, "Cannot spill a snapshot to disk; writes may wait for the replica");
-                    self.spilling = Spilling::Off;
-                }
+            if sent < bytes.len() && self.stage == Stage::Running {
+                self.unsent.on_full_socket(link).await;
             }
         }
         Ok(())
@@ -242,7 +194,7 @@ impl FullResync {
         self.stream_source.spill(link, self.offset).await?;
         let spill_after = self.stream_source.spill_after(link, self.offset);
         tokio::select! {
-            part = link.parts.recv() => self.accept(link, part.ok_or(LinkError::NoSnapshot)?)?,
+            part = link.parts.recv() => self.accept(link, part.ok_or(LinkError::NoSnapshot)?).await?,
             ready = link.socket.ready(!bytes.is_empty()) => {
                 let ready = ready?;
                 if ready.is_readable() || ready.is_read_closed() {
@@ -259,23 +211,28 @@ impl FullResync {
                 }
             }
             () = wait_for_journal(&link.node, spill_after) => {}
-            _ = self.clock.tick() => self.check_limits(link)?,
+            _ = self.clock.tick() => {
+                self.check_limits(link)?;
+                self.unsent.check_volume(link).await?;
+            }
         }
         Ok(0)
     }
 
-    fn accept(&mut self, link: &Link, part: SnapshotPart) -> Result<(), LinkError> {
+    async fn accept(&mut self, link: &Link, part: SnapshotPart) -> Result<(), LinkError> {
         match part.piece {
             _ if part.id != self.snapshot => {}
             SnapshotPiece::Started { offset, .. } => {
                 (self.stage, self.offset) = (Stage::Running, offset);
-                self.stream_source = StreamSource::spilling(link);
+                if link.sync_request.replconf.rdb_only {
+                    // No stream follows, so neither the backlog nor replaced AOF files are kept for this link.
+                    link.node.journal.detach(link.replica.id);
+                } else {
+                    self.stream_source = StreamSource::spilling(link);
+                }
             }
-            SnapshotPiece::Bytes(bytes) => self.parts.push_back(Arc::new(bytes)),
-            SnapshotPiece::Urgent if self.spilling == Spilling::NotYet => {
-                self.spilling = Spilling::On
-            }
-            SnapshotPiece::Urgent => {}
+            SnapshotPiece::Bytes(bytes) => self.unsent.push(bytes),
+            SnapshotPiece::Urgent(urgency) => self.unsent.on_urgency(link, urgency).await?,
             SnapshotPiece::Ended => self.stage = Stage::Ended,
             SnapshotPiece::Failed(error) => return Err(std::io::Error::other(error).into()),
             SnapshotPiece::Refused => return Err(LinkError::NoSnapshot),
@@ -289,6 +246,7 @@ impl FullResync {
         match self.stage {
             Stage::Queued => Ok(()),
             _ if self.last_io.elapsed() > timeout => Err(LinkError::Timeout),
+            _ if link.sync_request.replconf.rdb_only => Ok(()),
             _ => self.stream_source.check_limits(link, self.offset),
         }
     }

@@ -16,6 +16,7 @@ mod lag;
 mod probes;
 mod spool;
 mod stream;
+mod unsent;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -89,6 +90,8 @@ pub(super) enum LinkError {
     TooSlow,
     /// The pending data could not be spilled to disk.
     Spill(io::Error),
+    /// The snapshot blocks other work, and could not be spilled for this reason.
+    Obstructs(io::Error),
     /// This node's replication history has been replaced.
     HistoryChanged,
     /// The command thread cannot take a snapshot now.
@@ -104,6 +107,10 @@ impl fmt::Display for LinkError {
             LinkError::Timeout => write!(f, "timeout: nothing was acknowledged"),
             LinkError::TooSlow => write!(f, "the replica exceeded client-output-buffer-limit"),
             LinkError::Spill(error) => write!(f, "cannot spill its data to disk: {error}"),
+            LinkError::Obstructs(error) => write!(
+                f,
+                "its snapshot blocks other work and cannot be spilled to disk: {error}"
+            ),
             LinkError::HistoryChanged => write!(f, "the replication history has changed"),
             LinkError::NoSnapshot => write!(f, "no snapshot can be taken now"),
             LinkError::SnapshotSent => write!(f, "the requested snapshot has been sent"),
@@ -135,6 +142,7 @@ impl ReplicaLinkActor {
         let ip = announced.ip.clone().unwrap_or(from);
         let mut replica = Replica::new(identity.id, ip, announced.port, announced.node);
         replica.is_recorder = announced.is_recorder;
+        replica.is_tool = announced.rdb_only || attach.sync_request.kind == SyncKind::Legacy;
         let replica = Arc::new(replica);
         replica.record_io(almandine_engine::process::moment::now_ms());
         if announced.capa_probes {

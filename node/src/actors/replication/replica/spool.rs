@@ -34,6 +34,11 @@ impl Spool {
         self.segments.iter().map(|it| it.written - it.read).sum()
     }
 
+    /// Returns the size of the files, which includes bytes that have been read.
+    pub(super) fn disk_bytes(&self) -> u64 {
+        self.segments.iter().map(|segment| segment.written).sum()
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.len() == 0
     }

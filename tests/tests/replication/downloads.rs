@@ -131,10 +131,11 @@ fn stalled_downloads_finish_after_resyncs_saves_and_rewrites() {
 #[test]
 fn a_full_tier_accepts_writes_during_a_stalled_download() {
     let dir = Directory::new();
-    let node = start(
+    let mut node = start(
         &dir,
         "--maxmemory 24mb --maxmemory-policy allkeys-lru --tier-dir tier --tier-size 64mb",
     );
+    node.allow_warning("The tier is full");
     fill(&node, "second", 'a');
     fill(&node, "third", 'a');
     assert_ne!(field(&mut node.client(), "evicted_keys"), "0");
@@ -194,8 +195,28 @@ fn a_download_returns_the_space_that_the_aof_needs() {
     for letter in ['b', 'c', 'd'] {
         fill(&node, "key", letter);
     }
-    wait_for_log(&node, "needs the free space");
+    wait_for_log(&node, "needs the disk space");
     assert!(download.finish().is_none());
+}
+
+#[test]
+fn a_stalled_recorder_returns_the_space_of_replaced_aof_files() {
+    let dir = Directory::new();
+    let Some(_volume) = Tmpfs::mount_if_permitted(&dir.path(""), 145_000_000) else {
+        return;
+    };
+    let node = start(&dir, "--appendonly yes --auto-aof-rewrite-percentage 0");
+    let id = field(&mut node.client(), "master_replid");
+    let mut recorder = TcpStream::connect(node.address()).expect("a connection");
+    write!(recorder, "REPLCONF capa recorder\r\nPSYNC {id} 1\r\n").expect("the requests are sent");
+    wait_for_log(&node, "Partial resynchronization request accepted");
+    fill(&node, "key", 'b');
+    rewrite(&node);
+    fill(&node, "key", 'c');
+    wait_for_log(&node, "needs the disk space");
+    assert!(wait_until(TIMEOUT, || free_space(&dir.path(""))
+        .expect("a volume")
+        > 60_000_000));
 }
 
 #[test]

@@ -187,6 +187,14 @@ impl Journal {
 }
 
 impl FileCursor {
+    /// Whether the cursor keeps the disk space of a file in use that the journal has closed.
+    pub fn holds_closed_file(&self, journal: &Journal) -> bool {
+        let list = journal.files.list();
+        self.open_segments
+            .first()
+            .is_some_and(|first| !list.iter().any(|listed| Arc::ptr_eq(listed, first)))
+    }
+
     /// Appends up to `max` bytes from `offset` to `into`, stopping at the end of a file.
     ///
     /// # Errors

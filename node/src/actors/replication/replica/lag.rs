@@ -13,6 +13,7 @@ use tracing::info;
 use super::spool::Spool;
 use super::{Link, LinkError};
 use crate::actors::replication::disk::{close_in_background, run_blocking};
+use crate::actors::replication::volume::Volume;
 
 /// Bytes that wait in the backlog before they are spilled, unless the backlog is smaller.
 const SPILL_AT: u64 = 4 << 20;
@@ -148,6 +149,20 @@ impl StreamSource {
         let since = self.over_limit_since.get_or_insert_with(Instant::now);
         if since.elapsed() > Duration::from_secs(limit.soft_seconds) {
             return Err(LinkError::TooSlow);
+        }
+        Ok(())
+    }
+
+    /// Fails if a recorder keeps replaced AOF files open whose space the next rewrite needs.
+    pub(super) async fn check_volume(&self, link: &Link) -> Result<(), LinkError> {
+        let cursor = self
+            .aof_cursor
+            .as_ref()
+            .filter(|_| link.replica.is_recorder);
+        if cursor.is_some_and(|cursor| cursor.holds_closed_file(&link.node.journal))
+            && Volume::measure(&link.node).await?.must_release(0)
+        {
+            return Err(LinkError::HoldsSpace);
         }
         Ok(())
     }

@@ -92,6 +92,8 @@ pub(super) enum LinkError {
     Spill(io::Error),
     /// The snapshot blocks other work, and could not be spilled for this reason.
     Obstructs(io::Error),
+    /// The unsent data of a download or recorder occupies disk space that the node's files need.
+    HoldsSpace,
     /// This node's replication history has been replaced.
     HistoryChanged,
     /// The command thread cannot take a snapshot now.
@@ -111,6 +113,7 @@ impl fmt::Display for LinkError {
                 f,
                 "its snapshot blocks other work and cannot be spilled to disk: {error}"
             ),
+            LinkError::HoldsSpace => write!(f, "the node needs the disk space of its unsent data"),
             LinkError::HistoryChanged => write!(f, "the replication history has changed"),
             LinkError::NoSnapshot => write!(f, "no snapshot can be taken now"),
             LinkError::SnapshotSent => write!(f, "the requested snapshot has been sent"),

@@ -109,7 +109,10 @@ pub(super) async fn send(
                     link.gates.notify();
                 }
             }
-            due = clock.tick() => check_limits(link, offset, &mut lag, due)?,
+            due = clock.tick() => {
+                check_limits(link, offset, &mut lag, due)?;
+                lag.check_volume(link).await?;
+            }
         }
     }
 }

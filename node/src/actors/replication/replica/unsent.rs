@@ -123,7 +123,7 @@ impl UnsentSnapshot {
     pub(super) async fn check_volume(&mut self, link: &Link) -> Result<(), LinkError> {
         let held = self.spool.disk_bytes();
         if held > 0 && link.replica.is_download() && self.volume(link).await?.must_release(held) {
-            return Err(LinkError::Spill(no_space()));
+            return Err(LinkError::HoldsSpace);
         }
         Ok(())
     }
@@ -138,8 +138,11 @@ impl UnsentSnapshot {
                 volume.spare()
             };
             let length = part.len() as u64;
-            if length > available {
-                return Err(no_space());
+            // Taking space that must be returned at once would end a download that might have finished without it.
+            let is_futile =
+                link.replica.is_download() && volume.must_release(self.spool.disk_bytes());
+            if length > available || is_futile {
+                return Err(io::Error::other("the volume has too little free space"));
             }
             self.spool.push(part, limit).await?;
             if let Some((_, volume)) = &mut self.volume {
@@ -160,8 +163,4 @@ impl UnsentSnapshot {
         self.volume = Some((Instant::now(), volume));
         Ok(volume)
     }
-}
-
-fn no_space() -> io::Error {
-    io::Error::other("the node needs the free space of its volume")
 }

@@ -71,6 +71,8 @@ pub struct Vitals {
     pub has_failed_save: bool,
     pub has_unapplied_settings: bool,
     pub has_failed_verification: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_healed_mismatch: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
@@ -163,6 +165,11 @@ const RISKS: &[Risk] = &[
         "the last verification found data that differs from the primary's on",
         "Run `almandine verify` to see which keys differ.",
     ),
+    (
+        |it| it.vitals.has_healed_mismatch,
+        "a resync has replaced data that differed from the primary's on",
+        "Check the node's quarantine for keys that the primary lacks, then run REPLCONF VERIFY DISMISS on it.",
+    ),
 ];
 
 fn is_nearly_full((used, limit): (u64, u64)) -> bool {
@@ -241,7 +248,7 @@ fn diagnose(node: &NodeFacts, lacks_quorum: bool) -> Option<(&'static str, &'sta
         ),
         State::Differs => (
             "cannot be promoted, because its number of keys differs from the primary's",
-            "Run `almandine verify` to see which keys differ.",
+            "If it does not resync by itself, check its log and replica-auto-heal, and run `almandine verify`.",
         ),
         State::Waiting => (
             "is waiting for other nodes",

@@ -195,7 +195,7 @@ tests:
           - exp_labels: { severity: critical, job: db, instance: "a" }
             exp_annotations:
               summary: The data of a differs from its primary's.
-              description: Run almandine verify to see which keys differ. Either node may be the wrong one.
+              description: Run almandine verify to see which keys differ. Either node may be the wrong one. If the replica has healed, check its quarantine and run REPLCONF VERIFY DISMISS on it.
   # The targets of deleted pods vanish instead of being down.
   - interval: 1m
     input_series:

@@ -84,7 +84,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The data of {{ $labels.instance }} differs from its primary's."
-          description: Run almandine verify to see which keys differ. Either node may be the wrong one.
+          description: Run almandine verify to see which keys differ. Either node may be the wrong one. If the replica has healed, check its quarantine and run REPLCONF VERIFY DISMISS on it.
       - alert: AlmandineReplicaLagging
         expr: max by (namespace, job, address) (almandine_replica_lag_bytes) > 64 * 1024 * 1024
         for: 5m

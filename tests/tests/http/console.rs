@@ -147,12 +147,22 @@ fn console_metrics_and_probes_show_a_replica_that_differs() {
     let has_metric = |line| get(http, "/metrics", "").body.contains(line);
     group.wait("the replica", |_| get(http, "/replica", "").status == 200);
     assert!(has_metric("almandine_replica_mismatch 0"));
+    group.call_ok(1, "CONFIG SET replica-auto-heal no");
     group.write_on_replica(1, &["DEL key"]);
     wait_for_deployment(http, |it| {
         it["health"] == "degraded" && it.to_string().contains("0 keys here and 1 on the primary")
     });
     group.wait("the metric", |_| has_metric("almandine_replica_mismatch 1"));
     assert_eq!(get(http, "/replica", "").status, 503);
+
+    group.call_ok(1, "CONFIG SET replica-auto-heal yes");
+    group.wait("the healing", |_| get(http, "/replica", "").status == 200);
+    wait_for_deployment(http, |it| {
+        it["health"] == "degraded" && it.to_string().contains("VERIFY DISMISS")
+    });
+    assert!(has_metric("almandine_replica_mismatch 1"));
+    group.call_ok(1, "REPLCONF VERIFY DISMISS");
+    group.wait("the metric", |_| has_metric("almandine_replica_mismatch 0"));
 }
 
 #[test]

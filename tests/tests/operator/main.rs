@@ -3,6 +3,7 @@
 mod backup;
 mod cli;
 mod fixture;
+mod healing;
 mod import;
 mod messages;
 mod mock_bucket;

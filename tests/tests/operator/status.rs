@@ -135,7 +135,10 @@ fn pair_of_nodes_cannot_spare_either() {
 
 #[test]
 fn reports_a_replica_that_lacks_keys() {
-    let mut group = start_group(2, &["--enable-debug-command", "yes"]);
+    let mut group = start_group(
+        2,
+        &["--enable-debug-command", "yes", "--replica-auto-heal", "no"],
+    );
     group.allow_warning("differs from its primary");
     // This command is not replicated.
     group.call_ok(with_role(&group, "master")[0], "DEBUG POPULATE 10");

@@ -19,9 +19,9 @@ use crate::fixture::{
 
 const LOGGED: &str = "differs from its primary";
 
-/// Starts a group, and returns it with its primary and one replica.
+/// Starts a group that leaves mismatches to the operator, and returns it with its primary and one replica.
 fn group(count: usize, args: &[&str]) -> (Cluster, usize, usize) {
-    let mut group = start_group(count, args);
+    let mut group = start_group(count, &[&["--replica-auto-heal", "no"], args].concat());
     group.allow_warning(LOGGED);
     let (primary, replica) = (
         with_role(&group, "master")[0],
@@ -38,7 +38,7 @@ fn ok(client: &mut Client, line: &str) {
 
 /// Runs writes on the primary, and waits until its replicas have them.
 #[track_caller]
-fn write(group: &Cluster, primary: usize, lines: &[&str]) {
+pub(crate) fn write(group: &Cluster, primary: usize, lines: &[&str]) {
     let mut client = group.client(primary);
     lines.iter().for_each(|line| ok(&mut client, line));
     ok(
@@ -48,7 +48,7 @@ fn write(group: &Cluster, primary: usize, lines: &[&str]) {
 }
 
 #[track_caller]
-fn wait_for_mismatch(group: &Cluster, replica: usize, cause: &str) {
+pub(crate) fn wait_for_mismatch(group: &Cluster, replica: usize, cause: &str) {
     let description = format!("replica_mismatch:{cause}");
     group.wait(&description, |it| {
         it.group_field(replica, "replica_mismatch") == cause
@@ -64,7 +64,7 @@ fn wait_for_rewrite(group: &Cluster, node: usize) {
 }
 
 /// Returns the number of keys in each quarantined snapshot.
-fn quarantined_keys(group: &Cluster, node: usize) -> Vec<i64> {
+pub(crate) fn quarantined_keys(group: &Cluster, node: usize) -> Vec<i64> {
     let files = fs::read_dir(group.dir(node).path("quarantine"))
         .into_iter()
         .flatten();
@@ -520,6 +520,8 @@ fn a_full_resync_quarantines_a_replica_that_differs() {
     let large = format!("SET a {}", "x".repeat(60_000));
     write(&group, primary, &[large.as_str(); 40]);
     group.restart(replica).expect("the node restarts");
+    wait_for_mismatch(&group, replica, "healed");
+    group.call_ok(replica, "REPLCONF VERIFY DISMISS");
     wait_until_healthy(group.port(primary), 2);
     assert_eq!(group.call(replica, "DBSIZE"), Value::Integer(3));
     assert_eq!(quarantined_keys(&group, replica), [4]);

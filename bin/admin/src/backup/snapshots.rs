@@ -188,7 +188,7 @@ impl Backup<'_> {
                 it.get("master_link_status") == Some("up")
                     && it.number("slave_read_only") == Some(1)
             })
-            .filter(|it| it.get("replica_mismatch").is_none())
+            .filter(|it| matches!(it.get("replica_mismatch"), None | Some("healed")))
             .max_by_key(|it| it.number("master_repl_offset"))
             .context("it has no read-only replica that is in sync")?;
         let ((id, offset), started) = (position(primary)?, Instant::now());

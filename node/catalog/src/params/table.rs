@@ -272,6 +272,7 @@ parameters! {
         repl_backlog_size: u64 = "10485760", Int::memory_from(1), Live, Works, "Size in bytes of the replication backlog, which lets reconnecting replicas do a partial resync.";
         repl_backlog_ttl: u64 = "3600", Int::new(0, I64), Live, Works, "Seconds without any replica after which the replication backlog is freed. 0 keeps it indefinitely.";
         repl_spill_limit: u64 = "17179869184", Int::memory_from(0), Live, Works, "Maximum disk space in bytes for buffering one replica's full resync, or one backup. Applies separately to the unsent snapshot and, without an AOF, to the writes that follow it. 0 disables spilling to disk.";
+        replica_auto_heal: bool = "yes", YesNo, Live, Works, "Quarantine and resync the data of a member whose key counts differ from its primary's. With no, the replica waits for an operator and cannot be promoted meanwhile.";
         repl_timeout: u32 = "60", Int::new(1, I32), Live, Works, "Seconds without traffic after which a replication link is closed.";
         repl_ping_replica_period | "repl-ping-slave-period": u32 = "10", Int::new(1, I32), Live, Works, "Interval in seconds at which a primary pings its replicas.";
         repl_disable_tcp_nodelay: bool = "no", YesNo, Live, Inert("the replication stream is already sent in batches"), "Disable `TCP_NODELAY` on replication links, trading latency for fewer packets.";

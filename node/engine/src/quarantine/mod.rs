@@ -50,6 +50,8 @@ pub struct QuarantineFile {
 #[derive(Debug)]
 pub struct Quarantine {
     dir: PathBuf,
+    /// The name of a file that [`Quarantine::shrink`] leaves alone.
+    kept: Option<String>,
 }
 
 /// The format of a quarantine file.
@@ -126,7 +128,14 @@ impl Quarantine {
     pub fn new(dir: impl AsRef<Path>) -> Self {
         Quarantine {
             dir: dir.as_ref().to_owned(),
+            kept: None,
         }
+    }
+
+    /// Exempts the file with this name from the size limit.
+    #[must_use]
+    pub fn keeping(self, kept: Option<String>) -> Self {
+        Quarantine { kept, ..self }
     }
 
     /// Returns all files, oldest first.
@@ -180,7 +189,7 @@ impl Quarantine {
     /// Returns any I/O error.
     pub fn shrink(&self, format: FileFormat, max_bytes: u64) -> io::Result<Vec<QuarantineFile>> {
         let mut files = self.list()?;
-        files.retain(|file| file.format == format);
+        files.retain(|file| file.format == format && Some(file.name()) != self.kept);
         // Exported keys, whose range is empty, can be a whole dataset and must not displace unreplicated writes.
         let has_keys = |it: &QuarantineFile| {
             format == FileFormat::Commands && it.divergent_range.from == it.divergent_range.to

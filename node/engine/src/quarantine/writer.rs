@@ -53,7 +53,7 @@ impl Quarantine {
         Ok(Outcome::Saved(saved, requests))
     }
 
-    /// Returns the file that already holds the range from an earlier sync attempt, if any.
+    /// Returns the newest file that already holds the range from an earlier sync attempt, if any.
     ///
     /// # Errors
     /// The directory cannot be read.
@@ -64,7 +64,7 @@ impl Quarantine {
         Ok(self
             .list()?
             .into_iter()
-            .find(|saved| saved.divergent_range == *divergent_range))
+            .rfind(|saved| saved.divergent_range == *divergent_range))
     }
 
     /// Creates a temporary file, and the directory if necessary.

@@ -9,7 +9,7 @@ use super::fields::{Fields, Value};
 use crate::cluster::{Cluster, ClusterView};
 use crate::journal::Journal;
 use crate::node::Node;
-use crate::replication::verification::Mismatch;
+use crate::replication::verification::{Healed, Mismatch};
 use crate::replication::{LinkState, Replica, ReplicaState, Standing, Upstream};
 
 #[derive(Debug, Clone)]
@@ -20,6 +20,8 @@ pub struct Replication {
     pub upstream: Option<Upstream>,
     /// How this replica is known to differ from its primary.
     pub mismatch: Option<Mismatch>,
+    /// An earlier mismatch, which is reported in either role.
+    pub healed: Option<Healed>,
     /// Attached replicas, oldest first.
     pub replicas: Vec<ReplicaInfo>,
     /// Number of replicas within `min-replicas-max-lag`, if `min-replicas-to-write` is in effect.
@@ -133,6 +135,7 @@ impl Replication {
             now_ms,
             upstream: replication.upstream(),
             mismatch: (replication.verification.mismatch()).filter(|_| replication.is_replica()),
+            healed: replication.verification.healed(),
             replicas: replicas.collect(),
             good_replicas: needs_replicas
                 .then(|| replication.count_good(params.min_replicas_max_lag, now_ms) as u64),
@@ -162,6 +165,7 @@ impl Replication {
             None => out.text("role", "master"),
             Some(upstream) => self.upstream_fields(upstream, out),
         }
+        self.mismatch_fields(out);
         out.number("connected_slaves", self.replicas.len() as u64);
         if let Some(good) = self.good_replicas {
             out.number("min_slaves_good_slaves", good);
@@ -202,6 +206,21 @@ impl Replication {
         self.stream.fields(out);
     }
 
+    fn mismatch_fields(&self, out: &mut dyn Fields) {
+        let current = self
+            .mismatch
+            .as_ref()
+            .map(|mismatch| (mismatch.cause.name(), &mismatch.reason));
+        let healed = self.healed.as_ref();
+        if let Some((state, reason)) = current.or(healed.map(|healed| ("healed", &healed.reason))) {
+            out.text("replica_mismatch", state);
+            out.text("replica_mismatch_reason", reason);
+        }
+        if let Some(file) = healed.and_then(|healed| healed.file.as_ref()) {
+            out.text("replica_mismatch_file", file);
+        }
+    }
+
     /// Writes a replica's fields about its primary.
     fn upstream_fields(&self, upstream: &Upstream, out: &mut dyn Fields) {
         let now_ms = self.now_ms;
@@ -233,10 +252,6 @@ impl Replication {
                 "master_link_next_attempt_in_seconds",
                 Value::Integer(wait_s),
             );
-        }
-        if let Some(mismatch) = &self.mismatch {
-            out.text("replica_mismatch", mismatch.cause.name());
-            out.text("replica_mismatch_reason", &mismatch.reason);
         }
         if is_syncing {
             sync_fields(upstream, seconds(upstream.last_io_ms), out);

@@ -83,6 +83,11 @@ pub struct Suspend;
 #[rtype(result = "()")]
 pub struct Resume;
 
+/// Asks whether a restart could still load the dataset that a full resync has replaced. Sent by `ReplicationActor`.
+#[derive(Debug, Clone, Copy, Message)]
+#[rtype(result = "bool")]
+pub struct HasOutdatedFiles;
+
 /// Replaces the AOF after a full resync. The fsynced snapshot at `base` becomes its base, followed by the journal. Sent
 /// by `PrimaryLinkActor`.
 #[derive(Debug, Clone, Message)]

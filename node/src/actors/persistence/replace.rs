@@ -11,7 +11,7 @@ use almandine_storage::disk::spare::is_out_of_files;
 use almandine_storage::disk::{Disk, RealDisk};
 use tracing::warn;
 
-use super::messages::{Replace, Resume, Suspend};
+use super::messages::{HasOutdatedFiles, Replace, Resume, Suspend};
 use super::rewrite::remove_obsolete_files;
 use super::{Persistence, PersistenceActor, fatal};
 
@@ -119,6 +119,17 @@ impl Handler<Resume> for PersistenceActor {
         // An earlier replacement may still be waiting for disk space.
         me.is_suspended = me.pending_replace.is_some();
         me.write_pending();
+    }
+}
+
+impl Handler<HasOutdatedFiles> for PersistenceActor {
+    type Result = bool;
+
+    fn handle(&mut self, _: HasOutdatedFiles, _: &mut Context<Self>) -> bool {
+        let me = self.state();
+        let params = me.node.params();
+        let lacks_snapshot = me.node.persistence.lock().lacks_required_snapshot(&params);
+        me.is_suspended || lacks_snapshot || (params.appendonly && !me.has_base())
     }
 }
 

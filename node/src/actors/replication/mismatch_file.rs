@@ -1,75 +1,117 @@
 //! Keeps a member's known mismatch in a file, so that a restart does not make it promotable or let a full resync discard
-//! its data.
+//! its data. A second file keeps the alert once it has healed; earlier releases would read any text in the first as a
+//! mismatch.
 
+use std::fmt::Display;
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use actix::Addr;
 use almandine_engine::node::Node;
-use almandine_engine::replication::verification::{Cause, Mismatch};
+use almandine_engine::replication::verification::{Cause, Healed, Mismatch};
 use almandine_storage::disk::sync_parent;
 use tokio::sync::Notify;
 use tracing::{error, warn};
 
 use super::disk::run_blocking;
+use crate::actors::persistence::PersistenceActor;
+use crate::actors::persistence::messages::HasOutdatedFiles;
 
 /// Longer contents are ignored.
 const BYTES_MAX: u64 = 1024;
+const UNKNOWN_REASON: &str = "the details were lost in a restart";
 
-/// Restores the mismatch from the file. Then updates the file whenever `changed` is notified and it is out of date.
-pub(super) fn start(node: Arc<Node>, changed: Rc<Notify>) {
-    let path = PathBuf::from(format!("{}.mismatch", node.params().cluster_config_file));
-    let mut saved = read(&path);
-    if let Some(mismatch) = &saved {
+/// Restores the state from the files. Then updates them whenever `changed` is notified and they are out of date.
+pub(super) fn start(node: Arc<Node>, persistence: Addr<PersistenceActor>, changed: Rc<Notify>) {
+    let mut mismatch_file = StateFile::open(&node, "mismatch", |text| {
+        Mismatch::parse(text).unwrap_or_else(|| Mismatch {
+            cause: Cause::KeyCounts,
+            reason: UNKNOWN_REASON.to_owned(),
+        })
+    });
+    let mut healed_file = StateFile::open(&node, "healed", |text| {
+        Healed::parse(text).unwrap_or_else(|| Healed {
+            reason: UNKNOWN_REASON.to_owned(),
+            file: None,
+        })
+    });
+    if let Some(mismatch) = &mismatch_file.saved {
         error!(
             cause = mismatch.cause.name(),
             reason = mismatch.reason,
             "This replica differs from its primary"
         );
-        node.replication.verification.record(mismatch.clone());
     }
+    node.replication
+        .verification
+        .restore(mismatch_file.saved.clone(), healed_file.saved.clone());
     actix_rt::spawn(async move {
-        let mut has_failed = false;
+        let verification = &node.replication.verification;
         loop {
             changed.notified().await;
-            let current = node.replication.verification.mismatch();
-            if current == saved {
-                continue;
+            let mismatch = verification.mismatch();
+            healed_file.update(verification.healed()).await;
+            // The mismatch stays on disk until both the alert and the primary's data have replaced it there.
+            let must_stay = mismatch.is_none()
+                && mismatch_file.saved.is_some()
+                && node.replication.is_replica()
+                && (healed_file.has_failed
+                    || persistence.send(HasOutdatedFiles).await.unwrap_or(true));
+            if !must_stay {
+                mismatch_file.update(mismatch).await;
             }
-            let (file, mismatch) = (path.clone(), current.clone());
-            let result = run_blocking(move || write(&file, mismatch.as_ref())).await;
-            match &result {
-                Ok(()) => saved = current,
-                Err(_) if has_failed => {}
-                Err(error) => {
-                    warn!(path = %path.display(), %error, "Cannot update the mismatch file")
-                }
-            }
-            has_failed = result.is_err();
         }
     });
 }
 
-/// The existence of the file is what counts, so it need not be written atomically.
-fn read(path: &Path) -> Option<Mismatch> {
-    let mut text = String::new();
-    let read = File::open(path).and_then(|file| file.take(BYTES_MAX).read_to_string(&mut text));
-    if read.is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
-        return None;
-    }
-    Some(Mismatch::parse(&text).unwrap_or_else(|| Mismatch {
-        cause: Cause::KeyCounts,
-        reason: "the details were lost in a restart".to_owned(),
-    }))
+/// A file that exists while there is a value. Its existence is what counts, so it need not be written atomically.
+struct StateFile<T> {
+    path: PathBuf,
+    saved: Option<T>,
+    has_failed: bool,
 }
 
-fn write(path: &Path, mismatch: Option<&Mismatch>) -> io::Result<()> {
-    match mismatch {
-        Some(mismatch) => {
+impl<T: Display + PartialEq> StateFile<T> {
+    fn open(node: &Node, extension: &str, parse: fn(&str) -> T) -> Self {
+        let path = PathBuf::from(format!("{}.{extension}", node.params().cluster_config_file));
+        let mut text = String::new();
+        let read =
+            File::open(&path).and_then(|file| file.take(BYTES_MAX).read_to_string(&mut text));
+        let is_missing = read.is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
+        StateFile {
+            path,
+            saved: (!is_missing).then(|| parse(&text)),
+            has_failed: false,
+        }
+    }
+
+    async fn update(&mut self, current: Option<T>) {
+        // A failed write may have left an empty file.
+        if current == self.saved && !self.has_failed {
+            return;
+        }
+        let path = self.path.clone();
+        let text = current.as_ref().map(T::to_string);
+        let result = run_blocking(move || write(&path, text.as_deref())).await;
+        match &result {
+            Ok(()) => self.saved = current,
+            Err(_) if self.has_failed => {}
+            Err(error) => {
+                warn!(path = %self.path.display(), %error, "Cannot update the mismatch file")
+            }
+        }
+        self.has_failed = result.is_err();
+    }
+}
+
+fn write(path: &Path, text: Option<&str>) -> io::Result<()> {
+    match text {
+        Some(text) => {
             let mut file = File::create(path)?;
-            writeln!(file, "{mismatch}")?;
+            writeln!(file, "{text}")?;
             file.sync_all()?;
         }
         None if path.exists() => fs::remove_file(path)?,

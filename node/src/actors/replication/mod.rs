@@ -95,7 +95,7 @@ impl ReplicationActor {
     ) -> Self {
         let (now_ms, mismatch_changed) = (now_ms(), Rc::<Notify>::default());
         if node.cluster.is_some() {
-            mismatch_file::start(node.clone(), mismatch_changed.clone());
+            mismatch_file::start(node.clone(), persistence.clone(), mismatch_changed.clone());
         }
         ReplicationActor {
             mismatch_changed,

@@ -84,7 +84,12 @@ impl Volume {
         let endangers_rewrite = self.files == Files::Aof
             && !self.is_saving
             && self.free.saturating_add(held) < self.dataset + self.dataset / 4;
-        held > 0 && (self.free < self.margin() || endangers_rewrite)
+        self.free < self.margin() || endangers_rewrite
+    }
+
+    /// Returns the bytes that are missing for a quarantined snapshot and the full resync that follows it.
+    pub(super) fn shortfall_for_healing(self) -> u64 {
+        (2 * (self.dataset + self.margin())).saturating_sub(self.free)
     }
 
     /// Accounts for `bytes` that were written since the measurement.

@@ -1,4 +1,5 @@
 //! `REPLCONF VERIFY START|STATUS|RESYNC`: on a replica, compares all data with the primary's, or replaces it.
+//! `REPLCONF VERIFY DISMISS` ends the alert for a mismatch that has healed.
 
 use almandine_catalog::CommandError;
 
@@ -16,6 +17,11 @@ pub(super) fn verify(call: &mut NodeCall<'_>) -> CommandResult {
         Ok(())
     } else if call.args.is(2, "resync") {
         resync(call)
+    } else if call.args.is(2, "dismiss") {
+        call.services.replication().verification.dismiss();
+        call.services.effects().emit(Effect::VerificationChanged);
+        call.reply.ok();
+        Ok(())
     } else {
         Err(CommandError::SYNTAX)
     }
@@ -78,7 +84,7 @@ fn status(call: &mut NodeCall<'_>) {
 
 fn resync(call: &mut NodeCall<'_>) -> CommandResult {
     let replication = call.services.replication();
-    if !(replication.is_replica() && replication.verification.request_resync()) {
+    if !(replication.is_replica() && replication.verification.request_manual_resync()) {
         return Err(CommandError::new(
             "ERR This node is not known to differ from a primary; run almandine verify",
         ));

@@ -309,7 +309,7 @@ impl Engine {
         self.reset_stream(db);
         self.core.node.journal.restart(history, offset);
         self.core.node.journal.enable();
-        self.core.node.replication.verification.clear();
+        self.core.node.replication.verification.finish_resync();
         self.core.set_dataset_complete(true);
         self.core.node.replication.set_flushed_for_resync(false);
         self.core.phase = Phase::Serving;

@@ -123,6 +123,7 @@ fn vitals(node: &NodeReport, thread: &CommandThreadReport) -> Vitals {
         has_failed_save: saves.snapshot.has_failed || saves.rewrite.has_failed,
         has_unapplied_settings: node.settings.as_ref().is_some_and(|it| it.unapplied > 0),
         has_failed_verification: mismatch.is_some_and(|it| it.cause == Cause::Contents),
+        has_healed_mismatch: node.replication.healed.is_some(),
     }
 }
 

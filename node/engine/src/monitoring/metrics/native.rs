@@ -36,8 +36,10 @@ pub(super) fn write(node: &NodeReport, age: Option<Duration>, out: &mut Expositi
     backups(&node.persistence.state, out);
     container(out);
     tier(node, out);
-    let differs = f64::from(u8::from(node.replication.mismatch.is_some()));
-    let help = "Whether this replica is known to differ from its primary.";
+    let differs = f64::from(u8::from(
+        node.replication.mismatch.is_some() || node.replication.healed.is_some(),
+    ));
+    let help = "Whether this replica is known to differ from its primary, or has healed and is not dismissed.";
     out.single("almandine_replica_mismatch", Kind::Gauge, help, differs);
     if let Some(shard) = node.replication.shard {
         let is_durable = f64::from(u8::from(shard.mode == "durable"));

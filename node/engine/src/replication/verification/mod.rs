@@ -11,6 +11,7 @@
 
 mod answer;
 mod cold;
+mod healing;
 mod run;
 mod scan;
 mod summary;
@@ -18,15 +19,19 @@ mod wire;
 
 use std::fmt;
 use std::sync::Mutex;
+use std::time::Instant;
 
 use almandine_storage::Databases;
 
 pub use self::cold::ColdValues;
+pub use self::healing::Healed;
+use self::healing::Pace;
 pub use self::run::{Difference, Findings, Run};
 pub use self::scan::Cursor;
 pub use self::summary::{Summary, may_change_replicated_keys};
 pub use self::wire::{Answer, Malformed, Probe};
 use super::lock;
+use crate::process::moment::now_ms;
 
 /// The data that is compared.
 #[derive(Debug)]
@@ -43,7 +48,7 @@ pub struct Dataset<'a> {
 /// How a mismatch was found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cause {
-    /// By the automatic comparison. The replica is neither in sync nor promotable.
+    /// By the automatic comparison. The replica is neither in sync nor promotable until it has healed.
     KeyCounts,
     /// By a [`Run`]. It is only reported, so that checking a deployment cannot make it unavailable.
     Contents,
@@ -108,6 +113,17 @@ pub enum RunResult {
     Complete(Findings),
 }
 
+/// Why a differing dataset is to be quarantined and replaced. A later variant overrides an earlier one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Resync {
+    /// To end the mismatch. The replica can continue without it.
+    Healing,
+    /// The replica cannot resume its primary's stream.
+    Unavoidable,
+    /// An operator has requested it, so no alert remains.
+    Manual,
+}
+
 /// A replica's comparisons with its primary. Only the command thread changes it.
 #[derive(Debug, Default)]
 pub struct Verification(Mutex<State>);
@@ -115,14 +131,74 @@ pub struct Verification(Mutex<State>);
 #[derive(Debug, Default)]
 struct State {
     mismatch: Option<Mismatch>,
-    /// Whether the dataset is to be quarantined and replaced. Implies `mismatch`.
-    wants_resync: bool,
+    /// When this process learned of `mismatch`, in Unix milliseconds.
+    found_ms: u64,
+    /// Whether `mismatch` was found before a restart, so that its resync may have happened already.
+    is_restored: bool,
+    /// Implies `mismatch`.
+    resync: Option<Resync>,
+    /// The quarantine file that was written for `mismatch`.
+    file: Option<String>,
+    healed: Option<Healed>,
+    pace: Pace,
     /// Whether a link is open to a primary that answers probes.
     can_probe: bool,
     runs: Runs,
 }
 
+impl State {
+    fn request(&mut self, resync: Resync) -> bool {
+        if self.mismatch.is_some() {
+            self.resync = self.resync.max(Some(resync));
+        }
+        self.resync.is_some()
+    }
+
+    fn end_mismatch(&mut self) -> Option<Mismatch> {
+        self.resync = None;
+        self.file = None;
+        self.is_restored = false;
+        self.mismatch.take()
+    }
+
+    /// Makes a key count mismatch outlast its end as an alert.
+    fn keep_alert(&mut self) {
+        if let Some(Mismatch {
+            cause: Cause::KeyCounts,
+            reason,
+        }) = self.mismatch.clone()
+        {
+            let healed = self.healed.get_or_insert(Healed { reason, file: None });
+            healed.file = healed.file.take().or(self.file.take());
+        }
+    }
+}
+
 impl Verification {
+    /// Continues from what the node knew before it restarted.
+    pub fn restore(&self, mismatch: Option<Mismatch>, healed: Option<Healed>) {
+        let is_restored = mismatch.is_some_and(|mismatch| self.record(mismatch));
+        let mut state = lock(&self.0);
+        state.is_restored = is_restored;
+        state.healed = healed;
+    }
+
+    pub fn healed(&self) -> Option<Healed> {
+        lock(&self.0).healed.clone()
+    }
+
+    /// Ends the alert for a healed mismatch.
+    pub fn dismiss(&self) {
+        lock(&self.0).healed = None;
+    }
+
+    /// Whether a quarantine file from this Unix time in milliseconds may lack the difference. A replica can come to differ
+    /// again without its offset changing.
+    pub fn predates_mismatch(&self, time_ms: u64) -> bool {
+        let state = lock(&self.0);
+        state.mismatch.is_some() && time_ms < state.found_ms
+    }
+
     pub fn mismatch(&self) -> Option<Mismatch> {
         lock(&self.0).mismatch.clone()
     }
@@ -138,27 +214,72 @@ impl Verification {
     pub fn record(&self, mismatch: Mismatch) -> bool {
         let is_new = !self.key_counts_differ();
         if is_new {
-            lock(&self.0).mismatch = Some(mismatch);
+            let mut state = lock(&self.0);
+            state.mismatch = Some(mismatch);
+            state.found_ms = u64::try_from(now_ms()).unwrap_or(0);
         }
         is_new
     }
 
-    /// Ends the mismatch. Returns whether there was one.
+    /// Ends the mismatch because this node's data is accepted as it is. Returns whether there was one.
     pub fn clear(&self) -> bool {
-        let mut state = lock(&self.0);
-        state.wants_resync = false;
-        state.mismatch.take().is_some()
+        lock(&self.0).end_mismatch().is_some()
     }
 
-    /// Makes the link quarantine the dataset and start a full resync. Returns `false` if there is no mismatch.
-    pub fn request_resync(&self) -> bool {
+    /// Ends the mismatch because a run has found no difference. Returns whether there was one.
+    pub fn confirm_equal(&self) -> bool {
         let mut state = lock(&self.0);
-        state.wants_resync = state.mismatch.is_some();
-        state.wants_resync
+        if state.is_restored {
+            state.keep_alert();
+        }
+        state.end_mismatch().is_some()
+    }
+
+    /// Ends the mismatch because a full resync has replaced the data.
+    pub fn finish_resync(&self) {
+        let mut state = lock(&self.0);
+        if state.mismatch.is_some() && state.resync != Some(Resync::Manual) {
+            state.keep_alert();
+            state.pace.end(Instant::now());
+        }
+        state.end_mismatch();
+    }
+
+    /// Makes the link quarantine the dataset before a full resync that is due anyway. Returns `false` if there is no
+    /// mismatch.
+    pub fn request_resync(&self) -> bool {
+        lock(&self.0).request(Resync::Unavoidable)
+    }
+
+    /// Like [`Verification::request_resync`], for an operator.
+    pub fn request_manual_resync(&self) -> bool {
+        lock(&self.0).request(Resync::Manual)
+    }
+
+    /// Requests a resync to end the mismatch, unless the last attempt is too recent. Returns whether it did.
+    pub fn start_healing(&self) -> bool {
+        let mut state = lock(&self.0);
+        state.pace.try_start(Instant::now()) && state.request(Resync::Healing)
+    }
+
+    /// Withdraws the request of [`Verification::start_healing`]. Returns `false` if the resync has another reason.
+    pub fn postpone_healing(&self) -> bool {
+        let mut state = lock(&self.0);
+        let is_healing = state.resync == Some(Resync::Healing);
+        if is_healing {
+            state.resync = None;
+            state.pace.end(Instant::now());
+        }
+        is_healing
     }
 
     pub fn wants_resync(&self) -> bool {
-        lock(&self.0).wants_resync
+        lock(&self.0).resync.is_some()
+    }
+
+    /// Records the name of the quarantine file that has the differing dataset.
+    pub fn record_quarantine(&self, file: String) {
+        lock(&self.0).file = Some(file);
     }
 
     /// Records that the link is open, and that its primary answers probes.

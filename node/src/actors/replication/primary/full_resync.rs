@@ -73,6 +73,8 @@ pub(super) async fn receive(
         offset,
         file: TempFile::new(&link.node),
     };
+    let is_healing = link.node.replication.verification.key_counts_differ()
+        && link.node.params().quarantine_max_bytes > 0;
     // Without data to protect, the snapshot need not be checked before it is loaded.
     let mode = match link.node.params().repl_diskless_load {
         "disabled" if !link.shard.send(HasData).await? => "swapdb",
@@ -86,6 +88,8 @@ pub(super) async fn receive(
         {
             "disabled"
         }
+        // All replicas may be healing at once, and must not be left empty if the primary dies.
+        "flush-before-load" if is_healing => "disabled",
         mode => mode,
     };
     let is_discarded = match mode {

@@ -17,6 +17,7 @@ mod connection;
 mod full_resync;
 mod full_volume;
 mod handshake;
+mod healing;
 mod load;
 mod probes;
 mod process;
@@ -325,10 +326,9 @@ impl Link {
         if compared.is_some_and(|(_, divergence)| divergence != Divergence::None) {
             verification.request_resync();
         }
-        let is_quarantined = verification.wants_resync();
-        if is_quarantined {
-            quarantine::preserve_differing(self).await?;
-        } else if let Some((preserved, Divergence::Suffix { from })) = compared
+        let is_quarantined = healing::prepare(self).await?;
+        if !is_quarantined
+            && let Some((preserved, Divergence::Suffix { from })) = compared
             && rewind::rewind(self, preserved, from).await?
         {
             return Err(LinkError::Rewinding);

@@ -12,7 +12,7 @@ use almandine_engine::replication::verification::{
 use tokio::time::{Duration, Instant, sleep_until};
 use tracing::{error, info};
 
-use super::{Link, LinkError};
+use super::{Link, LinkError, healing};
 
 /// The pauses between two probes for hot keys, and between two passes over all keys.
 const HOT_KEYS_PAUSE: Duration = Duration::from_millis(20);
@@ -192,30 +192,44 @@ impl<'a> Prober<'a> {
                 self.hot_keys = Some((Instant::now() + pause, next.unwrap_or_default()));
             }
             (Some(Sent::KeyCounts), Answer::Summary(primary), _) => {
-                let own = with_dataset(link, Summary::of)?;
-                if let Some(difference) = own.count_difference(&primary) {
-                    self.report(
-                        Cause::KeyCounts,
-                        format!("{difference}, at offset {offset}"),
-                    );
-                    self.has_rechecked = false;
-                } else if self.key_counts_differ
-                    && !std::mem::replace(&mut self.has_rechecked, true)
-                {
-                    // The difference may be gone, as when a script's unreplicated key has expired.
-                    verification.request_run();
-                    self.run = self.run.take().or_else(|| verification.start_run());
-                }
-                self.checks = Checks::KeyCounts { is_proven: true };
-                if self.key_counts_differ && may_change_replicated_keys(&link.node.params()) {
-                    self.exempt();
-                }
+                self.compare_key_counts(&primary, offset)?;
             }
             (Some(Sent::ForRun(probe)), answer, Some(run)) => {
                 with_dataset(link, |dataset| run.compare(probe, answer, dataset, values))??;
                 verification.record_progress(run);
             }
             _ => return Err(Malformed.into()),
+        }
+        Ok(())
+    }
+
+    /// Acts on the primary's key counts at `offset`. Closes the link if the replica is to heal.
+    fn compare_key_counts(&mut self, primary: &Summary, offset: u64) -> Result<(), LinkError> {
+        let verification = self.verification();
+        let own = with_dataset(self.link, Summary::of)?;
+        // The comparison that finds a mismatch starts no resync: the difference may be brief, and the primary and the
+        // mismatch file should learn of it first.
+        let mut persists = self.key_counts_differ;
+        if let Some(difference) = own.count_difference(primary) {
+            self.report(
+                Cause::KeyCounts,
+                format!("{difference}, at offset {offset}"),
+            );
+            self.has_rechecked = false;
+        } else if self.key_counts_differ {
+            if !std::mem::replace(&mut self.has_rechecked, true) {
+                // The difference may be gone, as when a script's unreplicated key has expired.
+                verification.request_run();
+                self.run = self.run.take().or_else(|| verification.start_run());
+            }
+            persists = self.run.is_none();
+        }
+        self.checks = Checks::KeyCounts { is_proven: true };
+        let params = self.link.node.params();
+        if self.key_counts_differ && may_change_replicated_keys(&params) {
+            self.exempt();
+        } else if persists && healing::is_enabled(&params) && verification.start_healing() {
+            return Err(LinkError::Differs);
         }
         Ok(())
     }
@@ -233,7 +247,8 @@ impl<'a> Prober<'a> {
             self.report(Cause::Contents, reason);
         } else {
             info!(keys = findings.keys, "The data equals the primary's");
-            if (findings.has_same_counts || !self.key_counts_differ) && self.verification().clear()
+            if (findings.has_same_counts || !self.key_counts_differ)
+                && self.verification().confirm_equal()
             {
                 self.announce();
             }

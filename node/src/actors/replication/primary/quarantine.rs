@@ -174,10 +174,11 @@ async fn save_snapshot(link: &Link, suffix: DivergentRange) -> Result<(), LinkEr
         warn!("Discarding data that the primary may not have, because quarantine-max-bytes is 0");
         return Ok(());
     }
+    let verification = &link.node.replication.verification;
     let wanted = suffix.clone();
     if on_thread(move || Quarantine::default().find_range(&wanted))
         .await?
-        .is_some()
+        .is_some_and(|file| !verification.predates_mismatch(file.time_ms))
     {
         return Ok(());
     }
@@ -251,7 +252,9 @@ impl Handler<SnapshotPart> for SnapshotRelay {
 }
 
 fn enforce_quarantine_limit(node: &Node, format: FileFormat) -> io::Result<()> {
-    for saved in Quarantine::default().shrink(format, node.params().quarantine_max_bytes)? {
+    let healed = node.replication.verification.healed();
+    let quarantine = Quarantine::default().keeping(healed.and_then(|healed| healed.file));
+    for saved in quarantine.shrink(format, node.params().quarantine_max_bytes)? {
         warn!(
             file = saved.name(),
             bytes = saved.bytes,

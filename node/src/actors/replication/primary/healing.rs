@@ -1,0 +1,90 @@
+//! Prepares the full resync that ends a mismatch. `probes.rs` decides when one is due.
+
+use std::io;
+
+use almandine_catalog::params::Params;
+use almandine_engine::node::Node;
+use almandine_engine::quarantine::{FileFormat, Quarantine};
+use almandine_engine::replication::verification::may_change_replicated_keys;
+use tracing::{error, warn};
+
+use super::{Link, LinkError, quarantine};
+use crate::actors::replication::disk::run_blocking;
+use crate::actors::replication::volume::Volume;
+
+/// Whether a replica with these parameters may replace differing data without an operator.
+pub(super) fn is_enabled(params: &Params) -> bool {
+    params.replica_auto_heal && !may_change_replicated_keys(params)
+}
+
+/// Quarantines the dataset if it differs and is to be replaced, and returns whether it did. If that fails, a replica
+/// that can resume its primary's stream does so, and tries again later.
+pub(super) async fn prepare(link: &Link) -> Result<bool, LinkError> {
+    let verification = &link.node.replication.verification;
+    if !is_enabled(&link.node.params()) {
+        verification.postpone_healing();
+    }
+    if !verification.wants_resync() {
+        return Ok(false);
+    }
+    match save(link).await {
+        Err(LinkError::Quarantine(error)) if verification.postpone_healing() => {
+            error!(%error, "Cannot quarantine the differing data; keeping it until the next attempt");
+            Ok(false)
+        }
+        result => result.map(|()| true),
+    }
+}
+
+async fn save(link: &Link) -> Result<(), LinkError> {
+    remove_repeats(&link.node)
+        .await
+        .map_err(LinkError::Quarantine)?;
+    quarantine::preserve_differing(link).await?;
+    if link.node.params().quarantine_max_bytes == 0 {
+        return Ok(());
+    }
+    let verification = &link.node.replication.verification;
+    let files = run_blocking(|| Quarantine::default().list())
+        .await
+        .map_err(LinkError::Quarantine)?;
+    let newest = files
+        .iter()
+        .rfind(|file| file.format == FileFormat::Snapshot);
+    if let Some(file) = newest.filter(|file| !verification.predates_mismatch(file.time_ms)) {
+        verification.record_quarantine(file.name());
+    }
+    Ok(())
+}
+
+/// Frees space on a volume that a recurring mismatch would fill before `quarantine-max-bytes` is reached. Only whole
+/// datasets of the current history go, and only those between the first healing and this one.
+async fn remove_repeats(node: &Node) -> io::Result<()> {
+    let verification = &node.replication.verification;
+    let Some(first) = verification.healed().and_then(|healed| healed.file) else {
+        return Ok(());
+    };
+    let mut shortfall = Volume::measure(node).await?.shortfall_for_healing();
+    let history = node.journal.history();
+    let files = run_blocking(|| Quarantine::default().list()).await?;
+    for file in files
+        .into_iter()
+        .skip_while(|file| file.name() != first)
+        .skip(1)
+    {
+        let is_repeat = file.format == FileFormat::Snapshot
+            && file.divergent_range.from == 0
+            && history.has(file.divergent_range.replid)
+            && verification.predates_mismatch(file.time_ms);
+        if is_repeat && shortfall > 0 {
+            shortfall = shortfall.saturating_sub(file.bytes);
+            warn!(
+                file = file.name(),
+                bytes = file.bytes,
+                "Removing the quarantine file of a repeated mismatch to free disk space"
+            );
+            run_blocking(move || Quarantine::default().remove(&file)).await?;
+        }
+    }
+    Ok(())
+}

@@ -14,6 +14,7 @@ use crate::failover;
 use crate::id::{ClusterId, NodeId};
 use crate::raft::state::{DecodeError, JoinRequest, Request, RequestSeq, decode, encode};
 use crate::record::{Generation, Joining};
+use crate::slot::SlotSet;
 use crate::topology::{Address, RaftId, SettingsDigest, Topology};
 
 /// Version of the frame format.
@@ -111,6 +112,13 @@ pub enum Body {
         seq: RequestSeq,
         node: NodeId,
     },
+    /// The Raft leader refuses the join request `join_seq`, because these of its slots have an owner.
+    SlotsTaken {
+        join_seq: u64,
+        slots: SlotSet,
+    },
+    /// The sender does not join through the receiver, because it has keys and would lose these slots.
+    SlotsKept(SlotSet),
 }
 
 /// The messages by which one cluster moves into another.
@@ -162,7 +170,9 @@ pub struct ClusterSummary {
     pub members: u32,
     /// Whether it has slots or keys.
     pub holds_data: bool,
-    pub epoch: u64,
+    /// Decides between two single nodes that both hold data: `u64::MAX` for one with both slots and keys, and otherwise
+    /// its epoch. Releases up to 0.4.0 always send the epoch, and compare the values in the same way.
+    pub precedence: u64,
 }
 
 /// A pub/sub message.
@@ -200,7 +210,7 @@ impl Body {
             | Body::Zone(_)
             | Body::SettingsDigest(_)
             | Body::Merge(_) => "meet",
-            Body::Join { .. } => "join",
+            Body::Join { .. } | Body::SlotsTaken { .. } | Body::SlotsKept(_) => "join",
             Body::Accepted { .. } => "accepted",
             Body::JoinWithdrawn { .. } => "elsewhere",
             Body::MembershipQuery { .. } => "lost",

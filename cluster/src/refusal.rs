@@ -179,6 +179,8 @@ pub enum Refusal {
     TooManyMeets,
     /// The two nodes cannot be in one cluster.
     Incompatible(Obstacle),
+    /// The joining node has keys, and one of its slots has an owner in the other cluster.
+    JoinLosesSlots,
     /// Two clusters have a slot or a shard in common, or one of them is migrating slots.
     MergeConflict,
     /// A merge would discard the named cluster-wide setting.

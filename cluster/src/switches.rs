@@ -87,11 +87,15 @@ pub enum Rule {
     MigrationsCheckAttempts,
     /// A failover of the source or the target ends the running attempt of a slot migration.
     FailoversEndAttempts,
+    /// A node with keys keeps its slots when it meets a node or a cluster that claims them too.
+    KeysKeepTheirSlots,
+    /// When two clusters merge, the first member to move is one with slots.
+    SlotOwnersMoveFirst,
 }
 
 /// Every [`Rule`].
 #[cfg(feature = "switches")]
-pub const RULES: [Rule; 40] = [
+pub const RULES: [Rule; 42] = [
     Rule::PersistThenSend,
     Rule::VotesArePersisted,
     Rule::TailsAreKept,
@@ -132,6 +136,8 @@ pub const RULES: [Rule; 40] = [
     Rule::ImpairedPrimariesStepDown,
     Rule::MigrationsCheckAttempts,
     Rule::FailoversEndAttempts,
+    Rule::KeysKeepTheirSlots,
+    Rule::SlotOwnersMoveFirst,
 ];
 
 #[cfg(not(feature = "switches"))]

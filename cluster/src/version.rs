@@ -27,8 +27,10 @@ impl ClusterVersion {
     pub const CLIENT_ADDRESSES: ClusterVersion = ClusterVersion(6);
     /// Adds search indexes to the settings, and the bus connections of queries.
     pub const SEARCH: ClusterVersion = ClusterVersion(7);
+    /// Adds the messages that refuse a joining node whose slots have an owner, and no log entries.
+    pub const SLOT_CLAIMS: ClusterVersion = ClusterVersion(8);
     /// The highest version that this release supports.
-    pub const SUPPORTED: ClusterVersion = ClusterVersion::SEARCH;
+    pub const SUPPORTED: ClusterVersion = ClusterVersion::SLOT_CLAIMS;
 }
 
 impl Default for ClusterVersion {

@@ -9,6 +9,8 @@
 //! - **A cluster** with `cluster-primaries` has a *layout*: a size at which it assigns slots and replicas
 //!   automatically. It forms around the first seed, so that it does not start as several multi-node clusters. A node
 //!   with keys but no slots stays out, since the layout might make it a replica.
+//! - **A layout of one node** is complete from the start, so only the first seed or a node with keys carries it out.
+//! - **Slots that both sides claim** are released only by a joining node without keys, with writes paused.
 //! - **A restored cluster** forms in the same way from nodes whose backups name their slots; see `restore.rs`.
 //!
 //! [`Bootstrap`] decides which *greetings* reach the Raft and membership state machine, [`Machine`]: `Hello` introduces
@@ -18,7 +20,7 @@ mod restore;
 mod seeds;
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 pub use self::restore::BackupSlots;
@@ -38,7 +40,8 @@ use crate::topology::Change;
 const COLLECT_TICKS: u32 = 8;
 /// Ticks for which a new cluster node listens for an existing cluster before it joins a new one (1 s).
 const LISTEN_TICKS: u32 = 40;
-/// Ticks for which a new group with a single seed listens for an existing group (3 s). Members dial their seeds every 2 s.
+/// Ticks for which a new seed that could serve alone listens for an existing deployment (3 s). Members dial their seeds
+/// every 2 s.
 const SINGLE_SEED_LISTEN_TICKS: u32 = 120;
 /// Ticks after which two nodes with keys are reported as incompatible (1 s). Until then they compare histories.
 const COMPARE_TICKS: u32 = 40;
@@ -55,7 +58,7 @@ pub struct LocalData {
     pub position: Option<(History, u64)>,
 }
 
-/// A `Hello`, `Dataset` or `Disband` frame, and the address that it came from.
+/// A frame that bears on joining, and the address that it came from.
 #[derive(Debug, Clone)]
 pub struct Greeting {
     pub frame: Frame,
@@ -67,7 +70,7 @@ pub struct Greeting {
 pub enum Event {
     /// [`machine::TICK_MS`] have passed.
     Tick,
-    /// A `Hello`, `Dataset` or `Disband` frame has arrived.
+    /// A `Hello`, `Dataset`, `Disband`, `SlotsTaken` or `SlotsKept` frame has arrived.
     Received(Box<Greeting>),
     /// [`Effect::PauseWrites`] is in force.
     WritesPaused,
@@ -88,6 +91,8 @@ pub enum Effect {
     ResumeWrites,
     /// Log why this node cannot merge with a peer.
     ReportIncompatible(IncompatiblePeer),
+    /// Log that this node and the peer at `ip` stay apart, because both sides have these slots.
+    ReportSlotConflict { ip: Option<IpAddr>, slots: SlotSet },
 }
 
 /// A node that this one cannot merge with.
@@ -122,6 +127,8 @@ pub struct Bootstrap {
     collected: Vec<Greeting>,
     /// Incompatible peers, with the ticks until each is reported (`None` once it has been).
     incompatible_peers: BTreeMap<NodeId, (IncompatiblePeer, Option<u32>)>,
+    /// The clusters with which a slot conflict has been reported.
+    slot_conflicts: BTreeSet<ClusterId>,
     restore: Option<Restore>,
 }
 
@@ -165,7 +172,7 @@ impl Bootstrap {
     /// Whether this node may dial its seeds: some nodes must first know whether they have keys.
     pub fn may_dial_seeds(machine: &Machine, data: Option<&LocalData>) -> bool {
         match data {
-            Some(data) => !Self::has_stray_keys(machine, data),
+            Some(data) => !(is_new_cluster(machine) && data.holds_keys),
             None => machine.identity().group.is_none() && !is_new_cluster(machine),
         }
     }
@@ -192,7 +199,17 @@ impl Bootstrap {
 
     /// Whether this node has keys that keep it out of the cluster that is forming.
     pub fn has_stray_keys(machine: &Machine, data: &LocalData) -> bool {
-        is_new_cluster(machine) && data.holds_keys
+        is_new_cluster(machine) && data.holds_keys && !is_whole_layout(machine)
+    }
+
+    /// Whether this node should start a cluster of one node now, instead of waiting to join one.
+    fn should_claim_all_slots(&self, machine: &Machine, data: &LocalData) -> bool {
+        is_whole_layout(machine)
+            && self.restore.is_none()
+            && (data.holds_keys
+                || self.seeds.count() == 0
+                || (self.age >= SINGLE_SEED_LISTEN_TICKS
+                    && self.seeds.is_first_in(machine.topology())))
     }
 
     /// Takes an event and returns its effects. `data` is `None` while the node loads its files.
@@ -219,6 +236,9 @@ impl Bootstrap {
         self.age = self.age.saturating_add(1);
         self.update_formed(machine, data);
         effects.push(holds_keys_event(data));
+        if self.should_claim_all_slots(machine, data) {
+            effects.push(Effect::Forward(machine::Event::ClaimAllSlots));
+        }
         match &mut self.pause {
             Pause::Collecting(ticks) => {
                 *ticks += 1;
@@ -258,6 +278,19 @@ impl Bootstrap {
                     true => self.collect(greeting, effects),
                     false => self.disband(machine, data, effects),
                 };
+            }
+            (Body::SlotsTaken { join_seq, slots }, Some(data))
+                if machine.awaits_admission(*join_seq) =>
+            {
+                if !data.holds_keys && machine.topology().members().len() == 1 {
+                    return self.collect(greeting, effects);
+                }
+                effects.extend(self.report_slot_conflict(&greeting, slots));
+                return effects.extend([holds_keys_event(data), forward(greeting)]);
+            }
+            (Body::SlotsKept(slots), _) => {
+                effects.extend(self.report_slot_conflict(&greeting, slots));
+                return effects.push(forward(greeting));
             }
             (Body::Disband, _) if frame.cluster == identity.cluster => {
                 return effects.extend(
@@ -305,6 +338,15 @@ impl Bootstrap {
         effects.extend([holds_keys_event(data), forward(greeting)]);
     }
 
+    fn report_slot_conflict(&mut self, greeting: &Greeting, slots: &SlotSet) -> Option<Effect> {
+        let is_new = self.slot_conflicts.len() < PEERS_MAX
+            && self.slot_conflicts.insert(greeting.frame.cluster);
+        is_new.then(|| Effect::ReportSlotConflict {
+            ip: greeting.source_ip,
+            slots: slots.clone(),
+        })
+    }
+
     /// Asks the other members to leave, if this node is the primary of a group that has never served.
     fn disband(&self, machine: &Machine, data: &LocalData, effects: &mut Vec<Effect>) {
         let (myself, topology) = (machine.identity().node, machine.topology());
@@ -332,6 +374,10 @@ impl Bootstrap {
         };
         if !is_forming || hello.summary.members > 1 {
             return true;
+        }
+        // Any admission would carry out the layout, although its one node may be serving elsewhere.
+        if is_whole_layout(machine) {
+            return false;
         }
         let is_first = |ip: Option<IpAddr>, bus_port: u16| {
             ip.is_some_and(|ip| self.seeds.is_first(SocketAddr::new(ip, bus_port)))
@@ -439,6 +485,14 @@ fn holds_keys_event(data: &LocalData) -> Effect {
 fn is_new_cluster(machine: &Machine) -> bool {
     let topology = machine.topology();
     topology.layout().is_some() && topology.members().len() == 1
+}
+
+/// Whether the node has no slots yet, and is by itself all that its layout calls for.
+fn is_whole_layout(machine: &Machine) -> bool {
+    let topology = machine.topology();
+    is_new_cluster(machine)
+        && topology.layout().is_some_and(|layout| layout.nodes() == 1)
+        && topology.is_primary(machine.identity().node)
 }
 
 /// Whether this node can join the sender of a `Dataset` frame without losing a key. If both have the same data, a lone node joins a

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use crate::id::NodeId;
-use crate::topology::Topology;
+use crate::topology::{Member, Topology};
 
 /// If every node of a large cluster dialled every other, forming it would be quadratic.
 const DIALS_MAX: usize = 8;
@@ -67,15 +67,30 @@ impl Seeds {
         is_listed(self.entries.get(..1).unwrap_or_default(), address)
     }
 
+    /// Whether the first entry resolves to a member of `topology`.
+    pub(super) fn is_first_in(&self, topology: &Topology) -> bool {
+        let mut addresses = self.entries.iter().take(1).flat_map(|(_, known)| known);
+        addresses.any(|&address| {
+            topology
+                .members()
+                .iter()
+                .any(|(&node, member)| self.is_at(address, node, member))
+        })
+    }
+
+    fn is_at(&self, address: SocketAddr, node: NodeId, member: &Member) -> bool {
+        let announced = (member.address.ip, member.address.bus_port);
+        announced == (Some(address.ip()), address.port())
+            || self.responders.get(&address) == Some(&node)
+    }
+
     /// The entries that are not known to be members of `topology`.
     pub fn missing<'a>(&'a self, topology: &'a Topology) -> impl Iterator<Item = &'a str> {
         let is_member = move |addr: &SocketAddr| {
-            let mut members = topology.members().iter();
-            members.any(|(node, member)| {
-                let announced = (member.address.ip, member.address.bus_port);
-                announced == (Some(addr.ip()), addr.port())
-                    || self.responders.get(addr) == Some(node)
-            })
+            topology
+                .members()
+                .iter()
+                .any(|(&node, member)| self.is_at(*addr, node, member))
         };
         // A name may resolve to several nodes, or to one node that listens in only one address family.
         let has_joined = move |addresses: &[SocketAddr]| {

@@ -21,6 +21,7 @@ use crate::failover::{self, Now};
 use crate::frame::{Body, Frame};
 use crate::id::NodeId;
 use crate::machine::{Event, Machine, Proposal};
+use crate::slot::SlotSet;
 use crate::switchover::{self, Switchover, SwitchoverRequest};
 use crate::topology::Topology;
 
@@ -80,6 +81,7 @@ pub enum Output {
 pub enum Note {
     LeavingGroup,
     Incompatible(IncompatiblePeer),
+    SlotConflict { ip: Option<IpAddr>, slots: SlotSet },
     SwitchoverAborted(&'static str),
     SwitchoverForced,
     Removing(NodeId),
@@ -173,7 +175,11 @@ impl Step<'_> {
         let (identity, from) = (self.machine.identity(), frame.from);
         let is_ours = (frame.cluster, frame.generation) == (identity.cluster, identity.generation);
         match frame.body {
-            Body::Hello(_) | Body::Dataset { .. } | Body::Disband => {
+            Body::Hello(_)
+            | Body::Dataset { .. }
+            | Body::Disband
+            | Body::SlotsTaken { .. }
+            | Body::SlotsKept(_) => {
                 let greeting = Box::new(Greeting { frame, source_ip });
                 self.bootstrap(bootstrap::Event::Received(greeting));
             }
@@ -241,6 +247,9 @@ impl Step<'_> {
                 Effect::ResumeWrites => {
                     self.update_role();
                     self.outputs.push(Output::ResumeWrites);
+                }
+                Effect::ReportSlotConflict { ip, slots } => {
+                    self.log(Note::SlotConflict { ip, slots })
                 }
                 Effect::ReportIncompatible(peer) => self.log(Note::Incompatible(peer)),
             }

@@ -82,6 +82,8 @@ pub enum Event {
     },
     /// Whether this node has keys, which affects which side of a MEET joins the other.
     HoldsKeys(bool),
+    /// Carry out a layout of one node, if this node is still alone.
+    ClaimAllSlots,
     /// Join the replication group (a single-shard deployment) of `via`, whose replication history contains all local
     /// data.
     Join {

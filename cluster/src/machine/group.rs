@@ -71,7 +71,7 @@ mod tests {
         ClusterSummary {
             members,
             holds_data,
-            epoch: 0,
+            precedence: 0,
         }
     }
 

@@ -62,6 +62,8 @@ pub(super) struct JoinAttempt {
     age: u32,
     /// The sponsor's cluster, if the attempt started with a `Hello`.
     cluster: Option<ClusterId>,
+    /// Whether the node was known to have keys when the direction of the join was chosen.
+    pub(super) had_keys: bool,
 }
 
 /// Which side of a MEET joins the other.
@@ -82,8 +84,8 @@ pub(super) fn join_direction(
         (true, false) => return JoinDirection::TheyJoin,
         (false, false) => {}
     }
-    // The side that holds data stays. Ties go to the higher epoch, then to the lower node ID.
-    let weight = |(summary, _): (ClusterSummary, NodeId)| (summary.holds_data, summary.epoch);
+    // The side that holds data stays. Ties go to the higher precedence, then to the lower node ID.
+    let weight = |(summary, _): (ClusterSummary, NodeId)| (summary.holds_data, summary.precedence);
     match weight(us).cmp(&weight(them)).then(them.1.cmp(&us.1)) {
         Ordering::Less => JoinDirection::WeJoin,
         _ => JoinDirection::TheyJoin,
@@ -232,6 +234,7 @@ impl Machine {
         if !is_joining && self.may_start_join() && (self.is_alone() || self.is_adopting()) {
             self.persist_joining(sponsor(via, address, source_ip));
             self.join_attempt.cluster = Some(cluster);
+            self.join_attempt.had_keys = self.holds_keys;
         }
     }
 
@@ -271,7 +274,27 @@ impl Machine {
         self.persist(vec![identity], super::AfterWrite::Nothing);
     }
 
-    fn is_alone(&self) -> bool {
+    /// Gives up the request to join. If it is accepted after all, the node withdraws.
+    pub(super) fn cancel_join(&mut self) {
+        self.identity.joining = None;
+        self.join_attempt = JoinAttempt::default();
+        let identity = crate::record::identity_write(&self.identity);
+        self.persist(vec![identity], super::AfterWrite::Nothing);
+    }
+
+    /// Whether this node must admit `applicant` instead of joining it. Two nodes try to join each other if one gained
+    /// its first key or lost its last between their greetings.
+    fn breaks_mutual_join(&self, applicant: NodeId) -> bool {
+        let sponsor = self.identity.joining.as_ref().map(|joining| joining.via);
+        sponsor == Some(applicant)
+            && self.identity.node < applicant
+            && self.identity.group.is_none()
+            && self.is_alone()
+            && !self.is_superseded()
+            && self.join_attempt.age >= SPONSOR_TIMEOUT_TICKS
+    }
+
+    pub(super) fn is_alone(&self) -> bool {
         self.topology().members().len() == 1 && self.has_log()
     }
 
@@ -300,6 +323,9 @@ impl Machine {
         target_generation: Option<Generation>,
         source_ip: Option<IpAddr>,
     ) {
+        if self.breaks_mutual_join(applicant.admission.node) {
+            return self.cancel_join();
+        }
         let is_higher = target_generation
             .is_some_and(|target_generation| target_generation > self.identity.generation);
         let is_too_old = self.is_older_than(applicant.admission.node, self.engine.log_version());
@@ -494,11 +520,11 @@ fn sponsor(via: NodeId, address: &Address, source_ip: Option<IpAddr>) -> Joining
 mod tests {
     use super::*;
 
-    fn summary(members: u32, holds_data: bool, epoch: u64) -> ClusterSummary {
+    fn summary(members: u32, holds_data: bool, precedence: u64) -> ClusterSummary {
         ClusterSummary {
             members,
             holds_data,
-            epoch,
+            precedence,
         }
     }
 

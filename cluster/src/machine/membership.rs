@@ -174,6 +174,11 @@ impl Machine {
                 self.membership.admissions.remove(&request.admission.node);
                 false
             }
+            None if !self.taken_slots(&request).is_empty() => {
+                self.membership.admissions.remove(&request.admission.node);
+                self.refuse_slots(&request);
+                false
+            }
             _ => {
                 let raft_id = match known.filter(|_| test_disables(Rule::RaftIdsAreFresh)) {
                     Some((_, old)) => old,

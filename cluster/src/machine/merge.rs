@@ -15,7 +15,7 @@ use crate::frame::{Body, Merge};
 use crate::id::{ClusterId, NodeId};
 use crate::record::{self, Joining};
 use crate::refusal::Refusal;
-use crate::slot::{SLOTS, SlotSet};
+use crate::slot::SLOTS;
 use crate::switches::{Rule, test_disables};
 use crate::topology::{Role, Topology};
 
@@ -101,8 +101,7 @@ impl Machine {
         }
         // The cluster with more than half of all slots stays, or else the one with the higher ID. The rule is coarse so
         // that both sides reach the same result, even if members or a few slots are added meanwhile.
-        let weight =
-            |topology: &Topology| (assigned_slots(topology).len() > SLOTS / 2, topology.cluster);
+        let weight = |topology: &Topology| (topology.owned().len() > SLOTS / 2, topology.cluster);
         let (moving, staying) = match weight(ours) < weight(theirs) {
             true => (ours, theirs),
             false => (theirs, ours),
@@ -187,23 +186,22 @@ impl Machine {
             });
         }
         let are_frozen = peers.iter().all(|peer| frozen.get(peer) == Some(&applied));
-        (are_frozen || !arrived.is_empty()).then(|| via.clone())
+        // A member without slots could complete the other cluster's layout, which would give all slots to empty nodes.
+        let may_be_first = topology.owned().is_empty()
+            || topology
+                .shards()
+                .values()
+                .any(|shard| shard.primary == myself && !shard.slots.is_empty())
+            || test_disables(Rule::SlotOwnersMoveFirst)
+            || test_disables(Rule::PrimariesMoveFirst);
+        ((are_frozen && may_be_first) || !arrived.is_empty()).then(|| via.clone())
     }
-}
-
-fn assigned_slots(topology: &Topology) -> SlotSet {
-    let mut slots = SlotSet::default();
-    topology
-        .shards()
-        .values()
-        .for_each(|shard| slots.union_with(&shard.slots));
-    slots
 }
 
 /// Whether a merge would lose slots, or the state of a slot migration.
 fn conflicts(ours: &Topology, theirs: &Topology) -> bool {
     let mut shards = ours.shards().values().chain(theirs.shards().values());
-    !assigned_slots(ours).is_disjoint(&assigned_slots(theirs))
+    !ours.owned().is_disjoint(&theirs.owned())
         || ours
             .shards()
             .keys()

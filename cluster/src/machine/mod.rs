@@ -28,6 +28,7 @@
 //! | `proposals` | queueing and retrying this node's proposals |
 //! | `read_index` | whether the local topology is current |
 //! | `ready` | the Raft `Ready` loop and log replacement |
+//! | `slot_claims` | slots that both a joining node and its new cluster claim |
 //! | `status` | read-only views of the Raft state |
 //! | `store` | what the metadata store holds, and the write in flight |
 //! | `takeover` | repeating a takeover that another generation undid |
@@ -53,6 +54,7 @@ mod placement;
 mod proposals;
 mod read_index;
 mod ready;
+mod slot_claims;
 mod status;
 mod store;
 mod takeover;
@@ -111,6 +113,8 @@ pub struct NodeOptions {
     /// The numbers of shards and replicas to set up once enough nodes have joined, or `None` if CLUSTER commands set up
     /// the cluster.
     pub layout: Option<Layout>,
+    /// Whether `cluster-seeds` is set. Such a node may be meant for an existing cluster, so it starts without slots.
+    pub has_seeds: bool,
     /// RNG seed.
     pub seed: u64,
 }
@@ -181,6 +185,9 @@ impl Machine {
         match identity.group {
             Some(_) => topology.assign_all_slots(identity.node),
             None => topology.set_layout(options.layout),
+        }
+        if !options.has_seeds || test_disables(Rule::KeysKeepTheirSlots) {
+            topology.apply_layout();
         }
         let state = State::new(topology);
         let log = Engine::initial_log(1, state);
@@ -347,6 +354,7 @@ impl Machine {
             Event::Version { node, version } => self.peers.set_version(node, version),
             Event::AddressConfirmed => self.on_address_confirmed(),
             Event::ReachedSelf { ip, bus_port } => self.complete_meets_with_self(ip, bus_port),
+            Event::ClaimAllSlots => self.claim_all_slots(),
             Event::HoldsKeys(holds_keys) => self.holds_keys = holds_keys,
             Event::Join {
                 via,
@@ -417,6 +425,8 @@ impl Machine {
                 let generation = frame.generation;
                 self.on_accepted(frame.from, frame.cluster, generation, raft_id, join_seq);
             }
+            Body::SlotsTaken { join_seq, slots } => self.on_slots_taken(join_seq, slots),
+            Body::SlotsKept(_) => self.fail_meets(frame.from, &Refusal::JoinLosesSlots),
             Body::Merge(message) => self.receive_merge(frame.from, frame.cluster, is_ours, message),
             Body::JoinWithdrawn { join_seq } if !is_same_cluster => {
                 self.on_join_withdrawn(frame.from, join_seq)

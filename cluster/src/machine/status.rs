@@ -7,6 +7,7 @@ use crate::failover::VoterSets;
 use crate::frame::ClusterSummary;
 use crate::id::{NodeId, ShardId};
 use crate::record::Generation;
+use crate::switches::{Rule, test_disables};
 use crate::topology::{RaftId, Role};
 
 /// The Raft status that CLUSTER VOTERS reports.
@@ -143,7 +144,11 @@ impl Machine {
         ClusterSummary {
             members: u32::try_from(members).unwrap_or(u32::MAX),
             holds_data: has_slots || has_keys,
-            epoch: shard.map_or(0, |shard| shard.epoch),
+            precedence: if has_slots && has_keys && !test_disables(Rule::KeysKeepTheirSlots) {
+                u64::MAX
+            } else {
+                shard.map_or(0, |shard| shard.epoch)
+            },
         }
     }
 }

@@ -19,7 +19,7 @@ pub struct Layout {
 }
 
 impl Layout {
-    fn nodes(self) -> usize {
+    pub(crate) fn nodes(self) -> usize {
         usize::from(self.primaries) * (1 + usize::from(self.replicas))
     }
 }
@@ -33,7 +33,6 @@ impl Topology {
     /// Sets the layout of a cluster without slots.
     pub(crate) fn set_layout(&mut self, layout: Option<Layout>) {
         self.layout = layout.filter(|layout| layout.primaries > 0);
-        self.apply_layout();
     }
 
     /// Discards the layout if any slot has an owner.

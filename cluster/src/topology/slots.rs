@@ -52,7 +52,7 @@ impl Topology {
         Ok(slots)
     }
 
-    fn owned(&self) -> SlotSet {
+    pub(crate) fn owned(&self) -> SlotSet {
         let mut owned = SlotSet::default();
         for shard in self.shards.values() {
             owned.union_with(&shard.slots);

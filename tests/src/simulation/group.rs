@@ -1,5 +1,6 @@
 //! Seeds, cloned nodes and the invariants of a replication group.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use almandine_cluster::duplicates::{Admission, ProcessId, Route};
@@ -20,6 +21,8 @@ const DIAL_MS: u64 = 2_000;
 pub(super) struct Group {
     /// The writes in the backup from which the group was restored.
     pub(super) backup: Log,
+    /// The hosts whose node is installed without `cluster-seeds`.
+    pub(super) unseeded: BTreeSet<usize>,
     /// The first cluster that served clients.
     pub(super) serving: Option<ClusterId>,
     /// A host that runs a copy of another host's directory, and that host.
@@ -46,6 +49,17 @@ impl World {
             return;
         };
         *at = now + DIAL_MS;
+        let myself = self.node_id(host);
+        if let Some(driver) = self
+            .runtime(host)
+            .filter(|runtime| runtime.group.is_none())
+            .and_then(|runtime| runtime.driver.as_mut())
+        {
+            driver
+                .bootstrap
+                .seeds
+                .record_responder(SocketAddr::new(PEER_IP, host as u16), myself);
+        }
         for seed in (0..SEEDS).filter(|&seed| seed != host) {
             let (state, address) = (&self.hosts[host], SocketAddr::new(PEER_IP, seed as u16));
             if let (Some(machine), Some(runtime)) = (&state.machine, &state.runtime)

@@ -121,7 +121,7 @@ fn serve(world: &mut World, rng: &mut Rng) -> Result<(), String> {
     wait_until_ready(world)
 }
 
-fn announce_zones(world: &mut World, zone_of: impl Fn(usize) -> usize) {
+pub(super) fn announce_zones(world: &mut World, zone_of: impl Fn(usize) -> usize) {
     for host in 0..world.len() {
         for other in 0..world.len() {
             let (node, zone) = (world.node_id(other), zone_of(other).to_string());

@@ -7,6 +7,7 @@
 //!   operators.rs    a replication group whose nodes are restored, added, replaced, cloned and removed
 //!     group.rs        seeds and group invariants
 //!   maintenance.rs  replacements, zone outages, impaired primaries and merges, with no operator to repair anything
+//!   formation.rs    clusters of any layout whose nodes start in any order, and meet nodes that have keys
 //!   procedures.rs   switchovers and restores
 //!   reshaping/      slot migrations and CLUSTER LAYOUT
 //!     transfer.rs     the data plane of a migration
@@ -29,6 +30,7 @@ mod data;
 mod durability;
 mod failovers;
 mod faults;
+mod formation;
 mod group;
 mod host;
 mod inspection;
@@ -106,6 +108,8 @@ impl std::ops::AddAssign for Stats {
 
 /// The seeds that are multiples of this run slot migrations and CLUSTER LAYOUT.
 pub const RESHAPING_STRIDE: u64 = 23;
+/// Most seeds that are multiples of this vary the layout of a new cluster and the order of starts.
+const FORMATION_STRIDE: u64 = 29;
 
 /// How long faults are injected. The cluster must then converge within `CONVERGENCE_MS`.
 const FAULT_PHASE_MS: u64 = 12_000;
@@ -203,6 +207,9 @@ fn run_schedule(seed: u64) -> Result<Stats, String> {
     }
     if seed.is_multiple_of(19) {
         return procedures::run(seed, rng).map(|world| world.stats());
+    }
+    if seed.is_multiple_of(FORMATION_STRIDE) {
+        return formation::run(seed, rng).map(|world| world.stats());
     }
     if seed.is_multiple_of(97) {
         return failovers::run_late_renewal(seed, rng).map(|world| world.stats());

@@ -161,6 +161,7 @@ impl World {
             address: address(host),
             group: group.map(str::to_owned),
             layout,
+            has_seeds: !self.group.unseeded.contains(&host),
             seed: self.rng.bits(),
         });
         let incarnation = self.hosts.get(host).map_or(0, |old| old.incarnation + 1);

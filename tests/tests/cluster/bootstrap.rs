@@ -109,3 +109,39 @@ fn restarted_first_node_recovers_membership() {
         "{log}"
     );
 }
+
+const ONE_NODE: [&str; 4] = ["--cluster-primaries", "1", "--cluster-replicas", "0"];
+
+#[test]
+fn empty_nodes_leave_a_cluster_of_one_its_slots() {
+    for has_seed in [true, false] {
+        let mut cluster = Plan::new().args(&ONE_NODE).start(1);
+        cluster.allow_warning("both sides own these slots");
+        cluster.wait_until_ok();
+        cluster.fill("key", 0..100);
+        if has_seed {
+            cluster.add(&["--cluster-seeds", &seed(&cluster, 0)]);
+        } else {
+            let new = cluster.add(&[]);
+            cluster.meet(0, new);
+        }
+        let topology = cluster.wait_for_topology("two nodes", |topology| topology.nodes.len() == 2);
+        assert_eq!(topology.nodes[&cluster.id(0)].slots, ["0-16383"]);
+        cluster.wait_until_ok();
+        cluster.assert_filled("key", 0..100);
+    }
+}
+
+#[test]
+fn only_the_first_seed_starts_a_cluster_of_one() {
+    let mut cluster = Plan::new().args(&ONE_NODE).start(1);
+    cluster.allow_warning("Cannot reach a seed");
+    cluster.kill(0);
+    cluster.erase(0).expect("an empty directory");
+    let seeds = ["--cluster-seeds", &seed(&cluster, 0)];
+    let second = cluster.add(&seeds);
+    assert_eq!(info(&cluster, second, "cluster_slots_assigned"), "0");
+    cluster.restart_with(0, &seeds).expect("the server starts");
+    let topology = cluster.wait_for_topology("two nodes", |topology| topology.nodes.len() == 2);
+    assert_eq!(topology.nodes[&cluster.id(0)].slots, ["0-16383"]);
+}

@@ -78,17 +78,38 @@ fn the_owner_keeps_the_keys_of_a_slot_that_another_node_takes() {
 }
 
 #[test]
-fn a_node_keeps_its_keys_when_it_joins_a_cluster_that_owns_its_slots() {
+fn a_node_with_keys_joins_only_when_its_slots_are_free() {
     let mut cluster = Plan::new().start_shards(2, 0);
-    cluster.allow_warning(KEPT);
+    cluster.allow_warning("both sides own these slots");
     let new = cluster.add(&[]);
     cluster.call_ok(new, "CLUSTER ADDSLOTSRANGE 0 16383");
     cluster.wait("a write", |it| it.call(new, "SET b 1") == Value::ok());
+    for (from, to) in [(new, 0), (0, new), (1, new)] {
+        let line = format!(
+            "CLUSTER MEET 127.0.0.1 {} {}",
+            cluster.port(to),
+            cluster.bus(to).port()
+        );
+        let refusal = cluster.call(from, &line).text().unwrap_or_default();
+        assert!(
+            refusal.contains("a slot is assigned on both sides"),
+            "{refusal}"
+        );
+    }
+    assert!(
+        cluster
+            .node(new)
+            .log()
+            .contains("both sides own these slots")
+    );
+    assert_eq!(cluster.call(new, "GET b"), Value::bulk("1"));
+
+    for empty in [0, 1] {
+        cluster.call_ok(empty, "CLUSTER FLUSHSLOTS");
+    }
     cluster.meet(new, 0);
     cluster.wait_for_topology("three nodes", |it| it.nodes.len() == 3);
-    assert_eq!(cluster.owner_of(SLOT), 0);
-    cluster.wait("the warning", |it| it.node(new).log().contains(KEPT));
-    assert_eq!(cluster.call(new, "DBSIZE"), Value::Integer(1));
+    cluster.wait("the key", |it| it.call(new, "GET b") == Value::bulk("1"));
 }
 
 #[test]

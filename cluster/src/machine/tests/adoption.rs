@@ -22,6 +22,7 @@ impl Net {
             address: Net::address(number),
             group: None,
             layout: None,
+            has_seeds: false,
             seed: u64::from(number),
         };
         let (machine, effects) =

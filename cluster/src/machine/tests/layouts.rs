@@ -14,6 +14,7 @@ impl Net {
                 primaries: 3,
                 replicas: 1,
             }),
+            has_seeds: false,
             seed: u64::from(number),
         };
         let (machine, effects) = Machine::create(options);

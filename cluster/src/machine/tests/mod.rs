@@ -92,6 +92,7 @@ impl Net {
             address: Net::address(number),
             group: group.map(str::to_owned),
             layout: None,
+            has_seeds: false,
             seed: u64::from(number),
         };
         let (machine, effects) = Machine::create(options);

@@ -11,6 +11,7 @@ const LAYOUT: Layout = Layout {
 fn with_layout(layout: Layout) -> Topology {
     let mut topology = cluster(1);
     topology.set_layout(Some(layout));
+    topology.apply_layout();
     topology
 }
 

@@ -118,6 +118,7 @@ pub(crate) fn refusal_error(refusal: Refusal) -> CommandError {
         BusProtected => format!("ERR {BUS_PROTECTED}"),
         TooManyMeets => "TRYAGAIN Too many CLUSTER MEET handshakes are in progress".into(),
         Incompatible(obstacle) => format!("ERR The node is incompatible: {obstacle}"),
+        JoinLosesSlots => "ERR The node cannot join: it has keys, and a slot is assigned on both sides. Run CLUSTER FLUSHSLOTS or DELSLOTS on the side whose keys are not wanted".into(),
         MergeConflict => "ERR The two clusters cannot be merged: a slot is assigned in both, or is being migrated".into(),
         MergeLosesSetting(setting) => format!("ERR The two clusters cannot be merged: the cluster-wide {setting} differs; set it in both or unset it"),
         UnknownHost(address) => format!("ERR Invalid node address specified: {address}"),

@@ -202,6 +202,7 @@ fn initialize(params: &Params, seed: u64) -> Result<(Machine, Vec<Effect>), Stri
         address: announced::address(params),
         group: group(params).map(str::to_owned),
         layout: layout(params),
+        has_seeds: !params.cluster_seeds.is_empty(),
         seed,
     };
     let file = config_file(params);

@@ -101,6 +101,7 @@ impl Node {
             address,
             group: None,
             layout: None,
+            has_seeds: false,
             seed: rng.bits(),
         });
         let node = Node {

@@ -56,6 +56,8 @@ pub(super) struct Service {
     pub(super) healed_at: u64,
     /// Shards in which an operator has forced a failover.
     pub(super) forced: BTreeSet<ShardId>,
+    /// The hosts to which no client writes.
+    pub(super) unused: BTreeSet<usize>,
     /// Shards in which a member has lost its files.
     pub(super) wiped: BTreeSet<ShardId>,
 }
@@ -357,7 +359,10 @@ impl World {
         if self.service.keyspace.is_some() {
             self.use_keys(host, shard)
                 .map_err(|reason| format!("at {now} ms, host {host}: {reason}"))?;
-        } else if runtime.accepts_writes(shard, min_insync, now) && self.rng.below(3) > 0 {
+        } else if runtime.accepts_writes(shard, min_insync, now)
+            && !self.service.unused.contains(&host)
+            && self.rng.below(3) > 0
+        {
             runtime.data.append(self.service.next_write());
         }
         self.acknowledge(host);

@@ -136,6 +136,10 @@ impl ClusterDriver {
                 let group = group.unwrap_or("none (cluster mode)");
                 warn!(ip, port, group, reason = %obstacle, "Cannot join a peer");
             }
+            Note::SlotConflict { ip, slots } => {
+                let ip = ip.map_or_else(String::new, |ip| ip.to_string());
+                warn!(ip, %slots, "Cannot join a peer: both sides own these slots. Run CLUSTER FLUSHSLOTS or DELSLOTS on the side whose keys are not wanted");
+            }
             Note::SwitchoverAborted(reason) => info!(reason, "Failover aborted"),
             Note::SwitchoverForced => info!("Forcing the failover"),
             Note::Removing(node) => {

@@ -195,6 +195,39 @@ impl Divergence {
     }
 }
 
+/// A node that is about to sync.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SyncingNode {
+    /// A replica in a cluster or group. Its primary was chosen for its data.
+    Member,
+    /// The primary of a group that replicates from a server outside it.
+    GroupPrimary,
+    Standalone,
+}
+
+/// What a node does with data that the server it syncs from lacks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Safeguard {
+    Discard,
+    Quarantine,
+    /// Keep serving the data, and do not sync.
+    Refuse,
+}
+
+impl SyncingNode {
+    /// Chooses the safeguard. `is_requested` is true only for the first sync after an operator has named the server.
+    pub fn safeguard(self, is_requested: bool) -> Safeguard {
+        match self {
+            SyncingNode::GroupPrimary if !is_requested => Safeguard::Refuse,
+            SyncingNode::Standalone if is_requested => Safeguard::Discard,
+            // Sentinel and Redis's other tools expect a standalone replica to follow its primary unconditionally.
+            SyncingNode::Member | SyncingNode::GroupPrimary | SyncingNode::Standalone => {
+                Safeguard::Quarantine
+            }
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

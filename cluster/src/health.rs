@@ -73,6 +73,8 @@ pub struct Vitals {
     pub has_failed_verification: bool,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_healed_mismatch: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub refuses_source: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
@@ -119,6 +121,11 @@ pub struct Finding {
 type Risk = (fn(&NodeFacts) -> bool, &'static str, &'static str);
 
 const RISKS: &[Risk] = &[
+    (
+        |node| node.vitals.refuses_source,
+        "replication has stopped, because the external primary lacks data that is on",
+        "To keep the data and accept writes, run REPLICAOF NO ONE on that node. To replace it, repeat REPLICAOF host port.",
+    ),
     (
         |it| it.vitals.tier.is_some_and(|it| it.has_damage),
         "values in the tier are unreadable on",

@@ -64,6 +64,7 @@ fn group_replicates_from_redis_and_detaches() {
         client.line(&format!("SET key {db}")).expect("a reply");
     }
     let (mut group, primary) = group(3, &[]);
+    group.allow_warning("Quarantined a snapshot");
     group.call_ok(primary, "SET own 1");
     replicate_from(&group, primary, &redis);
     assert_eq!(group.call(primary, "SET a 1"), error(READONLY));
@@ -195,4 +196,120 @@ fn group_refuses_to_replicate_from_member() {
     let line = format!("REPLICAOF 127.0.0.1 {}", group.port(1 - primary));
     let text = "ERR The target is a member of this replication group. To make it the primary, run FAILOVER TO host port";
     assert_eq!(group.call(primary, &line), error(text));
+}
+
+/// Starts a group with an AOF that has replicated the key `kept` from `source`.
+fn following_group(count: usize, source: &ServerProcess) -> (Cluster, usize) {
+    source.client().line("SET kept 1").expect("a reply");
+    let (mut group, primary) = group(count, &["--appendonly", "yes", "--appendfsync", "always"]);
+    group.allow_warning("Cannot replicate from the primary");
+    replicate_from(&group, primary, source);
+    wait_on_all(&group, "GET kept", &Value::bulk("1"));
+    (group, primary)
+}
+
+#[track_caller]
+fn wait_on_all(group: &Cluster, line: &str, reply: &Value) {
+    for number in group.running() {
+        wait_for_reply(group, number, line, reply);
+    }
+}
+
+/// Returns the node that refuses its source for `reason`, after checking that every node still has its data.
+#[track_caller]
+fn wait_for_refusal(group: &Cluster, reason: &str) -> usize {
+    let mut refusing = None;
+    group.wait("the refusal", |group| {
+        refusing = group.running().into_iter().find(|&number| {
+            group
+                .group_field(number, "master_link_error")
+                .contains(reason)
+        });
+        refusing.is_some()
+    });
+    wait_on_all(group, "GET kept", &Value::bulk("1"));
+    refusing.expect("a node")
+}
+
+fn restart_empty(source: &mut ServerProcess) {
+    let unused = format!("after-{}.rdb", source.pid());
+    source.restart(&["--dbfilename", &unused]);
+}
+
+#[test]
+fn group_refuses_an_emptied_source_across_failovers_and_restarts() {
+    let mut source = start_external(Server::Almandine);
+    let (mut group, primary) = following_group(3, &source);
+    restart_empty(&mut source);
+    assert_eq!(wait_for_refusal(&group, "unrelated"), primary);
+    assert_eq!(group.group_field(primary, "master_link_refused"), "1");
+    source.client().line("SET new 1").expect("a reply");
+
+    group.kill(primary);
+    wait_for_refusal(&group, "unrelated");
+    group
+        .running()
+        .into_iter()
+        .for_each(|number| group.kill(number));
+    (0..3).for_each(|number| group.restart(number).expect("a restart"));
+    let primary = wait_for_refusal(&group, "unrelated");
+
+    group.call_ok(primary, "REPLICAOF NO ONE");
+    wait_for_reply(&group, primary, "SET own 1", &Value::ok());
+    wait_on_all(&group, "EXISTS kept own", &Value::Integer(2));
+}
+
+#[test]
+fn repeating_replicaof_accepts_an_unrelated_source_once() {
+    for server in [Some(Server::Almandine), Server::redis_if_installed()]
+        .into_iter()
+        .flatten()
+    {
+        let mut source = start_external(server);
+        let (mut group, primary) = following_group(2, &source);
+        group.allow_warning("Quarantined a snapshot");
+        let replicaof = format!("REPLICAOF 127.0.0.1 {}", source.address().port());
+        // Before a refusal, the command permits nothing.
+        group.call_ok(primary, &replicaof);
+        restart_empty(&mut source);
+        for line in ["CONFIG SET repl-diskless-sync-delay 0", "SET new 1"] {
+            source.client().line(line).expect("a reply");
+        }
+        wait_for_refusal(&group, "unrelated");
+
+        group.call_ok(primary, &replicaof);
+        wait_on_all(&group, "KEYS *", &Value::Array(vec![Value::bulk("new")]));
+        assert_eq!(group.group_field(primary, "master_link_refused"), "");
+        for number in group.running() {
+            let files = group.call_ok(number, "CLUSTER QUARANTINE LIST").elements();
+            assert_eq!(files.map(|files| files.len()), Some(1));
+        }
+
+        source.client().line("SET kept 1").expect("a reply");
+        wait_on_all(&group, "GET kept", &Value::bulk("1"));
+        restart_empty(&mut source);
+        source
+            .client()
+            .line("CONFIG SET repl-diskless-sync-delay 0")
+            .expect("a reply");
+        wait_for_refusal(&group, "unrelated");
+    }
+}
+
+#[test]
+fn group_follows_a_restarted_source_unless_its_data_is_older() {
+    let mut source = start_external(Server::Almandine);
+    let (mut group, primary) = following_group(2, &source);
+    source.client().line("SAVE").expect("a reply");
+    source.restart(&[]);
+    source.client().line("SET later 1").expect("a reply");
+    wait_on_all(&group, "GET later", &Value::bulk("1"));
+
+    source.restart(&[]);
+    wait_for_refusal(&group, "writes after offset");
+    wait_on_all(&group, "GET later", &Value::bulk("1"));
+    group.allow_warning("Quarantined");
+    replicate_from(&group, primary, &source);
+    wait_on_all(&group, "KEYS *", &Value::Array(vec![Value::bulk("kept")]));
+    assert!(group.node(primary).log().contains("Quarantined writes"));
 }

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use almandine_tests::contents::{fill, samples};
 use almandine_tests::load::Load;
-use almandine_tests::process::{ServerProcess, TestNode, wait_until};
+use almandine_tests::process::{Directory, ServerProcess, TestNode, wait_until};
 use almandine_tests::resp::Value;
 use almandine_tests::sys;
 
@@ -238,4 +238,45 @@ fn a_primary_with_only_snapshots_lets_a_lagging_replica_resume_after_a_clean_res
     }));
     assert_same(&primary, &replica);
     assert_eq!(full_and_partial_syncs(&primary), (0, 1));
+}
+
+#[test]
+fn replica_follows_a_primary_that_lost_data_and_quarantines_that_data() {
+    let mut primary = TestNode::start();
+    let mut replica = TestNode::start();
+    primary.allow_lost_links();
+    replica.allow_lost_links();
+    replica.allow_warning("Quarantined");
+    let quarantine = replica.dir().join("quarantine");
+    let quarantined = |extension: &str| {
+        let mut paths = std::fs::read_dir(&quarantine)
+            .expect("a quarantine")
+            .map(|entry| entry.expect("an entry").path());
+        paths
+            .find(|path| path.extension() == Some(extension.as_ref()))
+            .expect("a file")
+    };
+    replica.client().line("SET own 1").expect("a reply");
+    replicate_from(&replica, primary.address());
+    wait_for_link(&replica);
+    assert!(!quarantine.exists(), "REPLICAOF requests the replacement");
+    for line in ["SET saved 1", "SAVE", "SET unsaved 1"] {
+        primary.client().line(line).expect("a reply");
+    }
+    assert_same(&primary, &replica);
+
+    primary.restart(&[]);
+    assert_same(&primary, &replica);
+    let commands = std::fs::read_to_string(quarantined("resp")).expect("commands");
+    assert!(commands.contains("unsaved"), "{commands}");
+
+    primary.restart(&["--dbfilename", "absent.rdb"]);
+    assert_same(&primary, &replica);
+    let dir = Directory::new();
+    std::fs::copy(quarantined("rdb"), dir.path("dump.rdb")).expect("a copy");
+    let restored = TestNode::start_in(&dir, &[]);
+    assert_eq!(
+        restored.client().line("GET saved").expect("a reply"),
+        Value::bulk("1")
+    );
 }

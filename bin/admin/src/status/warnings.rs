@@ -183,6 +183,7 @@ fn node_facts(deployment: &Deployment, node: &Node) -> NodeFacts {
             has_unapplied_settings: number("settings_unapplied") > 0,
             has_failed_verification: node.get("replica_mismatch") == Some("contents"),
             has_healed_mismatch: node.get("replica_mismatch") == Some("healed"),
+            refuses_source: number("master_link_refused") == 1,
         },
     }
 }

@@ -124,10 +124,11 @@ pub struct PendingFile {
 
 impl PendingFile {
     fn create(dir: &Path) -> io::Result<PendingFile> {
-        // Names must be unique: the links to an old and a new primary may both be writing a file.
+        // Names must be unique: the links to an old and a new primary may both be writing a file. Standalone
+        // nodes can also share a directory.
         static NEXT: AtomicU64 = AtomicU64::new(0);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        let path = dir.join(format!("{TEMP_PREFIX}{number}"));
+        let path = dir.join(format!("{TEMP_PREFIX}{}-{number}", std::process::id()));
         let file = File::create(&path)?;
         Ok(PendingFile { path, file })
     }

@@ -10,6 +10,7 @@
 //! Architecture invariant: no socket here. The role changes only on the command thread, so a batch never sees half a
 //! change. Each change increments the role epoch, which invalidates links started for an earlier role.
 
+mod consent;
 mod failover;
 mod grace;
 mod rdb_framing;
@@ -26,6 +27,7 @@ use std::time::{Duration, Instant};
 use almandine_cluster::id::NodeId;
 use almandine_protocol::Limits;
 
+pub use consent::Consent;
 pub use failover::{Failover, Plan, Step};
 pub use grace::{AckGracePeriod, Tick};
 pub use rdb_framing::RdbFraming;
@@ -70,6 +72,8 @@ pub struct Replication {
     is_failing_over: AtomicBool,
     /// When a replica last disconnected, or this node was promoted.
     last_disconnect: Mutex<Option<Instant>>,
+    /// Whether the next sync may replace data that the primary lacks.
+    pub consent: Consent,
     /// Extra time for replicas after a slow write.
     pub grace: AckGracePeriod,
     /// How this replica compares with its primary.
@@ -120,13 +124,18 @@ impl Replication {
 
     /// Makes the node a replica of `host:port`.
     pub fn become_replica(&self, host: &str, port: u16, now_ms: i64) {
+        let new = Upstream::new(host, port, now_ms);
+        if !self.consent.covers(&new) {
+            self.consent.clear();
+        }
         let mut upstream = lock(&self.upstream);
-        *upstream = Some(Upstream::new(host, port, now_ms));
+        *upstream = Some(new);
         self.set_role(true);
     }
 
     /// Makes the node a primary. Returns `false` if it already was one.
     pub fn promote(&self) -> bool {
+        self.consent.clear();
         let mut upstream = lock(&self.upstream);
         let was_replica = upstream.take().is_some();
         if was_replica {

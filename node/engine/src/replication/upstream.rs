@@ -46,6 +46,8 @@ pub struct Upstream {
     pub attempts: (u64, u64),
     /// A persistent error that keeps the link down, and the time of the next attempt in Unix milliseconds.
     pub failure: Option<(String, i64)>,
+    /// Whether this node refuses to sync, because the primary lacks some of its data.
+    pub is_refused: bool,
 }
 
 impl std::fmt::Display for Incompatibility {
@@ -83,6 +85,7 @@ impl Upstream {
             keys: None,
             attempts: (0, 0),
             failure: None,
+            is_refused: false,
         }
     }
 
@@ -108,6 +111,7 @@ impl Upstream {
         }
         if state == LinkState::Sync && self.state != LinkState::Sync {
             (self.transfer, self.keys) = ((None, 0), None);
+            self.is_refused = false;
         }
         self.state = state;
         self.last_io_ms = now_ms;

@@ -245,6 +245,9 @@ impl Replication {
             ("master_current_sync_attempts", upstream.attempts.0),
             ("master_total_sync_attempts", upstream.attempts.1),
         ]);
+        if upstream.is_refused {
+            out.field("master_link_refused", Value::Integer(1));
+        }
         if let Some((reason, next_ms)) = &upstream.failure {
             let wait_s = (next_ms - now_ms).max(0) / 1000;
             out.text("master_link_error", reason);

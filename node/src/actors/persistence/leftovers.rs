@@ -32,7 +32,7 @@ pub(super) fn remove(params: &Params) {
             is_named(file, "temp-", name) || is_received(file, name)
         });
     }
-    if params.runs_raft()
+    if (params.runs_raft() || params.replicaof.is_some())
         && let Err(error) = Quarantine::default().remove_unfinished()
     {
         warn!(%error, "Cannot remove an unfinished quarantine file");

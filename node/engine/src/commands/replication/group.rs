@@ -47,6 +47,19 @@ pub(super) fn replicaof(call: &mut NodeCall<'_>, target: Option<ExternalPrimary>
             "ERR The target is a member of this replication group. To make it the primary, run FAILOVER TO host port",
         )),
         (true, target) => {
+            let replication = call.services.replication();
+            let current = cluster_view
+                .own_shard()
+                .and_then(|shard| shard.external_primary.as_ref());
+            // Repeating the address overrides a refusal that the operator can see, but no future one.
+            let is_refused = replication
+                .upstream()
+                .is_some_and(|upstream| upstream.is_refused);
+            if let Some(target) = &target
+                && (is_refused || current != Some(target))
+            {
+                replication.consent.give(&target.host, target.port);
+            }
             let change = Change::SetExternalPrimary {
                 node,
                 external_primary: target,

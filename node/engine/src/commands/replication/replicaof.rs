@@ -53,6 +53,14 @@ pub(super) fn replicaof(call: &mut NodeCall<'_>) -> CommandResult {
     if is_in_group {
         return group::replicaof(call, Some(ExternalPrimary { host, port }));
     }
+    let replication = call.services.replication();
+    // A retry does not permit discarding what the node has received from this primary.
+    if !replication
+        .upstream()
+        .is_some_and(|upstream| upstream.is_at(&host, port))
+    {
+        replication.consent.give(&host, port);
+    }
     call.role_change()
         .apply(&RoleMessage::FollowPrimary { host, port });
     call.reply.ok();

@@ -124,6 +124,11 @@ fn vitals(node: &NodeReport, thread: &CommandThreadReport) -> Vitals {
         has_unapplied_settings: node.settings.as_ref().is_some_and(|it| it.unapplied > 0),
         has_failed_verification: mismatch.is_some_and(|it| it.cause == Cause::Contents),
         has_healed_mismatch: node.replication.healed.is_some(),
+        refuses_source: node
+            .replication
+            .upstream
+            .as_ref()
+            .is_some_and(|upstream| upstream.is_refused),
     }
 }
 

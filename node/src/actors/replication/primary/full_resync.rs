@@ -185,6 +185,7 @@ impl Replacement {
             })
             .await?;
         if installed.is_ok() {
+            self.node.replication.consent.clear();
             let base = self.file.path.clone();
             let start = StartPosition { offset, db };
             self.persistence.send(Replace { base, start }).await?;

@@ -13,6 +13,7 @@
 //! Before a resync, writes that the primary lacks are saved to a file (quarantined) and, if possible, undone by
 //! truncating and reloading the AOF (a rewind).
 
+mod comparison;
 mod connection;
 mod full_resync;
 mod full_volume;
@@ -27,7 +28,7 @@ mod rewind;
 mod stream;
 mod tier;
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -48,6 +49,7 @@ use almandine_engine::replication::{Failover, Incompatibility, LinkState};
 use tokio::sync::Notify;
 use tracing::{error, info, warn};
 
+use self::comparison::Comparison;
 use self::connection::Connection;
 use self::handshake::PsyncReply;
 use self::probes::{Checks, Prober};
@@ -71,6 +73,8 @@ const ALREADY_PRIMARY: &str = "can't be sent to a master";
 
 /// How often a link checks whether a rewind has finished.
 const RELOAD_POLL: Duration = Duration::from_millis(10);
+/// How often a link that refuses its primary checks for an operator's consent.
+const CONSENT_POLL: Duration = Duration::from_millis(50);
 
 /// The node no longer replicates from this primary. Sent by `ReplicationActor`.
 #[derive(Debug, Clone, Copy, Message)]
@@ -102,6 +106,9 @@ pub(super) struct Link {
     /// When the link came up.
     up_since: Cell<Option<Instant>>,
     handover: Cell<Handover>,
+    /// The history up to a command that could not be applied. The journal drops it to force a full resync, but it still
+    /// shows where the data came from.
+    interrupted_history: RefCell<Option<History>>,
 }
 
 /// The progress of PSYNC FAILOVER, which promotes the target of a failover.
@@ -134,6 +141,8 @@ pub(super) enum LinkError {
     Disk(io::Error),
     /// Unreplicated writes could not be quarantined.
     Quarantine(io::Error),
+    /// A sync from this external server would discard data, and no operator has agreed to that.
+    LacksData(Divergence),
     /// The server at the primary's address is another node, or no member at all.
     WrongNode(String),
     /// The local data changed after it was compared with the primary's history, so a resync could discard writes that
@@ -173,6 +182,16 @@ impl fmt::Display for LinkError {
                 f,
                 "the server at the primary's address is not the primary: {reply}"
             ),
+            LinkError::LacksData(divergence) => {
+                match divergence {
+                    Divergence::Suffix { from } => write!(
+                        f,
+                        "the primary lacks this group's writes after offset {from}"
+                    )?,
+                    _ => write!(f, "the primary's history is unrelated to this group's data")?,
+                }
+                f.write_str("; run REPLICAOF NO ONE to keep the data, or repeat REPLICAOF host port to quarantine and replace it")
+            }
             LinkError::Unpreserved => write!(f, "the local data changed during the handshake"),
             LinkError::Rewinding => write!(f, "the node is rewinding its data"),
             LinkError::Differs => {
@@ -239,6 +258,7 @@ impl PrimaryLinkActor {
                 supervisor,
                 up_since: Cell::new(None),
                 handover: Cell::new(Handover::NotSent),
+                interrupted_history: RefCell::default(),
             }),
             _exit_guard: exit_guard,
         }
@@ -268,6 +288,12 @@ impl Link {
                 LinkError::Disk(_) | LinkError::Quarantine(_) => {
                     self.report_failure(&reason, slow_backoff.record(&reason.to_string(), uptime))
                 }
+                LinkError::LacksData(_) => {
+                    let delay = self
+                        .report_failure(&reason, slow_backoff.record(&reason.to_string(), uptime));
+                    self.wait_for_consent(delay).await;
+                    continue;
+                }
                 // These can be corrected at any moment, so attempts stay frequent.
                 LinkError::WrongNode(_) | LinkError::Unauthorized(_) => {
                     self.report_failure(&reason, (backoff.next(None), is_new))
@@ -284,6 +310,20 @@ impl Link {
                 }
             };
             tokio::time::sleep(delay).await;
+        }
+    }
+
+    fn has_consent(&self) -> bool {
+        let replication = &self.node.replication;
+        replication
+            .upstream()
+            .is_some_and(|upstream| replication.consent.covers(&upstream))
+    }
+
+    async fn wait_for_consent(&self, timeout: Duration) {
+        let started = Instant::now();
+        while started.elapsed() < timeout && !self.has_consent() {
+            tokio::time::sleep(CONSENT_POLL).await;
         }
     }
 
@@ -305,6 +345,7 @@ impl Link {
             if replication.role_epoch() == self.role_epoch {
                 let next_ms = now_ms() + next_attempt_s as i64 * 1000;
                 upstream.failure = Some((reason.to_string(), next_ms));
+                upstream.is_refused = matches!(reason, LinkError::LacksData(_));
             }
         });
         delay
@@ -320,7 +361,8 @@ impl Link {
         self.set_state(LinkState::Handshake);
         let primary = handshake::perform(&mut connection, &self.node).await?;
         process::confirm(&mut connection, &self.node).await?;
-        let compared = quarantine::preserve(self, &mut connection).await?;
+        let comparison = Comparison::request(self, &mut connection, &primary).await?;
+        let compared = quarantine::preserve_before_psync(self, &comparison).await?;
         let verification = &self.node.replication.verification;
         // A rewind would replace the data in memory too.
         if compared.is_some_and(|(_, divergence)| divergence != Divergence::None) {
@@ -345,11 +387,18 @@ impl Link {
                 return Err(LinkError::Differs);
             }
             PsyncReply::FullResync(id, offset) => {
+                let preserved = match compared {
+                    Some((preserved, _)) => preserved,
+                    None => {
+                        let divergence = comparison.at_full_resync(id, offset);
+                        quarantine::preserve(self, &comparison, divergence).await?
+                    }
+                };
                 info!(%id, offset, "Full resync from master");
                 let history = history.filter(|history| history.id() == id);
-                let history = history.unwrap_or_else(|| History::new(id));
-                let preserved = compared.map(|(preserved, _)| preserved);
-                full_resync::receive(self, &mut connection, (history, offset), preserved).await?;
+                let history = history.unwrap_or_else(|| comparison.history_after(id, offset));
+                full_resync::receive(self, &mut connection, (history, offset), Some(preserved))
+                    .await?;
                 info!("MASTER <-> REPLICA sync: Finished with success");
                 self.node.effects.emit(Effect::VerificationChanged);
                 (offset, true)
@@ -360,13 +409,12 @@ impl Link {
             (true, None) => Checks::OnRequest,
             (true, Some(_)) => Checks::KeyCounts { is_proven },
         };
-        stream::replicate(
-            self,
-            &mut connection,
-            target_offset,
-            Prober::new(self, checks, primary.lists_hot_keys),
-        )
-        .await
+        let prober = Prober::new(self, checks, primary.lists_hot_keys);
+        let history = self.node.journal.history();
+        let Err(error) = stream::replicate(self, &mut connection, target_offset, prober).await;
+        self.interrupted_history
+            .replace(matches!(error, LinkError::Incompatible(_)).then_some(history));
+        Err(error)
     }
 
     /// Starts a partial resync.
@@ -389,6 +437,7 @@ impl Link {
                 history,
             })
             .await??;
+        self.node.replication.consent.clear();
         if journal.history().id() != before {
             self.supervisor.do_send(ReplicationIdChanged);
         }

@@ -1,13 +1,12 @@
 //! Saves the data that only this node has in `quarantine/`, before a resync replaces it.
 //!
-//! The decision depends only on the two replication histories (replication IDs with their end offsets), not on why the
-//! node became a replica.
+//! A group does not even start such a resync from an external server, unless an operator has just requested it.
 
 use std::io;
 use std::sync::Arc;
 
 use actix::{Actor, ActorContext, Addr, Context, Handler};
-use almandine_cluster::dataset::Divergence;
+use almandine_cluster::dataset::{Divergence, Safeguard};
 use almandine_cluster::id::NodeId;
 use almandine_engine::execution::snapshot::Purpose;
 use almandine_engine::journal::{FileCursor, History};
@@ -17,63 +16,97 @@ use almandine_engine::quarantine::{DivergentRange, FileFormat, Outcome, Quaranti
 use tokio::sync::{mpsc, oneshot};
 use tracing::{info, warn};
 
-use super::connection::Connection;
-use super::{Link, LinkError, handshake};
+use super::comparison::Comparison;
+use super::{Link, LinkError, rewind};
 use crate::actors::shard::ShardActor;
 use crate::actors::shard::messages::{
     AbortSnapshot, HasData, Preserved, SnapshotAck, SnapshotPart, SnapshotPiece, TakeSnapshot,
+    Undone,
 };
 
 /// Bytes read from the journal at a time.
 const READ_SIZE: usize = 256 << 10;
 
-/// Compares histories with the primary and quarantines the data that it lacks. A standalone node keeps nothing, because
-/// REPLICAOF explicitly requests that its data be replaced.
-pub(super) async fn preserve(
+/// Calls [`preserve`] if that need not wait for the reply to PSYNC.
+pub(super) async fn preserve_before_psync(
     link: &Link,
-    connection: &mut Connection,
+    comparison: &Comparison,
 ) -> Result<Option<(Preserved, Divergence)>, LinkError> {
-    let Some(view) = link.node.cluster.as_ref().map(|it| it.cluster_view()) else {
+    let Some(divergence) = comparison.before_psync() else {
         return Ok(None);
     };
-    let journal = &link.node.journal;
-    let (id_changes, history, to) = (journal.id_changes(), journal.history(), journal.offset());
-    let suffix = |from| DivergentRange {
-        node: view.myself.to_hex(),
-        replid: history.id(),
+    let preserved = preserve(link, comparison, divergence).await?;
+    Ok(Some((preserved, divergence)))
+}
+
+/// Applies the node's [`Safeguard`] to the data that the primary lacks.
+pub(super) async fn preserve(
+    link: &Link,
+    comparison: &Comparison,
+    divergence: Divergence,
+) -> Result<Preserved, LinkError> {
+    let preserved = Preserved {
+        offset: comparison.end,
+    };
+    match comparison.node.safeguard(link.has_consent()) {
+        Safeguard::Discard => return Ok(preserved),
+        Safeguard::Refuse if loses_data(link, divergence).await? => {
+            return Err(LinkError::LacksData(divergence));
+        }
+        Safeguard::Refuse | Safeguard::Quarantine => {}
+    }
+    let range_after = |from| DivergentRange {
+        node: node_name(&link.node),
+        replid: comparison.history.id(),
         from,
-        to,
+        to: comparison.end,
     };
-    // While the journal is disabled, writes do not advance the offset, so the histories cannot be compared.
-    let common = match journal.is_enabled() {
-        true => common_offset(connection, &history, to, view.primary().is_some()).await?,
-        false => None,
-    };
-    // A group that is configured to replicate from an outside server has requested that its data be replaced.
-    let is_requested = view
-        .own_shard()
-        .is_some_and(|shard| shard.external_primary.is_some());
-    let divergence = Divergence::of(to, common);
-    let is_saved = match divergence {
-        Divergence::None => true,
-        Divergence::Dataset => is_requested,
+    let unsaved = match divergence {
+        Divergence::None => None,
+        Divergence::Dataset => Some(range_after(0)),
         Divergence::Suffix { from } => {
-            let (node, suffix, history) = (link.node.clone(), suffix(from), history.clone());
-            on_thread(move || save_commands(&node, suffix, id_changes, &history)).await?
+            let node = link.node.clone();
+            let suffix = range_after(from);
+            let history = comparison.history.clone();
+            let id_changes = comparison.id_changes;
+            let is_saved =
+                on_thread(move || save_commands(&node, suffix, id_changes, &history)).await?;
+            (!is_saved).then(|| range_after(from))
         }
     };
-    if !is_saved && link.shard.send(HasData).await? {
-        save_snapshot(link, suffix(common.unwrap_or(0))).await?;
+    if let Some(range) = unsaved
+        && link.shard.send(HasData).await?
+    {
+        save_snapshot(link, range).await?;
     }
-    Ok(Some((Preserved { offset: to }, divergence)))
+    Ok(preserved)
+}
+
+async fn loses_data(link: &Link, divergence: Divergence) -> Result<bool, LinkError> {
+    let has_writes = match divergence {
+        Divergence::None => false,
+        Divergence::Suffix { from } => rewind::undone(&link.node.journal, from) == Undone::Writes,
+        Divergence::Dataset => true,
+    };
+    // After an interrupted full resync, the node's files and its replicas still have the data.
+    Ok(has_writes
+        && (link.node.replication.is_flushed_for_resync() || link.shard.send(HasData).await?))
+}
+
+/// Returns the node ID for file names, which is all zeros on a standalone node.
+fn node_name(node: &Node) -> String {
+    let myself = node
+        .cluster
+        .as_ref()
+        .map(|cluster| cluster.cluster_view().myself);
+    myself.unwrap_or(NodeId::new([0; 20])).to_hex()
 }
 
 /// Quarantines the entire dataset of a replica that differs from its primary, because either may be the wrong one.
 pub(super) async fn preserve_differing(link: &Link) -> Result<(), LinkError> {
     let (node, journal) = (&link.node, &link.node.journal);
-    let myself = node.cluster.as_ref().map(|it| it.cluster_view().myself);
     let all = DivergentRange {
-        node: myself.unwrap_or(NodeId::new([0; 20])).to_hex(),
+        node: node_name(node),
         replid: journal.history().id(),
         from: 0,
         to: journal.offset(),
@@ -82,25 +115,6 @@ pub(super) async fn preserve_differing(link: &Link) -> Result<(), LinkError> {
         save_snapshot(link, all).await?;
     }
     Ok(())
-}
-
-/// Returns the last offset that the primary's stream shares with `history`, which ends at `end`.
-async fn common_offset(
-    connection: &mut Connection,
-    history: &History,
-    end: u64,
-    is_member: bool,
-) -> Result<Option<u64>, LinkError> {
-    let ids = history.encode(end);
-    connection
-        .request(&[b"REPLCONF", b"history", ids.as_bytes()])
-        .await?;
-    let reply = connection.line().await?;
-    match reply.strip_prefix('+') {
-        Some(offset) => Ok(offset.parse().ok()),
-        None if is_member => Err(handshake::refusal("REPLCONF", &reply)),
-        None => Ok(None),
-    }
 }
 
 /// Runs blocking disk I/O on a separate thread.

@@ -70,7 +70,7 @@ pub(super) async fn rewind(
 }
 
 /// Returns whether the stream after `offset`, which is to be undone, has writes or only heartbeats.
-fn undone(journal: &Journal, offset: u64) -> Undone {
+pub(super) fn undone(journal: &Journal, offset: u64) -> Undone {
     let mut suffix = Vec::new();
     journal.read(offset, HEARTBEATS_MAX, &mut suffix);
     let mut rest = suffix.as_slice();

@@ -68,7 +68,7 @@ fn group_replicates_from_redis_and_detaches() {
     group.call_ok(primary, "SET own 1");
     replicate_from(&group, primary, &redis);
     assert_eq!(group.call(primary, "SET a 1"), error(READONLY));
-    wait_for_reply(&group, primary, "EXISTS own", &Value::Integer(0));
+    wait_on_all(&group, "EXISTS own", &Value::Integer(0));
     // The promoted node keeps replicating from the same server.
     group.kill(primary);
     let port = redis.address().port();
@@ -228,7 +228,14 @@ fn wait_for_refusal(group: &Cluster, reason: &str) -> usize {
         refusing.is_some()
     });
     wait_on_all(group, "GET kept", &Value::bulk("1"));
-    refusing.expect("a node")
+    let primary = refusing.expect("a node");
+    group.wait("the replicas' links", |group| {
+        group
+            .running()
+            .into_iter()
+            .all(|number| number == primary || replicates_from(group, number, group.port(primary)))
+    });
+    primary
 }
 
 fn restart_empty(source: &mut ServerProcess) {
@@ -299,7 +306,7 @@ fn repeating_replicaof_accepts_an_unrelated_source_once() {
 #[test]
 fn group_follows_a_restarted_source_unless_its_data_is_older() {
     let mut source = start_external(Server::Almandine);
-    let (mut group, primary) = following_group(2, &source);
+    let (mut group, primary) = following_group(3, &source);
     source.client().line("SAVE").expect("a reply");
     source.restart(&[]);
     source.client().line("SET later 1").expect("a reply");
@@ -311,5 +318,7 @@ fn group_follows_a_restarted_source_unless_its_data_is_older() {
     group.allow_warning("Quarantined");
     replicate_from(&group, primary, &source);
     wait_on_all(&group, "KEYS *", &Value::Array(vec![Value::bulk("kept")]));
-    assert!(group.node(primary).log().contains("Quarantined writes"));
+    for number in group.running() {
+        assert!(group.node(number).log().contains("Quarantined writes"));
+    }
 }

@@ -241,7 +241,13 @@ pub(super) fn check_may_serve_replicas(call: &NodeCall<'_>) -> CommandResult {
             "NOMASTERLINK Can't SYNC while failing over",
         ));
     }
-    if call.services.replication().role_status().is_link_down {
+    let replication = call.services.replication();
+    // A group that refuses its source may hold the only copy for a long time, and must keep its replicas in sync.
+    let keeps_own_data = replication
+        .upstream()
+        .is_some_and(|upstream| upstream.is_refused)
+        && !replication.is_flushed_for_resync();
+    if replication.role_status().is_link_down && !keeps_own_data {
         return Err(CommandError::new(
             "NOMASTERLINK Can't SYNC while not connected with my master",
         ));

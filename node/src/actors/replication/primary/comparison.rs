@@ -84,18 +84,19 @@ impl Comparison {
         })
     }
 
-    /// Returns the history after a full resync from a primary that does not send its own. If its stream continues this
-    /// node's, the earlier IDs stay, so that this node's replicas find nothing to quarantine.
+    /// Returns the history after a full resync from a primary that does not send its own. The part that both
+    /// streams share stays, so that this node's replicas quarantine only what the primary lacks.
     pub(super) fn history_after(&self, id: Id, offset: u64) -> History {
-        if self.node == SyncingNode::Member
-            || self.end == 0
-            || self.history.has(id)
-            || self.at_full_resync(id, offset) != Divergence::None
-        {
+        let common = match self.at_full_resync(id, offset) {
+            Divergence::None => self.end,
+            Divergence::Suffix { from } => from,
+            Divergence::Dataset => return History::new(id),
+        };
+        if self.node == SyncingNode::Member || self.history.has(id) {
             return History::new(id);
         }
         let mut history = self.history.clone();
-        history.switch_id(id, self.end);
+        history.switch_id(id, common);
         history
     }
 }

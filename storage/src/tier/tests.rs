@@ -98,7 +98,7 @@ fn scan_cursors_survive_the_tier() {
         Some([
             db.hash(b"h").ok()??.table_seed()?,
             db.set(b"s").ok()??.table_seed()?,
-            db.zset(b"z").ok()??.table_seed()?,
+            db.stored_zset(b"z").ok()??.table_seed()?,
         ])
     };
     let before = seeds(&mut it.dbs[0]).unwrap();

@@ -200,6 +200,11 @@ fn clusters_at_version_2_resume() {
     open_all("managed");
 }
 
+#[test]
+fn clusters_with_an_index_and_the_newer_types_resume() {
+    open_all("indexed");
+}
+
 /// Re-encoding must give the same bytes, so that older releases can read this version's messages.
 #[test]
 fn bus_messages_of_every_release_decode_and_encode_unchanged() {

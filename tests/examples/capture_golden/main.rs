@@ -21,13 +21,14 @@ use self::nodes::{Nodes, Stop};
 /// Brings nodes of the given binary into the state that is captured.
 type Scenario = fn(&Path) -> Nodes;
 
-const SCENARIOS: [(&str, Scenario); 6] = [
+const SCENARIOS: [(&str, Scenario); 7] = [
     ("standalone", standalone),
     ("cluster", cluster),
     ("failover", failover),
     ("forced-failover", forced_failover),
     ("group", group),
     ("managed", managed),
+    ("indexed", indexed),
 ];
 
 fn main() -> ExitCode {
@@ -161,5 +162,20 @@ fn group(binary: &Path) -> Nodes {
     nodes.wait_for_link(0, 1);
     nodes.wait_for_link(2, 1);
     nodes.write(1, "b", &[0, 2]);
+    nodes
+}
+
+/// One shard with a search index and the newer data types, both in the base of the AOF and in its incremental file.
+fn indexed(binary: &Path) -> Nodes {
+    let mut nodes = Nodes::start(binary, 2, "--appendonly yes --cluster-enabled yes");
+    nodes.run(0, "CLUSTER ADDSLOTSRANGE 0 16383");
+    nodes.meet(1);
+    nodes.replicate(1, 0);
+    nodes.run(0, "FT.CREATE golden SCHEMA field NUMERIC");
+    nodes.write_all_types("a", &[1]);
+    nodes.run(0, "BGREWRITEAOF");
+    nodes.wait_for(0, "INFO persistence", "aof_rewrite_in_progress:0");
+    nodes.write_all_types("b", &[1]);
+    nodes.expect("FT.SEARCH golden @field>0 NOCONTENT DIALECT 2 = 2 {a}hash {b}hash");
     nodes
 }

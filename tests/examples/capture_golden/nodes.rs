@@ -26,6 +26,41 @@ const DATA: [(&str, &str, &str); 6] = [
     ),
 ];
 
+/// Like [`DATA`], for the types that the first releases lack.
+const NEWER_DATA: [(&str, &str, &str); 11] = [
+    (
+        "SETIFGREATER {#}tagged value 7",
+        "GETWITHETAG {#}tagged",
+        "7 value",
+    ),
+    (
+        "HSETEX {#}fields PXAT 32503680000000 FIELDS 1 x 1",
+        "HPEXPIRETIME {#}fields FIELDS 1 x",
+        "32503680000000",
+    ),
+    (
+        "SADDEX {#}members PXAT 32503680000000 MEMBERS 1 x",
+        "SPEXPIRETIME {#}members MEMBERS 1 x",
+        "32503680000000",
+    ),
+    (
+        "ZADD {#}ranked 1 x; ZPEXPIREAT {#}ranked 32503680000000 MEMBERS 1 x",
+        "ZPEXPIRETIME {#}ranked MEMBERS 1 x",
+        "32503680000000",
+    ),
+    ("XADD {#}stream IDMP p i * x 1", "XLEN {#}stream", "1"),
+    (
+        "JSON.SET {#}json $ [1,true]",
+        "JSON.GET {#}json",
+        "[1,true]",
+    ),
+    ("ARSET {#}array 5 x", "ARGET {#}array 5", "x"),
+    ("PHSET {#}paths p FIELDS 1 x 1", "PHGET {#}paths p x", "1"),
+    ("PFADD {#}visitors x y", "PFCOUNT {#}visitors", "2"),
+    ("BF.ADD {#}bloom x", "BF.EXISTS {#}bloom x", "1"),
+    ("VADD {#}vectors VALUES 2 1 0 x", "VCARD {#}vectors", "1"),
+];
+
 /// How the nodes are stopped.
 #[derive(Clone, Copy)]
 pub(crate) enum Stop {
@@ -39,7 +74,9 @@ pub(crate) struct Nodes {
     args: &'static str,
     nodes: Vec<Node>,
     /// Further commands, with the replies that every node must give.
-    expected: Vec<&'static str>,
+    expected: Vec<String>,
+    /// The number of keys that every node has besides [`DATA`].
+    other_keys: usize,
 }
 
 struct Node {
@@ -82,6 +119,7 @@ impl Nodes {
             args,
             nodes,
             expected: Vec::new(),
+            other_keys: 0,
         }
     }
 
@@ -136,7 +174,7 @@ impl Nodes {
     pub(crate) fn wait_for_data(&mut self, number: usize, tag: &'static str) {
         let node = &mut self.nodes[number];
         node.tags.push(tag);
-        let keys = i64::try_from(node.tags.len() * DATA.len()).ok();
+        let keys = i64::try_from(node.tags.len() * DATA.len() + self.other_keys).ok();
         let count = || node.process.client().line("DBSIZE").ok()?.integer();
         assert!(wait_until(TIMEOUT, || count() == keys), "keys are missing");
     }
@@ -149,8 +187,20 @@ impl Nodes {
     }
 
     /// Records a `COMMAND = REPLY` that holds on every node.
-    pub(crate) fn expect(&mut self, line: &'static str) {
-        self.expected.push(line);
+    pub(crate) fn expect(&mut self, line: &str) {
+        self.expected.push(line.to_owned());
+    }
+
+    /// Writes [`NEWER_DATA`] and then [`DATA`] under a hash tag, on the primary of the only shard.
+    pub(crate) fn write_all_types(&mut self, tag: &'static str, replicas: &[usize]) {
+        for (writes, read, reply) in NEWER_DATA {
+            for write in writes.split("; ") {
+                self.run(0, &write.replace('#', tag));
+            }
+            self.expect(&format!("{} = {reply}", read.replace('#', tag)));
+        }
+        self.other_keys += NEWER_DATA.len();
+        self.write(0, tag, replicas);
     }
 
     pub(crate) fn kill(&mut self, number: usize) {
@@ -231,7 +281,7 @@ impl Nodes {
             let primary = self
                 .primary_of(number)
                 .map_or("-".into(), |it| it.to_string());
-            let keys = node.tags.len() * DATA.len();
+            let keys = node.tags.len() * DATA.len() + self.other_keys;
             let _ = writeln!(
                 text,
                 "node {} {primary}\nread DBSIZE = {keys}",

@@ -17,6 +17,7 @@ mod args;
 pub mod channels;
 mod command;
 pub mod conditions;
+pub mod conflict;
 pub mod databases;
 pub mod docs;
 mod error;

@@ -4,9 +4,10 @@
 //! lookups therefore never hide an expired element: they remove it, and the removal is journalled before the command.
 
 use super::Db;
+use super::field_expiry::fields_of;
 use crate::collection::with_collections;
 use crate::entry::Entry;
-use crate::zset::LiveZset;
+use crate::zset::{LiveScores, LiveZset};
 use crate::{Hash, Kind, Set, Value, ValueRef, WrongType, Zset};
 
 /// Generates the lookup methods for each collection type.
@@ -51,8 +52,37 @@ impl Db {
         Ok(zset.filter(|zset| !zset.is_empty()))
     }
 
-    /// Starts the lookup of a hash or set by a write that depends only on the elements in `names`. Other expired
-    /// elements stay, so that the write does not have to remove millions of them.
+    /// Like [`Db::zset`] for a read that needs no ranks, which spares a replica from sorting the expired members.
+    #[inline]
+    pub fn zset_scores(&mut self, key: &[u8]) -> Result<Option<LiveScores<'_>>, WrongType> {
+        if !self.keeps_expired {
+            self.settle_expired_fields(key, Some(Kind::Zset));
+        }
+        match self.look_up::<true>(key) {
+            None => Ok(None),
+            Some(ValueRef::Zset(zset)) => Ok(Some(zset.live_scores())),
+            Some(_) => Err(WrongType),
+        }
+    }
+
+    /// Looks up a set for a write that journals the members that it removes, and so may ignore expired ones. Returns
+    /// `None` if all have expired.
+    pub fn set_to_pop(&mut self, key: &[u8]) -> Result<Option<&mut Set>, WrongType> {
+        self.expire_due_fields(key);
+        self.save_before_write(key);
+        let now_ms = self.now_ms;
+        let Some(entry) = self.entry_for_write(key) else {
+            return Ok(None);
+        };
+        if let Some(fields) = fields_of(entry) {
+            fields.set_clock(now_ms);
+        }
+        let set = entry.set_mut().ok_or(WrongType)?;
+        Ok(Some(set).filter(|set| set.live_len() > 0))
+    }
+
+    /// Starts the lookup of a value by a command that depends only on the elements in `names`. Other expired
+    /// elements stay, so that the command does not have to remove millions of them.
     #[inline]
     pub fn elements<'k, 'n>(
         &mut self,
@@ -104,6 +134,10 @@ pub struct Elements<'d, 'k> {
 }
 
 impl<'d> Elements<'d, '_> {
+    pub fn get(self) -> Option<ValueRef<'d>> {
+        self.db.look_up::<true>(self.key)
+    }
+
     pub fn hash_mut(self) -> Result<Option<&'d mut Hash>, WrongType> {
         self.db.value_mut(self.key, Entry::hash_mut)
     }

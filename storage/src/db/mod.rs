@@ -195,6 +195,11 @@ impl Db {
         self.tables.slot_of_hash(hash)
     }
 
+    /// Returns whether a read must change nothing, as on a replica or during a pause.
+    pub fn keeps_expired(&self) -> bool {
+        self.keeps_expired
+    }
+
     /// Looks up a value of any type for reading.
     #[inline]
     pub fn get(&mut self, key: &[u8]) -> Option<ValueRef<'_>> {

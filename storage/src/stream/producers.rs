@@ -20,6 +20,8 @@ pub struct Producers {
     by_name: BTreeMap<Arc<[u8]>, Producer>,
     /// The last producer checked for expired IIDs.
     sweep_cursor: Arc<[u8]>,
+    /// A lower bound on the clock of the node that added the replayed entries.
+    replayed_ms: i64,
     /// Total number of IIDs ever recorded.
     pub added: u64,
     /// Number of entries skipped as duplicates.
@@ -43,6 +45,7 @@ impl Default for Producers {
             max_size: 100,
             by_name: BTreeMap::new(),
             sweep_cursor: Arc::default(),
+            replayed_ms: 0,
             added: 0,
             duplicates: 0,
         }
@@ -151,6 +154,15 @@ impl Producers {
     fn cutoff(&self, now_ms: i64) -> u64 {
         let now_ms = u64::try_from(now_ms).unwrap_or_default();
         now_ms.saturating_sub(self.duration_s.saturating_mul(1000))
+    }
+
+    /// Like [`Producers::sweep`], after a replay has added `id`. A replay has no clock, but the first ID of each
+    /// millisecond shows the primary's.
+    pub fn sweep_replayed(&mut self, id: Id) {
+        if id.seq == 0 {
+            self.replayed_ms = id.ms.cast_signed();
+        }
+        self.sweep(self.replayed_ms);
     }
 
     /// Removes those of the next few producers whose records have all expired.

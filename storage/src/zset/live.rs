@@ -23,6 +23,43 @@ impl Zset {
         };
         LiveZset { all: self, hidden }
     }
+
+    #[inline]
+    pub(crate) fn live_scores(&self) -> LiveScores<'_> {
+        LiveScores(self)
+    }
+}
+
+/// The unexpired members of a sorted set, without their order.
+#[derive(Debug, Clone, Copy)]
+pub struct LiveScores<'a>(&'a Zset);
+
+impl LiveScores<'_> {
+    pub fn is_packed(self) -> bool {
+        self.0.packed().is_some()
+    }
+
+    #[inline]
+    pub fn score(self, member: &[u8]) -> Option<f64> {
+        self.0
+            .score(member)
+            .filter(|_| !self.is_expired(StrRef::Bytes(member)))
+    }
+
+    pub fn scan(self, cursor: u64, visit: &mut dyn FnMut(StrRef<'_>, f64)) -> u64 {
+        self.0.scan(cursor, &mut |member, score| {
+            if !self.is_expired(member) {
+                visit(member, score);
+            }
+        })
+    }
+
+    #[inline]
+    fn is_expired(self, member: StrRef<'_>) -> bool {
+        self.0
+            .ttls()
+            .is_some_and(|ttls| ttls.is_expired(member.bytes(&mut itoa::Buffer::new())))
+    }
 }
 
 impl<'a> LiveZset<'a> {
@@ -34,10 +71,6 @@ impl<'a> LiveZset<'a> {
     #[inline]
     pub fn is_empty(self) -> bool {
         self.len() == 0
-    }
-
-    pub fn is_packed(self) -> bool {
-        self.all.packed().is_some()
     }
 
     #[inline]
@@ -100,14 +133,6 @@ impl<'a> LiveZset<'a> {
             rank,
             step: -1,
         }
-    }
-
-    pub fn scan(self, cursor: u64, visit: &mut dyn FnMut(StrRef<'_>, f64)) -> u64 {
-        self.all.scan(cursor, &mut |member, score| {
-            if !self.hides(member) {
-                visit(member, score);
-            }
-        })
     }
 
     pub fn filter_scores<T>(

@@ -32,7 +32,7 @@ pub enum Zset {
 
 pub use bulk::ZsetBuilder;
 pub use expiring::Expiring;
-pub use live::{LiveIter, LiveZset};
+pub use live::{LiveIter, LiveScores, LiveZset};
 
 /// A sorted set that outgrew the listpack.
 #[derive(Debug)]

@@ -154,25 +154,12 @@ impl Changes {
         }
     }
 
-    /// Journals a command that gives `key` this value and expiry, for a result that a replay could not compute.
-    pub(crate) fn journal_value(
-        &mut self,
-        key: &[u8],
-        value: ValueRef<'_>,
-        expire_at: Option<i64>,
-    ) {
+    /// Journals a command that gives `key` this value and no TTL, for a result that a replay could not compute.
+    pub(crate) fn journal_value(&mut self, key: &[u8], value: ValueRef<'_>) {
         if self.is_journalled() {
             let mut payload = Vec::new();
             rdb::dump(value, Compression::None, &mut payload);
-            let time = expire_at.unwrap_or(0).to_string();
-            self.journal(&[
-                b"RESTORE",
-                key,
-                time.as_bytes(),
-                &payload,
-                b"REPLACE",
-                b"ABSTTL",
-            ]);
+            self.journal(&[b"RESTORE", key, b"0", &payload, b"REPLACE"]);
         }
     }
 

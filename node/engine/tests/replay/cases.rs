@@ -1,7 +1,7 @@
 //! The results of single commands on a primary and its replica, where equal digests do not tell enough.
 
 use almandine_catalog::params::Params;
-use almandine_protocol::Value;
+use almandine_protocol::{Value, write_request};
 use almandine_storage::Rng;
 use almandine_storage::aof::BaseFormat;
 
@@ -119,10 +119,82 @@ fn a_replica_forgets_idle_producers() {
     let mut pair = Pair::new();
     for producer in 0..1000 {
         pair.write(&format!("XADD orders IDMP {producer} a MAXLEN 1 * n 1"));
-        pair.pass(50_000);
+        if producer % 10 == 0 {
+            pair.pass(200_000);
+        }
     }
     let usage = pair.replica.line("MEMORY USAGE orders");
     assert!(matches!(usage, Value::Integer(..20_000)), "{usage:?}");
+}
+
+#[test]
+fn a_high_limit_of_idempotent_ids_does_not_journal_the_whole_stream() {
+    let mut pair = Pair::new();
+    pair.write("CONFIG SET stream-idmp-maxsize 20000");
+    pair.write(&format!("XADD orders * n {}", "x".repeat(10_000)));
+    pair.primary.line("XADD orders IDMP p a * n 1");
+    let journal = pair.primary.take_journal();
+    assert!(journal.len() < 1000);
+    pair.replica.apply_stream(&journal).expect("a replay");
+}
+
+#[test]
+fn counting_on_a_replica_leaves_the_hyperloglog_unchanged() {
+    let mut pair = Pair::new();
+    pair.write("PFADD visitors ann bob");
+    assert_eq!(pair.replica.line("PFCOUNT visitors"), Value::Integer(2));
+    assert_eq!(
+        pair.replica.line("GET visitors"),
+        pair.write("GET visitors")
+    );
+}
+
+#[test]
+fn commands_on_one_element_do_not_process_all_expired_ones() {
+    let mut pair = Pair::new();
+    for element in 0..1200 {
+        for line in [
+            format!("SADDEX s PX 20 MEMBERS 1 {element}"),
+            format!("HSETEX h:live PX 20 FIELDS 1 {element} v"),
+            format!("ZADD z 1 {element}"),
+            format!("ZPEXPIRE z 20 MEMBERS 1 {element}"),
+        ] {
+            pair.primary.line(&line);
+        }
+    }
+    pair.write("SADD s live");
+    pair.write("RPUSH list live");
+    let usage = pair.replica.line("MEMORY USAGE z");
+    pair.pass(20);
+    assert_eq!(
+        pair.replica.line("ZSCORE z 1"),
+        pair.replica.line("GET missing")
+    );
+    assert_eq!(pair.replica.line("MEMORY USAGE z"), usage);
+    assert_eq!(pair.write("SPOP s"), Value::bulk("live"));
+    pair.write("SORT list BY nosort GET h:*->1 STORE sorted");
+    pair.write("MGET z");
+    assert_eq!(pair.write("EXISTS s h:live z"), Value::Integer(3));
+}
+
+#[test]
+fn a_damaged_argument_is_not_taken_for_a_conflict() {
+    let dir = Scratch::new("damaged");
+    for (line, loads) in [
+        ("INCRBY text 10", true),
+        ("INCRBY number 1O", false),
+        ("SET text v PXAT 17x9", false),
+        ("ZADD z PXAT 99 1 a", false),
+        ("SETBIT text x 1", false),
+    ] {
+        let mut aof = Vec::new();
+        for request in ["SET text v", line] {
+            let words = Vec::from_iter(request.split(' ').map(str::as_bytes));
+            write_request(words.into_iter(), &mut aof);
+        }
+        let result = TestNode::new(Params::default(), 1).load(&dir, b"", &aof);
+        assert_eq!(result.is_ok(), loads, "{line}: {result:?}");
+    }
 }
 
 #[test]

@@ -120,7 +120,7 @@ fn run(call: &mut NodeCall<'_>, query: &Query<'_>) -> CommandResult {
     if let Some(target) = query.store.filter(|_| may_have_ties)
         && let Some(list) = call.dbs[call.db].view(target)
     {
-        call.changes.journal_value(target, list, None);
+        call.changes.journal_value(target, list);
     }
     Ok(())
 }
@@ -370,7 +370,7 @@ impl Lookups<'_> {
             None => (pattern == b"#").then_some(StrRef::Bytes(element)),
             Some((key, field)) => {
                 thawed = self.db.thaw(key, Reads::NONE).map_err(unreadable)?;
-                match (self.db.get(key), field) {
+                match (self.db.elements(key, *field).get(), field) {
                     (Some(value), None) => value.as_string(),
                     (Some(ValueRef::Hash(hash)), Some(field)) => hash.get(field),
                     _ => None,

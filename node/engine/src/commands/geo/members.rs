@@ -78,7 +78,7 @@ fn each_member(
     call: &mut Call<'_>,
     write: impl Fn(&mut Reply<'_>, Option<Point>),
 ) -> CommandResult {
-    let zset = call.keys.zset(call.args.at(1))?;
+    let zset = call.keys.zset_scores(call.args.at(1))?;
     call.reply.array(call.args.len() - 2);
     for member in call.args.from(2) {
         let score = zset.and_then(|zset| zset.score(member));
@@ -94,7 +94,7 @@ pub(super) fn geodist(call: &mut Call<'_>) -> CommandResult {
         5 => unit_m(args, 4)?,
         _ => return Err(CommandError::SYNTAX),
     };
-    let zset = call.keys.zset(args.at(1))?;
+    let zset = call.keys.zset_scores(args.at(1))?;
     let point = |i: usize| Some(Point::from_score(zset?.score(args.at(i))?));
     match (point(2), point(3)) {
         (Some(from), Some(to)) => call.reply.bulk_four_decimals(from.distance_to(to) / unit_m),

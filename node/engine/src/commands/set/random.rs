@@ -33,7 +33,7 @@ pub(super) fn spop(call: &mut Call<'_>) -> CommandResult {
 fn spop_one(call: &mut Call<'_>) -> CommandResult {
     let key = call.args.at(1);
     let db = &mut *call.keys;
-    let Some(set) = db.set_mut(key)? else {
+    let Some(set) = db.set_to_pop(key)? else {
         call.reply.null();
         return Ok(());
     };
@@ -52,12 +52,12 @@ fn spop_one(call: &mut Call<'_>) -> CommandResult {
 fn spop_many(call: &mut Call<'_>, count: usize) -> CommandResult {
     let key = call.args.at(1);
     let db = &mut *call.keys;
-    let set = db.set_mut(key)?;
+    let set = db.set_to_pop(key)?;
     let Some(set) = set.filter(|_| count > 0) else {
         call.reply.set(0);
         return Ok(());
     };
-    let popped = count.min(set.len());
+    let popped = count.min(set.live_len());
     call.reply.set(popped);
     if popped == set.len() {
         set.iter()

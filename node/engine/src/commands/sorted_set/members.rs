@@ -31,7 +31,7 @@ fn zcard(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn zscore(call: &mut Call<'_>) -> CommandResult {
-    let zset = call.keys.zset(call.args.at(1))?;
+    let zset = call.keys.zset_scores(call.args.at(1))?;
     match zset.and_then(|zset| zset.score(call.args.at(2))) {
         Some(score) => call.reply.double(score),
         None => call.reply.null(),
@@ -40,7 +40,7 @@ fn zscore(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn zmscore(call: &mut Call<'_>) -> CommandResult {
-    let zset = call.keys.zset(call.args.at(1))?;
+    let zset = call.keys.zset_scores(call.args.at(1))?;
     call.reply.array(call.args.len() - 2);
     for member in call.args.from(2) {
         match zset.and_then(|zset| zset.score(member)) {
@@ -92,7 +92,7 @@ fn rank(call: &mut Call<'_>, reverse: bool) -> CommandResult {
 
 fn zscan(call: &mut Call<'_>) -> CommandResult {
     let cursor = scan::cursor(call.args.at(2))?;
-    let zset = call.keys.zset(call.args.at(1))?;
+    let zset = call.keys.zset_scores(call.args.at(1))?;
     let options = scan::Options::parse(call.args, 3, scan::ScanKind::Scores);
     let Some(zset) = zset else {
         call.reply.array(2);

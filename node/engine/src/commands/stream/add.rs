@@ -78,13 +78,11 @@ fn xadd(call: &mut Call<'_>) -> CommandResult {
     if let Some((producer, name)) = &name {
         let tracked = stream.producers_mut();
         tracked.record(producer, name, id, now_ms);
-        // A replay has no clock, but the first ID of each millisecond shows the primary's.
-        let is_timestamp = call.origin.is_replay() && id.seq == 0;
-        tracked.sweep(if is_timestamp {
-            id.ms.cast_signed()
+        if call.origin.is_replay() {
+            tracked.sweep_replayed(id);
         } else {
-            now_ms
-        });
+            tracked.sweep(now_ms);
+        }
     }
     db.signal_key_ready(key);
     entries::id(&mut call.reply, id);
@@ -98,7 +96,7 @@ fn xadd(call: &mut Call<'_>) -> CommandResult {
 /// from this node's parameters, so they are journalled. The caller must therefore journal its own command explicitly.
 fn producers<'a>(call: &'a mut Call<'_>) -> Result<&'a mut Producers, CommandError> {
     let key = call.args.at(1);
-    let expire_at = call.keys.expire_at(key);
+    let is_new_key = call.keys.expire_at(key).is_none();
     let stream = call.keys.stream_or_create(key)?;
     // A copy that comes from a snapshot lacks a state that was not worth saving.
     let is_on_all_copies = stream.producers().is_some_and(Producers::needs_saving);
@@ -114,12 +112,11 @@ fn producers<'a>(call: &'a mut Call<'_>) -> Result<&'a mut Producers, CommandErr
             max_size,
             ..
         } = *stream.producers_mut();
-        let fits_xcfgset = max_size as u64 <= IDMP_SIZE_MAX as u64;
-        if expire_at.is_none() || !fits_xcfgset {
-            call.changes
-                .journal_value(key, ValueRef::Stream(stream), expire_at.flatten());
+        if is_new_key {
+            call.changes.journal_value(key, ValueRef::Stream(stream));
         }
-        if fits_xcfgset {
+        // Redis and releases up to 0.4.0 reject a higher limit here, but accept it in the payload above.
+        if !is_new_key || max_size as u64 <= IDMP_SIZE_MAX as u64 {
             let duration = duration_s.to_string();
             let size = max_size.to_string();
             call.changes.journal(&[
@@ -307,7 +304,11 @@ fn xcfgset(call: &mut Call<'_>) -> CommandResult {
         } else if args.is(i, "idmp-maxsize") {
             (
                 &mut max_size,
-                IDMP_SIZE_MAX,
+                if call.origin.is_replay() {
+                    i64::MAX
+                } else {
+                    IDMP_SIZE_MAX
+                },
                 "ERR IDMP-MAXSIZE must be between 1 and 10000 entries",
                 "ERR IDMP-MAXSIZE specified multiple times",
             )

@@ -144,7 +144,7 @@ impl Options {
 
 /// Replies with the ETag, and with the value unless the client has that version.
 fn get(call: &mut Call<'_>, known: Option<i64>) -> CommandResult {
-    match etag_of(call.keys.get(call.args.at(1)))? {
+    match etag_of(call.keys.elements(call.args.at(1), []).get())? {
         None => call.reply.null(),
         Some(etag) => reply_pair(call, etag, known != Some(etag)),
     }

@@ -64,7 +64,7 @@ fn mget(call: &mut Call<'_>) -> CommandResult {
 
 #[inline]
 pub(crate) fn mget_element(db: &mut Db, key: &[u8], reply: &mut Reply<'_>) {
-    match db.get(key).and_then(ValueRef::as_string) {
+    match db.string(key).ok().flatten() {
         Some(StrRef::Int(n)) => reply.bulk_integer(n),
         Some(StrRef::Bytes(bytes)) => reply.bulk(bytes),
         _ => reply.null(),

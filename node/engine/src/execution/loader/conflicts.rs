@@ -1,15 +1,13 @@
 //! Commands of an AOF that fail because of the data that they meet.
 //!
-//! A release up to 0.4.0 could journal a write whose replay has another result, so that a later command finds a key
-//! missing, or with another type. Such a file must still open. The command is skipped, and copied to a separate file
-//! because the next AOF rewrite would discard it.
+//! Such a command is skipped, and copied to a separate file because the next AOF rewrite would discard it.
 
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use almandine_catalog::{Args, keys};
+use almandine_catalog::{Args, CommandError, conflict, keys};
 use almandine_protocol::write_request;
 use almandine_storage::aof::RequestEncoder;
 use almandine_storage::disk::{parent, sync_parent};
@@ -19,39 +17,6 @@ use super::Access;
 use crate::commands::table;
 use crate::execution::replay::ReplayError;
 
-/// Parts of the errors that a valid command can get from the stored data, in lowercase. Any other error may mean that
-/// this node does not understand the command, and stops the load.
-const DATA_ERRORS: &[&str] = &[
-    // The key is missing, exists, or has another type.
-    "wrongtype",
-    "wrong redis type",
-    "busykey",
-    "no such",
-    "exist",
-    "not found",
-    "this module key",
-    // Strings, lists, hashes and sorted sets.
-    "invalidobj",
-    "is not a",
-    "overflow",
-    "index out of",
-    "converted into double",
-    "requested zset member",
-    // Streams.
-    "nogroup",
-    "busygroup",
-    "smaller than the target stream",
-    "exhausted",
-    // JSON documents, filters, sketches and vector sets.
-    "created at the root",
-    "wrong static path",
-    "is full",
-    "load chunk",
-    "received bad data",
-    "invalid position",
-    "is not equal",
-    "mismatch",
-];
 /// Further keys are only in the file.
 const NAMED_KEYS_MAX: usize = 1000;
 /// Longer keys are named by their start.
@@ -78,8 +43,20 @@ pub(super) struct Failure<'a> {
 
 impl Failure<'_> {
     pub(super) fn is_conflict(self) -> bool {
-        let reason = self.error.reason().to_ascii_lowercase();
-        DATA_ERRORS.iter().any(|part| reason.contains(part)) && !self.key_names().is_empty()
+        let reason = self.error.reason();
+        // A damaged argument gets the same error as a stored value that is no number.
+        if reason.as_bytes() == CommandError::NOT_INTEGER.text_bytes() {
+            return self.is_valid_increment();
+        }
+        conflict::is_data_error(reason) && !self.key_names().is_empty()
+    }
+
+    fn is_valid_increment(self) -> bool {
+        let args = self.args;
+        ["incr", "decr", "incrby", "decrby"]
+            .iter()
+            .any(|name| args.is(0, name))
+            && (2..args.len()).all(|at| args.integer(at).is_ok())
     }
 
     fn key_names(self) -> Vec<String> {
@@ -145,7 +122,7 @@ impl Conflicts {
         if let Err(error) = file.sync_all().and_then(|()| sync_parent(&path)) {
             return Err((path, error));
         }
-        warn!(commands = self.count, file = %path.display(), "Saved the skipped commands of the AOF");
+        warn!(commands = self.count, file = %path.display(), "Saved the skipped commands of the AOF; compare any replicas with `almandine verify`");
         Ok(())
     }
 

@@ -33,6 +33,8 @@ pub(super) struct Continuity {
     /// The offset at which each file was taken to start.
     starts: Vec<Option<u64>>,
     has_gap: bool,
+    /// See [`Continuity::record_skipped_command`].
+    is_history_void: bool,
 }
 
 impl Continuity {
@@ -46,6 +48,7 @@ impl Continuity {
             preamble: 0,
             starts: Vec::new(),
             has_gap: false,
+            is_history_void: false,
         }
     }
 
@@ -95,6 +98,13 @@ impl Continuity {
         self.expected = self.ids.contains(&id).then_some(offset);
     }
 
+    /// Records that the dataset is not what its offset stands for. A standalone node then gives up its history, so that
+    /// its replicas resync. A member keeps it: its replicas may have stopped at that command, and must not be promoted
+    /// in its place.
+    pub(super) fn record_skipped_command(&mut self) {
+        self.is_history_void |= !self.can_resync;
+    }
+
     /// Records that the current file has `length` valid bytes.
     pub(super) fn finish_file(&mut self, length: u64) {
         self.offset = self
@@ -112,7 +122,7 @@ impl Continuity {
         for (increment, start) in increments.zip(self.starts.iter().rev()) {
             increment.start_offset = *start;
         }
-        if self.has_gap {
+        if self.has_gap || self.is_history_void {
             manifest.id_spans.clear();
             manifest.coverage = Coverage::Behind;
         }

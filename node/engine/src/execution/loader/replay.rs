@@ -104,6 +104,7 @@ impl Loader {
                     self.conflicts.skip(failure, self.access).map_err(|cause| {
                         refusal(format!("{error}, and cannot be saved to a file: {cause}"))
                     })?;
+                    self.continuity.record_skipped_command();
                 }
                 self.requests += 1;
             }

@@ -128,14 +128,21 @@ fn a_replica_forgets_idle_producers() {
 }
 
 #[test]
-fn a_high_limit_of_idempotent_ids_does_not_journal_the_whole_stream() {
-    let mut pair = Pair::new();
-    pair.write("CONFIG SET stream-idmp-maxsize 20000");
-    pair.write(&format!("XADD orders * n {}", "x".repeat(10_000)));
-    pair.primary.line("XADD orders IDMP p a * n 1");
-    let journal = pair.primary.take_journal();
-    assert!(journal.len() < 1000);
-    pair.replica.apply_stream(&journal).expect("a replay");
+fn a_high_limit_of_idempotent_ids_is_journalled_as_earlier_releases_accept_it() {
+    for (bytes, limit) in [(10, 20_000), (2_000_000, 10_000)] {
+        let mut pair = Pair::new();
+        pair.write("CONFIG SET stream-idmp-maxsize 20000");
+        pair.write(&format!("XADD orders * n {}", "x".repeat(bytes)));
+        pair.write("EXPIRE orders 100");
+        pair.primary.line("XADD orders IDMP p a * n 1");
+        let journal = pair.primary.take_journal();
+        assert!(journal.len() < 1000);
+        assert!(!String::from_utf8_lossy(&journal).contains("\n20000\r"));
+        pair.replica.apply_stream(&journal).expect("a replay");
+        pair.write("XADD orders * n 2");
+        let info = pair.replica.line("XINFO STREAM orders").elements();
+        assert!(info.expect("fields").contains(&Value::Integer(limit)));
+    }
 }
 
 #[test]

@@ -73,7 +73,7 @@ pub(crate) struct TestNode {
     pub(crate) now_ms: i64,
 }
 
-fn session(id: u64) -> Session {
+fn session(id: u64, node: &Node) -> Session {
     let identity = Identity {
         id,
         peer: "127.0.0.1:50000".into(),
@@ -81,7 +81,10 @@ fn session(id: u64) -> Session {
         fd: 7,
         worker: 0,
     };
-    Session::new(Arc::new(Client::new(identity, None)), Login::internal())
+    Session::new(
+        Arc::new(Client::new(identity, None)),
+        Login::new(&node.accounts),
+    )
 }
 
 fn parse(buffer: &[u8]) -> Batch {
@@ -121,8 +124,8 @@ impl TestNode {
         });
         TestNode {
             engine: Engine::new(node.clone(), Rc::default(), node.seed),
+            session: session(1, &node),
             node,
-            session: session(1),
             transfers,
             offset: 0,
             snapshot: Vec::new(),
@@ -172,8 +175,9 @@ impl TestNode {
             }
         };
         let out = self.session.spliced.split_off(&mut out, 0);
-        if stop == Stop::Blocked {
-            self.session = session(self.session.id() + 1);
+        // After BACKUP REPLAY, no key would expire for as long as this client stays.
+        if stop == Stop::Blocked || request[0] == b"BACKUP" {
+            self.session = session(self.session.id() + 1, &self.node);
         }
         while self.engine.core.has_suspended_script() {
             self.tick();
@@ -319,7 +323,7 @@ impl TestNode {
 
     /// Returns the names, aliases and added fields of the search indexes.
     pub(crate) fn indexes(&mut self) -> Vec<Value> {
-        self.session = session(self.session.id() + 1);
+        self.session = session(self.session.id() + 1, &self.node);
         let queries = [
             "FT._LIST",
             "FT.ALIASLIST i",

@@ -4,7 +4,6 @@
 //! lookups therefore never hide an expired element: they remove it, and the removal is journalled before the command.
 
 use super::Db;
-use super::field_expiry::fields_of;
 use crate::collection::with_collections;
 use crate::entry::Entry;
 use crate::zset::{LiveScores, LiveZset};
@@ -69,15 +68,13 @@ impl Db {
     /// `None` if all have expired.
     pub fn set_to_pop(&mut self, key: &[u8]) -> Result<Option<&mut Set>, WrongType> {
         self.expire_due_fields(key);
-        self.save_before_write(key);
         let now_ms = self.now_ms;
-        let Some(entry) = self.entry_for_write(key) else {
+        let Some(set) = self.value_mut(key, Entry::set_mut)? else {
             return Ok(None);
         };
-        if let Some(fields) = fields_of(entry) {
-            fields.set_clock(now_ms);
+        if let Some(members) = set.backing_hash_mut() {
+            members.set_clock(now_ms);
         }
-        let set = entry.set_mut().ok_or(WrongType)?;
         Ok(Some(set).filter(|set| set.live_len() > 0))
     }
 

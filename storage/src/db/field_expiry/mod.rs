@@ -132,7 +132,7 @@ fn earliest(hashes: &Tree<Record>) -> Option<i64> {
 }
 
 /// Returns the hash that stores an entry's field TTLs, if any.
-pub(super) fn fields_of(entry: &mut Entry) -> Option<&mut Hash> {
+fn fields_of(entry: &mut Entry) -> Option<&mut Hash> {
     match entry.kind() {
         Kind::Hash => entry.hash_mut(),
         Kind::Set => entry.set_mut()?.backing_hash_mut(),

@@ -107,7 +107,11 @@ fn judges_an_aof_like_startup_without_repairing_it() {
     for (damage, reason) in [
         ("garbage\r\n", "bad format at offset 27"),
         ("\0\0", "complete commands follow it"),
-        ("*2\r\n$4\r\nLPOP\r\n$1\r\nk\r\n", "WRONGTYPE"),
+        ("*2\r\n$6\r\nNOSUCH\r\n$1\r\nk\r\n", "NOSUCH"),
+        (
+            "*3\r\n$6\r\nINCRBY\r\n$1\r\nn\r\n$1\r\nx\r\n",
+            "not an integer",
+        ),
     ] {
         dir.write("appendonly.aof", &format!("{SET}{damage}{SET}"));
         assert_check(&dir, "a.conf --data", 1, reason);
@@ -116,6 +120,14 @@ fn judges_an_aof_like_startup_without_repairing_it() {
         assert_check(&dir, ".", 1, reason);
         fs::remove_dir_all(dir.path("appendonlydir")).unwrap();
     }
+    let conflict = "*2\r\n$4\r\nLPOP\r\n$1\r\nk\r\n";
+    dir.write("appendonly.aof", &format!("{SET}{conflict}{SET}"));
+    assert_check(
+        &dir,
+        "a.conf --data",
+        0,
+        "would skip a command for the key \"k\"",
+    );
 }
 
 #[test]

@@ -174,7 +174,7 @@ const RISKS: &[Risk] = &[
     ),
     (
         |it| it.vitals.has_healed_mismatch,
-        "a resync has replaced data that differed from the primary's on",
+        "the data differed from the primary's, and is equal again, on",
         "Check the node's quarantine for keys that the primary lacks, then run REPLCONF VERIFY DISMISS on it.",
     ),
 ];

@@ -4,7 +4,9 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use almandine_tests::cluster::Cluster;
+use almandine_tests::golden::copy_tree;
 use almandine_tests::resp::Value;
+use almandine_tests::sys::Tmpfs;
 
 use crate::fixture::{run, start_group, wait_for_status, wait_until_healthy, with_role};
 use crate::verify::{quarantined_keys, wait_for_mismatch, write};
@@ -51,9 +53,7 @@ fn both_replicas_heal_and_the_alert_lasts_until_it_is_dismissed() {
         let nodes = status["nodes"].as_array();
         nodes.is_some_and(|nodes| nodes.iter().all(|node| node["state"] == "up"))
             && status["health"] == "degraded"
-            && status["warnings"]
-                .to_string()
-                .contains("a resync has replaced")
+            && status["warnings"].to_string().contains("is equal again")
     });
     group.wait("a write", |group| {
         !group.call(primary, "SET d 4").is_error()
@@ -115,6 +115,32 @@ fn a_replica_that_cannot_quarantine_keeps_its_data_and_replicates() {
     fs::remove_file(obstacle).expect("a file");
     wait_for_mismatch(&group, replica, "healed");
     assert_eq!(quarantined_keys(&group, replica), [5]);
+}
+
+#[test]
+fn a_replica_whose_resync_does_not_fit_keeps_its_data_and_replicates() {
+    let (mut group, primary, replicas) = group(2, "--appendonly yes --rdbcompression no");
+    group.allow_warning("Cannot heal");
+    let replica = replicas[0];
+    write(&group, primary, &["SETRANGE large 4000000 x"]);
+    // The AOF is small, and the snapshot that is to become its base is not.
+    group.kill(replica);
+    let files = group.dir(replica).path("appendonlydir");
+    let original = group.dir(replica).path("original");
+    copy_tree(&files, &original);
+    let Some(_volume) = Tmpfs::mount_if_permitted(&files, 3_000_000) else {
+        return;
+    };
+    copy_tree(&original, &files);
+    group.restart(replica).expect("the node restarts");
+    wait_until_healthy(group.port(primary), 2);
+    group.write_on_replica(replica, &["SET only-here v"]);
+    group.wait("an attempt", |group| {
+        group.node(replica).log().contains("Cannot heal")
+    });
+    write(&group, primary, &["DEL large", "MSET d 4 e 5"]);
+    wait_for_mismatch(&group, replica, "healed");
+    assert_eq!(quarantined_keys(&group, replica), [6]);
 }
 
 #[test]

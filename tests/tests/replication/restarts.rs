@@ -280,3 +280,32 @@ fn replica_follows_a_primary_that_lost_data_and_quarantines_that_data() {
         Value::bulk("1")
     );
 }
+
+#[test]
+fn only_a_replica_without_persistence_follows_if_it_cannot_quarantine() {
+    let mut primary = TestNode::start();
+    primary.allow_lost_links();
+    let replicas = ["", "3600 1"].map(|save| {
+        let mut replica = TestNode::start_with(&["--save", save]);
+        replica.allow_lost_links();
+        replica.allow_warning("quarantine");
+        std::fs::write(replica.dir().join("quarantine"), "").expect("an obstacle");
+        replicate_from(&replica, primary.address());
+        replica
+    });
+    primary.client().line("SET only-copy 1").expect("a reply");
+    replicas.iter().for_each(|it| assert_same(&primary, it));
+    primary.restart(&["--dbfilename", "absent.rdb"]);
+    let [cache, store] = &replicas;
+    assert_same(&primary, cache);
+    assert!(cache.log().contains("this node persists nothing"));
+    let mut client = store.client();
+    assert!(wait_until(TIMEOUT, || store
+        .log()
+        .contains("cannot quarantine")));
+    assert_eq!(client.line("DBSIZE").expect("a reply"), Value::Integer(1));
+    client
+        .line("CONFIG SET quarantine-max-bytes 0")
+        .expect("a reply");
+    assert_same(&primary, store);
+}

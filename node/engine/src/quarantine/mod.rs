@@ -183,7 +183,8 @@ impl Quarantine {
     }
 
     /// Removes and returns the oldest files of one format until the rest fit in `max_bytes`, always keeping the newest.
-    /// Formats are counted separately, so that a few commands never displace a snapshot.
+    /// Formats are counted separately, so that a few commands never displace a snapshot. The largest snapshot is not
+    /// counted while it is over twice the size of the newest.
     ///
     /// # Errors
     /// Returns any I/O error.
@@ -196,6 +197,15 @@ impl Quarantine {
         };
         let newest = files.last().map(has_keys);
         files.retain(|file| Some(has_keys(file)) == newest);
+        // A primary that keeps restarting empty must not displace the only copy of what it first lost.
+        let newest_bytes = files.last().map_or(0, |file| file.bytes);
+        let largest = (0..files.len()).max_by_key(|&index| files[index].bytes);
+        if let Some(index) = largest
+            && format == FileFormat::Snapshot
+            && files[index].bytes / 2 > newest_bytes
+        {
+            files.remove(index);
+        }
         let mut bytes: u64 = files.iter().map(|file| file.bytes).sum();
         let older = files.len().saturating_sub(1);
         let mut removed = Vec::new();

@@ -242,3 +242,35 @@ fn finds_only_canonical_names() {
     }
     assert_eq!(fixture.quarantine.list().expect("list files").len(), 1);
 }
+
+#[test]
+fn small_snapshots_do_not_displace_a_large_one() {
+    let fixture = Fixture::new("large");
+    let quarantine = &fixture.quarantine;
+    for (time, (bytes, remaining)) in (0..).zip([
+        (5000, vec![5000]),
+        (600, vec![5000, 600]),
+        (700, vec![5000, 700]),
+        (4000, vec![4000]),
+    ]) {
+        let mut file = quarantine.create().expect("create file");
+        file.write(&vec![0; bytes]).expect("write file");
+        let range = DivergentRange {
+            node: "0".repeat(40),
+            replid: Id::new(time),
+            from: 0,
+            to: 1,
+        };
+        quarantine
+            .commit(file, range, FileFormat::Snapshot, time)
+            .expect("commit file");
+        quarantine
+            .shrink(FileFormat::Snapshot, 1000)
+            .expect("shrink quarantine");
+        let files = quarantine.list().expect("list files");
+        assert_eq!(
+            Vec::from_iter(files.iter().map(|file| file.bytes)),
+            remaining
+        );
+    }
+}

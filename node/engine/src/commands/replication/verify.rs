@@ -18,10 +18,7 @@ pub(super) fn verify(call: &mut NodeCall<'_>) -> CommandResult {
     } else if call.args.is(2, "resync") {
         resync(call)
     } else if call.args.is(2, "dismiss") {
-        call.services.replication().verification.dismiss();
-        call.services.effects().emit(Effect::VerificationChanged);
-        call.reply.ok();
-        Ok(())
+        dismiss(call)
     } else {
         Err(CommandError::SYNTAX)
     }
@@ -80,6 +77,17 @@ fn status(call: &mut NodeCall<'_>) {
         call.reply.bulk(&sample.key);
         call.reply.bulk(sample.kind.as_bytes());
     }
+}
+
+fn dismiss(call: &mut NodeCall<'_>) -> CommandResult {
+    // The alert is read from its file after the dataset.
+    if call.services.persistence().is_loading() {
+        return Err(CommandError::LOADING);
+    }
+    call.services.replication().verification.dismiss();
+    call.services.effects().emit(Effect::VerificationChanged);
+    call.reply.ok();
+    Ok(())
 }
 
 fn resync(call: &mut NodeCall<'_>) -> CommandResult {

@@ -282,6 +282,11 @@ impl Verification {
         lock(&self.0).file = Some(file);
     }
 
+    /// Forgets and returns the name from [`Verification::record_quarantine`].
+    pub fn take_quarantine(&self) -> Option<String> {
+        lock(&self.0).file.take()
+    }
+
     /// Records that the link is open, and that its primary answers probes.
     pub fn open_link(&self) {
         lock(&self.0).can_probe = true;

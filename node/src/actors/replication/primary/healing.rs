@@ -36,6 +36,30 @@ pub(super) async fn prepare(link: &Link) -> Result<bool, LinkError> {
     }
 }
 
+/// Handles the failure of a full resync. If it was only for healing and could not be stored, the replica resumes its
+/// primary's stream instead. It still has its data, so it gives back the space of the quarantine file.
+pub(super) async fn abandon(link: &Link, error: LinkError) -> LinkError {
+    let replication = &link.node.replication;
+    if !matches!(error, LinkError::Disk(_))
+        || replication.is_flushed_for_resync()
+        || !replication.verification.postpone_healing()
+    {
+        return error;
+    }
+    error!(%error, "Cannot heal; keeping the differing data until the next attempt");
+    if let Some(name) = replication.verification.take_quarantine() {
+        let remove = move || {
+            let quarantine = Quarantine::default();
+            let file = quarantine.find(name.as_bytes())?;
+            file.map_or(Ok(()), |file| quarantine.remove(&file))
+        };
+        if let Err(error) = run_blocking(remove).await {
+            warn!(%error, "Cannot remove the quarantine file of a postponed healing");
+        }
+    }
+    LinkError::HealingPostponed
+}
+
 async fn save(link: &Link) -> Result<(), LinkError> {
     remove_repeats(&link.node)
         .await

@@ -152,6 +152,8 @@ pub(super) enum LinkError {
     Rewinding,
     /// The data differs from the primary's, and must be quarantined before the full resync that is due.
     Differs,
+    /// The resync that was to end a mismatch does not fit on the volume.
+    HealingPostponed,
     /// Closed by CLIENT KILL.
     Killed,
     /// The role has changed.
@@ -197,6 +199,7 @@ impl fmt::Display for LinkError {
             LinkError::Differs => {
                 write!(f, "the differing data is quarantined before a full resync")
             }
+            LinkError::HealingPostponed => write!(f, "the resync is postponed"),
             LinkError::Killed => write!(f, "the connection was killed"),
             LinkError::RoleChanged => write!(f, "the role has changed"),
             LinkError::ShuttingDown => write!(f, "the node is shutting down"),
@@ -397,8 +400,11 @@ impl Link {
                 info!(%id, offset, "Full resync from master");
                 let history = history.filter(|history| history.id() == id);
                 let history = history.unwrap_or_else(|| comparison.history_after(id, offset));
-                full_resync::receive(self, &mut connection, (history, offset), Some(preserved))
-                    .await?;
+                let received =
+                    full_resync::receive(self, &mut connection, (history, offset), Some(preserved));
+                if let Err(error) = received.await {
+                    return Err(healing::abandon(self, error).await);
+                }
                 info!("MASTER <-> REPLICA sync: Finished with success");
                 self.node.effects.emit(Effect::VerificationChanged);
                 (offset, true)

@@ -14,7 +14,7 @@ use almandine_engine::node::Node;
 use almandine_engine::process::moment::now_ms;
 use almandine_engine::quarantine::{DivergentRange, FileFormat, Outcome, Quarantine};
 use tokio::sync::{mpsc, oneshot};
-use tracing::{info, warn};
+use tracing::{error, info, warn};
 
 use super::comparison::Comparison;
 use super::{Link, LinkError, rewind};
@@ -55,6 +55,26 @@ pub(super) async fn preserve(
         }
         Safeguard::Refuse | Safeguard::Quarantine => {}
     }
+    match save_divergent(link, comparison, divergence).await {
+        Err(LinkError::Quarantine(error)) if is_cache(&link.node) => {
+            error!(%error, "Cannot quarantine data that the primary lacks; discarding it, because this node persists nothing");
+        }
+        result => result?,
+    }
+    Ok(preserved)
+}
+
+/// Whether the node is standalone and configured to lose its data at any restart. It may have no writable volume.
+fn is_cache(node: &Node) -> bool {
+    let params = node.params();
+    node.cluster.is_none() && !params.appendonly && params.save.is_empty()
+}
+
+async fn save_divergent(
+    link: &Link,
+    comparison: &Comparison,
+    divergence: Divergence,
+) -> Result<(), LinkError> {
     let range_after = |from| DivergentRange {
         node: node_name(&link.node),
         replid: comparison.history.id(),
@@ -79,7 +99,7 @@ pub(super) async fn preserve(
     {
         save_snapshot(link, range).await?;
     }
-    Ok(preserved)
+    Ok(())
 }
 
 async fn loses_data(link: &Link, divergence: Divergence) -> Result<bool, LinkError> {

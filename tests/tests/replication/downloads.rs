@@ -14,7 +14,6 @@ use crate::slow::rewrite;
 /// Together 32 MB, which is more than a stalled link buffers in memory.
 const KEYS: usize = 3200;
 const VALUE_BYTES: usize = 10_000;
-const CANNOT_SPILL: &str = "Cannot spill a snapshot";
 
 /// A download that reads nothing until it is finished.
 struct Download {
@@ -145,10 +144,22 @@ fn a_full_tier_accepts_writes_during_a_stalled_download() {
 }
 
 #[test]
-fn a_download_that_cannot_be_spilled_gives_way() {
+fn a_download_exceeds_the_spill_limit_when_the_node_would_wait() {
     let dir = Directory::new();
     let mut node = start(&dir, "--repl-spill-limit 1mb");
-    node.allow_warning(CANNOT_SPILL);
+    node.allow_warning("Cannot spill a snapshot");
+    let needs: [fn(&TestNode); 2] = [sync_replica, |node| fill(node, "key", 'b')];
+    for need in needs {
+        let download = Download::start(&node);
+        need(&node);
+        download.assert_complete();
+    }
+}
+
+#[test]
+fn a_download_that_cannot_be_spilled_gives_way() {
+    let dir = Directory::new();
+    let node = start(&dir, "--repl-spill-limit 0");
     ok(&node, "SETRANGE large 30000000 x");
     let needs: [fn(&TestNode); 4] = [
         sync_replica,

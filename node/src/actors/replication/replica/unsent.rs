@@ -105,7 +105,10 @@ impl UnsentSnapshot {
             self.needed_at = Some(Instant::now());
         }
         let limit = link.node.params().repl_spill_limit;
-        let Err(error) = self.spill(link, limit).await else {
+        // The alternative is to close the download, so that no backup of a larger dataset might ever finish.
+        let may_exceed = limit > 0 && urgency != Urgency::Wanted && link.replica.is_download();
+        let allowed = if may_exceed { u64::MAX } else { limit };
+        let Err(error) = self.spill(link, allowed).await else {
             return Ok(());
         };
         if urgency == Urgency::Critical

@@ -88,3 +88,22 @@ impl Machine {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::state::encode;
+
+    #[test]
+    fn the_messages_of_cluster_version_8_keep_their_bytes() {
+        let messages = [
+            Body::SlotsTaken {
+                join_seq: 7,
+                slots: SlotSet::full(),
+            },
+            Body::SlotsKept(SlotSet::full()),
+        ];
+        let golden = include_bytes!("../../../tests/data/golden/slot-claims-8.msgpack");
+        assert_eq!(encode(&messages), golden);
+    }
+}

@@ -14,6 +14,7 @@
 //! ```
 
 mod disk;
+mod healing;
 mod host;
 mod keys;
 mod operations;

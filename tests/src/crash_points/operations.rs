@@ -8,7 +8,7 @@ use super::host::Host;
 use super::keys::{self, Key, Promise};
 use super::steps::Fault;
 use super::trial::{Done, Mode, OTHER_DB, Persistence, Setting, Trial};
-use super::{reshapes, search};
+use super::{healing, reshapes, search};
 use crate::golden;
 use crate::process::{Directory, Server, ServerBuilder, ServerProcess};
 use crate::sys::intercept::Scope;
@@ -69,6 +69,7 @@ pub(super) const OPERATIONS: &[Operation] = &[
         finish: check_quarantine,
         ..on_shard("quarantine", is_replicated, rejoin)
     },
+    healing::HEALING,
     on_shard("promotion", is_replicated, promote),
     on_shard("switchover", is_replicated, |it| it.switch_over(1)),
     Operation {
@@ -120,7 +121,7 @@ pub(super) fn is_replicated(setting: Setting) -> bool {
     setting.mode != Mode::Standalone
 }
 
-fn start_with_writer(trial: &mut Trial) -> Done {
+pub(super) fn start_with_writer(trial: &mut Trial) -> Done {
     trial.start_shard()?;
     trial.start_writer();
     Ok(())
@@ -270,7 +271,7 @@ fn await_syncs(trial: &mut Trial, counter: &str, cause: fn(&mut Trial) -> Done) 
     trial.settle()
 }
 
-fn diverged_key() -> Key {
+pub(super) fn diverged_key() -> Key {
     Key::new("diverged", 0, OTHER_DB)
 }
 
@@ -321,8 +322,8 @@ fn rejoin(trial: &mut Trial) -> Done {
     trial.settle()
 }
 
-/// Uses the former primary's quarantine files as the manual says. They must bring back the write, in its database.
-fn check_quarantine(trial: &mut Trial) -> Done {
+/// Uses a node's quarantine files as the manual says. Returns whether they bring back the diverged key, in its database.
+pub(super) fn is_quarantined(host: &Host) -> Result<bool, String> {
     let key = diverged_key();
     let elsewhere = Key {
         db: 0,
@@ -333,7 +334,7 @@ fn check_quarantine(trial: &mut Trial) -> Done {
         (elsewhere, Promise::Absent),
     ];
     let mut is_found = false;
-    for entry in fs::read_dir(trial.nodes[0].path("quarantine"))
+    for entry in fs::read_dir(host.path("quarantine"))
         .into_iter()
         .flatten()
         .flatten()
@@ -365,6 +366,12 @@ fn check_quarantine(trial: &mut Trial) -> Done {
         is_found |=
             found.map_err(|error| format!("after replaying the quarantine file, {error}"))?[0];
     }
+    Ok(is_found)
+}
+
+fn check_quarantine(trial: &mut Trial) -> Done {
+    let key = diverged_key();
+    let mut is_found = is_quarantined(&trial.nodes[0])?;
     // If the former primary has the latest snapshot when all nodes restart, its write is part of the dataset again.
     let primary = trial.settled_shards()?[0].nodes[0];
     if primary == 0 && has_snapshots(trial.setting) {

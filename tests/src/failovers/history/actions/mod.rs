@@ -14,7 +14,8 @@ use almandine_storage::Rng;
 
 use super::clients::{Workload, pause};
 use super::deployment::{Deployment, poll, retry};
-use crate::cluster::ClusterMode;
+use crate::cluster::{Cluster, ClusterMode};
+use crate::failovers::fixture::TIMEOUT;
 use crate::process::{LinkFault, StartError};
 use crate::resp::Value;
 
@@ -58,6 +59,8 @@ pub enum Action {
     LoseTail,
     /// A copy of a node's directory is started next to the node.
     Clone,
+    /// The replicas get a key that their primary lacks; a node may be killed while they heal.
+    Diverge,
     /// A slot moves atomically to another shard and back; its source or target may be killed or partitioned.
     Migrate,
     /// CLUSTER LAYOUT SET shrinks the cluster by one shard, and then grows it back.
@@ -66,7 +69,7 @@ pub enum Action {
 
 impl Action {
     /// Every action, with its name on the command line.
-    const NAMES: [(Action, &'static str); 15] = [
+    const NAMES: [(Action, &'static str); 16] = [
         (Action::Kill, "kill"),
         (Action::Pause, "pause"),
         (Action::Partition, "partition"),
@@ -80,6 +83,7 @@ impl Action {
         (Action::AddReplica, "add-replica"),
         (Action::LoseTail, "lose-tail"),
         (Action::Clone, "clone"),
+        (Action::Diverge, "diverge"),
         (Action::Migrate, "migrate"),
         (Action::Layout, "layout"),
     ];
@@ -145,6 +149,7 @@ impl Operator<'_> {
             Action::AddReplica => self.add_replica(target)?,
             Action::LoseTail => self.lose_tail(target.primary)?,
             Action::Clone => self.run_copy(target.victim)?,
+            Action::Diverge => self.diverge(target)?,
             Action::Migrate => self.migrate(target)?,
             Action::Layout => self.change_layout()?,
         }
@@ -377,6 +382,43 @@ impl Operator<'_> {
             self.deployment.nodes().thaw(number);
         }
         Ok(())
+    }
+
+    fn diverge(&mut self, target: Target) -> Result<(), String> {
+        let key = format!(
+            "{{{}}}:{}",
+            self.workload.tag(target.shard),
+            self.rng.bits()
+        );
+        let line = format!("DEBUG REPLICATE SET {key} extra");
+        self.deployment.note(line.clone());
+        self.deployment.nodes().try_call(target.primary, &line)?;
+        let members = self.deployment.fixture.members(target.shard).to_vec();
+        let mismatches = |nodes: &Cluster| {
+            let numbers = members.iter();
+            Vec::from_iter(numbers.map(|&number| nodes.group_field(number, "replica_mismatch")))
+        };
+        let nodes = self.deployment.nodes();
+        if !poll(TIMEOUT, || {
+            mismatches(nodes)
+                .iter()
+                .any(|it| it == "key-counts" || it == "healed")
+        }) {
+            return Err("no replica reports the mismatch".to_owned());
+        }
+        if self.rng.below(3) > 0 {
+            self.pause_randomly(PAUSE_MAX_MS);
+            self.crash(target.victim)?;
+        }
+        self.deployment.wait_until_recovered()?;
+        let nodes = self.deployment.nodes();
+        if !poll(TIMEOUT, || {
+            mismatches(nodes).iter().all(|it| it != "key-counts")
+        }) {
+            return Err("a replica does not heal".to_owned());
+        }
+        let mut numbers = members.iter();
+        numbers.try_for_each(|&number| self.command(number, "REPLCONF VERIFY DISMISS"))
     }
 
     /// Briefly runs a second node from a copy of node `number`'s directory. The original nodes must keep acknowledging

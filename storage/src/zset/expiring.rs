@@ -137,7 +137,8 @@ impl Zset {
         }
     }
 
-    pub(crate) fn has_ttls(&self) -> bool {
+    /// Returns whether any member has a TTL.
+    pub fn has_ttls(&self) -> bool {
         self.ttls().is_some_and(|ttls| !ttls.is_empty())
     }
 

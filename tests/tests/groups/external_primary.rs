@@ -4,7 +4,9 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use almandine_tests::cluster::Cluster;
-use almandine_tests::process::{Server, ServerBuilder, ServerProcess, wait_until};
+use almandine_tests::process::{
+    Directory, Server, ServerBuilder, ServerProcess, TestNode, Tool, wait_until,
+};
 use almandine_tests::resp::{Client, Value, info_field};
 
 use crate::fixture::{
@@ -42,7 +44,10 @@ fn replicate_from(group: &Cluster, primary: usize, server: &ServerProcess) {
         })
     });
     assert!(all_linked, "{}", group.logs());
-    assert_eq!(group.group_field(primary, "group_state"), "following");
+    // The links do not depend on the failure detector, which may still be waiting for the voters.
+    group.wait("the state", |group| {
+        group.group_field(primary, "group_state") == "following"
+    });
     // FAILOVER only accepts a replica that has acknowledged its full resync.
     let is_online = wait_until(TIMEOUT, || {
         let info = server.client().line("INFO replication").ok();
@@ -321,4 +326,33 @@ fn group_follows_a_restarted_source_unless_its_data_is_older() {
     for number in group.running() {
         assert!(group.node(number).log().contains("Quarantined writes"));
     }
+}
+
+#[test]
+fn a_following_group_is_backed_up_whatever_the_state_of_its_source() {
+    let mut source = start_external(Server::Almandine);
+    let (group, primary) = following_group(2, &source);
+    let dir = Directory::new();
+    let run = |verb: &str, name: &str, port: u16| {
+        let path = dir.path(name).display().to_string();
+        Tool::almandine()
+            .args([verb, &path, "--node", &port.to_string()])
+            .run(b"")
+    };
+    let check = |name: &str| {
+        run("backup", name, group.port(primary)).success();
+        let target = TestNode::start();
+        run("restore", name, target.address().port()).success();
+        let kept = target.client().line("GET kept").expect("a reply");
+        assert_eq!(kept, Value::bulk("1"));
+    };
+    check("linked");
+    let refused = run("restore", "linked", group.port(primary));
+    assert!(refused.err.contains("REPLICAOF NO ONE"), "{refused:?}");
+    restart_empty(&mut source);
+    wait_for_refusal(&group, "unrelated");
+    check("refused");
+    drop(source);
+    group.call_ok(primary, "REPLICAOF 127.0.0.1 1");
+    check("down");
 }

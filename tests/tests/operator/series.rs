@@ -103,6 +103,15 @@ fn delete_all(node: &TestNode) {
     call(node, &["EVAL", script, "0"]);
 }
 
+fn await_dropped_history(node: &TestNode) {
+    assert!(wait_until(TIMEOUT, || {
+        let info = call(node, &["INFO", "replication"])
+            .text()
+            .unwrap_or_default();
+        info_field(&info, "repl_backlog_active") == Some("0")
+    }));
+}
+
 /// Returns a node with 2,000 keys, and a series with one backup of it.
 fn backed_up(args: &[&str]) -> (TestNode, Series) {
     let mut node = start_node(args);
@@ -152,11 +161,108 @@ fn deployments_that_share_a_series_prune_only_their_backups() {
 }
 
 #[test]
-fn a_node_that_was_rebuilt_at_its_address_is_another_deployment() {
+fn the_backup_before_a_restart_without_files_is_held() {
     let (mut node, series) = backed_up(&["--save", ""]);
     node.restart(&[]);
     fill(&node, "other", 3000);
+    series.assert_held(port(&node), "a shard lost its data");
+}
+
+#[test]
+fn a_new_node_at_the_same_address_is_another_deployment() {
+    let (mut node, series) = backed_up(&["--save", ""]);
+    let dir = Directory::new();
+    node.restart(&["--dir", &path(&dir, "")]);
+    fill(&node, "k", 2000);
     series.assert_held(port(&node), "another deployment");
+}
+
+/// Starts a node from a copy of the snapshot of `original`.
+fn start_clone(original: &TestNode, dir: &Directory) -> TestNode {
+    call(original, &["SAVE"]);
+    fs::copy(original.dir().join("dump.rdb"), dir.path("dump.rdb")).expect("a copy");
+    TestNode::start_in(dir, &[])
+}
+
+fn start_detached_replica(original: &TestNode, series: &Series) -> TestNode {
+    let mut replica = start_node(&[]);
+    replica.allow_lost_links();
+    call(
+        &replica,
+        &["REPLICAOF", "127.0.0.1", &port(original).to_string()],
+    );
+    assert!(wait_until(TIMEOUT, || {
+        call(&replica, &["DBSIZE"]) == Value::Integer(2000)
+    }));
+    series.back_up(port(original), "--keep 2", 2);
+    call(original, &["INCR", "k1"]);
+    call(original, &["WAIT", "1", "0"]);
+    call(&replica, &["REPLICAOF", "NO", "ONE"]);
+    replica
+}
+
+#[test]
+fn a_clone_never_prunes_the_backups_of_its_original() {
+    for is_replica in [false, true] {
+        let (original, series) = backed_up(&["--appendonly", "yes"]);
+        let dir = Directory::new();
+        let clone = if is_replica {
+            start_detached_replica(&original, &series)
+        } else {
+            series.back_up(port(&original), "--keep 2", 2);
+            start_clone(&original, &dir)
+        };
+        let own = series.backups();
+        call(&clone, &["SET", "k1", "anonymised"]);
+        let output = series.back_up(port(&clone), "--keep 1", 3);
+        assert!(output.err.contains("may be clones"), "{output:?}");
+        series.back_up(port(&clone), "--keep 1", 4);
+        series.back_up(port(&original), "--keep 14", 5);
+        series.age_by(3 * DAY);
+        let output = series.back_up(port(&clone), "--keep 1", 4);
+        assert!(output.err.contains("another deployment"), "{output:?}");
+        assert_eq!(series.backups()[..2], own);
+    }
+}
+
+#[test]
+fn a_node_that_has_moved_prunes_once_the_original_has_missed_its_backups() {
+    let (original, series) = backed_up(&[]);
+    let dir = Directory::new();
+    let moved = start_clone(&original, &dir);
+    for (days, remaining) in [(0, 2), (1, 3), (0, 3), (1, 1)] {
+        series.age_by(days * DAY);
+        series.back_up(port(&moved), "--keep 1", remaining);
+        let restore = run(port(&moved), &series.line("restore", "--replace"));
+        assert!(restore.succeeded(), "{restore:?}");
+        assert_eq!(restore.err.contains("may be clones"), remaining > 1);
+    }
+}
+
+#[test]
+fn routine_flushes_hold_only_the_last_two_backups_and_any_larger_one() {
+    let (node, series) = backed_up(&[]);
+    let larger = series.backups().remove(0);
+    for (round, remaining) in [2, 3, 4, 4, 4].into_iter().enumerate() {
+        call(&node, &["FLUSHDB"]);
+        fill(&node, &format!("round{round}:"), 500);
+        series.back_up(port(&node), "--keep 1", remaining);
+    }
+    assert!(larger.exists());
+}
+
+#[test]
+fn a_restart_with_other_keys_and_no_history_continues_the_series() {
+    let (mut node, series) = backed_up(&["--repl-backlog-ttl", "1"]);
+    await_dropped_history(&node);
+    delete_all(&node);
+    fill(&node, "next", 2000);
+    call(&node, &["SAVE"]);
+    node.restart(&[]);
+    series.back_up(port(&node), "--keep 1", 2);
+    series.back_up(port(&node), "--prune --keep 1", 2);
+    let restore = run(port(&node), &series.line("restore", "--replace"));
+    assert!(restore.succeeded(), "{restore:?}");
 }
 
 #[test]
@@ -258,14 +364,6 @@ fn restarts_of_a_standalone_node_do_not_stop_pruning() {
     series.back_up(port(&node), "--keep 1", 1);
 
     let (mut node, series) = backed_up(&["--repl-backlog-ttl", "1"]);
-    let await_dropped_history = |node: &TestNode| {
-        assert!(wait_until(TIMEOUT, || {
-            let info = call(node, &["INFO", "replication"])
-                .text()
-                .unwrap_or_default();
-            info_field(&info, "repl_backlog_active") == Some("0")
-        }));
-    };
     await_dropped_history(&node);
     delete_all(&node);
     fill(&node, "next", 2000);
@@ -292,6 +390,8 @@ fn replacing_every_node_of_a_group_does_not_stop_pruning() {
     group.wait_for_exit(0);
     assert_eq!(with_role(&group, "master"), [added]);
     group.call_ok(added, "RENAME k other");
+    series.back_up(group.port(added), "--keep 1", 2);
+    series.age_by(2 * DAY);
     series.back_up(group.port(added), "--keep 1", 1);
 }
 
@@ -327,6 +427,7 @@ fn manifests_without_an_origin_are_matched_by_their_snapshots() {
         let fields = manifest.as_object_mut().expect("an object");
         fields.retain(|name, _| name != "origin" && name != "sample");
     });
+    series.age_by(2 * DAY);
     node.restart(&[]);
     series.back_up(port(&node), "--keep 1", 2);
     assert!(foreign.exists());
@@ -397,4 +498,35 @@ fn a_recording_is_held_if_it_has_the_only_copy_of_flushed_keys() {
     )
     .success();
     assert_eq!(call(&node, &["DBSIZE"]), Value::Integer(10));
+}
+
+#[test]
+fn a_sorted_set_whose_members_have_expired_does_not_fail_a_restore() {
+    let node = start_node(&[]);
+    call(&node, &["ZADD", "z", "1", "a"]);
+    call(&node, &["ZPEXPIRE", "z", "1500", "MEMBERS", "1", "a"]);
+    let series = Series::new();
+    series.back_up(port(&node), "--keep 1", 1);
+    assert!(wait_until(TIMEOUT, || {
+        call(&node, &["DBSIZE"]) == Value::Integer(0)
+    }));
+    run(port(&node), &series.line("restore", "")).success();
+}
+
+#[test]
+fn a_recorded_write_that_conflicts_with_the_data_is_named_and_skipped() {
+    let mut node = start_node(&["--enable-debug-command", "yes"]);
+    node.allow_lost_links();
+    let series = Series::new();
+    series.record(&node, || {
+        call(&node, &["DEBUG", "REPLICATE", "RENAME", "draft", "ranking"]);
+        call(&node, &["SET", "last", "1"]);
+    });
+    let target = start_node(&[]);
+    let output = run(port(&target), &series.line("restore", "--until latest"));
+    assert!(
+        output.succeeded() && output.err.contains("key \"draft\""),
+        "{output:?}"
+    );
+    assert_eq!(call(&target, &["GET", "last"]), Value::bulk("1"));
 }

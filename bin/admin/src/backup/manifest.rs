@@ -6,6 +6,7 @@ use almandine_cluster::slot::{SLOTS, SlotSet};
 use anyhow::{Context, Result, ensure};
 use serde::{Deserialize, Serialize};
 
+use super::origin::Kinship;
 use super::recording::Position;
 use super::sample::Sample;
 use super::{Origin, Settings};
@@ -110,11 +111,11 @@ impl Manifest {
                 .iter()
                 .any(|process| process.address == file.source)
         };
-        let is_same = self
-            .origin
-            .as_ref()
-            .and_then(|origin| origin.is_same(running));
-        is_same.unwrap_or_else(|| self.files.iter().any(is_member))
+        match self.origin.as_ref().map(|origin| origin.kinship(running)) {
+            Some(Kinship::Same | Kinship::Related) => true,
+            Some(Kinship::Foreign) => false,
+            Some(Kinship::Unknown) | None => self.files.iter().any(is_member),
+        }
     }
 
     /// Completes a backup whose files are durable.

@@ -84,6 +84,10 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
     let dir = dir.with_context(|| format!("cannot back up to {root}"))?;
     let connector = flags.target.connector()?;
     let deployment = Deployment::discover(&connector, &connector.seed)?;
+    ensure!(
+        !(flags.follow && deployment.follows_external_primary()),
+        "the group replicates from another server, so only a backup without --follow is possible"
+    );
     if flags.dry_run {
         return dry_run(&connector, &deployment, &dir);
     }
@@ -113,7 +117,7 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
 }
 
 fn dry_run(connector: &Connector, deployment: &Deployment, dir: &Location) -> Result<()> {
-    deployment.check_all_slots_served()?;
+    deployment.check_all_slots_readable()?;
     for primary in deployment.primaries() {
         Ownership::read(connector, &primary.address, deployment.mode)?;
         Download::check_permitted(connector, &primary.address)?;

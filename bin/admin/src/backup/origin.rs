@@ -21,6 +21,8 @@ pub(crate) struct Origin {
 pub(super) struct Process {
     pub(super) address: String,
     pub(super) run_id: String,
+    /// Missing for releases up to 0.4.0.
+    home: Option<Home>,
     pub(super) uptime_seconds: u64,
     /// A primary with neither an AOF nor replicas drops its replication history after `repl-backlog-ttl`.
     pub(super) drops_history: bool,
@@ -28,6 +30,48 @@ pub(super) struct Process {
     pub(super) flushes: u64,
     /// The calls of RESTORE.
     pub(super) restores: u64,
+}
+
+/// Where a node keeps its files.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Home {
+    /// Only a copy of the whole volume has the same one.
+    directory: String,
+    host: String,
+}
+
+impl Home {
+    fn parse(reply: &str) -> Option<Home> {
+        let (directory, host) = reply.split_once(' ')?;
+        Some(Home {
+            directory: directory.to_owned(),
+            host: host.to_owned(),
+        })
+    }
+}
+
+impl Process {
+    /// Whether `other` is this process, or a restart of it. Several nodes can share a directory, but not an address.
+    fn is_same_node(&self, other: &Process) -> bool {
+        self.run_id == other.run_id
+            || (self.home.is_some() && self.home == other.home && self.address == other.address)
+    }
+
+    fn shares_files(&self, other: &Process) -> bool {
+        let homes = self.home.as_ref().zip(other.home.as_ref());
+        self.is_same_node(other)
+            || homes.is_some_and(|(own, theirs)| own.directory == theirs.directory)
+    }
+}
+
+/// What the IDs in two origins prove.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kinship {
+    Same,
+    /// One may have replaced the other, or be a clone of it.
+    Related,
+    Foreign,
+    Unknown,
 }
 
 impl Origin {
@@ -55,8 +99,10 @@ impl Origin {
             let counters = Fields::parse_list(info.get(name).unwrap_or_default());
             counters.number("calls").unwrap_or(0)
         };
+        let home = optional(connection.text(&["REPLCONF", "home", "*"]))?;
         let process = Process {
             address: node.address.to_string(),
+            home: home.as_deref().and_then(Home::parse),
             run_id: info.get("run_id").context("INFO has no run_id")?.to_owned(),
             uptime_seconds: number("uptime_in_seconds"),
             drops_history: info.get("role") == Some("master")
@@ -78,13 +124,27 @@ impl Origin {
             .find(|process| process.run_id == run_id)
     }
 
-    /// Whether both are the same deployment, or `None` if their IDs leave that open.
-    pub(super) fn is_same(&self, other: &Origin) -> Option<bool> {
-        if let (Some(own), Some(theirs)) = (&self.cluster_id, &other.cluster_id) {
-            return Some(own == theirs);
+    pub(super) fn kinship(&self, other: &Origin) -> Kinship {
+        let any_pair = |test: fn(&Process, &Process) -> bool| {
+            let has_match = |own| other.processes.iter().any(|theirs| test(own, theirs));
+            self.processes.iter().any(has_match)
+        };
+        let primaries = self.processes.first().zip(other.processes.first());
+        match (&self.cluster_id, &other.cluster_id) {
+            (Some(own), Some(theirs)) if own != theirs => Kinship::Foreign,
+            (Some(_), Some(_)) if any_pair(Process::is_same_node) => Kinship::Same,
+            (Some(_), Some(_)) => Kinship::Related,
+            // Only the primary counts, because REPLICAOF NO ONE makes a separate deployment of a replica.
+            _ if primaries.is_some_and(|(own, theirs)| own.is_same_node(theirs)) => Kinship::Same,
+            _ if any_pair(Process::shares_files) => Kinship::Related,
+            _ => Kinship::Unknown,
         }
-        let is_shared = |process: &Process| other.process(&process.run_id).is_some();
-        self.processes.iter().any(is_shared).then_some(true)
+    }
+
+    /// Whether a restart of the primary would be recognised by its directory.
+    pub(super) fn has_home(&self) -> bool {
+        let primary = self.processes.first();
+        primary.is_some_and(|primary| primary.home.is_some())
     }
 
     pub(super) fn drops_history(&self) -> bool {

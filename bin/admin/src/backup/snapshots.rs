@@ -122,7 +122,7 @@ impl Backup<'_> {
 
     /// Returns the primaries that have missing slots.
     fn owners(&self) -> Result<Vec<(Address, Ownership)>> {
-        self.deployment.check_all_slots_served()?;
+        self.deployment.check_all_slots_readable()?;
         let (mut owners, mut claimed) = (Vec::new(), SlotSet::default());
         for node in self.deployment.possible_owners() {
             let own = Ownership::read(self.connector, &node.address, self.deployment.mode)?;

@@ -137,6 +137,10 @@ impl Node {
         self.param(name)?.parse().ok()
     }
 
+    fn has_latest_data(&self) -> bool {
+        self.info.as_ref().is_ok_and(has_latest_data)
+    }
+
     pub(crate) fn is_voter(&self) -> bool {
         matches!(self.vote, Some(Vote::Leader | Vote::Voter))
     }
@@ -156,6 +160,15 @@ impl Node {
                 .sum(),
         )
     }
+}
+
+fn is_following(info: &Fields) -> bool {
+    info.get("group_state") == Some("following")
+}
+
+/// Whether a primary with this INFO acts as one, or receives the stream for a group that follows another server.
+fn has_latest_data(info: &Fields) -> bool {
+    info.get("role") == Some("master") || is_following(info)
 }
 
 /// Created by [`Deployment::discover`].
@@ -179,21 +192,36 @@ impl Deployment {
         self.nodes.iter().filter(|node| !node.slots.is_empty())
     }
 
-    /// Returns the reachable nodes that act as primaries. One that is listed as a spare may just have received slots.
+    /// Returns the reachable nodes that have the latest data of a shard. One that is listed as a spare may just have
+    /// received slots.
     pub(crate) fn possible_owners(&self) -> impl Iterator<Item = &Node> {
         self.nodes.iter().filter(|node| {
-            matches!(node.role, Role::Primary | Role::Spare) && node.get("role") == Some("master")
+            matches!(node.role, Role::Primary | Role::Spare) && node.has_latest_data()
         })
     }
 
     /// Fails unless every slot belongs to a reachable node that acts as a primary.
     pub(crate) fn check_all_slots_served(&self) -> Result<()> {
+        ensure!(
+            !self.follows_external_primary(),
+            "the group replicates from another server; run REPLICAOF NO ONE on its primary first"
+        );
+        self.check_all_slots_readable()
+    }
+
+    pub(crate) fn follows_external_primary(&self) -> bool {
+        let mut infos = self.primaries().flat_map(|node| &node.info);
+        infos.any(is_following)
+    }
+
+    /// Like [`Deployment::check_all_slots_served`], but accepts a group that replicates from another server.
+    pub(crate) fn check_all_slots_readable(&self) -> Result<()> {
         for primary in self.primaries() {
             if let Err(reason) = &primary.info {
                 bail!("a primary is unreachable: {reason}");
             }
             ensure!(
-                primary.get("role") == Some("master"),
+                primary.has_latest_data(),
                 "{} is not acting as a primary",
                 primary.address
             );

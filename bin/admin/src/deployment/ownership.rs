@@ -4,7 +4,7 @@ use almandine_cluster::slot::{Slot, SlotSet};
 use anyhow::{Context, Result, ensure};
 
 use crate::client::{Address, Connector};
-use crate::deployment::Mode;
+use crate::deployment::{Mode, has_latest_data};
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Ownership {
@@ -20,10 +20,7 @@ impl Ownership {
         let mut connection = connector.connect(address)?;
         let info = connection.fields(&["INFO"])?;
         let field = |name| info.get(name).unwrap_or_default();
-        ensure!(
-            field("role") == "master",
-            "{address} is no longer a primary"
-        );
+        ensure!(has_latest_data(&info), "{address} is no longer a primary");
         let (slots, epoch) = match mode {
             Mode::Standalone | Mode::Group => {
                 ensure!(

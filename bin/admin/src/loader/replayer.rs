@@ -4,6 +4,7 @@
 
 use std::mem;
 
+use almandine_catalog::conflict::is_data_error;
 use almandine_cluster::slot::Slot;
 use anyhow::{Context, Result, bail, ensure};
 
@@ -12,8 +13,17 @@ use super::{BATCH_BYTES, Job, Loader, first_error};
 use crate::client::{Connector, in_parallel};
 use crate::deployment::Mode;
 use crate::deployment::Ownership;
+use crate::output;
 
 const REPLAY: [&str; 2] = ["BACKUP", "REPLAY"];
+/// Further conflicts are only counted.
+const NAMED_CONFLICTS_MAX: u64 = 1000;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum OnConflict {
+    Fail,
+    Skip,
+}
 
 struct Shard {
     link: Link,
@@ -27,6 +37,9 @@ pub(crate) struct Replayer {
     mode: Mode,
     shards: Vec<Shard>,
     queued_bytes: usize,
+    on_conflict: OnConflict,
+    /// The number of writes that have conflicted with the data.
+    skipped: u64,
 }
 
 impl Replayer {
@@ -54,6 +67,8 @@ impl Replayer {
             mode: loader.deployment.mode,
             shards,
             queued_bytes: 0,
+            on_conflict: OnConflict::Fail,
+            skipped: 0,
         })
     }
 
@@ -85,22 +100,50 @@ impl Replayer {
     fn flush(&mut self) -> Result<()> {
         self.queued_bytes = 0;
         let send = |shard: &mut Shard| {
+            let mut skipped = Vec::new();
             let jobs = mem::take(&mut shard.queue);
             for (job, replies) in jobs
                 .iter()
                 .zip(shard.link.execute(&Vec::from_iter(&jobs), None)?)
             {
-                if let Some(reply) = first_error(&replies) {
-                    bail!("cannot write {}: {reply}", job.label());
+                match first_error(&replies) {
+                    Some(reply)
+                        if self.on_conflict == OnConflict::Skip && is_data_error(&reply) =>
+                    {
+                        skipped.push(format!("{}: {reply}", job.label()));
+                    }
+                    Some(reply) => bail!("cannot write {}: {reply}", job.label()),
+                    None => {}
                 }
             }
-            Ok(())
+            Ok(skipped)
         };
-        in_parallel(&mut self.shards, send).into_iter().collect()
+        for skipped in in_parallel(&mut self.shards, send) {
+            for conflict in skipped? {
+                self.skipped += 1;
+                if self.skipped <= NAMED_CONFLICTS_MAX {
+                    output::notice(format!("warning: skipped a recorded write to {conflict}"));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends the snapshots. A later command that conflicts with the data is skipped, as in an AOF.
+    pub(crate) fn start_commands(&mut self) -> Result<()> {
+        self.flush()?;
+        self.on_conflict = OnConflict::Skip;
+        Ok(())
     }
 
     pub(crate) fn finish(mut self) -> Result<()> {
         self.flush()?;
+        if self.skipped > 0 {
+            output::notice(format!(
+                "warning: skipped {} in conflict with the data, as releases up to 0.4.0 could record; check those keys",
+                output::count(self.skipped, "write")
+            ));
+        }
         for Shard {
             link, ownership, ..
         } in &self.shards

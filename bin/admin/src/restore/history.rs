@@ -138,6 +138,7 @@ impl History {
             }
             _ => Ok(()),
         })?;
+        replayer.start_commands()?;
         self.playback.read("Replaying", |shard, args| {
             let stream = &mut streams[shard];
             match stream.step(args, self.mode)? {

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::time::SystemTime;
 
 use almandine_cluster::slot::{SLOTS, Slot, SlotSet};
+use almandine_storage::ValueRef;
 use almandine_storage::rdb::{self, Compression, Entry, Item};
 use anyhow::{Result, bail};
 use sha2::{Digest, Sha256};
@@ -106,10 +107,13 @@ impl Inventory {
         let mut payload = Vec::new();
         rdb::dump(entry.value.as_value_ref(), Compression::None, &mut payload);
         self.live += 1;
-        // Only later RDB versions have elements that expire, and take their key with them.
-        self.permanent += u64::from(
-            entry.expire_at.is_none() && rdb::payload_version(&payload) == Some(rdb::VERSION),
-        );
+        // Elements that expire take their key with them.
+        let has_element_ttls = match entry.value.as_value_ref() {
+            ValueRef::Zset(zset) => zset.has_ttls(),
+            // The other types need a later RDB version for that.
+            _ => rdb::payload_version(&payload) != Some(rdb::VERSION),
+        };
+        self.permanent += u64::from(entry.expire_at.is_none() && !has_element_ttls);
         self.slot_bytes[slot.index()] += (entry.key.len() + payload.len()) as u64;
     }
 }

@@ -7,6 +7,7 @@ mod system;
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
 
 pub use system::*;
 
@@ -27,6 +28,15 @@ pub enum Until {
 /// Makes a path absolute and resolves links. Unlike std's function, it returns an ordinary path on Windows.
 pub fn canonicalize(path: &Path) -> io::Result<PathBuf> {
     dunce::canonicalize(path)
+}
+
+/// Returns a name for a file or directory that lasts through renames and reboots, and that a copy does not share.
+pub fn lasting_id(path: &Path) -> io::Result<String> {
+    // Device numbers can change at a reboot. Some file systems record no time of creation.
+    let created = path.metadata()?.created().ok();
+    let created = created.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+    let nanos = created.unwrap_or_default().as_nanos();
+    Ok(format!("{}-{nanos}", id_at(path)?.index))
 }
 
 /// Writes a range of a file back to the disk, without making it durable.

@@ -108,3 +108,12 @@ pub fn segfault() -> ! {
     }
     std::process::abort()
 }
+
+/// Returns the name of this host or container.
+pub fn host_name() -> io::Result<String> {
+    let mut name = [0_u8; 256];
+    // SAFETY: the call writes at most `name.len()` bytes to `name`.
+    check(unsafe { libc::gethostname(name.as_mut_ptr().cast(), name.len()) } == 0)?;
+    let name = name.split(|&byte| byte == 0).next().unwrap_or_default();
+    Ok(String::from_utf8_lossy(name).into_owned())
+}

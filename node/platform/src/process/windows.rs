@@ -169,3 +169,7 @@ pub fn disable_huge_pages() -> io::Result<()> {
 pub fn memory_limit() -> Option<u64> {
     None
 }
+
+pub fn host_name() -> io::Result<String> {
+    std::env::var("COMPUTERNAME").map_err(io::Error::other)
+}

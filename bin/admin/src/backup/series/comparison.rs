@@ -5,6 +5,7 @@ use std::fmt;
 use almandine_cluster::slot::SlotSet;
 
 use super::Stored;
+use crate::backup::origin::Kinship;
 use crate::backup::{Manifest, Origin, ShardFile};
 
 /// The share of keys or bytes below which a dataset has shrunk or been replaced.
@@ -19,8 +20,11 @@ const COMPARABLE_KEYS_MIN: f64 = 16.0;
 /// Why two backups are from one deployment, weakest first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Evidence {
-    Address,
+    /// They share a directory, an ID or an address.
+    Likeness,
+    /// The later one has all writes of the earlier one, as a clone would too.
     History,
+    /// They are from the same nodes.
     Identity,
 }
 
@@ -88,12 +92,32 @@ impl<'a> Comparison<'a> {
 
     /// Returns `None` for backups of different deployments.
     pub(super) fn evidence(&self) -> Option<Evidence> {
-        let origins = self.origins();
-        if let Some(is_same) = origins.and_then(|(earlier, later)| earlier.is_same(later)) {
-            return is_same.then_some(Evidence::Identity);
+        let is_contained = |earlier: &_, later: &_| missing_bytes(earlier, later) == Some(0);
+        let kinship = match self.origins() {
+            Some((earlier, later)) => earlier.kinship(later),
+            // A manifest of a release up to 0.4.0 can prove no more than this.
+            None if self.any_files(|earlier, later| {
+                earlier.source == later.source && is_contained(earlier, later)
+            }) =>
+            {
+                Kinship::Same
+            }
+            None => Kinship::Unknown,
+        };
+        match kinship {
+            Kinship::Same => Some(Evidence::Identity),
+            Kinship::Foreign => None,
+            _ if self.any_files(is_contained) => Some(Evidence::History),
+            Kinship::Related => Some(Evidence::Likeness),
+            Kinship::Unknown => self.looks_restarted().then_some(Evidence::Likeness),
         }
-        if self.any_files(|earlier, later| missing_bytes(earlier, later) == Some(0)) {
-            return Some(Evidence::History);
+    }
+
+    /// Guesses from the address and the data whether a node of a release up to 0.4.0 has restarted.
+    fn looks_restarted(&self) -> bool {
+        let origins = self.origins();
+        if origins.is_some_and(|(earlier, later)| earlier.has_home() && later.has_home()) {
+            return false;
         }
         let has_restarted = self.any_files(|earlier, later| earlier.source == later.source)
             && origins.is_none_or(|(earlier, later)| later.has_started_since(earlier));
@@ -106,7 +130,7 @@ impl<'a> Comparison<'a> {
         let has_related_data = self
             .any_files(|earlier, later| missing_bytes(earlier, later).is_some())
             || (may_lack_history && self.retains(&SlotSet::full(), REMAINING_MIN));
-        (has_restarted && has_related_data).then_some(Evidence::Address)
+        has_restarted && has_related_data
     }
 
     /// Compares consecutive backups of one deployment.

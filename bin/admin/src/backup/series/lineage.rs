@@ -1,30 +1,43 @@
 //! Sorts the backups of a series by deployment, and finds those that no later one replaces.
 
 use std::fmt;
+use std::time::Duration;
 
-use super::comparison::{Comparison, Loss};
-use super::stored::{HOLD, Stored};
+use super::DAY;
+use super::comparison::{Comparison, Evidence, Loss};
+use super::stored::{Marker, Stored};
 use crate::store::Location;
+
+/// After this many later losses of as much data, a loss counts as routine, like a nightly flush.
+const ROUTINE_LOSSES: usize = 2;
 
 /// Why a backup is kept beyond its retention.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Hold {
     Loss(Loss),
-    File,
+    File(Marker),
     /// Lasts until a later backup is large enough, so that a queue that fills and drains needs no operator.
     Larger,
     Ahead,
+    /// A replacement looks like a clone until the original has missed its next backups.
+    Replacement,
 }
 
 impl fmt::Display for Hold {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Hold::Loss(loss) => loss.fmt(f),
-            Hold::File => write!(f, "it has a file named {HOLD}, which gives the reason"),
+            Hold::File(marker) => {
+                let name = marker.name();
+                write!(f, "it has a file named {name}, which gives the reason")
+            }
             Hold::Larger => f.write_str("every later backup has much less data"),
             Hold::Ahead => {
                 f.write_str("it has later writes than the backup that ran at the same time")
             }
+            Hold::Replacement => f.write_str(
+                "the latest backups come from other nodes, which may be clones; this ends after two missed backups, and two days at least",
+            ),
         }
     }
 }
@@ -32,22 +45,52 @@ impl fmt::Display for Hold {
 /// The complete backups of one deployment, oldest first. There is at least one.
 pub(super) struct Lineage<'a>(pub(super) Vec<&'a Stored>);
 
+fn evidence(earlier: &Stored, later: &Stored) -> Option<Evidence> {
+    Comparison::new(earlier, later)?.evidence()
+}
+
+fn is_from_same_nodes(earlier: &Stored, later: &Stored) -> bool {
+    evidence(earlier, later) == Some(Evidence::Identity)
+}
+
 impl<'a> Lineage<'a> {
     pub(super) fn all(backups: &'a [Stored]) -> Vec<Self> {
         let mut lineages: Vec<Self> = Vec::new();
         for backup in backups.iter().filter(|backup| backup.manifest().is_some()) {
-            let candidates = lineages.iter_mut().filter_map(|lineage| {
-                Some((
-                    Comparison::new(lineage.newest(), backup)?.evidence()?,
-                    lineage,
-                ))
-            });
-            match candidates.max_by_key(|&(evidence, _)| evidence) {
-                Some((_, lineage)) => lineage.0.push(backup),
-                None => lineages.push(Lineage(vec![backup])),
+            let candidates = lineages
+                .iter()
+                .enumerate()
+                .filter_map(|(index, lineage)| Some((evidence(lineage.newest(), backup)?, index)));
+            let best = candidates.max();
+            if best.is_none_or(|(evidence, _)| evidence == Evidence::Likeness)
+                && let Some(mut own) = lineages.iter_mut().find_map(|it| it.split_off(backup))
+            {
+                own.0.push(backup);
+                lineages.push(own);
+            } else if let Some((_, index)) = best {
+                lineages[index].0.push(backup);
+            } else {
+                lineages.push(Lineage(vec![backup]));
             }
         }
         lineages
+    }
+
+    /// Removes the earlier backups of the nodes of `backup`, if any. Those nodes have outlived their supposed
+    /// replacement, which has the newest backup, so one side is a clone.
+    fn split_off(&mut self, backup: &Stored) -> Option<Self> {
+        let is_own = |earlier: &&Stored| is_from_same_nodes(earlier, backup);
+        let first = self.0.iter().position(is_own)?;
+        let (mut own, others): (Vec<_>, Vec<_>) = self.0.drain(first..).partition(is_own);
+        let is_clone = self.0.last().is_some_and(|predecessor| {
+            let mut others = others.iter();
+            others.any(|other| is_from_same_nodes(predecessor, other))
+        });
+        if !is_clone {
+            own.splice(..0, self.0.drain(..));
+        }
+        self.0.extend(others);
+        Some(Lineage(own))
     }
 
     pub(super) fn newest(&self) -> &'a Stored {
@@ -58,26 +101,62 @@ impl<'a> Lineage<'a> {
         self.0.iter().position(|backup| backup.dir == *dir)
     }
 
+    /// Returns the longest plausible time between two backups.
+    pub(super) fn pause_max(&self) -> Duration {
+        let pairs = self.0.windows(2);
+        let mut pauses = Vec::from_iter(pairs.map(|pair| pair[1].started.since(pair[0].started)));
+        pauses.sort();
+        // The longest is the one in doubt.
+        pauses.pop();
+        let usual = pauses
+            .get(pauses.len() / 2)
+            .map_or(DAY, |&median| median.max(DAY));
+        usual.saturating_mul(2)
+    }
+
     pub(super) fn hold(&self, index: usize) -> Option<Hold> {
         let backup = self.0[index];
-        if backup.has_hold_file() {
-            return Some(Hold::File);
+        if backup.has_marker(Marker::Hold) {
+            return Some(Hold::File(Marker::Hold));
         }
         let later = || {
-            self.0[index + 1..]
-                .iter()
-                .filter_map(|later| Comparison::new(backup, later))
+            (index + 1..self.0.len())
+                .filter_map(|at| Some((at, Comparison::new(backup, self.0[at])?)))
         };
-        let next = later().next()?;
-        if let Some(loss) = next.loss() {
-            Some(Hold::Loss(loss))
-        } else if later().any(|pair| !pair.is_behind() && !pair.has_shrunk()) {
-            None
+        if let Some(loss) = self.loss_after(index) {
+            let repeats =
+                later().filter(|(at, pair)| !pair.has_shrunk() && self.loss_after(*at).is_some());
+            if repeats.take(ROUTINE_LOSSES).count() < ROUTINE_LOSSES {
+                return Some(loss);
+            }
+        }
+        let (_, next) = later().next()?;
+        if later().any(|(_, pair)| !pair.is_behind() && !pair.has_shrunk()) {
+            self.awaits_replacement(index).then_some(Hold::Replacement)
         } else if next.is_behind() {
             Some(Hold::Ahead)
         } else {
             Some(Hold::Larger)
         }
+    }
+
+    fn loss_after(&self, index: usize) -> Option<Hold> {
+        if self.0[index].has_marker(Marker::Loss) {
+            return Some(Hold::File(Marker::Loss));
+        }
+        let next = Comparison::new(self.0[index], self.0.get(index + 1)?)?;
+        next.loss().map(Hold::Loss)
+    }
+
+    /// Whether the nodes of this backup may still be running next to their successors. The first backup of the
+    /// successors waits too, because later ones may no longer show where they came from.
+    fn awaits_replacement(&self, index: usize) -> bool {
+        let mut pairs = self.0[index.saturating_sub(1)..].windows(2);
+        let is_change = |pair: &&[&Stored]| !is_from_same_nodes(pair[0], pair[1]);
+        let is_recent =
+            |pair: &[&Stored]| self.newest().started.since(pair[0].started) < self.pause_max();
+        let follows_change = index > 0 && pairs.next().filter(is_change).is_some_and(is_recent);
+        follows_change || pairs.find(is_change).is_some_and(is_recent)
     }
 
     pub(super) fn holds(&self) -> impl Iterator<Item = (&'a Stored, Hold)> {

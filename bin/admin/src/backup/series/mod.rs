@@ -5,20 +5,23 @@ mod lineage;
 mod retention;
 mod stored;
 
+use std::time::Duration;
+
 use anyhow::{Context, Result, bail, ensure};
 
 use self::comparison::Loss;
 use self::lineage::{Hold, Lineage};
 pub(crate) use self::retention::Retention;
 pub(super) use self::retention::parse_duration;
-use self::stored::State;
 pub(crate) use self::stored::Stored;
+use self::stored::{Marker, State};
 use super::{Origin, is_backup_file, manifest};
 use crate::client::in_parallel;
 use crate::output;
 use crate::store::Location;
 use crate::time::Time;
 
+const DAY: Duration = Duration::from_secs(24 * 3600);
 /// The number of backups that are read at once.
 const PARALLEL_MAX: usize = 16;
 
@@ -172,9 +175,9 @@ impl Series {
                 && newest
                     .manifest()
                     .is_some_and(|manifest| manifest.may_be_from(target))
-                && !newest.has_hold_file()
+                && !newest.has_marker(Marker::Hold)
             {
-                newest.write_hold_file(Loss::Rollback)?;
+                newest.write_marker(Marker::Hold, Loss::Rollback)?;
                 output::line(format!("Holding {}, which has later data.", newest.dir));
             }
         }

@@ -5,13 +5,12 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 
 use super::lineage::{Hold, Lineage};
-use super::stored::{State, Stored};
-use super::{Series, warn_of_hold};
+use super::stored::{Marker, State, Stored};
+use super::{DAY, Series, warn_of_hold};
 use crate::output;
 use crate::store::Location;
 use crate::time::Time;
 
-const DAY: Duration = Duration::from_secs(24 * 3600);
 /// An unfinished backup may be running until it has added no file for this long.
 const ABANDONED_AFTER: Duration = DAY;
 /// Likewise for a recording, which adds a file every few seconds.
@@ -63,7 +62,7 @@ impl Retention {
         plan.warn();
         for (backup, hold) in plan.held {
             if let Hold::Loss(loss) = hold {
-                backup.write_hold_file(loss)?;
+                backup.write_marker(Marker::Loss, loss)?;
             }
         }
         // A backup that the storage has locked must not keep the rest from being deleted.
@@ -114,7 +113,7 @@ impl Retention {
                 .remove(index.with_context(|| format!("{own} is no longer complete"))?);
             let recording = lineage.0.iter().rfind(|backup| backup.recorded().is_some());
             plan.held = lineage.holds().collect();
-            plan.expired = self.beyond(&lineage.0, now, pause_max(&lineage.0));
+            plan.expired = self.beyond(&lineage.0, now, lineage.pause_max());
             for kept in plan.held.iter().map(|(backup, _)| backup).chain(recording) {
                 plan.expired.retain(|backup| backup.dir != kept.dir);
             }
@@ -128,7 +127,8 @@ impl Retention {
         Ok(plan)
     }
 
-    /// Returns the backups that neither flag keeps. The time between two backups counts as `pause_max` at most.
+    /// Returns the backups that neither flag keeps. The time between two backups counts as `pause_max` at most, so that an
+    /// outage or a jump of the clock does not expire all earlier backups at once.
     fn beyond<'a>(self, backups: &[&'a Stored], now: Time, pause_max: Duration) -> Vec<&'a Stored> {
         let mut beyond = Vec::new();
         let mut age = Duration::ZERO;
@@ -147,23 +147,6 @@ impl Retention {
         beyond.reverse();
         beyond
     }
-}
-
-/// Returns the longest plausible time between two backups. A longer one is an outage or a jump of the clock, and must
-/// not expire all earlier backups at once.
-fn pause_max(backups: &[&Stored]) -> Duration {
-    let mut pauses = Vec::from_iter(
-        backups
-            .windows(2)
-            .map(|pair| pair[1].started.since(pair[0].started)),
-    );
-    pauses.sort();
-    // The longest is the one in doubt.
-    pauses.pop();
-    let usual = pauses
-        .get(pauses.len() / 2)
-        .map_or(DAY, |&median| median.max(DAY));
-    usual.saturating_mul(2)
 }
 
 impl Plan<'_> {
@@ -191,7 +174,8 @@ mod tests {
     use crate::store::FileInfo;
 
     const MANIFEST: &str = r#"{"format_version":1,"started_at":0,"files":[],
-        "origin":{"cluster_id":"a","time":0,"processes":[]}}"#;
+        "origin":{"cluster_id":"a","time":0,"processes":[{"address":"","run_id":"a","uptime_seconds":0,
+        "drops_history":false,"flushes":0,"restores":0}]}}"#;
 
     /// Takes a backup per day up to yesterday: complete, recorded for 18 hours, unfinished or damaged. Blanks the expired.
     fn kept(days: &str, keep: Option<u32>, hours: Option<u64>) -> String {

@@ -11,8 +11,23 @@ use crate::backup::{Manifest, is_backup_file, manifest};
 use crate::store::{FileInfo, Location};
 use crate::time::Time;
 
-/// The file that keeps a backup from being pruned. The evidence of a loss fades as the backups after it are deleted.
-pub(super) const HOLD: &str = "hold";
+/// A file that keeps a backup from being pruned.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Marker {
+    /// Written by an operator, or by a restore.
+    Hold,
+    /// Records a loss, whose evidence fades as the backups after it are deleted.
+    Loss,
+}
+
+impl Marker {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Marker::Hold => "hold",
+            Marker::Loss => "loss",
+        }
+    }
+}
 
 pub(super) enum State {
     /// The manifest is valid, and its files have the right sizes.
@@ -109,12 +124,13 @@ impl Stored {
         times.max().unwrap_or(self.started)
     }
 
-    pub(super) fn has_hold_file(&self) -> bool {
-        self.files.iter().any(|file| file.name == HOLD)
+    pub(super) fn has_marker(&self, marker: Marker) -> bool {
+        self.files.iter().any(|file| file.name == marker.name())
     }
 
-    pub(super) fn write_hold_file(&self, loss: Loss) -> Result<()> {
-        self.dir.join(HOLD).put(format!("{loss}\n").as_bytes())
+    pub(super) fn write_marker(&self, marker: Marker, loss: Loss) -> Result<()> {
+        let text = format!("{loss}\n");
+        self.dir.join(marker.name()).put(text.as_bytes())
     }
 
     /// An interruption leaves a plain backup or an unfinished one, never a recording without its base.
@@ -122,7 +138,12 @@ impl Stored {
         let files = self.dir.list()?.files;
         let names = files.iter().rev().map(|file| file.name.as_str());
         let (segments, rest): (Vec<_>, Vec<_>) = names
-            .filter(|name| is_backup_file(name) || *name == HOLD)
+            .filter(|name| {
+                is_backup_file(name)
+                    || [Marker::Hold, Marker::Loss]
+                        .map(Marker::name)
+                        .contains(name)
+            })
             .partition(|name| SegmentName::parse(name).is_some());
         let (manifest, rest): (Vec<_>, Vec<_>) =
             rest.into_iter().partition(|&name| name == manifest::NAME);

@@ -1,10 +1,19 @@
 //! The REPLCONF options that `almandine backup` sends.
 
+use std::io;
+use std::path::Path;
+use std::sync::LazyLock;
+
 use almandine_catalog::CommandError;
 use almandine_cluster::slot::SlotSet;
+use almandine_platform::fs::lasting_id;
+use almandine_platform::process::host_name;
 
 use super::handshake::check_may_serve_replicas;
 use crate::commands::{CommandResult, NodeCall};
+
+const UNKNOWN_HOME: CommandError =
+    CommandError::new("ERR Cannot identify the data directory or the host");
 
 /// Replies with the replication history and offset, and the slots whose acknowledged writes all precede that offset.
 pub(super) fn reply_position(call: &mut NodeCall<'_>) -> CommandResult {
@@ -37,6 +46,16 @@ pub(super) fn reply_position(call: &mut NodeCall<'_>) -> CommandResult {
 pub(super) fn reply_cluster_id(call: &mut NodeCall<'_>) -> CommandResult {
     let view = call.cluster.cluster_view().ok_or(CommandError::SYNTAX)?;
     call.reply.bulk(view.topology.cluster.to_hex().as_bytes());
+    Ok(())
+}
+
+/// Replies with the ID of `dir` and the name of the host, which distinguish a restarted node from a clone.
+pub(super) fn reply_home(call: &mut NodeCall<'_>) -> CommandResult {
+    // `dir` is the working directory. It is read once, because the command thread must not wait for a disk.
+    static HOME: LazyLock<io::Result<String>> =
+        LazyLock::new(|| Ok(format!("{} {}", lasting_id(Path::new("."))?, host_name()?)));
+    let home = HOME.as_ref().map_err(|_| UNKNOWN_HOME)?;
+    call.reply.bulk(home.as_bytes());
     Ok(())
 }
 

@@ -31,6 +31,9 @@ pub(super) fn replconf(call: &mut NodeCall<'_>) -> CommandResult {
     if call.args.is(1, "cluster-id") {
         return super::backup::reply_cluster_id(call);
     }
+    if call.args.is(1, "home") {
+        return super::backup::reply_home(call);
+    }
     if call.args.is(1, "backed-up") {
         return super::backup::record_success(call);
     }
@@ -243,10 +246,17 @@ pub(super) fn check_may_serve_replicas(call: &NodeCall<'_>) -> CommandResult {
     }
     let replication = call.services.replication();
     // A group that refuses its source may hold the only copy for a long time, and must keep its replicas in sync.
-    let keeps_own_data = replication
+    let is_refusing = replication
         .upstream()
-        .is_some_and(|upstream| upstream.is_refused)
-        && !replication.is_flushed_for_resync();
+        .is_some_and(|upstream| upstream.is_refused);
+    // One whose source is down needs a backup for the same reason.
+    let options = call.session.replconf.as_ref();
+    let is_group_backup = options.is_some_and(|options| options.rdb_only)
+        && call
+            .cluster
+            .cluster_view()
+            .is_some_and(|view| view.replicates_external());
+    let keeps_own_data = (is_refusing || is_group_backup) && !replication.is_flushed_for_resync();
     if replication.role_status().is_link_down && !keeps_own_data {
         return Err(CommandError::new(
             "NOMASTERLINK Can't SYNC while not connected with my master",

@@ -192,7 +192,7 @@ fn start_detached_replica(original: &TestNode, series: &Series) -> TestNode {
         &["REPLICAOF", "127.0.0.1", &port(original).to_string()],
     );
     assert!(wait_until(TIMEOUT, || {
-        call(&replica, &["DBSIZE"]) == Value::Integer(2000)
+        replica.client().line("DBSIZE").ok() == Some(Value::Integer(2000))
     }));
     series.back_up(port(original), "--keep 2", 2);
     call(original, &["INCR", "k1"]);
@@ -218,9 +218,12 @@ fn a_clone_never_prunes_the_backups_of_its_original() {
         assert!(output.err.contains("may be clones"), "{output:?}");
         series.back_up(port(&clone), "--keep 1", 4);
         series.back_up(port(&original), "--keep 14", 5);
-        series.age_by(3 * DAY);
-        let output = series.back_up(port(&clone), "--keep 1", 4);
-        assert!(output.err.contains("another deployment"), "{output:?}");
+        // Soon no backup of the clone precedes one of the original.
+        for _ in 0..3 {
+            series.age_by(3 * DAY);
+            let output = series.back_up(port(&clone), "--keep 1", 4);
+            assert!(output.err.contains("another deployment"), "{output:?}");
+        }
         assert_eq!(series.backups()[..2], own);
     }
 }
@@ -240,12 +243,42 @@ fn a_node_that_has_moved_prunes_once_the_original_has_missed_its_backups() {
 }
 
 #[test]
+fn a_clone_waits_for_the_schedule_of_the_original() {
+    let (original, series) = backed_up(&[]);
+    series.age_by(7 * DAY);
+    series.back_up(port(&original), "--keep 2", 2);
+    let dir = Directory::new();
+    let clone = start_clone(&original, &dir);
+    for remaining in [3, 4, 4, 4, 4, 4, 1] {
+        series.age_by(2 * DAY);
+        series.back_up(port(&clone), "--keep 1", remaining);
+    }
+}
+
+#[test]
+fn the_backup_before_a_sync_from_another_server_is_held() {
+    let (node, series) = backed_up(&[]);
+    let mut source = start_node(&[]);
+    source.allow_lost_links();
+    fill(&source, "other", 3000);
+    call(
+        &node,
+        &["REPLICAOF", "127.0.0.1", &port(&source).to_string()],
+    );
+    assert!(wait_until(TIMEOUT, || {
+        node.client().line("DBSIZE").ok() == Some(Value::Integer(3000))
+    }));
+    call(&node, &["REPLICAOF", "NO", "ONE"]);
+    series.assert_held(port(&node), "a shard lost its data");
+}
+
+#[test]
 fn routine_flushes_hold_only_the_last_two_backups_and_any_larger_one() {
     let (node, series) = backed_up(&[]);
     let larger = series.backups().remove(0);
     for (round, remaining) in [2, 3, 4, 4, 4].into_iter().enumerate() {
         call(&node, &["FLUSHDB"]);
-        fill(&node, &format!("round{round}:"), 500);
+        fill(&node, &format!("round{round}:"), 1500);
         series.back_up(port(&node), "--keep 1", remaining);
     }
     assert!(larger.exists());
@@ -419,6 +452,8 @@ fn manifests_without_an_origin_are_matched_by_their_snapshots() {
     series.back_up(port(&node), "--keep 2", 2);
     series.back_up(port(&other), "--keep 2", 3);
     let foreign = series.backups().remove(2);
+    // Release 0.4.0 wrote no such file.
+    fs::remove_file(series.backups()[1].join("shared")).expect("a marker");
     series.edit_manifests(|manifest| {
         let file = manifest["files"][0].as_object_mut().expect("a file");
         // Each backup has another address, as after a pod has moved.

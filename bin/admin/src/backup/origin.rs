@@ -30,6 +30,8 @@ pub(super) struct Process {
     pub(super) flushes: u64,
     /// The calls of RESTORE.
     pub(super) restores: u64,
+    /// The bytes received through replication.
+    pub(super) replicated_bytes: u64,
 }
 
 /// Where a node keeps its files.
@@ -110,6 +112,7 @@ impl Origin {
                 && number("connected_slaves") == 0,
             flushes: calls("cmdstat_flushall").saturating_add(calls("cmdstat_flushdb")),
             restores: calls("cmdstat_restore"),
+            replicated_bytes: number("total_net_repl_input_bytes"),
         };
         Ok(Origin {
             cluster_id: optional(connection.text(&["REPLCONF", "cluster-id", "*"]))?,

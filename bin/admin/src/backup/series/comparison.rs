@@ -166,7 +166,7 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    /// Whether the source of `file` is still running, and keeps no replication history.
+    /// Whether the source of `file` is still running, keeps no replication history, and has not synced from another node.
     fn has_dropped_history(&self, file: &ShardFile) -> bool {
         self.origins().is_some_and(|(earlier, later)| {
             let mut sources = earlier
@@ -175,7 +175,10 @@ impl<'a> Comparison<'a> {
                 .filter(|process| process.address == file.source);
             sources.any(|then| {
                 let now = later.process(&then.run_id);
-                now.is_some_and(|now| then.drops_history || now.drops_history)
+                now.is_some_and(|now| {
+                    (then.drops_history || now.drops_history)
+                        && now.replicated_bytes == then.replicated_bytes
+                })
             })
         })
     }
@@ -192,6 +195,15 @@ impl<'a> Comparison<'a> {
 
     /// Whether the later backup has much less data than expiry explains, in total or in the slots of one shard.
     pub(super) fn has_shrunk(&self) -> bool {
+        self.is_smaller_than(REMAINING_MIN)
+    }
+
+    /// Whether the later backup has about as much data, or more.
+    pub(super) fn is_as_large(&self) -> bool {
+        !self.is_smaller_than(REFILLED_MIN)
+    }
+
+    fn is_smaller_than(&self, share: f64) -> bool {
         let Comparison { earlier, later, .. } = self;
         let unexpired = |amount: u64, slots: &SlotSet| {
             let sample = earlier.sample.as_ref();
@@ -205,14 +217,14 @@ impl<'a> Comparison<'a> {
                 let expected = unexpired(file.keys, &file.slots) * sample.rate();
                 // The count is an estimate, so it gets twice the margin.
                 expected >= COMPARABLE_KEYS_MIN
-                    && (sample.count(&file.slots) as f64) < expected * REMAINING_MIN / 2.0
+                    && (sample.count(&file.slots) as f64) < expected * share / 2.0
             })
         };
         let keys = unexpired(earlier.keys(), &SlotSet::full());
         let bytes = unexpired(earlier.bytes(), &SlotSet::full());
         (later.keys() == 0 && earlier.keys() > 0)
-            || (later.keys() as f64) < keys * REMAINING_MIN
-            || (bytes >= COMPARABLE_BYTES_MIN && (later.bytes() as f64) < bytes * REMAINING_MIN)
+            || (later.keys() as f64) < keys * share
+            || (bytes >= COMPARABLE_BYTES_MIN && (later.bytes() as f64) < bytes * share)
             || earlier.files.iter().any(has_shard_shrunk)
     }
 }

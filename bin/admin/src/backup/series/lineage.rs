@@ -8,14 +8,14 @@ use super::comparison::{Comparison, Evidence, Loss};
 use super::stored::{Marker, Stored};
 use crate::store::Location;
 
-/// After this many later losses of as much data, a loss counts as routine, like a nightly flush.
-const ROUTINE_LOSSES: usize = 2;
+/// After this many later flushes of as much data, a flush counts as routine.
+const ROUTINE_FLUSHES: usize = 2;
 
 /// Why a backup is kept beyond its retention.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Hold {
     Loss(Loss),
-    File(Marker),
+    File,
     /// Lasts until a later backup is large enough, so that a queue that fills and drains needs no operator.
     Larger,
     Ahead,
@@ -27,8 +27,8 @@ impl fmt::Display for Hold {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Hold::Loss(loss) => loss.fmt(f),
-            Hold::File(marker) => {
-                let name = marker.name();
+            Hold::File => {
+                let name = Marker::Hold.name();
                 write!(f, "it has a file named {name}, which gives the reason")
             }
             Hold::Larger => f.write_str("every later backup has much less data"),
@@ -46,11 +46,27 @@ impl fmt::Display for Hold {
 pub(super) struct Lineage<'a>(pub(super) Vec<&'a Stored>);
 
 fn evidence(earlier: &Stored, later: &Stored) -> Option<Evidence> {
-    Comparison::new(earlier, later)?.evidence()
+    let evidence = Comparison::new(earlier, later)?.evidence()?;
+    (evidence == Evidence::Identity || !earlier.has_marker(Marker::Shared)).then_some(evidence)
 }
 
 fn is_from_same_nodes(earlier: &Stored, later: &Stored) -> bool {
     evidence(earlier, later) == Some(Evidence::Identity)
+}
+
+fn sorted_pauses(backups: &[&Stored]) -> Vec<Duration> {
+    let pairs = backups.windows(2);
+    let mut pauses = Vec::from_iter(pairs.map(|pair| pair[1].started.since(pair[0].started)));
+    pauses.sort();
+    pauses
+}
+
+/// Returns twice the median, and two days at least.
+fn two_intervals(sorted_pauses: &[Duration]) -> Duration {
+    let median = sorted_pauses.get(sorted_pauses.len() / 2);
+    median
+        .map_or(DAY, |&usual| usual.max(DAY))
+        .saturating_mul(2)
 }
 
 impl<'a> Lineage<'a> {
@@ -103,32 +119,31 @@ impl<'a> Lineage<'a> {
 
     /// Returns the longest plausible time between two backups.
     pub(super) fn pause_max(&self) -> Duration {
-        let pairs = self.0.windows(2);
-        let mut pauses = Vec::from_iter(pairs.map(|pair| pair[1].started.since(pair[0].started)));
-        pauses.sort();
+        let mut pauses = sorted_pauses(&self.0);
         // The longest is the one in doubt.
         pauses.pop();
-        let usual = pauses
-            .get(pauses.len() / 2)
-            .map_or(DAY, |&median| median.max(DAY));
-        usual.saturating_mul(2)
+        two_intervals(&pauses)
     }
 
     pub(super) fn hold(&self, index: usize) -> Option<Hold> {
         let backup = self.0[index];
         if backup.has_marker(Marker::Hold) {
-            return Some(Hold::File(Marker::Hold));
+            return Some(Hold::File);
         }
         let later = || {
             (index + 1..self.0.len())
                 .filter_map(|at| Some((at, Comparison::new(backup, self.0[at])?)))
         };
-        if let Some(loss) = self.loss_after(index) {
-            let repeats =
-                later().filter(|(at, pair)| !pair.has_shrunk() && self.loss_after(*at).is_some());
-            if repeats.take(ROUTINE_LOSSES).count() < ROUTINE_LOSSES {
-                return Some(loss);
-            }
+        let is_routine = || {
+            let mut repeats = later().filter(|(at, pair)| {
+                pair.is_as_large() && self.loss_after(*at) == Some(Loss::Flush)
+            });
+            repeats.nth(ROUTINE_FLUSHES - 1).is_some()
+        };
+        if let Some(loss) = self.loss_after(index)
+            && !(loss == Loss::Flush && is_routine())
+        {
+            return Some(Hold::Loss(loss));
         }
         let (_, next) = later().next()?;
         if later().any(|(_, pair)| !pair.is_behind() && !pair.has_shrunk()) {
@@ -140,23 +155,25 @@ impl<'a> Lineage<'a> {
         }
     }
 
-    fn loss_after(&self, index: usize) -> Option<Hold> {
-        if self.0[index].has_marker(Marker::Loss) {
-            return Some(Hold::File(Marker::Loss));
+    fn loss_after(&self, index: usize) -> Option<Loss> {
+        if self.0[index].has_marker(Marker::Flush) {
+            return Some(Loss::Flush);
         }
-        let next = Comparison::new(self.0[index], self.0.get(index + 1)?)?;
-        next.loss().map(Hold::Loss)
+        Comparison::new(self.0[index], self.0.get(index + 1)?)?.loss()
     }
 
     /// Whether the nodes of this backup may still be running next to their successors. The first backup of the
     /// successors waits too, because later ones may no longer show where they came from.
     fn awaits_replacement(&self, index: usize) -> bool {
-        let mut pairs = self.0[index.saturating_sub(1)..].windows(2);
-        let is_change = |pair: &&[&Stored]| !is_from_same_nodes(pair[0], pair[1]);
-        let is_recent =
-            |pair: &[&Stored]| self.newest().started.since(pair[0].started) < self.pause_max();
-        let follows_change = index > 0 && pairs.next().filter(is_change).is_some_and(is_recent);
-        follows_change || pairs.find(is_change).is_some_and(is_recent)
+        let is_last_of_its_nodes = |&at: &usize| !is_from_same_nodes(self.0[at], self.0[at + 1]);
+        // Only their own schedule says when they have missed a backup.
+        let may_be_running = |at: usize| {
+            let silence = self.newest().started.since(self.0[at].started);
+            silence < two_intervals(&sorted_pauses(&self.0[..=at]))
+        };
+        let predecessor = index.checked_sub(1).filter(is_last_of_its_nodes);
+        let own = (index..self.0.len() - 1).find(is_last_of_its_nodes);
+        predecessor.into_iter().chain(own).any(may_be_running)
     }
 
     pub(super) fn holds(&self) -> impl Iterator<Item = (&'a Stored, Hold)> {

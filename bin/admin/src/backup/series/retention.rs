@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
+use super::comparison::Loss;
 use super::lineage::{Hold, Lineage};
 use super::stored::{Marker, State, Stored};
 use super::{DAY, Series, warn_of_hold};
@@ -61,9 +62,15 @@ impl Retention {
         let plan = self.plan(&series, own, Time::now())?;
         plan.warn();
         for (backup, hold) in plan.held {
-            if let Hold::Loss(loss) = hold {
-                backup.write_marker(Marker::Loss, loss)?;
+            match hold {
+                Hold::Loss(Loss::Flush) => backup.write_marker(Marker::Flush, hold)?,
+                Hold::Loss(_) => backup.write_marker(Marker::Hold, hold)?,
+                Hold::File | Hold::Larger | Hold::Ahead | Hold::Replacement => {}
             }
+        }
+        for lineage in plan.foreign {
+            let reason = "another deployment has written to this series";
+            lineage.newest().write_marker(Marker::Shared, reason)?;
         }
         // A backup that the storage has locked must not keep the rest from being deleted.
         let mut outcome = Ok(());
@@ -175,7 +182,7 @@ mod tests {
 
     const MANIFEST: &str = r#"{"format_version":1,"started_at":0,"files":[],
         "origin":{"cluster_id":"a","time":0,"processes":[{"address":"","run_id":"a","uptime_seconds":0,
-        "drops_history":false,"flushes":0,"restores":0}]}}"#;
+        "drops_history":false,"flushes":0,"restores":0,"replicated_bytes":0}]}}"#;
 
     /// Takes a backup per day up to yesterday: complete, recorded for 18 hours, unfinished or damaged. Blanks the expired.
     fn kept(days: &str, keep: Option<u32>, hours: Option<u64>) -> String {

@@ -1,30 +1,35 @@
 //! One backup of a series.
 
+use std::fmt::Display;
 use std::ops::RangeInclusive;
 
 use anyhow::{Error, Result, ensure};
 
-use super::comparison::Loss;
 use crate::backup::recording::{SegmentName, Tally};
 use crate::backup::scan::read_position;
 use crate::backup::{Manifest, is_backup_file, manifest};
 use crate::store::{FileInfo, Location};
 use crate::time::Time;
 
-/// A file that keeps a backup from being pruned.
+/// A file that records a finding about a backup. The evidence for it fades as other backups are deleted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Marker {
-    /// Written by an operator, or by a restore.
+    /// Keeps the backup for good. An operator may write it too.
     Hold,
-    /// Records a loss, whose evidence fades as the backups after it are deleted.
-    Loss,
+    /// Keeps the backup unless flushes turn out to be routine.
+    Flush,
+    /// Another deployment uses the series, so only the same nodes may replace this backup.
+    Shared,
 }
 
 impl Marker {
+    const ALL: [Marker; 3] = [Marker::Hold, Marker::Flush, Marker::Shared];
+
     pub(super) fn name(self) -> &'static str {
         match self {
             Marker::Hold => "hold",
-            Marker::Loss => "loss",
+            Marker::Flush => "flush",
+            Marker::Shared => "shared",
         }
     }
 }
@@ -128,8 +133,12 @@ impl Stored {
         self.files.iter().any(|file| file.name == marker.name())
     }
 
-    pub(super) fn write_marker(&self, marker: Marker, loss: Loss) -> Result<()> {
-        let text = format!("{loss}\n");
+    /// Does nothing if the marker exists.
+    pub(super) fn write_marker(&self, marker: Marker, reason: impl Display) -> Result<()> {
+        if self.has_marker(marker) {
+            return Ok(());
+        }
+        let text = format!("{reason}\n");
         self.dir.join(marker.name()).put(text.as_bytes())
     }
 
@@ -138,12 +147,7 @@ impl Stored {
         let files = self.dir.list()?.files;
         let names = files.iter().rev().map(|file| file.name.as_str());
         let (segments, rest): (Vec<_>, Vec<_>) = names
-            .filter(|name| {
-                is_backup_file(name)
-                    || [Marker::Hold, Marker::Loss]
-                        .map(Marker::name)
-                        .contains(name)
-            })
+            .filter(|name| is_backup_file(name) || Marker::ALL.map(Marker::name).contains(name))
             .partition(|name| SegmentName::parse(name).is_some());
         let (manifest, rest): (Vec<_>, Vec<_>) =
             rest.into_iter().partition(|&name| name == manifest::NAME);

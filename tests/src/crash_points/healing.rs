@@ -17,6 +17,7 @@ pub(super) const HEALING: Operation = Operation {
 const REPLICA: usize = 1;
 
 fn prepare(trial: &mut Trial) -> Done {
+    trial.expects_mismatch = true;
     start_with_writer(trial)?;
     let replica = &trial.nodes[REPLICA];
     replica.call("CONFIG SET replica-read-only no")?;

@@ -18,11 +18,8 @@ const POLL: Duration = Duration::from_millis(50);
 /// Another process may take a port before its node does, or while the node is down.
 const ATTEMPTS: usize = 3;
 /// Log lines that fail a trial even if the nodes recover.
-const ALARMS: [&str; 3] = [
-    "panicked",
-    "The AOF lacks the writes",
-    "differs from its primary",
-];
+const ALARMS: [&str; 3] = ["panicked", "The AOF lacks the writes", MISMATCH];
+const MISMATCH: &str = "differs from its primary";
 /// The database of half of the keys outside a cluster.
 pub(super) const OTHER_DB: usize = 3;
 
@@ -126,6 +123,8 @@ pub(super) struct Trial {
     /// The nodes that the crash has stopped.
     pub(super) crashed: Vec<usize>,
     pub(super) is_cluster: bool,
+    /// Whether the operation makes a replica differ on purpose.
+    pub(super) expects_mismatch: bool,
     tripwire: Arc<Mutex<Tripwire>>,
 }
 
@@ -172,6 +171,7 @@ fn attempt<T>(
         let logs: String = hosts.map(Host::log).collect();
         let alarm = logs
             .lines()
+            .filter(|line| !(trial.expects_mismatch && line.contains(MISMATCH)))
             .find(|line| ALARMS.iter().any(|it| line.contains(it)));
         let error = match (result, alarm) {
             (Ok(value), None) => return Ok(value),
@@ -201,6 +201,7 @@ impl Trial {
             has_succeeded: false,
             crashed: Vec::new(),
             is_cluster: false,
+            expects_mismatch: false,
             tripwire,
         })
     }

@@ -1,4 +1,4 @@
-//! Parses the synopsis in [`Command::args`] and renders it for COMMAND DOCS.
+//! Parses the synopsis in [`Command::args`] and renders it for COMMAND DOCS and HELP.
 //!
 //! | synopsis | argument |
 //! |---|---|
@@ -106,6 +106,47 @@ pub fn arguments(synopsis: &'static str) -> Result<Vec<Argument>, SynopsisError>
         return Err(parser.expected("an argument"));
     }
     Ok(arguments)
+}
+
+/// Returns the ways to call a subcommand, for HELP: one for each alternative if that is its only argument.
+pub fn usage<H: Handlers>(command: &Command<H>) -> Vec<String> {
+    let name = command.name.rsplit('|').next().unwrap_or_default();
+    let form = |arguments: &[Argument]| {
+        let words = [name.to_ascii_uppercase()].into_iter();
+        Vec::from_iter(words.chain(arguments.iter().map(Argument::usage))).join(" ")
+    };
+    let arguments = arguments(command.args).expect("every synopsis is validated by a test");
+    match &arguments[..] {
+        [only] if only.is_single_choice() => only.parts.chunks(1).map(form).collect(),
+        all => vec![form(all)],
+    }
+}
+
+impl Argument {
+    fn is_single_choice(&self) -> bool {
+        self.kind == Kind::OneOf && self.token.is_none() && !self.optional && !self.multiple
+    }
+
+    fn usage(&self) -> String {
+        let parts = |separator| Vec::from_iter(self.parts.iter().map(Self::usage)).join(separator);
+        let value = match self.kind {
+            Kind::PureToken => String::new(),
+            Kind::Block => parts(" "),
+            // The square brackets are enough.
+            Kind::OneOf if self.optional && self.token.is_none() && !self.multiple => parts("|"),
+            Kind::OneOf => format!("({})", parts("|")),
+            _ => format!("<{}>", self.name),
+        };
+        let once = format!("{} {value}", self.token.unwrap_or_default());
+        let once = once.trim();
+        let repeated = if self.multiple_token { once } else { &value };
+        match (self.optional, self.multiple) {
+            (false, false) => once.to_owned(),
+            (true, false) => format!("[{once}]"),
+            (false, true) => format!("{once} [{repeated} ...]"),
+            (true, true) => format!("[{once} ...]"),
+        }
+    }
 }
 
 /// Writes the entry of `command` in COMMAND DOCS, subcommands included.

@@ -7,7 +7,6 @@ use almandine_catalog::{Args, CommandError};
 use almandine_storage::glob::Glob;
 use almandine_tls::Credentials;
 
-use super::help::help;
 use super::{CommandResult, NodeCall, settings};
 use crate::acl::file;
 use crate::commands::table;
@@ -244,30 +243,6 @@ pub fn resetstat(call: &mut NodeCall<'_>) -> CommandResult {
     call.services.accounts().reset_stats();
     call.stats.reset(baseline, call.dbs);
     call.reply.ok();
-    Ok(())
-}
-
-/// CONFIG HELP.
-pub fn help_text(call: &mut NodeCall<'_>) -> CommandResult {
-    help(
-        &mut call.reply,
-        "CONFIG",
-        &[
-            (
-                "GET <pattern>",
-                &["Return parameters matching the glob-like <pattern> and their values."],
-            ),
-            (
-                "SET <directive> <value>",
-                &["Set the configuration <directive> to <value>."],
-            ),
-            (
-                "RESETSTAT",
-                &["Reset statistics reported by the INFO command."],
-            ),
-            ("REWRITE", &["Rewrite the configuration file."]),
-        ],
-    );
     Ok(())
 }
 

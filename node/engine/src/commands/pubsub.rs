@@ -7,9 +7,9 @@ use almandine_cluster::frame::Publish;
 use almandine_protocol::Reply;
 use almandine_storage::glob::{Glob, NameFilter};
 
-use super::help::help;
 use super::{Command, CommandResult, NodeCall, Run};
 use crate::clients::session::ReplyMode;
+use crate::commands::help;
 
 fn subscribe(call: &mut NodeCall<'_>) -> CommandResult {
     add_subscriptions(call, Kind::Channel);
@@ -239,34 +239,6 @@ fn pubsub_numpat(call: &mut NodeCall<'_>) -> CommandResult {
     Ok(())
 }
 
-fn pubsub_help(call: &mut NodeCall<'_>) -> CommandResult {
-    help(&mut call.reply, "PUBSUB", HELP);
-    Ok(())
-}
-
-const HELP: &[(&str, &[&str])] = &[
-    (
-        "CHANNELS [<pattern>]",
-        &["Return the currently active channels matching a <pattern> (default: '*')."],
-    ),
-    ("NUMPAT", &["Return number of subscriptions to patterns."]),
-    (
-        "NUMSUB [<channel> ...]",
-        &[
-            "Return the number of subscribers for the specified channels, excluding",
-            "pattern subscriptions(default: no channels).",
-        ],
-    ),
-    (
-        "SHARDCHANNELS [<pattern>]",
-        &["Return the currently active shard level channels matching a <pattern> (default: '*')."],
-    ),
-    (
-        "SHARDNUMSUB [<shardchannel> ...]",
-        &["Return the number of subscribers for the specified shard level channel(s)"],
-    ),
-];
-
 const FAMILY: Command = Command {
     group: Group::Pubsub,
     ..Command::DEFAULTS
@@ -332,7 +304,7 @@ pub static COMMANDS: &[Command] = &[
                 since: "6.2.0",
                 summary: "Describes the subcommands.",
                 complexity: "O(1)",
-                run: Run::Node(pubsub_help),
+                run: Run::Node(help::reply),
                 ..FAMILY
             },
             Command {

@@ -8,7 +8,6 @@ use almandine_protocol::{Reply, number};
 use almandine_storage::glob;
 
 use super::records::RecordBuilder;
-use crate::commands::help::help;
 use crate::commands::{CommandResult, NodeCall};
 use crate::node::Node;
 
@@ -229,60 +228,3 @@ pub(super) fn ip_of(address: &str) -> Option<IpAddr> {
 pub(super) fn parse_at_least(text: &[u8], min: i64) -> Option<i64> {
     number::parse_i64(text).filter(|number| *number >= min)
 }
-
-pub(super) fn sentinel_help(_: &PortContext<'_>, call: &mut NodeCall<'_>) -> CommandResult {
-    help(&mut call.reply, "SENTINEL", HELP);
-    Ok(())
-}
-
-const HELP: &[(&str, &[&str])] = &[
-    (
-        "CKQUORUM <master-name>",
-        &["Check whether a quorum is reachable to fail over the primary."],
-    ),
-    (
-        "CONFIG GET <param> [<param> ...]",
-        &["Return the node's parameters under their Sentinel names."],
-    ),
-    ("DEBUG", &["Return the failure detection intervals."]),
-    (
-        "FAILOVER <master-name> [COORDINATED]",
-        &["Promote a replica without losing writes."],
-    ),
-    (
-        "FLUSHCONFIG",
-        &["No-op: the group's state is always persisted."],
-    ),
-    (
-        "GET-MASTER-ADDR-BY-NAME <master-name>",
-        &["Return the address of the primary."],
-    ),
-    (
-        "INFO-CACHE <master-name>",
-        &["List the data nodes. INFO output is not cached."],
-    ),
-    (
-        "IS-MASTER-DOWN-BY-ADDR <ip> <port> <current-epoch> <runid>",
-        &["Check whether this node considers the primary down."],
-    ),
-    ("MASTER <master-name>", &["Describe the primary."]),
-    ("MASTERS", &["Describe the primary, in a list."]),
-    ("MYID", &["Return the ID of this node."]),
-    (
-        "PENDING-SCRIPTS",
-        &["Return an empty list: notification scripts are not supported."],
-    ),
-    ("REPLICAS <master-name>", &["Describe the replicas."]),
-    (
-        "RESET <pattern>",
-        &["Count the groups whose name matches; nothing is changed."],
-    ),
-    (
-        "SENTINELS <master-name>",
-        &["Describe the other nodes that have a Sentinel port."],
-    ),
-    (
-        "SET <master-name> <option> <value> [<option> <value> ...]",
-        &["Accept Sentinel options for compatibility. They have no effect."],
-    ),
-];

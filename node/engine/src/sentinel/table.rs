@@ -5,7 +5,7 @@ use almandine_catalog::{Acl, Args, Command, CommandError, Flags, Group, index};
 use super::control;
 use super::general::{self, Listed};
 use super::group::{self, Handler, PortContext};
-use crate::commands::{CommandResult, NodeCall, table};
+use crate::commands::{CommandResult, NodeCall, help, table};
 
 /// A Sentinel-only command. With [`Flags::ADMIN`] it requires authentication if the node has a password.
 pub(super) type Entry = Command<SentinelPort>;
@@ -65,6 +65,11 @@ pub(super) fn find(args: Args<'_>) -> Result<Found, CommandError> {
         return Err(index::unknown_subcommand(name, args.at(1)));
     }
     Ok(Found::Shared)
+}
+
+fn sentinel_help(_: &PortContext<'_>, call: &mut NodeCall<'_>) -> CommandResult {
+    help::write_generated(&mut call.reply, "sentinel", SENTINEL);
+    Ok(())
 }
 
 fn find_subcommand(entry: &'static Entry, args: Args<'_>) -> Result<&'static Entry, CommandError> {
@@ -297,7 +302,7 @@ static SENTINEL: &[Entry] = &[
         name: "sentinel|help",
         since: "6.2.0",
         summary: "Lists the subcommands.",
-        run: Run::Node(group::sentinel_help),
+        run: Run::Node(sentinel_help),
         ..QUERY_NO_ARGS
     },
     Command {

@@ -5,6 +5,7 @@
 use almandine_catalog::{Flags, Group, Secrets};
 
 use super::{query, roles, store, users};
+use crate::commands::help;
 use crate::commands::{Command, Run};
 
 /// Flags of the subcommands that modify or reveal users.
@@ -114,7 +115,7 @@ pub static COMMANDS: &[Command] = &[Command {
             arity: 2,
             flags: Flags::LOADING.union(Flags::STALE),
             summary: "Describes the subcommands.",
-            run: Run::Node(query::help_text),
+            run: Run::Node(help::reply),
             ..ACL
         },
         Command {

@@ -4,7 +4,6 @@ use almandine_catalog::index::wrong_subcommand_syntax;
 use almandine_catalog::{Acl, CommandError, index};
 
 use crate::acl::{Reason, Request};
-use crate::commands::help::help;
 use crate::commands::{CommandResult, NodeCall, table};
 
 /// Default length of a generated password, in bits.
@@ -104,58 +103,3 @@ pub(super) fn genpass(call: &mut NodeCall<'_>) -> CommandResult {
     call.reply.bulk(&text.as_bytes()[..digits]);
     Ok(())
 }
-
-pub(super) fn help_text(call: &mut NodeCall<'_>) -> CommandResult {
-    help(&mut call.reply, "ACL", HELP);
-    Ok(())
-}
-
-const HELP: &[(&str, &[&str])] = &[
-    (
-        "CAT [<category>]",
-        &[
-            "List all commands that belong to <category>, or all command categories",
-            "when no category is specified.",
-        ],
-    ),
-    (
-        "DELROLE <rolename> [<rolename> ...]",
-        &["Delete a list of roles that no user has."],
-    ),
-    (
-        "DELUSER <username> [<username> ...]",
-        &["Delete a list of users."],
-    ),
-    (
-        "DIGEST",
-        &["Return a digest of all users and roles, to compare nodes."],
-    ),
-    (
-        "DRYRUN <username> <command> [<arg> ...]",
-        &["Returns whether the user can execute the given command without executing the command."],
-    ),
-    ("GETROLE <rolename>", &["Get the role's details."]),
-    ("GETUSER <username>", &["Get the user's details."]),
-    (
-        "GENPASS [<bits>]",
-        &[
-            "Generate a secure 256-bit user password. The optional `bits` argument can",
-            "be used to specify a different size.",
-        ],
-    ),
-    ("LIST", &["Show users details in config file format."]),
-    ("LOAD", &["Reload users from the ACL file."]),
-    ("LOG [<count> | RESET]", &["Show the ACL log entries."]),
-    ("ROLES", &["List all the role names."]),
-    ("SAVE", &["Save the current config to the ACL file."]),
-    (
-        "SETROLE <rolename> <rule> [<rule> ...]",
-        &["Create or modify a role with the specified rules."],
-    ),
-    (
-        "SETUSER <username> <attribute> [<attribute> ...]",
-        &["Create or modify a user with the specified attributes."],
-    ),
-    ("USERS", &["List all the registered usernames."]),
-    ("WHOAMI", &["Return the current connection username."]),
-];

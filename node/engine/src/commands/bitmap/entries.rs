@@ -75,7 +75,7 @@ pub static COMMANDS: &[Command] = &[
         flags: Flags::READONLY,
         keys: READ,
         since: "2.8.7",
-        summary: "Returns the offset of the first set or clear bit in a string.",
+        summary: "Searches a string for a 0 or a 1, and returns its bit offset.",
         complexity: "O(N) where N is the length of the range",
         args: "key:key bit:integer [range=(start:integer [end-unit-block=(end:integer [unit=<BYTE|BIT>])])]",
         notes: &[ArgNote::on("range/end-unit-block/unit").since("7.0.0")],

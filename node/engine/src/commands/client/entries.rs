@@ -5,6 +5,7 @@
 use almandine_catalog::{Acl, ArgNote, Flags, Group, Traits};
 
 use super::{kill, list, tracking};
+use crate::commands::help;
 use crate::commands::{Command, Run};
 
 const FAMILY: Command = Command {
@@ -82,7 +83,7 @@ pub(in crate::commands) const CLIENT: Command = Command {
             summary: "Describes the subcommands.",
             complexity: "O(1)",
             traits: Traits::KEEPS_CLIENT_CACHING,
-            run: Run::Node(super::client_help),
+            run: Run::Node(help::reply),
             ..FAMILY
         },
         Command {

@@ -460,7 +460,7 @@ fn reports_topology() {
             .contains("redis_mode:cluster\r\n")
     );
     let help = fixture.run("CLUSTER HELP");
-    assert!(help.starts_with("*94\r\n+CLUSTER <subcommand>"), "{help}");
+    assert!(help.contains("\r\n+CLUSTER <subcommand>"), "{help}");
 }
 
 #[test]

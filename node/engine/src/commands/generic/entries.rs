@@ -7,6 +7,7 @@ use almandine_catalog::{
 };
 
 use super::{bless, dump, expire, migrate, sort};
+use crate::commands::help;
 use crate::commands::{Command, Run};
 
 const FAMILY: Command = Command {
@@ -197,7 +198,7 @@ pub static COMMANDS: &[Command] = &[
                 since: "6.2.0",
                 summary: "Describes the subcommands.",
                 complexity: "O(1)",
-                run: Run::Keyspace(super::object_help),
+                run: Run::Keyspace(help::reply_in_keyspace),
                 ..FAMILY
             },
             Command {

@@ -16,7 +16,6 @@ use almandine_storage::tier::{Cold, Reads};
 use almandine_storage::{Db, Kind, StringEncoding, ValueRef};
 
 pub use self::entries::COMMANDS;
-use super::help::help;
 use super::scan::{Options, ScanKind};
 use super::{Call, CommandResult, NodeCall};
 
@@ -302,39 +301,3 @@ fn object_freq(call: &mut Call<'_>) -> CommandResult {
     call.reply.integer(i64::from(frequency));
     Ok(())
 }
-
-fn object_help(call: &mut Call<'_>) -> CommandResult {
-    help(&mut call.reply, "OBJECT", HELP);
-    Ok(())
-}
-
-const HELP: &[(&str, &[&str])] = &[
-    (
-        "ENCODING <key>",
-        &[
-            "Return the kind of internal representation used in order to store the value",
-            "associated with a <key>.",
-        ],
-    ),
-    (
-        "FREQ <key>",
-        &[
-            "Return the access frequency index of the <key>. The returned integer is",
-            "proportional to the logarithm of the recent access frequency of the key.",
-        ],
-    ),
-    (
-        "IDLETIME <key>",
-        &[
-            "Return the idle time of the <key>, that is the approximated number of",
-            "seconds elapsed since the last access to the key.",
-        ],
-    ),
-    (
-        "REFCOUNT <key>",
-        &[
-            "Return the number of references of the value associated with the specified",
-            "<key>.",
-        ],
-    ),
-];

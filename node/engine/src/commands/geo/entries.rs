@@ -102,7 +102,7 @@ pub static COMMANDS: &[Command] = &[
                [count-block=(COUNT count:integer [ANY])] [order=<ASC|DESC>] [store=<STORE storekey:key|STOREDIST storedistkey:key>]",
         deprecated: Deprecated::since(
             "6.2.0",
-            "`GEOSEARCH` and `GEOSEARCHSTORE` with the `BYRADIUS` argument",
+            "`GEOSEARCH key FROMLONLAT ... BYRADIUS`, or `GEOSEARCHSTORE`",
         ),
         notes: &[ArgNote::on("count-block/any").since("6.2.0")],
         run: Run::Keyspace(search::georadius),
@@ -118,7 +118,7 @@ pub static COMMANDS: &[Command] = &[
         complexity: SEARCH_COMPLEXITY,
         args: "key:key longitude:double latitude:double radius:double unit=<M|KM|FT|MI> [WITHCOORD] [WITHDIST] [WITHHASH] \
                [count-block=(COUNT count:integer [ANY])] [order=<ASC|DESC>]",
-        deprecated: Deprecated::since("6.2.0", "`GEOSEARCH` with the `BYRADIUS` argument"),
+        deprecated: Deprecated::since("6.2.0", "`GEOSEARCH key FROMLONLAT ... BYRADIUS`"),
         notes: &[ArgNote::on("count-block/any").since("6.2.0")],
         run: Run::Keyspace(search::georadius_ro),
         ..FAMILY
@@ -140,7 +140,7 @@ pub static COMMANDS: &[Command] = &[
                [count-block=(COUNT count:integer [ANY])] [order=<ASC|DESC>] [store=<STORE storekey:key|STOREDIST storedistkey:key>]",
         deprecated: Deprecated::since(
             "6.2.0",
-            "`GEOSEARCH` and `GEOSEARCHSTORE` with the `BYRADIUS` and `FROMMEMBER` arguments",
+            "`GEOSEARCH key FROMMEMBER ... BYRADIUS`, or `GEOSEARCHSTORE`",
         ),
         run: Run::Keyspace(search::georadiusbymember),
         ..FAMILY
@@ -155,10 +155,7 @@ pub static COMMANDS: &[Command] = &[
         complexity: SEARCH_COMPLEXITY,
         args: "key:key member radius:double unit=<M|KM|FT|MI> [WITHCOORD] [WITHDIST] [WITHHASH] \
                [count-block=(COUNT count:integer [ANY])] [order=<ASC|DESC>]",
-        deprecated: Deprecated::since(
-            "6.2.0",
-            "`GEOSEARCH` with the `BYRADIUS` and `FROMMEMBER` arguments",
-        ),
+        deprecated: Deprecated::since("6.2.0", "`GEOSEARCH key FROMMEMBER ... BYRADIUS`"),
         run: Run::Keyspace(search::georadiusbymember_ro),
         ..FAMILY
     },

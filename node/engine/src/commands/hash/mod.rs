@@ -220,7 +220,7 @@ pub static COMMANDS: &[Command] = &[
         flags: Flags::FAST.union(Flags::READONLY),
         keys: &[KeySpec::key(1, KeyFlags::RO)],
         since: "3.2.0",
-        summary: "Returns the length of the value of a field.",
+        summary: "Counts the bytes in a field's value.",
         complexity: "O(1)",
         args: "key:key field",
         run: Run::Keyspace(hstrlen),

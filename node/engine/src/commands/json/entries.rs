@@ -3,6 +3,7 @@
 use almandine_catalog::{Acl, BeginSearch, FindKeys, Flags, Group, KeyFlags, KeySpec};
 
 use super::{array, read, scalar, write};
+use crate::commands::help;
 use crate::commands::{Command, Run};
 
 const READS: KeyFlags = KeyFlags::RO.union(KeyFlags::ACCESS);
@@ -282,7 +283,7 @@ const DEBUG: &[Command] = &[
         arity: 2,
         summary: "Lists the subcommands of JSON.DEBUG.",
         complexity: "O(1)",
-        run: Run::Keyspace(read::debug_help),
+        run: Run::Keyspace(help::reply_in_keyspace),
         ..JSON
     },
     Command {

@@ -12,7 +12,6 @@ use super::output::{Format, Output};
 use super::printer::{Printer, Style};
 use super::typed::Read;
 use super::{Call, CommandResult, NO_PATH, dialect, document, evaluator, path};
-use crate::commands::help::help;
 
 const NOT_OBJECT: CommandError = CommandError::new("ERR Path does not exist or not an object");
 const WANTS_OBJECT: CommandError =
@@ -227,14 +226,4 @@ pub(super) fn debug_memory(call: &mut Call<'_>) -> CommandResult {
         output.reply.length(value.memory());
         Ok(())
     })
-}
-
-pub(super) fn debug_help(call: &mut Call<'_>) -> CommandResult {
-    let memory = ["Return the memory usage of the values at <path>, in bytes."];
-    help(
-        &mut call.reply,
-        "JSON.DEBUG",
-        &[("MEMORY <key> [<path>]", &memory)],
-    );
-    Ok(())
 }

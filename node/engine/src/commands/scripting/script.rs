@@ -3,7 +3,7 @@
 use almandine_catalog::{Acl, CommandError, Flags, Group};
 use almandine_lua::Dialect;
 
-use crate::commands::help::help;
+use crate::commands::help;
 use crate::commands::{Command, CommandResult, NodeCall, Run};
 use crate::scripting::kept::Origin;
 use crate::scripting::scripts;
@@ -81,39 +81,6 @@ fn show(call: &mut NodeCall<'_>) -> CommandResult {
     Ok(())
 }
 
-fn script_help(call: &mut NodeCall<'_>) -> CommandResult {
-    help(
-        &mut call.reply,
-        "SCRIPT",
-        &[
-            (
-                "DEBUG (YES|SYNC|NO)",
-                &["Set the debug mode for subsequent scripts executed."],
-            ),
-            (
-                "EXISTS <sha1> [<sha1> ...]",
-                &["Return information about the existence of the scripts in the script cache."],
-            ),
-            (
-                "FLUSH [ASYNC|SYNC]",
-                &[
-                    "Flush the Lua scripts cache. Very dangerous on replicas.",
-                    "When called without the optional mode argument, the behavior is determined by the",
-                    "lazyfree-lazy-user-flush configuration directive. Valid modes are:",
-                    "* ASYNC: Asynchronously flush the scripts cache.",
-                    "* SYNC: Synchronously flush the scripts cache.",
-                ],
-            ),
-            ("KILL", &["Kill the currently executing Lua script."]),
-            (
-                "LOAD <script>",
-                &["Load a script into the scripts cache without executing it."],
-            ),
-        ],
-    );
-    Ok(())
-}
-
 /// Defaults for the subcommands.
 const SUBCOMMAND: Command = Command {
     acl: Acl::SCRIPTING,
@@ -181,7 +148,7 @@ pub static COMMANDS: &[Command] = &[Command {
             flags: Flags::LOADING.union(Flags::STALE),
             since: "5.0.0",
             summary: "Describes the subcommands.",
-            run: Run::Node(script_help),
+            run: Run::Node(help::reply),
             ..SUBCOMMAND
         },
         Command {

@@ -8,7 +8,7 @@ use std::fs;
 use almandine_catalog::{CommandError, Flags, Group};
 
 use super::persistence::{submit, submit_and_wait};
-use crate::commands::help::help;
+use crate::commands::help;
 use crate::commands::settings::rights;
 use crate::commands::{Command, CommandResult, NodeCall, Run};
 use crate::node::effects::PersistenceRequest;
@@ -150,32 +150,6 @@ fn status(call: &mut NodeCall<'_>) -> CommandResult {
     Ok(())
 }
 
-fn backup_help(call: &mut NodeCall<'_>) -> CommandResult {
-    help(
-        &mut call.reply,
-        "BACKUP",
-        &[
-            (
-                "START",
-                &["Start a new backup into the configured 'backupdirname'."],
-            ),
-            (
-                "SEAL",
-                &["Freeze the current backup (BASE + INCR + manifest)."],
-            ),
-            ("ABORT", &["Cancel a backup that has not been sealed yet."]),
-            (
-                "CLEANUP",
-                &["Remove a sealed backup's files and return to idle."],
-            ),
-            ("STATUS", &["Report the current backup state."]),
-            ("LIST", &["List the immutable files pinned so far."]),
-            ("HELP", &["Return this help."]),
-        ],
-    );
-    Ok(())
-}
-
 const MUTATION: Command = Command {
     arity: 2,
     flags: Flags::ADMIN.union(Flags::NOSCRIPT),
@@ -214,7 +188,7 @@ pub(super) const BACKUP: Command = Command {
             name: "backup|help",
             flags: Flags::LOADING.union(Flags::STALE),
             summary: "Describes the subcommands.",
-            run: Run::Node(backup_help),
+            run: Run::Node(help::reply),
             ..MUTATION
         },
         Command {

@@ -88,11 +88,6 @@ fn command_getkeysandflags(call: &mut NodeCall<'_>) -> CommandResult {
     })
 }
 
-fn command_help(call: &mut NodeCall<'_>) -> CommandResult {
-    help::help(&mut call.reply, "COMMAND", HELP);
-    Ok(())
-}
-
 fn command_info(call: &mut NodeCall<'_>) -> CommandResult {
     if call.args.len() == 2 {
         return command_all(call);
@@ -307,31 +302,6 @@ fn write_search(reply: &mut Reply<'_>, kind: &str, spec: &[(&str, i32)]) {
     }
 }
 
-const HELP: &[(&str, &[&str])] = &[
-    ("(no subcommand)", &["Describe all commands."]),
-    ("COUNT", &["Count the commands of this server."]),
-    (
-        "LIST [FILTERBY MODULE <name>|ACLCAT <category>|PATTERN <pattern>]",
-        &["List the names of all commands, or of those that pass the filter."],
-    ),
-    (
-        "INFO [<command-name> ...]",
-        &["Describe the given commands, or all commands if none are given."],
-    ),
-    (
-        "DOCS [<command-name> ...]",
-        &["Return documentation for the given commands, or all commands if none are given."],
-    ),
-    (
-        "GETKEYS <full-command>",
-        &["Return the keys that a command would access."],
-    ),
-    (
-        "GETKEYSANDFLAGS <full-command>",
-        &["Return the keys that a command would access, with their access flags."],
-    ),
-];
-
 const FAMILY: Command = Command {
     acl: Acl::CONNECTION,
     group: Group::Server,
@@ -400,7 +370,7 @@ pub(super) const COMMAND: Command = Command {
                 since: "5.0.0",
                 summary: "Describes the subcommands.",
                 complexity: "O(1)",
-                run: Run::Node(command_help),
+                run: Run::Node(help::reply),
                 ..FAMILY
             },
             Command {
@@ -567,15 +537,5 @@ mod tests {
             fixture.run("COMMAND GETKEYSANDFLAGS SET k v GET"),
             "*1\r\n*2\r\n$1\r\nk\r\n*3\r\n+RW\r\n+access\r\n+update\r\n"
         );
-    }
-
-    #[test]
-    fn help_counts_its_lines() {
-        let help = Fixture::new().run("COMMAND HELP");
-        let lines = help.matches('+').count();
-        assert!(help.starts_with(&format!(
-            "*{lines}\r\n+COMMAND <subcommand> [<arg> [value] [opt] ...]. Subcommands are:\r\n"
-        )));
-        assert!(help.ends_with("+HELP\r\n+    Print this help.\r\n"));
     }
 }

@@ -182,7 +182,7 @@ pub(super) const DBSIZE: Command = Command {
     acl: Acl::KEYSPACE,
     group: Group::Server,
     since: "1.0.0",
-    summary: "Returns the number of keys in the selected database.",
+    summary: "Counts the keys of the selected database.",
     complexity: "O(1)",
     tips: &["request_policy:all_shards", "response_policy:agg_sum"],
     run: Run::Node(dbsize),

@@ -5,7 +5,7 @@ use almandine_cluster::slot::{SLOTS, SlotSet};
 use almandine_protocol::Reply;
 
 use crate::commands::cluster::slot;
-use crate::commands::help::help;
+use crate::commands::help;
 use crate::commands::{Command, CommandResult, NodeCall, Run};
 use crate::stats::hot_keys::{HotKeys, Plan};
 
@@ -272,46 +272,6 @@ fn write_ranking(reply: &mut Reply<'_>, name: &str, keys: Vec<(&[u8], u64)>) {
     }
 }
 
-fn hotkeys_help(call: &mut NodeCall<'_>) -> CommandResult {
-    help(
-        &mut call.reply,
-        "HOTKEYS",
-        &[
-            (
-                "START <METRICS count [CPU] [NET]> [COUNT k] [DURATION duration] [SAMPLE ratio] [SLOTS count slot...]",
-                &[
-                    "Starts hotkeys tracking with specified metrics.",
-                    "* METRICS count [CPU] [NET]",
-                    "    Specify count of metrics and choose amongst:",
-                    "    - CPU: Track hotkeys by CPU time percentage",
-                    "    - NET: Track hotkeys by network bytes percentage",
-                    "* COUNT k",
-                    "    Specifies the value of K for the top-K hotkeys tracking. Default: 10",
-                    "* DURATION duration",
-                    "    Specifies tracking duration in seconds. 0 means tracking will continue until manually stopped. Default: 0",
-                    "* SAMPLE ratio",
-                    "    Keys are tracked with probability 1/ratio. Default: 1 (tracks every key)",
-                    "* SLOTS count slot...",
-                    "    Specify which slots to track keys from. Only available in cluster mode. Default: empty (track all slots)",
-                ],
-            ),
-            (
-                "STOP",
-                &["Stop hotkeys tracking. Results are still available via GET"],
-            ),
-            ("GET", &["Get results from hotkeys tracking."]),
-            (
-                "RESET",
-                &[
-                    "Reset memory used for hotkeys tracking. Tracking must have been stopped.",
-                    "Results will no longer be available after this command.",
-                ],
-            ),
-        ],
-    );
-    Ok(())
-}
-
 const DEFAULTS: Command = Command {
     arity: 2,
     flags: Flags::ADMIN.union(Flags::NOSCRIPT),
@@ -350,7 +310,7 @@ pub(super) const HOTKEYS: Command = Command {
             since: "8.6.1",
             summary: "Describes the subcommands.",
             complexity: "O(1)",
-            run: Run::Node(hotkeys_help),
+            run: Run::Node(help::reply),
             ..Command::DEFAULTS
         },
         Command {

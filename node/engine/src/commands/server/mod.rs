@@ -3,6 +3,7 @@
 use almandine_catalog::{Flags, Group, Secrets};
 
 use super::{Command, Run, config};
+use crate::commands::help;
 
 mod backup;
 mod command;
@@ -63,7 +64,7 @@ pub static COMMANDS: &[Command] = &[
                 since: "5.0.0",
                 summary: "Describes the subcommands.",
                 complexity: "O(1)",
-                run: Run::Node(config::help_text),
+                run: Run::Node(help::reply),
                 ..Command::DEFAULTS
             },
             Command {

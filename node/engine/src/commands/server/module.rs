@@ -3,7 +3,7 @@
 use almandine_catalog::{Flags, Group, Module};
 use almandine_protocol::Reply;
 
-use crate::commands::help::help;
+use crate::commands::help;
 use crate::commands::{Command, CommandResult, NodeCall, Run};
 
 /// Writes the list of modules for MODULE LIST and HELLO.
@@ -27,18 +27,6 @@ fn list(call: &mut NodeCall<'_>) -> CommandResult {
     Ok(())
 }
 
-fn help_text(call: &mut NodeCall<'_>) -> CommandResult {
-    help(
-        &mut call.reply,
-        "MODULE",
-        &[(
-            "LIST",
-            &["Return the built-in modules. No other module can be loaded."],
-        )],
-    );
-    Ok(())
-}
-
 pub(super) const MODULE: Command = Command {
     name: "module",
     arity: -2,
@@ -55,7 +43,7 @@ pub(super) const MODULE: Command = Command {
             since: "5.0.0",
             summary: "Describes the subcommands.",
             complexity: "O(1)",
-            run: Run::Node(help_text),
+            run: Run::Node(help::reply),
             ..Command::DEFAULTS
         },
         Command {

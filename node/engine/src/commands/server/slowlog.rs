@@ -3,7 +3,7 @@
 use almandine_catalog::index::wrong_subcommand_syntax;
 use almandine_catalog::{CommandError, Flags, Group};
 
-use crate::commands::help::help;
+use crate::commands::help;
 use crate::commands::{Command, CommandResult, NodeCall, Run};
 use crate::stats::commandlog::Kind;
 
@@ -14,34 +14,6 @@ fn commandlog_get(call: &mut NodeCall<'_>) -> CommandResult {
     let count = count(call)?;
     let kind = kind(call, 3)?;
     write_entries(call, kind, count);
-    Ok(())
-}
-
-fn commandlog_help(call: &mut NodeCall<'_>) -> CommandResult {
-    help(
-        &mut call.reply,
-        "COMMANDLOG",
-        &[
-            (
-                "GET <count> <type>",
-                &[
-                    "Return top <count> entries of the specified <type> from the commandlog (-1 mean all).",
-                    "Entries are made of:",
-                    "id, timestamp,",
-                    "    time in microseconds for type of slow,",
-                    "    or size in bytes for type of large-request,",
-                    "    or size in bytes for type of large-reply",
-                    "arguments array, client IP and port,",
-                    "client name",
-                ],
-            ),
-            (
-                "LEN <type>",
-                &["Return the length of the specified type of commandlog."],
-            ),
-            ("RESET <type>", &["Reset the specified type of commandlog."]),
-        ],
-    );
     Ok(())
 }
 
@@ -65,27 +37,6 @@ fn slowlog_get(call: &mut NodeCall<'_>) -> CommandResult {
         _ => return Err(wrong_subcommand_syntax(call.args)),
     };
     write_entries(call, Kind::Slow, count);
-    Ok(())
-}
-
-fn slowlog_help(call: &mut NodeCall<'_>) -> CommandResult {
-    help(
-        &mut call.reply,
-        "SLOWLOG",
-        &[
-            (
-                "GET [<count>]",
-                &[
-                    "Return top <count> entries from the slowlog (default: 10, -1 mean all).",
-                    "Entries are made of:",
-                    "id, timestamp, time in microseconds, arguments array, client IP and port,",
-                    "client name",
-                ],
-            ),
-            ("LEN", &["Return the length of the slowlog."]),
-            ("RESET", &["Reset the slowlog."]),
-        ],
-    );
     Ok(())
 }
 
@@ -166,7 +117,7 @@ pub(super) const COMMANDLOG: Command = Command {
             since: "8.1.0",
             summary: "Describes the subcommands.",
             complexity: "O(1)",
-            run: Run::Node(commandlog_help),
+            run: Run::Node(help::reply),
             ..FAMILY
         },
         Command {
@@ -228,7 +179,7 @@ pub(super) const SLOWLOG: Command = Command {
             since: "6.2.0",
             summary: "Describes the subcommands.",
             complexity: "O(1)",
-            run: Run::Node(slowlog_help),
+            run: Run::Node(help::reply),
             ..FAMILY
         },
         Command {
@@ -236,7 +187,7 @@ pub(super) const SLOWLOG: Command = Command {
             arity: 2,
             flags: Flags::ADMIN.union(Flags::LOADING).union(Flags::STALE),
             since: "2.2.12",
-            summary: "Returns the number of entries in the slow log.",
+            summary: "Counts the slow log's entries.",
             complexity: "O(1)",
             tips: &[
                 "request_policy:all_nodes",

@@ -176,7 +176,7 @@ pub static COMMANDS: &[Command] = &[
             KeySpec::key(2, KeyFlags::RW.union(KeyFlags::INSERT)),
         ],
         since: "1.0.0",
-        summary: "Moves a member from one set to another.",
+        summary: "Atomically transfers a member between two sets.",
         complexity: "O(1)",
         args: "source:key destination:key member",
         run: Run::Keyspace(smove),

@@ -45,7 +45,9 @@ pub(crate) const COMMAND: Command = Command {
     since: "8.10.0",
     summary: "Changes or shows the users, function libraries and parameters that apply to every node.",
     complexity: "O(N) with N settings",
-    args: "subcommand [arg...]",
+    args: "subcommand=<CONFIG config=(set=SET data=(parameter value)...)|ACL acl=(action=<SETUSER|DELUSER|SETROLE|DELROLE> arg...)|\
+           FUNCTION function=(action=<LOAD|DELETE> arg...)|LIST|DIFF|UNSET unset=(kind=<PARAMETER|USER|ROLE|LIBRARY> name...)|\
+           PROPAGATE propagate=<YES|NO>|LOCAL local=(command [arg...])>",
     secrets: Secrets::AfterSubcommand,
     run: Run::Node(settings),
     ..Command::DEFAULTS

@@ -197,7 +197,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::UPDATE))],
         group: Group::SortedSet,
         since: "1.2.0",
-        summary: "Adds members to a sorted set or updates their scores.",
+        summary: "Sets the scores of sorted set members, and adds missing ones.",
         complexity: "O(log(N)) for each member",
         args: "key:key [condition=<NX|XX>] [comparison=<GT|LT>] [change=CH] [increment=INCR] data=(score:double member)...",
         notes: &[

@@ -5,9 +5,9 @@ use almandine_catalog::{Acl, Args, CommandError, Flags, Group, KeyFlags, KeySpec
 use almandine_storage::Stream;
 use almandine_storage::stream::{self, Id};
 
-use super::super::help::help;
 use super::super::{Call, Command, CommandResult, Run};
 use super::{ids, metadata_changed, no_such_group, seen_ms};
+use crate::commands::help;
 
 const NO_KEY: CommandError = CommandError::new(
     "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM option \
@@ -174,40 +174,6 @@ fn delconsumer(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-fn xgroup_help(call: &mut Call<'_>) -> CommandResult {
-    help(&mut call.reply, "XGROUP", HELP);
-    Ok(())
-}
-
-const HELP: &[(&str, &[&str])] = &[
-    (
-        "CREATE <key> <groupname> <id|$> [option]",
-        &[
-            "Create a new consumer group. Options are:",
-            "* MKSTREAM",
-            "  Create the empty stream if it does not exist.",
-            "* ENTRIESREAD entries_read",
-            "  Set the group's entries_read counter (internal use).",
-        ],
-    ),
-    (
-        "CREATECONSUMER <key> <groupname> <consumer>",
-        &["Create a new consumer in the specified group."],
-    ),
-    (
-        "DELCONSUMER <key> <groupname> <consumer>",
-        &["Remove the specified consumer."],
-    ),
-    (
-        "DESTROY <key> <groupname>",
-        &["Remove the specified group."],
-    ),
-    (
-        "SETID <key> <groupname> <id|$> [ENTRIESREAD entries_read]",
-        &["Set the current group ID and entries_read counter."],
-    ),
-];
-
 const FAMILY: Command = Command {
     acl: Acl::STREAM,
     group: Group::Stream,
@@ -282,7 +248,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
             summary: "Describes the subcommands.",
             complexity: "O(1)",
             args: "",
-            run: Run::Keyspace(xgroup_help),
+            run: Run::Keyspace(help::reply_in_keyspace),
             ..FAMILY
         },
         Command {
@@ -291,7 +257,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
             flags: Flags::WRITE,
             keys: &[KeySpec::key(2, KeyFlags::RW.union(KeyFlags::UPDATE))],
             since: "5.0.0",
-            summary: "Sets the last-delivered ID of a consumer group.",
+            summary: "Changes the position from which a consumer group reads new entries.",
             complexity: "O(1)",
             args: "key:key group id-selector=<id|new-id=$> [ENTRIESREAD entriesread:integer]",
             run: Run::Keyspace(setid),

@@ -7,9 +7,9 @@ use almandine_protocol::{Reply, Reserved};
 use almandine_storage::Stream;
 use almandine_storage::stream::{self, Consumer, Id};
 
-use super::super::help::help;
 use super::super::{Call, Command, CommandResult, Run};
 use super::{entries, no_such_group};
+use crate::commands::help;
 
 /// Default COUNT for FULL.
 const DEFAULT_COUNT: usize = 10;
@@ -246,23 +246,6 @@ fn xinfo_consumers(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-fn xinfo_help(call: &mut Call<'_>) -> CommandResult {
-    help(&mut call.reply, "XINFO", HELP);
-    Ok(())
-}
-
-const HELP: &[(&str, &[&str])] = &[
-    (
-        "CONSUMERS <key> <groupname>",
-        &["Show consumers of <groupname>."],
-    ),
-    ("GROUPS <key>", &["Show the stream consumer groups."]),
-    (
-        "STREAM <key> [FULL [COUNT <count>]",
-        &["Show information about the stream."],
-    ),
-];
-
 const FAMILY: Command = Command {
     acl: Acl::STREAM,
     group: Group::Stream,
@@ -311,7 +294,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
             summary: "Describes the subcommands.",
             complexity: "O(1)",
             args: "",
-            run: Run::Keyspace(xinfo_help),
+            run: Run::Keyspace(help::reply_in_keyspace),
             ..FAMILY
         },
         Command {

@@ -13,7 +13,7 @@ use almandine_catalog::{CommandError, Flags, Group, Traits};
 
 use super::persistence;
 use crate::clients::session::Session;
-use crate::commands::help::help;
+use crate::commands::help;
 use crate::commands::{Command, CommandResult, NodeCall, NodeHandler, Run};
 
 /// A DEBUG subcommand. As in Redis, these are not in the command table, so COMMAND does not list them.
@@ -70,8 +70,8 @@ const SUBCOMMANDS: &[Subcommand] = &[
         "They are not replicated.",
     ]),
     subcommand("protocol", 3..=3, protocol::protocol, "PROTOCOL <type>", &[
-        "Reply with a sample of a type: string, integer, double, bignum, null, array, set, map, attrib, push,",
-        "verbatim, true, false.",
+        "Reply with a sample of a RESP type. The scalars are bignum, double, false, integer, null, string, true",
+        "and verbatim. The aggregates are array, attrib, map, push and set.",
     ]),
     subcommand("quicklist", 3..=4, inspect::quicklist, "QUICKLIST <key> [<0|1>]", &["Log the layout of a quicklist-encoded list."]),
     subcommand("quicklist-packed-threshold", 3..=3, control::packed_threshold, "QUICKLIST-PACKED-THRESHOLD <size>", &["Accepted without effect: every node of a list is packed."]),
@@ -171,11 +171,15 @@ fn debug(call: &mut NodeCall<'_>) -> CommandResult {
 const QUOTED_MAX: usize = 128;
 
 fn debug_help(call: &mut NodeCall<'_>) -> CommandResult {
-    let entries: Vec<(&str, &[&str])> = SUBCOMMANDS
+    let entries = SUBCOMMANDS
         .iter()
         .map(|subcommand| (subcommand.synopsis, subcommand.explanation))
-        .collect();
-    help(&mut call.reply, "DEBUG", &entries);
+        .chain([("HELP", &["Describe the subcommands."][..])]);
+    let entries = entries.map(|(synopsis, lines)| help::Entry {
+        forms: vec![synopsis.to_owned()],
+        description: lines,
+    });
+    help::write(&mut call.reply, "debug", entries);
     Ok(())
 }
 

@@ -1,4 +1,4 @@
-//! LATENCY DOCTOR, using Redis's texts.
+//! LATENCY DOCTOR: summarises the recorded spikes, and says what to check.
 
 use std::fmt::Write;
 
@@ -8,19 +8,20 @@ use crate::stats::latency::{
     COMMAND, EVICTION_CYCLE, EVICTION_DEL, EXPIRE_CYCLE, FAST_COMMAND, LatencyMonitor,
 };
 
-const DISABLED: &str = "I'm sorry, Dave, I can't do that. Latency monitoring is disabled in this Redis instance. You may use \"CONFIG SET latency-monitor-threshold <milliseconds>.\" in order to enable it. If we weren't in a deep space mission I'd suggest to take a look at https://redis.io/docs/latest/operate/oss_and_stack/management/optimization/latency-monitor.\n";
-const HEALTHY: &str = "Dave, no latency spike was observed during the lifetime of this Redis instance, not in the slightest bit. I honestly think you ought to sit down calmly, take a stress pill, and think things over.\n";
-const SPIKES: &str = "Dave, I have observed latency spikes in this Redis instance. You don't mind talking about it, do you Dave?\n\n";
-const ADVICE: &str = "\nI have a few advices for you:\n\n";
+const DISABLED: &str = "The latency monitor is off. To record events that take 10 ms or longer, run CONFIG SET latency-monitor-threshold 10.\n";
+const HEALTHY: &str =
+    "No event has reached latency-monitor-threshold since the start or the last LATENCY RESET.\n";
+const SPIKES: &str = "These events have reached latency-monitor-threshold:\n\n";
+const ADVICE: &str = "\nWhat to check:\n\n";
 
-/// The possible recommendations, in report order. Redis's advice on fork and disk events does not apply here.
+/// The possible recommendations, in report order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Advice {
     EnableSlowlog,
     TuneSlowlog,
     InspectSlowlog,
     Scheduler,
-    RaiseHz,
+    Expiry,
     LargeObjects,
     MassEviction,
 }
@@ -36,7 +37,7 @@ pub(super) fn report(monitor: &LatencyMonitor, params: &Params, now_s: i64) -> S
         let period = summary.period_s as f64 / count.max(1) as f64;
         writeln!(
             text,
-            "{}. {event}: {count} latency spikes (average {}ms, mean deviation {}ms, period {period:.2} sec). Worst all time event {}ms.",
+            "{}. {event}: spikes {count}, mean {} ms, mean deviation {} ms, interval {period:.2} s, worst {} ms",
             number + 1,
             summary.mean_ms,
             summary.deviation_ms,
@@ -67,8 +68,8 @@ fn advices_for(event: &str, monitor: &LatencyMonitor, params: &Params) -> Vec<Ad
             advices
         }
         FAST_COMMAND => vec![Advice::Scheduler],
-        EXPIRE_CYCLE if params.hz < 100 => vec![Advice::RaiseHz, Advice::LargeObjects],
-        EXPIRE_CYCLE | EVICTION_DEL => vec![Advice::LargeObjects],
+        EXPIRE_CYCLE => vec![Advice::Expiry, Advice::LargeObjects],
+        EVICTION_DEL => vec![Advice::LargeObjects],
         EVICTION_CYCLE => vec![Advice::MassEviction],
         _ => Vec::new(),
     }
@@ -78,18 +79,18 @@ impl Advice {
     fn text(self, threshold_ms: u64) -> String {
         let micros = threshold_ms * 1000;
         match self {
-            Advice::EnableSlowlog => format!("- There are latency issues with potentially slow commands you are using. Try to enable the Slow Log Redis feature using the command 'CONFIG SET slowlog-log-slower-than {micros}'. If the Slow log is disabled Redis is not able to log slow commands execution for you.\n"),
-            Advice::TuneSlowlog => format!("- Your current Slow Log configuration only logs events that are slower than your configured latency monitor threshold. Please use 'CONFIG SET slowlog-log-slower-than {micros}'.\n"),
-            Advice::InspectSlowlog => "- Check your Slow Log to understand what are the commands you are running which are too slow to execute. Please check https://redis.io/commands/slowlog for more information.\n".into(),
+            Advice::EnableSlowlog => format!("- The slow log is off, so it cannot name the commands. Run CONFIG SET slowlog-log-slower-than {micros}.\n"),
+            Advice::TuneSlowlog => format!("- The slow log misses some of these commands, because its threshold is higher. Run CONFIG SET slowlog-log-slower-than {micros}.\n"),
+            Advice::InspectSlowlog => "- SLOWLOG GET names the slow commands and their clients.\n".into(),
             Advice::Scheduler => SCHEDULER.into(),
-            Advice::RaiseHz => "- In order to make the Redis keys expiring process more incremental, try to set the 'hz' configuration parameter to 100 using 'CONFIG SET hz 100'.\n".into(),
-            Advice::LargeObjects => "- Deleting, expiring or evicting (because of maxmemory policy) large objects is a blocking operation. If you have very large objects that are often deleted, expired, or evicted, try to fragment those objects into multiple smaller objects.\n".into(),
-            Advice::MassEviction => "- Sudden changes to the 'maxmemory' setting via 'CONFIG SET', or allocation of large objects via sets or sorted sets intersections, STORE option of SORT, Redis Cluster large keys migrations (RESTORE command), may create sudden memory pressure forcing the server to block trying to evict keys. \n".into(),
+            Advice::Expiry => "- Expiry runs in slices of under a millisecond, so a long one met a large value or lost the CPU. Changing hz does not help.\n".into(),
+            Advice::LargeObjects => "- Work on a large value delays other clients. Measure suspects with MEMORY USAGE, read them in parts with HSCAN or a range, and leave the lazyfree-* parameters on.\n".into(),
+            Advice::MassEviction => "- Many keys were evicted at once. Lower maxmemory in small steps, and look for single writes that need much memory.\n".into(),
         }
     }
 }
 
-const SCHEDULER: &str = "- The system is slow to execute Redis code paths not containing system calls. This usually means the system does not provide Redis CPU time to run for long periods. You should try to:\n  1) Lower the system load.\n  2) Use a computer / VM just for Redis if you are running other software in the same system.\n  3) Check if you have a \"noisy neighbour\" problem.\n  4) Check with 'redis-cli --intrinsic-latency 100' what is the intrinsic latency in your system.\n  5) Check if the problem is allocator-related by recompiling Redis with MALLOC=libc, if you are using Jemalloc. However this may create fragmentation problems.\n";
+const SCHEDULER: &str = "- Commands that do little work were slow, so the thread was probably waiting for a CPU or for memory. Check the container's CPU limit, other load on the host, and swapping.\n";
 
 #[cfg(test)]
 mod tests {
@@ -116,11 +117,12 @@ mod tests {
     fn lists_all_events_and_deduplicates_advice() {
         let events = [(COMMAND, 30), (EVICTION_DEL, 20), (FAST_COMMAND, 10)];
         let text = report(&monitor(5, &events), &Params::default(), 104);
-        let command = "1. command: 1 latency spikes (average 30ms, mean deviation 0ms, period 4.00 sec). Worst all time event 30ms.\n";
+        let command =
+            "1. command: spikes 1, mean 30 ms, mean deviation 0 ms, interval 4.00 s, worst 30 ms\n";
         assert!(text.starts_with(&[SPIKES, command].concat()), "{text}");
-        assert_eq!(text.matches("- Deleting, expiring").count(), 1);
+        assert_eq!(text.matches("- Work on a large value").count(), 1);
         assert!(text.ends_with(&[SCHEDULER, &Advice::LargeObjects.text(5)].concat()));
-        assert!(text.contains("'CONFIG SET slowlog-log-slower-than 5000'"));
+        assert!(text.contains("CONFIG SET slowlog-log-slower-than 5000."));
     }
 
     #[test]

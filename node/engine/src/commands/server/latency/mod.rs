@@ -5,7 +5,7 @@ mod graph;
 
 use almandine_catalog::{CommandError, CommandId, Flags, Group};
 
-use crate::commands::help::help;
+use crate::commands::help;
 use crate::commands::{Command, CommandResult, NodeCall, Run, table};
 
 fn latency_doctor(call: &mut NodeCall<'_>) -> CommandResult {
@@ -26,44 +26,6 @@ fn latency_graph(call: &mut NodeCall<'_>) -> CommandResult {
     call.reply.verbatim(b"txt", graph.as_bytes());
     Ok(())
 }
-
-fn latency_help(call: &mut NodeCall<'_>) -> CommandResult {
-    help(&mut call.reply, "LATENCY", HELP);
-    Ok(())
-}
-
-const HELP: &[(&str, &[&str])] = &[
-    (
-        "DOCTOR",
-        &["Return a human readable latency analysis report."],
-    ),
-    (
-        "GRAPH <event>",
-        &["Return an ASCII latency graph for the <event> class."],
-    ),
-    (
-        "HISTORY <event>",
-        &["Return time-latency samples for the <event> class."],
-    ),
-    (
-        "LATEST",
-        &["Return the latest latency samples for all events."],
-    ),
-    (
-        "RESET [<event> ...]",
-        &[
-            "Reset latency data of one or more <event> classes.",
-            "(default: reset all data for all event classes)",
-        ],
-    ),
-    (
-        "HISTOGRAM [COMMAND ...]",
-        &[
-            "Return a cumulative distribution of latencies in the format of a histogram for the specified command names.",
-            "If no commands are specified then all histograms are replied.",
-        ],
-    ),
-];
 
 /// Skips unknown commands and those that were never called. A container's name includes its subcommands.
 fn latency_histogram(call: &mut NodeCall<'_>) -> CommandResult {
@@ -204,7 +166,7 @@ pub(super) const LATENCY: Command = Command {
             since: "2.8.13",
             summary: "Describes the subcommands.",
             complexity: "O(1)",
-            run: Run::Node(latency_help),
+            run: Run::Node(help::reply),
             ..FAMILY
         },
         Command {

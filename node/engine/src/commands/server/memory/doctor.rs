@@ -1,4 +1,4 @@
-//! MEMORY DOCTOR, using Redis's texts.
+//! MEMORY DOCTOR: names unusual uses of memory, and what to do about them.
 
 use crate::report::memory::Memory;
 
@@ -9,16 +9,15 @@ const FRAGMENTATION_MIN: i64 = 10 << 20;
 /// Average client buffer size, in bytes, above which an issue is reported.
 const BIG_BUFFERS: u64 = 200 << 10;
 
-const EMPTY: &str = "Hi Sam, this instance is empty or is using very little memory, my issues detector can't be used in these conditions. Please, leave for your mission on Earth and fill it with some data. The new Sam and I will be back to our programming as soon as I finished rebooting.\n";
-const HEALTHY: &str = "Hi Sam, I can't find any memory issue in your instance. I can only account for what occurs on this base.\n";
-const ISSUES_HEADER: &str =
-    "Sam, I detected a few issues in this Redis instance memory implants:\n\n";
-const PEAK: &str = " * Peak memory: In the past this instance used more than 150% the memory that is currently using. The allocator is normally not able to release memory after a peak, so you can expect to see a big fragmentation ratio, however this is actually harmless and is only due to the memory peak, and if the Redis instance Resident Set Size (RSS) is currently bigger than expected, the memory will be used as soon as you fill the Redis instance with more data. If the memory peak was only occasional and you want to try to reclaim memory, please try the MEMORY PURGE command, otherwise the only other option is to shutdown and restart the instance.\n\n";
-const BUFFERS: &str = " * Big client buffers: The clients output buffers in this instance are greater than 200K per client (on average). This may result from different causes, like Pub/Sub clients subscribed to channels bot not receiving data fast enough, so that data piles on the Redis instance output buffer, or clients sending commands with large replies or very large sequences of commands in the same pipeline. Please use the CLIENT LIST command in order to investigate the issue if it causes problems in your instance, or to understand better why certain clients are using a big amount of memory.\n\n";
-const GOODBYE: &str = "I'm here to keep you safe, Sam. I want to help you.\n";
+const EMPTY: &str = "This node uses less than 5 MiB, which is too little to analyse.\n";
+const HEALTHY: &str =
+    "The peak, the resident memory and the client buffers are in proportion to the data.\n";
+const ISSUES_HEADER: &str = "What to check:\n\n";
+const PEAK: &str = "- The peak was over 1.5 times the current use. Size the host or container for used_memory_peak, or set maxmemory.\n";
+const HIGH_RSS: &str = "- Resident memory is over 1.4 times used_memory. MEMORY PURGE returns empty pages to the system. Pages that still hold some values are reused by later writes. To free those too, restart the node, after a failover if it is a primary.\n";
+const BUFFERS: &str = "- Clients hold over 200 KiB each on average. CLIENT LIST shows the largest under tot-mem; slow subscribers and long pipelines are the usual cause. Bound them with maxmemory-clients or client-output-buffer-limit.\n";
 
-/// Builds the report. Omits Redis's checks of allocator internals, replica buffers and scripts.
-pub(super) fn report(memory: &Memory, allocator: &str) -> String {
+pub(super) fn report(memory: &Memory) -> String {
     if memory.used < USED_MIN {
         return EMPTY.into();
     }
@@ -27,21 +26,16 @@ pub(super) fn report(memory: &Memory, allocator: &str) -> String {
         issues.push_str(PEAK);
     }
     if memory.fragmentation() > 1.4 && memory.fragmentation_bytes() > FRAGMENTATION_MIN {
-        issues.push_str(&high_rss(allocator));
+        issues.push_str(HIGH_RSS);
     }
     if memory.clients / memory.client_count.max(1) > BIG_BUFFERS {
         issues.push_str(BUFFERS);
     }
-    match issues.is_empty() {
-        true => HEALTHY.into(),
-        false => [ISSUES_HEADER, &issues, GOODBYE].concat(),
+    if issues.is_empty() {
+        HEALTHY.into()
+    } else {
+        [ISSUES_HEADER, &issues].concat()
     }
-}
-
-fn high_rss(allocator: &str) -> String {
-    format!(
-        " * High total RSS: This instance has a memory fragmentation and RSS overhead greater than 1.4 (this means that the Resident Set Size of the Redis process is much larger than the sum of the logical allocations Redis performed). This problem is usually due either to a large peak memory (check if there is a peak memory entry above in the report) or may result from a workload that causes the allocator to fragment memory a lot. If the problem is a large peak memory, then there is no issue. Otherwise, make sure you are using the Jemalloc allocator and not the default libc malloc. Note: The currently used allocator is \"{allocator}\".\n\n"
-    )
 }
 
 #[cfg(test)]
@@ -60,32 +54,25 @@ mod tests {
 
     #[test]
     fn reports_each_issue() {
-        assert_eq!(report(&memory(4, 100, 100), "x"), EMPTY);
-        assert_eq!(report(&memory(100, 150, 140), "x"), HEALTHY);
+        assert_eq!(report(&memory(4, 100, 100)), EMPTY);
+        assert_eq!(report(&memory(100, 150, 140)), HEALTHY);
         assert_eq!(
-            report(&memory(100, 151, 140), "x"),
-            [ISSUES_HEADER, PEAK, GOODBYE].concat()
+            report(&memory(100, 151, 140)),
+            [ISSUES_HEADER, PEAK].concat()
         );
-        let fragmented = report(&memory(100, 100, 141), "mimalloc");
-        assert_eq!(
-            fragmented,
-            [ISSUES_HEADER, &high_rss("mimalloc"), GOODBYE].concat()
-        );
-        assert!(fragmented.contains("allocator is \"mimalloc\"."));
+        let fragmented = report(&memory(100, 100, 141));
+        assert_eq!(fragmented, [ISSUES_HEADER, HIGH_RSS].concat());
         // A high ratio is ignored if few bytes are wasted.
-        assert_eq!(report(&memory(10, 10, 20), "x"), HEALTHY);
+        assert_eq!(report(&memory(10, 10, 20)), HEALTHY);
         let buffered = Memory {
             clients: 400 << 10,
             ..memory(100, 100, 100)
         };
-        assert_eq!(report(&buffered, "x"), HEALTHY);
+        assert_eq!(report(&buffered), HEALTHY);
         let buffered = Memory {
             clients: 402 << 10,
             ..buffered
         };
-        assert_eq!(
-            report(&buffered, "x"),
-            [ISSUES_HEADER, BUFFERS, GOODBYE].concat()
-        );
+        assert_eq!(report(&buffered), [ISSUES_HEADER, BUFFERS].concat());
     }
 }

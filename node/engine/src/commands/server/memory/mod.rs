@@ -5,44 +5,14 @@ mod stats;
 
 use almandine_catalog::{Flags, Group, KeyFlags, KeySpec};
 
-use crate::commands::help::help;
+use crate::commands::help;
 use crate::commands::{Command, CommandResult, NodeCall, Run};
 use crate::report::memory::Memory;
 
 fn memory_doctor(call: &mut NodeCall<'_>) -> CommandResult {
     let memory = Memory::collect(&mut call.report());
-    let report = doctor::report(&memory, &memory.allocator);
+    let report = doctor::report(&memory);
     call.reply.verbatim(b"txt", report.as_bytes());
-    Ok(())
-}
-
-fn memory_help(call: &mut NodeCall<'_>) -> CommandResult {
-    help(
-        &mut call.reply,
-        "MEMORY",
-        &[
-            ("DOCTOR", &["Return memory problems reports."]),
-            (
-                "MALLOC-STATS",
-                &["Return internal statistics report from the memory allocator."],
-            ),
-            (
-                "PURGE",
-                &["Attempt to purge dirty pages for reclamation by the allocator."],
-            ),
-            (
-                "STATS",
-                &["Return information about the memory usage of the server."],
-            ),
-            (
-                "USAGE <key> [SAMPLES <count>]",
-                &[
-                    "Return memory in bytes used by <key> and its value. Nested values are",
-                    "sampled up to <count> times (default: 5, 0 means sample all).",
-                ],
-            ),
-        ],
-    );
     Ok(())
 }
 
@@ -102,7 +72,7 @@ pub(super) const MEMORY: Command = Command {
             flags: Flags::LOADING.union(Flags::STALE),
             summary: "Describes the subcommands.",
             complexity: "O(1)",
-            run: Run::Node(memory_help),
+            run: Run::Node(help::reply),
             ..FAMILY
         },
         Command {

@@ -123,6 +123,9 @@ impl<'a> BlockedClients<'a> {
                     self.serve_one(client, kind);
                 }
             }
+            // A ready key may have expired, as after SWAPDB. No command follows that would journal its removal.
+            self.core.record_expired();
+            self.core.notify_changes();
             ready = self.core.keyspace.ready_keys();
         }
     }

@@ -62,6 +62,17 @@ fn a_member_that_is_added_again_after_its_ttl_stays() {
 }
 
 #[test]
+fn a_key_that_expires_when_a_blocked_client_looks_for_it_is_journalled_at_once() {
+    let mut pair = Pair::new();
+    pair.write("BLPOP jobs 0");
+    for line in ["SELECT 1", "RPUSH jobs a", "PEXPIRE jobs 20"] {
+        pair.write(line);
+    }
+    pair.pass(20);
+    pair.write("SWAPDB 0 1");
+}
+
+#[test]
 fn a_stored_difference_ignores_expired_members() {
     let mut pair = Pair::new();
     pair.write("ZADD scores 1 ann");

@@ -48,12 +48,15 @@ fn every_writing_command_replays_to_the_same_data() {
                 sequence,
             )
         };
-        let result = check(COMPARISON_INTERVAL).0;
+        let (result, sequence) = check(COMPARISON_INTERVAL);
         if let Err(difference) = result {
-            // The repetition stops at the request that is to blame.
-            let (result, sequence) = check(1);
-            sequence.print_steps();
-            panic!("seed {seed}: {}", result.err().unwrap_or(difference));
+            let history = sequence.into_steps();
+            // The repetition stops at the request that is to blame, unless the order of a std map decides.
+            let (difference, history) = match check(1) {
+                (Err(difference), sequence) => (difference, sequence.into_steps()),
+                (Ok(()), _) => (difference, history),
+            };
+            panic!("{history}seed {seed}: {difference}");
         }
     }
     let untested = table::index().ids().map(table::entry).filter(|command| {

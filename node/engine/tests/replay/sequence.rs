@@ -221,7 +221,9 @@ impl<'a> Sequence<'a> {
         }
     }
 
-    pub(crate) fn print_steps(&self) {
+    /// Returns one line for each request.
+    pub(crate) fn into_steps(self) -> String {
+        let mut lines = String::new();
         for (step, (time_ms, request, reply, journal)) in self.steps.iter().enumerate() {
             let reply = match reply {
                 Value::Simple(text) | Value::Error(text) | Value::Bulk(text) => {
@@ -231,11 +233,12 @@ impl<'a> Sequence<'a> {
             };
             let journal = journal.escape_ascii().to_string();
             let words = journal.split(r"\r\n").filter(|line| !line.starts_with('$'));
-            eprintln!(
-                "{step} at {time_ms}: {:.200} -> {reply:.60} | {:.300}",
+            lines += &format!(
+                "{step} at {time_ms}: {:.200} -> {reply:.60} | {:.300}\n",
                 request.join(&b' ').escape_ascii().to_string(),
                 Vec::from_iter(words).join(" ")
             );
         }
+        lines
     }
 }

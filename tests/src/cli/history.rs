@@ -16,7 +16,8 @@ pub(super) const HELP: &str = "\
 history [--group | --shards 3] [--ack-mode durable|async] [--minutes 30] [--seed N] [--actions NAME,NAME...]
     Records client histories on a replication group of three, or on a cluster, and checks them with Porcupine. Each round applies
     one of the actions (default: all): kill, pause, partition, flap, failover, restart, stale-restart, outage, wipe, replace,
-    add-replica, lose-tail, clone, migrate, layout. Exits with 0 only if every history is linearizable, which async mode does not promise.
+    add-replica, lose-tail, clone, diverge, migrate, layout. Exits with 0 only if every history is linearizable, which async mode does not
+    promise.
     HISTORY_CHECKER must name the program that tests/data/porcupine/install builds.
 ";
 

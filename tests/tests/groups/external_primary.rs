@@ -340,7 +340,9 @@ fn a_following_group_is_backed_up_whatever_the_state_of_its_source() {
             .run(b"")
     };
     let check = |name: &str| {
-        run("backup", name, group.port(primary)).success();
+        let backup = run("backup", name, group.port(primary));
+        assert!(backup.succeeded(), "{backup:?}");
+        assert_eq!(backup.err.contains("may be stale"), name != "linked");
         let target = TestNode::start();
         run("restore", name, target.address().port()).success();
         let kept = target.client().line("GET kept").expect("a reply");

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use almandine_tests::cluster::Cluster;
 use almandine_tests::golden::copy_tree;
+use almandine_tests::process::Directory;
 use almandine_tests::resp::Value;
 use almandine_tests::sys::Tmpfs;
 
@@ -141,6 +142,59 @@ fn a_replica_whose_resync_does_not_fit_keeps_its_data_and_replicates() {
     write(&group, primary, &["DEL large", "MSET d 4 e 5"]);
     wait_for_mismatch(&group, replica, "healed");
     assert_eq!(quarantined_keys(&group, replica), [6]);
+}
+
+#[test]
+fn healing_fills_a_volume_only_once_and_resumes_when_there_is_space() {
+    let (mut group, primary, replicas) = group(2, "--rdbcompression no");
+    group.allow_warning("Cannot heal");
+    group.allow_warning("Cannot quarantine");
+    let replica = replicas[0];
+    let dir = group.dir(replica).path("");
+    let original = Directory::new();
+    group.kill(replica);
+    copy_tree(&dir, &original.path(""));
+    let Some(_volume) = Tmpfs::mount_if_permitted(&dir, 50_000_000) else {
+        return;
+    };
+    copy_tree(&original.path(""), &dir);
+    group.restart(replica).expect("the node restarts");
+    wait_until_healthy(group.port(primary), 2);
+    write(&group, primary, &["SETRANGE large 30000000 x"]);
+    group.write_on_replica(replica, &["SET only-here v"]);
+    group.wait("the second attempt", |group| {
+        group.node(replica).log().contains("no more free space")
+    });
+    assert_eq!(group.node(replica).log().matches("Cannot heal").count(), 1);
+    write(&group, primary, &["DEL large"]);
+    wait_for_mismatch(&group, replica, "healed");
+}
+
+#[test]
+fn a_crash_at_the_end_of_healing_keeps_the_first_file() {
+    let (mut group, _, replicas) = group(2, "--quarantine-max-bytes 1 --appendonly yes");
+    let replica = replicas[0];
+    let mismatch = group.dir(replica).path(MISMATCH_FILE);
+    let saved = group.dir(replica).path("saved");
+    group.call_ok(replica, "CONFIG SET replica-auto-heal no");
+    group.write_on_replica(replica, &["SET precious 1"]);
+    group.wait("the file", |_| fs::hard_link(&mismatch, &saved).is_ok());
+    group.call_ok(replica, "CONFIG SET replica-auto-heal yes");
+    wait_for_mismatch(&group, replica, "healed");
+    wait_for_removal(&group, replica, MISMATCH_FILE);
+    let first = group.group_field(replica, "replica_mismatch_file");
+    group.kill(replica);
+    // As if the node had died just after it replaced its AOF.
+    fs::rename(saved, mismatch).expect("a file");
+    fs::remove_file(group.dir(replica).path(HEALED_FILE)).expect("a file");
+    group.restart(replica).expect("the node restarts");
+    wait_for_mismatch(&group, replica, "healed");
+    assert_eq!(group.group_field(replica, "replica_mismatch_file"), first);
+    group.write_on_replica(replica, &["MSET x 1 y 1"]);
+    wait_for_keys(&group, replica, 3);
+    let mut counts = quarantined_keys(&group, replica);
+    counts.sort_unstable();
+    assert_eq!(counts, [4, 5]);
 }
 
 #[test]

@@ -26,7 +26,7 @@ pub(crate) use self::series::{Retention, Series, Stored};
 pub(crate) use self::settings::Settings;
 use self::snapshots::Preference;
 use crate::client::{Connector, Target, in_parallel};
-use crate::deployment::{Deployment, Ownership, Retry};
+use crate::deployment::{Deployment, Node, Ownership, Retry};
 use crate::store::{CLAIM, Location};
 use crate::{interrupt, output};
 
@@ -88,6 +88,10 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
         !(flags.follow && deployment.follows_external_primary()),
         "the group replicates from another server, so only a backup without --follow is possible"
     );
+    let is_linked = |node: &Node| node.get("master_link_status") == Some("up");
+    if deployment.follows_external_primary() && !deployment.primaries().all(is_linked) {
+        output::notice("warning: the group's link to its source is down, so its data may be stale");
+    }
     if flags.dry_run {
         return dry_run(&connector, &deployment, &dir);
     }

@@ -8,9 +8,11 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
 
 use actix::Addr;
 use almandine_engine::node::Node;
+use almandine_engine::quarantine::{FileFormat, Quarantine, QuarantineFile};
 use almandine_engine::replication::verification::{Cause, Healed, Mismatch};
 use almandine_storage::disk::sync_parent;
 use tokio::sync::Notify;
@@ -45,9 +47,11 @@ pub(super) fn start(node: Arc<Node>, persistence: Addr<PersistenceActor>, change
             "This replica differs from its primary"
         );
     }
-    node.replication
-        .verification
-        .restore(mismatch_file.saved.clone(), healed_file.saved.clone());
+    node.replication.verification.restore(
+        mismatch_file.saved.clone(),
+        first_quarantine_since(&mismatch_file.path),
+        healed_file.saved.clone(),
+    );
     actix_rt::spawn(async move {
         let verification = &node.replication.verification;
         loop {
@@ -65,6 +69,17 @@ pub(super) fn start(node: Arc<Node>, persistence: Addr<PersistenceActor>, change
             }
         }
     });
+}
+
+/// Returns the name of the first quarantined snapshot that is not older than the file at `path`, if that exists.
+fn first_quarantine_since(path: &Path) -> Option<String> {
+    let written = path.metadata().ok()?.modified().ok()?;
+    let files = Quarantine::default().list().ok()?;
+    let first = files.iter().find(|file| {
+        file.format == FileFormat::Snapshot
+            && UNIX_EPOCH + Duration::from_millis(file.time_ms) >= written
+    });
+    first.map(QuarantineFile::name)
 }
 
 /// A file that exists while there is a value. Its existence is what counts, so it need not be written atomically.

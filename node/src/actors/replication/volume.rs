@@ -92,6 +92,13 @@ impl Volume {
         (2 * (self.dataset + self.margin())).saturating_sub(self.free)
     }
 
+    /// Returns whether a healing that did not fit on `earlier` may fit now.
+    pub(super) fn has_more_space_than(self, earlier: Volume) -> bool {
+        self.shortfall_for_healing() == 0
+            || self.free > earlier.free.saturating_add(earlier.free / 10)
+            || self.dataset < earlier.dataset - earlier.dataset / 10
+    }
+
     /// Accounts for `bytes` that were written since the measurement.
     pub(super) fn consume(&mut self, bytes: u64) {
         self.free = self.free.saturating_sub(bytes);

@@ -139,6 +139,8 @@ struct State {
     resync: Option<Resync>,
     /// The quarantine file that was written for `mismatch`.
     file: Option<String>,
+    /// The first one from before a restart, which may have data that the restart has lost.
+    restored_file: Option<String>,
     healed: Option<Healed>,
     pace: Pace,
     /// Whether a link is open to a primary that answers probes.
@@ -157,6 +159,7 @@ impl State {
     fn end_mismatch(&mut self) -> Option<Mismatch> {
         self.resync = None;
         self.file = None;
+        self.restored_file = None;
         self.is_restored = false;
         self.mismatch.take()
     }
@@ -169,22 +172,39 @@ impl State {
         }) = self.mismatch.clone()
         {
             let healed = self.healed.get_or_insert(Healed { reason, file: None });
-            healed.file = healed.file.take().or(self.file.take());
+            healed.file = healed
+                .file
+                .take()
+                .or(self.restored_file.take())
+                .or(self.file.take());
         }
     }
 }
 
 impl Verification {
-    /// Continues from what the node knew before it restarted.
-    pub fn restore(&self, mismatch: Option<Mismatch>, healed: Option<Healed>) {
+    /// Continues from what the node knew before it restarted. `file` is the first quarantine file of `mismatch`.
+    pub fn restore(
+        &self,
+        mismatch: Option<Mismatch>,
+        file: Option<String>,
+        healed: Option<Healed>,
+    ) {
         let is_restored = mismatch.is_some_and(|mismatch| self.record(mismatch));
         let mut state = lock(&self.0);
         state.is_restored = is_restored;
+        state.restored_file = file;
         state.healed = healed;
     }
 
     pub fn healed(&self) -> Option<Healed> {
         lock(&self.0).healed.clone()
+    }
+
+    /// Returns the first quarantine file since the last dismissal, which must not be removed.
+    pub fn first_quarantine(&self) -> Option<String> {
+        let state = lock(&self.0);
+        let healed = state.healed.as_ref().and_then(|healed| healed.file.clone());
+        healed.or_else(|| state.restored_file.clone())
     }
 
     /// Ends the alert for a healed mismatch.
@@ -271,6 +291,11 @@ impl Verification {
             state.pace.end(Instant::now());
         }
         is_healing
+    }
+
+    /// Whether the requested resync is one that the replica can continue without.
+    pub fn is_healing(&self) -> bool {
+        lock(&self.0).resync == Some(Resync::Healing)
     }
 
     pub fn wants_resync(&self) -> bool {

@@ -1,5 +1,6 @@
 //! Prepares the full resync that ends a mismatch. `probes.rs` decides when one is due.
 
+use std::cell::Cell;
 use std::io;
 
 use almandine_catalog::params::Params;
@@ -11,6 +12,35 @@ use tracing::{error, warn};
 use super::{Link, LinkError, quarantine};
 use crate::actors::replication::disk::run_blocking;
 use crate::actors::replication::volume::Volume;
+
+/// Keeps attempts to heal from filling the volume again and again.
+#[derive(Debug, Default)]
+pub(super) struct Space {
+    /// The volume before the last attempt that wrote to it.
+    last_attempt: Cell<Option<Volume>>,
+    was_full: Cell<bool>,
+}
+
+impl Space {
+    /// Fails if the last attempt filled the volume, and the next one would fare no better.
+    async fn admit(&self, node: &Node) -> io::Result<()> {
+        let volume = Volume::measure(node).await?;
+        let failed = self.last_attempt.get().filter(|_| self.was_full.take());
+        if failed.is_some_and(|failed| !volume.has_more_space_than(failed))
+            && node.params().quarantine_max_bytes > 0
+        {
+            let reason = "the volume has no more free space than at the last attempt";
+            return Err(io::Error::new(io::ErrorKind::StorageFull, reason));
+        }
+        self.last_attempt.set(Some(volume));
+        Ok(())
+    }
+
+    fn record_failure(&self, error: &io::Error) {
+        self.was_full
+            .set(error.kind() == io::ErrorKind::StorageFull);
+    }
+}
 
 /// Whether a replica with these parameters may replace differing data without an operator.
 pub(super) fn is_enabled(params: &Params) -> bool {
@@ -29,6 +59,7 @@ pub(super) async fn prepare(link: &Link) -> Result<bool, LinkError> {
     }
     match save(link).await {
         Err(LinkError::Quarantine(error)) if verification.postpone_healing() => {
+            link.healing_space.record_failure(&error);
             error!(%error, "Cannot quarantine the differing data; keeping it until the next attempt");
             Ok(false)
         }
@@ -40,12 +71,13 @@ pub(super) async fn prepare(link: &Link) -> Result<bool, LinkError> {
 /// primary's stream instead. It still has its data, so it gives back the space of the quarantine file.
 pub(super) async fn abandon(link: &Link, error: LinkError) -> LinkError {
     let replication = &link.node.replication;
-    if !matches!(error, LinkError::Disk(_))
-        || replication.is_flushed_for_resync()
-        || !replication.verification.postpone_healing()
-    {
+    let LinkError::Disk(cause) = &error else {
+        return error;
+    };
+    if replication.is_flushed_for_resync() || !replication.verification.postpone_healing() {
         return error;
     }
+    link.healing_space.record_failure(cause);
     error!(%error, "Cannot heal; keeping the differing data until the next attempt");
     if let Some(name) = replication.verification.take_quarantine() {
         let remove = move || {
@@ -64,6 +96,10 @@ async fn save(link: &Link) -> Result<(), LinkError> {
     remove_repeats(&link.node)
         .await
         .map_err(LinkError::Quarantine)?;
+    if link.node.replication.verification.is_healing() {
+        let admitted = link.healing_space.admit(&link.node).await;
+        admitted.map_err(LinkError::Quarantine)?;
+    }
     quarantine::preserve_differing(link).await?;
     if link.node.params().quarantine_max_bytes == 0 {
         return Ok(());
@@ -85,7 +121,7 @@ async fn save(link: &Link) -> Result<(), LinkError> {
 /// datasets of the current history go, and only those between the first healing and this one.
 async fn remove_repeats(node: &Node) -> io::Result<()> {
     let verification = &node.replication.verification;
-    let Some(first) = verification.healed().and_then(|healed| healed.file) else {
+    let Some(first) = verification.first_quarantine() else {
         return Ok(());
     };
     let mut shortfall = Volume::measure(node).await?.shortfall_for_healing();

@@ -106,6 +106,7 @@ pub(super) struct Link {
     /// When the link came up.
     up_since: Cell<Option<Instant>>,
     handover: Cell<Handover>,
+    healing_space: healing::Space,
     /// The history up to a command that could not be applied. The journal drops it to force a full resync, but it still
     /// shows where the data came from.
     interrupted_history: RefCell<Option<History>>,
@@ -261,6 +262,7 @@ impl PrimaryLinkActor {
                 supervisor,
                 up_since: Cell::new(None),
                 handover: Cell::new(Handover::NotSent),
+                healing_space: healing::Space::default(),
                 interrupted_history: RefCell::default(),
             }),
             _exit_guard: exit_guard,

@@ -286,8 +286,8 @@ impl Handler<SnapshotPart> for SnapshotRelay {
 }
 
 fn enforce_quarantine_limit(node: &Node, format: FileFormat) -> io::Result<()> {
-    let healed = node.replication.verification.healed();
-    let quarantine = Quarantine::default().keeping(healed.and_then(|healed| healed.file));
+    let quarantine =
+        Quarantine::default().keeping(node.replication.verification.first_quarantine());
     for saved in quarantine.shrink(format, node.params().quarantine_max_bytes)? {
         warn!(
             file = saved.name(),

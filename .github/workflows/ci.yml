@@ -5,6 +5,11 @@ on:
     branches: [main]
   pull_request:
   workflow_call:
+    inputs:
+      release:
+        description: Run the nightly job, without the experimental ports
+        type: boolean
+        required: true
   schedule:
     - cron: "17 3 * * *"
 
@@ -27,12 +32,15 @@ jobs:
           cache: false
       - uses: mamba-org/setup-micromamba@v2
       - run: rustup component add clippy rustfmt && apt-get update && apt-get install -y python3-pip
-      - if: github.event_name != 'schedule'
+      - if: github.event_name != 'schedule' && !inputs.release
         run: .ci/run
+      - if: inputs.release
+        run: LINUX_ONLY=1 .ci/nightly
       - if: github.event_name == 'schedule'
         run: .ci/nightly
 
   ports:
+    if: ${{ !inputs.release }}
     strategy:
       fail-fast: false
       matrix:

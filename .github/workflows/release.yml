@@ -10,6 +10,8 @@ permissions:
 jobs:
   test:
     uses: ./.github/workflows/ci.yml
+    with:
+      release: true
 
   build:
     strategy:
@@ -38,7 +40,9 @@ jobs:
           path: target/package
 
   ports:
+    timeout-minutes: 120
     strategy:
+      fail-fast: false
       matrix:
         include:
           - { runner: windows-latest, target: x86_64-pc-windows-gnu, name: windows-x86_64, suffix: .exe }
@@ -68,6 +72,8 @@ jobs:
 
   publish:
     needs: [test, build, ports]
+    # The ports are experimental, so one that fails is only left out.
+    if: ${{ !cancelled() && needs.test.result == 'success' && needs.build.result == 'success' }}
     runs-on: ubuntu-24.04
     permissions:
       contents: write

@@ -105,10 +105,20 @@ pub(crate) fn assert_no_warnings(warnings: &[String], source: &str) {
     }
 }
 
+/// Warnings that depend on the host, and so say nothing about the behaviour under test.
+const HOST_WARNINGS: [&str; 5] = [
+    "at its container's memory limit",
+    "maxclients has been reduced",
+    "this kernel wakes sleeping threads",
+    "Cannot set up io_uring on a worker",
+    "Failed to disable transparent huge pages",
+];
+
 /// Returns the warnings, errors and panics in `log` that contain none of the allowed texts.
 pub(crate) fn unexpected_warnings<A: AsRef<str>>(log: &str, allowed_warnings: &[A]) -> Vec<String> {
     log.lines()
         .filter(|line| is_warning(line))
+        .filter(|line| !HOST_WARNINGS.iter().any(|text| line.contains(text)))
         .filter(|line| {
             !allowed_warnings
                 .iter()
@@ -154,5 +164,7 @@ mod tests {
         let coloured = "\x1b[2m12:00\x1b[0m \x1b[33m WARN\x1b[0m \x1b[2mx\x1b[0m: slow";
         assert_eq!(unexpected_warnings::<&str>(coloured, &[]), [coloured]);
         assert_eq!(unexpected_warnings(log, &["slow disk"]).len(), 2);
+        let host = "2026-01-01T00:00:00Z  WARN maxclients has been reduced to 992";
+        assert!(unexpected_warnings::<&str>(host, &[]).is_empty());
     }
 }

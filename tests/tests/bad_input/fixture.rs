@@ -30,9 +30,7 @@ pub(crate) struct Fixture {
 impl Fixture {
     /// Starts a node, warms it up and records its baseline memory.
     pub(crate) fn start(args: &[&str]) -> Fixture {
-        let mut node = TestNode::start_with(args);
-        // Logged on hosts with a low open file limit, where the tests also use fewer clients.
-        node.allow_warning("maxclients has been reduced");
+        let node = TestNode::start_with(args);
         let has_password = args.contains(&"--requirepass");
         let control = if has_password {
             authenticated(&node)

@@ -38,6 +38,19 @@ fn wait_for_removal(group: &Cluster, node: usize, file: &str) {
     group.wait(file, |group| !group.dir(node).path(file).exists());
 }
 
+/// Restarts a node of a pair with one of its directories on a volume of `bytes`.
+fn move_to_volume(group: &mut Cluster, node: usize, dir: &str, bytes: u64) -> Option<Tmpfs> {
+    let dir = group.dir(node).path(dir);
+    let original = Directory::new();
+    group.kill(node);
+    copy_tree(&dir, &original.path(""));
+    let volume = Tmpfs::mount_if_permitted(&dir, bytes)?;
+    copy_tree(&original.path(""), &dir);
+    group.restart(node).expect("the node restarts");
+    wait_until_healthy(group.port(node), 2);
+    Some(volume)
+}
+
 #[test]
 fn both_replicas_heal_and_the_alert_lasts_until_it_is_dismissed() {
     let (mut group, primary, replicas) = group(3, "--ack-mode durable --appendonly yes");
@@ -125,16 +138,9 @@ fn a_replica_whose_resync_does_not_fit_keeps_its_data_and_replicates() {
     let replica = replicas[0];
     write(&group, primary, &["SETRANGE large 4000000 x"]);
     // The AOF is small, and the snapshot that is to become its base is not.
-    group.kill(replica);
-    let files = group.dir(replica).path("appendonlydir");
-    let original = group.dir(replica).path("original");
-    copy_tree(&files, &original);
-    let Some(_volume) = Tmpfs::mount_if_permitted(&files, 3_000_000) else {
+    let Some(_volume) = move_to_volume(&mut group, replica, "appendonlydir", 3_000_000) else {
         return;
     };
-    copy_tree(&original, &files);
-    group.restart(replica).expect("the node restarts");
-    wait_until_healthy(group.port(primary), 2);
     group.write_on_replica(replica, &["SET only-here v"]);
     group.wait("an attempt", |group| {
         group.node(replica).log().contains("Cannot heal")
@@ -150,16 +156,9 @@ fn healing_fills_a_volume_only_once_and_resumes_when_there_is_space() {
     group.allow_warning("Cannot heal");
     group.allow_warning("Cannot quarantine");
     let replica = replicas[0];
-    let dir = group.dir(replica).path("");
-    let original = Directory::new();
-    group.kill(replica);
-    copy_tree(&dir, &original.path(""));
-    let Some(_volume) = Tmpfs::mount_if_permitted(&dir, 50_000_000) else {
+    let Some(_volume) = move_to_volume(&mut group, replica, "", 50_000_000) else {
         return;
     };
-    copy_tree(&original.path(""), &dir);
-    group.restart(replica).expect("the node restarts");
-    wait_until_healthy(group.port(primary), 2);
     write(&group, primary, &["SETRANGE large 30000000 x"]);
     group.write_on_replica(replica, &["SET only-here v"]);
     group.wait("the second attempt", |group| {

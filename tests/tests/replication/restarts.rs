@@ -309,3 +309,19 @@ fn only_a_replica_without_persistence_follows_if_it_cannot_quarantine() {
         .expect("a reply");
     assert_same(&primary, store);
 }
+
+#[test]
+fn a_primary_that_skips_a_command_of_its_aof_gives_up_its_history() {
+    let mut primary = TestNode::start_with(&WITH_AOF);
+    primary.allow_warning("kipped");
+    for (line, is_continued) in [("SET a 1", true), ("DEBUG REPLICATE RENAME b c", false)] {
+        let before = field(&mut primary.client(), "master_replid");
+        for line in [line, "SET last 1"] {
+            assert!(!primary.client().line(line).expect("a reply").is_error());
+        }
+        primary.restart(&[]);
+        let mut client = primary.client();
+        assert_eq!(client.line("GET last").expect("a reply"), Value::bulk("1"));
+        assert_eq!(field(&mut client, "master_replid2") == before, is_continued);
+    }
+}

@@ -1,8 +1,8 @@
 //! Builds the Almandine binary.
 //!
 //! Cargo sets `CARGO_BIN_EXE_almandine` only for tests of the `almandine` package, and testing this crate does not
-//! build that binary. So the first test that needs it runs `cargo build`, which takes a fraction of a second if it is
-//! up to date. The build uses the profile and target directory of the running executable.
+//! build that binary. So the first test that needs it runs cargo, which has nothing to do after
+//! `cargo test --workspace`. The build uses the profile and target directory of the running executable.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -42,10 +42,9 @@ fn build() -> PathBuf {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(cargo);
     command
-        .args(["build", "--quiet", "--package", "almandine"])
-        .arg("--target-dir")
+        .args(build_args(&profile_dir))
+        .args(["--quiet", "--target-dir"])
         .arg(target_dir)
-        .args(profile_flags(&profile_dir))
         .current_dir(env!("CARGO_MANIFEST_DIR"))
         .stdin(Stdio::null());
     let status = command
@@ -65,9 +64,11 @@ fn profile_dir() -> PathBuf {
     }
 }
 
-fn profile_flags(profile_dir: &Path) -> Vec<String> {
+fn build_args(profile_dir: &Path) -> Vec<&str> {
     match profile_dir.file_name().and_then(|name| name.to_str()) {
-        None | Some("debug") => Vec::new(),
-        Some(profile) => vec!["--profile".to_owned(), profile.to_owned()],
+        // Cargo builds the binary for this test, and with the features of the whole workspace's tests. Any other selection
+        // would compile most crates a second time.
+        None | Some("debug") => vec!["test", "--no-run", "--workspace", "--test", "command_line"],
+        Some(profile) => vec!["build", "--package", "almandine", "--profile", profile],
     }
 }

@@ -63,7 +63,7 @@ metadata:
   labels: {app.kubernetes.io/name: almandine-cluster}
   annotations:
     almandine/fixed-values: cluster
-    almandine/pod-checksum: "38e6f7adfcf9643ebf2c6b1da4d81ec7174c2626ce93fc7b1e75fd78391b3aa1"
+    almandine/pod-checksum: "a1832dd2d8335dd775218f2913870c205d7e2c3736a6c1f89d82125fcbd95449"
 spec:
   serviceName: almandine-cluster-nodes
   replicas: 6

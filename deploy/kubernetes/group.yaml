@@ -64,7 +64,7 @@ metadata:
   labels: {app.kubernetes.io/name: almandine}
   annotations:
     almandine/fixed-values: group mymaster
-    almandine/pod-checksum: "51f0912c0b010d30ef5fa1ce300ac67d7370370698d19c7b1f6f837b4eac8c1b"
+    almandine/pod-checksum: "4b2b08e7971320700e3c3ded76cc8b4ebeb2a942c6cc6174d9115649d2042781"
 spec:
   serviceName: almandine-nodes
   replicas: 3

@@ -32,7 +32,8 @@ fn limiters_locks_and_socket_io_work() {
 
 #[test]
 fn json_and_probabilistic_apis_of_redis_py_work() {
-    run_program(Tool::python_with("redis"), "modules.py");
+    // The program needs redis-py 5, which has added that module. Debian 12 has version 4.
+    run_program(Tool::python_with("redis._parsers"), "modules.py");
 }
 
 #[test]

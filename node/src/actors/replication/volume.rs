@@ -2,6 +2,7 @@
 
 use std::io;
 use std::path::Path;
+use std::time::Duration;
 
 use almandine_engine::node::Node;
 use almandine_platform::fs::free_space;
@@ -10,6 +11,8 @@ use super::disk::run_blocking;
 
 /// Free bytes that are never taken, in addition to a share of the dataset.
 const MARGIN_MIN: u64 = 8 << 20;
+/// How long it may take to notice that space is needed, and to free it.
+const RELEASE_TIME: Duration = Duration::from_millis(500);
 
 /// The state of the volume of `dir` at one moment. Sizes are in bytes.
 #[derive(Debug, Clone, Copy)]
@@ -20,6 +23,8 @@ pub(super) struct Volume {
     files: Files,
     /// Whether a save or rewrite is running or queued.
     is_saving: bool,
+    /// What the AOF will take within [`RELEASE_TIME`], if that is known.
+    growth: u64,
 }
 
 /// What the node stores on the volume.
@@ -54,7 +59,16 @@ impl Volume {
             dataset: state.aof.map_or(stored, |aof| stored.min(aof.size)),
             files,
             is_saving: state.is_busy(),
+            growth: 0,
         })
+    }
+
+    /// Extrapolates the use of space since `earlier`. A save or rewrite writes much faster, but its space is reserved.
+    pub(super) fn extrapolate(&mut self, earlier: Volume, elapsed: Duration) {
+        if self.files == Files::Aof && !self.is_saving && !earlier.is_saving {
+            let used = earlier.free.saturating_sub(self.free);
+            self.growth = (used as f64 * RELEASE_TIME.div_duration_f64(elapsed)) as u64;
+        }
     }
 
     /// The space for what the node writes between two measurements.
@@ -84,7 +98,7 @@ impl Volume {
         let endangers_rewrite = self.files == Files::Aof
             && !self.is_saving
             && self.free.saturating_add(held) < self.dataset + self.dataset / 4;
-        self.free < self.margin() || endangers_rewrite
+        self.free.saturating_sub(self.growth) < self.margin() || endangers_rewrite
     }
 
     /// Returns the bytes that are missing for a quarantined snapshot and the full resync that follows it.

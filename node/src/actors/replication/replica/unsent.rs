@@ -162,7 +162,10 @@ impl UnsentSnapshot {
         {
             return Ok(volume);
         }
-        let volume = Volume::measure(&link.node).await?;
+        let mut volume = Volume::measure(&link.node).await?;
+        if let Some((measured, earlier)) = self.volume {
+            volume.extrapolate(earlier, measured.elapsed());
+        }
         self.volume = Some((Instant::now(), volume));
         Ok(volume)
     }

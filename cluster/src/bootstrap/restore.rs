@@ -102,7 +102,7 @@ impl Restore {
         let (first, _) = topology.owner(Slot::all().next()?)?;
         // After a failover this node continues as a replica: its successor was not restored, and does not take over.
         (topology.member(myself)?.shard == first && topology.has_all_slots())
-            .then(|| topology.next_replica())?
+            .then(|| machine.next_restored_replica(self.layout))?
     }
 }
 

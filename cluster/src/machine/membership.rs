@@ -9,7 +9,7 @@ use crate::frame::Body;
 use crate::id::NodeId;
 use crate::raft::state::{JoinRequest, Membership, Proposal, Request};
 use crate::switches::{Rule, test_disables};
-use crate::topology::{Change, Member, RaftId};
+use crate::topology::{Change, Layout, Member, RaftId};
 use crate::version::ClusterVersion;
 
 /// Interval between notifications to members that do not replicate the log yet (1 s).
@@ -195,27 +195,69 @@ impl Machine {
     /// Assigns the replicas of a new cluster with zones before its last node is admitted. Returns whether the admission
     /// must wait.
     fn pairs_by_zone(&mut self, request: &JoinRequest) -> bool {
-        let (topology, peers, joiner) = (self.topology(), &self.peers, &request.admission);
-        let nodes = || topology.members().keys().copied().chain([joiner.node]);
-        let zone_of = |node| peers.zone(node);
-        if !topology.is_completed_by(joiner)
+        let joiner = &request.admission;
+        if !self.topology().is_completed_by(joiner)
             || !request.slots.is_empty()
-            || nodes().all(|node| zone_of(node).is_none_or(str::is_empty))
+            || !self.has_zones()
         {
             return false;
         }
-        // A connected node repeats its zone every two seconds.
-        let is_awaited = |node| {
-            peers.zone(node).is_none() && peers.version(node) >= Some(ClusterVersion::MANAGED)
-        };
-        if nodes().any(is_awaited) || !self.proposals.is_idle() {
+        if self.awaits_zone(joiner.node) {
+            // A node that joins through another member has no link to the leader. The greeting opens one, on which
+            // the node announces its zone. It repeats its request, so a node that has died holds up no admission.
+            self.membership.admissions.remove(&joiner.node);
+            let hello = self.hello_body(None, true);
+            self.send_to(joiner.node, Some(joiner.address.clone()), hello);
             return true;
         }
-        let Some(change) = topology.next_pairing(joiner, zone_of) else {
+        if self.awaits_zones() || !self.proposals.is_idle() {
+            return true;
+        }
+        let Some(change) = self
+            .topology()
+            .next_pairing(joiner, |node| self.peers.zone(node))
+        else {
             return false;
         };
         self.propose(Proposer::Internal, Proposal::Change(change));
         true
+    }
+
+    /// Returns the next assignment of a replica in a restored cluster.
+    pub(crate) fn next_restored_replica(&self, layout: Layout) -> Option<Change> {
+        if !self.has_zones() {
+            return self.topology().next_replica();
+        }
+        if self.awaits_zones() {
+            return None;
+        }
+        self.topology()
+            .next_restored_pairing(layout, |node| self.peers.zone(node))
+    }
+
+    fn has_zones(&self) -> bool {
+        let mut members = self.topology().members().keys();
+        members.any(|&node| self.peers.zone(node).is_some_and(|zone| !zone.is_empty()))
+    }
+
+    fn awaits_zones(&self) -> bool {
+        self.topology()
+            .members()
+            .keys()
+            .any(|&node| self.awaits_zone(node))
+    }
+
+    /// Whether `node` has yet to announce its zone, as it does on each new link and then every two seconds.
+    fn awaits_zone(&self, node: NodeId) -> bool {
+        let will_announce = match self.peers.version(node) {
+            Some(version) => version >= ClusterVersion::MANAGED,
+            // In a large cluster, only the voters have links to all members.
+            None => {
+                self.peers.silence(node).is_none()
+                    && (self.engine.is_voter() || !self.topology().is_large())
+            }
+        };
+        will_announce && self.peers.zone(node).is_none()
     }
 
     /// Whether `raft_id` is a voter or a learner. A member may be neither: a new generation starts with only its

@@ -1,12 +1,11 @@
-//! Distributes the replicas of a new cluster over availability zones.
+//! Distributes the replicas of a new or restored cluster over availability zones.
 //!
 //! Zones are not in the Raft log, so the layout cannot use them when it is applied. The Raft leader therefore assigns
 //! the other replicas before it admits the last node, for which the layout then has only one shard left.
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use super::{Admission, Change, Kind, Topology};
+use super::{Admission, Change, Kind, Layout, Topology};
 use crate::id::NodeId;
 
 #[derive(Debug, Clone, Copy)]
@@ -50,17 +49,8 @@ impl Topology {
                 false => replicas.push(placed(id, member.address.ip)),
             }
         }
-        // A node that joins through another member has no link to the leader yet, and so has not announced its zone.
-        let zone = zone_of(joiner.node)
-            .or_else(|| smallest_zone(shards.iter().flatten().chain(&replicas)));
-        replicas.push(Placed {
-            zone: zone.unwrap_or_default(),
-            ..placed(joiner.node, joiner.address.ip)
-        });
-        for (replica, at) in replicas.into_iter().zip((0..shards.len()).cycle()) {
-            shards[at].push(replica);
-        }
-        while exchange_replicas(&mut shards) {}
+        replicas.push(placed(joiner.node, joiner.address.ip));
+        distribute(&mut shards, replicas);
         let shard_of = |node| self.member(node).map(|member| member.shard);
         shards.iter().find_map(|shard| {
             let primary = shard[0].id;
@@ -69,16 +59,56 @@ impl Topology {
             Some(Change::Replicate { node, primary })
         })
     }
+
+    /// Returns the next assignment of a replica in a restored cluster, once all nodes of the layout have joined.
+    pub(crate) fn next_restored_pairing<'a>(
+        &self,
+        layout: Layout,
+        zone_of: impl Fn(NodeId) -> Option<&'a str>,
+    ) -> Option<Change> {
+        let has_slots = |node| {
+            let shard = self
+                .member(node)
+                .and_then(|member| self.shards.get(&member.shard));
+            shard.is_some_and(|shard| !shard.slots.is_empty())
+        };
+        let mut shards = Vec::new();
+        let mut replicas = Vec::new();
+        for (&id, member) in self.members.iter().filter(|it| it.1.kind == Kind::Data) {
+            let node = Placed {
+                id,
+                zone: zone_of(id).unwrap_or_default(),
+                host: member.address.ip,
+            };
+            if self.is_primary(id) && has_slots(id) {
+                shards.push(vec![node]);
+            } else {
+                replicas.push(node);
+            }
+        }
+        if replicas.len() < shards.len() * usize::from(layout.replicas) {
+            return None;
+        }
+        distribute(&mut shards, replicas);
+        let planned = shards.iter().find_map(|shard| {
+            let primary = shard[0].id;
+            let node = shard.iter().find(|node| !has_slots(node.id))?.id;
+            let size = 1 + self.replicas(self.member(primary)?.shard).count();
+            (size < shard.len()).then_some(Change::Replicate { node, primary })
+        });
+        // A failover changes the plan, but nodes that have data stay in their shards.
+        planned.or_else(|| self.next_replica())
+    }
 }
 
-/// Returns the zone with the fewest nodes, to which the last node of an evenly spread cluster belongs.
-fn smallest_zone<'a: 'b, 'b>(nodes: impl Iterator<Item = &'b Placed<'a>>) -> Option<&'a str> {
-    let mut sizes = BTreeMap::new();
-    nodes.for_each(|node| *sizes.entry(node.zone).or_insert(0_usize) += 1);
-    sizes
-        .into_iter()
-        .min_by_key(|&(_, size)| size)
-        .map(|(zone, _)| zone)
+/// Adds the replicas to the shards, each of which starts with its primary.
+fn distribute<'a>(shards: &mut [Vec<Placed<'a>>], replicas: Vec<Placed<'a>>) {
+    for replica in replicas {
+        if let Some(smallest) = shards.iter_mut().min_by_key(|shard| shard.len()) {
+            smallest.push(replica);
+        }
+    }
+    while exchange_replicas(shards) {}
 }
 
 /// Makes each exchange of two replicas that lowers the overlap. Returns whether there was one.
@@ -121,7 +151,7 @@ mod tests {
     use super::*;
     use crate::id::{ClusterId, ShardId};
     use crate::id_generator::IdGenerator;
-    use crate::topology::{Address, Layout};
+    use crate::topology::Address;
 
     fn admission(number: u8) -> Admission {
         Admission {
@@ -140,7 +170,7 @@ mod tests {
 
     #[test]
     fn no_shard_has_two_nodes_in_a_zone_whatever_the_order_of_joining() {
-        for seed in 0..600 {
+        for seed in 0..1200 {
             let mut random = IdGenerator::new(seed);
             let [primaries, replicas, extra, ..] = random.id();
             let layout = Layout {
@@ -155,11 +185,15 @@ mod tests {
             let shard = |number| ShardId::new([number; 20]);
             let mut topology =
                 Topology::single_node(ClusterId::new([9; 20]), shard(0), admission(0));
-            topology.set_layout(Some(layout));
+            // A restored cluster has its slots before it has replicas.
+            let is_restored = seed % 2 == 1;
+            topology.set_layout(Some(Layout {
+                replicas: if is_restored { 0 } else { layout.replicas },
+                ..layout
+            }));
+            let announced = |node| Some(zone_of(node));
             for number in (1..).take(layout.nodes() - 1) {
                 let joiner = admission(number);
-                let is_linked = seed % 2 == 0 || !layout.nodes().is_multiple_of(count);
-                let announced = |node| (is_linked || node != joiner.node).then(|| zone_of(node));
                 while topology.is_completed_by(&joiner)
                     && let Some(change) = topology.next_pairing(&joiner, announced)
                 {
@@ -167,6 +201,11 @@ mod tests {
                 }
                 topology.admit(shard(number), joiner);
                 topology.apply_layout();
+                while is_restored
+                    && let Some(change) = topology.next_restored_pairing(layout, announced)
+                {
+                    topology.apply(&change).expect("a valid change");
+                }
             }
             assert_eq!(topology.shards().len(), usize::from(layout.primaries));
             for (&id, shard) in topology.shards() {

@@ -267,6 +267,30 @@ fn a_new_cluster_pairs_its_nodes_across_zones() {
 }
 
 #[test]
+fn the_leader_learns_the_zone_of_a_node_that_joins_through_another_member() {
+    // No guess from the first three zones suits both clusters.
+    for last in ["a", "b"] {
+        let mut cluster = plan()
+            .args(&["--cluster-primaries", "2", "--cluster-replicas", "1"])
+            .start(0);
+        cluster.add(&["--availability-zone", "a"]);
+        let mut status = serde_json::Value::Null;
+        for (count, zone) in (2..).zip(["b", "c"]) {
+            join(&mut cluster, 0, &["--availability-zone", zone]);
+            status = wait_for_status(cluster.port(0), |it| {
+                it["nodes"].as_array().map(Vec::len) == Some(count)
+            });
+        }
+        let rows = status["nodes"].as_array().expect("nodes");
+        let leader = rows.iter().find(|row| row["vote"] == "leader");
+        let follower = usize::from(leader.is_some_and(|row| row["zone"] == "a"));
+        join(&mut cluster, follower, &["--availability-zone", last]);
+        let zones = zones_of_shards(&cluster, 4);
+        assert!(zones.iter().all(|it| it.len() == 2), "{zones:?}");
+    }
+}
+
+#[test]
 fn a_shard_in_one_zone_is_reported_until_a_spare_lets_rebalance_finish() {
     let mut cluster = start_cluster(2, 1, &[]);
     let first = with_role(&cluster, "master")[0];

@@ -32,13 +32,15 @@ pub enum DefectKind {
     Successor,
     /// The node has no link to the server that its group follows, or could not open one.
     Source,
+    /// An address that clients are given for the node does not reach it.
+    Address,
     /// Reported by a later release.
     #[serde(other)]
     Unknown,
 }
 
 impl DefectKind {
-    pub const KNOWN: [DefectKind; 9] = [
+    pub const KNOWN: [DefectKind; 10] = [
         DefectKind::Replication,
         DefectKind::Bus,
         DefectKind::Directory,
@@ -48,6 +50,7 @@ impl DefectKind {
         DefectKind::Users,
         DefectKind::Successor,
         DefectKind::Source,
+        DefectKind::Address,
     ];
 
     /// Returns the name in INFO and in metrics.
@@ -62,6 +65,7 @@ impl DefectKind {
             DefectKind::Users => "users",
             DefectKind::Successor => "successor",
             DefectKind::Source => "source",
+            DefectKind::Address => "address",
             DefectKind::Unknown => "unknown",
         }
     }
@@ -95,6 +99,9 @@ impl DefectKind {
             }
             DefectKind::Source => {
                 "Start the source, check masterauth, or run REPLICAOF on the group's primary with the source's current address."
+            }
+            DefectKind::Address => {
+                "Check the cluster-announce-* parameters and the load balancer. If only clients can reach the address, set cluster-check-client-address no."
             }
             DefectKind::Unknown => "Use the newest release of this program for advice.",
         }

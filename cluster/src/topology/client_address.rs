@@ -26,7 +26,7 @@ pub enum IpFamily {
 }
 
 impl ClientAddress {
-    pub(crate) fn applied_to(self, own: &Address, family: IpFamily) -> Address {
+    pub fn applied_to(self, own: &Address, family: IpFamily) -> Address {
         let ip = match family {
             IpFamily::V4 => self.ipv4.map(IpAddr::V4),
             IpFamily::V6 => self.ipv6.map(IpAddr::V6),

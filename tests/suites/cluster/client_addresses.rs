@@ -24,6 +24,13 @@ fn only_clients_get_the_client_address_and_it_survives_a_restart() {
             .text()
             .is_some_and(|it| it.contains(" 127.0.0.9:7@"))
     );
+    cluster.wait("the defect", |_| {
+        let status = Tool::almandine().args(["status", "-n", &cluster.host_port(1)]);
+        let report = status.run(b"").out;
+        report.starts_with("degraded")
+            && report.contains("address for clients (port 7 of 127.0.0.9)")
+    });
+    cluster.call_ok(0, "CONFIG SET cluster-check-client-address no");
     let status = Tool::almandine().args(["status", "--wait=60", "-n", &cluster.host_port(1)]);
     assert!(status.run(b"").success().contains(&cluster.host_port(0)));
     // The parameters were not saved.

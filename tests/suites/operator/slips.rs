@@ -1,6 +1,8 @@
-//! Applies an operator's mistakes to a group. Whenever `status` says healthy, the group must survive the loss of a node.
+//! Applies an operator's mistakes to a group or a cluster. Whenever `status` says healthy, the deployment must survive
+//! the loss of a node.
 
 use std::fs::{Permissions, set_permissions};
+use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, SystemTime};
 
@@ -31,6 +33,16 @@ enum Slip {
     FullDisk,
     PriorityZero,
     MoreRequiredReplicas,
+    ClientPort(Listener),
+    NoHostname,
+}
+
+/// The process behind a port that is announced to clients.
+#[derive(Debug, Clone, Copy)]
+enum Listener {
+    None,
+    OtherNode,
+    SameNode,
 }
 
 const CREDENTIALS: [Slip; 7] = [
@@ -51,6 +63,12 @@ const RESOURCES: [Slip; 8] = [
     Slip::FullDisk,
     Slip::PriorityZero,
     Slip::MoreRequiredReplicas,
+];
+const CLIENT_ADDRESSES: [Slip; 4] = [
+    Slip::ClientPort(Listener::None),
+    Slip::ClientPort(Listener::OtherNode),
+    Slip::ClientPort(Listener::SameNode),
+    Slip::NoHostname,
 ];
 
 impl Slip {
@@ -76,11 +94,17 @@ impl Slip {
             }
             Slip::PriorityZero => &["no replica that may be promoted"],
             Slip::MoreRequiredReplicas => &["would need 2 replica(s)"],
+            Slip::ClientPort(Listener::None) => &["not reachable at its address for clients"],
+            Slip::ClientPort(Listener::OtherNode) => &["another server has this address"],
+            Slip::ClientPort(Listener::SameNode) => &[],
+            Slip::NoHostname => &["has no cluster-announce-hostname"],
         }
     }
 }
 
+/// Three nodes that hold the same data.
 struct Group {
+    mode: ClusterMode,
     nodes: Cluster,
     authority: CertificateAuthority,
     primary: usize,
@@ -89,7 +113,7 @@ struct Group {
 }
 
 impl Group {
-    fn start(rng: &mut Rng) -> Group {
+    fn start(mode: ClusterMode, rng: &mut Rng) -> Group {
         let authority = CertificateAuthority::new();
         let mut pick = |choices: [&'static str; 2]| choices[rng.below(2)];
         let line = format!(
@@ -101,8 +125,11 @@ impl Group {
             pick(["--cluster-secret s", ""]),
         );
         eprintln!("{line}");
-        let args = Vec::from_iter(line.split_whitespace());
-        let plan = Plan::new().mode(ClusterMode::Group).args(&args);
+        let mut args = Vec::from_iter(line.split_whitespace());
+        if mode == ClusterMode::Cluster {
+            args.extend(["--cluster-primaries", "1", "--cluster-replicas", "2"]);
+        }
+        let plan = Plan::new().mode(mode).args(&args);
         let mut nodes = plan.proxies().file_limits().tls_ports().start(1);
         // Each slip causes other warnings. `check` looks for panics.
         nodes.allow_warning("");
@@ -111,6 +138,7 @@ impl Group {
             nodes.add(&["--cluster-seeds", &seeds]);
         }
         let mut group = Group {
+            mode,
             nodes,
             authority,
             primary: 0,
@@ -156,10 +184,11 @@ impl Group {
     #[track_caller]
     fn ask(&self, node: usize, line: &str) -> Value {
         let mut client = self.nodes.client(node);
-        client
-            .line("AUTH ops ops")
-            .and_then(|_| client.line(line))
-            .expect("a reply")
+        client.line("AUTH ops ops").expect("a reply");
+        if self.mode == ClusterMode::Cluster {
+            client.line("READONLY").expect("a reply");
+        }
+        client.line(line).expect("a reply")
     }
 
     #[track_caller]
@@ -169,14 +198,15 @@ impl Group {
 
     /// Returns the node on which the application's write succeeds.
     fn writable(&self, write: &str) -> Option<usize> {
-        self.nodes.running().into_iter().find(|&node| {
-            Client::connect(self.nodes.node(node).address()).is_ok_and(|mut client| {
-                let reply = client
-                    .call(&["AUTH", self.password])
-                    .and_then(|_| client.line(write));
-                reply.is_ok_and(|it| it == Value::ok())
-            })
-        })
+        let mut nodes = self.nodes.running().into_iter();
+        nodes.find(|&node| self.send(self.nodes.node(node).address(), write) == Some(Value::ok()))
+    }
+
+    /// Sends a request as the application.
+    fn send(&self, address: SocketAddr, line: &str) -> Option<Value> {
+        let mut client = Client::connect(address).ok()?;
+        client.call(&["AUTH", self.password]).ok()?;
+        client.line(line).ok()
     }
 
     fn apply(&mut self, slip: Slip, rng: &mut Rng) {
@@ -243,6 +273,20 @@ impl Group {
             Slip::MoreRequiredReplicas => {
                 self.change(replica, "CONFIG SET min-replicas-to-write 2")
             }
+            Slip::ClientPort(listener) => {
+                let port = match listener {
+                    Listener::None => free_port().expect("a free port"),
+                    Listener::OtherNode => self.nodes.node((any + 1) % 3).address().port(),
+                    Listener::SameNode => self.nodes.node(any).address().port(),
+                };
+                self.change(
+                    any,
+                    &format!("CONFIG SET cluster-announce-client-port {port}"),
+                );
+            }
+            Slip::NoHostname => {
+                self.change(any, "CONFIG SET cluster-preferred-endpoint-type hostname")
+            }
         }
     }
 
@@ -287,21 +331,32 @@ impl Group {
         self.nodes.kill(victim);
         let primary = self.until("write after the kill", |it| it.writable("SET later 1"));
         assert_eq!(self.ask(primary, "GET data"), Value::bulk("kept"));
+        if self.mode == ClusterMode::Cluster {
+            let replica = 3 - victim - primary;
+            self.until("redirect that works", |it| {
+                let redirect = it.ask(replica, "SET later 2").text()?;
+                let address = redirect.rsplit(' ').next()?.parse().ok()?;
+                it.send(address, "SET later 2")
+                    .filter(|reply| *reply == Value::ok())
+            });
+        }
     }
 
     /// Checks that `failover` refuses each replica that reports a defect which makes it unfit.
     fn refuses_unfit_targets(&self) {
         for replica in (0..3).filter(|&it| it != self.primary) {
             let info = self.ask(replica, "INFO health").text().expect("text");
-            let kinds = ["directory", "limits", "users"];
+            let kinds = ["directory", "limits", "users", "address"];
             if info_field(&info, "defect0")
                 .is_some_and(|it| kinds.iter().any(|kind| it.contains(kind)))
             {
-                let id = info_field(
-                    &self.ask(replica, "INFO").text().expect("text"),
-                    "group_node_id",
-                )
-                .map(str::to_owned);
+                let id = match self.mode {
+                    ClusterMode::Cluster => self.ask(replica, "CLUSTER MYID").text(),
+                    ClusterMode::Group => {
+                        let info = self.ask(replica, "INFO").text().expect("text");
+                        info_field(&info, "group_node_id").map(str::to_owned)
+                    }
+                };
                 let output = self.tool(
                     self.primary,
                     &format!("failover --to {}", id.expect("an ID")),
@@ -319,10 +374,10 @@ impl Drop for Group {
 }
 
 /// Applies each slip to a new group, sometimes with a second one.
-fn check(slips: &[Slip]) {
+fn check(mode: ClusterMode, slips: &[Slip]) {
     let mut rng = Rng::new(seed());
     for &slip in slips {
-        let mut group = Group::start(&mut rng);
+        let mut group = Group::start(mode, &mut rng);
         let all = [&CREDENTIALS[..], &RESOURCES].concat();
         let second = all.get(rng.below(3 * all.len())).copied();
         // A new address is committed only while the nodes are connected.
@@ -339,6 +394,11 @@ fn check(slips: &[Slip]) {
             let is_healthy = exit_code(&status) == Some(0);
             (is_healthy || is_named).then_some(is_healthy)
         });
+        let misleads_clients = matches!(
+            slip,
+            Slip::ClientPort(Listener::None | Listener::OtherNode) | Slip::NoHostname
+        );
+        assert!(!(is_healthy && misleads_clients), "{slip:?}");
         match is_healthy {
             true => group.survives((group.primary + [0, 0, 1, 2][rng.below(4)]) % 3),
             false => group.refuses_unfit_targets(),
@@ -353,10 +413,25 @@ fn check(slips: &[Slip]) {
 
 #[test]
 fn a_slip_with_credentials_is_named_or_harmless() {
-    check(&CREDENTIALS);
+    check(ClusterMode::Group, &CREDENTIALS);
 }
 
 #[test]
 fn a_slip_with_the_network_a_disk_or_a_limit_is_named_or_harmless() {
-    check(&RESOURCES);
+    check(ClusterMode::Group, &RESOURCES);
+}
+
+#[test]
+fn a_slip_with_credentials_in_a_cluster_is_named_or_harmless() {
+    check(ClusterMode::Cluster, &CREDENTIALS);
+}
+
+#[test]
+fn a_slip_with_the_network_a_disk_or_a_limit_in_a_cluster_is_named_or_harmless() {
+    check(ClusterMode::Cluster, &RESOURCES);
+}
+
+#[test]
+fn a_slip_with_an_address_for_clients_is_named_or_harmless() {
+    check(ClusterMode::Cluster, &CLIENT_ADDRESSES);
 }

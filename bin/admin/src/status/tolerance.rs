@@ -66,8 +66,9 @@ fn node_limit(deployment: &Deployment) -> (usize, String) {
     }) {
         return (0, reason);
     }
-    // The two nodes may be all that is left of a quorum.
-    if let Some((at, defect)) = facts.defects().find(|(_, it)| it.kind == DefectKind::Bus) {
+    // Two nodes without heartbeats may be all that is left of a quorum, and clients need a working address.
+    let fatal = [DefectKind::Bus, DefectKind::Address];
+    if let Some((at, defect)) = facts.defects().find(|(_, it)| fatal.contains(&it.kind)) {
         return (0, format!("{} {}", deployment.nodes[at], defect.text));
     }
     let running = deployment

@@ -332,6 +332,7 @@ parameters! {
         cluster_announce_client_ipv6: String = "", Text::IPV6, Live, Works, "IPv6 address advertised to clients only.";
         cluster_announce_client_port: u16 = "0", Int::new(0, 65535), Live, Works, "Port advertised to clients only. 0 means no override.";
         cluster_announce_client_tls_port: u16 = "0", Int::new(0, 65535), Live, Works, "TLS port advertised to clients only. 0 means no override.";
+        cluster_check_client_address: bool = "yes", YesNo, Live, Works, "Report a defect if this node cannot reach itself at an address that clients are given.";
         cluster_preferred_endpoint_type: &'static str = "ip", Choice(&["ip", "hostname", "unknown-endpoint"]), Live, Works, "Kind of node address used in redirects and CLUSTER SLOTS. `unknown-endpoint` makes clients reuse the host that they connected to.";
         cluster_compatibility_sample_ratio: u32 = "0", Int::new(0, 100), Live, CLUSTER, "Percentage of commands checked for compatibility with cluster mode. 0 disables the check.";
         cluster_slot_stats_enabled: bool = "no", YesNo, Live, Works, "Report the execution time and the request and reply bytes of each slot in CLUSTER SLOT-STATS, excluding replication traffic. Every command is then timed individually, which lowers throughput.";

@@ -3,6 +3,7 @@
 //! `NodeActor` starts `RehearsalActor` on the control thread. It owns the schedule, publishes the defects in `Node`, and
 //! accepts `Rehearse`. If it stops, the process exits.
 
+mod addresses;
 mod directory;
 mod peers;
 
@@ -30,6 +31,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// The time for each check. It allows for one lost SYN.
 const TIMEOUT: Duration = Duration::from_millis(2500);
+const NO_REPLY: &str = "there is no reply";
 /// A shorter defect is part of a restart, or of a change that is made node by node.
 const LOG_DELAY: Duration = Duration::from_secs(30);
 
@@ -85,7 +87,14 @@ async fn run(node: Arc<Node>, handshakes: Handshakes, requested: Arc<Notify>) {
             match number {
                 // No peer is connected yet.
                 1 => Vec::new(),
-                _ => peers::check(&node, &handshakes).await,
+                _ => {
+                    let (mut defects, address) = tokio::join!(
+                        peers::check(&node, &handshakes),
+                        addresses::check(&node, &handshakes)
+                    );
+                    defects.extend(address);
+                    defects
+                }
             }
         };
         let (directory, with_peers) = tokio::join!(directories.check(&node), with_peers);

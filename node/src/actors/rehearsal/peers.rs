@@ -14,14 +14,13 @@ use almandine_engine::process::memory;
 use almandine_engine::process::moment::now_ms;
 use tokio::time::{sleep, timeout};
 
-use super::TIMEOUT;
+use super::{NO_REPLY, TIMEOUT};
 use crate::actors::handshake::Handshakes;
 use crate::actors::replication::{rehearse_link, rehearse_source};
 use crate::actors::task;
 
 /// The interval at which the heartbeats are checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-const NO_REPLY: &str = "there is no reply";
 
 pub(super) async fn check(node: &Arc<Node>, handshakes: &Handshakes) -> Vec<Defect> {
     let Some(cluster) = &node.cluster else {

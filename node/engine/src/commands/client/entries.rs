@@ -191,7 +191,7 @@ pub(in crate::commands) const CLIENT: Command = Command {
             since: "8.0.0",
             summary: "Logs in another node for replication, by a challenge for the cluster secret.",
             complexity: "O(1)",
-            args: "[proof]",
+            args: "[step=<proof|IS node-id>]",
             secrets: Secrets::All,
             run: Run::Node(member::login),
             ..FAMILY

@@ -12,7 +12,7 @@ pub(super) fn reserve(call: &mut NodeCall<'_>) -> CommandResult {
     Ok(())
 }
 
-/// Replies with a challenge, or checks the answer to the last one.
+/// Replies with a challenge, or checks the answer to the last one. `IS id` checks which node this is, without a login.
 pub(super) fn login(call: &mut NodeCall<'_>) -> CommandResult {
     let view = call.cluster.cluster_view();
     let view = view.ok_or(CommandError::new("ERR This node is in no cluster or group"))?;
@@ -32,6 +32,13 @@ pub(super) fn login(call: &mut NodeCall<'_>) -> CommandResult {
             };
             call.session.login.set_member(user);
             call.session.client.profile().user = MEMBER_USER.to_vec();
+            call.reply.ok();
+            Ok(())
+        }
+        4 if call.args.is(2, "is") => {
+            if call.args.at(3) != myself.to_hex().as_bytes() {
+                return Err(CommandError::new("WRONGNODE Another node has this address"));
+            }
             call.reply.ok();
             Ok(())
         }

@@ -12,6 +12,8 @@ const OWNED_PREFIX: &str = "# slots ";
 const COPIES_PREFIX: &str = "# slot-copies ";
 /// Ticks after which a change that has not been applied is proposed again (1 s).
 const RETRY_TICKS: u32 = 40;
+/// Ticks for which the shards serve without replicas, so that all nodes can be paired by zone (60 s).
+const ZONE_WAIT_TICKS: u32 = 2400;
 
 /// The slots of a node's shard when its backup was sealed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -61,6 +63,8 @@ pub(super) struct Restore {
     layout: Layout,
     /// The last change that was proposed, and the ticks since then.
     proposed: Option<(Change, u32)>,
+    /// Ticks since all slots have an owner.
+    age: u32,
 }
 
 impl Restore {
@@ -69,6 +73,7 @@ impl Restore {
             slots,
             layout,
             proposed: None,
+            age: 0,
         }
     }
 
@@ -81,6 +86,9 @@ impl Restore {
 
     /// Returns the change to propose on this tick.
     pub(super) fn tick(&mut self, machine: &Machine) -> Option<Change> {
+        self.age = self
+            .age
+            .saturating_add(machine.topology().has_all_slots().into());
         let change = self.next_change(machine, machine.identity().node)?;
         match &mut self.proposed {
             Some((last, age)) if *last == change && *age < RETRY_TICKS => {
@@ -101,8 +109,13 @@ impl Restore {
         let topology = machine.topology();
         let (first, _) = topology.owner(Slot::all().next()?)?;
         // After a failover this node continues as a replica: its successor was not restored, and does not take over.
-        (topology.member(myself)?.shard == first && topology.has_all_slots())
-            .then(|| machine.next_restored_replica(self.layout))?
+        (topology.member(myself)?.shard == first && topology.has_all_slots()).then(|| {
+            machine.next_restored_replica(self.layout).or_else(|| {
+                topology
+                    .next_replica()
+                    .filter(|_| self.age > ZONE_WAIT_TICKS)
+            })
+        })?
     }
 }
 

@@ -8,11 +8,13 @@ use std::path::PathBuf;
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
+    println!("cargo::rerun-if-changed=src/pages.c");
     let include = std::env::var_os("DEP_MIMALLOC_INCLUDE_DIR")
         .expect("libmimalloc-sys exports its include directory");
     let include = PathBuf::from(include);
     cc::Build::new()
         .file(include.join("../src/static.c"))
+        .file("src/pages.c")
         .include(&include)
         .define("MI_MAX_ALIGN_SIZE", "8")
         .define("MI_DEBUG", "0")

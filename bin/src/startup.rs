@@ -13,8 +13,9 @@ use almandine_engine::commands::{settings, table};
 use almandine_engine::node::Node;
 use almandine_engine::process::memory;
 use almandine_node::actors::config::membership::Membership;
+use almandine_platform::fs::share_volume;
 use almandine_platform::process;
-use almandine_storage::tier::Tier;
+use almandine_storage::tier::{Size, Tier};
 use tracing::warn;
 
 use crate::garnet;
@@ -75,9 +76,36 @@ pub(crate) fn build_node(
 pub(crate) fn create_tier(params: &Params, dir: &Path) -> Result<Option<Arc<Tier>>, String> {
     let tier = params
         .has_tier()
-        .then(|| Tier::create(dir, params.tier_size));
+        .then(|| Tier::create(dir, tier_size(params, dir)));
     tier.transpose()
         .map_err(|error| format!("tier-dir {}: {error}", params.tier_dir))
+}
+
+fn tier_size(params: &Params, tier_dir: &Path) -> Size {
+    if params.tier_size > 0 {
+        return Size::Bytes(params.tier_size);
+    }
+    let dir = Path::new(&params.dir);
+    // The tier's directory may not exist yet.
+    let volume = tier_dir
+        .ancestors()
+        .find(|path| path.exists())
+        .unwrap_or(dir);
+    let logs = dir
+        .join(&params.appenddirname)
+        .read_dir()
+        .into_iter()
+        .flatten()
+        .flatten();
+    let files = logs
+        .map(|entry| entry.path())
+        .chain([dir.join(&params.dbfilename)]);
+    let sizes = files
+        .filter(|file| share_volume(file, volume))
+        .filter_map(|file| file.metadata().ok());
+    Size::Default {
+        own_files: sizes.map(|metadata| metadata.len()).sum(),
+    }
 }
 
 /// Warns of a `maxmemory` that cannot work. Call before the dataset is loaded.

@@ -289,6 +289,7 @@ tests:
       - { series: 'almandine_acting_primary{job="db",instance="c",shard="t"}', values: 1+0x90 }
       - { series: 'almandine_defects{job="db",instance="a",kind="directory"}', values: 0+0x29 1+0x60 }
       - { series: 'almandine_defects{job="db",instance="b",kind="indexes"}', values: 1+0x90 }
+      - { series: 'almandine_search_indexes_failed{job="db",instance="b"}', values: 1+0x90 }
       - { series: 'almandine_certificate_expiry_timestamp_seconds{job="db",instance="a"}', values: 1211370+0x90 }
       - { series: 'almandine_certificate_expiry_timestamp_seconds{job="db",instance="b"}', values: 0+0x90 }
     alert_rule_test:
@@ -303,6 +304,13 @@ tests:
             exp_annotations:
               summary: A shard of db has two primaries.
               description: Run almandine status, and keep clients away from the side that it names.
+      - alertname: AlmandineIndexFailed
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: db, instance: b }
+            exp_annotations:
+              summary: A search index does not fit into the memory of b, so its queries fail.
+              description: Raise maxmemory, or drop the index without DD.
       - alertname: AlmandineDefect
         eval_time: 36m
         exp_alerts:

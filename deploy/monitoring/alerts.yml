@@ -79,6 +79,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has been rebuilding its search indexes for an hour."
           description: Check INFO search, and whether maxmemory holds the indexes.
+      - alert: AlmandineIndexFailed
+        expr: almandine_search_indexes_failed > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "A search index does not fit into the memory of {{ $labels.instance }}, so its queries fail."
+          description: Raise maxmemory, or drop the index without DD.
       - alert: AlmandineCertificateExpiring
         expr: (almandine_certificate_expiry_timestamp_seconds > 0) - time() < 14 * 86400
         for: 5m

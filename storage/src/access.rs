@@ -150,6 +150,14 @@ impl Access {
             Access::Lfu { .. } => u64::from(255 - self.frequency(bits)),
         }
     }
+
+    /// Whether the key was used in about the last minute.
+    pub(crate) fn is_recent(self, bits: u32) -> bool {
+        match self {
+            Access::Lru { .. } | Access::Lrm { .. } => self.idle_seconds(bits) < 60,
+            Access::Lfu { now_s, .. } => minutes(now_s).wrapping_sub(bits >> 8) & 0xffff <= 1,
+        }
+    }
 }
 
 /// Derives per-key randomness from the batch's random number (Chris Wellons's "lowbias32" finalizer).

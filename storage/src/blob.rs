@@ -15,6 +15,8 @@ use std::ops::Range;
 use std::ptr::NonNull;
 use std::{fmt, slice};
 
+use crate::compaction::{Compact, Compactor};
+
 const HEADER: usize = 4;
 const ALIGN: usize = 4;
 
@@ -191,6 +193,14 @@ fn layout(total: usize) -> Layout {
     Layout::from_size_align(size_class(total), ALIGN).expect("blob size is a valid layout")
 }
 
+impl Compact for Blob {
+    fn compact(&mut self, compactor: &mut Compactor) {
+        // SAFETY: the block is live.
+        if unsafe { compactor.should_move_block(self.0.as_ptr(), self.memory()) } {
+            *self = self.clone();
+        }
+    }
+}
 #[cfg(test)]
 mod tests {
     use super::*;

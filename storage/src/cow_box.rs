@@ -3,6 +3,8 @@
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
+use crate::compaction::{Compact, Compactor};
+
 /// Holds one node of a large collection, so that cloning the collection copies only pointers.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct CowBox<T>(Arc<T>);
@@ -13,10 +15,6 @@ impl<T: Clone> CowBox<T> {
 
     pub(crate) fn new(contents: T) -> Self {
         CowBox(Arc::new(contents))
-    }
-
-    pub(crate) fn into_inner(self) -> T {
-        Arc::unwrap_or_clone(self.0)
     }
 }
 
@@ -33,5 +31,18 @@ impl<T: Clone> DerefMut for CowBox<T> {
     #[inline]
     fn deref_mut(&mut self) -> &mut T {
         Arc::make_mut(&mut self.0)
+    }
+}
+
+impl<T: Clone + Compact> Compact for CowBox<T> {
+    fn compact(&mut self, compactor: &mut Compactor) {
+        let Some(contents) = Arc::get_mut(&mut self.0) else {
+            return;
+        };
+        if compactor.should_move(contents) {
+            self.0 = Arc::new(contents.clone());
+        } else {
+            contents.compact(compactor);
+        }
     }
 }

@@ -7,6 +7,7 @@
 
 use std::cmp::Ordering;
 
+use crate::compaction::{Compact, Compactor};
 use crate::{Blob, Rng};
 
 const HEADER: usize = 8;
@@ -228,6 +229,11 @@ fn width_of(n: i64) -> usize {
     }
 }
 
+impl Compact for Intset {
+    fn compact(&mut self, compactor: &mut Compactor) {
+        self.0.compact(compactor);
+    }
+}
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;

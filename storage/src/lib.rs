@@ -24,6 +24,7 @@ mod avx2;
 pub mod bits;
 pub mod blob;
 mod collection;
+pub mod compaction;
 mod cow_box;
 pub mod db;
 pub mod digest;
@@ -40,6 +41,7 @@ pub mod long_string;
 pub mod member;
 pub mod meta_store;
 mod murmur;
+mod node_deque;
 mod packed;
 pub mod pair;
 pub mod path_hash;
@@ -69,8 +71,9 @@ pub use access::{Access, Usage};
 pub use array::Array;
 pub use blob::Blob;
 pub use db::{
-    AwaitedKeys, Candidate, ColdKeys, Databases, Db, Elements, EncodeCursor, ExpiredFields,
-    KeyDetails, KeyEncoder, KeySize, KeyUse, Loan, Removed, SlotExport, StoredKey, Thawed, Ttl,
+    AnyKey, AwaitedKeys, Candidate, ColdKeys, CompactionPass, Databases, Db, Elements,
+    EncodeCursor, ExpiredFields, KeyDetails, KeyEncoder, KeySize, KeyUse, Loan, Removed,
+    SlotExport, StoredKey, Thawed, Ttl,
 };
 pub use hash::Hash;
 pub use intset::Intset;
@@ -92,6 +95,6 @@ pub use table_stats::TableStats;
 pub use tables::{GROUPS, KeyHasher, Layout, SLOTS, SlotOf};
 pub use tagged::Tagged;
 pub use thresholds::Thresholds;
-pub use value::{Kind, Value, ValueRef, WrongType};
+pub use value::{Kind, Stored, Value, ValueRef, WrongType};
 pub use vector::VectorSet;
 pub use zset::Zset;

@@ -3,6 +3,8 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
+use crate::compaction::{Compact, Compactor};
+
 /// Reference-counted bytes, shared by a key, the request that carried them and pending replies.
 #[derive(Debug, Clone)]
 pub struct SharedBytes {
@@ -94,6 +96,18 @@ impl LongString {
     }
 }
 
+impl Compact for LongString {
+    fn compact(&mut self, compactor: &mut Compactor) {
+        match self {
+            LongString::Owned(bytes) => compactor.vec(bytes),
+            LongString::Shared(shared) => {
+                if let Some(bytes) = Arc::get_mut(&mut shared.block) {
+                    compactor.vec(bytes);
+                }
+            }
+        }
+    }
+}
 #[cfg(test)]
 mod tests {
     use super::*;

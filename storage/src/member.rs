@@ -12,6 +12,7 @@ use std::alloc::{self, Layout};
 use std::ptr::NonNull;
 use std::{fmt, slice};
 
+use crate::compaction::{Compact, Compactor};
 use crate::table::Record;
 
 const LONG: u8 = 255;
@@ -116,6 +117,14 @@ fn layout(length: usize) -> Layout {
     Layout::from_size_align(size, 1).expect("a length of 32 bits fits the address space")
 }
 
+impl Compact for Member {
+    fn compact(&mut self, compactor: &mut Compactor) {
+        // SAFETY: the block is live.
+        if unsafe { compactor.should_move_block(self.0.as_ptr(), self.memory()) } {
+            *self = self.clone();
+        }
+    }
+}
 #[cfg(test)]
 mod tests {
     use super::*;

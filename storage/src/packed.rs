@@ -11,6 +11,7 @@ use std::num::NonZero;
 use std::ptr::{self, NonNull};
 
 use crate::Listpack;
+use crate::compaction::{Compact, CompactInSteps, Compactor, Cursor};
 use crate::hash::Triples;
 
 /// A type that can serve as the compact encoding.
@@ -142,6 +143,31 @@ impl<T: fmt::Debug, S: ThinPointer + fmt::Debug> fmt::Debug for Packed<T, S> {
     }
 }
 
+impl<T, S: ThinPointer> Packed<T, S> {
+    /// Moves the box of the large encoding, and returns the contents.
+    pub(crate) fn compact(&mut self, compactor: &mut Compactor) -> PackedMut<'_, T, S> {
+        if let Some(large) = self.as_large() {
+            // SAFETY: the tagged word is a box. It is never dropped here, and the word is updated at once.
+            let mut boxed = ManuallyDrop::new(unsafe { Box::from_raw(large.as_ptr()) });
+            compactor.boxed(&mut boxed);
+            let large = NonNull::from(Box::leak(ManuallyDrop::into_inner(boxed)));
+            self.word = large.cast::<u8>().map_addr(|address| address | S::TAG_BIT);
+        }
+        self.get_mut()
+    }
+}
+
+impl<T: CompactInSteps, S: ThinPointer + Compact> CompactInSteps for Packed<T, S> {
+    fn compact_step(&mut self, at: &mut Cursor, compactor: &mut Compactor) -> bool {
+        match self.compact(compactor) {
+            PackedMut::Large(large) => large.compact_step(at, compactor),
+            PackedMut::Pack(pack) => {
+                pack.compact(compactor);
+                true
+            }
+        }
+    }
+}
 #[cfg(test)]
 mod tests {
     use std::rc::Rc;

@@ -14,6 +14,7 @@ use std::alloc::{self, Layout};
 use std::ptr::NonNull;
 use std::{fmt, slice};
 
+use crate::compaction::{Compact, Compactor};
 use crate::table::{Record, prefetch};
 
 /// Marker byte of the long header, used when the key or value has at least this many bytes.
@@ -224,6 +225,14 @@ impl Lengths {
     }
 }
 
+impl Compact for Pair {
+    fn compact(&mut self, compactor: &mut Compactor) {
+        // SAFETY: the block is live.
+        if unsafe { compactor.should_move_block(self.0.as_ptr(), self.memory()) } {
+            *self = self.clone();
+        }
+    }
+}
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -5,6 +5,8 @@
 
 use std::ops::Range;
 
+use crate::compaction::{CompactInSteps, Compactor, Cursor};
+
 /// Maximum items per leaf and children per inner node. Full nodes are split.
 const LEAF_MAX: usize = 64;
 const INNER_MAX: usize = 64;
@@ -366,6 +368,35 @@ impl<T: Copy> Iterator for RevIter<'_, T> {
     }
 }
 
+impl<T> CompactInSteps for Tree<T> {
+    fn compact_step(&mut self, at: &mut Cursor, compactor: &mut Compactor) -> bool {
+        let mut rank = at.position as usize;
+        let mut node = &mut self.root;
+        loop {
+            let children = match node {
+                Node::Inner(children) => children,
+                Node::Leaf(items) => {
+                    compactor.vec(items);
+                    at.position += items.len().saturating_sub(rank) as u64;
+                    return rank >= items.len();
+                }
+            };
+            if rank == 0 {
+                compactor.vec(children);
+            }
+            let holds_rank = |child: &&mut Child<T>| {
+                rank.checked_sub(child.count)
+                    .inspect(|rest| rank = *rest)
+                    .is_none()
+            };
+            let Some(child) = children.iter_mut().find(holds_rank) else {
+                return true;
+            };
+            compactor.boxed(&mut child.node);
+            node = &mut child.node;
+        }
+    }
+}
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -5,9 +5,10 @@ use std::borrow::Cow;
 use crate::aof::RequestBuilder;
 use crate::collection::{Collection, with_collections};
 use crate::db::EncodeCursor;
+use crate::node_deque::Parted;
 use crate::rdb::incremental::PartWriter;
 use crate::rdb::{self};
-use crate::tier::Cold;
+use crate::tier::{Cold, PartError, PartReads};
 use crate::{SharedBytes, StrRef, TableStats, Tagged};
 
 // Defines the value enums. `with_collections!` passes each collection's Rust type (`$name`), its TYPE name (`$word`)
@@ -26,7 +27,7 @@ macro_rules! values {
             /// A long string whose buffer may be shared.
             Shared(SharedBytes),
             Tagged(Tagged),
-            /// A value of any type that is in the tier.
+            /// A value of any type that is in the tier. Only [`crate::Db::remove`] returns this, to be dropped.
             Cold(Cold),
             $(
                 #[doc = concat!("A `", $word, "`.")]
@@ -40,9 +41,6 @@ macro_rules! values {
             /// A string without an ETag. [`ValueRef::as_string`] covers both kinds.
             String(StrRef<'a>),
             Tagged(&'a Tagged),
-            /// Only scans, [`crate::Db::stored`] and [`crate::Db::get_without_thawing`]
-            /// yield this, unless the record is unreadable.
-            Cold(&'a Cold),
             $(
                 #[doc = concat!("A `", $word, "`.")]
                 $name(&'a crate::$name),
@@ -87,7 +85,7 @@ macro_rules! values {
                     }
                     Value::Shared(bytes) => ValueRef::String(StrRef::Bytes(bytes)),
                     Value::Tagged(value) => ValueRef::Tagged(value),
-                    Value::Cold(cold) => ValueRef::Cold(cold),
+                    Value::Cold(_) => unreachable!("a removed cold value is only dropped"),
                     $(Value::$name(value) => ValueRef::$name(value),)*
                 }
             }
@@ -106,7 +104,6 @@ macro_rules! values {
             pub fn kind(self) -> Kind {
                 match self {
                     ValueRef::String(_) | ValueRef::Tagged(_) => Kind::String,
-                    ValueRef::Cold(cold) => cold.kind,
                     $(ValueRef::$name(_) => Kind::$name,)*
                 }
             }
@@ -114,24 +111,58 @@ macro_rules! values {
             /// Returns whether the key should be deleted because its collection is empty.
             pub(crate) fn should_delete(self) -> bool {
                 match self {
-                    ValueRef::String(_) | ValueRef::Tagged(_) | ValueRef::Cold(_) => false,
+                    ValueRef::String(_) | ValueRef::Tagged(_) => false,
                     $(ValueRef::$name(value) => value.should_delete(),)*
                 }
             }
 
-            /// Returns the collection. `Err` is not a failure: it holds the value if that is a string.
-            pub(crate) fn collection(self) -> Result<&'a dyn Collection, StrRef<'a>> {
+            pub(crate) fn shape(self) -> Shape<'a> {
                 match self {
-                    ValueRef::String(text) => Err(text),
-                    ValueRef::Tagged(value) => Ok(value),
-                    ValueRef::Cold(_) => Err(StrRef::Bytes(b"")),
-                    $(ValueRef::$name(value) => Ok(value),)*
+                    ValueRef::String(text) => Shape::String(text),
+                    ValueRef::Tagged(value) => Shape::Collection(value),
+                    $(ValueRef::$name(value) => Shape::Collection(value),)*
                 }
             }
         }
     };
 }
 with_collections!(values);
+
+pub(crate) enum Shape<'a> {
+    String(StrRef<'a>),
+    Collection(&'a dyn Collection),
+}
+
+/// The value of a key that has not been thawed.
+#[derive(Debug, Clone, Copy)]
+pub enum Stored<'a> {
+    Warm(ValueRef<'a>),
+    Cold(&'a Cold),
+}
+
+impl<'a> Stored<'a> {
+    pub fn kind(self) -> Kind {
+        match self {
+            Stored::Warm(value) => value.kind(),
+            Stored::Cold(cold) => cold.kind,
+        }
+    }
+
+    #[inline]
+    pub fn warm(self) -> Option<ValueRef<'a>> {
+        match self {
+            Stored::Warm(value) => Some(value),
+            Stored::Cold(_) => None,
+        }
+    }
+
+    pub fn as_cold(self) -> Option<&'a Cold> {
+        match self {
+            Stored::Warm(_) => None,
+            Stored::Cold(cold) => Some(cold),
+        }
+    }
+}
 
 /// The key holds a value of a different type (WRONGTYPE).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -154,26 +185,55 @@ impl<'a> ValueRef<'a> {
         }
     }
 
-    pub fn as_cold(self) -> Option<&'a Cold> {
+    fn collection(self) -> Option<&'a dyn Collection> {
+        match self.shape() {
+            Shape::String(_) => None,
+            Shape::Collection(collection) => Some(collection),
+        }
+    }
+
+    pub(crate) fn parted(self) -> Option<&'a dyn Parted> {
         match self {
-            ValueRef::Cold(cold) => Some(cold),
+            ValueRef::List(list) => list.parted(),
+            ValueRef::Stream(stream) => Some(stream.parted()),
             _ => None,
         }
     }
 
+    /// Whether the value is a list or stream that has spilled parts.
+    #[inline]
+    pub fn has_parts(self) -> bool {
+        match self {
+            ValueRef::List(list) => list.with_parts().is_some(),
+            ValueRef::Stream(stream) => stream.has_parts(),
+            _ => false,
+        }
+    }
+
+    /// Loads all parts, for a command that needs the entire value.
+    pub fn load_all(self, request: &mut PartReads) -> Result<(), PartError> {
+        self.parted()
+            .map_or(Ok(()), |parted| parted.load_all(request))
+    }
+
+    /// Returns the bytes of the parts that are only in the tier.
+    pub fn cold_bytes(self) -> usize {
+        self.parted().map_or(0, Parted::cold_bytes)
+    }
+
     /// Returns a collection's OBJECT ENCODING. For strings, use [`crate::Db::string_encoding`].
     pub fn encoding(self) -> Option<&'static str> {
-        Some(self.collection().ok()?.encoding())
+        Some(self.collection()?.encoding())
     }
 
     /// Returns hash table statistics, or `None` if the encoding has no table.
     pub fn table_stats(self, full: bool) -> Option<TableStats> {
-        self.collection().ok()?.table_stats(full)
+        self.collection()?.table_stats(full)
     }
 
     /// Returns the listpack, if the value is encoded as a single one.
     pub fn listpack(self) -> Option<Cow<'a, [u8]>> {
-        self.collection().ok()?.listpack()
+        self.collection()?.listpack()
     }
 
     /// Returns a collection's heap usage in bytes, estimated from `samples` members (0 means all).
@@ -183,10 +243,6 @@ impl<'a> ValueRef<'a> {
 
     /// Returns the RDB type byte.
     pub(crate) fn rdb_type(self) -> u8 {
-        assert!(
-            self.as_cold().is_none(),
-            "a value is thawed before it is encoded"
-        );
         self.collection()
             .map_or(rdb::STRING, |value| value.rdb_type())
     }
@@ -199,13 +255,13 @@ impl<'a> ValueRef<'a> {
 
     /// Returns the earliest member expiry, if the RDB encoding starts with it.
     pub(crate) fn rdb_min_expiry(self) -> Option<i64> {
-        self.collection().ok()?.rdb_min_expiry()
+        self.collection()?.rdb_min_expiry()
     }
 
     /// Continues writing a collection's RDB encoding. Returns `true` when done.
     pub(crate) fn write_rdb(self, part_writer: &mut PartWriter<'_>) -> bool {
         self.collection()
-            .map_or(true, |value| value.write_rdb(part_writer))
+            .is_none_or(|value| value.write_rdb(part_writer))
     }
 
     /// Builds the next AOF request that recreates a collection. Returns `true` for the last one.
@@ -214,11 +270,7 @@ impl<'a> ValueRef<'a> {
         builder: &mut RequestBuilder<'_>,
         at: &mut EncodeCursor,
     ) -> bool {
-        assert!(
-            self.as_cold().is_none(),
-            "a value is thawed before it is encoded"
-        );
         self.collection()
-            .map_or(true, |value| value.aof_request(builder, at))
+            .is_none_or(|value| value.aof_request(builder, at))
     }
 }

@@ -99,6 +99,8 @@ pub fn mimalloc() -> Allocator {
         name: format!("mimalloc-{}", format_version(version)),
         report: Some(report),
         purge,
+        collect: collect_pages,
+        is_sparse,
     }
 }
 
@@ -111,6 +113,21 @@ fn format_version(version: i32) -> String {
 fn purge() {
     // SAFETY: `mi_collect` may be called at any time and releases only unused memory.
     unsafe { mimalloc::mi_collect(true) }
+}
+
+fn collect_pages() {
+    // SAFETY: as in `purge`.
+    unsafe { mimalloc::mi_collect(false) }
+}
+
+/// # Safety
+/// `address` must be inside a live object.
+unsafe fn is_sparse(address: *const u8) -> bool {
+    unsafe extern "C" {
+        fn almandine_is_on_sparse_page(address: *const u8) -> bool;
+    }
+    // SAFETY: the object keeps its page alive, and an address outside the heap has no page.
+    unsafe { almandine_is_on_sparse_page(address) }
 }
 
 /// Returns mimalloc's human-readable statistics.
@@ -139,6 +156,18 @@ mod tests {
         // SAFETY: the call only computes a size class.
         let sizes = [24, 40, 56].map(|size| unsafe { mimalloc::mi_good_size(size) });
         assert_eq!(sizes, [24, 40, 56]);
+    }
+
+    #[test]
+    fn pages_of_an_exited_thread_are_sparse_once_most_blocks_are_freed() {
+        let allocate = || Vec::from_iter((0..10_000).map(|_| vec![0_u8; 700]));
+        let blocks = std::thread::spawn(allocate).join().unwrap();
+        // SAFETY: the blocks are live.
+        let is_sparse = |block: &&Vec<u8>| unsafe { is_sparse(block.as_ptr()) };
+        let count_sparse = |blocks: &[Vec<u8>]| blocks.iter().filter(is_sparse).count();
+        assert!(count_sparse(&blocks) < 200);
+        let kept = Vec::from_iter(blocks.into_iter().step_by(4));
+        assert!(count_sparse(&kept) > 2400);
     }
 
     #[test]

@@ -4,6 +4,7 @@
 
 use std::borrow::Cow;
 
+use crate::ValueUse;
 use crate::databases::DatabaseSpec;
 use crate::keys::KeyParser;
 use crate::{CommandError, Module};
@@ -39,6 +40,7 @@ pub struct Command<H: Handlers> {
     pub args: &'static str,
     /// Internal flags that COMMAND INFO does not report.
     pub traits: Traits,
+    pub value_use: ValueUse,
     /// The arguments to redact in logs.
     pub secrets: Secrets,
     /// Command tips for clients and proxies, reported by COMMAND INFO.
@@ -95,6 +97,7 @@ impl<H: Handlers> Command<H> {
         complexity: "",
         args: "",
         traits: Traits::empty(),
+        value_use: ValueUse::Reads,
         secrets: Secrets::None,
         tips: &[],
         deprecated: None,
@@ -250,16 +253,8 @@ bitflags::bitflags! {
         const INSPECTS_DATA = 1 << 13;
         /// Extends a value up to an offset, so a short request can allocate a lot.
         const PADS_VALUE = 1 << 14;
-        /// Needs no value from the tier. Key specs cannot tell: STRLEN and EXISTS have the same flags.
-        const IGNORES_VALUES = 1 << 15;
-        /// Needs only the ETags of the values that it replaces.
-        const REPLACES_VALUES = 1 << 16;
-        /// May change a value's encoding although it only reads.
-        const CONVERTS_VALUE = 1 << 17;
-        /// Fails without any effect if its value is cold, which saves looking up a hot key twice.
-        const DECLINES_COLD = 1 << 18;
         /// Any node serves it, but COMMAND reports its first argument as a key. Otherwise redis-py cannot choose a node.
-        const FEIGNS_KEY = 1 << 19;
+        const FEIGNS_KEY = 1 << 15;
     }
 }
 

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use almandine_protocol::before_nul;
+use almandine_storage::tier::PartError;
 use almandine_storage::work::Exhausted;
 use almandine_storage::{WrongType, json};
 
@@ -113,6 +114,17 @@ impl CommandError {
 impl From<WrongType> for CommandError {
     fn from(WrongType: WrongType) -> Self {
         CommandError::WRONG_TYPE
+    }
+}
+
+impl From<PartError> for CommandError {
+    #[cold]
+    fn from(error: PartError) -> Self {
+        match error {
+            PartError::Declined => CommandError::new("TRYAGAIN the value has not been read"),
+            PartError::TooLarge => CommandError::text(format!("OOM {error}")),
+            PartError::Unreadable(_) => CommandError::text(format!("IOERR {error}")),
+        }
     }
 }
 

@@ -27,6 +27,7 @@ pub mod keys;
 mod module;
 pub mod params;
 mod renames;
+mod value_use;
 
 pub use args::{Args, OwnedRequest};
 pub use command::{
@@ -37,6 +38,7 @@ pub use error::CommandError;
 pub use index::{CommandId, CommandIndex};
 pub use module::Module;
 pub use renames::{CommandNames, Renames};
+pub use value_use::ValueUse;
 
 /// The version of Almandine.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");

@@ -421,6 +421,9 @@ unsafe fn run_task(state: State, exchange: *mut Exchange) {
             // Killing the script made Lua call the hook on every line; go back to every `HOOK_INTERVAL` instructions.
             ffi::lua_sethook(state, Some(hook), ffi::LUA_MASKCOUNT, HOOK_INTERVAL);
         }
+        if heap.has_much_garbage() {
+            heap.collect(state);
+        }
     }
 }
 

@@ -27,7 +27,7 @@ mod value;
 mod words;
 
 pub use self::error::{Error, Result};
-pub use self::index::Scope;
+pub use self::index::{MemoryUse, QueuedBytes, Scope};
 pub use self::schema::{Catalog, Definition, Source};
 pub use self::service::{
     Chunks, Indexes, Operation, Pending, Prefixes, Request, Shards, Summary, Task, Turn,

@@ -164,7 +164,7 @@ impl RequestEncoder {
             };
             let is_done = entry.value.aof_request(&mut builder, at);
             builder.flush(budget, out);
-            if is_done || *budget == 0 {
+            if is_done || *budget == 0 || at.missing_node.is_some() {
                 return is_done;
             }
         }

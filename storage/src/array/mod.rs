@@ -14,6 +14,7 @@ mod tests;
 use std::ops::RangeInclusive;
 
 use self::slices::{Slice, Slices};
+use crate::compaction::{CompactInSteps, Compactor, Cursor};
 use crate::cow_box::CowBox;
 
 pub const MAX_INDEX: u64 = u64::MAX - 1;
@@ -189,5 +190,11 @@ impl Slice {
     /// Returns one past the highest offset in use.
     fn end(&self) -> u64 {
         self.last().map_or(0, |element| element.offset() + 1)
+    }
+}
+
+impl CompactInSteps for Array {
+    fn compact_step(&mut self, at: &mut Cursor, compactor: &mut Compactor) -> bool {
+        self.slices.compact_step(at, compactor)
     }
 }

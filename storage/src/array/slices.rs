@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use crate::Member;
+use crate::compaction::{Compact, CompactInSteps, Compactor, Cursor};
 use crate::cow_box::CowBox;
 
 /// Maximum length in bytes of an element stored inline.
@@ -220,6 +221,36 @@ impl Element {
         match self {
             Element::Inline { len, bytes, .. } => &bytes[..usize::from(*len)],
             Element::Heap { text, .. } => text.bytes(),
+        }
+    }
+}
+
+impl CompactInSteps for Slices {
+    fn compact_step(&mut self, at: &mut Cursor, compactor: &mut Compactor) -> bool {
+        if let Some((_, slice)) = &mut self.one {
+            slice.compact(compactor);
+        }
+        let Some(many) = &mut self.many else {
+            return true;
+        };
+        let Some((number, slice)) = many.range_mut(at.position..).next() else {
+            compactor.boxed(many);
+            compactor.map(many);
+            return true;
+        };
+        slice.compact(compactor);
+        at.position = number + 1;
+        false
+    }
+}
+
+impl Compact for Slice {
+    fn compact(&mut self, compactor: &mut Compactor) {
+        compactor.vec(&mut self.0);
+        for element in &mut self.0 {
+            if let Element::Heap { text, .. } = element {
+                text.compact(compactor);
+            }
         }
     }
 }

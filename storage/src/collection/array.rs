@@ -6,9 +6,7 @@
 //! ```
 //! We write only strings; Redis detects numbers when it loads them.
 
-use std::borrow::Cow;
-
-use super::Collection;
+use super::{Collection, RdbHead};
 use crate::aof::{ELEMENTS_PER_REQUEST, RequestBuilder};
 use crate::array::MAX_INDEX;
 use crate::array::numbers::format_double;
@@ -59,9 +57,8 @@ impl Collection for Array {
         VERSION_WITH_ARRAYS
     }
 
-    /// `Err` is not a failure: it is the element count that precedes the output of `write_rdb`.
-    fn rdb_head(&self) -> Result<Cow<'_, [u8]>, usize> {
-        Err(self.len())
+    fn rdb_head(&self) -> RdbHead<'_> {
+        RdbHead::Count(self.len())
     }
 
     fn write_rdb(&self, part_writer: &mut PartWriter<'_>) -> bool {

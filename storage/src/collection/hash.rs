@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
-use super::Collection;
+use super::{Collection, RdbHead};
 use crate::aof::RequestBuilder;
 use crate::db::EncodeCursor;
 use crate::rdb::decoder::{Decoder, ReadFn};
@@ -89,10 +89,10 @@ impl Collection for Hash {
         self.min_expiry()
     }
 
-    /// `Ok` is the entire value. `Err` is not a failure: it is the field count that precedes the output of `write_rdb`.
-    fn rdb_head(&self) -> Result<Cow<'_, [u8]>, usize> {
+    fn rdb_head(&self) -> RdbHead<'_> {
         // A hash with no remaining field TTLs uses the plain encoding, so that older servers can load it.
-        self.listpack().ok_or(self.len())
+        self.listpack()
+            .map_or(RdbHead::Count(self.len()), RdbHead::Entire)
     }
 
     fn write_rdb(&self, part_writer: &mut PartWriter<'_>) -> bool {

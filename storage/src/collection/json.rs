@@ -7,9 +7,7 @@
 //! | 3 | the text; written here, because all versions of Redis 8 and Valkey read it |
 //! | 4 | CBOR |
 
-use std::borrow::Cow;
-
-use super::Collection;
+use super::{Collection, RdbHead};
 use crate::aof::RequestBuilder;
 use crate::db::EncodeCursor;
 use crate::json::{self, DEPTH_MAX, Number, quote};
@@ -62,9 +60,8 @@ impl Collection for Json {
         module::VALUE
     }
 
-    /// `Err` is not a failure: it is the module ID that precedes the output of `write_rdb`.
-    fn rdb_head(&self) -> Result<Cow<'_, [u8]>, usize> {
-        Err(TYPE_ID as usize)
+    fn rdb_head(&self) -> RdbHead<'_> {
+        RdbHead::Count(TYPE_ID as usize)
     }
 
     fn write_rdb(&self, part_writer: &mut PartWriter<'_>) -> bool {

@@ -3,10 +3,10 @@
 
 use std::borrow::Cow;
 
-use super::Collection;
+use super::{Collection, RdbHead};
 use crate::aof::{ELEMENTS_PER_REQUEST, RequestBuilder};
 use crate::db::EncodeCursor;
-use crate::list::End;
+use crate::list::{End, ListBuilder};
 use crate::rdb::decoder::{Decoder, ReadFn};
 use crate::rdb::error::DecodeError;
 use crate::rdb::incremental::PartWriter;
@@ -59,14 +59,17 @@ impl Collection for List {
         TYPE_QUICKLIST_2
     }
 
-    /// `Err` is not a failure: it is the node count that precedes the output of `write_rdb`.
-    fn rdb_head(&self) -> Result<Cow<'_, [u8]>, usize> {
-        Err(self.nodes().len())
+    fn rdb_head(&self) -> RdbHead<'_> {
+        RdbHead::Count(self.nodes().len())
     }
 
     fn write_rdb(&self, part_writer: &mut PartWriter<'_>) -> bool {
         let first = usize::try_from(part_writer.at.position).unwrap_or(usize::MAX);
-        for pack in self.nodes_from(first) {
+        for node in first..self.nodes().len() {
+            let Some(pack) = self.loaded_node(node) else {
+                part_writer.at.missing_node = Some(node);
+                return false;
+            };
             if part_writer.is_out_of_budget() {
                 return false;
             }
@@ -86,12 +89,20 @@ impl Collection for List {
     }
 
     fn aof_request(&self, builder: &mut RequestBuilder<'_>, at: &mut EncodeCursor) -> bool {
+        let first = at.position as usize;
+        let mut end = first + ELEMENTS_PER_REQUEST;
+        if let Some((element, node)) = self.first_missing(first..end) {
+            if element == first {
+                at.missing_node = Some(node);
+                return false;
+            }
+            end = element;
+        }
         builder.begin(&[b"RPUSH"]);
-        let first = usize::try_from(at.position).unwrap_or(usize::MAX);
-        for element in self.iter_from(first).take(ELEMENTS_PER_REQUEST) {
+        for element in self.iter_from(first).take(end - first) {
             builder.add(element);
         }
-        at.position += ELEMENTS_PER_REQUEST as u64;
+        at.position = end as u64;
         at.position >= self.len() as u64
     }
 }
@@ -128,11 +139,13 @@ impl<I: Input> Decoder<I> {
         count: u64,
         read: fn(&mut Self) -> Result<Listpack, DecodeError>,
     ) -> Result<Value, DecodeError> {
-        let mut nodes = Vec::new();
+        let mut builder = ListBuilder::default();
         for _ in 0..count {
-            nodes.push(read(self)?);
+            builder
+                .push(read(self)?, &self.overflow)
+                .map_err(DecodeError::Io)?;
         }
-        let list = List::from_nodes(nodes, &self.limits);
+        let list = builder.finish(&self.limits);
         list.map(Value::List).ok_or(DecodeError::Empty)
     }
 

@@ -51,6 +51,14 @@ macro_rules! with_collections {
 }
 pub(crate) use with_collections;
 
+/// The start of a value's RDB encoding.
+pub(crate) enum RdbHead<'a> {
+    /// The entire value as one string, such as a listpack.
+    Entire(Cow<'a, [u8]>),
+    /// An element count or a module ID. [`Collection::write_rdb`] writes the rest.
+    Count(usize),
+}
+
 /// A value type that is more than one string.
 pub(crate) trait Collection {
     /// Returns the number of elements, members or fields, which estimates the cost of freeing it.
@@ -95,9 +103,7 @@ pub(crate) trait Collection {
         None
     }
 
-    /// Returns the start of the RDB encoding. `Ok` is the entire value as one string, such as a listpack. `Err` is not
-    /// a failure: it is the leading number (an element count or module ID), and `write_rdb` writes the rest.
-    fn rdb_head(&self) -> Result<Cow<'_, [u8]>, usize>;
+    fn rdb_head(&self) -> RdbHead<'_>;
 
     /// Continues writing the RDB encoding. Returns `true` when done. Not called for single-string encodings.
     fn write_rdb(&self, part_writer: &mut PartWriter<'_>) -> bool;

@@ -1,10 +1,9 @@
 //! Path hash serialization, compatible with Valkey 9.2 and later: each path, its field count, then its fields and
 //! values.
 
-use std::borrow::Cow;
 use std::ops::Bound::Included;
 
-use super::Collection;
+use super::{Collection, RdbHead};
 use crate::aof::{ELEMENTS_PER_REQUEST, RequestBuilder};
 use crate::db::EncodeCursor;
 use crate::rdb::VERSION_WITH_PATH_HASHES;
@@ -44,9 +43,8 @@ impl Collection for PathHash {
         VERSION_WITH_PATH_HASHES
     }
 
-    /// `Err` is not a failure: it is the path count that precedes the output of `write_rdb`.
-    fn rdb_head(&self) -> Result<Cow<'_, [u8]>, usize> {
-        Err(self.len())
+    fn rdb_head(&self) -> RdbHead<'_> {
+        RdbHead::Count(self.len())
     }
 
     fn write_rdb(&self, part_writer: &mut PartWriter<'_>) -> bool {

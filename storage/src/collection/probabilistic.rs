@@ -1,8 +1,6 @@
 //! Writes filters and sketches to RDB files and AOFs.
 
-use std::borrow::Cow;
-
-use super::Collection;
+use super::{Collection, RdbHead};
 use crate::aof::RequestBuilder;
 use crate::db::EncodeCursor;
 use crate::probabilistic::{Chunked, RdbItem};
@@ -44,8 +42,8 @@ macro_rules! collection {
                 module::VALUE
             }
 
-            fn rdb_head(&self) -> Result<Cow<'_, [u8]>, usize> {
-                Err(const { $id } as usize)
+            fn rdb_head(&self) -> RdbHead<'_> {
+                RdbHead::Count(const { $id } as usize)
             }
 
             fn write_rdb(&self, part_writer: &mut PartWriter<'_>) -> bool {

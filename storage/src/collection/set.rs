@@ -9,6 +9,7 @@ use std::borrow::Cow;
 use super::hash::{add_expiry_requests, relative_expiry};
 use super::{Collection, rdb};
 use crate::aof::RequestBuilder;
+use crate::collection::RdbHead;
 use crate::db::EncodeCursor;
 use crate::rdb::decoder::{Decoder, ReadFn};
 use crate::rdb::error::DecodeError;
@@ -78,11 +79,10 @@ impl Collection for Set {
         self.min_expiry()
     }
 
-    /// `Ok` is the entire value. `Err` is not a failure: it is the count that precedes the output of `write_rdb`.
-    fn rdb_head(&self) -> Result<Cow<'_, [u8]>, usize> {
+    fn rdb_head(&self) -> RdbHead<'_> {
         match self.packed() {
-            Some(Packed::Intset(bytes)) => Ok(bytes.into()),
-            Some(Packed::Listpack(_)) | None => Err(self.len()),
+            Some(Packed::Intset(bytes)) => RdbHead::Entire(bytes.into()),
+            Some(Packed::Listpack(_)) | None => RdbHead::Count(self.len()),
         }
     }
 

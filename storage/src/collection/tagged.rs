@@ -1,8 +1,6 @@
 //! Serialization of a string with an ETag: a module value that consists of the string and the ETag.
 
-use std::borrow::Cow;
-
-use super::Collection;
+use super::{Collection, RdbHead};
 use crate::aof::RequestBuilder;
 use crate::db::EncodeCursor;
 use crate::rdb::decoder::{Decoder, ReadFn};
@@ -35,8 +33,8 @@ impl Collection for Tagged {
         module::VALUE
     }
 
-    fn rdb_head(&self) -> Result<Cow<'_, [u8]>, usize> {
-        Err(module::TAGGED_STRING as usize)
+    fn rdb_head(&self) -> RdbHead<'_> {
+        RdbHead::Count(module::TAGGED_STRING as usize)
     }
 
     fn write_rdb(&self, part_writer: &mut PartWriter<'_>) -> bool {

@@ -8,9 +8,7 @@
 //! module opcode. Links are the edges of the HNSW (nearest neighbour) graph, and all are bidirectional. The matrix is
 //! the projection of VADD REDUCE; the norm and the quantization range scale a stored vector back to its original.
 
-use std::borrow::Cow;
-
-use super::Collection;
+use super::{Collection, RdbHead};
 use crate::aof::RequestBuilder;
 use crate::db::EncodeCursor;
 use crate::rdb::decoder::{Decoder, ReadFn};
@@ -64,9 +62,8 @@ impl Collection for VectorSet {
         module::VALUE
     }
 
-    /// `Err` is not a failure: it is the module ID that precedes the output of `write_rdb`.
-    fn rdb_head(&self) -> Result<Cow<'_, [u8]>, usize> {
-        Err(module::VECTOR_SET as usize)
+    fn rdb_head(&self) -> RdbHead<'_> {
+        RdbHead::Count(module::VECTOR_SET as usize)
     }
 
     fn write_rdb(&self, part_writer: &mut PartWriter<'_>) -> bool {

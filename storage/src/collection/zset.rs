@@ -4,7 +4,7 @@
 
 use std::borrow::Cow;
 
-use super::Collection;
+use super::{Collection, RdbHead};
 use crate::aof::{ELEMENTS_PER_REQUEST, RequestBuilder};
 use crate::db::EncodeCursor;
 use crate::rdb::decoder::{Decoder, ReadFn};
@@ -60,11 +60,12 @@ impl Collection for Zset {
         }
     }
 
-    /// `Ok` is the entire value. `Err` is not a failure: it is the count that precedes the output of `write_rdb`.
-    fn rdb_head(&self) -> Result<Cow<'_, [u8]>, usize> {
+    fn rdb_head(&self) -> RdbHead<'_> {
         match self.has_ttls() {
-            true => Err(module::EXPIRING_ZSET as usize),
-            false => self.listpack().ok_or(self.len()),
+            true => RdbHead::Count(module::EXPIRING_ZSET as usize),
+            false => self
+                .listpack()
+                .map_or(RdbHead::Count(self.len()), RdbHead::Entire),
         }
     }
 

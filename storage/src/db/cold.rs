@@ -1,15 +1,45 @@
 //! Keys whose values are in the tier. A lookup that needs such a value thaws it on the spot, so callers read it
-//! beforehand. If it is unreadable, the lookup yields [`ValueRef::Cold`].
+//! beforehand. If it is unreadable, the lookup fails and [`Db::take_unreadable`] has the reason.
 
+use std::task::{Poll, ready};
 use std::{mem, ptr};
 
-use super::{Db, StoredKey};
+use super::{Db, EncodeCursor};
 use crate::entry::Entry;
+use crate::node_deque::{Ends, Parted};
 use crate::table::prefetch;
-use crate::tier::{Cold, Reads, Unreadable};
-use crate::{Usage, Value, ValueRef};
+use crate::tier::{Cold, PartError, PartReads, Reads, Unreadable, Waiting};
+use crate::{Access, Stored, Usage, Value, ValueRef};
 
 impl Entry {
+    /// Returns the value unless it is cold.
+    #[inline]
+    pub(crate) fn value(&self) -> Option<ValueRef<'_>> {
+        self.stored().warm()
+    }
+
+    #[inline]
+    pub(crate) fn has_parts(&self) -> bool {
+        self.value().is_some_and(ValueRef::has_parts)
+    }
+
+    pub(crate) fn parted_mut(&mut self) -> Option<&mut dyn Parted> {
+        if self.list_mut().is_some() {
+            self.list_mut()?.parted_mut()
+        } else {
+            Some(self.stream_mut()?.parted_mut())
+        }
+    }
+
+    /// Loads the node at which an encoder has stopped, if any.
+    pub(super) fn load_for(&mut self, at: &mut EncodeCursor) -> Poll<Result<(), Unreadable>> {
+        if let Some((node, parted)) = at.missing_node.zip(self.parted_mut()) {
+            ready!(parted.load_next(node, &mut at.reads))?;
+        }
+        at.missing_node = None;
+        Poll::Ready(Ok(()))
+    }
+
     fn with_value(&self, value: Value) -> Entry {
         Entry::new(self.key(), value, self.expire_at(), self.inherited_bits())
     }
@@ -28,34 +58,38 @@ impl Entry {
     }
 
     #[inline]
-    pub(super) fn thaw_on_the_spot(&mut self) -> &mut Entry {
+    pub(super) fn thaw_on_the_spot(&mut self, failure: &mut Option<Unreadable>) -> &mut Entry {
         #[cold]
-        fn thaw(entry: &mut Entry) {
-            if let Ok(Some(thawed)) = entry.thawed(Reads::NONE) {
-                *entry = thawed;
+        fn thaw(entry: &mut Entry, failure: &mut Option<Unreadable>) {
+            match entry.thawed(Reads::NONE) {
+                Ok(Some(thawed)) => *entry = thawed,
+                Ok(None) => {}
+                Err(error) => *failure = Some(error),
             }
         }
         if self.cold().is_some() {
-            thaw(self);
+            thaw(self, failure);
         }
         self
     }
 }
 
-impl StoredKey<'_> {
-    /// Calls `read` with the value in memory, and leaves the key cold.
-    pub fn with_value<T>(
-        self,
-        reads: &Reads,
-        read: impl FnOnce(StoredKey<'_>) -> T,
-    ) -> Result<T, Unreadable> {
-        Ok(match self.value {
-            ValueRef::Cold(cold) => read(StoredKey {
-                value: reads.value(cold)?.as_value_ref(),
-                ..self
-            }),
-            _ => read(self),
-        })
+impl Stored<'_> {
+    /// Calls `read` with the entire value in memory, and leaves the key as it is. Blocks for the disk.
+    pub fn with_value<T>(self, read: impl FnOnce(ValueRef<'_>) -> T) -> Result<T, PartError> {
+        let copy = match self {
+            Stored::Cold(cold) => Reads::NONE.value(cold)?,
+            Stored::Warm(value @ ValueRef::List(list)) if value.has_parts() => {
+                Value::List(list.clone())
+            }
+            Stored::Warm(ValueRef::Stream(stream)) if stream.has_parts() => {
+                Value::Stream(stream.clone())
+            }
+            Stored::Warm(value) => return Ok(read(value)),
+        };
+        copy.as_value_ref()
+            .load_all(&mut PartReads::new(Waiting::BlocksForAnySize))?;
+        Ok(read(copy.as_value_ref()))
     }
 }
 
@@ -67,18 +101,21 @@ pub struct Thawed {
     pub idleness: u64,
 }
 
-/// Lets several threads ask which keys are cold.
+/// Lets several threads ask which keys are cold or have parts.
 #[derive(Debug, Clone, Copy)]
 pub struct ColdKeys<'a>(&'a Db);
 
 #[expect(unsafe_code, reason = "entries are not Sync because of their values")]
-// SAFETY: only buckets, keys and headers are read, and nothing changes them through a shared reference.
+// SAFETY: only buckets, keys, headers and the pointers to parts are read, and nothing changes them through a shared reference.
 unsafe impl Sync for ColdKeys<'_> {}
 
 impl ColdKeys<'_> {
     #[inline]
     pub fn contains(self, key: &[u8]) -> bool {
-        self.0.cold(key).is_some()
+        self.0
+            .tables
+            .get(key)
+            .is_some_and(|entry| entry.cold().is_some() || entry.has_parts())
     }
 
     /// See [`Db::prefetch`].
@@ -101,6 +138,22 @@ impl Db {
         entry
             .or_else(|| self.tables.get(key))
             .is_some_and(|it| it.cold().is_some())
+    }
+
+    /// Returns why a lookup could not thaw its value, if one has failed since the last call.
+    pub fn take_unreadable(&mut self) -> Option<Unreadable> {
+        self.unreadable.take()
+    }
+
+    pub(crate) fn parted_mut(&mut self, key: &[u8]) -> Option<&mut dyn Parted> {
+        self.tables.get_mut(key)?.parted_mut()
+    }
+
+    /// Frees all but the last `kept` of the parts that commands have loaded and not changed.
+    pub fn release_parts(&mut self, key: &[u8], kept: usize) {
+        if let Some(parted) = self.parted_mut(key) {
+            parted.release_unchanged(kept);
+        }
     }
 
     pub fn cold_keys(&self) -> ColdKeys<'_> {
@@ -156,19 +209,24 @@ impl Db {
         (!is_in_use && self.access.idleness(entry.access()) >= idleness).then_some(entry)
     }
 
-    /// Visits the entries of one bucket with their idleness, also in hidden slots, except those that a snapshot is
-    /// saving. Returns the next cursor.
-    pub(crate) fn sweep(&mut self, cursor: u64, visit: &mut dyn FnMut(&Entry, u64)) -> u64 {
+    /// Visits the entries of one bucket, also in hidden slots. Of those that a snapshot is saving, only lists and
+    /// streams are visited, whose parts can move at any time. Returns the next cursor.
+    pub(crate) fn sweep(&mut self, cursor: u64, visit: &mut dyn FnMut(&Entry, Access)) -> u64 {
         self.tables.scan(cursor, &mut |entry| {
             prefetch(ptr::without_provenance(entry.address()))
         });
         self.tables.scan(cursor, &mut |entry| {
-            if !self
+            let is_saving = self
                 .walk
                 .as_ref()
-                .is_some_and(|walk| walk.is_saving(entry.key()))
+                .is_some_and(|walk| walk.is_saving(entry.key()));
+            if !is_saving
+                || entry
+                    .value()
+                    .and_then(ValueRef::parted)
+                    .is_some_and(|parted| parted.is_long(Ends::Stay))
             {
-                visit(entry, self.access.idleness(entry.access()));
+                visit(entry, self.access);
             }
         })
     }

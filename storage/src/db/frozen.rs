@@ -1,6 +1,7 @@
 //! Frozen entries: read-only copies that a snapshot or a migration encodes while the original keeps changing.
 
 use crate::entry::Entry;
+use crate::node_deque::Parted;
 use crate::{Kind, Value, ValueRef};
 
 /// Elements that are measured to estimate the size of a value.
@@ -19,14 +20,17 @@ impl Entry {
     pub(super) fn frozen_memory(&self) -> usize {
         /// What the buckets, or a sorted set's tree, take for each element.
         const INDEX_BYTES: usize = 16;
-        match self.value() {
+        let Some(value) = self.value() else { return 0 };
+        match value {
             ValueRef::Hash(hash) => hash.len() * INDEX_BYTES,
             ValueRef::Set(set) => set.len() * INDEX_BYTES,
             ValueRef::Zset(zset) => {
                 (zset.len() * 2 + zset.ttls().map_or(0, crate::Hash::len)) * INDEX_BYTES
             }
-            ValueRef::List(list) => list.nodes().len() * INDEX_BYTES,
-            ValueRef::Stream(_) | ValueRef::Array(_) => 0,
+            ValueRef::List(_) | ValueRef::Stream(_) => {
+                value.parted().map_or(0, Parted::index_memory)
+            }
+            ValueRef::Array(_) => 0,
             _ => self.heap_memory(SIZE_SAMPLES),
         }
     }

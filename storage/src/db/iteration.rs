@@ -9,7 +9,7 @@ use super::field_expiry::FieldExpiryIndex;
 use super::{Db, Removed};
 use crate::entry::Entry;
 use crate::table::prefetch;
-use crate::{Rng, Table, TableStats, ValueRef, rdb};
+use crate::{Rng, Stored, Table, TableStats, rdb};
 
 /// Maximum attempts to draw an eligible random key.
 const DRAWS_MAX: usize = 100;
@@ -54,22 +54,22 @@ impl Db {
 
     /// Visits the keys at `cursor` and returns the next cursor, or 0 at the end. A key that exists throughout the scan
     /// is visited at least once.
-    pub fn scan(&mut self, cursor: u64, visit: &mut dyn FnMut(&[u8], ValueRef<'_>)) -> u64 {
+    pub fn scan(&mut self, cursor: u64, visit: &mut dyn FnMut(&[u8], Stored<'_>)) -> u64 {
         let now_ms = self.now_ms;
         self.tables.scan(cursor, &mut |entry| {
             if !entry.is_expired(now_ms) && !self.is_hidden(entry.key()) {
-                visit(entry.key(), entry.value());
+                visit(entry.key(), entry.stored());
             }
         })
     }
 
     /// Visits every unexpired key.
-    pub fn for_each(&mut self, visit: &mut dyn FnMut(&[u8], ValueRef<'_>)) {
+    pub fn for_each(&mut self, visit: &mut dyn FnMut(&[u8], Stored<'_>)) {
         self.for_each_entry(|key, value, _| visit(key, value));
     }
 
     /// Visits every unexpired key with its value and expiry.
-    pub fn for_each_entry(&mut self, mut visit: impl FnMut(&[u8], ValueRef<'_>, Option<i64>)) {
+    pub fn for_each_entry(&mut self, mut visit: impl FnMut(&[u8], Stored<'_>, Option<i64>)) {
         let mut entries = self.tables.records().peekable();
         let mut batch = Vec::with_capacity(PREFETCH_BATCH);
         while entries.peek().is_some() {
@@ -79,7 +79,7 @@ impl Db {
             }
             for entry in batch.drain(..) {
                 if !entry.is_expired(self.now_ms) && !self.is_hidden(entry.key()) {
-                    visit(entry.key(), entry.value(), entry.expire_at());
+                    visit(entry.key(), entry.stored(), entry.expire_at());
                 }
             }
         }
@@ -187,14 +187,14 @@ impl Db {
         &self,
         slot: u16,
         cursor: u64,
-        visit: &mut dyn FnMut(&[u8], ValueRef<'_>),
+        visit: &mut dyn FnMut(&[u8], Stored<'_>),
     ) -> u64 {
         let Some(table) = self.visible_slot(slot) else {
             return 0;
         };
         table.scan(cursor, &mut |entry| {
             if !entry.is_expired(self.now_ms) {
-                visit(entry.key(), entry.value());
+                visit(entry.key(), entry.stored());
             }
         })
     }

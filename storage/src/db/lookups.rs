@@ -7,7 +7,7 @@ use super::Db;
 use crate::collection::with_collections;
 use crate::entry::Entry;
 use crate::zset::{LiveScores, LiveZset};
-use crate::{Hash, Kind, Set, Value, ValueRef, WrongType, Zset};
+use crate::{Hash, Kind, Set, Stored, Value, ValueRef, WrongType, Zset};
 
 /// Generates the lookup methods for each collection type.
 macro_rules! lookups {
@@ -19,7 +19,7 @@ macro_rules! lookups {
                     self.settle_expired_fields(key, Some(Kind::$name));
                     match self.look_up::<true>(key) {
                         None => Ok(None),
-                        Some(ValueRef::$name(value)) => Ok(Some(value)),
+                        Some(Stored::Warm(ValueRef::$name(value))) => Ok(Some(value)),
                         Some(_) => Err(WrongType),
                     }
                 }
@@ -59,7 +59,7 @@ impl Db {
         }
         match self.look_up::<true>(key) {
             None => Ok(None),
-            Some(ValueRef::Zset(zset)) => Ok(Some(zset.live_scores())),
+            Some(Stored::Warm(ValueRef::Zset(zset))) => Ok(Some(zset.live_scores())),
             Some(_) => Err(WrongType),
         }
     }
@@ -132,7 +132,7 @@ pub struct Elements<'d, 'k> {
 
 impl<'d> Elements<'d, '_> {
     pub fn get(self) -> Option<ValueRef<'d>> {
-        self.db.look_up::<true>(self.key)
+        self.db.look_up::<true>(self.key)?.warm()
     }
 
     pub fn hash_mut(self) -> Result<Option<&'d mut Hash>, WrongType> {

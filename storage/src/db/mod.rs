@@ -8,6 +8,7 @@
 //! key's LRU or LFU field.
 
 mod cold;
+mod compaction;
 mod databases;
 mod export;
 mod field_expiry;
@@ -36,9 +37,11 @@ use self::walk::SnapshotWalk;
 use crate::access::Access;
 use crate::entry::Entry;
 use crate::tables::{KeyHasher, Layout, Tables};
-use crate::{Kind, Table, Value, ValueRef, rdb};
+use crate::tier::Unreadable;
+use crate::{Kind, Stored, Table, Value, ValueRef, rdb};
 
 pub use cold::{ColdKeys, Thawed};
+pub use compaction::CompactionPass;
 pub use databases::Databases;
 pub use export::{KeyUse, SlotExport};
 pub use field_expiry::ExpiredFields;
@@ -46,7 +49,7 @@ pub use iteration::Candidate;
 pub use loan::Loan;
 pub use lookups::Elements;
 pub use sizes::KeySize;
-pub use stored::StoredKey;
+pub use stored::{AnyKey, StoredKey};
 pub use waiters::AwaitedKeys;
 pub use walk::{EncodeCursor, KeyEncoder};
 
@@ -98,6 +101,8 @@ pub struct Db {
     waiting: HashMap<Vec<u8>, Waiters>,
     /// Keys whose blocked clients must be woken.
     ready: Vec<Vec<u8>>,
+    /// See [`Db::take_unreadable`].
+    unreadable: Option<Unreadable>,
 }
 
 /// Data removed from a database, returned so that it can be freed off the request path.
@@ -155,6 +160,7 @@ impl Db {
             expired_fields: Vec::new(),
             waiting: HashMap::default(),
             ready: Vec::new(),
+            unreadable: None,
         }
     }
 
@@ -206,24 +212,24 @@ impl Db {
     #[inline]
     pub fn get(&mut self, key: &[u8]) -> Option<ValueRef<'_>> {
         self.settle_expired_fields(key, None);
-        self.look_up::<true>(key)
+        self.look_up::<true>(key)?.warm()
     }
 
     /// Like [`Db::get`], but yields a cold value as it is, and does not count that as an access.
     #[inline]
-    pub fn get_without_thawing(&mut self, key: &[u8]) -> Option<ValueRef<'_>> {
+    pub fn get_without_thawing(&mut self, key: &[u8]) -> Option<Stored<'_>> {
         self.look_up::<false>(key)
     }
 
     #[inline(always)]
-    fn look_up<const THAWS: bool>(&mut self, key: &[u8]) -> Option<ValueRef<'_>> {
+    fn look_up<const THAWS: bool>(&mut self, key: &[u8]) -> Option<Stored<'_>> {
         let hash = self.prepare_lookup(key);
         let (access, touches) = (self.access, self.touches);
         let field_clock = self.field_clock();
         match self.tables.get_mut_hashed(hash, key) {
             Some(entry) if !(self.keeps_expired && entry.is_expired(self.now_ms)) => {
                 if !THAWS && entry.cold().is_some() {
-                    return entry.cold().map(ValueRef::Cold);
+                    return entry.cold().map(Stored::Cold);
                 }
                 self.hits += 1;
                 if touches {
@@ -232,11 +238,11 @@ impl Db {
                 self.field_expiry.set_clock(entry, field_clock);
                 Some(
                     if THAWS {
-                        entry.thaw_on_the_spot()
+                        entry.thaw_on_the_spot(&mut self.unreadable)
                     } else {
                         entry
                     }
-                    .value(),
+                    .stored(),
                 )
             }
             _ => {
@@ -258,12 +264,12 @@ impl Db {
     /// keys are treated as missing.
     pub fn view(&self, key: &[u8]) -> Option<ValueRef<'_>> {
         let entry = self.tables.get(key)?;
-        (!entry.is_expired(self.now_ms)).then(|| entry.value())
+        (!entry.is_expired(self.now_ms)).then(|| entry.value())?
     }
 
     /// Like [`Db::get`], but updates neither statistics nor the access clock.
     pub fn peek(&mut self, key: &[u8]) -> Option<ValueRef<'_>> {
-        self.warm_entry(key).map(|entry| entry.value())
+        self.warm_entry(key)?.value()
     }
 
     /// Returns a key's type without recording an access.
@@ -334,7 +340,7 @@ impl Db {
         let hash = self.prepare_write(key);
         let mut entry = self.tables.remove_hashed(hash, key)?;
         // A record names its key, so it cannot move to another.
-        entry.thaw_on_the_spot();
+        entry.thaw_on_the_spot(&mut self.unreadable);
         self.untrack_entry(&entry);
         self.signal_deleted(key);
         let expire_at = entry.expire_at();
@@ -396,12 +402,14 @@ impl Db {
     /// Describes a key without recording an access. `samples` limits how many members of a large collection are
     /// measured (0 means all).
     pub fn details(&mut self, key: &[u8], samples: usize) -> Option<KeyDetails<'_>> {
-        self.warm_entry(key).map(|entry| KeyDetails {
+        let entry = self.warm_entry(key)?;
+        let value = entry.value()?;
+        Some(KeyDetails {
             address: entry.address(),
             access: entry.access(),
             entry_size: entry.block_memory(),
-            heap_size: entry.heap_memory(samples),
-            value: entry.value(),
+            heap_size: entry.heap_memory(samples) + value.cold_bytes(),
+            value,
         })
     }
 
@@ -474,17 +482,27 @@ impl Db {
     }
 
     fn live_entry(&mut self, key: &[u8]) -> Option<&mut Entry> {
+        self.find_live::<false>(key)
+    }
+
+    fn warm_entry(&mut self, key: &[u8]) -> Option<&mut Entry> {
+        self.find_live::<true>(key)
+    }
+
+    #[inline(always)]
+    fn find_live<const THAWS: bool>(&mut self, key: &[u8]) -> Option<&mut Entry> {
         let hash = self.prepare_lookup(key);
-        let (keeps_expired, now_ms) = (self.keeps_expired, self.now_ms);
         let field_clock = self.field_clock();
         let entry = self.tables.get_mut_hashed(hash, key)?;
         self.field_expiry.set_clock(entry, field_clock);
-        (!(keeps_expired && entry.is_expired(now_ms))).then_some(entry)
-    }
-
-    #[inline]
-    fn warm_entry(&mut self, key: &[u8]) -> Option<&mut Entry> {
-        self.live_entry(key).map(Entry::thaw_on_the_spot)
+        if self.keeps_expired && entry.is_expired(self.now_ms) {
+            return None;
+        }
+        Some(if THAWS {
+            entry.thaw_on_the_spot(&mut self.unreadable)
+        } else {
+            entry
+        })
     }
 
     #[inline]

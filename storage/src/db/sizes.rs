@@ -20,8 +20,8 @@ pub struct KeySize {
 impl KeySize {
     fn of(entry: &Entry) -> KeySize {
         let value = entry.value();
-        let cold = value.as_cold();
-        let elements = match value {
+        let cold = entry.cold();
+        let elements = value.and_then(|value| match value {
             ValueRef::List(it) => Some(it.len()),
             ValueRef::Hash(it) => Some(it.len()),
             ValueRef::Set(it) => Some(it.len()),
@@ -30,10 +30,11 @@ impl KeySize {
             ValueRef::Array(it) => Some(it.len()),
             ValueRef::VectorSet(it) => Some(it.len()),
             _ => None,
-        };
+        });
         KeySize {
-            kind: value.kind(),
+            kind: entry.kind(),
             bytes: entry.block_memory()
+                + value.map_or(0, ValueRef::cold_bytes)
                 + cold.map_or_else(|| entry.heap_memory(SAMPLES), |cold| cold.size()),
             elements,
             is_cold: cold.is_some(),
@@ -63,7 +64,7 @@ impl Db {
 
     /// Returns the type of a key that clients can see, in constant time.
     pub fn key_kind(&self, key: &[u8], now_ms: i64) -> Option<Kind> {
-        Some(self.visible_at(key, now_ms)?.value().kind())
+        Some(self.visible_at(key, now_ms)?.kind())
     }
 
     fn visible_at(&self, key: &[u8], now_ms: i64) -> Option<&Entry> {

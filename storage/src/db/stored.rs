@@ -2,13 +2,13 @@
 
 use super::{Db, Entry, field_expiry};
 use crate::access::Usage;
-use crate::{Value, ValueRef};
+use crate::{Stored, Value, ValueRef};
 
 /// A key with its value and metadata.
 #[derive(Debug, Clone, Copy)]
-pub struct StoredKey<'a> {
+pub struct StoredKey<'a, V = ValueRef<'a>> {
     pub key: &'a [u8],
-    pub value: ValueRef<'a>,
+    pub value: V,
     /// Unix time in milliseconds, or `None` without a TTL.
     pub expire_at: Option<i64>,
     /// LRU or LFU information, depending on the current policy.
@@ -17,22 +17,38 @@ pub struct StoredKey<'a> {
     pub is_no_evict: bool,
 }
 
+/// A key whose value may be cold.
+pub type AnyKey<'a> = StoredKey<'a, Stored<'a>>;
+
+impl<'a> AnyKey<'a> {
+    /// Returns the key with its thawed value.
+    pub fn with(self, value: ValueRef<'a>) -> StoredKey<'a> {
+        StoredKey {
+            key: self.key,
+            value,
+            expire_at: self.expire_at,
+            usage: self.usage,
+            is_no_evict: self.is_no_evict,
+        }
+    }
+}
+
 impl Db {
     /// Like [`Db::scan`], but includes metadata and expired keys.
-    pub fn scan_stored(&self, cursor: u64, visit: &mut dyn FnMut(StoredKey<'_>)) -> u64 {
+    pub fn scan_stored(&self, cursor: u64, visit: &mut dyn FnMut(AnyKey<'_>)) -> u64 {
         self.tables
             .scan(cursor, &mut |entry| visit(self.stored_key(entry)))
     }
 
     /// Returns a key with its metadata, even if it has expired.
-    pub fn stored(&self, key: &[u8]) -> Option<StoredKey<'_>> {
+    pub fn stored(&self, key: &[u8]) -> Option<AnyKey<'_>> {
         self.tables.get(key).map(|entry| self.stored_key(entry))
     }
 
-    fn stored_key<'a>(&self, entry: &'a Entry) -> StoredKey<'a> {
+    fn stored_key<'a>(&self, entry: &'a Entry) -> AnyKey<'a> {
         StoredKey {
             key: entry.key(),
-            value: entry.value(),
+            value: entry.stored(),
             expire_at: entry.expire_at(),
             usage: self.access.usage(entry.access()),
             is_no_evict: entry.is_no_evict(),

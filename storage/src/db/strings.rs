@@ -6,7 +6,7 @@
 use super::{Db, Ttl, touch};
 use crate::entry::Entry;
 use crate::long_string::LongString;
-use crate::{SharedBytes, StrRef, StringEncoding, Tagged, Value, ValueRef, WrongType};
+use crate::{SharedBytes, Stored, StrRef, StringEncoding, Tagged, Value, ValueRef, WrongType};
 
 impl Db {
     /// Looks up a string for reading.
@@ -14,8 +14,12 @@ impl Db {
     pub fn string(&mut self, key: &[u8]) -> Result<Option<StrRef<'_>>, WrongType> {
         match self.look_up::<true>(key) {
             None => Ok(None),
-            Some(ValueRef::String(value)) => Ok(Some(value)),
-            Some(other) => other.as_string().map(Some).ok_or(WrongType),
+            Some(Stored::Warm(ValueRef::String(value))) => Ok(Some(value)),
+            Some(other) => other
+                .warm()
+                .and_then(ValueRef::as_string)
+                .map(Some)
+                .ok_or(WrongType),
         }
     }
 
@@ -88,7 +92,7 @@ impl Db {
     /// Prepares `value` to replace that of `key`. A string that replaces one with an ETag gets a later ETag, so that
     /// one must not be cold.
     pub fn inherit_etag(&mut self, key: &[u8], value: Value) -> Value {
-        let Some(ValueRef::Tagged(old)) = self.live_entry(key).map(|it| it.value()) else {
+        let Some(ValueRef::Tagged(old)) = self.live_entry(key).and_then(|it| it.value()) else {
             return value;
         };
         let etag = old.next_etag();
@@ -151,7 +155,7 @@ impl Db {
             self.add(hash, key, Entry::raw(key, bytes, None, initial));
             return Ok(result);
         };
-        if let Some(long) = entry.thaw_on_the_spot().long_mut() {
+        if let Some(long) = entry.thaw_on_the_spot(&mut self.unreadable).long_mut() {
             return Ok(long.edit(edit));
         }
         if let Some(tagged) = entry.tagged_mut() {
@@ -161,7 +165,7 @@ impl Db {
             }
             return Ok(result);
         }
-        let ValueRef::String(value) = entry.value() else {
+        let Some(ValueRef::String(value)) = entry.value() else {
             return Err(WrongType);
         };
         let mut bytes = value.to_vec();

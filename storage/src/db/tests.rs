@@ -122,7 +122,7 @@ impl Fixture {
         assert_eq!((db.len(), db.expires()), (self.model.len(), volatile));
         let mut all = Model::new();
         db.for_each_entry(|key, value, expire_at| {
-            let ValueRef::String(value) = value else {
+            let Some(ValueRef::String(value)) = value.warm() else {
                 panic!("expected a string")
             };
             assert!(

@@ -45,7 +45,7 @@ pub struct MemberName {
 }
 
 /// The digest of a part of a value.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Part {
     pub digest: u64,
     /// The members that it covers. Each node scans a hash table in a different order, so a position is not enough.
@@ -162,8 +162,6 @@ impl Hasher {
 fn length(value: ValueRef<'_>) -> u64 {
     let length = match value {
         ValueRef::String(text) => text.len(),
-        // An unreadable value equals no readable one.
-        ValueRef::Cold(_) => return u64::MAX,
         ValueRef::Tagged(it) => it.text().len(),
         ValueRef::List(list) => list.len(),
         ValueRef::Set(set) => set.len(),

@@ -3,10 +3,14 @@
 //! Each function adds the part that starts at a position, and returns the position of the next part. The value may have
 //! changed since the position was returned, so any position is valid.
 
+use std::ops::ControlFlow;
+
 use super::{Hasher, Position};
 use crate::array::MAX_INDEX;
+use crate::list::End;
 use crate::probabilistic::RdbItem;
 use crate::stream::{Group, Id};
+use crate::tier::{PartError, PartReads, Waiting};
 use crate::{Array, Json, List, StrRef, Stream, ValueRef, VectorSet, hyperloglog};
 
 pub(super) fn add_part(
@@ -30,11 +34,7 @@ pub(super) fn add_part(
         ValueRef::CountMin(it) => add_items(it.rdb_items(to_usize(at.section)), at, hasher),
         ValueRef::TopK(it) => add_items(it.rdb_items(to_usize(at.section)), at, hasher),
         ValueRef::TDigest(it) => add_items(it.rdb_items(to_usize(at.section)), at, hasher),
-        ValueRef::Set(_)
-        | ValueRef::Hash(_)
-        | ValueRef::Zset(_)
-        | ValueRef::PathHash(_)
-        | ValueRef::Cold(_) => None,
+        ValueRef::Set(_) | ValueRef::Hash(_) | ValueRef::Zset(_) | ValueRef::PathHash(_) => None,
     }
 }
 
@@ -77,13 +77,29 @@ fn add_string(text: StrRef<'_>, at: &Position, hasher: &mut Hasher) -> Option<Po
 
 fn add_list(list: &List, at: &Position, hasher: &mut Hasher) -> Option<Position> {
     let start = to_usize(at.index).min(list.len());
-    for (index, element) in (start..).zip(list.iter_from(start)) {
-        if !hasher.next_element() {
-            return Some(overlapping(start, index));
-        }
-        hasher.text(element);
+    let mut index = start;
+    let outcome = list.scan(
+        start,
+        End::Right,
+        &mut PartReads::new(Waiting::Blocks),
+        |element| {
+            if !hasher.next_element() {
+                return ControlFlow::Break(());
+            }
+            hasher.text(element);
+            index += 1;
+            ControlFlow::Continue(())
+        },
+    );
+    add_failure(&outcome, hasher);
+    (outcome.is_ok() && index < list.len()).then(|| overlapping(start, index))
+}
+
+/// Makes a value with an unreadable part differ from every readable one.
+fn add_failure(outcome: &Result<(), PartError>, hasher: &mut Hasher) {
+    if outcome.is_err() {
+        hasher.number(u64::MAX);
     }
-    None
 }
 
 fn add_json(json: &Json, at: &Position, hasher: &mut Hasher) -> Option<Position> {
@@ -165,15 +181,26 @@ fn add_stream(stream: &Stream, at: &Position, hasher: &mut Hasher) -> Option<Pos
     hasher.number(stream.groups().len() as u64);
     let (first_section, start) = (to_usize(at.section), Position::default());
     if first_section == 0 {
-        for entry in stream.range(first_id(at)..=Id::MAX) {
-            if !hasher.next_element() {
-                return Some(at_id(position(0, 0), entry.id));
-            }
-            add_id(entry.id, hasher);
-            for (name, value) in entry.fields() {
-                hasher.text(name);
-                hasher.text(value);
-            }
+        let mut next = None;
+        let outcome = stream.scan(
+            first_id(at),
+            &mut PartReads::new(Waiting::Blocks),
+            |entry| {
+                if !hasher.next_element() {
+                    next = Some(at_id(position(0, 0), entry.id));
+                    return ControlFlow::Break(());
+                }
+                add_id(entry.id, hasher);
+                for (name, value) in entry.fields() {
+                    hasher.text(name);
+                    hasher.text(value);
+                }
+                ControlFlow::Continue(())
+            },
+        );
+        add_failure(&outcome, hasher);
+        if next.is_some() {
+            return next;
         }
     }
     let groups = (1..).zip(stream.groups());

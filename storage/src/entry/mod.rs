@@ -12,6 +12,8 @@
     reason = "one pointer and one block per key instead of four"
 )]
 
+mod compaction;
+
 use std::alloc::{self, Layout};
 use std::mem::{ManuallyDrop, size_of};
 use std::ptr::{self, NonNull};
@@ -21,7 +23,7 @@ use crate::collection::with_collections;
 use crate::long_string::LongString;
 use crate::table::Record;
 use crate::tier::Cold;
-use crate::value::{Kind, Value, ValueRef};
+use crate::value::{Kind, Stored, Value, ValueRef};
 use crate::{StrRef, StringEncoding, Tagged};
 
 /// Strings longer than this many bytes get a separate allocation, so that APPEND need not copy them.
@@ -108,11 +110,11 @@ macro_rules! reprs {
             }
 
             #[inline]
-            pub(crate) fn value(&self) -> ValueRef<'_> {
+            pub(crate) fn stored(&self) -> Stored<'_> {
                 let payload = self.payload();
                 // SAFETY: `repr` identifies the payload type.
                 unsafe {
-                    match self.repr() {
+                    Stored::Warm(match self.repr() {
                         Repr::Int => ValueRef::String(StrRef::Int(payload.cast::<i64>().read())),
                         Repr::Embstr | Repr::Raw => {
                             ValueRef::String(StrRef::Bytes(self.inline_bytes()))
@@ -121,9 +123,9 @@ macro_rules! reprs {
                             ValueRef::String(StrRef::Bytes((*payload.cast::<LongString>()).as_slice()))
                         }
                         Repr::Tagged => ValueRef::Tagged(&*payload.cast()),
-                        Repr::Cold => ValueRef::Cold(&*payload.cast()),
+                        Repr::Cold => return Stored::Cold(&*payload.cast()),
                         $(Repr::$name => ValueRef::$name(&*payload.cast()),)*
-                    }
+                    })
                 }
             }
 
@@ -157,14 +159,17 @@ macro_rules! reprs {
             }
 
             pub(crate) fn duplicate(&self) -> Value {
-                match self.value() {
+                let value = match self.stored() {
+                    Stored::Warm(value) => value,
+                    Stored::Cold(cold) => return Value::Cold(cold.clone()),
+                };
+                match value {
                     ValueRef::String(value) => match self.repr() {
                         Repr::Raw => Value::Edited(value.to_vec()),
                         Repr::Embstr => Value::Text(value.to_vec()),
                         _ => Value::String(value.to_vec()),
                     },
                     ValueRef::Tagged(value) => Value::Tagged(value.clone()),
-                    ValueRef::Cold(value) => Value::Cold(value.clone()),
                     $(ValueRef::$name(value) => Value::$name(value.clone()),)*
                 }
             }
@@ -407,7 +412,7 @@ impl Entry {
     }
 
     pub(crate) fn kind(&self) -> Kind {
-        self.value().kind()
+        self.stored().kind()
     }
 
     /// Borrows the string mutably if it is allocated separately.
@@ -486,10 +491,10 @@ impl Entry {
     pub(crate) fn heap_memory(&self, samples: usize) -> usize {
         match self.value() {
             // SAFETY: `repr` identifies the payload type.
-            ValueRef::String(_) if self.repr() == Repr::Big => unsafe {
+            _ if self.repr() == Repr::Big => unsafe {
                 (*self.payload().cast::<LongString>()).memory()
             },
-            value => value.memory(samples),
+            value => value.map_or(0, |value| value.memory(samples)),
         }
     }
 

@@ -31,7 +31,7 @@ fn strings_round_trip_in_every_encoding() {
             );
             entry.set_expire_at(None);
             assert_eq!(entry.expire_at(), None);
-            let ValueRef::String(value) = entry.value() else {
+            let ValueRef::String(value) = entry.value().unwrap() else {
                 panic!("expected a string")
             };
             assert_eq!(value.to_vec(), sample.as_bytes());
@@ -56,12 +56,15 @@ fn overwriting_in_place_keeps_key_and_expiry() {
         (b"some key".as_slice(), Some(9))
     );
     assert!(matches!(
-        entry.value(),
+        entry.value().unwrap(),
         ValueRef::String(StrRef::Bytes(b"ABCDEFGHI"))
     ));
     let mut int = Entry::string(b"k", b"12", None, 0);
     assert!(int.overwrite_int(-5) && !int.overwrite(b"abc"));
-    assert!(matches!(int.value(), ValueRef::String(StrRef::Int(-5))));
+    assert!(matches!(
+        int.value().unwrap(),
+        ValueRef::String(StrRef::Int(-5))
+    ));
 }
 
 #[test]

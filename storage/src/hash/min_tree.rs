@@ -1,5 +1,7 @@
 //! An 8-ary min segment tree over timestamps: each level holds the minima of groups of eight in the level below.
 
+use crate::compaction::{Compact, Compactor};
+
 /// Children per node; eight timestamps fill a cache line.
 const FANOUT: usize = 8;
 
@@ -95,6 +97,14 @@ impl MinTree {
     }
 }
 
+impl Compact for MinTree {
+    fn compact(&mut self, compactor: &mut Compactor) {
+        compactor.vec(&mut self.levels);
+        self.levels
+            .iter_mut()
+            .for_each(|level| compactor.vec(level));
+    }
+}
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -19,6 +19,7 @@ pub(crate) use triples::Triples;
 pub use ttl_hash::Entry as TimedEntry;
 use ttl_hash::TtlHash;
 
+use crate::compaction::{CompactInSteps, Compactor, Cursor};
 use crate::packed::{Packed, PackedMut, PackedRef};
 use crate::set::choose;
 use crate::{Listpack, Pair, Rng, StrRef, Table, TableStats, Thresholds, listpack, table};
@@ -384,5 +385,13 @@ fn pairs_memory(table: &Table<Pair>, samples: usize) -> usize {
     sum * table.len() / sampled.max(1)
 }
 
+impl CompactInSteps for Hash {
+    fn compact_step(&mut self, at: &mut Cursor, compactor: &mut Compactor) -> bool {
+        match self.0.compact(compactor) {
+            PackedMut::Large(with_ttls) => with_ttls.compact_step(at, compactor),
+            PackedMut::Pack(plain) => plain.compact_step(at, compactor),
+        }
+    }
+}
 #[cfg(test)]
 mod tests;

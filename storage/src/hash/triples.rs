@@ -11,6 +11,7 @@
 //! lookup.
 
 use super::ttl_hash::Entry;
+use crate::compaction::{Compact, Compactor};
 use crate::{Blob, Listpack, StrRef, varint};
 
 /// Listpack elements per field in Redis's format.
@@ -391,6 +392,11 @@ fn encode(out: &mut Vec<u8>, before: Header, (field, value, expiry): Triple<'_>)
     head
 }
 
+impl Compact for Triples {
+    fn compact(&mut self, compactor: &mut Compactor) {
+        self.0.compact(compactor);
+    }
+}
 #[cfg(test)]
 mod tests {
     use super::*;

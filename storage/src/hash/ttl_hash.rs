@@ -5,6 +5,7 @@
 
 use super::triples::{self, Triples};
 use super::ttl_table::{self, TtlTable};
+use crate::compaction::{CompactInSteps, Compactor, Cursor};
 use crate::packed::{Packed, PackedMut, PackedRef};
 use crate::{Listpack, Pair, Rng, StrRef, Table, TableStats, Thresholds};
 
@@ -294,5 +295,17 @@ impl TtlHash {
         }
         fields.clock = self.clock();
         self.repr = Packed::large(fields);
+    }
+}
+
+impl CompactInSteps for TtlHash {
+    fn compact_step(&mut self, at: &mut Cursor, compactor: &mut Compactor) -> bool {
+        self.repr.compact_step(at, compactor)
+    }
+}
+
+impl TtlHash {
+    pub(super) fn has_due_buckets(&self, time_ms: i64, count: usize) -> bool {
+        matches!(self.repr.get(), PackedRef::Large(fields) if fields.has_due_buckets(time_ms, count))
     }
 }

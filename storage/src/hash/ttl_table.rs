@@ -7,6 +7,7 @@ use std::borrow::Cow;
 
 use super::min_tree::{MinTree, NEVER};
 use super::ttl_hash::Entry;
+use crate::compaction::{Compact, CompactInSteps, Compactor, Cursor};
 use crate::table::{self, Table};
 use crate::{Pair, StrRef};
 
@@ -252,5 +253,22 @@ fn encode_value(expiry: Option<i64>, value: &[u8]) -> Cow<'_, [u8]> {
     match expiry {
         None => Cow::Borrowed(value),
         Some(expiry) => Cow::Owned([expiry.to_le_bytes().as_slice(), value].concat()),
+    }
+}
+
+impl CompactInSteps for TtlTable {
+    fn compact_step(&mut self, at: &mut Cursor, compactor: &mut Compactor) -> bool {
+        if at.position == 0 {
+            self.min_expiry.compact(compactor);
+        }
+        self.table.compact_step(at, compactor)
+    }
+}
+
+impl TtlTable {
+    pub(super) fn has_due_buckets(&self, time_ms: i64, count: usize) -> bool {
+        (0..count)
+            .try_fold(0, |from, _| Some(self.min_expiry.find(from, time_ms)? + 1))
+            .is_some()
     }
 }

@@ -5,6 +5,7 @@ use super::rope::{Entry, Rope, leaves};
 use super::text::Window;
 use super::view::Child;
 use super::{Json, JsonRef, PACKED_MAX, Repr};
+use crate::compaction::{CompactInSteps, Compactor, Cursor};
 
 #[derive(Debug, Clone)]
 pub(super) struct Container {
@@ -121,5 +122,18 @@ impl Container {
             Vec::from_iter(new)
         });
         removed.expect("entry was visited")
+    }
+}
+
+impl CompactInSteps for Container {
+    fn compact_step(&mut self, at: &mut Cursor, compactor: &mut Compactor) -> bool {
+        if at.stage > 0 {
+            return self
+                .names
+                .as_mut()
+                .is_none_or(|names| names.compact_step(at, compactor));
+        }
+        let is_done = self.rope.compact_step(at.inner(), compactor);
+        at.advance_if(is_done)
     }
 }

@@ -33,6 +33,7 @@ pub use self::number::{Number, Precision};
 pub use self::path::{Dialect, Evaluator, Lookup, Match, Path, Projection, Query, Target, Values};
 pub use self::text::{quote, unquote};
 pub use self::view::{JsonRef, Type};
+use crate::compaction::{CompactInSteps, Compactor, Cursor};
 use crate::work::Exhausted;
 
 /// Maximum nesting of arrays and objects. RedisJSON cannot load deeper documents.
@@ -183,6 +184,21 @@ impl Json {
         match text::packed_len(text) {
             Some(len) => Json::packed(&text[..len]),
             None => Container::from_canonical(text).into(),
+        }
+    }
+}
+
+impl CompactInSteps for Json {
+    fn compact_step(&mut self, at: &mut Cursor, compactor: &mut Compactor) -> bool {
+        match &mut self.0 {
+            Repr::Packed(bytes) => {
+                compactor.slice(bytes);
+                true
+            }
+            Repr::Split(container) => {
+                compactor.boxed(container);
+                container.compact_step(at, compactor)
+            }
         }
     }
 }

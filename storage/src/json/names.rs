@@ -6,6 +6,7 @@
 use std::mem;
 
 use super::rope::Rope;
+use crate::compaction::{CompactInSteps, Compactor, Cursor};
 use crate::table::hashing;
 
 /// Average number of members per bucket above which the index grows. It shrinks at half of this.
@@ -99,5 +100,16 @@ impl Names {
                 self.buckets.shrink_to_fit();
             }
         }
+    }
+}
+
+impl CompactInSteps for Names {
+    fn compact_step(&mut self, at: &mut Cursor, compactor: &mut Compactor) -> bool {
+        let Some(bucket) = at.next_index(self.buckets.len() as u32) else {
+            compactor.vec(&mut self.buckets);
+            return true;
+        };
+        compactor.slice(&mut self.buckets[bucket as usize]);
+        false
     }
 }

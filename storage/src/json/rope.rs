@@ -9,6 +9,7 @@ use std::{mem, slice};
 use super::text::{self, PackedEntries, Window, split_entries};
 use super::view::Child;
 use super::{Json, JsonRef, PACKED_MAX};
+use crate::compaction::{CompactInSteps, Compactor, Cursor};
 
 /// Maximum number of nodes in a branch.
 const FANOUT: usize = 32;
@@ -491,5 +492,26 @@ impl<'a> Iterator for Entries<'a> {
             name,
             value,
         })
+    }
+}
+
+impl CompactInSteps for Rope {
+    fn compact_step(&mut self, at: &mut Cursor, compactor: &mut Compactor) -> bool {
+        let Some(node) = self.0.get_mut(at.stage) else {
+            compactor.vec(&mut self.0);
+            return true;
+        };
+        let is_done = match &mut node.content {
+            Content::Run(bytes) => {
+                compactor.slice(bytes);
+                true
+            }
+            Content::Long(entry) => {
+                compactor.slice(&mut entry.name);
+                entry.value.compact_step(at.inner(), compactor)
+            }
+            Content::Branch(rope) => rope.compact_step(at.inner(), compactor),
+        };
+        at.advance_if(is_done)
     }
 }

@@ -4,10 +4,15 @@
 //! because a push at the front moves the entire node.
 
 mod nodes;
+mod parts;
 mod quicklist;
 
+pub(crate) use self::nodes::ListBuilder;
 pub use self::quicklist::Quicklist;
+use crate::compaction::{Compact, CompactInSteps, Compactor, Cursor};
 use crate::listpack::{Listpack, Offset};
+use crate::node_deque::Parted;
+use crate::tier::{PartError, PartReads, Waiting};
 use crate::{StrRef, Thresholds};
 
 /// Target size of a quicklist node in bytes.
@@ -31,6 +36,16 @@ pub enum End {
     Left,
     /// The tail.
     Right,
+}
+
+impl End {
+    #[must_use]
+    pub fn opposite(self) -> End {
+        match self {
+            End::Left => End::Right,
+            End::Right => End::Left,
+        }
+    }
 }
 
 /// The limits derived from `list-max-listpack-size`.
@@ -154,7 +169,9 @@ impl List {
     pub fn iter_from(&self, index: usize) -> Iter<'_> {
         Iter {
             list: self,
-            next: self.seek(index),
+            next: self
+                .seek(index)
+                .map(|position| (position.node, Some(position.at))),
             backward: false,
         }
     }
@@ -163,7 +180,9 @@ impl List {
     pub fn iter_back_from(&self, index: usize) -> Iter<'_> {
         Iter {
             list: self,
-            next: self.seek(index),
+            next: self
+                .seek(index)
+                .map(|position| (position.node, Some(position.at))),
             backward: true,
         }
     }
@@ -204,9 +223,11 @@ impl List {
         pivot: &[u8],
         element: &[u8],
         limits: &Thresholds,
-    ) -> bool {
+        request: &mut PartReads,
+    ) -> Result<bool, PartError> {
+        self.load_matches(End::Left, 1, pivot, request)?;
         let Some(position) = self.find(pivot) else {
-            return false;
+            return Ok(false);
         };
         let size_limit = SizeLimit::from_config(limits);
         let mut is_full = false;
@@ -227,7 +248,7 @@ impl List {
         if let List::Quicklist(quicklist) = self {
             quicklist.split_node(position.node, size_limit);
         }
-        true
+        Ok(true)
     }
 
     /// Removes up to `limit` occurrences of `element`, starting at end `from`. Returns their count.
@@ -237,33 +258,32 @@ impl List {
         limit: usize,
         element: &[u8],
         limits: &Thresholds,
-    ) -> usize {
+        request: &mut PartReads,
+    ) -> Result<usize, PartError> {
+        self.load_matches(from, limit, element, request)?;
+        let quicklist = match self {
+            List::Packed(pack) => return Ok(remove_from(pack, from, limit, element)),
+            List::Quicklist(quicklist) => quicklist,
+        };
+        let nodes = &mut quicklist.nodes;
         let mut removed = 0;
-        let count = self.node_count();
-        for step in 0..count {
-            let node = if from == End::Left {
-                step
-            } else {
-                count - 1 - step
-            };
-            let pack = match self {
-                List::Packed(pack) => pack,
-                List::Quicklist(quicklist) => {
-                    // Borrowing a shared node mutably copies it.
-                    let pack = &mut quicklist.nodes[node].pack;
-                    if removed == limit || pack.find(element, 1).is_none() {
-                        continue;
-                    }
-                    pack
-                }
-            };
-            removed += remove_from(pack, from, limit - removed, element);
+        let mut next = Some(nodes.index_of(from));
+        while removed < limit
+            && let Some(span) = next.and_then(|index| nodes.span(index))
+        {
+            next = span.following(from.opposite());
+            // Borrowing a shared node mutably copies it.
+            if span
+                .node()
+                .is_some_and(|node| node.pack.find(element, 1).is_some())
+            {
+                let index = span.nodes.start;
+                removed += remove_from(&mut nodes[index].pack, from, limit - removed, element);
+            }
         }
-        if let List::Quicklist(quicklist) = self {
-            quicklist.renumber();
-        }
+        quicklist.renumber();
         self.pack_if_small(limits);
-        removed
+        Ok(removed)
     }
 
     /// Keeps only the elements in `range`.
@@ -304,16 +324,25 @@ impl List {
         }
     }
 
+    /// Searches the nodes that are in memory.
     fn find(&self, wanted: &[u8]) -> Option<Position> {
-        (0..self.node_count()).find_map(|node| {
-            let at = self.node(node)?.find(wanted, 1)?;
-            Some(Position { node, at })
-        })
+        match self {
+            List::Packed(pack) => pack.find(wanted, 1).map(|at| Position { node: 0, at }),
+            List::Quicklist(quicklist) => quicklist.nodes.spans(0, End::Right).find_map(|span| {
+                let at = span.node()?.pack.find(wanted, 1)?;
+                Some(Position {
+                    node: span.nodes.start,
+                    at,
+                })
+            }),
+        }
     }
 
     pub(crate) fn convert_to_quicklist(&mut self) {
         if let List::Packed(pack) = self {
-            *self = List::Quicklist(Box::new(Quicklist::new([std::mem::take(pack)])));
+            let mut quicklist = Box::<Quicklist>::default();
+            quicklist.append(std::mem::take(pack));
+            *self = List::Quicklist(quicklist);
         }
     }
 
@@ -327,17 +356,21 @@ impl List {
         if quicklist.nodes.len() > max_nodes || quicklist.len > size_limit.elements / 2 {
             return;
         }
-        let bytes: usize = quicklist.nodes.iter().map(|node| node.pack.size()).sum();
-        if bytes <= size_limit.bytes / 2 {
-            let mut nodes = std::mem::take(&mut quicklist.nodes)
-                .into_iter()
-                .map(|node| node.pack.into_inner());
-            let mut pack = nodes.next().unwrap_or_default();
-            for element in
-                nodes.flat_map(|node| node.iter().map(StrRef::to_vec).collect::<Vec<_>>())
-            {
-                pack.push_back(&element);
-            }
+        let bytes: usize = quicklist
+            .nodes
+            .spans(0, End::Right)
+            .map(|span| span.summary())
+            .sum();
+        if bytes <= size_limit.bytes / 2
+            && quicklist
+                .nodes
+                .load_all(&mut PartReads::new(Waiting::Blocks))
+                .is_ok()
+        {
+            let mut pack = Listpack::new();
+            let mut digits = itoa::Buffer::new();
+            self.iter()
+                .for_each(|element| pack.push_back(element.bytes(&mut digits)));
             *self = List::Packed(pack);
         }
     }
@@ -429,7 +462,9 @@ fn remove_from(pack: &mut Listpack, from: End, limit: usize, element: &[u8]) -> 
 #[derive(Debug)]
 pub struct Iter<'a> {
     list: &'a List,
-    next: Option<Position>,
+    /// A node, and an offset unless it is the node's outermost. A node is not touched before its turn, since it may
+    /// not be loaded.
+    next: Option<(usize, Option<Offset>)>,
     backward: bool,
 }
 
@@ -438,26 +473,41 @@ impl<'a> Iterator for Iter<'a> {
 
     #[inline]
     fn next(&mut self) -> Option<StrRef<'a>> {
-        let Position { node, at } = self.next?;
+        let (node, at) = self.next?;
         let pack = self.list.node(node)?;
-        self.next = if self.backward {
+        let at = at.or_else(|| {
+            if self.backward {
+                pack.last()
+            } else {
+                pack.first()
+            }
+        })?;
+        self.next = match if self.backward {
             pack.previous(at)
-                .map(|at| Position { node, at })
-                .or_else(|| {
-                    let node = node.checked_sub(1)?;
-                    let at = self.list.node(node)?.last()?;
-                    Some(Position { node, at })
-                })
         } else {
-            pack.next(at).map(|at| Position { node, at }).or_else(|| {
-                let node = node + 1;
-                let at = self.list.node(node)?.first()?;
-                Some(Position { node, at })
-            })
+            pack.next(at)
+        } {
+            Some(at) => Some((node, Some(at))),
+            None if self.backward => node.checked_sub(1).map(|node| (node, None)),
+            None => Some((node + 1, None)),
         };
         Some(pack.get(at))
     }
 }
 
+impl CompactInSteps for List {
+    fn compact_step(&mut self, at: &mut Cursor, compactor: &mut Compactor) -> bool {
+        match self {
+            List::Packed(pack) => {
+                pack.compact(compactor);
+                true
+            }
+            List::Quicklist(quicklist) => {
+                compactor.boxed(quicklist);
+                quicklist.nodes.compact_step(&mut at.position, compactor)
+            }
+        }
+    }
+}
 #[cfg(test)]
 mod tests;

@@ -1,40 +1,64 @@
 //! Converts between a list and a sequence of listpacks, its RDB representation.
 
-use std::collections::VecDeque;
+use std::io;
 
 use super::{List, NODE_BYTES, Quicklist, SizeLimit};
 use crate::Thresholds;
 use crate::listpack::Listpack;
+use crate::tier::Overflow;
 
 impl List {
     /// Iterates over the listpacks from head to tail.
     pub fn nodes(&self) -> impl ExactSizeIterator<Item = &Listpack> {
-        self.nodes_from(0)
+        (0..self.node_count()).map(|node| self.node(node).expect("node index is in range"))
     }
+}
 
-    pub(crate) fn nodes_from(&self, first: usize) -> impl ExactSizeIterator<Item = &Listpack> {
-        (first..self.node_count()).map(|node| self.node(node).expect("node index is in range"))
-    }
+/// Builds a list from listpacks. As in Redis, a single listpack within the limits keeps that encoding; anything else
+/// becomes a quicklist.
+#[derive(Default)]
+pub(crate) struct ListBuilder {
+    /// The last listpack, which may be the only one.
+    last: Option<Listpack>,
+    quicklist: Quicklist,
+    unchecked: usize,
+}
 
-    /// Builds a list from listpacks, or returns `None` if all are empty. As in Redis, a single listpack within the
-    /// limits keeps that encoding; anything else becomes a quicklist.
-    pub fn from_nodes(nodes: Vec<Listpack>, limits: &Thresholds) -> Option<Self> {
-        let mut nodes: VecDeque<Listpack> = nodes.into();
-        nodes.retain(|node| !node.is_empty());
-        let bound = SizeLimit::from_config(limits);
-        if let [only] = nodes.make_contiguous()
-            && only.size() <= bound.bytes
-            && (bound.elements == usize::MAX || only.len() <= bound.elements)
+impl ListBuilder {
+    pub(crate) fn push(&mut self, pack: Listpack, overflow: &Overflow) -> io::Result<()> {
+        if !pack.is_empty()
+            && let Some(previous) = self.last.replace(pack)
         {
-            return nodes.pop_front().map(List::Packed);
+            let size = previous.size();
+            self.append(previous);
+            self.quicklist
+                .nodes
+                .overflow(overflow, &mut self.unchecked, size)?;
         }
-        if nodes.iter().any(|node| node.size() > NODE_BYTES) {
-            nodes = nodes
-                .into_iter()
-                .flat_map(|node| node.split(NODE_BYTES).collect::<Vec<_>>())
-                .collect();
+        Ok(())
+    }
+
+    fn append(&mut self, pack: Listpack) {
+        if pack.size() > NODE_BYTES && pack.len() > 1 {
+            pack.split(NODE_BYTES)
+                .for_each(|piece| self.quicklist.append(piece));
+        } else {
+            self.quicklist.append(pack);
         }
-        (!nodes.is_empty()).then(|| List::Quicklist(Box::new(Quicklist::new(nodes))))
+    }
+
+    /// Returns `None` if all listpacks were empty.
+    pub(crate) fn finish(mut self, limits: &Thresholds) -> Option<List> {
+        let last = self.last.take()?;
+        let bound = SizeLimit::from_config(limits);
+        if self.quicklist.len == 0
+            && last.size() <= bound.bytes
+            && (bound.elements == usize::MAX || last.len() <= bound.elements)
+        {
+            return Some(List::Packed(last));
+        }
+        self.append(last);
+        Some(List::Quicklist(Box::new(self.quicklist)))
     }
 }
 
@@ -47,12 +71,20 @@ mod tests {
         elements.map(|n| format!("element {n}")).collect()
     }
 
+    fn build(nodes: Vec<Listpack>, limits: &Thresholds) -> Option<List> {
+        let mut builder = ListBuilder::default();
+        nodes
+            .into_iter()
+            .for_each(|node| builder.push(node, &Overflow::Keep).unwrap());
+        builder.finish(limits)
+    }
+
     fn check(nodes: Vec<Listpack>, limits: &Thresholds, encoding: &str) {
         let expected: Vec<Vec<u8>> = nodes
             .iter()
             .flat_map(|node| node.iter().map(StrRef::to_vec))
             .collect();
-        let list = List::from_nodes(nodes, limits).expect("list is not empty");
+        let list = build(nodes, limits).expect("list is not empty");
         let elements: Vec<Vec<u8>> = list.iter().map(StrRef::to_vec).collect();
         assert_eq!((list.len(), list.encoding()), (expected.len(), encoding));
         assert_eq!(elements, expected);
@@ -74,7 +106,7 @@ mod tests {
         limits.list_max_listpack_size = 3;
         check(vec![pack(0..3)], &limits, "listpack");
         check(vec![pack(0..4)], &limits, "quicklist");
-        assert!(List::from_nodes(vec![Listpack::new()], &limits).is_none());
-        assert!(List::from_nodes(Vec::new(), &limits).is_none());
+        assert!(build(vec![Listpack::new()], &limits).is_none());
+        assert!(build(Vec::new(), &limits).is_none());
     }
 }

@@ -1,16 +1,16 @@
 //! A long list as a deque of listpacks, which is searched by index in logarithmic time.
 
-use std::collections::VecDeque;
-
 use super::{End, Position, SizeLimit, pop_from, remove_end};
-use crate::StrRef;
+use crate::compaction::{Compact, Compactor};
 use crate::cow_box::CowBox;
 use crate::listpack::Listpack;
+use crate::node_deque::{self, NodeDeque};
+use crate::{Kind, StrRef};
 
 /// The nodes of a long list; none of them is empty.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct Quicklist {
-    pub(super) nodes: VecDeque<Node>,
+    pub(super) nodes: NodeDeque<Node>,
     pub(super) len: usize,
 }
 
@@ -19,30 +19,79 @@ pub(super) struct Node {
     pub(super) pack: CowBox<Listpack>,
     /// The number of the first element. Elements are numbered consecutively from an arbitrary origin, so a push or a pop
     /// changes only one node.
-    start: i64,
+    pub(super) start: i64,
+}
+
+impl node_deque::Node for Node {
+    const KIND: Kind = Kind::List;
+    type Key = i64;
+    /// The size of the listpacks.
+    type Summary = usize;
+
+    #[inline]
+    fn key(&self) -> i64 {
+        self.start
+    }
+
+    fn key_mut(&mut self) -> &mut i64 {
+        &mut self.start
+    }
+
+    #[inline]
+    fn elements(&self) -> usize {
+        self.pack.len()
+    }
+
+    fn memory(&self) -> usize {
+        CowBox::<Listpack>::MEMORY + self.pack.memory()
+    }
+
+    #[inline]
+    fn summarize(nodes: &[Node]) -> usize {
+        nodes.iter().map(|node| node.pack.size()).sum()
+    }
+
+    fn encode(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(self.pack.contents());
+    }
+
+    fn decode(bytes: &[u8], first: i64, before: usize) -> Option<Node> {
+        Some(Node {
+            pack: CowBox::new(Listpack::from_contents(bytes)),
+            start: first + before as i64,
+        })
+    }
+}
+
+impl Compact for Node {
+    fn compact(&mut self, compactor: &mut Compactor) {
+        self.pack.compact(compactor);
+    }
 }
 
 impl Quicklist {
-    pub(super) fn new(packs: impl IntoIterator<Item = Listpack>) -> Self {
-        let nodes = packs
-            .into_iter()
-            .map(|pack| Node {
-                pack: CowBox::new(pack),
-                start: 0,
-            })
-            .collect();
-        let mut quicklist = Quicklist { nodes, len: 0 };
-        quicklist.renumber();
-        quicklist
+    /// Appends a node, unless it is empty.
+    pub(super) fn append(&mut self, pack: Listpack) {
+        if !pack.is_empty() {
+            let start = self.number(self.len);
+            self.len += pack.len();
+            self.nodes.push(
+                End::Right,
+                Node {
+                    pack: CowBox::new(pack),
+                    start,
+                },
+            );
+        }
     }
 
     /// Drops empty nodes and counts the elements, after arbitrary changes to the listpacks.
     pub(super) fn renumber(&mut self) {
         self.len = 0;
-        self.nodes.retain_mut(|node| {
-            node.start = self.len as i64;
-            self.len += node.pack.len();
-            !node.pack.is_empty()
+        self.nodes.remove_empty();
+        self.nodes.keys_mut().for_each(|(elements, start)| {
+            *start = self.len as i64;
+            self.len += elements;
         });
     }
 
@@ -50,32 +99,26 @@ impl Quicklist {
     pub(super) fn count_insertion(&mut self, node: usize) -> &mut Listpack {
         self.len += 1;
         // The search for the pivot has passed these nodes, so this adds little to its cost.
+        let last = self.nodes[node].start;
         self.nodes
-            .range_mut(..=node)
-            .for_each(|node| node.start -= 1);
+            .keys_mut()
+            .take_while(|(_, start)| **start <= last)
+            .for_each(|(_, start)| *start -= 1);
         &mut self.nodes[node].pack
     }
 
     pub(super) fn memory(&self) -> usize {
-        let packs: usize = self.nodes.iter().map(|node| node.pack.memory()).sum();
-        size_of::<Self>()
-            + self.nodes.capacity() * size_of::<Node>()
-            + self.nodes.len() * CowBox::<Listpack>::MEMORY
-            + packs
+        size_of::<Self>() + self.nodes.memory()
     }
 
     /// Returns the number of the element at `index`.
-    fn number(&self, index: usize) -> i64 {
-        self.nodes.front().map_or(0, |node| node.start) + index as i64
+    pub(super) fn number(&self, index: usize) -> i64 {
+        self.nodes.key(0).unwrap_or(0) + index as i64
     }
 
     #[inline]
     pub(super) fn push(&mut self, end: End, element: &[u8], size_limit: SizeLimit) {
-        let node = match end {
-            End::Left => self.nodes.front_mut(),
-            End::Right => self.nodes.back_mut(),
-        };
-        match node {
+        match self.nodes.open_end(end) {
             Some(node) if size_limit.for_node().fits(&node.pack, element.len()) => match end {
                 End::Left => {
                     node.pack.push_front(element);
@@ -87,34 +130,24 @@ impl Quicklist {
                 let mut pack = Listpack::new();
                 pack.push_back(element);
                 let pack = CowBox::new(pack);
-                match end {
-                    End::Left => self.nodes.push_front(Node {
-                        pack,
-                        start: self.number(0) - 1,
-                    }),
-                    End::Right => self.nodes.push_back(Node {
-                        pack,
-                        start: self.number(self.len),
-                    }),
-                }
+                let start = match end {
+                    End::Left => self.number(0) - 1,
+                    End::Right => self.number(self.len),
+                };
+                self.nodes.push(end, Node { pack, start });
             }
         }
         self.len += 1;
     }
 
     pub(super) fn pop<T>(&mut self, end: End, take: impl FnOnce(StrRef<'_>) -> T) -> Option<T> {
-        let node = match end {
-            End::Left => self.nodes.front_mut()?,
-            End::Right => self.nodes.back_mut()?,
-        };
+        let index = self.nodes.index_of(end);
+        let node = self.nodes.get_mut(index)?;
         let taken = pop_from(&mut node.pack, end, take)?;
         node.start += i64::from(end == End::Left);
         self.len -= 1;
         if node.pack.is_empty() {
-            match end {
-                End::Left => self.nodes.pop_front(),
-                End::Right => self.nodes.pop_back(),
-            };
+            self.nodes.remove_span(index);
         }
         Some(taken)
     }
@@ -122,23 +155,20 @@ impl Quicklist {
     pub(super) fn remove_end(&mut self, end: End, mut count: usize) {
         self.len -= count;
         while count > 0 {
-            let node = match end {
-                End::Left => self.nodes.front_mut(),
-                End::Right => self.nodes.back_mut(),
+            let index = self.nodes.index_of(end);
+            let Some(span) = self.nodes.span(index) else {
+                return;
             };
-            let Some(node) = node else { return };
-            let node_len = node.pack.len();
-            if node_len > count {
+            if span.elements <= count {
+                count -= span.elements;
+                self.nodes.remove_span(index);
+            } else if self.nodes[index].pack.len() > count {
+                let node = &mut self.nodes[index];
                 if end == End::Left {
                     node.start += count as i64;
                 }
                 return remove_end(&mut node.pack, end, count);
             }
-            count -= node_len;
-            match end {
-                End::Left => self.nodes.pop_front(),
-                End::Right => self.nodes.pop_back(),
-            };
         }
     }
 
@@ -147,7 +177,7 @@ impl Quicklist {
             return None;
         }
         let number = self.number(index);
-        let node = self.nodes.partition_point(|node| node.start <= number) - 1;
+        let node = self.nodes.find(number)?;
         let Node { pack, start } = &self.nodes[node];
         pack.seek((number - start) as usize)
             .map(|at| Position { node, at })
@@ -171,8 +201,8 @@ impl Quicklist {
         }
         pack.remove(at, count - half);
         let start = *start + half as i64;
-        self.nodes.insert(
-            node + 1,
+        self.nodes.insert_after(
+            node,
             Node {
                 pack: CowBox::new(tail),
                 start,

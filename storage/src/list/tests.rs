@@ -55,7 +55,14 @@ fn compare(seed: u64, limits: &Thresholds, growth: usize) {
                 let pivot = model.get(index).cloned().unwrap_or_default();
                 let at = model.iter().position(|other| *other == pivot);
                 assert_eq!(
-                    list.insert(end == End::Left, &pivot, &element, limits),
+                    list.insert(
+                        end == End::Left,
+                        &pivot,
+                        &element,
+                        limits,
+                        &mut PartReads::default()
+                    )
+                    .unwrap(),
                     at.is_some()
                 );
                 at.into_iter().for_each(|at| {
@@ -64,7 +71,9 @@ fn compare(seed: u64, limits: &Thresholds, growth: usize) {
             }
             6 => {
                 let limit = rng.below(3) + 1;
-                let removed = list.remove(end, limit, &element, limits);
+                let removed = list
+                    .remove(end, limit, &element, limits, &mut PartReads::default())
+                    .unwrap();
                 let mut at: Vec<usize> =
                     (0..model.len()).filter(|i| model[*i] == element).collect();
                 if end == End::Right {

@@ -1,7 +1,9 @@
 //! Builds and sizes listpacks for serializing values that use other in-memory encodings.
 
 use super::{EncodeBuffer, HEAD_MAX, Listpack, backlen_size, encode_int, encode_string_header};
+use crate::Blob;
 use crate::StrRef;
+use crate::compaction::{Compact, Compactor};
 
 /// Size of an empty listpack in bytes.
 pub(crate) const EMPTY_SIZE: usize = 7;
@@ -32,4 +34,21 @@ pub(crate) fn element_size(element: StrRef<'_>) -> usize {
         StrRef::Bytes(bytes) => encode_string_header(bytes.len(), head) + bytes.len(),
     };
     front + backlen_size(front)
+}
+
+impl Listpack {
+    /// Returns the bytes from which [`Listpack::from_contents`] makes a copy.
+    pub(crate) fn contents(&self) -> &[u8] {
+        self.0.as_slice()
+    }
+
+    pub(crate) fn from_contents(bytes: &[u8]) -> Listpack {
+        Listpack(Blob::from_slice(bytes))
+    }
+}
+
+impl Compact for Listpack {
+    fn compact(&mut self, compactor: &mut Compactor) {
+        self.0.compact(compactor);
+    }
 }

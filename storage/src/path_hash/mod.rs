@@ -15,6 +15,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::ops::Bound::{self, Included, Unbounded};
 
+use crate::compaction::{CompactInSteps, Compactor, Cursor};
 use crate::{Hash, Member, Rng, Thresholds};
 
 /// Estimated B-tree overhead per path in bytes, excluding its name and fields.
@@ -208,4 +209,29 @@ impl PathHash {
 fn common_prefix_len(a: &[u8], b: &[u8]) -> usize {
     let pairs = a.iter().zip(b);
     pairs.take_while(|(a, b)| a == b).count()
+}
+
+impl CompactInSteps for PathHash {
+    fn compact_step(&mut self, at: &mut Cursor, compactor: &mut Compactor) -> bool {
+        let after = at.name.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+        let Some((path, hash)) = self
+            .paths
+            .range_mut::<[u8], _>((after, Bound::Unbounded))
+            .next()
+        else {
+            compactor.map(&mut self.paths);
+            return true;
+        };
+        if hash.compact_step(at.inner(), compactor) {
+            let name = path.0.bytes().to_vec();
+            if compactor.should_move(path.0.bytes())
+                && let Some((path, hash)) = self.paths.remove_entry(name.as_slice())
+            {
+                self.paths.insert(path.clone(), hash);
+            }
+            at.advance_if(true);
+            at.name = Some(name);
+        }
+        false
+    }
 }

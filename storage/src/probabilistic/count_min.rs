@@ -3,6 +3,7 @@
 use super::RdbItem::{self, Bytes, Uint};
 use super::{Grid, Quota, Refusal, zeros};
 use crate::Value;
+use crate::compaction::{CompactInSteps, Compactor, Cursor};
 use crate::rdb::decoder::Decoder;
 use crate::rdb::error::DecodeError;
 use crate::rdb::input::Input;
@@ -123,5 +124,12 @@ impl<I: Input> Decoder<I> {
         }
         self.expect_opcode(module_opcode::END)?;
         Ok(Value::CountMin(CountMin { grid, total, cells }))
+    }
+}
+
+impl CompactInSteps for CountMin {
+    fn compact_step(&mut self, _: &mut Cursor, compactor: &mut Compactor) -> bool {
+        compactor.slice(&mut self.cells);
+        true
     }
 }

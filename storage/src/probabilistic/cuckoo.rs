@@ -8,6 +8,7 @@ use super::RdbItem::{self, Bytes, Uint};
 use super::chunks::{Chunked, check_loaded, check_total, pack, unpack};
 use super::{LAYER_BYTES_MAX, Quota, Refusal, zeros};
 use crate::Value;
+use crate::compaction::{CompactInSteps, Compactor, Cursor};
 use crate::murmur::hash64;
 use crate::rdb::decoder::Decoder;
 use crate::rdb::error::DecodeError;
@@ -341,5 +342,15 @@ impl<I: Input> Decoder<I> {
         self.expect_opcode(module_opcode::END)?;
         check_loaded(&filter)?;
         Ok(Value::Cuckoo(filter))
+    }
+}
+
+impl CompactInSteps for Cuckoo {
+    fn compact_step(&mut self, _: &mut Cursor, compactor: &mut Compactor) -> bool {
+        compactor.vec(&mut self.layers);
+        self.layers
+            .iter_mut()
+            .for_each(|layer| compactor.slice(layer));
+        true
     }
 }

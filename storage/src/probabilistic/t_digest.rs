@@ -9,6 +9,7 @@ use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use super::RdbItem::{self, Double, Uint};
 use super::{Quantiles, Refusal};
 use crate::Value;
+use crate::compaction::{CompactInSteps, Compactor, Cursor};
 use crate::rdb::decoder::Decoder;
 use crate::rdb::error::DecodeError;
 use crate::rdb::input::Input;
@@ -300,5 +301,14 @@ impl<I: Input> Decoder<I> {
         }
         self.expect_opcode(module_opcode::END)?;
         Ok(Value::TDigest(digest))
+    }
+}
+
+impl CompactInSteps for TDigest {
+    fn compact_step(&mut self, _: &mut Cursor, compactor: &mut Compactor) -> bool {
+        if let Ok(centroids) = self.centroids.0.get_mut() {
+            compactor.vec(&mut centroids.all);
+        }
+        true
     }
 }

@@ -9,6 +9,7 @@ use std::collections::HashMap;
 use super::RdbItem::{self, Bytes, Double, Heap, HeapEntry, Uint};
 use super::top_k_heap::{Entry, MinHeap};
 use super::{Grid, Quota, Refusal, zeros};
+use crate::compaction::{CompactInSteps, Compactor, Cursor};
 use crate::murmur::hash32;
 use crate::rdb::decoder::Decoder;
 use crate::rdb::error::DecodeError;
@@ -292,5 +293,15 @@ impl<I: Input> Decoder<I> {
             heap: MinHeap::new(heap.into()),
             additions,
         }))
+    }
+}
+
+impl CompactInSteps for TopK {
+    fn compact_step(&mut self, _: &mut Cursor, compactor: &mut Compactor) -> bool {
+        // The heap is small next to the cells, and is copied with them.
+        if compactor.should_move(&*self.cells) {
+            *self = self.clone();
+        }
+        true
     }
 }

@@ -8,6 +8,7 @@ use super::template::Templates;
 use super::types::Type;
 use super::version::Version;
 use super::ziplist;
+use crate::tier::Overflow;
 use crate::{Listpack, Rng, Thresholds, Value};
 
 /// A function that decodes one RDB type.
@@ -27,6 +28,7 @@ pub(crate) struct Decoder<I> {
     pub(crate) templates: Templates,
     /// The first string of a pair while the second is being read.
     pub(crate) first_of_pair: Vec<u8>,
+    pub(crate) overflow: Overflow,
     /// Buffer for the last decompressed or integer-encoded string.
     scratch: Vec<u8>,
 }
@@ -40,6 +42,7 @@ impl<I: Input> Decoder<I> {
             version,
             templates: Templates::default(),
             first_of_pair: Vec::new(),
+            overflow: Overflow::Keep,
             scratch: Vec::new(),
         }
     }

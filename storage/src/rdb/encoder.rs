@@ -143,6 +143,10 @@ impl Encoder {
     fn value(&mut self, value: ValueRef<'_>, out: &mut Vec<u8>) {
         let (mut at, mut budget) = (EncodeCursor::default(), usize::MAX);
         while !PartWriter::new(self, usize::MAX, &mut at, &mut budget, out).value(value) {
+            assert!(
+                at.missing_node.is_none(),
+                "a value is loaded before it is encoded at once"
+            );
             budget = usize::MAX;
         }
     }

@@ -2,7 +2,9 @@
 
 use super::encoder::{Compression, Encoder};
 use super::{Usage, VERSION, field_ttl, length};
+use crate::collection::RdbHead;
 use crate::db::{EncodeCursor, KeyEncoder};
+use crate::value::Shape;
 use crate::{Listpack, StoredKey, StrRef, ValueRef};
 
 /// Encodes snapshot keys in RDB format.
@@ -82,11 +84,9 @@ impl<'a> PartWriter<'a> {
         if let Some(hash) = self.encoder.as_valkey_ttl_hash(value) {
             return field_ttl::write_valkey_ttl_hash(hash, self);
         }
-        // Neither `Err` here is a failure. That of `collection` holds a string value. `rdb_head` returns the entire
-        // encoding as `Ok`, or as `Err` the number that precedes the elements.
-        let head = match value.collection() {
-            Ok(collection) => collection.rdb_head(),
-            Err(text) => {
+        let head = match value.shape() {
+            Shape::Collection(collection) => collection.rdb_head(),
+            Shape::String(text) => {
                 self.at.header_written = true;
                 return self.text(text);
             }
@@ -96,13 +96,13 @@ impl<'a> PartWriter<'a> {
             if let Some(ms) = value.rdb_min_expiry() {
                 self.raw(&ms.to_le_bytes());
             }
-            if let Err(count) = head {
+            if let RdbHead::Count(count) = head {
                 self.length(count as u64);
             }
         }
         match head {
-            Ok(text) => self.text(StrRef::Bytes(&text)),
-            Err(_) => value.write_rdb(self),
+            RdbHead::Entire(text) => self.text(StrRef::Bytes(&text)),
+            RdbHead::Count(_) => value.write_rdb(self),
         }
     }
 

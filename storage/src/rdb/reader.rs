@@ -10,6 +10,7 @@ use super::search;
 use super::tag::opcode;
 use super::version::{Family, HEADER_LEN, Version};
 use super::{LoadChecks, Usage, Verify, Versions};
+use crate::tier::Overflow;
 use crate::{Rng, Thresholds, Value};
 
 /// The first version with a checksum at its end.
@@ -141,6 +142,13 @@ impl<R: Read> Reader<R> {
             writer: None,
             dropped: Dropped::default(),
         })
+    }
+
+    /// Sets what happens to the contents of long lists and streams.
+    #[must_use]
+    pub fn with_overflow(mut self, overflow: Overflow) -> Self {
+        self.decoder.overflow = overflow;
+        self
     }
 
     pub fn version(&self) -> u32 {

@@ -15,6 +15,7 @@ mod ttl;
 use std::collections::HashSet;
 
 use self::ttl::hash_limits;
+use crate::compaction::{Compact, CompactInSteps, Compactor, Cursor};
 use crate::entry::canonical_int;
 use crate::{Hash, hash, listpack};
 use crate::{Intset, Listpack, Member, Rng, StrRef, Table, TableStats, Thresholds, table};
@@ -538,5 +539,19 @@ pub(crate) fn choose<T>(
     }
 }
 
+impl CompactInSteps for Set {
+    fn compact_step(&mut self, at: &mut Cursor, compactor: &mut Compactor) -> bool {
+        match &mut self.0 {
+            Repr::Ints(ints) => ints.compact(compactor),
+            Repr::Pack(pack) => pack.compact(compactor),
+            Repr::Table(table) => {
+                compactor.boxed(table);
+                return table.compact_step(at, compactor);
+            }
+            Repr::WithTtl(hash) => return hash.compact_step(at, compactor),
+        }
+        true
+    }
+}
 #[cfg(test)]
 mod tests;

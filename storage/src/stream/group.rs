@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use super::Id;
+use crate::compaction::{Compact, Compactor};
 
 /// A consumer group.
 ///
@@ -284,6 +285,13 @@ pub(super) fn btree_memory(bytes: usize) -> usize {
     bytes * 4 / 3
 }
 
+impl Compact for Group {
+    fn compact(&mut self, compactor: &mut Compactor) {
+        compactor.map(&mut self.pending);
+        compactor.map(&mut self.names);
+        compactor.vec(&mut self.consumers);
+    }
+}
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -14,6 +14,7 @@ mod group;
 mod id;
 mod lag;
 mod node;
+mod parts;
 mod producers;
 mod range;
 mod requests;
@@ -22,10 +23,14 @@ mod serialization;
 mod tests;
 mod trim;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Unbounded};
 
 use self::node::Node;
 use crate::Thresholds;
+use crate::compaction::{Compact, CompactInSteps, Compactor, Cursor};
+use crate::list::End;
+use crate::node_deque::NodeDeque;
 
 pub use group::{Consumer, ConsumerId, Group, Pending};
 pub use id::Id;
@@ -41,7 +46,7 @@ pub struct Stream(Box<Body>);
 /// Invariants: every node has a live entry; IDs increase within and across nodes; `len` counts live entries.
 #[derive(Debug, Clone, Default)]
 struct Body {
-    nodes: VecDeque<Node>,
+    nodes: NodeDeque<Node>,
     len: u64,
     last_id: Id,
     first_id: Id,
@@ -143,14 +148,17 @@ impl Stream {
         assert!(id > body.last_id, "stream IDs must increase");
         let strings = fields.clone().map(|(name, value)| name.len() + value.len());
         let bytes = strings.sum::<usize>();
-        let last = body.nodes.back_mut();
-        match last.filter(|node| fits(node, bytes, limits)) {
-            Some(node) => node.push(id, fields, bytes),
-            None => {
-                let mut node = Node::new(id, fields.clone());
-                node.push(id, fields, bytes);
-                body.nodes.push_back(node);
-            }
+        let last = body.nodes.index_of(End::Right);
+        if body
+            .nodes
+            .get(last)
+            .is_some_and(|node| fits(node, bytes, limits))
+        {
+            body.nodes[last].push(id, fields, bytes);
+        } else {
+            let mut node = Node::new(id, fields.clone());
+            node.push(id, fields, bytes);
+            body.nodes.push(End::Right, node);
         }
         body.len += 1;
         body.added += 1;
@@ -175,7 +183,7 @@ impl Stream {
 
     /// Deletes an entry, updating no metadata except the length.
     fn delete_entry(&mut self, id: Id) -> bool {
-        let Some(index) = self.node_of(id) else {
+        let Some(index) = self.node_with(id) else {
             return false;
         };
         let mut entries = self.0.nodes[index]
@@ -194,20 +202,32 @@ impl Stream {
     fn delete_at(&mut self, node: usize, offsets: &[usize]) {
         let body = &mut *self.0;
         if !body.nodes[node].delete(offsets) {
-            body.nodes.remove(node);
+            body.nodes.remove_span(node);
         }
         body.len -= offsets.len() as u64;
     }
 
     /// Returns the index of the node that would hold `id`.
     fn node_of(&self, id: Id) -> Option<usize> {
-        let end = self.0.nodes.partition_point(|node| node.id <= id);
-        end.checked_sub(1)
+        self.0.nodes.find(id)
+    }
+
+    /// Like [`Stream::node_of`], but needs no read for an ID between two parts. A command meets one after it has
+    /// deleted the node that it had loaded for that ID.
+    fn node_with(&self, id: Id) -> Option<usize> {
+        let nodes = &self.0.nodes;
+        if nodes.has_parts() && nodes.span(nodes.find_span(id)?)?.summary().last < id {
+            return None;
+        }
+        self.node_of(id)
     }
 
     fn update_first_id(&mut self) {
-        let first = self.range(Id::MIN..=Id::MAX).next();
-        self.0.first_id = first.map_or(Id::MIN, |entry| entry.id);
+        self.0.first_id = self
+            .0
+            .nodes
+            .span(0)
+            .map_or(Id::MIN, |span| span.summary().first_live);
     }
 
     pub fn group(&self, name: &[u8]) -> Option<&Group> {
@@ -264,8 +284,6 @@ impl Stream {
     /// Returns heap usage in bytes, estimated from at most `samples` groups (0 means all).
     pub fn memory(&self, samples: usize) -> usize {
         let body = &*self.0;
-        let nodes: usize = body.nodes.iter().map(Node::memory).sum();
-        let node_array = body.nodes.capacity() * size_of::<Node>();
         let sampled = match samples {
             0 => body.groups.len(),
             max => max.min(body.groups.len()),
@@ -279,7 +297,7 @@ impl Stream {
             .producers
             .as_ref()
             .map_or(0, |producers| producers.memory());
-        size_of::<Body>() + node_array + nodes + groups.unwrap_or(0) + producers
+        size_of::<Body>() + body.nodes.memory() + groups.unwrap_or(0) + producers
     }
 }
 
@@ -291,4 +309,23 @@ fn fits(node: &Node, bytes: usize, limits: &Thresholds) -> bool {
     };
     let entries = limits.stream_node_max_entries;
     node.listpack_size() + bytes < max && (entries == 0 || node.len() < entries)
+}
+
+impl CompactInSteps for Stream {
+    fn compact_step(&mut self, at: &mut Cursor, compactor: &mut Compactor) -> bool {
+        compactor.boxed(&mut self.0);
+        if at.stage == 0 {
+            let is_done = self.0.nodes.compact_step(&mut at.position, compactor);
+            return at.advance_if(is_done);
+        }
+        let groups = &mut self.0.groups;
+        let after = at.name.as_deref().map_or(Unbounded, Excluded);
+        let Some((name, group)) = groups.range_mut::<[u8], _>((after, Unbounded)).next() else {
+            compactor.map(groups);
+            return true;
+        };
+        group.compact(compactor);
+        at.name = Some(name.to_vec());
+        false
+    }
 }

@@ -63,7 +63,13 @@ impl<'a> Iterator for Range<'a> {
     fn next(&mut self) -> Option<Entry<'a>> {
         loop {
             let Some(entries) = &mut self.entries else {
-                let node = self.stream.0.nodes.get(self.next)?;
+                // A node beyond the range may not be loaded.
+                self.stream
+                    .0
+                    .nodes
+                    .key(self.next)
+                    .filter(|key| key <= self.ids.end())?;
+                let node = &self.stream.0.nodes[self.next];
                 self.next += 1;
                 self.entries
                     .insert(node.entries())
@@ -91,6 +97,7 @@ impl<'a> Iterator for RevRange<'a> {
                 continue;
             };
             match entries.next_back() {
+                None if self.stream.0.nodes[self.left].id <= *self.ids.start() => return None,
                 None => self.entries = None,
                 Some(entry) if entry.id < *self.ids.start() => return None,
                 Some(entry) if entry.is_deleted() || entry.id > *self.ids.end() => {}

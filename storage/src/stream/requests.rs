@@ -46,7 +46,8 @@ impl Stream {
 
     fn add_entries(&self, builder: &mut RequestBuilder<'_>, at: &mut EncodeCursor) {
         let index = usize::try_from(at.position).unwrap_or(usize::MAX);
-        let Some(node) = self.0.nodes.get(index) else {
+        let Some(node) = self.0.nodes.span(index).and_then(|span| span.node()) else {
+            at.missing_node = Some(index);
             return;
         };
         let mut entries = match at.offset {

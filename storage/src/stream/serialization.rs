@@ -17,13 +17,12 @@
 //! A "producer" is a client name given to an idempotent XADD (IDMP); the stream remembers its recent idempotency IDs
 //! (IIDs).
 
-use std::borrow::Cow;
-
 use super::node::Node;
 use super::{Group, Id, Pending, Producers, Stream};
 use crate::aof::RequestBuilder;
-use crate::collection::Collection;
+use crate::collection::{Collection, RdbHead};
 use crate::db::EncodeCursor;
+use crate::list::End;
 use crate::rdb::decoder::{Decoder, ReadFn};
 use crate::rdb::error::DecodeError;
 use crate::rdb::incremental::PartWriter;
@@ -89,9 +88,8 @@ impl Collection for Stream {
         }
     }
 
-    /// `Err` is not a failure: it is the node count that precedes the output of `write_rdb`.
-    fn rdb_head(&self) -> Result<Cow<'_, [u8]>, usize> {
-        Err(self.node_count())
+    fn rdb_head(&self) -> RdbHead<'_> {
+        RdbHead::Count(self.node_count())
     }
 
     fn write_rdb(&self, part_writer: &mut PartWriter<'_>) -> bool {
@@ -154,7 +152,11 @@ impl Stream {
 
     fn write_nodes(&self, part_writer: &mut PartWriter<'_>) -> bool {
         let first = usize::try_from(part_writer.at.position).unwrap_or(usize::MAX);
-        for node in self.0.nodes.range(first..) {
+        for span in self.0.nodes.spans(first, End::Right) {
+            let Some(node) = span.node() else {
+                part_writer.at.missing_node = Some(span.nodes.start);
+                return false;
+            };
             if part_writer.at.step == 0 {
                 if !part_writer.text(StrRef::Bytes(&node.id.to_bytes())) {
                     return false;
@@ -279,8 +281,14 @@ impl<I: Input> Decoder<I> {
     /// Reads a stream of RDB type `TYPE`.
     fn stream<const TYPE: u8>(&mut self) -> Result<Value, DecodeError> {
         let mut stream = Stream::default();
+        let mut unchecked = 0;
         for _ in 0..length::read_plain(&mut self.input)? {
-            self.stream_node(&mut stream)?;
+            let size = self.stream_node(&mut stream)?;
+            stream
+                .0
+                .nodes
+                .overflow(&self.overflow, &mut unchecked, size)
+                .map_err(DecodeError::Io)?;
         }
         self.stream_metadata(&mut stream, TYPE)?;
         for _ in 0..length::read_plain(&mut self.input)? {
@@ -292,7 +300,8 @@ impl<I: Input> Decoder<I> {
         Ok(Value::Stream(stream))
     }
 
-    fn stream_node(&mut self, stream: &mut Stream) -> Result<(), DecodeError> {
+    /// Appends a node, and returns its size.
+    fn stream_node(&mut self, stream: &mut Stream) -> Result<usize, DecodeError> {
         let id = Id::from_bytes(self.text()?.try_into().map_err(|_| BAD_NODE)?);
         let node = Node::from_listpack(id, &self.listpack()?).ok_or(BAD_NODE)?;
         let id_bounds = |node: &Node| {
@@ -301,13 +310,18 @@ impl<I: Input> Decoder<I> {
             Some((first, entries.next_back().map_or(first, |last| last.id)))
         };
         let (first, _) = id_bounds(&node).ok_or(BAD_NODE)?;
-        let before = stream.0.nodes.back().and_then(id_bounds);
+        let before = stream
+            .0
+            .nodes
+            .get(stream.0.nodes.index_of(End::Right))
+            .and_then(id_bounds);
         if first < id || before.is_some_and(|(_, last)| last >= id) {
             return Err(BAD_NODE);
         }
         stream.0.len += node.live() as u64;
-        stream.0.nodes.push_back(node);
-        Ok(())
+        let size = node.listpack_size();
+        stream.0.nodes.push(End::Right, node);
+        Ok(size)
     }
 
     fn stream_metadata(&mut self, stream: &mut Stream, rdb_type: u8) -> Result<(), DecodeError> {

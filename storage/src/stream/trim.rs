@@ -2,7 +2,11 @@
 //!
 //! A stream stores its entries in "nodes", which are blocks of consecutive entries.
 
+use super::node::Node;
 use super::{Id, Stream};
+use crate::list::End;
+use crate::node_deque::Span;
+use crate::tier::{PartError, PartReads};
 
 /// How far to trim.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,14 +53,17 @@ impl Stream {
     pub fn trim(&mut self, trim: &Trim) -> Trimmed {
         let mut last_single = None;
         let (mut deleted, mut index) = (0, 0);
-        while !self.is_max_len_met(trim.to) && index < self.0.nodes.len() {
-            let live = self.0.nodes[index].live() as u64;
+        let horizon = self.horizon(trim);
+        while !self.is_max_len_met(trim.to)
+            && let Some(span) = self.0.nodes.span(index).filter(|span| span.key <= horizon)
+        {
+            let live = span.elements as u64;
             if trim.limit.is_some_and(|limit| deleted + live > limit) {
                 break;
             }
-            let covers_node = self.covers_node(index, trim.to);
+            let covers_node = covers(&span, self.0.len, trim.to);
             if covers_node && trim.references == References::Keep {
-                self.0.nodes.remove(index);
+                self.0.nodes.remove_span(index);
                 self.0.len -= live;
                 deleted += live;
                 continue;
@@ -88,16 +95,58 @@ impl Stream {
         matches!(to, Bound::MaxLen(limit) if self.0.len <= limit)
     }
 
-    /// Returns whether all entries of a node fall outside the bound.
-    fn covers_node(&self, index: usize, to: Bound) -> bool {
-        let node = &self.0.nodes[index];
-        match to {
-            Bound::MaxLen(limit) => self.0.len - node.live() as u64 >= limit,
-            Bound::MinId(first) => {
-                let last = node.entries().next_back();
-                last.is_some_and(|entry| entry.id < first)
+    /// Returns the highest ID that the trim may delete.
+    fn horizon(&self, trim: &Trim) -> Id {
+        if trim.references != References::Acked {
+            return Id::MAX;
+        }
+        self.groups()
+            .map(|(_, group)| group.last_id)
+            .min()
+            .unwrap_or(Id::MAX)
+    }
+
+    /// Loads what [`Stream::trim`] will need after `added` more entries. Parts that are deleted entirely are not read.
+    pub fn load_for_trim(
+        &self,
+        trim: &Trim,
+        added: u64,
+        request: &mut PartReads,
+    ) -> Result<(), PartError> {
+        let nodes = &self.0.nodes;
+        let length = self.0.len + added;
+        if !nodes.has_parts() || matches!(trim.to, Bound::MaxLen(limit) if length <= limit) {
+            return Ok(());
+        }
+        // Entries that stay make the trim reach further.
+        let kept = match trim.references {
+            References::Acked => self
+                .groups()
+                .map(|(_, group)| group.pending_count() as u64)
+                .sum(),
+            References::Keep | References::Drop => 0,
+        };
+        let horizon = self.horizon(trim);
+        let mut passed = 0_u64;
+        let mut needed = Vec::new();
+        for span in nodes
+            .spans(0, End::Right)
+            .take_while(|span| span.key <= horizon)
+        {
+            let remaining = length + kept - passed;
+            passed += span.elements as u64;
+            let is_passed = covers(&span, remaining, trim.to)
+                && trim
+                    .limit
+                    .is_none_or(|limit| passed.saturating_sub(kept) <= limit);
+            if span.node().is_none() && (!is_passed || trim.references != References::Keep) {
+                needed.push(span);
+            }
+            if !is_passed {
+                break;
             }
         }
+        nodes.load(needed.into_iter(), End::Right, request)
     }
 
     /// Trims entries within one node and returns their IDs.
@@ -119,7 +168,18 @@ impl Stream {
                 self.drop_references(id);
             }
         }
-        self.delete_at(index, &offsets);
+        // A part that is borrowed for a change must be written again.
+        if !offsets.is_empty() {
+            self.delete_at(index, &offsets);
+        }
         ids
+    }
+}
+
+/// Returns whether all entries of a span fall outside the bound, in a stream of `length` entries.
+fn covers(span: &Span<'_, Node>, length: u64, to: Bound) -> bool {
+    match to {
+        Bound::MaxLen(limit) => length - span.elements as u64 >= limit,
+        Bound::MinId(first) => span.summary().last < first,
     }
 }

@@ -23,6 +23,7 @@
 )]
 
 mod bucket;
+mod compaction;
 mod frozen;
 mod growth;
 pub(crate) mod hashing;

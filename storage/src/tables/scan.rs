@@ -7,6 +7,7 @@
 use super::Tables;
 use super::group::Count;
 use super::layout::{SLOTS, SLOTS_PER_GROUP, TableId};
+use crate::compaction::Compactor;
 use crate::table::{Iter, Record};
 use crate::{Rng, Table};
 
@@ -79,6 +80,22 @@ impl<R: Record> Tables<R> {
         let next = self
             .table_mut(id)
             .map_or(0, |table| table.scan_mut(within, visit));
+        self.cursor(id, next)
+    }
+
+    /// Like [`Tables::scan_mut`], but first moves the bucket off a sparse page.
+    pub(crate) fn compact_bucket(
+        &mut self,
+        cursor: u64,
+        compactor: &mut Compactor,
+        visit: &mut dyn FnMut(&mut R, &mut Compactor),
+    ) -> u64 {
+        let Some((id, within)) = self.position(cursor) else {
+            return 0;
+        };
+        let next = self
+            .table_mut(id)
+            .map_or(0, |table| table.compact_bucket(within, compactor, visit));
         self.cursor(id, next)
     }
 

@@ -1,17 +1,14 @@
 //! Blocks: consecutive records that are written, and freed, together.
 
-use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, OnceLock};
-
-use almandine_platform::fs::{read_exact_at, write_all_at};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use super::buffer::Buffer;
 use super::file::{EXTENT, offset_of};
-use super::{Tier, lock};
+use super::{Cold, Tier, lock};
 
 /// A block may leave its size divided by this unused. Otherwise its next record crosses into another extent.
 const WASTE_DIVISOR: usize = 8;
@@ -29,6 +26,8 @@ pub struct Block {
     pub(super) live: AtomicUsize,
     /// `live` after the last attempt to empty the block, or `usize::MAX` before any.
     pub(super) left_behind: AtomicUsize,
+    /// The records that belong to parts of values, which the cleaner cannot find through a key.
+    pub(super) parts: Mutex<Vec<Weak<Mutex<Cold>>>>,
 }
 
 impl Block {
@@ -40,6 +39,7 @@ impl Block {
             length: AtomicUsize::new(0),
             live: AtomicUsize::new(0),
             left_behind: AtomicUsize::new(usize::MAX),
+            parts: Mutex::default(),
         }
     }
 
@@ -92,7 +92,8 @@ impl Block {
             .extents
             .get_or_init(|| buffer.chunks(EXTENT).map(allocate).collect());
         for (bytes, extent) in buffer.chunks(EXTENT).zip(extents) {
-            write_all_at(&file.handle, bytes, offset_of(*extent))
+            file.device
+                .write_at(bytes, offset_of(*extent))
                 .inspect_err(|_| counters.errors.add(1))?;
         }
         counters.written.add(buffer.len());
@@ -100,6 +101,7 @@ impl Block {
         drop(buffer);
         counters.unwritten.subtract(self.size());
         counters.writes.finished.add(1);
+        self.tier.completions.notify();
         Ok(())
     }
 
@@ -115,12 +117,16 @@ impl Block {
     }
 
     /// Reads pages of a written block.
-    pub(super) fn read(&self, file: &File, pages: Range<usize>) -> io::Result<Buffer> {
+    pub(super) fn read(
+        &self,
+        pages: Range<usize>,
+        read_at: impl Fn(&mut [u8], u64) -> io::Result<()>,
+    ) -> io::Result<Buffer> {
         let (mut buffer, mut done) = (Buffer::zeroed(pages.len()), 0);
         while done < pages.len() {
             let (position, contiguous) = self.locate(pages.start + done);
             let end = pages.len().min(done + contiguous);
-            read_exact_at(file, &mut buffer[done..end], position)?;
+            read_at(&mut buffer[done..end], position)?;
             done = end;
         }
         Ok(buffer)

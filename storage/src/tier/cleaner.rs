@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::{Block, Cold, Counters, Reads, Tier, UNWRITTEN_MAX, record};
+use super::{Block, Cold, Counters, PartRecord, Reads, Tier, UNWRITTEN_MAX, record};
 use crate::{Databases, Db};
 
 /// Cleaning starts at this share of dead bytes, in percent of the live ones.
@@ -60,6 +60,7 @@ impl Databases {
             let mut dbs = Vec::from_iter(self.iter_mut().filter(|db| !db.is_empty()));
             let bytes = reads.bytes(&entire).and_then(Result::ok);
             move_records(&entire.block, bytes.unwrap_or_default(), &mut dbs);
+            PartRecord::move_all(&entire.block, bytes.unwrap_or_default());
             entire
                 .block
                 .left_behind
@@ -84,7 +85,7 @@ fn move_records(block: &Arc<Block>, bytes: &[u8], dbs: &mut [&mut Db]) {
         let mut named = dbs.iter_mut().filter_map(|db| db.cold_mut(key));
         match named.find(|it| Arc::ptr_eq(&it.block, block) && it.range().start == offset) {
             Some(cold) if cold.matches(record) => {
-                *cold = block.tier.append(record, cold.kind, cold.has_etag())
+                *cold = block.tier.append(record, cold.kind, cold.contents)
             }
             Some(cold) => block.tier.record_damage(cold),
             None => {}

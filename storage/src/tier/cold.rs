@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{Block, Tier};
+use super::{Block, Counter, Counters, Tier};
 use crate::Kind;
 
 /// A reference to a record. It keeps the record readable.
@@ -18,13 +18,35 @@ pub struct Cold {
     /// Kept here and not in the record, so that it also detects a write that the disk has lost.
     checksum: u32,
     pub(crate) kind: Kind,
-    has_etag: bool,
+    pub(super) contents: Contents,
     role: Role,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Contents {
+    Value,
+    /// A string with an ETag.
+    Tagged,
+    Part,
+}
+
+impl Contents {
+    fn count(self, counters: &Counters, change: fn(&Counter, usize)) {
+        change(
+            if self == Contents::Part {
+                &counters.parts
+            } else {
+                &counters.values
+            },
+            1,
+        );
+        change(&counters.tagged, usize::from(self == Contents::Tagged));
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Role {
-    /// The value of a key. Only these count as live.
+    /// The value of a key, or a part of one. Only these count as live.
     Owner,
     Copy,
     /// All records of the block, without a checksum.
@@ -35,11 +57,15 @@ enum Role {
 pub(super) type RecordId = (usize, u32);
 
 impl Cold {
-    pub(super) fn append(block: &Arc<Block>, record: &[u8], kind: Kind, has_etag: bool) -> Cold {
+    pub(super) fn append(
+        block: &Arc<Block>,
+        record: &[u8],
+        kind: Kind,
+        contents: Contents,
+    ) -> Cold {
         block.live.fetch_add(record.len(), Relaxed);
         block.tier.counters.live.add(record.len());
-        block.tier.counters.values.add(1);
-        block.tier.counters.tagged.add(has_etag.into());
+        contents.count(&block.tier.counters, Counter::add);
         let (offset, length, checksum) = (
             block.append(record) as u32,
             record.len() as u32,
@@ -51,7 +77,7 @@ impl Cold {
             length,
             checksum,
             kind,
-            has_etag,
+            contents,
             role: Role::Owner,
         }
     }
@@ -64,7 +90,7 @@ impl Cold {
             length,
             checksum: 0,
             kind: Kind::String,
-            has_etag: false,
+            contents: Contents::Value,
             role: Role::Block,
         }
     }
@@ -75,7 +101,7 @@ impl Cold {
     }
 
     pub fn has_etag(&self) -> bool {
-        self.has_etag
+        self.contents == Contents::Tagged
     }
 
     pub(super) fn tier(&self) -> &Arc<Tier> {
@@ -136,8 +162,8 @@ impl Drop for Cold {
         if self.is_owner() {
             self.block.live.fetch_sub(self.size(), Relaxed);
             self.tier().counters.live.subtract(self.size());
-            self.tier().counters.values.subtract(1);
-            self.tier().counters.tagged.subtract(self.has_etag.into());
+            self.contents
+                .count(&self.tier().counters, Counter::subtract);
             self.tier().forget_damage(self);
         }
     }

@@ -1,20 +1,14 @@
 //! The tier's file, and which of its extents are in use.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File, TryLockError};
-use std::io::{self, ErrorKind};
-use std::path::{Path, PathBuf};
+use std::io;
 use std::sync::{Mutex, Weak};
 
-use almandine_platform::fs::{free_space, open_direct, options_with_mode, punch_hole};
-
+use super::device::Device;
 use super::{Block, lock};
 
 /// The unit in which the file is allocated.
 pub(super) const EXTENT: usize = 1 << 20;
-/// Nothing else in the directory is touched.
-const NAME: &str = "almandine.tier";
-const LOCK_NAME: &str = "almandine.tier.lock";
 /// Free extents that keep their disk space, because they are about to be reused.
 const SPARE_EXTENTS: usize = 8;
 /// Bounds how long [`TierFile::trim`] delays writes.
@@ -22,11 +16,8 @@ const HOLES_MAX: usize = 256;
 
 #[derive(Debug)]
 pub(super) struct TierFile {
-    dir: PathBuf,
-    pub(super) handle: File,
-    pub(super) is_direct: bool,
+    pub(super) device: Box<dyn Device>,
     extents: Mutex<Extents>,
-    _lock: File,
 }
 
 #[derive(Debug, Default)]
@@ -44,43 +35,10 @@ pub(super) fn offset_of(extent: usize) -> u64 {
 }
 
 impl TierFile {
-    /// Locks `dir`, and replaces the file of an earlier process.
-    pub(super) fn create(dir: &Path) -> io::Result<TierFile> {
-        fs::create_dir_all(dir)?;
-        let guard = options_with_mode(0o600)
-            .write(true)
-            .create(true)
-            .open(dir.join(LOCK_NAME))?;
-        guard.try_lock().map_err(|error| match error {
-            TryLockError::WouldBlock => io::Error::other("another node uses this directory"),
-            TryLockError::Error(error) => error,
-        })?;
-        let path = dir.join(NAME);
-        if path.symlink_metadata().is_ok() {
-            fs::remove_file(&path)?;
-        }
-        let cached = options_with_mode(0o600)
-            .read(true)
-            .write(true)
-            .create_new(true)
-            .open(&path)?;
-        let (handle, is_direct) = match open_direct(&path) {
-            Err(error) if error.kind() == ErrorKind::InvalidInput => (cached, false),
-            direct => (direct?, true),
-        };
-        Ok(TierFile {
-            dir: std::path::absolute(dir)?,
-            handle,
-            is_direct,
+    pub(super) fn new(device: Box<dyn Device>) -> TierFile {
+        TierFile {
+            device,
             extents: Mutex::default(),
-            _lock: guard,
-        })
-    }
-
-    pub(super) fn reopen(&self) -> io::Result<File> {
-        match self.is_direct {
-            true => open_direct(&self.dir.join(NAME)),
-            false => self.handle.try_clone(),
         }
     }
 
@@ -98,7 +56,12 @@ impl TierFile {
 
     pub(super) fn release(&self, released: &[usize]) {
         let mut extents = lock(&self.extents);
-        extents.free.extend(released);
+        for &extent in released {
+            assert!(
+                extent < extents.owners.len() && extents.free.insert(extent),
+                "an extent is freed once"
+            );
+        }
         extents.backed.extend(released);
     }
 
@@ -126,15 +89,18 @@ impl TierFile {
         }
         let surplus = backed.len().saturating_sub(SPARE_EXTENTS).min(HOLES_MAX);
         let (holes, after) = (
-            Vec::from_iter((0..surplus).filter_map(|_| backed.pop_last())),
+            Vec::from_iter(backed.iter().rev().take(surplus).copied()),
             owners.len(),
         );
         drop(guard);
         for extent in holes {
-            punch_hole(&self.handle, offset_of(extent), EXTENT as u64);
+            if !self.device.punch_hole(offset_of(extent), EXTENT as u64) {
+                break;
+            }
+            lock(&self.extents).backed.remove(&extent);
         }
         if after < before {
-            self.handle.set_len(offset_of(after))
+            self.device.truncate(offset_of(after))
         } else {
             Ok(())
         }
@@ -142,7 +108,7 @@ impl TierFile {
 
     /// Returns the size that the file could reach on its volume.
     pub(super) fn reachable_size(&self) -> Option<u64> {
-        let unused = free_space(&self.dir)?;
+        let unused = self.device.free_space()?;
         let extents = lock(&self.extents);
         Some(unused.saturating_add(offset_of(
             extents.owners.len() - extents.free.len() + extents.backed.len(),

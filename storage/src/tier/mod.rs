@@ -8,13 +8,16 @@
 //! ```
 //!
 //! A key whose value has been *spilled* holds a [`Cold`] instead, and *thawing* brings the value back. The key table is
-//! the only index.
+//! the only index. A long list or stream stays in memory, and spills *parts* of its contents (`node_deque`).
 
 mod block;
 mod buffer;
 mod cleaner;
 mod cold;
+mod completions;
+mod device;
 mod file;
+mod part;
 mod reads;
 mod record;
 mod spiller;
@@ -32,8 +35,12 @@ pub use self::block::Block;
 pub use self::buffer::Buffer;
 pub(crate) use self::cleaner::Cleaner;
 pub use self::cold::Cold;
-use self::cold::RecordId;
+use self::cold::{Contents, RecordId};
+pub use self::completions::Completions;
+use self::device::{Device, FileDevice};
 use self::file::TierFile;
+pub(crate) use self::part::PartRecord;
+pub use self::part::{Overflow, PartError, PartReads, Waiting};
 pub use self::reads::{Read, Reads, Unreadable, Window};
 pub use self::spiller::Spill;
 pub(crate) use self::spiller::Spiller;
@@ -41,10 +48,14 @@ use crate::Kind;
 
 /// Spilling waits while this many bytes are not on the disk yet.
 const UNWRITTEN_MAX: u64 = 8 << 20;
+/// With more memory in reads, clients wait before they start any read.
+pub const READ_MEMORY_MAX: u64 = 64 << 20;
 /// Space that is left to other files on the volume.
 const VOLUME_MARGIN: u64 = 32 << 20;
 /// Dead bytes that are never worth reclaiming.
 const GARBAGE_MIN: u64 = 4 << 20;
+/// A larger record would keep the command thread busy for too long on its way out and back.
+const RECORD_MAX: usize = 32 << 20;
 /// Damaged records that are remembered.
 const DAMAGED_MAX: usize = 256;
 
@@ -90,8 +101,9 @@ impl Operations {
 
 #[derive(Debug, Default)]
 pub struct Counters {
-    /// Cold values, and the bytes of their records.
+    /// Cold values, parts of values, and the bytes of their records.
     pub values: Counter,
+    pub parts: Counter,
     pub live: Counter,
     /// The cold values that have an ETag.
     pub tagged: Counter,
@@ -115,6 +127,16 @@ pub struct Counters {
     pub damaged: Counter,
 }
 
+/// The limit on the size of a tier's file.
+#[derive(Debug, Clone, Copy)]
+pub enum Size {
+    Bytes(u64),
+    /// Half of the free space, to which the bytes of the node's data files on the same volume are added.
+    Default {
+        own_files: u64,
+    },
+}
+
 /// One node's tier.
 pub struct Tier {
     file: TierFile,
@@ -126,6 +148,9 @@ pub struct Tier {
     open: Mutex<Option<Arc<Block>>>,
     damaged: Mutex<HashMap<RecordId, Cold>>,
     driver: OnceLock<Box<dyn Driver>>,
+    /// The most bytes of parts that one request may load.
+    load_max: AtomicU64,
+    pub completions: Completions,
     pub counters: Counters,
 }
 
@@ -134,22 +159,24 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Tier {
-    /// Creates an empty tier of at most `size` bytes in `dir`. With 0 it takes half of the free space.
+    /// Creates an empty tier in `dir`.
     ///
     /// # Errors
     /// Another process uses the directory, or the file cannot be created.
-    pub fn create(dir: &Path, size: u64) -> io::Result<Arc<Tier>> {
-        let file = TierFile::create(dir)?;
+    pub fn create(dir: &Path, size: Size) -> io::Result<Arc<Tier>> {
+        let device = FileDevice::create(dir)?;
         let size = match size {
-            0 => {
-                file.reachable_size()
-                    .ok_or_else(|| io::Error::other("the volume reports no size; set tier-size"))?
-                    / 2
-            }
-            size => size,
+            Size::Bytes(size) => size,
+            Size::Default { own_files } => device.default_size(own_files)?,
         };
+        Tier::on_device(Box::new(device), size)
+    }
+
+    fn on_device(device: Box<dyn Device>, size: u64) -> io::Result<Arc<Tier>> {
         let tier = Tier {
-            file,
+            file: TierFile::new(device),
+            load_max: u64::MAX.into(),
+            completions: Completions::default(),
             size_max: size,
             size: size.into(),
             open: Mutex::default(),
@@ -167,12 +194,34 @@ impl Tier {
 
     /// Opens the file for a reading thread. Windows performs one operation per handle at a time.
     pub fn open_file(&self) -> io::Result<File> {
-        self.file.reopen()
+        self.file.device.reopen()
     }
 
     /// Whether the file bypasses the page cache.
     pub fn is_direct(&self) -> bool {
-        self.file.is_direct
+        self.file.device.is_direct()
+    }
+
+    /// Whether any value or part is in the tier.
+    #[inline]
+    pub fn is_used(&self) -> bool {
+        self.counters.live.get() > 0
+    }
+
+    /// Whether a client should wait before it reads. Finished reads alone are no reason, because a stalled snapshot or
+    /// client may hold them for long.
+    pub fn has_too_many_reads(&self) -> bool {
+        self.counters.staged.get() > READ_MEMORY_MAX && self.counters.reads.are_pending()
+    }
+
+    /// Sets how many bytes of parts one request may load.
+    pub fn limit_loads(&self, bytes: u64) {
+        self.load_max.store(bytes, Relaxed);
+    }
+
+    /// Returns the size of the largest record.
+    pub(crate) fn record_max(&self) -> usize {
+        RECORD_MAX.min(self.size_max as usize / 16)
     }
 
     /// Returns how many live bytes fit. The rest of the file is for dead records, so that cleaning stays cheap.
@@ -228,11 +277,11 @@ impl Tier {
         Ok(())
     }
 
-    fn append(self: &Arc<Self>, record: &[u8], kind: Kind, has_etag: bool) -> Cold {
+    fn append(self: &Arc<Self>, record: &[u8], kind: Kind, contents: Contents) -> Cold {
         let mut open = lock(&self.open);
         self.submit(open.take_if(|block| block.ends_before(record.len())));
         let block = open.get_or_insert_with(|| Arc::new(Block::new(self.clone())));
-        Cold::append(block, record, kind, has_etag)
+        Cold::append(block, record, kind, contents)
     }
 
     /// Writes the open block, however little it holds.
@@ -279,4 +328,4 @@ impl fmt::Debug for Tier {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

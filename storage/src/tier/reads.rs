@@ -4,9 +4,12 @@ use std::fs::File;
 use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
-use std::task::{Poll, Waker};
+use std::task::{Context, Poll, Wake, Waker};
+use std::thread::{self, Thread};
+use std::time::{Duration, Instant};
 use std::{fmt, io};
 
+use almandine_platform::fs::read_exact_at;
 use foldhash::HashMap;
 
 use super::buffer::{Buffer, PAGE};
@@ -17,6 +20,12 @@ use crate::Value;
 /// A record cannot be read, or is damaged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unreadable(String);
+
+impl Unreadable {
+    pub(crate) fn new(reason: &str) -> Unreadable {
+        Unreadable(reason.to_owned())
+    }
+}
 
 impl fmt::Display for Unreadable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -79,7 +88,21 @@ impl Read {
 
     /// Reads with blocking calls, and finishes.
     pub fn perform(&self, file: &File) {
-        self.finish(self.cold.block.read(file, self.pages()));
+        self.finish(
+            self.cold
+                .block
+                .read(self.pages(), |buffer, at| read_exact_at(file, buffer, at)),
+        );
+    }
+
+    /// Like [`Read::perform`], with the tier's own handle.
+    pub(super) fn perform_on_device(&self) {
+        let device = &self.cold.tier().file.device;
+        self.finish(
+            self.cold
+                .block
+                .read(self.pages(), |buffer, at| device.read_at(buffer, at)),
+        );
     }
 
     /// Verifies the pages that were read, and wakes the requester after the last of its reads.
@@ -103,6 +126,9 @@ impl Read {
         {
             waker.wake();
         }
+        if cold.is_block() {
+            cold.tier().completions.notify();
+        }
     }
 
     fn bytes(&self) -> Option<Result<&[u8], Unreadable>> {
@@ -116,7 +142,7 @@ impl Read {
     fn value(&self) -> Result<Value, Unreadable> {
         let Some(bytes) = self.bytes() else {
             self.cold.tier().counters.blocking_reads.add(1);
-            self.perform(&self.cold.tier().file.handle);
+            self.perform_on_device();
             return self.value();
         };
         record::decode(bytes?).ok_or_else(|| Unreadable("invalid encoding".to_owned()))
@@ -172,7 +198,7 @@ impl Reads {
         }
         match tier.driver.get() {
             Some(driver) if !new.is_empty() => driver.read(new),
-            _ => new.iter().for_each(|read| read.perform(&tier.file.handle)),
+            _ => new.iter().for_each(|read| read.perform_on_device()),
         }
     }
 
@@ -206,6 +232,32 @@ impl Reads {
                 _ => Poll::Pending,
             }
         })
+    }
+
+    /// Blocks until all reads have finished. Returns `false` after the timeout.
+    pub fn wait(&self, timeout: Duration) -> bool {
+        struct Unpark(Thread);
+
+        impl Wake for Unpark {
+            fn wake(self: Arc<Self>) {
+                self.0.unpark();
+            }
+        }
+
+        let started = Instant::now();
+        let waker = Waker::from(Arc::new(Unpark(thread::current())));
+        let mut done = std::pin::pin!(self.done());
+        while done
+            .as_mut()
+            .poll(&mut Context::from_waker(&waker))
+            .is_pending()
+        {
+            let Some(left) = timeout.checked_sub(started.elapsed()) else {
+                return false;
+            };
+            thread::park_timeout(left);
+        }
+        true
     }
 
     pub(super) fn bytes(&self, cold: &Cold) -> Option<Result<&[u8], Unreadable>> {

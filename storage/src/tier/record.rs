@@ -16,8 +16,19 @@ const PACKED: u8 = 1;
 /// `raw`, `quicklist`, `hashtable` or `skiplist`.
 const EXPANDED: u8 = 2;
 
-pub(super) fn encode(entry: &Entry, out: &mut Vec<u8>) {
-    let value = entry.value();
+/// The length and the empty key with which the record of a part starts.
+pub(super) const PART_HEADER: usize = 8;
+
+pub(super) fn encode_part(write_body: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
+    let mut record = vec![0; PART_HEADER];
+    write_body(&mut record);
+    let length = record.len() as u32;
+    record[..4].copy_from_slice(&length.to_le_bytes());
+    record
+}
+
+/// Encodes an entry whose `value` is in memory.
+pub(super) fn encode(entry: &Entry, value: ValueRef<'_>, out: &mut Vec<u8>) {
     let encoding = match (entry.string_encoding(), value.encoding()) {
         (Some(StringEncoding::Embstr), _) | (_, Some("listpack")) => PACKED,
         (Some(StringEncoding::Raw), _) | (_, Some("quicklist" | "hashtable" | "skiplist")) => {

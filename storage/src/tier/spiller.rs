@@ -4,14 +4,15 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
+use super::cold::Contents;
 use super::{Tier, record};
 use crate::entry::Entry;
-use crate::{Databases, Db, Kind, Rng, Value, ValueRef};
+use crate::node_deque::Ends;
+use crate::{Access, Databases, Db, Kind, Rng, Value, ValueRef};
 
 /// A smaller value would free too little memory.
 const VALUE_MIN: usize = 128;
-/// Larger values would keep the command thread busy for too long on their way out and back.
-const STRING_MAX: usize = 32 << 20;
+/// Larger collections would keep the command thread busy for too long on their way out and back.
 const COLLECTION_MAX: usize = 8 << 20;
 /// Elements that are measured to estimate the size of a value.
 const SIZE_SAMPLES: usize = 4;
@@ -41,6 +42,16 @@ struct Candidate {
     idleness: u64,
     db: usize,
     key: Vec<u8>,
+    portion: Portion,
+}
+
+/// What can move of a value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Portion {
+    All,
+    Parts(Ends),
+    /// The ends of a list or stream that is in use. They would soon be read and written again, so they go last.
+    BusyEnds,
 }
 
 #[derive(Debug, Default)]
@@ -58,12 +69,33 @@ pub(crate) struct Spiller {
 }
 
 impl Entry {
-    /// Whether the value may be spilled if it has at least `min` bytes.
+    fn movable_portion(&self, access: Access, tier: &Tier) -> Option<Portion> {
+        let Some(parted) = self
+            .value()?
+            .parted()
+            .filter(|parted| parted.is_long(Ends::Stay))
+        else {
+            return self.can_move(VALUE_MIN, tier).then_some(Portion::All);
+        };
+        let ends = if access.is_recent(self.access()) {
+            Ends::Stay
+        } else {
+            Ends::Move
+        };
+        if parted.can_spill(ends) {
+            return Some(Portion::Parts(ends));
+        }
+        parted.can_spill(Ends::Move).then_some(Portion::BusyEnds)
+    }
+
+    /// Whether the value may be spilled as one record if it has at least `min` bytes.
     #[inline]
     fn can_move(&self, min: usize, tier: &Tier) -> bool {
-        let value = self.value();
+        let Some(value) = self.value() else {
+            return false;
+        };
         let is_movable = match value {
-            ValueRef::Cold(_) => false,
+            _ if value.has_parts() => false,
             // A record would lose the graph of the one and the scan cursors of the other.
             ValueRef::VectorSet(_) | ValueRef::PathHash(_) => false,
             // Elements must expire without a read.
@@ -77,28 +109,30 @@ impl Entry {
                 .as_string()
                 .map_or_else(|| value.memory(SIZE_SAMPLES), |it| it.len());
             let max = if value.kind() == Kind::String {
-                STRING_MAX
+                usize::MAX
             } else {
                 COLLECTION_MAX
             };
-            size >= min && size + self.key().len() <= max.min(tier.size_max as usize / 16)
+            size >= min && size + self.key().len() <= max.min(tier.record_max())
         }
     }
 
     /// Returns the bytes of the record.
-    fn spill(&mut self, tier: &Arc<Tier>, scratch: &mut Vec<u8>) -> usize {
-        record::encode(self, scratch);
-        let cold = tier.append(
-            scratch,
-            self.kind(),
-            matches!(self.value(), ValueRef::Tagged(_)),
-        );
+    fn spill(&mut self, tier: &Arc<Tier>, scratch: &mut Vec<u8>) -> Option<usize> {
+        let value = self.value()?;
+        record::encode(self, value, scratch);
+        let contents = if matches!(value, ValueRef::Tagged(_)) {
+            Contents::Tagged
+        } else {
+            Contents::Value
+        };
+        let cold = tier.append(scratch, self.kind(), contents);
         let size = cold.size();
         self.replace_value(Value::Cold(cold));
         tier.counters.spills.add(1);
         scratch.clear();
         scratch.shrink_to(SCRATCH_MAX);
-        size
+        Some(size)
     }
 }
 
@@ -111,28 +145,65 @@ impl Spiller {
             if obstacle == Spill::Busy {
                 dbs.clean(tier);
             }
-            return obstacle;
-        }
-        let is_exhausted = self.chosen.is_empty() && self.search(dbs, tier);
-        while let Some(Candidate { idleness, db, key }) = self.chosen.pop() {
-            let entry = dbs[db].spillable_entry(&key, idleness);
-            let Some(entry) = entry.filter(|it| it.can_move(VALUE_MIN, tier)) else {
-                continue;
+            // A snapshot of a long queue keeps the consumed parts alive. That space returns without evicting any key.
+            let retained: usize = dbs.iter().map(Db::retained_parts).sum();
+            return if retained as u64 > tier.capacity() / 4 {
+                Spill::Busy
+            } else {
+                obstacle
             };
-            let size = entry.spill(tier, &mut self.scratch);
-            self.debt = self.debt.saturating_sub(size);
-            self.since_cleaning += size;
-            if self.since_cleaning >= CLEAN_INTERVAL {
-                self.since_cleaning = 0;
-                dbs.clean(tier);
+        }
+        // A frozen copy shares its nodes with the original, so their memory is freed only when both have spilled them.
+        let retained = (0..dbs.count()).find_map(|db| {
+            dbs[db].snapshot_db_index()?;
+            dbs[db].spill_retained(tier)
+        });
+        let is_exhausted = self.chosen.is_empty() && self.search(dbs, tier);
+        let Some(size) = self.spill_chosen(dbs, tier).or(retained) else {
+            return if is_exhausted {
+                Spill::Exhausted
+            } else {
+                Spill::Searching
+            };
+        };
+        self.debt = self.debt.saturating_sub(size);
+        self.since_cleaning += size;
+        if self.since_cleaning >= CLEAN_INTERVAL {
+            self.since_cleaning = 0;
+            dbs.clean(tier);
+        }
+        Spill::Moved
+    }
+
+    /// Returns the bytes that have moved.
+    fn spill_chosen(&mut self, dbs: &mut Databases, tier: &Arc<Tier>) -> Option<usize> {
+        while let Some(candidate) = self.chosen.pop() {
+            let db = &mut dbs[candidate.db];
+            let mut spill_part = |ends| {
+                db.parted_mut(&candidate.key)
+                    .filter(|parted| parted.is_long(ends))?
+                    .spill(ends, tier)
+            };
+            let moved = match candidate.portion {
+                Portion::Parts(ends) => spill_part(ends),
+                Portion::BusyEnds => spill_part(Ends::Move),
+                Portion::All => db
+                    .spillable_entry(&candidate.key, candidate.idleness)
+                    .filter(|entry| entry.can_move(VALUE_MIN, tier))
+                    .and_then(|entry| entry.spill(tier, &mut self.scratch)),
+            };
+            if moved.is_some() {
+                // A long value keeps its turn, because finding it again could take an entire sweep. It may come into use.
+                if let Portion::Parts(_) = candidate.portion {
+                    self.chosen.push(Candidate {
+                        portion: Portion::Parts(Ends::Stay),
+                        ..candidate
+                    });
+                }
+                return moved;
             }
-            return Spill::Moved;
         }
-        if is_exhausted {
-            Spill::Exhausted
-        } else {
-            Spill::Searching
-        }
+        None
     }
 
     /// Fills `chosen`. Returns whether several sweeps have gained next to nothing, and this search nothing.
@@ -157,11 +228,12 @@ impl Spiller {
                 })
                 .unwrap_or(0);
             visits += 1;
-            self.cursors[db] = dbs[db].sweep(self.cursors[db], &mut |entry, idleness| {
+            self.cursors[db] = dbs[db].sweep(self.cursors[db], &mut |entry, access| {
                 visits += 1;
-                if entry.can_move(VALUE_MIN, tier) {
+                if let Some(portion) = entry.movable_portion(access, tier) {
                     self.chosen.push(Candidate {
-                        idleness,
+                        portion,
+                        idleness: access.idleness(entry.access()),
                         db,
                         key: entry.key().to_vec(),
                     });
@@ -169,6 +241,10 @@ impl Spiller {
             });
         }
         self.debt = debt_max.min(self.debt + visits);
+        let is_preferred = |candidate: &Candidate| candidate.portion != Portion::BusyEnds;
+        if self.chosen.iter().any(is_preferred) {
+            self.chosen.retain(is_preferred);
+        }
         self.chosen.sort_by_key(|it| Reverse(it.idleness));
         self.chosen.truncate(self.chosen.len().div_ceil(4));
         self.horizon = self.chosen.last().map_or(self.horizon, |it| it.idleness);
@@ -200,10 +276,17 @@ impl Databases {
 impl Db {
     /// Spills a value however small or hot it is, if it can move.
     pub fn force_spill(&mut self, key: &[u8], tier: &Arc<Tier>) {
-        if tier.obstacle() != Some(Spill::Full)
-            && let Some(entry) = self
-                .spillable_entry(key, 0)
-                .filter(|it| it.can_move(0, tier))
+        if tier.obstacle() == Some(Spill::Full) {
+            return;
+        }
+        if let Some(parted) = self
+            .parted_mut(key)
+            .filter(|parted| parted.is_long(Ends::Forced))
+        {
+            while parted.spill(Ends::Forced, tier).is_some() {}
+        } else if let Some(entry) = self
+            .spillable_entry(key, 0)
+            .filter(|it| it.can_move(0, tier))
         {
             entry.spill(tier, &mut Vec::new());
         }
@@ -214,7 +297,12 @@ impl Db {
         let (mut cursor, mut keys) = (0, Vec::new());
         loop {
             cursor = self.sweep(cursor, &mut |entry, _| {
-                keys.extend(entry.can_move(0, tier).then(|| entry.key().to_vec()))
+                let parted = entry.value().and_then(ValueRef::parted);
+                if parted.is_some_and(|parted| parted.can_spill(Ends::Forced))
+                    || entry.can_move(0, tier)
+                {
+                    keys.push(entry.key().to_vec());
+                }
             });
             keys.drain(..).for_each(|key| self.force_spill(&key, tier));
             if cursor == 0 {

@@ -11,6 +11,7 @@ use super::rows::Rows;
 use super::search::{GraphSearch, Neighbour, accept_all};
 use super::vectors::{VectorRef, Vectors};
 use crate::Rng;
+use crate::compaction::Compactor;
 
 /// The highest level that a node can have.
 pub(super) const LEVEL_MAX: usize = 16;
@@ -359,5 +360,15 @@ impl Graph {
         let start = self.descend(vectors, from, 0);
         let found = self.search(vectors, from, start, 0, self.links);
         self.force_link(index, &found, 0);
+    }
+}
+
+impl Graph {
+    pub(super) fn compact_row(&mut self, row: u32, compactor: &mut Compactor) {
+        for node in self.nodes.compact_row(row, compactor) {
+            compactor.vec(&mut node.base);
+            compactor.vec(&mut node.upper);
+            node.upper.iter_mut().for_each(|links| compactor.vec(links));
+        }
     }
 }

@@ -5,6 +5,7 @@ use super::rows::Rows;
 use super::search::Neighbour;
 use super::vectors::Vectors;
 use crate::Rng;
+use crate::compaction::Compactor;
 
 /// How a distance is measured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -135,5 +136,15 @@ impl VectorIndex {
                 (accepts(position), 0)
             })
             .then(|| pairs(search.finish()))
+    }
+}
+
+impl VectorIndex {
+    /// Moves a vector and its links off sparse pages.
+    pub fn compact_row(&mut self, row: u32, compactor: &mut Compactor) {
+        self.vectors.compact_row(row, compactor);
+        if let Some((graph, _)) = &mut self.graph {
+            graph.compact_row(row, compactor);
+        }
     }
 }

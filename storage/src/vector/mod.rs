@@ -25,6 +25,7 @@ use std::ops::RangeInclusive;
 use self::graph::Graph;
 use self::search::{GraphSearch, LinearScan};
 use self::vectors::Vectors;
+use crate::compaction::{Compact, CompactInSteps, Compactor, Cursor};
 use crate::tree::Tree;
 use crate::{Member, Rng};
 
@@ -447,5 +448,27 @@ impl VectorSet {
         let sampled = sampled.sum::<usize>() as u128;
         let all = sampled * u128::from(len) / u128::from(sample_count.max(1));
         fixed + inner.graph.memory() + usize::try_from(all).unwrap_or(usize::MAX)
+    }
+}
+
+impl CompactInSteps for VectorSet {
+    fn compact_step(&mut self, at: &mut Cursor, compactor: &mut Compactor) -> bool {
+        compactor.boxed(&mut self.0);
+        let inner = &mut *self.0;
+        if at.stage > 0 {
+            return inner.sorted.compact_step(at, compactor);
+        }
+        let Some(row) = at.next_index(inner.elements.len()) else {
+            return at.advance_if(true);
+        };
+        for element in inner.elements.compact_row(row, compactor) {
+            element.name.compact(compactor);
+            if let Some(attributes) = &mut element.attributes {
+                attributes.compact(compactor);
+            }
+        }
+        inner.vectors.compact_row(row, compactor);
+        inner.graph.compact_row(row, compactor);
+        false
     }
 }

@@ -1,5 +1,7 @@
 //! Chunked storage for fixed-width rows. Growth copies at most one chunk.
 
+use crate::compaction::Compactor;
+
 /// Chunk size in bytes, unless a single row is larger.
 const CHUNK: usize = 256 << 10;
 
@@ -95,5 +97,21 @@ impl<T> Rows<T> {
     pub(super) fn memory(&self) -> usize {
         let items: usize = self.chunks.iter().map(Vec::capacity).sum();
         items * size_of::<T>() + self.chunks.capacity() * size_of::<Vec<T>>()
+    }
+}
+
+impl<T> Rows<T> {
+    /// Moves the chunk that starts with this row, and returns the row. It is empty if it does not exist.
+    pub fn compact_row(&mut self, row: u32, compactor: &mut Compactor) -> &mut [T] {
+        if row >= self.len {
+            return &mut [];
+        }
+        if row == 0 {
+            compactor.vec(&mut self.chunks);
+        }
+        if let (chunk, 0) = self.locate(row) {
+            compactor.vec(&mut self.chunks[chunk]);
+        }
+        self.get_mut(row)
     }
 }

@@ -5,6 +5,7 @@ use super::kernels;
 use super::rows::Rows;
 use super::search::Neighbour;
 use super::{Quantization, Shape};
+use crate::compaction::Compactor;
 
 /// The largest number that a component is quantised to.
 const BYTE_MAX: f32 = 127.0;
@@ -215,5 +216,22 @@ fn l2_norm(vector: &[f32]) -> f32 {
     {
         0.0 => 1.0,
         squares => squares.sqrt(),
+    }
+}
+
+impl Vectors {
+    pub(super) fn compact_row(&mut self, row: u32, compactor: &mut Compactor) {
+        match self {
+            Vectors::Floats(rows, _) => {
+                rows.compact_row(row, compactor);
+            }
+            Vectors::Bytes(rows, ranges) => {
+                rows.compact_row(row, compactor);
+                ranges.compact_row(row, compactor);
+            }
+            Vectors::Bits(rows, _) => {
+                rows.compact_row(row, compactor);
+            }
+        }
     }
 }

@@ -7,6 +7,7 @@ use std::ops::Range;
 
 use super::Zset;
 use super::hidden::Hidden;
+use crate::compaction::{CompactInSteps, Compactor, Cursor};
 use crate::{Hash, Rng, StrRef, Thresholds};
 
 /// A sorted set and the TTLs of its members.
@@ -155,5 +156,15 @@ impl Zset {
             Zset::Expiring(it) => Some(&mut it.ttls),
             _ => None,
         }
+    }
+}
+
+impl CompactInSteps for Expiring {
+    fn compact_step(&mut self, at: &mut Cursor, compactor: &mut Compactor) -> bool {
+        if at.stage > 0 {
+            return self.ttls.compact_step(at, compactor);
+        }
+        let is_done = self.members.compact_step(at.inner(), compactor);
+        at.advance_if(is_done)
     }
 }

@@ -13,6 +13,7 @@ mod score_filter;
 use std::cmp::Ordering;
 use std::ops::Range;
 
+use crate::compaction::{Compact, CompactInSteps, Compactor, Cursor};
 use crate::listpack::{Listpack, Offset};
 use crate::pair::{Pair, PairRef};
 use crate::table::Table;
@@ -525,5 +526,49 @@ fn format_score(score: f64) -> Vec<u8> {
     text.into_bytes()
 }
 
+impl CompactInSteps for Zset {
+    fn compact_step(&mut self, at: &mut Cursor, compactor: &mut Compactor) -> bool {
+        match self {
+            Zset::Packed(pack) => {
+                pack.compact(compactor);
+                true
+            }
+            Zset::Indexed(index) => {
+                compactor.boxed(index);
+                index.compact_step(at, compactor)
+            }
+            Zset::Expiring(expiring) => {
+                compactor.boxed(expiring);
+                expiring.compact_step(at, compactor)
+            }
+        }
+    }
+}
+
+impl CompactInSteps for Indexed {
+    fn compact_step(&mut self, at: &mut Cursor, compactor: &mut Compactor) -> bool {
+        let Indexed { scores, order } = self;
+        if at.stage > 0 {
+            return order.compact_step(at, compactor);
+        }
+        at.position = scores.compact_bucket(at.position, compactor, &mut |pair, compactor| {
+            if compactor.should_move(pair.value()) {
+                // The tree points to the pair, so the old one must outlive its item.
+                let old = std::mem::replace(pair, pair.clone());
+                let score = score_of(pair);
+                let is_before = |other: &Item| other.compare(score, old.key()).is_lt();
+                order.remove(is_before);
+                order.insert(
+                    Item {
+                        score,
+                        member: pair.handle(),
+                    },
+                    is_before,
+                );
+            }
+        });
+        at.advance_if(at.position == 0)
+    }
+}
 #[cfg(test)]
 mod tests;

@@ -112,7 +112,6 @@ pub(super) fn restore(payload: &[u8]) -> Value {
 
 pub(super) fn content_of(value: &Value) -> Content {
     match value.as_value_ref() {
-        ValueRef::Cold(_) => unreachable!("there is no tier"),
         ValueRef::Tagged(it) => Content::String(it.text().to_vec()),
         ValueRef::String(text) => Content::String(text.to_vec()),
         ValueRef::List(list) => Content::List(list.iter().map(StrRef::to_vec).collect()),

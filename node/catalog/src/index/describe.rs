@@ -22,6 +22,7 @@ impl<H: Handlers> Command<H> {
             complexity: self.complexity,
             args: self.args,
             traits: self.traits,
+            value_use: self.value_use,
             secrets: self.secrets,
             tips: self.tips,
             deprecated: self.deprecated,

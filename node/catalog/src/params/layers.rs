@@ -578,11 +578,14 @@ mod tests {
     fn finish_rejects_conflicts_and_collects_warnings() {
         let error = from_text("port 0").unwrap().finish().unwrap_err();
         assert!(error.to_string().contains("nothing to listen on"));
-        let (params, warnings) = from_text("activedefrag yes").unwrap().finish().unwrap();
-        assert!(params.activedefrag && Path::new(&params.dir).is_absolute());
+        let (params, warnings) = from_text("active-defrag-cycle-min 5")
+            .unwrap()
+            .finish()
+            .unwrap();
+        assert!(params.active_defrag_cycle_min == 5 && Path::new(&params.dir).is_absolute());
         assert_eq!(
             warnings,
-            ["'activedefrag' has no effect: active defragmentation is not implemented"]
+            ["'active-defrag-cycle-min' has no effect: memory compaction paces itself"]
         );
     }
 }

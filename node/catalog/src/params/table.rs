@@ -30,7 +30,7 @@ const I64: i64 = i64::MAX;
 
 const CLUSTER: Support = Inert("Almandine's Raft-based cluster does not implement this setting");
 const LAZYFREE: Support = Inert("only UNLINK, flushes and eviction free values in the background");
-const ALLOCATOR: Support = Inert("active defragmentation is not implemented");
+const ALLOCATOR: Support = Inert("memory compaction paces itself");
 const TITLE: Support = Inert("the process title is never changed");
 const NO_CPU_LIST: Support = Inert("threads are not pinned to CPUs; use taskset");
 const NO_RDMA: Support = Inert("RDMA is not supported");
@@ -137,7 +137,7 @@ parameters! {
         maxmemory ~ "memory": u64 = "0", Int::memory(), Live, Works, "Memory limit in bytes, above which `maxmemory-policy` applies. 0 means no limit.";
         maxmemory_policy: Policy = "noeviction", OneOf::ANY, Live, Works, "Eviction policy when `maxmemory` is reached. `volatile-*` policies evict only keys with a TTL; `noeviction` rejects writes that need memory.";
         tier_dir: String = "", Text::ANY, Startup, Works, "Directory on a local SSD to which the coldest values move above `maxmemory`. A relative path starts at `dir`. If empty, all values stay in memory.";
-        tier_size: u64 = "0", Int::memory(), Startup, Works, "Maximum size in bytes of the file in `tier-dir`, of which values can fill two thirds. At least 64mb; 0 means half of the volume's free space at startup.";
+        tier_size: u64 = "0", Int::memory(), Startup, Works, "Maximum size in bytes of the file in `tier-dir`, of which values can fill two thirds. At least 64mb; 0 means half of the space that is free at startup or taken by the node's data files.";
         tier_spill_all: bool = "no", YesNo, Live, Works, "For tests: after each command, write every value that can move to the tier, whatever its size.";
         search_timeout: u64 = "10000", Int::new(0, 86_400_000), Live, Works, "Milliseconds after which a search query without TIMEOUT fails. 0 means no limit.";
         search_query_memory: u64 = "536870912", Int::memory(), Live, Works, "Limit on the results that running search queries and open cursors hold together, in addition to `maxmemory`. Above 32mb, at most a quarter of `maxmemory` is used.";
@@ -154,7 +154,7 @@ parameters! {
         lazyfree_lazy_user_del: bool = "yes", YesNo, Live, LAZYFREE, "Make DEL free values on a background thread.";
         lazyfree_lazy_user_flush: bool = "yes", YesNo, Live, Works, "Make FLUSHALL and FLUSHDB default to ASYNC.";
         activerehashing: bool = "yes", YesNo, Live, Inert("hash tables grow one bucket at a time"), "Rehash tables incrementally while the server is idle.";
-        activedefrag: bool = "no", YesNo, Live, ALLOCATOR, "Enable active memory defragmentation.";
+        activedefrag: bool = "yes", YesNo, Live, Works, "Compact memory in the background, so that the resident size follows the data.";
         active_defrag_ignore_bytes: u64 = "104857600", Int::memory_from(1), Live, ALLOCATOR, "Minimum fragmentation, in bytes, at which active defragmentation starts.";
         active_defrag_threshold_lower: u32 = "10", Int::new(0, 1000), Live, ALLOCATOR, "Minimum fragmentation, in percent, at which active defragmentation starts.";
         active_defrag_threshold_upper: u32 = "100", Int::new(0, 1000), Live, ALLOCATOR, "Fragmentation, in percent, at which active defragmentation uses maximum effort.";

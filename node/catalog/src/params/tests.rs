@@ -234,9 +234,9 @@ fn rejects_unsupported_and_reports_inert_parameters() {
     assert!(params.resolve().is_ok());
     let mut params = Params::default();
     assert_eq!(params.without_effect().count(), 0);
-    params.set("activedefrag", &[b"yes"]).unwrap();
+    params.set("active-defrag-cycle-min", &[b"5"]).unwrap();
     let named: Vec<_> = params.without_effect().map(|(name, _)| name).collect();
-    assert_eq!(named, ["activedefrag"]);
+    assert_eq!(named, ["active-defrag-cycle-min"]);
 }
 
 #[test]

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use almandine_catalog::{CommandId, OwnedRequest};
 use almandine_protocol::Version;
 use almandine_storage::SharedBytes;
-use almandine_storage::tier::Reads;
+use almandine_storage::tier::{PartReads, Reads};
 
 use crate::acl::{Accounts, Login};
 use crate::clients::Client;
@@ -44,6 +44,8 @@ pub struct Session {
     pub has_published: bool,
     /// The cold values of the next requests.
     pub cold_reads: Reads,
+    /// The same for the parts of lists and streams.
+    pub parts: PartReads,
     /// How often the next request has waited for them.
     pub fetches: u8,
     /// ASKING: the next command may access a slot that is being imported.
@@ -140,6 +142,7 @@ impl Session {
             has_seen_primary: false,
             has_published: false,
             cold_reads: Reads::default(),
+            parts: PartReads::default(),
             fetches: 0,
             is_asking: false,
             tracking: TrackingMode::Off,

@@ -3,6 +3,7 @@
 use almandine_catalog::params::Params;
 use almandine_catalog::{Args, CommandError};
 use almandine_protocol::Reply;
+use almandine_storage::tier::PartReads;
 use almandine_storage::{Databases, Db, Rng, Thresholds};
 
 use crate::clients::session::{LargeRequest, Session, SplicedValues};
@@ -44,6 +45,8 @@ pub struct Call<'a> {
     pub reply: Reply<'a>,
     /// Large values that the reply references instead of copying.
     pub spliced: &'a mut SplicedValues,
+    /// A handler loads the parts of a list or stream that it needs before it changes anything.
+    pub parts: &'a mut PartReads,
     /// The selected database.
     pub keys: &'a mut Db,
     /// Its index, for `changes`.
@@ -137,6 +140,7 @@ impl NodeCall<'_> {
             large_request: self.session.large_request.as_ref(),
             reply: self.reply.reborrow(self.reply.version()),
             spliced: &mut self.session.spliced,
+            parts: &mut self.session.parts,
             keys: &mut self.dbs[self.db],
             db: self.db,
             changes: self.changes,

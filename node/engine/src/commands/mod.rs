@@ -17,7 +17,7 @@
 //! The types that describe a table entry are defined in `almandine_catalog`.
 
 use almandine_catalog::CommandError;
-use almandine_storage::tier::Unreadable;
+use almandine_storage::tier::{PartError, Unreadable};
 
 pub mod acl;
 pub mod call;
@@ -88,8 +88,5 @@ impl almandine_catalog::Handlers for DataPort {
 
 /// The reply to a request that needs a damaged value.
 pub(crate) fn unreadable(error: Unreadable) -> CommandError {
-    CommandError::text(format!("IOERR {error}"))
+    PartError::from(error).into()
 }
-
-/// The failure of a command with `Traits::DECLINES_COLD`. The request then waits for the tier instead.
-pub(crate) const COLD: CommandError = CommandError::new("COLD the value has not been read");

@@ -1,6 +1,8 @@
 //! Transactions: MULTI, EXEC, DISCARD, WATCH and UNWATCH.
 
-use almandine_catalog::{Acl, CommandError, Flags, Group, KeyFlags, KeySpec, Traits, conditions};
+use almandine_catalog::{
+    Acl, CommandError, Flags, Group, KeyFlags, KeySpec, Traits, ValueUse, conditions,
+};
 
 use super::{Command, CommandResult, NodeCall, Run};
 use crate::clients::session::Transaction;
@@ -194,7 +196,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Watches keys so that the next transaction aborts if any of them changes.",
         complexity: "O(1) for each key",
         args: "key:key...",
-        traits: Traits::NEVER_QUEUED.union(Traits::IGNORES_VALUES),
+        traits: Traits::NEVER_QUEUED,
+        value_use: ValueUse::Ignores,
         run: Run::Node(watch),
         ..FAMILY
     },

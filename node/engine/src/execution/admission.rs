@@ -5,7 +5,9 @@
 
 use almandine_catalog::{Args, CommandError, CommandId, Flags, Traits, index};
 
-use super::busy_keys::{may_have_busy_keys, must_wait_for_keys};
+use super::busy_keys::{
+    may_have_busy_keys, must_wait_for_expiry, must_wait_for_keys, writes_indexed_key,
+};
 use super::client_eviction::client_memory_limit;
 use super::consistency::{ReadBarrier, check_read_barrier};
 use super::eviction::EvictionProgress;
@@ -121,6 +123,15 @@ restrictions! {
         node: |it| may_have_busy_keys(&it.core),
         check: |it| wait_if(must_wait_for_keys(&mut it.engine.core, it.command, it.args, it.session)),
     }
+    {
+        node: |it| it.expiry.may_delay_requests(&it.core),
+        check: |it| wait_if(must_wait_for_expiry(&mut it.engine.core, it.command, it.args, it.session)),
+    }
+    {
+        node: |it| it.core.registries.search.indexes.queued().should_delay_writes(),
+        check: |it| wait_if(writes_indexed_key(&mut it.engine.core, it.command, it.args, it.session)),
+        rounds: Rounds::Reads,
+    }
     { node: |it| is_relay_full(&it.core), check: await_relay, rounds: Rounds::Reads }
 
     // Only the command thread implements these.
@@ -128,7 +139,7 @@ restrictions! {
     { session: |it| it.tracking != TrackingMode::Off || it.replies != ReplyMode::On || it.large_request.is_some() }
     { session: |it| it.is_asking || it.no_touch || it.shows_multi || it.closing }
     { node: |it| it.core.params.tier_spill_all }
-    { session: |it| !it.cold_reads.is_empty() }
+    { session: |it| !it.cold_reads.is_empty() || it.parts.is_used() }
     // A round cannot stop a batch to send its replies.
     { node: |it| it.core.params.client_output_buffer_limit.normal.hard > 0 }
     { node: |it| client_memory_limit(&it.core.params).is_some(), session: |it| it.no_evict || it.client.is_evicted() }

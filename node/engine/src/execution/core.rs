@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use almandine_catalog::channels::Kind;
 use almandine_catalog::events::Class;
@@ -22,11 +23,12 @@ use super::keyspace::{KeyRequest, replace_reply};
 use super::snapshot::Snapshot;
 use crate::clients::session::{Session, TrackingMode};
 use crate::cluster::ClusterState;
-use crate::commands::{COLD, Command, CommandResult, Memory, NodeCall, Run, Services, table};
+use crate::commands::{Command, CommandResult, Memory, NodeCall, Run, Services, table, unreadable};
 use crate::journal::Origin;
 use crate::node::Node;
 use crate::node::role_state::RoleState;
 use crate::process::moment::now_ms;
+use crate::process::scheduler::{Priority, Scheduler, TimeSlice, Work};
 use crate::registries::pubsub::Subscriptions;
 use crate::registries::wait::Wait;
 use crate::registries::{ClientRegistries, Delivery, KeyChange};
@@ -38,6 +40,7 @@ pub struct Core {
     pub keyspace: Keyspace,
     pub(super) phase: Phase,
     pub(super) snapshot: Option<Snapshot>,
+    scheduler: Scheduler,
     pub(super) writer: JournalWriter,
     pub(super) suspended: Option<Box<SuspendedExecution>>,
 
@@ -81,6 +84,14 @@ pub(super) enum Caller {
     Internal,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Outcome {
+    Succeeded,
+    Failed,
+    /// The command has had no effect, and must run again after a read from the tier. Only a client's own request can.
+    Declined,
+}
+
 impl Core {
     pub(super) fn new(node: Arc<Node>, pubsub: Rc<RefCell<Subscriptions>>, seed: u64) -> Self {
         let params = node.params();
@@ -88,6 +99,7 @@ impl Core {
             keyspace: Keyspace::new(node.empty_databases(seed), &params, seed),
             phase: Phase::Serving,
             snapshot: None,
+            scheduler: Scheduler::default(),
             writer: JournalWriter::default(),
             suspended: None,
             cluster: ClusterState::new(node.cluster.as_ref(), node.mode().is_cluster()),
@@ -139,7 +151,7 @@ impl Core {
         }
     }
 
-    /// Runs an admitted command and returns whether it succeeded. The caller then finishes it.
+    /// Runs an admitted command. The caller then finishes it.
     #[inline(always)]
     pub(super) fn execute(
         &mut self,
@@ -148,12 +160,16 @@ impl Core {
         args: Args<'_>,
         session: &mut Session,
         out: &mut Vec<u8>,
-    ) -> bool {
+    ) -> Outcome {
         // A client's own request has cold keys only if it has waited for them.
         if self.has_tier && (caller != Caller::Client || !session.cold_reads.is_empty()) {
             return self.execute_with_tier(caller, command, args, session, out);
         }
-        self.execute_warm(caller, command, args, session, out)
+        let outcome = self.execute_warm(caller, command, args, session, out);
+        if self.has_tier && session.parts.is_used() {
+            self.release_parts(command, args, session);
+        }
+        outcome
     }
 
     #[inline(always)]
@@ -164,7 +180,7 @@ impl Core {
         args: Args<'_>,
         session: &mut Session,
         out: &mut Vec<u8>,
-    ) -> bool {
+    ) -> Outcome {
         let in_exec = matches!(caller, Caller::Transaction | Caller::Script);
         let result = if let Run::Keyspace(handler) = command.run {
             let request = KeyRequest {
@@ -174,6 +190,7 @@ impl Core {
                 db: session.db,
                 reply: Reply::new(out, session.version),
                 spliced: &mut session.spliced,
+                parts: &mut session.parts,
             };
             let memory = Memory::new(Services::new(&self.node), &self.stats);
             self.keyspace
@@ -183,8 +200,8 @@ impl Core {
             run_node_handler(&mut NodeCall { in_exec, ..call })
         };
         if let Err(error) = &result {
-            if error.code() == COLD.code() {
-                return false;
+            if session.parts.is_declined() {
+                return Outcome::Declined;
             }
             self.stats.failed(command.name, error.code());
         }
@@ -192,7 +209,29 @@ impl Core {
             let call = self.call(command, args, session, out);
             command_feeds::report(&mut NodeCall { in_exec, ..call }, caller);
         }
-        result.is_ok()
+        result.map_or(Outcome::Failed, |()| Outcome::Succeeded)
+    }
+
+    pub fn start_slice(&mut self, work: Work, priority: Priority) -> TimeSlice {
+        self.scheduler.start(work, priority, self.stats.now())
+    }
+
+    /// Whether a slice has used up its time. First updates the indexes for its changes, which can cost more than those.
+    pub(super) fn is_over(&mut self, slice: &TimeSlice) -> bool {
+        if self.has_indexes() {
+            self.record_expired();
+            self.notify_changes();
+        }
+        self.stats.now() >= slice.deadline
+    }
+
+    /// See [`Scheduler::end`].
+    pub fn end_slice(&mut self, slice: &TimeSlice, continues: bool) -> Duration {
+        self.scheduler.end(slice, continues, self.stats.now())
+    }
+
+    pub(super) fn has_indexes(&self) -> bool {
+        !self.registries.search.indexes.is_empty()
     }
 
     /// Passes a command's changes, including lazily expired keys, to the write buffer and the observers.
@@ -249,11 +288,10 @@ impl Core {
     pub(super) fn report_new_dataset(&mut self) {
         let (dbs, clients) = (&self.keyspace.dbs, &self.node.clients);
         self.registries.observe(&KeyChange::Replaced, dbs, clients);
-        let has_indexes = !self.registries.search.indexes.is_empty();
         self.node
             .replication
             .awaits_indexes
-            .store(has_indexes, Ordering::Relaxed);
+            .store(self.has_indexes(), Ordering::Relaxed);
     }
 
     /// Makes tracking clients drop their caches, because the keys may now be written on another node.
@@ -371,5 +409,12 @@ fn run_node_handler(call: &mut NodeCall<'_>) -> CommandResult {
         _ => Err(call.command.wrong_arity()),
     };
     call.dbs.set_writing(false);
+    // A command without declared keys, such as DEBUG OBJECT, thaws values on the spot.
+    let failure = call
+        .params
+        .has_tier()
+        .then(|| call.dbs[call.db].take_unreadable())
+        .flatten();
+    let result = failure.map_or(result, |error| Err(unreadable(error)));
     result.inspect_err(|error| replace_reply(&mut call.reply, start, error))
 }

@@ -15,6 +15,7 @@ use super::blocked_clients::block;
 use super::client_eviction::client_memory_limit;
 use super::command_feeds::finish_compound;
 use super::consistency::waits_for_writes;
+use super::core::Outcome;
 use super::migrate_command::watch_migration;
 use super::prefetch::{likely_hash, likely_key};
 use super::requests::{Progress, Requests, Stop};
@@ -92,7 +93,8 @@ impl Engine {
                 progress.stop,
                 Stop::Fetching | Stop::Paused | Stop::OutputFull
             );
-        if !session.cold_reads.is_empty() && !resumes_soon {
+        if self.core.has_tier && !resumes_soon {
+            session.parts.finish();
             (session.cold_reads, session.fetches) = (Reads::default(), 0);
         }
         let bytes = requests.buffer.len() + out.len() - before;
@@ -231,17 +233,15 @@ impl Engine {
             apply_reply_mode(session, out, start);
             return None;
         }
-        let is_blocked = if self.core.stats.meter.can_join(id, || requests.size(i)) {
-            if let Some(stop) =
-                self.execute_fast_path((id, command, args), requests, i, session, out)
-            {
-                session.is_asking = was_asking;
-                return Some(stop);
-            }
-            false
+        let stop = if self.core.stats.meter.can_join(id, || requests.size(i)) {
+            self.execute_fast_path((id, command, args), requests, i, session, out)
         } else {
             self.execute_slow_path(id, requests, i, session, out)
         };
+        if matches!(stop, Some(Stop::Fetching | Stop::Paused)) {
+            session.is_asking = was_asking;
+            return stop;
+        }
         if self.core.has_tier && self.core.params.tier_spill_all {
             spilling::spill_all(&mut self.core, session.db, command, args);
         }
@@ -249,10 +249,7 @@ impl Engine {
             self.restrictions = Restrictions::of_node(self).for_session(session);
         }
         apply_reply_mode(session, out, start);
-        match is_blocked {
-            true => Some(Stop::Blocked),
-            false => stop_if_closing(&mut self.core, session),
-        }
+        stop.or_else(|| stop_if_closing(&mut self.core, session))
     }
 
     #[cold]
@@ -295,13 +292,13 @@ impl Engine {
         out: &mut Vec<u8>,
     ) -> Option<Stop> {
         let (db, start) = (session.db, out.len());
-        if !self
+        if self
             .core
             .execute(Caller::Client, command, args, session, out)
-            && let Some(stop) = self.fetch_declined(command, requests, i, session)
+            == Outcome::Declined
         {
             out.truncate(start);
-            return Some(stop);
+            return Some(self.fetch_declined(command, requests, i, session));
         }
         debug_assert!(
             self.core.pending_wait.is_none(),
@@ -323,7 +320,7 @@ impl Engine {
         None
     }
 
-    /// Runs a command on the slow path, where it is timed individually. Returns whether the client is now blocked.
+    /// Runs a command on the slow path, where it is timed individually. Returns why the client must wait, if it must.
     #[inline(never)]
     fn execute_slow_path(
         &mut self,
@@ -332,13 +329,19 @@ impl Engine {
         i: usize,
         session: &mut Session,
         out: &mut Vec<u8>,
-    ) -> bool {
+    ) -> Option<Stop> {
         let (args, start, db) = (requests.args(i), out.len(), session.db);
         self.core.timer().close_run(requests, session);
         self.publish_client_state(session);
         self.core.stats.resume_meter();
-        self.core
-            .execute(Caller::Client, table::entry(id), args, session, out);
+        if self
+            .core
+            .execute(Caller::Client, table::entry(id), args, session, out)
+            == Outcome::Declined
+        {
+            out.truncate(start);
+            return Some(self.fetch_declined(table::entry(id), requests, i, session));
+        }
         let mut wait = self.core.pending_wait.take();
         if let Some(compound) = &self.core.compound {
             let is_transaction = matches!(compound, Compound::Transaction(_));
@@ -375,9 +378,8 @@ impl Engine {
             self.blocked_clients()
                 .serve_blocked_after_command(requests, session);
         }
-        let Some(blocked) = blocked else { return false };
-        block(&mut self.core, blocked, session);
-        true
+        block(&mut self.core, blocked?, session);
+        Some(Stop::Blocked)
     }
 }
 

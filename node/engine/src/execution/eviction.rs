@@ -8,8 +8,6 @@
 //! Evicted memory is not always freed immediately: the lazy-free thread may still hold it, and a snapshot retains keys
 //! that it has not saved. Eviction then pauses, and commands that would add to the excess wait for a limited time.
 
-use std::time::Duration;
-
 use almandine_catalog::params::{Params, Policy};
 
 use super::Core;
@@ -17,6 +15,7 @@ use super::client_eviction::client_excess;
 use super::tier::spilling;
 use crate::journal::changes::WriteBuffer;
 use crate::process::memory;
+use crate::process::scheduler::{Priority, Work};
 use crate::stats::latency;
 
 /// Number of unsaved keys to skip during a snapshot before eviction waits for it.
@@ -141,20 +140,15 @@ impl Eviction {
         progress
     }
 
-    /// Evicts for up to about `budget`, until `bytes` more fit below the limit.
-    pub fn evict_for(
-        &mut self,
-        core: &mut Core,
-        budget: Duration,
-        bytes: usize,
-    ) -> EvictionProgress {
+    /// Evicts for one time slice, until `bytes` more fit below the limit.
+    pub fn evict_for(&mut self, core: &mut Core, bytes: usize) -> EvictionProgress {
         if core.has_suspended_script() {
             return EvictionProgress::Waiting;
         }
-        let started = core.stats.now();
-        self.evict(core, bytes, |core| {
-            core.stats.now().saturating_duration_since(started) < budget
-        })
+        let slice = core.start_slice(Work::Eviction, Priority::High);
+        let progress = self.evict(core, bytes, |core| core.stats.now() < slice.deadline);
+        core.end_slice(&slice, progress == EvictionProgress::InProgress);
+        progress
     }
 
     /// Evicts until `bytes` more fit or `should_continue` returns false.
@@ -186,8 +180,9 @@ impl Eviction {
         if core.node.pause.suspends_expiry(core.keyspace.now_ms) {
             return EvictionProgress::Waiting;
         }
-        if core.node.lazyfree.counts().0 > 0 && self.await_memory(core) == EvictionProgress::Waiting
-        {
+        let is_freeing = core.node.lazyfree.counts().0 > 0
+            || core.registries.search.indexes.queued().about_to_be_freed() > 0;
+        if is_freeing && self.await_memory(core) == EvictionProgress::Waiting {
             return EvictionProgress::Waiting;
         }
         let (db, key) = match choose_victim(core) {
@@ -293,7 +288,14 @@ fn tolerates_blessed_excess(core: &Core) -> bool {
 /// saves them next.
 fn choose_victim(core: &mut Core) -> Choice {
     for _ in 0..UNSAVED_SKIPS_MAX {
-        match core.keyspace.next_victim(&core.params) {
+        let mut victim = core.keyspace.next_victim(&core.params);
+        if victim
+            .as_ref()
+            .is_some_and(|(db, key)| spilling::is_futile_victim(core, *db, key))
+        {
+            victim = core.keyspace.next_warm_victim(&core.params);
+        }
+        match victim {
             None => return Choice::NoCandidate,
             Some((db, key))
                 if core.is_saving() && core.keyspace.dbs[db].is_retained_by_snapshot(&key) => {}

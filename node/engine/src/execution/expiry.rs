@@ -3,24 +3,23 @@
 //! Each tick starts a cycle through the databases. A cycle runs in short time slices between requests, so millions of
 //! keys that expire together are removed quickly with little added latency.
 
-use std::time::{Duration, Instant};
-
 use almandine_storage::Databases;
 
 use super::Core;
+use crate::process::scheduler::{Priority, Work};
 use crate::stats::{Stats, latency};
 
 /// Buckets scanned between clock reads. A bucket holds up to 7 keys.
 const BUCKETS_PER_STEP: usize = 8;
-/// The cycle keeps scanning a table while each sample of this many steps finds at least `MIN_EXPIRED_PER_SAMPLE` keys.
-const STEPS_PER_SAMPLE: usize = 8;
+/// The cycle keeps scanning a table while each sample of this many buckets finds at least `MIN_EXPIRED_PER_SAMPLE` keys.
+const BUCKETS_PER_SAMPLE: usize = 64;
 const MIN_EXPIRED_PER_SAMPLE: usize = 16;
 /// Fields and members removed between clock reads.
 const FIELDS_PER_STEP: usize = 4;
-/// A slice lasts a third of the time since the previous one, within these bounds, so that expiry keeps up on a busy
-/// node.
-const SLICE_MIN: Duration = Duration::from_micros(5);
-const SLICE_MAX: Duration = Duration::from_micros(500);
+/// A cycle looks this far ahead for members that expire together, which is more than a tick.
+const FORESIGHT_MS: i64 = 30;
+/// How long reads on a replica wait at most for the primary to remove such members.
+const PRIMARY_DELAY_MAX_MS: i64 = 5000;
 
 /// The position of the expiry cycle between slices.
 #[derive(Debug, Default)]
@@ -28,43 +27,65 @@ pub struct Expiry {
     db: usize,
     /// Databases left in this cycle; 0 if no cycle is running.
     dbs_left: usize,
-    /// Steps taken in the current sample.
-    steps: usize,
+    /// Buckets scanned in the current sample.
+    buckets: usize,
     expired: usize,
-    /// When the last slice of the running cycle ended.
-    paused_at: Option<Instant>,
+    /// Since when a sorted set has too many expired members for one command to remove, or is about to.
+    mass_expiry_since_ms: Option<i64>,
 }
 
 impl Expiry {
     /// Runs one step and returns false if the database is done for this cycle. Keys are found by scanning, fields by
     /// their earliest expiry time.
-    fn step(&mut self, dbs: &mut Databases, stats: &mut Stats) -> bool {
+    fn step(&mut self, dbs: &mut Databases, stats: &mut Stats, buckets: usize) -> bool {
         let db = &mut dbs[self.db];
         let fields = db.expire_fields(FIELDS_PER_STEP);
         stats.keyspace.expired_fields_active += fields.unwrap_or(0) as u64;
         if self.expired >= MIN_EXPIRED_PER_SAMPLE {
-            (self.steps, self.expired) = (0, 0);
+            (self.buckets, self.expired) = (0, 0);
         }
-        let scans_keys = db.expires() > 0 && self.steps < STEPS_PER_SAMPLE;
+        let scans_keys = db.expires() > 0 && self.buckets < BUCKETS_PER_SAMPLE;
         if scans_keys {
-            self.steps += 1;
-            self.expired += db.expire_some(BUCKETS_PER_STEP);
+            self.buckets += buckets;
+            self.expired += db.expire_some(buckets);
         }
         scans_keys || fields.is_some()
     }
 
     fn next_db(&mut self, db_count: usize) {
         self.db = (self.db + 1) % db_count;
-        (self.dbs_left, self.steps, self.expired) = (self.dbs_left - 1, 0, 0);
+        (self.dbs_left, self.buckets, self.expired) = (self.dbs_left - 1, 0, 0);
     }
 }
 
 impl Expiry {
-    /// Starts a cycle and runs its first slice.
+    /// Starts a cycle.
     pub(super) fn start_expiry_cycle(&mut self, core: &mut Core) {
         core.stats.keyspace.expiry_time_cap_reached += u64::from(self.is_expiring());
         self.dbs_left = core.keyspace.dbs.count();
-        self.expire_slice(core);
+        let now_ms = core.keyspace.now_ms;
+        let has_mass_expiry = core
+            .keyspace
+            .dbs
+            .iter_mut()
+            .any(|db| db.has_mass_expiry(now_ms + FORESIGHT_MS));
+        self.mass_expiry_since_ms = self
+            .mass_expiry_since_ms
+            .or(Some(now_ms))
+            .filter(|_| has_mass_expiry);
+    }
+
+    #[inline]
+    pub(super) fn may_delay_requests(&self, core: &Core) -> bool {
+        self.mass_expiry_since_ms.is_some_and(|since_ms| {
+            if core.role.is_replica() {
+                core.keyspace.now_ms - since_ms < PRIMARY_DELAY_MAX_MS
+            } else {
+                !core.consistency.suspends_expiry()
+                    && !core.node.pause.suspends_expiry(core.keyspace.now_ms)
+                    && !core.registries.restore.is_held()
+            }
+        })
     }
 
     /// Whether a cycle is running, so that [`Expiry::expire_slice`] should be called after pending requests.
@@ -74,30 +95,30 @@ impl Expiry {
 
     /// Continues the cycle for one time slice.
     pub fn expire_slice(&mut self, core: &mut Core) {
-        let paused_at = self.paused_at.take();
         if !may_expire(core) {
             self.dbs_left = 0;
             return;
         }
-        let started = core.stats.now();
-        let pause = started.saturating_duration_since(paused_at.unwrap_or(started));
-        let deadline = started + (pause / 3).clamp(SLICE_MIN, SLICE_MAX);
+        let slice = core.start_slice(Work::Expiry, Priority::Low);
+        let buckets = if core.has_indexes() {
+            1
+        } else {
+            BUCKETS_PER_STEP
+        };
         while self.is_expiring() {
             let has_more = match core.role.is_replica() {
                 true => self.expire_local_key(core),
-                false => self.step(&mut core.keyspace.dbs, &mut core.stats),
+                false => self.step(&mut core.keyspace.dbs, &mut core.stats, buckets),
             };
             if !has_more {
                 self.next_db(core.keyspace.dbs.count());
-            } else if core.stats.now() > deadline {
+            } else if core.is_over(&slice) {
                 break;
             }
         }
         core.record_expired();
         core.notify_changes();
-        let ended = core.stats.now();
-        self.paused_at = self.is_expiring().then_some(ended);
-        let took = ended.saturating_duration_since(started);
+        let took = core.end_slice(&slice, self.is_expiring());
         core.stats.keyspace.expiry_time += took;
         core.stats
             .latency

@@ -5,10 +5,11 @@ use almandine_catalog::events::Class;
 use almandine_catalog::params::Params;
 use almandine_catalog::{Args, CommandError, Flags};
 use almandine_protocol::{Reply, peek_argument};
+use almandine_storage::tier::PartReads;
 use almandine_storage::{Databases, Kind, Rng, Thresholds};
 
 use super::prefetch::likely_key;
-use super::victim_pool::VictimPool;
+use super::victim_pool::{VictimPool, warm_victim};
 use crate::clients::session::{LargeRequest, SplicedValues};
 use crate::commands::{Call, Command, CommandResult, KeyHandler, Memory};
 use crate::journal::Changes;
@@ -40,6 +41,7 @@ pub(super) struct KeyRequest<'a> {
     pub(super) db: usize,
     pub(super) reply: Reply<'a>,
     pub(super) spliced: &'a mut SplicedValues,
+    pub(super) parts: &'a mut PartReads,
 }
 
 impl Keyspace {
@@ -83,6 +85,7 @@ impl Keyspace {
             large_request: request.large_request,
             reply: request.reply,
             spliced: request.spliced,
+            parts: request.parts,
             keys: &mut self.dbs[request.db],
             db: request.db,
             changes: &mut self.changes,
@@ -113,6 +116,11 @@ impl Keyspace {
     /// Returns the database and the key to evict next, or `None` if the policy allows none.
     pub(super) fn next_victim(&mut self, params: &Params) -> Option<(usize, Vec<u8>)> {
         self.victims.next(&mut self.dbs, &mut self.rng, params)
+    }
+
+    /// Like [`Keyspace::next_victim`], among the keys whose values are in memory.
+    pub(super) fn next_warm_victim(&mut self, params: &Params) -> Option<(usize, Vec<u8>)> {
+        warm_victim(&self.dbs, &mut self.rng, params)
     }
 
     /// Evicts a key. Returns the bytes freed on this thread, or `None` if the key no longer exists.

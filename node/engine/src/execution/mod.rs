@@ -15,6 +15,7 @@ mod busy_keys;
 pub mod client_eviction;
 mod cluster_wait;
 mod command_feeds;
+mod compaction;
 mod comparison;
 mod compound;
 mod consistency;
@@ -75,6 +76,7 @@ pub struct Engine {
     pub core: Core,
     pub expiry: expiry::Expiry,
     pub eviction: eviction::Eviction,
+    pub compaction: compaction::Compaction,
     pub slot_transfers: slot_transfer::SlotTransfers,
     client_eviction: client_eviction::ClientEviction,
     settings: settings::AppliedSettings,
@@ -100,6 +102,7 @@ impl Engine {
             core,
             expiry: Default::default(),
             eviction: Default::default(),
+            compaction: compaction::Compaction::new(),
             slot_transfers: Default::default(),
             client_eviction: Default::default(),
             settings: Default::default(),

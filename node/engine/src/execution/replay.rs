@@ -11,6 +11,7 @@ use almandine_catalog::{Args, CommandError, CommandId, index};
 use super::Caller;
 use super::Core;
 use super::compound::Compounds;
+use super::core::Outcome;
 use crate::clients::session::Session;
 use crate::commands::table;
 
@@ -81,7 +82,8 @@ impl Compounds<'_> {
         out.clear();
         let mut succeeded = self
             .core
-            .execute(Caller::Internal, command, args, session, out);
+            .execute(Caller::Internal, command, args, session, out)
+            == Outcome::Succeeded;
         if self.core.compound.is_some() {
             self.replay_compound(session, out);
             succeeded = out.first() != Some(&b'-');

@@ -3,6 +3,7 @@
 use almandine_catalog::{Args, CommandError, Flags, Traits, index};
 use almandine_protocol::Reply;
 
+use super::core::Outcome;
 use super::routing::admit_slots;
 use super::slot_transfer::SlotTransfers;
 use super::{Caller, Core};
@@ -28,7 +29,7 @@ pub(super) fn replay(
     core.keyspace
         .set_clock(now_ms, Origin::Backup, &core.params);
     core.keyspace.dbs.set_keeps_expired(false);
-    if core.execute(Caller::Transaction, command, args, session, out) {
+    if core.execute(Caller::Transaction, command, args, session, out) == Outcome::Succeeded {
         core.keyspace.changes.journal_verbatim();
         session.spliced.truncate(start);
         out.truncate(start);

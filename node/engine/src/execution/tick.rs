@@ -6,12 +6,10 @@ use std::time::Duration;
 use super::blocked_clients::finish_wait;
 use super::script_journal::journal_scripts;
 use super::{Core, Engine};
+use crate::process::scheduler::{Priority, Work};
 
 /// How long a suspended script runs per tick. This is most of the tick interval.
 const SCRIPT_SLICE: Duration = Duration::from_millis(8);
-
-/// How long suspended vector searches run per tick. Checked only between search steps.
-const SEARCH_SLICE: Duration = Duration::from_millis(4);
 
 impl Engine {
     /// Runs the periodic work. Called every few milliseconds.
@@ -30,8 +28,9 @@ impl Engine {
         {
             self.blocked_clients().retry_blocked(client);
         }
-        self.resume_searches();
         self.expiry.start_expiry_cycle(&mut self.core);
+        self.compaction.tick(&mut self.core);
+        self.continue_background_work();
         // Client and replica buffers can grow without any write.
         self.eviction.check_maxmemory(&mut self.core);
         super::tier::spilling::tick(&mut self.core);
@@ -39,7 +38,6 @@ impl Engine {
         if self.core.registries.blocked.acknowledgement_count() > 0 {
             self.core.serve_acknowledged();
         }
-        self.slot_transfers.delete_unowned_keys(&mut self.core);
         self.core.publish_has_keys();
         self.core.record_expired();
         self.core.notify_changes();
@@ -60,6 +58,29 @@ impl Engine {
             .set_changes(self.core.keyspace.changes.total);
     }
 
+    /// Whether [`Engine::continue_background_work`] should be called after the pending requests.
+    pub fn has_background_work(&self) -> bool {
+        self.core.is_serving()
+            && !self.core.has_suspended_script()
+            && (self.expiry.is_expiring()
+                || self.compaction.is_running()
+                || self.slot_transfers.is_trimming(&self.core)
+                || !self.core.registries.vector_searches.is_empty())
+    }
+
+    /// Runs one time slice of each kind of work that needs no actor.
+    pub fn continue_background_work(&mut self) {
+        if !self.has_background_work() {
+            return;
+        }
+        self.resume_searches();
+        if self.expiry.is_expiring() {
+            self.expiry.expire_slice(&mut self.core);
+        }
+        self.slot_transfers.delete_unowned_keys(&mut self.core);
+        self.compaction.compact_slice(&mut self.core);
+    }
+
     /// Whether [`Engine::tick`] has work that should not wait for long, even if no request arrives.
     pub fn has_timed_work(&self) -> bool {
         self.core.has_suspended_script()
@@ -74,17 +95,22 @@ impl Engine {
 
     /// Resumes suspended searches in turn by running their commands again.
     fn resume_searches(&mut self) {
-        let started = self.core.stats.now();
+        if self.core.registries.vector_searches.is_empty() {
+            return;
+        }
+        let slice = self.core.start_slice(Work::VectorSearch, Priority::Normal);
         while let Some(client) = self.core.registries.vector_searches.next() {
             if !self.core.registries.blocked.contains(client) {
                 self.core.registries.vector_searches.cancel(client);
                 continue;
             }
             self.blocked_clients().retry_blocked(client);
-            if self.core.stats.now().saturating_duration_since(started) >= SEARCH_SLICE {
-                return;
+            if self.core.is_over(&slice) {
+                break;
             }
         }
+        self.core
+            .end_slice(&slice, !self.core.registries.vector_searches.is_empty());
     }
 }
 

@@ -100,14 +100,7 @@ impl VictimPool {
             while left > 0 {
                 let before = left;
                 for candidate in keys.candidates(rng, only_volatile).take(left) {
-                    let idleness = match policy {
-                        Policy::VolatileTtl => {
-                            let expire_at = candidate.expire_at().unwrap_or(i64::MAX);
-                            (i64::MAX - expire_at.max(0)) as u64
-                        }
-                        _ => candidate.idleness,
-                    };
-                    self.consider(db, &candidate, idleness);
+                    self.consider(db, &candidate, rank(policy, &candidate));
                     left -= 1;
                 }
                 if left == before {
@@ -140,4 +133,35 @@ impl VictimPool {
         let key = key.to_vec();
         pool.insert(index, Victim { db, key, idleness });
     }
+}
+
+/// The candidate with the highest rank is evicted first.
+fn rank(policy: Policy, candidate: &Candidate<'_>) -> u64 {
+    match policy {
+        Policy::VolatileTtl => (i64::MAX - candidate.expire_at().unwrap_or(i64::MAX).max(0)) as u64,
+        _ => candidate.idleness,
+    }
+}
+
+/// Samples the keys whose values are in memory. The pool is no help, because cold keys are idler and fill it.
+pub(super) fn warm_victim(
+    dbs: &Databases,
+    rng: &mut Rng,
+    params: &Params,
+) -> Option<(usize, Vec<u8>)> {
+    const DRAWS_MAX: usize = 1024;
+    let policy = params.maxmemory_policy;
+    let mut found = Vec::new();
+    for (db, keys) in dbs.iter().enumerate() {
+        let drawn = (0..DRAWS_MAX).map_while(|_| keys.candidate(rng, policy.only_volatile()));
+        let warm = drawn.filter(|candidate| !keys.cold_keys().contains(candidate.key()));
+        found.extend(
+            warm.take(params.maxmemory_samples)
+                .map(|candidate| (db, candidate)),
+        );
+    }
+    let (db, best) = found
+        .into_iter()
+        .max_by_key(|(_, candidate)| rank(policy, candidate))?;
+    Some((db, best.key().to_vec()))
 }

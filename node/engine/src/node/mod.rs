@@ -22,6 +22,7 @@ use almandine_cluster::frame::Publish;
 use almandine_cluster::id::NodeId;
 use almandine_cluster::slot::Slot;
 use almandine_cluster::topology::NodeLabel;
+use almandine_storage::compaction::IsSparse;
 use almandine_storage::{Databases, Layout, Rng, SlotOf};
 use almandine_tls::Tls;
 use arc_swap::ArcSwap;
@@ -194,6 +195,9 @@ pub struct Allocator {
     pub report: Option<fn() -> String>,
     /// Gives free memory of the calling thread back to the system.
     pub purge: fn(),
+    /// Takes back the blocks of this thread that other threads have freed.
+    pub collect: fn(),
+    pub is_sparse: IsSparse,
 }
 
 /// Test hooks set by DEBUG.
@@ -466,6 +470,8 @@ impl Default for ProcessContext {
                 name: "libc".into(),
                 report: None,
                 purge: || {},
+                collect: || {},
+                is_sparse: |_| false,
             },
         }
     }

@@ -4,16 +4,15 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::time::Duration;
 
 use almandine_storage::Databases;
-use almandine_storage::tier::{Operations, Spill, Tier};
+use almandine_storage::tier::{Operations, Overflow, Spill, Tier};
 
 use super::Node;
 
 /// Writers stop waiting for a tier that has taken no value for this long.
 const BUSY_TIMEOUT_MS: u64 = 10_000;
-const BUSY_RETRY: Duration = Duration::from_micros(200);
+const STUCK: &str = "the tier accepts no writes";
 const NOT_BUSY: u64 = u64::MAX;
 
 /// Times are those of [`Node::uptime_ms`].
@@ -22,6 +21,8 @@ pub struct NodeTier {
     pub store: Arc<Tier>,
     busy_since_ms: AtomicU64,
     is_exhausted: AtomicBool,
+    /// Whether the last attempt to spill left its search unfinished, and no tick has passed since.
+    is_searching: AtomicBool,
     reads: Advance,
     writes: Advance,
     /// When no key was last known to be damaged.
@@ -74,6 +75,10 @@ impl NodeTier {
     }
 
     pub(crate) fn forget_exhaustion(&self, dbs: &mut Databases) {
+        // A large request can need more than the plenty that is free. Its search would never end if it kept starting over.
+        if self.is_searching.swap(false, Relaxed) {
+            return;
+        }
         dbs.forget_exhaustion();
         self.is_exhausted.store(false, Relaxed);
     }
@@ -86,6 +91,7 @@ impl Node {
             store,
             busy_since_ms: NOT_BUSY.into(),
             is_exhausted: false.into(),
+            is_searching: false.into(),
             reads: Advance::default(),
             writes: Advance::default(),
             intact_ms: 0.into(),
@@ -103,6 +109,8 @@ impl Node {
         let outcome = dbs.spill(&tier.store);
         tier.is_exhausted
             .store(outcome == Spill::Exhausted, Relaxed);
+        tier.is_searching
+            .store(outcome == Spill::Searching, Relaxed);
         if outcome != Spill::Busy {
             tier.busy_since_ms.store(NOT_BUSY, Relaxed);
             return Some(outcome);
@@ -121,20 +129,43 @@ impl Node {
         let Some(tier) = &self.tier else {
             return Ok(());
         };
+        tier.store.completions.wait_for(|| {
+            while self.exceeds_maxmemory(&tier.store, slack) {
+                match self.spill(dbs) {
+                    Some(Spill::Moved | Spill::Searching) => {}
+                    Some(Spill::Busy) => return None,
+                    Some(Spill::Full | Spill::Exhausted) => break,
+                    None => return Some(Err(io::Error::other(STUCK))),
+                }
+            }
+            Some(Ok(()))
+        })
+    }
+
+    fn exceeds_maxmemory(&self, tier: &Tier, slack: usize) -> bool {
         let limit = self.params().maxmemory as usize;
-        loop {
-            let (used, exempt) = self.journal.used_and_exempt();
-            if limit == 0
-                || used.saturating_sub(exempt + tier.store.buffer_memory() + slack) <= limit
-            {
-                return Ok(());
+        let (used, exempt) = self.journal.used_and_exempt();
+        limit > 0 && used.saturating_sub(exempt + tier.buffer_memory() + slack) > limit
+    }
+
+    /// Lets the decoder of a snapshot spill a list or stream that is larger than the free memory.
+    pub fn overflow(self: &Arc<Self>) -> Overflow {
+        let Some(tier) = self.tier.as_ref().map(|tier| tier.store.clone()) else {
+            return Overflow::Keep;
+        };
+        let node = self.clone();
+        Overflow::Spill(Arc::new(move || {
+            if !node.exceeds_maxmemory(&tier, 0) {
+                return Ok(None);
             }
-            match self.spill(dbs) {
-                Some(Spill::Moved | Spill::Searching) => {}
-                Some(Spill::Busy) => std::thread::sleep(BUSY_RETRY),
-                Some(Spill::Full | Spill::Exhausted) => return Ok(()),
-                None => return Err(io::Error::other("the tier accepts no writes")),
-            }
-        }
+            let deadline_ms = node.uptime_ms() + BUSY_TIMEOUT_MS;
+            tier.completions.wait_for(|| match tier.obstacle() {
+                // Only writes end by themselves. The loader deals with any other obstacle once the value is complete.
+                Some(Spill::Busy) if tier.counters.writes.are_pending() => {
+                    (node.uptime_ms() > deadline_ms).then(|| Err(io::Error::other(STUCK)))
+                }
+                obstacle => Some(Ok(obstacle.is_none().then(|| tier.clone()))),
+            })
+        }))
     }
 }

@@ -5,3 +5,4 @@ pub mod memory;
 pub mod moment;
 pub mod open_files;
 pub mod progress;
+pub mod scheduler;

@@ -17,6 +17,10 @@ struct SuspendedSearch {
 }
 
 impl VectorSearches {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Returns the client whose search runs next.
     pub(crate) fn next(&self) -> Option<u64> {
         self.0.front().map(|suspended| suspended.client)

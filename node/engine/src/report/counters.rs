@@ -8,6 +8,7 @@ use almandine_storage::Db;
 use super::Source;
 use super::fields::{Fields, Value};
 use crate::acl::{Accounts, Reason};
+use crate::process::moment::now_ms;
 use crate::replication;
 use crate::stats::meter::Batches;
 use crate::stats::rates::Rates;
@@ -124,7 +125,7 @@ impl Counters {
             ("pubsub_patterns", patterns),
             ("pubsubshard_channels", shard_channels),
         ]);
-        defragmentation(out);
+        defragmentation(&self.keyspace.compaction, out);
         self.replies(out);
         // A command thread has no event loop, so one batch is reported as one cycle.
         out.numbers(&[
@@ -298,20 +299,28 @@ fn stale_percentage(source: &mut Source<'_>) -> f64 {
     f64::from(expired) * 100.0 / f64::from(seen.max(1))
 }
 
-/// Writes zeros for the fork and defragmentation fields, since Almandine does neither.
-fn defragmentation(out: &mut dyn Fields) {
+/// Writes the fields of compaction, after zeros for mechanisms that Almandine does not have.
+fn defragmentation(compaction: &stats::Compaction, out: &mut dyn Fields) {
     for name in [
         "latest_fork_usec",
         "total_forks",
         "migrate_cached_sockets",
         "slave_expires_tracked_keys",
-        "active_defrag_hits",
-        "active_defrag_misses",
-        "active_defrag_key_hits",
-        "active_defrag_key_misses",
-        "total_active_defrag_time",
-        "current_active_defrag_time",
     ] {
         out.number(name, 0);
     }
+    out.number("active_defrag_hits", compaction.moved);
+    out.number("active_defrag_misses", compaction.kept);
+    out.number("active_defrag_key_hits", compaction.moved_keys);
+    out.number("active_defrag_key_misses", compaction.kept_keys);
+    out.number(
+        "total_active_defrag_time",
+        compaction.time.as_millis() as u64,
+    );
+    out.number(
+        "current_active_defrag_time",
+        compaction
+            .since_ms
+            .map_or(0, |since| now_ms().abs_diff(since)),
+    );
 }

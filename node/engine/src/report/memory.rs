@@ -45,6 +45,7 @@ pub struct Memory {
     pub allocator: String,
     /// Number of objects pending lazy free, and number already freed.
     pub lazily_freed: (u64, u64),
+    pub is_compacting: bool,
 }
 
 /// Memory used by either scripts or functions.
@@ -111,6 +112,7 @@ impl Memory {
             limit: params.maxmemory,
             policy: String::from_utf8_lossy(&policy).into_owned(),
             allocator: node.process.allocator.name.clone(),
+            is_compacting: source.stats.keyspace.compaction.since_ms.is_some(),
             lazily_freed: (pending, freed - source.stats.baseline.lazyfreed),
         }
     }
@@ -200,7 +202,7 @@ impl Memory {
         let (pending, freed) = self.lazily_freed;
         out.numbers(&[
             ("mem_overhead_db_hashtable_rehashing", 0),
-            ("active_defrag_running", 0),
+            ("active_defrag_running", self.is_compacting.into()),
             ("lazyfree_pending_objects", pending),
             ("lazyfreed_objects", freed),
         ]);

@@ -21,6 +21,11 @@ impl Search {
                 "Indexes that are still reading older keys.",
             ),
             (
+                "search_indexes_failed",
+                it.failed,
+                "Indexes that do not fit within maxmemory.",
+            ),
+            (
                 "search_documents",
                 it.documents,
                 "This node's documents in all indexes.",

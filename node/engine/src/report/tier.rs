@@ -29,7 +29,8 @@ impl Tier {
         let figure = |(name, value, help)| Figure { name, help, value };
         let gauges = [
             ("tier_keys", counts.values.get(), "Keys with cold values."),
-            ("tier_used_bytes", usage.0, "Size of those values."),
+            ("tier_parts", counts.parts.get(), "Parts of long values."),
+            ("tier_used_bytes", usage.0, "Size of values and parts."),
             (
                 "tier_capacity_bytes",
                 usage.1,

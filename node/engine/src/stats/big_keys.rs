@@ -9,9 +9,8 @@ use std::time::{Duration, Instant};
 use almandine_storage::{Databases, KeySize};
 
 use super::diagnosis::{KEYS_MAX, NAME_MAX};
+use crate::process::scheduler::Priority;
 
-/// How long the scan runs at a time.
-const SLICE: Duration = Duration::from_micros(300);
 /// After a slice, the scan waits this many times as long. The share thus also holds when one key overruns a slice.
 const REST_FACTOR: u32 = 30;
 /// Buckets scanned between two readings of the clock.
@@ -102,7 +101,7 @@ impl BigKeyScan {
                 self.scan_bucket(&mut pass, dbs, now_ms);
             }
             let now = clock();
-            if pass.db == dbs.count() || now >= started + SLICE {
+            if pass.db == dbs.count() || now >= started + Priority::Normal.shortest() {
                 break now;
             }
         };

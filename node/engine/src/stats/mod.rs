@@ -119,6 +119,7 @@ pub struct Keyspace {
     pub expiry_time_cap_reached: u64,
     /// Time spent in expiry cycles.
     pub expiry_time: Duration,
+    pub compaction: Compaction,
     /// Total time over `maxmemory`, excluding the current period.
     pub over_limit_ms: u64,
     /// Start of the current period over `maxmemory`, in Unix milliseconds.
@@ -409,4 +410,17 @@ pub fn bump(counter: &AtomicU64, by: u64) {
         counter.load(Ordering::Relaxed).wrapping_add(by),
         Ordering::Relaxed,
     );
+}
+
+/// The work of memory compaction.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Compaction {
+    /// When the running pass started. MEMORY PURGE sets it to start one.
+    pub since_ms: Option<i64>,
+    pub time: Duration,
+    /// Counts of blocks.
+    pub moved: u64,
+    pub kept: u64,
+    pub moved_keys: u64,
+    pub kept_keys: u64,
 }

@@ -22,8 +22,8 @@ use almandine_engine::node::effects::Effect;
 use almandine_engine::process::moment::Moment;
 use almandine_protocol::{Batch, Limits, Parser, Value, decode, write_request};
 use almandine_storage::aof::{BaseFormat, RequestEncoder};
-use almandine_storage::tier::{Reads, Tier};
-use almandine_storage::{StoredKey, ValueRef, digest};
+use almandine_storage::tier::{Size, Tier};
+use almandine_storage::{AnyKey, StoredKey, ValueRef, digest};
 
 use crate::generator::Request;
 
@@ -113,8 +113,10 @@ impl TestNode {
 
     fn with_node(node: Node) -> TestNode {
         let params = node.params();
-        let create_tier =
-            || Tier::create(Path::new(&params.tier_dir), 64 << 20).expect("the tier is created");
+        let create_tier = || {
+            Tier::create(Path::new(&params.tier_dir), Size::Bytes(64 << 20))
+                .expect("the tier is created")
+        };
         let tier = params.has_tier().then(create_tier);
         let node = Arc::new(node.with_tier(tier));
         let (sender, transfers) = mpsc::channel();
@@ -306,8 +308,10 @@ impl TestNode {
             .enumerate()
             .filter(|(_, db)| !db.is_empty())
         {
-            let mut add = |stored: StoredKey<'_>| {
-                let digest = stored.with_value(Reads::NONE, |stored| digest_of(stored, now_ms));
+            let mut add = |stored: AnyKey<'_>| {
+                let digest = stored
+                    .value
+                    .with_value(|value| digest_of(stored.with(value), now_ms));
                 digests.insert(
                     (index, stored.key.escape_ascii().to_string()),
                     digest.expect("the value is readable"),

@@ -17,6 +17,8 @@ const ALIGN: usize = 8;
 pub(crate) struct Heap {
     used: Cell<usize>,
     limit: usize,
+    /// `used` after the last full collection, or less if it has been less after a task.
+    settled: Cell<usize>,
     /// Set while garbage is collected, which allocates a smaller string table before it frees the old one.
     is_collecting: Cell<bool>,
 }
@@ -26,6 +28,7 @@ impl Heap {
     pub(crate) fn new(limit: u32) -> Self {
         Heap {
             used: Cell::new(0),
+            settled: Cell::new(0),
             limit: limit as usize,
             is_collecting: Cell::new(false),
         }
@@ -82,6 +85,15 @@ impl Heap {
         // SAFETY: scripts cannot create finalizers, so nothing runs or raises an error here.
         unsafe { ffi::lua_gc(state, ffi::LUA_GCCOLLECT, 0) };
         self.is_collecting.set(false);
+        self.settled.set(self.used());
+    }
+
+    /// Whether a task has left so much behind that a full collection costs little in comparison. Lua itself collects only
+    /// while it allocates, so the garbage would count toward `maxmemory` for as long as no script runs.
+    pub(crate) fn has_much_garbage(&self) -> bool {
+        const TOLERATED: usize = 1 << 20;
+        self.settled.set(self.settled.get().min(self.used()));
+        self.used() > 2 * self.settled.get() + TOLERATED
     }
 }
 

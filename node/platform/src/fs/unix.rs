@@ -150,11 +150,12 @@ pub fn open_direct(path: &Path) -> io::Result<File> {
 }
 
 /// Returns the space of a range to the file system, if it supports holes. The range's contents are lost.
-pub fn punch_hole(file: &File, offset: u64, length: u64) {
+/// Returns whether the space was freed.
+pub fn punch_hole(file: &File, offset: u64, length: u64) -> bool {
     let (fd, offset, length) = (file.as_raw_fd(), offset.cast_signed(), length.cast_signed());
     #[cfg(target_os = "linux")]
     // SAFETY: the call takes no pointers.
-    unsafe {
+    let status = unsafe {
         libc::fallocate(
             fd,
             libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_KEEP_SIZE,
@@ -164,7 +165,7 @@ pub fn punch_hole(file: &File, offset: u64, length: u64) {
     };
     #[cfg(target_os = "macos")]
     // SAFETY: the range outlives the call.
-    unsafe {
+    let status = unsafe {
         libc::fcntl(
             fd,
             libc::F_PUNCHHOLE,
@@ -176,4 +177,15 @@ pub fn punch_hole(file: &File, offset: u64, length: u64) {
             },
         )
     };
+    status == 0
+}
+
+/// Whether two existing paths are on the same volume.
+pub fn share_volume(first: &Path, second: &Path) -> bool {
+    let device = |path: &Path| {
+        path.metadata()
+            .ok()
+            .map(|metadata| std::os::unix::fs::MetadataExt::dev(&metadata))
+    };
+    device(first).is_some() && device(first) == device(second)
 }

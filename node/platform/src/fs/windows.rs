@@ -216,4 +216,12 @@ pub fn open_direct(path: &Path) -> io::Result<File> {
 }
 
 /// Keeps the space: NTFS limits how fragmented a sparse file can become.
-pub fn punch_hole(_: &File, _: u64, _: u64) {}
+pub fn punch_hole(_: &File, _: u64, _: u64) -> bool {
+    false
+}
+
+/// Whether two existing paths are on the same drive or share.
+pub fn share_volume(first: &Path, second: &Path) -> bool {
+    let root = |path: &Path| Some(path.canonicalize().ok()?.ancestors().last()?.to_owned());
+    root(first).is_some() && root(first) == root(second)
+}

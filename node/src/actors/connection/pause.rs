@@ -9,7 +9,6 @@ use actix::{ActorFutureExt, AsyncContext, Context, WrapFuture};
 use almandine_engine::clients::pause::Paused;
 use almandine_engine::node::Node;
 use almandine_engine::process::moment::now_ms;
-use almandine_storage::tier::Reads;
 
 use super::{ConnectionActor, State};
 
@@ -32,11 +31,14 @@ impl ConnectionActor {
         let reads = self
             .session
             .as_ref()
-            .map_or(Reads::NONE, |it| &it.cold_reads);
+            .map(|session| [session.cold_reads.done(), session.parts.reads.done()]);
+        let done = async {
+            for done in reads.into_iter().flatten() {
+                done.await;
+            }
+        };
         ctx.spawn(
-            reads
-                .done()
-                .into_actor(self)
+            done.into_actor(self)
                 .map(|(), me, _| me.resume(State::Paused)),
         );
         State::Paused

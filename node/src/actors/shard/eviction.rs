@@ -10,7 +10,7 @@
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use actix::{Context, Handler, Message, Recipient};
 use almandine_catalog::params::{Params, Policy};
@@ -23,10 +23,6 @@ use super::ShardActor;
 use super::handle::LocalEngine;
 use crate::actors::task;
 
-/// The minimum and maximum duration of an eviction slice.
-const SLICE: (Duration, Duration) = (Duration::from_micros(500), Duration::from_millis(10));
-/// A slice lasts this many times as long as the requests before it, so that eviction keeps up on a busy thread.
-const SLICE_FACTOR: u32 = 4;
 /// The retry delay while memory is about to be freed.
 const RETRY_DELAY: Duration = Duration::from_millis(1);
 
@@ -130,26 +126,23 @@ impl LocalEngine {
         }
         let me = self.clone();
         task::spawn(async move {
-            let mut budget = SLICE.0;
-            while let Some(delay) = me.evict_slice(budget) {
-                let ended = Instant::now();
+            while let Some(delay) = me.evict_slice() {
                 match delay {
                     Duration::ZERO => tokio::task::yield_now().await,
                     delay => tokio::time::sleep(delay).await,
                 }
-                budget = (SLICE_FACTOR * ended.elapsed()).clamp(SLICE.0, SLICE.1);
             }
             me.0.is_evicting.set(false);
         });
     }
 
     /// Runs one slice. Returns the delay before the next, or `None` when eviction is finished.
-    fn evict_slice(&self, budget: Duration) -> Option<Duration> {
+    fn evict_slice(&self) -> Option<Duration> {
         let reservations = &self.0.shared.reservations;
         let needed = reservations.needed();
         let (progress, _) = self.with(|engine| {
             engine.start_batch(Moment::now());
-            engine.eviction.evict_for(&mut engine.core, budget, needed)
+            engine.eviction.evict_for(&mut engine.core, needed)
         });
         match progress {
             EvictionProgress::InProgress => Some(Duration::ZERO),

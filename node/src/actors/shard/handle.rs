@@ -36,8 +36,10 @@ pub(super) struct Local {
     pub(super) no_script: Notify,
     /// Whether the background eviction task is running.
     pub(super) is_evicting: Cell<bool>,
-    /// Whether the background expiry task is running.
-    pub(super) is_expiring: Cell<bool>,
+    /// Whether the task for the engine's background work is running.
+    pub(super) has_background_task: Cell<bool>,
+    /// Whether memory was being compacted at the last tick.
+    pub(super) was_compacting: Cell<bool>,
     pub(super) parallelism: Parallelism,
     /// The posted batches that have not run yet.
     pub(super) queue: RefCell<Vec<ExecuteBatches>>,
@@ -102,7 +104,8 @@ impl LocalEngine {
             used: Notify::new(),
             no_script: Notify::new(),
             is_evicting: Cell::new(false),
-            is_expiring: Cell::new(false),
+            has_background_task: Cell::new(false),
+            was_compacting: Cell::new(false),
             parallelism: Parallelism::default(),
             queue: RefCell::default(),
         }))

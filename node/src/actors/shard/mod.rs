@@ -5,9 +5,9 @@
 //! thread pool (`batches.rs`). It accepts the messages in `messages.rs` and `slot_transfer.rs`, `Evict`, `Inquire` and `Published`.
 //! If it stops or panics, the process exits.
 
+mod background;
 mod batches;
 pub mod eviction;
-mod expiry;
 pub mod handle;
 pub mod link;
 pub mod messages;
@@ -133,7 +133,7 @@ impl ShardActor {
                 engine.tick();
             }
         });
-        self.engine.continue_expiry();
+        self.engine.continue_background_work();
         self.update_parallelism();
     }
 

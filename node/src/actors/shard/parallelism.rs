@@ -43,6 +43,14 @@ pub(super) fn join(left: Task<'_>, right: Task<'_>) {
 }
 
 impl Parallelism {
+    /// Runs `work` on each thread of the pool, without waiting for the other threads.
+    pub(super) fn broadcast(&self, work: fn()) {
+        if let Some(Some(pool)) = self.pool.get() {
+            pool.spawn_broadcast(move |_| work());
+            pool.yield_local();
+        }
+    }
+
     #[inline]
     pub(super) fn is_enabled(&self) -> bool {
         !matches!(self.threads.get(), Threads::One)

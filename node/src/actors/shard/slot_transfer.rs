@@ -10,6 +10,7 @@ use almandine_cluster::topology::{Attempt, Confirmed};
 use almandine_engine::execution::slot_transfer::{Checkpoint, Chunk, ExportStage, TransferStep};
 use almandine_engine::execution::{Engine, Requests};
 use almandine_engine::process::moment::Moment;
+use almandine_engine::process::scheduler::{Priority, Work};
 use almandine_protocol::Batch;
 
 use super::ShardActor;
@@ -64,7 +65,11 @@ impl ShardActor {
             }
             let now = Moment::now();
             engine.start_batch(now);
-            step(engine, now)
+            // The size of a step is fixed, because the target must apply it at once. Other work makes up for its time.
+            let slice = engine.core.start_slice(Work::Migration, Priority::Normal);
+            let result = step(engine, now);
+            engine.core.end_slice(&slice, true);
+            result
         });
         result
     }

@@ -18,6 +18,7 @@ use almandine_engine::execution::eviction::snapshot_buffer_limit;
 use almandine_engine::execution::snapshot::{Purpose, Slice};
 use almandine_engine::process::buffers::{Account, MemoryCharge};
 use almandine_engine::process::moment::Moment;
+use almandine_engine::process::scheduler::{Priority, Work};
 use almandine_storage::tier::Unreadable;
 
 use super::ShardActor;
@@ -27,16 +28,8 @@ use super::messages::{
 };
 use crate::actors::task;
 
-/// How long the walk runs before it yields.
-const WALK_SLICE: Duration = Duration::from_micros(20);
-/// The slice length while eviction, and therefore writers, are waiting for the snapshot. Also with cold values, which
-/// cost more each and can be many times the size of memory.
-const LONG_SLICE: Duration = Duration::from_micros(200);
 /// Slices after which the output is sent and, if clients were active, the walk sleeps.
 const SLICES_PER_TURN: u32 = 5;
-/// The bounds of an urgent walk's slices. Within them, it takes as long as the thread has spent on other work.
-const URGENT_SLICE_MIN: Duration = Duration::from_micros(250);
-const URGENT_SLICE_MAX: Duration = Duration::from_millis(2);
 /// The length of a sleep; timer resolution makes it about 1 ms. A continuous walk would take an entire core from other
 /// threads, including the kernel's network threads, and delay one request in ten by more than 1 ms.
 const SLEEP: Duration = Duration::from_micros(300);
@@ -86,8 +79,8 @@ struct WalkRate {
     slices: u32,
     /// Whether any client batch has run since the last sleep.
     saw_clients: bool,
-    /// When the last slice ended, if the walk is urgent: a full resync or a migration waits for it, so it never sleeps.
-    urgent_since: Option<Instant>,
+    /// Whether a full resync or a migration waits for the walk, so that it never sleeps.
+    is_urgent: bool,
     should_sleep: bool,
 }
 
@@ -98,21 +91,10 @@ impl WalkRate {
         let before = std::mem::replace(&mut self.batches, batches);
         self.saw_clients |= batches != before;
         self.slices = self.slices.saturating_add(1);
-        self.should_sleep = self.saw_clients
-            && !is_awaited
-            && self.urgent_since.is_none()
-            && self.slices >= SLICES_PER_TURN;
-        self.urgent_since = self.urgent_since.map(|_| Instant::now());
+        self.should_sleep =
+            self.saw_clients && !is_awaited && !self.is_urgent && self.slices >= SLICES_PER_TURN;
         if self.should_sleep {
             (self.slices, self.saw_clients) = (0, false);
-        }
-    }
-
-    fn next_slice(&self, is_long: bool) -> Duration {
-        match self.urgent_since {
-            Some(since) => since.elapsed().clamp(URGENT_SLICE_MIN, URGENT_SLICE_MAX),
-            None if is_long => LONG_SLICE,
-            None => WALK_SLICE,
         }
     }
 
@@ -179,7 +161,7 @@ impl ShardActor {
                     unsent: Vec::new(),
                     blocking_ticks: 0,
                     walk_rate: WalkRate {
-                        urgent_since: is_urgent.then(Instant::now),
+                        is_urgent,
                         ..WalkRate::default()
                     },
                 });
@@ -294,11 +276,12 @@ impl ShardActor {
 /// Returns why the running snapshot has failed. A quarantine saves what it can, or a damaged node could never resync.
 fn failure(core: &mut Core, request: Option<&TakeSnapshot>) -> Option<Unreadable> {
     let error = core.snapshot_failure()?;
-    if request.is_none_or(|it| it.purpose != Purpose::Quarantine) {
+    if request.is_none_or(|it| it.purpose != Purpose::Quarantine)
+        || !core.omit_unreadable_from_snapshot()
+    {
         return Some(error);
     }
     tracing::warn!(%error, "The quarantined snapshot omits unreadable values");
-    core.omit_unreadable_from_snapshot();
     None
 }
 
@@ -354,12 +337,20 @@ impl Handler<ContinueSnapshot> for ShardActor {
         let ((is_last, failure), _) = self.engine.with(|engine| {
             engine.start_batch(Moment::now());
             let holds_eviction = engine.eviction.eviction_waits();
-            let (started, length) = (
-                Instant::now(),
-                walk_rate.next_slice(holds_eviction || engine.core.has_cold_values()),
+            // Cold values cost more each, and can be many times the size of memory.
+            let is_pressing =
+                walk_rate.is_urgent || holds_eviction || engine.core.has_cold_values();
+            let slice = engine.core.start_slice(
+                Work::Snapshot,
+                if is_pressing {
+                    Priority::Normal
+                } else {
+                    Priority::Low
+                },
             );
             let is_last = loop {
-                match engine.walk_snapshot(length.saturating_sub(started.elapsed())) {
+                match engine.walk_snapshot(slice.deadline.saturating_duration_since(Instant::now()))
+                {
                     Some(Slice::Part(bytes)) => running.unsent.extend_from_slice(&bytes),
                     Some(Slice::Last(bytes)) => {
                         running.unsent.extend_from_slice(&bytes);
@@ -367,7 +358,7 @@ impl Handler<ContinueSnapshot> for ShardActor {
                     }
                     Some(Slice::Discarded) | None => break true,
                 }
-                if started.elapsed() >= length
+                if Instant::now() >= slice.deadline
                     || engine.core.snapshot_awaits_disk()
                     || running.in_flight + running.unsent.len() >= limit
                 {
@@ -379,6 +370,10 @@ impl Handler<ContinueSnapshot> for ShardActor {
                 holds_eviction || engine.core.keyspace.snapshot_is_awaited(),
             );
             walk_rate.should_sleep |= engine.core.snapshot_awaits_disk();
+            let pauses = is_last
+                || walk_rate.should_sleep
+                || running.in_flight + running.unsent.len() >= limit;
+            engine.core.end_slice(&slice, !pauses);
             (is_last, failure(&mut engine.core, running.request.as_ref()))
         });
         let mut is_connected = true;

@@ -1,4 +1,4 @@
-//! The keys that an index has yet to read: those older than the index, and changed ones whose values are in the tier.
+//! The keys that an index has yet to read: those older than the index, and changed ones that are long or cold.
 
 use std::collections::VecDeque;
 use std::task::{Context, Poll, Waker};
@@ -10,7 +10,7 @@ use crate::schema::Definition;
 
 /// Keys whose values are requested together, and buckets per step of the scan.
 const BATCH: usize = 128;
-/// With more waiting keys, a write reads its cold value on the spot.
+/// With more waiting keys, a write is indexed on the spot.
 const KEYS_MAX: usize = 1 << 16;
 
 #[derive(Default)]

@@ -1,7 +1,9 @@
 //! The documents of an index and the indexes of its fields.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
+use almandine_storage::compaction::{Compact, CompactInSteps, Compactor, Cursor};
 use roaring::RoaringBitmap;
 
 use super::dictionary::Dictionary;
@@ -40,13 +42,15 @@ impl Contents {
             .extend(new.iter().map(|field| FieldIndex::new(field, definition)));
     }
 
-    /// Replaces or, without inputs, removes a document. It is then invisible.
-    pub(super) fn replace(
+    /// Replaces or, without inputs, removes a document. It is then invisible. `prepared` returns the sections of
+    /// the fields whose postings the caller maintains. Returns the previous record.
+    pub(super) fn replace<'p>(
         &mut self,
         definition: &Definition,
         id: u32,
         inputs: Option<&[Option<Input<'_>>]>,
-    ) {
+        prepared: impl Fn(usize) -> Option<&'p [u8]>,
+    ) -> Record {
         self.set_visible(id, false);
         let document = self.documents.value_mut(id);
         let (old, mut new, mut length) =
@@ -54,13 +58,16 @@ impl Contents {
         for (at, (index, field)) in self.fields.iter_mut().zip(&definition.fields).enumerate() {
             let old = || old.section(at).unwrap_or_default();
             let Some(input) = inputs.and_then(|it| it[at].as_ref()) else {
-                if index.present.remove(id) {
+                if index.present.remove(id) && prepared(at).is_none() {
                     index.replace((field, definition), id, old(), &Input::default());
                 }
                 continue;
             };
             index.present.insert(id);
-            let section = index.replace((field, definition), id, old(), input);
+            let section = match prepared(at) {
+                Some(section) => Cow::Borrowed(section),
+                None => Cow::Owned(index.replace((field, definition), id, old(), input)),
+            };
             append_section(&mut new, at, &section);
             if let Type::Text { weight } = field.kind {
                 length += weight * record::terms(&section).len() as f64;
@@ -79,6 +86,7 @@ impl Contents {
         }
         document.record = inputs.map(|_| Record(new[..].into()));
         document.length = length.ceil() as u32;
+        old
     }
 
     pub(super) fn set_visible(&mut self, id: u32, is_visible: bool) {
@@ -126,5 +134,25 @@ impl Contents {
             Values::Vectors(vectors) => vectors.link_next(),
             _ => false,
         })
+    }
+}
+
+impl Compact for Indexed {
+    fn compact(&mut self, compactor: &mut Compactor) {
+        if let Some(record) = &mut self.record {
+            compactor.slice(&mut record.0);
+        }
+    }
+}
+
+impl CompactInSteps for Contents {
+    fn compact_step(&mut self, at: &mut Cursor, compactor: &mut Compactor) -> bool {
+        let is_done = match self.fields.get_mut(at.stage).map(|field| &mut field.values) {
+            Some(Values::Terms(terms)) => terms.compact_step(at.inner(), compactor),
+            Some(Values::Numbers(numbers)) => numbers.compact_step(at, compactor),
+            Some(Values::Vectors(vectors)) => vectors.compact_step(at, compactor),
+            None => return self.documents.compact_step(at, compactor),
+        };
+        at.advance_if(is_done)
     }
 }

@@ -2,6 +2,7 @@
 
 use std::hash::BuildHasher;
 
+use almandine_storage::compaction::{Compact, CompactInSteps, Compactor, Cursor};
 use almandine_storage::vector::Rows;
 use foldhash::quality::RandomState;
 use hashbrown::HashTable;
@@ -95,5 +96,18 @@ impl<T: Default> Dictionary<T> {
             table.shrink_to_fit(|it| spread(it.0));
         }
         self.free.insert(id);
+    }
+}
+
+impl<T: Compact> CompactInSteps for Dictionary<T> {
+    fn compact_step(&mut self, at: &mut Cursor, compactor: &mut Compactor) -> bool {
+        let Some(id) = at.next_index(self.entries.len()) else {
+            return true;
+        };
+        for entry in self.entries.compact_row(id, compactor) {
+            compactor.slice(&mut entry.name);
+            entry.value.compact(compactor);
+        }
+        false
     }
 }

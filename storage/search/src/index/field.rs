@@ -25,7 +25,7 @@ pub(crate) enum Values {
 }
 
 /// Identifies the source of a section, so that a write skips the fields that it has not changed.
-fn digest(input: &Input<'_>) -> [u8; record::DIGEST] {
+pub(super) fn digest(input: &Input<'_>) -> [u8; record::DIGEST] {
     let components = Vec::from_iter(input.components.iter().map(|it| it.to_le_bytes()));
     let parts = input
         .strings
@@ -98,6 +98,13 @@ impl FieldIndex {
     pub(crate) fn terms(&self) -> &Terms {
         let Values::Terms(terms) = &self.values else {
             unreachable!("the parser has checked the field's type")
+        };
+        terms
+    }
+
+    pub(super) fn terms_mut(&mut self) -> &mut Terms {
+        let Values::Terms(terms) = &mut self.values else {
+            unreachable!("the caller has checked the field's type")
         };
         terms
     }

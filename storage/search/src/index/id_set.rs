@@ -1,5 +1,6 @@
 //! Sets of document numbers. Most terms occur in few documents, for which a bitmap is too large.
 
+use almandine_storage::compaction::{Compact, Compactor};
 use roaring::RoaringBitmap;
 
 const FEW_MAX: usize = 256;
@@ -142,5 +143,16 @@ impl Union {
     pub(crate) fn finish(mut self) -> RoaringBitmap {
         self.merge();
         self.merged
+    }
+}
+
+impl Compact for IdSet {
+    fn compact(&mut self, compactor: &mut Compactor) {
+        match self {
+            IdSet::Few(ids) => compactor.vec(ids),
+            // A bitmap does not show where its containers are, so they move with it.
+            IdSet::Many(ids) if compactor.should_move(&**ids) => *self = IdSet::Many(ids.clone()),
+            IdSet::Empty | IdSet::One(_) | IdSet::Many(_) => {}
+        }
     }
 }

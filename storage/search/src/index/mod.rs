@@ -1,11 +1,14 @@
 //! One index, which follows the keys that its definition covers.
 
 mod backlog;
+mod build;
 mod contents;
 mod dictionary;
 mod field;
 mod id_set;
+mod queue;
 mod record;
+mod revision;
 mod terms;
 mod vectors;
 
@@ -14,19 +17,26 @@ use std::collections::BTreeSet;
 use std::rc::{Rc, Weak};
 use std::task::{Poll, Waker, ready};
 
-use almandine_storage::{Db, ValueRef};
+use almandine_storage::{Db, Stored};
 use roaring::RoaringBitmap;
 
 use self::backlog::Backlog;
+use self::build::Build;
+pub use self::build::MemoryUse;
+pub(crate) use self::build::Verdict;
 pub(crate) use self::contents::Contents;
 pub(crate) use self::field::Values;
 pub(crate) use self::id_set::Union;
+pub use self::queue::QueuedBytes;
+use self::queue::{Queue, Work};
 pub(crate) use self::record::{GAP, Record};
+use self::revision::Revision;
 pub(crate) use self::terms::Terms;
 pub(crate) use self::vectors::Approximation;
 use crate::error::Error;
 use crate::memory::Pool;
-use crate::schema::{Definition, Document, Input};
+use crate::pace::Pace;
+use crate::schema::{Definition, Document};
 
 /// Documents per step of background work that does not read keys.
 const STEP: u32 = 512;
@@ -49,6 +59,7 @@ pub(crate) struct Host {
     /// Returns the bytes that this thread has allocated and not freed.
     pub(crate) allocated: fn() -> isize,
     pub(crate) pool: Rc<Pool>,
+    pub(crate) queued: Rc<QueuedBytes>,
 }
 
 pub(crate) struct Index {
@@ -66,6 +77,18 @@ pub(crate) struct Index {
     queries: Vec<Weak<Changed>>,
     /// Removed documents that keep their numbers, so that a running query cannot meet one key under two.
     retired: RoaringBitmap,
+    /// The long document that is being indexed or removed. Its key has left the backlog.
+    revision: Option<Revision>,
+    /// The documents whose keys have changed and wait in the backlog.
+    queued: Queue,
+    build: Build,
+}
+
+/// What happens to a document with long texts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Long {
+    Queue,
+    Start,
 }
 
 /// The keys that could not be indexed.
@@ -92,10 +115,13 @@ impl Index {
             failures: Failures::default(),
             memory: 0,
             is_closed: false,
+            queued: Queue::new(host.queued.clone()),
             host,
             rescoped: None,
             queries: Vec::new(),
             retired: RoaringBitmap::new(),
+            revision: None,
+            build: Build::start(0),
         };
         index.extend(definition);
         index
@@ -106,12 +132,53 @@ impl Index {
         self.measure(|contents, _| contents.add_fields(&definition));
         self.definition = definition;
         self.backlog.start_scan();
+        self.build = Build::start(self.memory);
+    }
+
+    /// Notes that the index has existed before, with about the same keys.
+    pub(crate) fn mark_as_rebuilt(&mut self) {
+        self.build.is_rebuild = true;
+    }
+
+    pub(crate) fn has_failed(&self) -> bool {
+        self.build.has_failed()
+    }
+
+    /// `keys` is the size of the database.
+    pub(crate) fn check_memory(&mut self, memory: Option<MemoryUse>, keys: usize) -> Verdict {
+        self.build.check(
+            memory,
+            self.memory,
+            self.backlog.scanned.max(1) as f64 / keys.max(1) as f64,
+        )
+    }
+
+    /// Whether a document's record is older than its key's value.
+    pub(crate) fn is_stale(&self, id: u32) -> bool {
+        self.queued.contains(id)
+            || self
+                .revision
+                .as_ref()
+                .is_some_and(|revision| revision.id == id)
     }
 
     pub(crate) fn close(&mut self) {
         self.is_closed = true;
         self.backlog = Backlog::default();
+        self.revision = None;
+        self.queued.clear();
         self.discard_contents();
+    }
+
+    /// Closes the index, and returns an empty one that continues its build, unless that has failed.
+    pub(crate) fn replace(&mut self) -> Index {
+        self.close();
+        let mut empty = Index::new(self.definition.clone(), self.host.clone());
+        empty.build = self.build;
+        if self.has_failed() {
+            empty.backlog = Backlog::default();
+        }
+        empty
     }
 
     fn discard_contents(&mut self) {
@@ -127,7 +194,9 @@ impl Index {
 
     /// Reports changes to a query for as long as it keeps the result.
     pub(crate) fn watch(&mut self) -> Rc<Changed> {
-        let changed = Rc::default();
+        let changed = Rc::new(RefCell::new(
+            self.revision.iter().map(|revision| revision.id).collect(),
+        ));
         self.queries.retain(|it| it.strong_count() > 0);
         self.queries.push(Rc::downgrade(&changed));
         changed
@@ -142,14 +211,85 @@ impl Index {
         result
     }
 
-    /// Brings a covered key up to date, or queues it if its value is cold.
+    /// Brings a covered key up to date, or queues it if that would take long.
     pub(crate) fn key_changed(&mut self, key: &[u8], db: &Db) {
-        if db.cold(key).is_none() || !self.backlog.push(key) {
-            self.read_key(key, db);
+        if self.has_failed() {
+            return;
+        }
+        let known = self.contents.documents.find(key);
+        // A value is spilled only after its changes have been reported, so only the TTL of a cold key can have changed.
+        let is_cold = db.cold(key).is_some();
+        match known {
+            Some(id) if self.is_stale(id) => self.queue(key, db, Work::Write(0)),
+            Some(id) if is_cold && self.contents.documents.entry(id).value.record.is_some() => {
+                let deadline = db.stored_expire_at(key).flatten().unwrap_or(i64::MAX);
+                self.measure(|contents, _| contents.set_deadline(id, deadline));
+            }
+            // A replica had considered the key expired.
+            Some(_) if is_cold => self.queue(key, db, Work::Write(0)),
+            None if is_cold => {}
+            _ => self.read_key(key, db, Long::Queue),
         }
     }
 
-    fn read_key(&mut self, key: &[u8], db: &Db) {
+    fn queue(&mut self, key: &[u8], db: &Db, work: Work) {
+        let known = self.contents.documents.find(key);
+        if known.is_some_and(|id| self.queued.contains(id)) {
+            return;
+        }
+        if self.queued.admits(work) && self.backlog.push(key) {
+            let id =
+                known.unwrap_or_else(|| self.measure(|contents, _| contents.documents.insert(key)));
+            self.retired.remove(id);
+            self.queued.insert(id, work);
+        } else {
+            while self.continue_revision() {}
+            self.read_key(key, db, Long::Start);
+            while self.continue_revision() {}
+        }
+        self.host.waker.borrow().wake_by_ref();
+    }
+
+    /// Works on a stale document ahead of the backlog, until the slice is over. If its key has changed again during its
+    /// revision, the work is finished at once, because a query could otherwise wait for ever.
+    pub(crate) fn refresh(&mut self, id: u32, db: &Db, pace: &Pace) {
+        let mut is_contested = false;
+        while self.is_stale(id) {
+            let is_current = self
+                .revision
+                .as_ref()
+                .is_some_and(|revision| revision.id == id);
+            let was_overtaken = is_current && self.queued.contains(id);
+            if !self.continue_revision() {
+                self.read_key(
+                    &self.contents.documents.entry(id).name.clone(),
+                    db,
+                    Long::Start,
+                );
+            }
+            is_contested |= was_overtaken && self.revision.is_none();
+            if !is_contested && pace.is_over() {
+                return;
+            }
+        }
+    }
+
+    /// Returns whether there was a revision.
+    fn continue_revision(&mut self) -> bool {
+        let Some(mut revision) = self.revision.take() else {
+            return false;
+        };
+        let id = revision.id;
+        let is_visible = self.host.shows(&self.contents.documents.entry(id).name);
+        self.revision = self.measure(|contents, _| {
+            let is_complete = revision.step(contents);
+            contents.set_visible(id, is_visible);
+            (!is_complete).then_some(revision)
+        });
+        true
+    }
+
+    fn read_key(&mut self, key: &[u8], db: &Db, long: Long) {
         self.failures.unreadable.remove(key);
         let now_ms = self.host.now_ms.get();
         let stored = db
@@ -158,54 +298,66 @@ impl Index {
         let deadline = stored.and_then(|it| it.expire_at).unwrap_or(i64::MAX);
         let thawed;
         let value = match stored.filter(|_| deadline > now_ms).map(|it| it.value) {
-            Some(ValueRef::Cold(cold)) => {
+            Some(Stored::Cold(cold)) => {
                 thawed = self.backlog.reads.value(cold).ok();
                 self.failures
                     .unreadable
                     .extend(thawed.is_none().then(|| key.to_vec()));
                 thawed.as_ref().map(|it| it.as_value_ref())
             }
-            value => value,
+            value => value.and_then(Stored::warm),
         };
-        let Some(document) = value.and_then(|it| Document::new(it, now_ms)) else {
-            return self.store(key, None, i64::MAX);
-        };
-        let inputs = self
-            .definition
-            .read(key, &document)
-            .unwrap_or_else(|error| {
-                self.failures.count += 1;
-                self.failures.last = Some((key.to_vec(), error));
-                None
-            });
+        let document = value.and_then(|it| Document::new(it, now_ms));
+        let definition = self.definition.clone();
+        let outcome = document
+            .as_ref()
+            .map_or(Ok(None), |document| definition.read(key, document));
+        let known = self.contents.documents.find(key);
+        let old = known.and_then(|id| self.contents.documents.entry(id).value.record.as_ref());
+        let work = revision::work_if_long(outcome.as_ref().ok().and_then(Option::as_deref), old);
+        if let (Some(work), Long::Queue) = (work, long) {
+            return self.queue(key, db, work);
+        }
+        let is_long = work.is_some();
+        let inputs = outcome.unwrap_or_else(|error| {
+            self.failures.count += 1;
+            self.failures.last = Some((key.to_vec(), error));
+            None
+        });
+        // An expired key keeps its number until it is deleted, since a primary may still extend its TTL.
+        let has_expired = deadline <= now_ms;
         // A rejected hash can become a document when a field expires.
-        let deadline =
-            document
-                .valid_until()
-                .min(if inputs.is_some() { deadline } else { i64::MAX });
-        self.store(key, inputs.as_deref(), deadline);
-    }
-
-    fn store(&mut self, key: &[u8], inputs: Option<&[Option<Input<'_>>]>, deadline: i64) {
-        let (known, is_needed) = (
-            self.contents.documents.find(key),
-            inputs.is_some() || deadline < i64::MAX,
-        );
+        let valid_until = document.as_ref().map_or(i64::MAX, Document::valid_until);
+        let deadline = valid_until.min(if inputs.is_some() { deadline } else { i64::MAX });
+        let is_needed = inputs.is_some() || deadline < i64::MAX || has_expired;
         if known.is_none() && !is_needed {
             return;
         }
         let is_visible = self.host.shows(key);
         let id = self.measure(|contents, definition| {
             let id = known.unwrap_or_else(|| contents.documents.insert(key));
-            contents.replace(definition, id, inputs);
-            contents.set_visible(id, is_visible);
+            if !is_long {
+                contents.replace(definition, id, inputs.as_deref(), |_| None);
+                contents.set_visible(id, is_visible);
+            }
             contents.set_deadline(id, deadline);
             id
         });
+        if is_long {
+            self.revision = Some(self.measure(|contents, _| {
+                Revision::new(id, definition.clone(), inputs.as_deref(), contents)
+            }));
+        }
+        self.report_change(id, is_needed);
+    }
+
+    /// Notifies the running queries, and frees the document's number unless it `is_needed`.
+    fn report_change(&mut self, id: u32, is_needed: bool) {
+        self.queued.remove(id);
         self.queries
             .retain(|it| it.upgrade().map(|it| it.borrow_mut().insert(id)).is_some());
         self.retired.remove(id);
-        if !is_needed && self.queries.is_empty() {
+        if !is_needed && self.queries.is_empty() && !self.is_stale(id) {
             self.measure(|contents, _| contents.documents.remove(id));
         } else if !is_needed {
             self.retired.insert(id);
@@ -215,20 +367,37 @@ impl Index {
     /// Takes one step towards reflecting the backlog up to `mark`, and expiry up to `now_ms`. Returns whether there
     /// was work, or `Pending` while it must wait.
     pub(crate) fn catch_up(&mut self, db: &Db, mark: u64, now_ms: i64) -> Poll<bool> {
+        // Later keys must not delay a query, or a steady stream of long documents would starve it.
+        let is_late = self.backlog.has_passed(mark + 1) && self.contents.due(now_ms).is_none();
+        if !is_late && self.continue_revision() {
+            return Poll::Ready(true);
+        }
         if let Some(first) = self.rescoped {
             self.rescope(first);
         } else if let Some(id) = self.contents.due(now_ms.min(self.host.now_ms.get())) {
-            self.read_key(&self.contents.documents.entry(id).name.clone(), db);
+            self.read_key(
+                &self.contents.documents.entry(id).name.clone(),
+                db,
+                Long::Start,
+            );
         } else if self.backlog.has_passed(mark) {
             return Poll::Ready(false);
         } else if self.backlog.is_scanning() && self.host.lacks_memory.get() {
-            return Poll::Pending;
+            // Writers may be waiting for the queued documents.
+            let Some(id) = self.queued.first() else {
+                return Poll::Pending;
+            };
+            self.read_key(
+                &self.contents.documents.entry(id).name.clone(),
+                db,
+                Long::Start,
+            );
         } else {
             let key = ready!(
                 self.backlog
                     .advance(db, &self.definition, &self.host.waker.borrow())
             );
-            key.inspect(|key| self.read_key(key, db));
+            key.inspect(|key| self.read_key(key, db, Long::Start));
             self.backlog.release();
         }
         Poll::Ready(true)
@@ -251,7 +420,19 @@ impl Index {
     pub(crate) fn maintain(&mut self, db: &Db) -> bool {
         self.catch_up(db, self.backlog.mark(), i64::MAX) == Poll::Ready(true)
             || self.reclaim()
-            || self.measure(|contents, _| contents.link_vector())
+            || self.link_vector()
+    }
+
+    fn link_vector(&mut self) -> bool {
+        let has_linked = self.measure(|contents, _| contents.link_vector());
+        if !self.backlog.is_scanning() {
+            self.build.record_link(if has_linked {
+                self.contents.unlinked_vectors()
+            } else {
+                0
+            });
+        }
+        has_linked
     }
 
     /// Frees the numbers that no query needs, and all memory once the last document is gone.

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use almandine_storage::compaction::{CompactInSteps, Compactor, Cursor};
 use almandine_storage::tree::Tree;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -53,7 +54,7 @@ impl Terms {
             .map(|it| it.1)
     }
 
-    /// Numbers the terms of a field's values. [`Terms::replace`] must follow.
+    /// Numbers the terms of a field's values. The caller must give each a posting.
     pub(super) fn split(
         &mut self,
         field: &Field,
@@ -101,11 +102,15 @@ impl Terms {
             self.dictionary.value_mut(term).insert(document);
         }
         for &term in old.iter().filter(|it| new.binary_search(it).is_err()) {
-            let documents = self.dictionary.value_mut(term);
-            documents.remove(document);
-            if documents.is_empty() {
-                self.forget(term);
-            }
+            self.remove(document, term);
+        }
+    }
+
+    pub(super) fn remove(&mut self, document: u32, term: u32) {
+        let documents = self.dictionary.value_mut(term);
+        documents.remove(document);
+        if documents.is_empty() {
+            self.forget(term);
         }
     }
 
@@ -137,5 +142,16 @@ impl Terms {
         self.alphabetical
             .remove(|it| dictionary.entry(*it).name < dictionary.entry(term).name);
         dictionary.remove(term);
+    }
+}
+
+impl CompactInSteps for Terms {
+    fn compact_step(&mut self, at: &mut Cursor, compactor: &mut Compactor) -> bool {
+        let is_done = match at.stage {
+            0 => self.dictionary.compact_step(at, compactor),
+            1 => self.alphabetical.compact_step(at, compactor),
+            _ => return self.stems.compact_step(at, compactor),
+        };
+        at.advance_if(is_done)
     }
 }

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use almandine_storage::Rng;
+use almandine_storage::compaction::{Compact, CompactInSteps, Compactor, Cursor};
 use almandine_storage::vector::{Probe, Rows, VectorIndex};
 use roaring::RoaringBitmap;
 use xxhash_rust::xxh3::xxh3_128;
@@ -187,5 +188,23 @@ impl Vectors {
             found,
             sharing: sharing.finish(),
         })
+    }
+}
+
+impl CompactInSteps for Vectors {
+    fn compact_step(&mut self, at: &mut Cursor, compactor: &mut Compactor) -> bool {
+        let Some(row) = at.next_index(self.owners.len().max(self.positions.len())) else {
+            return true;
+        };
+        self.index.compact_row(row, compactor);
+        let owners = self
+            .owners
+            .compact_row(row, compactor)
+            .iter_mut()
+            .map(|(ids, _)| ids);
+        for ids in owners.chain(self.positions.compact_row(row, compactor)) {
+            ids.compact(compactor);
+        }
+        false
     }
 }

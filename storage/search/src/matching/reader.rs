@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::task::{Poll, ready};
 
 use almandine_storage::tier::{Reads, Window};
-use almandine_storage::{Db, ValueRef, prefetch};
+use almandine_storage::{Db, Stored, prefetch};
 use roaring::RoaringBitmap;
 
 use crate::error::{Result, error, shown};
@@ -101,6 +101,13 @@ impl<'a> Reader<'a> {
         read(&self.index.borrow().contents)
     }
 
+    /// Indexes a queued change of a document until the slice is over. Returns whether the document is current.
+    pub(crate) fn refresh(&self, id: u32) -> bool {
+        let mut index = self.index.borrow_mut();
+        index.refresh(id, &self.space.db.borrow(), &self.space.pace);
+        !index.is_stale(id)
+    }
+
     pub(crate) fn pause(&self) -> impl Future<Output = ()> + use<> {
         self.space.pace.pause()
     }
@@ -122,6 +129,9 @@ impl<'a> Reader<'a> {
             reads.done().await;
             let mut rest = &batch[..count];
             while !rest.is_empty() {
+                if access == Access::Values {
+                    self.refresh(rest[0]);
+                }
                 let ControlFlow::Continue(is_over) =
                     self.visit_slice(&mut rest, access, &reads, visitor)?
                 else {
@@ -172,7 +182,12 @@ impl<'a> Reader<'a> {
             self.space.host.now_ms.get(),
             !changed.is_empty(),
         );
-        while let Some(&id) = ids.split_off_first() {
+        while let Some(&id) = ids.first() {
+            // A row must match by the value that it shows, so the query waits for the document to be indexed.
+            if access == Access::Values && index.is_stale(id) {
+                return Ok(ControlFlow::Continue(true));
+            }
+            *ids = &ids[1..];
             let entry = contents.documents.entry(id);
             let Some(record) = &entry.value.record else {
                 continue;
@@ -183,11 +198,11 @@ impl<'a> Reader<'a> {
                 .flatten()
                 .map(|it| it.value)
             {
-                Some(ValueRef::Cold(cold)) => {
+                Some(Stored::Cold(cold)) => {
                     thawed = reads.value(cold)?;
                     Some(thawed.as_value_ref())
                 }
-                value => value,
+                value => value.and_then(Stored::warm),
             };
             let (document, has_changed) = (
                 value.and_then(|it| Document::new(it, now_ms)),

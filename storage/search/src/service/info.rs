@@ -48,7 +48,10 @@ impl Item<'_> {
 
 /// Returns one shard's share of what [`write`] reports. The database has `keys` keys.
 pub(super) fn figures(index: &Index, keys: usize) -> Row {
-    let (contents, is_scanning) = (&index.contents, index.backlog.is_scanning());
+    let (contents, is_scanning) = (
+        &index.contents,
+        index.backlog.is_scanning() || index.has_failed(),
+    );
     let (mut terms, mut records, mut vector_memory) = (0, 0, 0);
     for (field, definition) in contents.fields.iter().zip(&index.definition.fields) {
         records += field.present.intersection_len(&contents.visible) as usize;

@@ -16,12 +16,13 @@ use std::rc::Rc;
 use std::task::Waker;
 use std::time::Instant;
 
+use almandine_storage::compaction::{CompactInSteps, Compactor, Cursor};
 use almandine_storage::{Db, Layout};
 
 use self::cursors::Cursors;
 pub use self::job::{Operation, Request, Shards};
 pub use self::task::{Pending, Task, Turn};
-use crate::index::{Host, Index, Scope};
+use crate::index::{Host, Index, MemoryUse, QueuedBytes, Scope, Verdict};
 use crate::matching::Workspace;
 use crate::pace::Pace;
 pub use crate::pipeline::Chunks;
@@ -48,6 +49,7 @@ pub struct Prefixes(Vec<Vec<Vec<u8>>>);
 pub struct Summary {
     pub indexes: u64,
     pub building: u64,
+    pub failed: u64,
     pub documents: u64,
     pub failures: u64,
     pub unlinked_vectors: u64,
@@ -77,6 +79,7 @@ impl Indexes {
             waker: Waker::noop().clone().into(),
             allocated,
             pool: Rc::default(),
+            queued: Rc::default(),
         };
         let space = Workspace {
             host: Rc::new(host),
@@ -115,9 +118,27 @@ impl Indexes {
         self.space.host.waker.borrow().wake_by_ref();
     }
 
-    /// Stops or resumes the building of indexes.
-    pub fn set_lacks_memory(&self, lacks_memory: bool) {
-        self.space.host.lacks_memory.set(lacks_memory);
+    /// Suspends, fails or restarts builds. `memory` is `None` without a limit. Returns whether builds are suspended.
+    pub fn check_memory(&mut self, mut memory: Option<MemoryUse>, db: &Db) -> bool {
+        let mut is_suspended = false;
+        for index in &mut self.indexes {
+            let verdict = index.borrow_mut().check_memory(memory, db.len());
+            is_suspended |= verdict == Verdict::Pause;
+            if verdict == Verdict::Replace {
+                if let Some(memory) = &mut memory {
+                    memory.used = memory.used.saturating_sub(index.borrow().memory);
+                }
+                let replacement = index.borrow_mut().replace();
+                *index = Rc::new(replacement.into());
+            }
+        }
+        self.space.host.lacks_memory.set(is_suspended);
+        is_suspended
+    }
+
+    #[inline]
+    pub fn queued(&self) -> &QueuedBytes {
+        &self.space.host.queued
     }
 
     /// Hides the keys outside a scope. Running tasks that have started to read must be dropped.
@@ -178,6 +199,9 @@ impl Indexes {
             .drain(..)
             .for_each(|it| it.borrow_mut().close());
         self.edit(|_| ());
+        self.indexes
+            .iter()
+            .for_each(|index| index.borrow_mut().mark_as_rebuilt());
     }
 
     /// Must be called after every change to a key, its value or a TTL.
@@ -219,6 +243,7 @@ impl Indexes {
         Summary {
             indexes: self.indexes.len() as u64,
             building: sum(|it| it.backlog.is_scanning().into()),
+            failed: sum(|index| index.has_failed().into()),
             documents: sum(|it| it.contents.visible.len()),
             failures: sum(|it| it.failures.count),
             unlinked_vectors: sum(|it| it.contents.unlinked_vectors() as u64),
@@ -226,5 +251,18 @@ impl Indexes {
             query_memory: self.query_memory() as u64,
             cursors: self.cursors.count() as u64,
         }
+    }
+}
+
+impl CompactInSteps for Indexes {
+    fn compact_step(&mut self, at: &mut Cursor, compactor: &mut Compactor) -> bool {
+        let Some(index) = self.indexes.get(at.stage) else {
+            return true;
+        };
+        let is_done = index
+            .borrow_mut()
+            .contents
+            .compact_step(at.inner(), compactor);
+        at.advance_if(is_done)
     }
 }

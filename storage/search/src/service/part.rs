@@ -172,11 +172,13 @@ impl Job {
     async fn delete_documents(&self, reader: &Reader<'_>) {
         let mut ids = reader.with(|it| it.visible.clone()).into_iter();
         while let (1.., Some(doomed)) = (ids.len(), &self.doomed) {
+            let batch = Vec::from_iter(ids.by_ref().take(DELETIONS));
+            // A key that has changed may no longer be a document.
+            for &id in &batch {
+                while !reader.refresh(id) {}
+            }
             doomed.replace(reader.with(|it| {
-                let batch = ids
-                    .by_ref()
-                    .take(DELETIONS)
-                    .filter(|id| it.visible.contains(*id));
+                let batch = batch.into_iter().filter(|id| it.visible.contains(*id));
                 batch
                     .map(|id| it.documents.entry(id).name.to_vec())
                     .collect()

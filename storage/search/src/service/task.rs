@@ -71,16 +71,15 @@ impl Job {
                 Duration::ZERO
             },
         );
-        if index.is_closed && self.shards.is_none() {
-            Err(error!(
-                "TRYAGAIN the index was dropped or its keys were replaced"
-            ))
-        } else if self.operation != Operation::Info
-            && index.backlog.is_scanning()
-            && self.space.host.lacks_memory.get()
-        {
+        let lacks_memory = index.has_failed()
+            || (index.backlog.is_scanning() && self.space.host.lacks_memory.get());
+        if lacks_memory && self.operation != Operation::Info {
             Err(error!(
                 "OOM the index cannot be built within 'maxmemory'; raise that, or drop the index without DD"
+            ))
+        } else if index.is_closed && self.shards.is_none() {
+            Err(error!(
+                "TRYAGAIN the index was dropped or its keys were replaced"
             ))
         } else if self.deadline.is_none_or(|it| Instant::now() < it + grace) {
             Ok(())

@@ -3,6 +3,7 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use almandine_protocol::{Value, Version};
+use almandine_storage::compaction::{CompactInSteps, Compactor, Cursor};
 use almandine_storage::{Db, Hash, Layout, Rng, Thresholds};
 
 use super::{Indexes, Operation, Request, Turn};
@@ -225,4 +226,83 @@ fn the_messages_of_cluster_version_7_keep_their_meaning() {
         lines,
         include_str!("../../../../tests/data/golden/search-7/part.txt")
     );
+}
+
+/// Returns about 30 kB of words. `mark` is in all but the first and the last.
+fn long_text(mark: &str) -> String {
+    let words = (0..3000).map(|number| format!("{mark}x{number},"));
+    format!("first,{}last", String::from_iter(words))
+}
+
+impl Node {
+    fn count(&mut self, query: &str) -> usize {
+        self.search(words(&format!("i {query} NOCONTENT")), |_| {})
+            .len()
+    }
+
+    fn terms(&self) -> usize {
+        let index = self.indexes.indexes[0].borrow();
+        index
+            .contents
+            .fields
+            .iter()
+            .map(|field| field.terms().count())
+            .sum()
+    }
+}
+
+#[test]
+fn a_long_text_is_indexed_and_removed_in_short_steps_that_no_query_sees() {
+    let mut node = Node::new("t TEXT NOSTEM g TAG");
+    let mut marks = [None; 3];
+    for turn in 0..40 {
+        let key = node.rng.below(marks.len());
+        let text = long_text(&format!("m{turn}"));
+        let mut terms = node.terms();
+        marks[key] = (node.rng.below(4) > 0).then_some(turn);
+        let fields = [("t", text.as_bytes()), ("g", text.as_bytes())];
+        node.write(key, marks[key].map_or(&[], |_| &fields));
+        for _ in 0..node.rng.below(300) {
+            assert!(std::mem::replace(&mut terms, node.terms()).abs_diff(terms) <= 128);
+            node.indexes.maintain(&node.db, 0, Instant::now());
+        }
+        if turn % 3 == 0 {
+            let mut at = Cursor::default();
+            while !node
+                .indexes
+                .compact_step(&mut at, &mut Compactor::new(|_| true))
+            {}
+            for old in 0..=turn {
+                let word = node.rng.below(2999);
+                let expected = usize::from(marks.contains(&Some(old)));
+                assert_eq!(
+                    node.count(&format!("\"m{old}x{word}_m{old}x{}\"", word + 1)),
+                    expected
+                );
+                assert_eq!(node.count(&format!("@g:{{m{old}x{word}}}")), expected);
+            }
+            assert_eq!(node.count("first_last"), marks.iter().flatten().count());
+        }
+    }
+    (0..marks.len()).for_each(|key| node.write(key, &[]));
+    node.settle();
+    assert_eq!(node.terms(), 0);
+}
+
+#[test]
+fn a_row_matches_although_its_long_text_changes_at_every_pause_of_the_query() {
+    let mut node = Node::new("t TEXT NOSTEM");
+    let texts = ["yes", "no"].map(long_text);
+    for _ in 0..5 {
+        (0..4).for_each(|key| node.write(key, &[("t", texts[0].as_bytes())]));
+        node.settle();
+        let found = node.search(words("i yesx7"), |node| {
+            let (key, text) = (1 + node.rng.below(3), &texts[node.rng.below(2)]);
+            node.write(key, &[("t", text.as_bytes())]);
+        });
+        assert!(found.contains(&Value::bulk("0")));
+        for row in found.chunks(2) {
+            assert!(row[1].clone().elements().unwrap()[1] == Value::bulk(&*texts[0]));
+        }
+    }
 }

@@ -1,8 +1,12 @@
 //! The last stage in the export of a slot whose large values keep changing.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
+use std::task::Poll;
 
 use super::{EncodeCursor, Entry, RequestEncoder, WHOLE_VALUE_MAX, write_part};
+use crate::node_deque::Ends;
+use crate::tier::{Tier, Unreadable};
 
 /// What the target lacks of a slot at one moment, and all later writes to the slot.
 #[derive(Debug, Default)]
@@ -13,13 +17,13 @@ pub(super) struct Capture {
     /// Each block holds complete requests.
     writes: VecDeque<Vec<u8>>,
     newly_queued: usize,
+    /// The bytes of `writes`.
     memory: usize,
 }
 
 impl Capture {
     pub(super) fn new(values: Vec<Entry>) -> Capture {
         Capture {
-            memory: values.iter().map(Entry::frozen_memory).sum(),
             values,
             ..Capture::default()
         }
@@ -46,11 +50,22 @@ impl Capture {
     }
 
     pub(super) fn memory(&self) -> usize {
-        self.memory
+        self.memory + self.values.iter().map(Entry::frozen_memory).sum::<usize>()
     }
 
     pub(super) fn is_complete(&self) -> bool {
         self.values.is_empty() && self.writes.is_empty()
+    }
+
+    pub(super) fn load_part(&mut self) -> Poll<Result<(), Unreadable>> {
+        self.values
+            .last_mut()
+            .map_or(Poll::Ready(Ok(())), |entry| entry.load_for(&mut self.at))
+    }
+
+    pub(super) fn spill(&mut self, tier: &Arc<Tier>) -> bool {
+        let mut values = self.values.iter_mut().filter_map(Entry::parted_mut);
+        values.any(|parted| parted.spill(Ends::Stay, tier).is_some())
     }
 
     /// Appends the next part of a value, or else the next writes. Returns a value that is no longer needed.
@@ -68,7 +83,6 @@ impl Capture {
             .values
             .pop_if(|entry| write_part(encoder, entry, &mut self.at, out))?;
         self.at = EncodeCursor::default();
-        self.memory -= sent.frozen_memory();
         Some(sent)
     }
 }

@@ -14,6 +14,7 @@
 mod capture;
 
 use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
 
 use self::capture::Capture;
 use super::frozen::SIZE_SAMPLES;
@@ -22,7 +23,7 @@ use crate::aof::RequestEncoder;
 use crate::entry::Entry;
 use crate::rdb::{self, Compression, Family};
 use crate::table::prefetch;
-use crate::tier::{Reads, Unreadable, Window};
+use crate::tier::{Reads, Tier, Unreadable, Window};
 use crate::{Kind, StrRef, Usage, ValueRef};
 
 /// A value that takes more memory is sent in parts.
@@ -74,7 +75,9 @@ fn has_passed(cursor: u64, hash: u64) -> bool {
 fn stored(entry: &Entry) -> StoredKey<'_> {
     StoredKey {
         key: entry.key(),
-        value: entry.value(),
+        value: entry
+            .value()
+            .expect("the export thaws a value before it encodes it"),
         expire_at: entry.expire_at(),
         usage: Usage::default(),
         is_no_evict: entry.is_no_evict(),
@@ -82,9 +85,12 @@ fn stored(entry: &Entry) -> StoredKey<'_> {
 }
 
 /// Appends the commands that create a small value. Returns false, without output, for a large or cold one.
-fn write_whole(entry: StoredKey<'_>, out: &mut Vec<u8>) -> bool {
+fn write_whole(entry: &Entry, out: &mut Vec<u8>) -> bool {
+    if entry.cold().is_some() || entry.has_parts() {
+        return false;
+    }
+    let entry = stored(entry);
     match entry.value {
-        ValueRef::Cold(_) => return false,
         ValueRef::String(text) if text.len() > WHOLE_VALUE_MAX => return false,
         ValueRef::String(text) => RequestEncoder::request(
             &[b"SET", entry.key, text.bytes(&mut itoa::Buffer::new())],
@@ -105,7 +111,7 @@ fn write_whole(entry: StoredKey<'_>, out: &mut Vec<u8>) -> bool {
 fn write_again<'a>(db: &'a mut Db, key: &[u8], out: &mut Vec<u8>) -> Option<&'a mut Entry> {
     RequestEncoder::request(&[b"UNLINK", key], out);
     let entry = db.tables.get_mut(key);
-    entry.filter(|entry| !write_whole(stored(entry), out))
+    entry.filter(|entry| !write_whole(entry, out))
 }
 
 /// Appends the commands for the next part of a large value. Returns whether it was the last.
@@ -177,7 +183,13 @@ impl SlotExport {
             if let Some(cursor) = self.cursor {
                 self.scan_bucket(db, slot, cursor, out);
             } else if let Some((key, at)) = &mut self.partial {
-                match self.thawed.as_ref().or_else(|| db.tables.get(key)) {
+                let mut entry = self.thawed.as_mut().or_else(|| db.tables.get_mut(key));
+                if let Some(entry) = &mut entry
+                    && entry.load_for(at)?.is_pending()
+                {
+                    break;
+                }
+                match entry {
                     // It was spilled between two parts.
                     Some(entry) if entry.cold().is_some() => {
                         self.deferred.insert(key.clone());
@@ -199,14 +211,18 @@ impl SlotExport {
                 for key in std::mem::take(&mut self.contested) {
                     if let Some(entry) = write_again(db, &key, out) {
                         match entry.thawed(Reads::NONE)? {
-                            Some(thawed) => frozen
-                                .extend(Some(thawed).filter(|it| !write_whole(stored(it), out))),
+                            Some(thawed) => {
+                                frozen.extend(Some(thawed).filter(|it| !write_whole(it, out)))
+                            }
                             None => frozen.push(entry.freeze()),
                         }
                     }
                 }
                 self.capture = Some(Capture::new(frozen));
             } else if let Some(capture) = &mut self.capture {
+                if capture.load_part()?.is_pending() {
+                    break;
+                }
                 self.to_free.extend(capture.advance(&mut self.encoder, out));
                 if capture.is_complete() {
                     // A write between two calls must not find the slot open again.
@@ -263,11 +279,7 @@ impl SlotExport {
             return Ok(());
         };
         self.thawed = entry.thawed(&self.reads)?;
-        if self
-            .thawed
-            .take_if(|it| write_whole(stored(it), out))
-            .is_none()
-        {
+        if self.thawed.take_if(|it| write_whole(it, out)).is_none() {
             self.partial = Some((key, EncodeCursor::default()));
         }
         Ok(())
@@ -276,6 +288,15 @@ impl SlotExport {
     fn finish_slot(&mut self) {
         self.slots.pop_front();
         (self.cursor, self.passes, self.capture) = (Some(0), 0, None);
+    }
+
+    /// Spills a part of a frozen value, which shares memory that the spiller cannot free by itself.
+    pub fn spill(&mut self, tier: &Arc<Tier>) -> bool {
+        tier.obstacle().is_none()
+            && self
+                .capture
+                .as_mut()
+                .is_some_and(|capture| capture.spill(tier))
     }
 
     /// Takes the frozen values that have been sent, which are slow to free.
@@ -303,9 +324,7 @@ impl SlotExport {
             });
             table.scan(cursor, &mut |entry| {
                 // After the table has shrunk, a bucket also holds keys that were sent already.
-                if !has_passed(cursor, db.tables.hash(entry.key()))
-                    && !write_whole(stored(entry), out)
-                {
+                if !has_passed(cursor, db.tables.hash(entry.key())) && !write_whole(entry, out) {
                     self.deferred.insert(entry.key().to_vec());
                 }
             })

@@ -29,6 +29,8 @@ pub(super) struct FieldExpiryIndex {
     len: usize,
     /// Set while lent: the updates to apply to the real index. `order` and `len` are then only bounds.
     deferred: Option<Vec<Update>>,
+    /// The sorted sets that have, or have had, enough TTLs to fill [`LAZY_EXPIRE_MAX`] buckets.
+    large_zsets: BTreeSet<Vec<u8>>,
 }
 
 /// The arguments of [`FieldExpiryIndex::update`].
@@ -110,11 +112,13 @@ impl FieldExpiryIndex {
             order: self.order.first().copied().into_iter().collect(),
             len: self.len,
             deferred: Some(Vec::new()),
+            large_zsets: BTreeSet::new(),
         }
     }
 
     /// Applies the updates that `lent` has collected.
     pub(super) fn take_back(&mut self, lent: Self) {
+        self.large_zsets.extend(lent.large_zsets);
         for (slot, hash, old, new) in lent.deferred.into_iter().flatten() {
             self.update(slot, hash, old, new);
         }
@@ -143,7 +147,7 @@ fn fields_of(entry: &mut Entry) -> Option<&mut Hash> {
 
 /// Returns the expiry under which an entry is indexed.
 fn indexed_expiry(entry: &Entry) -> Option<i64> {
-    match entry.value() {
+    match entry.value()? {
         ValueRef::Hash(hash) => hash.indexed_expiry(),
         ValueRef::Set(set) => set.backing_hash()?.indexed_expiry(),
         ValueRef::Zset(zset) => zset.ttls()?.indexed_expiry(),
@@ -176,6 +180,9 @@ impl Db {
     /// Updates the index after a key's field TTLs may have changed. Extending a TTL leaves the record in place; it is
     /// corrected when it comes due.
     pub fn update_field_expiry(&mut self, key: &[u8]) {
+        if self.many_member_ttls(key).is_some() && !self.field_expiry.large_zsets.contains(key) {
+            self.field_expiry.large_zsets.insert(key.to_vec());
+        }
         self.reindex_unless(key, |indexed_expiry, time| indexed_expiry <= time);
     }
 
@@ -239,6 +246,44 @@ impl Db {
         if self.may_have_due_fields() && wanted.is_none_or(|kind| self.must_settle(kind)) {
             self.settle_due_fields(key, wanted);
         }
+    }
+
+    fn many_member_ttls(&self, key: &[u8]) -> Option<&Hash> {
+        match self.view(key)? {
+            ValueRef::Zset(zset) => zset.ttls().filter(|ttls| ttls.len() > 5 * LAZY_EXPIRE_MAX),
+            _ => None,
+        }
+    }
+
+    /// Whether [`Db::must_wait_for_expiry`] can be true by `time_ms`.
+    pub fn has_mass_expiry(&mut self, time_ms: i64) -> bool {
+        if self.field_expiry.large_zsets.is_empty()
+            || self.next_field_expiry().is_some_and(|next| next > time_ms)
+        {
+            return false;
+        }
+        let mut keys = std::mem::take(&mut self.field_expiry.large_zsets);
+        let mut is_due = false;
+        keys.retain(|key| {
+            let ttls = self.many_member_ttls(key);
+            is_due =
+                is_due || ttls.is_some_and(|ttls| ttls.has_due_buckets(time_ms, LAZY_EXPIRE_MAX));
+            ttls.is_some()
+        });
+        self.field_expiry.large_zsets = keys;
+        is_due
+    }
+
+    /// Whether a request should wait, because its lookup of a sorted set would have to remove or hide many expired
+    /// members at once. On a primary, each call removes some.
+    pub fn must_wait_for_expiry(&mut self, key: &[u8]) -> bool {
+        let must_wait = self
+            .many_member_ttls(key)
+            .is_some_and(|ttls| ttls.has_due_buckets(self.now_ms, LAZY_EXPIRE_MAX));
+        if must_wait {
+            self.expire_due_fields(key);
+        }
+        must_wait
     }
 
     /// Hashes and sets hide their expired fields from readers by themselves.

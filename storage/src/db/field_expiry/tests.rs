@@ -6,7 +6,7 @@ use crate::{Access, Databases, Layout, Rng, Thresholds, Ttl};
 fn check(db: &Db) {
     let (mut count, mut first) = (0, None::<i64>);
     for entry in db.tables.records() {
-        let ValueRef::Hash(hash) = entry.value() else {
+        let ValueRef::Hash(hash) = entry.value().unwrap() else {
             continue;
         };
         let time = hash.min_expiry();

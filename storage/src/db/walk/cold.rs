@@ -2,9 +2,13 @@
 //! its read.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
+use std::task::Poll;
 
-use super::{Db, Entry, SnapshotWalk, Tables, WalkContext};
-use crate::tier::{Reads, Unreadable, Window};
+use super::{Db, EncodeCursor, Entry, SnapshotWalk, Tables, WalkContext};
+use crate::ValueRef;
+use crate::node_deque::{Ends, Parted};
+use crate::tier::{Reads, Tier, Unreadable, Window};
 
 /// The scan pauses while this many values wait for their read to start.
 const NOTED_MAX: usize = 256;
@@ -19,6 +23,8 @@ pub(super) struct ColdQueue {
     batches: VecDeque<(Vec<Entry>, Reads)>,
     failure: Option<Unreadable>,
     omits_unreadable: bool,
+    /// Whether the failure is in the middle of a value.
+    is_torn: bool,
 }
 
 impl ColdQueue {
@@ -32,6 +38,30 @@ impl ColdQueue {
 
     pub(super) fn is_full(&self) -> bool {
         self.noted.len() >= BACKLOG_MAX
+    }
+
+    /// Whether a value has a part that is known to be unreadable. It can be left out only before any of it is saved.
+    pub(super) fn skips_damaged(&mut self, entry: &Entry) -> bool {
+        let is_damaged = entry.has_parts()
+            && entry
+                .value()
+                .and_then(ValueRef::parted)
+                .is_some_and(Parted::is_damaged);
+        if is_damaged && !self.omits_unreadable {
+            self.failure = Some(Unreadable::new("a part of it is damaged"));
+        }
+        is_damaged
+    }
+
+    /// Returns whether the encoder can continue with a value that is partly saved.
+    pub(super) fn load_part(&mut self, entry: &mut Entry, at: &mut EncodeCursor) -> bool {
+        let outcome = entry.load_for(at);
+        if let Poll::Ready(Err(error)) = outcome {
+            self.failure = Some(error);
+            self.is_torn = true;
+            return false;
+        }
+        outcome.is_ready()
     }
 
     fn is_due(&self, is_scanned: bool) -> bool {
@@ -106,7 +136,13 @@ impl SnapshotWalk {
             false => !self.is_scanned(),
         };
         let is_reading = batches.front().is_some_and(|(_, reads)| !reads.are_done());
-        failure.is_some() || (is_reading && !has_other_work && !self.has_large_value_pending())
+        let awaits_part = self
+            .current
+            .as_ref()
+            .is_some_and(|current| !current.at.reads.are_done());
+        failure.is_some()
+            || awaits_part
+            || (is_reading && !has_other_work && !self.has_large_value_pending())
     }
 
     /// Whether the walk has begun to save the key's large value, or is about to.
@@ -121,11 +157,45 @@ impl Db {
         self.walk.as_ref().is_some_and(|walk| walk.awaits_disk())
     }
 
-    /// Lets the snapshot continue without the values that it cannot read.
-    pub fn omit_unreadable_from_snapshot(&mut self) {
-        if let Some(walk) = &mut self.walk {
-            (walk.cold.failure, walk.cold.omits_unreadable) = (None, true);
+    /// Lets the snapshot continue without the values that it cannot read. Returns `false` if it has saved a part of one
+    /// already; the next snapshot can then leave that value out.
+    pub fn omit_unreadable_from_snapshot(&mut self) -> bool {
+        let Some(walk) = &mut self.walk else {
+            return true;
+        };
+        if !walk.cold.is_torn {
+            walk.cold.failure = None;
+            walk.cold.omits_unreadable = true;
         }
+        !walk.cold.is_torn
+    }
+
+    /// Estimates the bytes of the parts of the frozen and removed values that the snapshot holds.
+    pub(crate) fn retained_parts(&self) -> usize {
+        let Some(walk) = &self.walk else { return 0 };
+        let current = walk
+            .current
+            .as_ref()
+            .and_then(|current| current.entry.as_ref());
+        walk.removed
+            .iter()
+            .chain(current)
+            .filter_map(|entry| entry.value()?.parted())
+            .map(Parted::spilled_estimate)
+            .sum()
+    }
+
+    /// Spills a part of a frozen or removed value that the snapshot holds. Returns its size.
+    pub(crate) fn spill_retained(&mut self, tier: &Arc<Tier>) -> Option<usize> {
+        let SnapshotWalk {
+            current, removed, ..
+        } = self.walk.as_deref_mut()?;
+        let current = current.as_mut().and_then(|current| current.entry.as_mut());
+        removed
+            .iter_mut()
+            .rev()
+            .chain(current)
+            .find_map(|entry| entry.parted_mut()?.spill(Ends::Stay, tier))
     }
 
     /// Returns why the snapshot has stopped.

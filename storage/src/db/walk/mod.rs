@@ -11,52 +11,19 @@
 //! the value is deleted or the database is flushed, the walk takes ownership of it.
 
 mod cold;
+mod encoder;
 mod hooks;
 
 use std::collections::VecDeque;
-use std::fmt::Debug;
 use std::mem;
 
 use self::cold::ColdQueue;
+pub use self::encoder::{EncodeCursor, KeyEncoder};
 use super::frozen::SIZE_SAMPLES;
 use super::{Db, Removed, StoredKey};
 use crate::access::Access;
 use crate::entry::{Entry, GENERATION};
 use crate::tables::Tables;
-
-/// Serializes keys for a snapshot.
-pub trait KeyEncoder: Debug + Send {
-    /// Starts or resumes writing a key, subtracting the bytes processed from `budget` until it runs out. Always makes
-    /// progress. Returns `true` once the key is complete.
-    fn write(
-        &mut self,
-        entry: StoredKey<'_>,
-        at: &mut EncodeCursor,
-        budget: &mut usize,
-        out: &mut Vec<u8>,
-    ) -> bool;
-}
-
-/// Resume point within a partially written key.
-#[derive(Debug, Clone, Default)]
-pub struct EncodeCursor {
-    /// Whether everything before the value has been written.
-    pub(crate) header_written: bool,
-    /// The node, bucket or rank being written.
-    pub(crate) position: u64,
-    /// Progress within that node, bucket or rank, usually the number of strings written.
-    pub(crate) step: usize,
-    /// Bytes of the current string already written.
-    pub(crate) offset: usize,
-    /// The current string, if it is a listpack built only for serialization.
-    pub(crate) scratch: Option<crate::Listpack>,
-    /// The stream ID after which a list of entries resumes.
-    pub(crate) after: Option<crate::stream::Id>,
-    /// The current path of a path hash, a Valkey data type that maps paths to hashes.
-    pub(crate) path: Vec<u8>,
-    /// Whether the current path's header has been written.
-    pub(crate) in_fields: bool,
-}
 
 /// Budget in bytes for saving one value at once; larger values are saved incrementally.
 const VALUE_BUDGET: usize = 64 << 10;
@@ -136,7 +103,9 @@ impl WalkContext {
     fn stored<'a>(&self, entry: &'a Entry) -> StoredKey<'a> {
         StoredKey {
             key: entry.key(),
-            value: entry.value(),
+            value: entry
+                .value()
+                .expect("the walk thaws a value before it encodes it"),
             expire_at: entry.expire_at(),
             usage: self.access.usage(entry.access()),
             is_no_evict: entry.is_no_evict(),
@@ -189,7 +158,7 @@ impl SnapshotWalk {
         if entry.generation() == context.generation {
             return Visit::Saved;
         }
-        if self.is_discarding {
+        if self.is_discarding || self.cold.skips_damaged(entry) {
             entry.set_generation(context.generation);
             return Visit::Saved;
         }
@@ -246,7 +215,7 @@ impl SnapshotWalk {
         let is_worthwhile = !self.is_discarding
             && entry.generation() != context.generation
             && entry.freezes_cheaply()
-            && entry.value().memory(SIZE_SAMPLES) > AWAITED_VALUE_MAX;
+            && (entry.has_parts() || entry.heap_memory(SIZE_SAMPLES) > AWAITED_VALUE_MAX);
         if is_worthwhile {
             self.frozen_memory += entry.frozen_memory();
             self.take_over(entry.freeze(), context);
@@ -406,10 +375,13 @@ impl SnapshotWalk {
         let Some(entry) = entry else {
             unreachable!("a partially saved value must be handed to the walk when removed");
         };
-        let stored = context.stored(entry);
-        if !self
-            .encoder
-            .write(stored, &mut current.at, budget, &mut self.saved)
+        if !self.cold.load_part(entry, &mut current.at)
+            || !self.encoder.write(
+                context.stored(entry),
+                &mut current.at,
+                budget,
+                &mut self.saved,
+            )
         {
             self.current = Some(current);
             return;

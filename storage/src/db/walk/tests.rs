@@ -15,7 +15,6 @@ type Contents = BTreeMap<Vec<u8>, (String, Option<i64>)>;
 
 fn text(value: ValueRef<'_>) -> String {
     let mut parts: Vec<String> = match value {
-        ValueRef::Cold(_) => unreachable!("there is no tier"),
         ValueRef::Tagged(it) => vec![format!("{it:?}")],
         ValueRef::String(text) => vec![format!("{:?}", text.to_vec())],
         ValueRef::List(list) => {
@@ -83,7 +82,7 @@ fn contents(db: &Db) -> Contents {
     let (mut contents, mut cursor) = (Contents::new(), 0);
     loop {
         cursor = db.scan_stored(cursor, &mut |stored| {
-            let value = (text(stored.value), stored.expire_at);
+            let value = (text(stored.value.warm().unwrap()), stored.expire_at);
             contents.insert(stored.key.to_vec(), value);
         });
         if cursor == 0 {

@@ -152,6 +152,12 @@ impl Hash {
         }
     }
 
+    /// Whether at least `count` buckets hold a field that has expired by `time_ms`.
+    pub(crate) fn has_due_buckets(&self, time_ms: i64, count: usize) -> bool {
+        self.ttl_hash()
+            .is_some_and(|ttl_hash| ttl_hash.has_due_buckets(time_ms, count))
+    }
+
     /// Returns whether a field is present but expired.
     pub(crate) fn is_expired(&self, field: &[u8]) -> bool {
         self.ttl_hash()

@@ -30,7 +30,6 @@ enum Model {
 /// Returns a value's contents and encoding name.
 fn model(value: ValueRef<'_>) -> (Model, &'static str) {
     match value {
-        ValueRef::Cold(_) => unreachable!("there is no tier"),
         ValueRef::Tagged(it) => (Model::String(it.text().to_vec()), "raw"),
         ValueRef::String(value) => (Model::String(value.to_vec()), "string"),
         ValueRef::List(value) => {
@@ -79,7 +78,9 @@ fn contents(db: &Db) -> Contents {
 fn for_each_key(db: &Db, visit: &mut dyn FnMut(StoredKey<'_>)) {
     let mut cursor = 0;
     loop {
-        cursor = db.scan_stored(cursor, visit);
+        cursor = db.scan_stored(cursor, &mut |key| {
+            visit(key.with(key.value.warm().unwrap()))
+        });
         if cursor == 0 {
             return;
         }

@@ -14,9 +14,10 @@
 mod listpack;
 
 use super::Id;
+use crate::compaction::{Compact, Compactor};
 use crate::cow_box::CowBox;
 use crate::entry::canonical_int;
-use crate::{Blob, StrRef, varint};
+use crate::{Blob, Kind, StrRef, node_deque, varint};
 
 /// Flags of an entry, as in Redis.
 const DELETED: u8 = 1;
@@ -132,11 +133,6 @@ impl Node {
         self.live() + self.block.count(DELETED_COUNT)
     }
 
-    /// Returns heap usage in bytes.
-    pub(super) fn memory(&self) -> usize {
-        CowBox::<Blob>::MEMORY + self.block.memory()
-    }
-
     /// Iterates over all entries, including deleted ones.
     pub(super) fn entries(&self) -> Entries<'_> {
         let (block, mut first) = (self.block.as_slice(), NAMES);
@@ -154,6 +150,67 @@ impl Node {
         let (block, mut at) = (self.block.as_slice(), NAMES);
         let count = varint::read(block, &mut at) as usize;
         (0..count).map(move |_| read_string(block, &mut at))
+    }
+}
+
+/// The IDs at the ends of a run of nodes.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Bounds {
+    pub(super) first_live: Id,
+    /// This entry may be deleted.
+    pub(super) last: Id,
+}
+
+impl node_deque::Node for Node {
+    const KIND: Kind = Kind::Stream;
+    type Key = Id;
+    type Summary = Bounds;
+
+    #[inline]
+    fn key(&self) -> Id {
+        self.id
+    }
+
+    fn key_mut(&mut self) -> &mut Id {
+        &mut self.id
+    }
+
+    #[inline]
+    fn elements(&self) -> usize {
+        self.live()
+    }
+
+    fn memory(&self) -> usize {
+        CowBox::<Blob>::MEMORY + self.block.memory()
+    }
+
+    fn summarize(nodes: &[Node]) -> Bounds {
+        let first = nodes[0].entries().find(|entry| !entry.is_deleted());
+        let last = nodes[nodes.len() - 1].entries().next_back();
+        let (first, last) = first.zip(last).expect("every node has a live entry");
+        Bounds {
+            first_live: first.id,
+            last: last.id,
+        }
+    }
+
+    fn encode(&self, out: &mut Vec<u8>) {
+        out.extend(self.id.to_bytes());
+        out.extend_from_slice(self.block.as_slice());
+    }
+
+    fn decode(bytes: &[u8], _: Id, _: usize) -> Option<Node> {
+        let (id, block) = bytes.split_first_chunk()?;
+        Some(Node {
+            id: Id::from_bytes(*id),
+            block: CowBox::new(Blob::from_slice(block)),
+        })
+    }
+}
+
+impl Compact for Node {
+    fn compact(&mut self, compactor: &mut Compactor) {
+        self.block.compact(compactor);
     }
 }
 

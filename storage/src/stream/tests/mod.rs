@@ -164,7 +164,7 @@ impl Model {
             .collect();
         assert!(back.iter().rev().eq(&found));
         assert_eq!(stream.get(a).is_some(), self.entries.contains_key(&a));
-        assert!(stream.0.nodes.iter().all(|node| node.live() > 0));
+        assert!((0..stream.node_count()).all(|node| stream.0.nodes[node].live() > 0));
     }
 }
 

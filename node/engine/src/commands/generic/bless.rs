@@ -1,7 +1,7 @@
 //! BLESS: protects keys from eviction, as in Redis 8.12.
 
 use almandine_catalog::events::Class;
-use almandine_catalog::{Acl, CommandError, Flags, Group, KeyFlags, KeySpec, Traits};
+use almandine_catalog::{Acl, CommandError, Flags, Group, KeyFlags, KeySpec, ValueUse};
 
 use crate::commands::scan::{self, Options};
 use crate::commands::{Call, Command, CommandResult, Run};
@@ -90,7 +90,7 @@ pub(super) const BLESS: Command = Command {
             flags: Flags::FAST.union(Flags::WRITE),
             acl: Acl::DANGEROUS,
             keys: &[KeySpec::key(2, KeyFlags::RW.union(KeyFlags::UPDATE))],
-            traits: Traits::IGNORES_VALUES,
+            value_use: ValueUse::Ignores,
             summary: "Removes a key's protection from eviction.",
             args: "key:key NO-EVICT",
             run: Run::Keyspace(clear),
@@ -102,7 +102,7 @@ pub(super) const BLESS: Command = Command {
             flags: Flags::FAST,
             acl: Acl::KEYSPACE,
             keys: &[KeySpec::key(2, KeyFlags::RO)],
-            traits: Traits::IGNORES_VALUES,
+            value_use: ValueUse::Ignores,
             summary: "Returns whether a key is protected from eviction.",
             args: "key:key",
             run: Run::Keyspace(get),
@@ -125,7 +125,7 @@ pub(super) const BLESS: Command = Command {
             flags: Flags::DENYOOM.union(Flags::FAST).union(Flags::WRITE),
             acl: Acl::DANGEROUS,
             keys: &[KeySpec::key(2, KeyFlags::RW.union(KeyFlags::UPDATE))],
-            traits: Traits::IGNORES_VALUES,
+            value_use: ValueUse::Ignores,
             summary: "Protects a key from eviction.",
             args: "key:key NO-EVICT",
             run: Run::Keyspace(set),

@@ -2,7 +2,7 @@
 
 use almandine_catalog::events::Class;
 use almandine_catalog::{
-    Acl, ArgNote, Args, CommandError, Flags, Group, KeyFlags, KeySpec, Traits,
+    Acl, ArgNote, Args, CommandError, Flags, Group, KeyFlags, KeySpec, ValueUse,
 };
 use almandine_storage::rdb::{self, Verify};
 use almandine_storage::{Usage, Value};
@@ -27,6 +27,7 @@ pub(super) fn dump(call: &mut Call<'_>) -> CommandResult {
         call.reply.null();
         return Ok(());
     };
+    value.load_all(call.parts)?;
     let mut payload = Vec::with_capacity(SMALL_PAYLOAD_BYTES);
     rdb::dump_for(
         call.params.rdb_target_family(),
@@ -184,7 +185,7 @@ pub(super) const RESTORE: Command = Command {
     keys: &[KeySpec::key(1, KeyFlags::OW.union(KeyFlags::UPDATE))],
     group: Group::Generic,
     since: "2.6.0",
-    traits: Traits::REPLACES_VALUES,
+    value_use: ValueUse::Replaces,
     summary: "Creates a key from a DUMP payload.",
     complexity: "O(N) where N is the size of the value; O(N*log(N)) for sorted sets",
     args: "key:key ttl:integer serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds:integer] [FREQ frequency:integer]",
@@ -204,7 +205,7 @@ pub(super) const RESTORE_ASKING: Command = Command {
     flags: RESTORE.flags.union(Flags::ASKING),
     group: Group::Server,
     since: "3.0.0",
-    traits: Traits::REPLACES_VALUES,
+    value_use: ValueUse::Replaces,
     summary: "Runs RESTORE in a slot that the node is importing.",
     run: Run::Node(restore_asking),
     ..RESTORE

@@ -100,6 +100,9 @@ fn migrate(call: &mut NodeCall<'_>) -> CommandResult {
     write_request([b"SELECT", select.as_bytes()].into_iter(), &mut requests);
     let names: Vec<Vec<u8>> = key_indexes.iter().map(|at| args.at(*at).to_vec()).collect();
     for name in &names {
+        if let Some(value) = call.dbs[call.db].view(name) {
+            value.load_all(&mut call.session.parts)?;
+        }
         write_restore(call, name, options.replaces, &mut requests);
     }
     let count = names.len();

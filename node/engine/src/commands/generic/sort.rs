@@ -80,6 +80,9 @@ fn run(call: &mut NodeCall<'_>, query: &Query<'_>) -> CommandResult {
     if let Ok(Some(zset)) = db.zset_mut(call.args.at(1)) {
         zset.index(call.rng);
     }
+    if let Some(list @ ValueRef::List(_)) = db.view(call.args.at(1)) {
+        list.load_all(&mut call.session.parts)?;
+    }
     let elements = read(db, call.args.at(1))?;
     let is_set = matches!(db.peek(call.args.at(1)), Some(ValueRef::Set(_)));
     budget.earn(elements.bytes.len() + LOOKUP_STEPS * elements.spans.len());

@@ -25,6 +25,10 @@ fn lrange(call: &mut Call<'_>) -> CommandResult {
     };
     let range = range(list.len(), start, stop);
     call.reply.array(range.len());
+    if range.is_empty() {
+        return Ok(());
+    }
+    list.load(range.clone(), call.parts)?;
     for element in list.iter_from(range.start).take(range.len()) {
         bulk(&mut call.reply, element);
     }
@@ -55,6 +59,9 @@ fn lindex(call: &mut Call<'_>) -> CommandResult {
         return Ok(());
     };
     let position = resolve_index(list.len(), call.args.integer(2)?);
+    if let Some(position) = position {
+        list.load(position..position + 1, call.parts)?;
+    }
     match position.and_then(|position| list.get(position)) {
         Some(element) => bulk(&mut call.reply, element),
         None => call.reply.null(),
@@ -69,6 +76,7 @@ fn lset(call: &mut Call<'_>) -> CommandResult {
     // Redis converts the encoding as if the element were added, before it validates the index.
     list.prepare_insert(1, call.args.at(3).len(), limits);
     let position = resolve_index(list.len(), index).ok_or(CommandError::INDEX_OUT_OF_RANGE)?;
+    list.load(position..position + 1, call.parts)?;
     list.set(position, call.args.at(3), limits);
     call.changes.modified(call.db, key, Class::LIST, "lset");
     call.reply.ok();
@@ -95,7 +103,7 @@ fn linsert(call: &mut Call<'_>) -> CommandResult {
         call.reply.integer(0);
         return Ok(());
     };
-    if !list.insert(before, args.at(3), args.at(4), limits) {
+    if !list.insert(before, args.at(3), args.at(4), limits, call.parts)? {
         call.reply.integer(-1);
         return Ok(());
     }
@@ -118,9 +126,9 @@ fn lrem(call: &mut Call<'_>) -> CommandResult {
         usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX)
     };
     let list = call.keys.list_mut(key)?;
-    let removed = list.map_or(0, |list| {
-        list.remove(from, max_count, call.args.at(3), limits)
-    });
+    let removed = list.map_or(Ok(0), |list| {
+        list.remove(from, max_count, call.args.at(3), limits, call.parts)
+    })?;
     if removed > 0 {
         call.changes.modified(call.db, key, Class::LIST, "lrem");
         delete_if_empty(call, key);
@@ -134,6 +142,7 @@ fn ltrim(call: &mut Call<'_>) -> CommandResult {
     let (start, stop) = (call.args.integer(2)?, call.args.integer(3)?);
     if let Some(list) = call.keys.list_mut(key)? {
         let kept = range(list.len(), start, stop);
+        list.load_for_trim(&kept, call.parts)?;
         list.trim(kept, limits);
         call.changes.modified(call.db, key, Class::LIST, "ltrim");
         delete_if_empty(call, key);

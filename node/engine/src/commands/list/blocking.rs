@@ -30,6 +30,7 @@ fn pop_first(call: &mut NodeCall<'_>, end: End) -> CommandResult {
         call.reply.bulk(key);
         let (reply, limits) = (&mut call.reply, call.thresholds);
         if let Some(list) = call.dbs[call.db].list_mut(key)? {
+            list.load_end(end, 1, &mut call.session.parts)?;
             list.pop(end, limits, |element| bulk(reply, element));
         }
         record_pop(&mut call.keys(), key, end);

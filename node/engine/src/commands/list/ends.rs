@@ -82,6 +82,7 @@ fn pop(call: &mut Call<'_>, end: End) -> CommandResult {
         Some(0) => reply.array(0),
         Some(max_count) => drop(pop_many(call, key, end, max_count)?),
         None => {
+            list.load_end(end, 1, call.parts)?;
             list.pop(end, limits, |element| bulk(reply, element));
             record_pop(call, key, end);
         }
@@ -101,6 +102,7 @@ pub(super) fn pop_many(
         return Ok(0);
     };
     let count = max_count.min(list.len());
+    list.load_end(end, count, call.parts)?;
     reply.array(count);
     for _ in 0..count {
         list.pop(end, limits, |element| bulk(reply, element));
@@ -129,9 +131,10 @@ fn rpoplpush(call: &mut Call<'_>) -> CommandResult {
 pub(super) fn move_element(call: &mut Call<'_>, from: End, to: End) -> Result<bool, CommandError> {
     let (source, target, limits) = (call.args.at(1), call.args.at(2), call.thresholds);
     let db = &mut *call.keys;
-    if db.list(source)?.is_none() {
+    let Some(list) = db.list(source)? else {
         return Ok(false);
-    }
+    };
+    list.load_end(from, 1, call.parts)?;
     // Check the destination's type before changing the source.
     db.list_mut(target)?;
     let popped = db

@@ -95,6 +95,7 @@ fn move_elements(call: &mut Call<'_>, query: Query) -> Result<bool, CommandError
     db.list_mut(target)?;
     let mut elements: Vec<Vec<u8>> = Vec::new();
     if let Some(list) = db.list_mut(source)? {
+        list.load_end(query.from, query.count, call.parts)?;
         for _ in 0..query.count.min(length) {
             list.pop(query.from, limits, |element| {
                 elements.push(element.to_vec())

@@ -1,5 +1,7 @@
 //! LPOS: finds the indexes of a value in a list.
 
+use std::ops::ControlFlow;
+
 use almandine_catalog::{Acl, Args, CommandError, Flags, Group, KeyFlags, KeySpec};
 use almandine_storage::list::End;
 
@@ -22,9 +24,12 @@ fn lpos(call: &mut Call<'_>) -> CommandResult {
     let mut found = Vec::new();
     if let Some(list) = call.keys.list(args.at(1))? {
         let length = list.len();
-        let elements = match search.from {
-            End::Left => list.iter(),
-            End::Right => list.iter_back_from(length - 1),
+        let index_at = |step| {
+            if search.from == End::Left {
+                step
+            } else {
+                length - 1 - step
+            }
         };
         let max_len = if search.max_len == 0 {
             usize::MAX
@@ -33,23 +38,21 @@ fn lpos(call: &mut Call<'_>) -> CommandResult {
         };
         let (mut skip, max_count) = (search.skip, search.max_count.unwrap_or(1));
         let mut digits = itoa::Buffer::new();
-        for (step, element) in elements.take(max_len).enumerate() {
-            if element.bytes(&mut digits) != needle {
-                continue;
+        let mut step = 0;
+        list.scan(index_at(0), search.from.opposite(), call.parts, |element| {
+            if element.bytes(&mut digits) == needle {
+                match skip.checked_sub(1) {
+                    Some(fewer) => skip = fewer,
+                    None => found.push(index_at(step)),
+                }
             }
-            if skip > 0 {
-                skip -= 1;
-                continue;
-            }
-            found.push(if search.from == End::Left {
-                step
+            step += 1;
+            if found.len() == max_count || step == max_len {
+                ControlFlow::Break(())
             } else {
-                length - 1 - step
-            });
-            if found.len() == max_count {
-                break;
+                ControlFlow::Continue(())
             }
-        }
+        })?;
     }
     match search.max_count {
         None => match found.first() {

@@ -12,11 +12,10 @@ use super::peers::Peers;
 use super::{authorize, failure, require_top_level, words};
 use crate::acl::Permissions;
 use crate::commands::{CommandResult, NodeCall};
+use crate::process::scheduler;
 use crate::registries::search::{Owner, query_memory};
 use crate::registries::wait::Wait;
 
-/// How long a query runs before it first yields.
-const FIRST_SLICE: Duration = Duration::from_millis(1);
 /// The timeout inside a transaction or script, where all clients wait.
 const ATOMIC_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -53,7 +52,10 @@ fn start(
 }
 
 fn run(call: &mut NodeCall<'_>, task: &mut Task) -> Result<Poll<Chunks>, CommandError> {
-    let (until, memory) = (Instant::now() + FIRST_SLICE, query_memory(call.params));
+    let (until, memory) = (
+        Instant::now() + scheduler::REQUEST_SLICE,
+        query_memory(call.params),
+    );
     let turn = Turn {
         db: &mut call.dbs[0],
         now_ms: call.now_ms,

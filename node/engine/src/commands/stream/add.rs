@@ -71,6 +71,10 @@ fn xadd(call: &mut Call<'_>) -> CommandResult {
         None => new_id(&Stream::default(), requested, now_ms)?,
     };
     Stream::check_entry_size(args.from(first)).map_err(|_| TOO_LARGE)?;
+    if let Some(stream) = stream.filter(|stream| stream.has_parts()) {
+        stream.load_last(call.parts)?;
+        options.load(call, key, 1)?;
+    }
     if name.is_some() {
         producers(call)?;
     }
@@ -104,9 +108,12 @@ fn producers<'a>(call: &'a mut Call<'_>) -> Result<&'a mut Producers, CommandErr
     let is_on_all_copies = stream.producers().is_some_and(Producers::needs_saving);
     if stream.producers().is_none() {
         let mut max_size = call.params.stream_idmp_maxsize;
-        if max_size > IDMP_SIZE_MAX && stream.memory(0) > RESENT_BYTES_MAX {
+        let value = ValueRef::Stream(stream);
+        if max_size > IDMP_SIZE_MAX && value.memory(0) + value.cold_bytes() > RESENT_BYTES_MAX {
             warn!(key = %key.escape_ascii(), limit = IDMP_SIZE_MAX, "An existing large stream gets a lower limit than stream-idmp-maxsize");
             max_size = IDMP_SIZE_MAX;
+        } else if max_size > IDMP_SIZE_MAX {
+            value.load_all(call.parts)?;
         }
         stream
             .producers_mut()
@@ -244,6 +251,7 @@ fn xsetid(call: &mut Call<'_>) -> CommandResult {
             "ERR The ID specified in XSETID is smaller than current max_deleted_entry_id",
         ));
     }
+    stream.load_last(call.parts)?;
     if stream.last().is_some_and(|last| last_id < last.id) {
         return Err(CommandError::new(
             "ERR The ID specified in XSETID is smaller than the target stream top item",
@@ -273,6 +281,7 @@ fn xidmprecord(call: &mut Call<'_>) -> CommandResult {
         return Err(CommandError::new("ERR idempotent ID must be non-empty"));
     }
     let id = ids::parse(args.at(4))?;
+    stream.load_ids([id], call.parts)?;
     if stream.get(id).is_none() {
         return Err(CommandError::new("ERR No such message in stream"));
     }

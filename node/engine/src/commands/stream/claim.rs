@@ -73,7 +73,7 @@ fn xclaim(call: &mut Call<'_>) -> CommandResult {
         group: args.at(2),
         consumer: args.at(3),
     };
-    if stream_with_group(call, reader.key, reader.group)?.is_none() {
+    if stream_with_group(call.keys, reader.key, reader.group)?.is_none() {
         return Err(no_such_key_or_group(reader.key, reader.group, ""));
     }
     let idle_ms = args
@@ -95,6 +95,7 @@ fn xclaim(call: &mut Call<'_>) -> CommandResult {
     let Some(stream) = call.keys.stream_mut(reader.key)? else {
         return Ok(());
     };
+    stream.load_ids(ids.iter().copied(), call.parts)?;
     let mut new_position = None;
     if let Some(group) = stream.group_mut(reader.group)
         && options.last_id > group.last_id
@@ -297,6 +298,16 @@ fn xautoclaim(call: &mut Call<'_>) -> CommandResult {
             "ERR Insufficient memory, failed allocating transient memory, COUNT too high.",
         ));
     }
+    let pending = stream
+        .group(reader.group)
+        .into_iter()
+        .flat_map(|group| group.pending_in(start..=Id::MAX, None));
+    stream.load_ids(
+        pending
+            .take(count.saturating_mul(SCAN_FACTOR))
+            .map(|(id, _)| id),
+        call.parts,
+    )?;
     let Some((owner, is_new)) = touch_consumer(stream, reader, now_ms) else {
         return Ok(());
     };

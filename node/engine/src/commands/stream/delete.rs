@@ -18,6 +18,7 @@ fn xdel(call: &mut Call<'_>) -> CommandResult {
         .from(2)
         .map(ids::parse)
         .collect::<Result<Vec<_>, _>>()?;
+    stream.load_ids(ids.iter().copied(), call.parts)?;
     let deleted = ids.into_iter().filter(|id| stream.remove(*id)).count();
     if deleted > 0 {
         call.changes
@@ -133,6 +134,7 @@ fn run(
         return Ok(());
     };
     let ids = query.ids(args)?;
+    stream.load_ids(ids.iter().copied(), call.parts)?;
     let (before, mut changes) = (stream.len(), 0);
     call.reply.array(ids.len());
     for id in ids {

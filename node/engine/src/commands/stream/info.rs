@@ -5,6 +5,7 @@ use almandine_catalog::params::RedisVersion;
 use almandine_catalog::{Acl, Args, CommandError, Flags, Group, KeyFlags, KeySpec};
 use almandine_protocol::{Reply, Reserved};
 use almandine_storage::Stream;
+use almandine_storage::list::End;
 use almandine_storage::stream::{self, Consumer, Id};
 
 use super::super::{Call, Command, CommandResult, Run};
@@ -84,6 +85,12 @@ fn xinfo_stream(call: &mut Call<'_>) -> CommandResult {
     let stream = call.keys.stream(call.args.at(2))?;
     let stream = stream.ok_or(CommandError::NO_SUCH_KEY)?;
     let detail = Detail::parse(call.args)?;
+    let shown = match detail {
+        Detail::Summary => 1,
+        Detail::Full(limit) => limit,
+    };
+    stream.load_range(Id::MIN..=Id::MAX, End::Right, shown, call.parts)?;
+    stream.load_last(call.parts)?;
     let mut fields = InfoFields::new(&mut call.reply);
     fields.number("length", stream.len());
     fields.number("radix-tree-keys", stream.node_count() as u64);

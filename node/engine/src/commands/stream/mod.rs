@@ -7,6 +7,7 @@ mod entries;
 pub(super) mod group;
 mod ids;
 pub(super) mod info;
+mod parts;
 pub(super) mod pending;
 mod propagation;
 mod query;
@@ -19,7 +20,7 @@ pub(super) mod trim;
 use almandine_catalog::CommandError;
 use almandine_catalog::events::Class;
 use almandine_protocol::before_nul;
-use almandine_storage::Stream;
+use almandine_storage::{Db, Stream};
 
 use super::Call;
 use crate::journal::Changes;
@@ -42,11 +43,11 @@ fn metadata_changed(changes: &mut Changes, db: usize, key: &[u8], event: &'stati
 
 /// Looks up the stream for writing, provided that it has the given group.
 fn stream_with_group<'a>(
-    call: &'a mut Call<'_>,
+    keys: &'a mut Db,
     key: &[u8],
     group: &[u8],
 ) -> Result<Option<&'a mut Stream>, CommandError> {
-    let stream = call.keys.stream_mut(key)?;
+    let stream = keys.stream_mut(key)?;
     Ok(stream.filter(|stream| stream.group(group).is_some()))
 }
 

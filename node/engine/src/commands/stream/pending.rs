@@ -9,7 +9,7 @@ use super::{entries, ids, no_such_key_or_group, stream_with_group};
 
 fn xack(call: &mut Call<'_>) -> CommandResult {
     let (args, key, name) = (call.args, call.args.at(1), call.args.at(2));
-    let stream = stream_with_group(call, key, name)?;
+    let stream = stream_with_group(call.keys, key, name)?;
     let Some(group) = stream.and_then(|stream| stream.group_mut(name)) else {
         call.reply.integer(0);
         return Ok(());
@@ -117,10 +117,11 @@ impl NackRequest {
 
 fn xnack(call: &mut Call<'_>) -> CommandResult {
     let (args, key, name) = (call.args, call.args.at(1), call.args.at(2));
-    let Some(stream) = stream_with_group(call, key, name)? else {
+    let Some(stream) = stream_with_group(call.keys, key, name)? else {
         return Err(no_such_key_or_group(key, name, ""));
     };
     let release = NackRequest::parse(args)?;
+    stream.load_ids(release.ids.iter().copied(), call.parts)?;
     let mut released = 0;
     for id in &release.ids {
         let exists = stream.get(*id).is_some();

@@ -1,9 +1,12 @@
 //! XLEN, XRANGE and XREVRANGE.
 
+use std::ops::RangeInclusive;
+
 use almandine_catalog::{Acl, Args, CommandError, Flags, Group, KeyFlags, KeySpec};
 use almandine_protocol::Reply;
 use almandine_storage::Stream;
-use almandine_storage::stream::Entry;
+use almandine_storage::list::End;
+use almandine_storage::stream::{Entry, Id};
 
 use super::super::{Call, Command, CommandResult, Run};
 use super::{entries, ids};
@@ -19,7 +22,7 @@ fn xrange(call: &mut Call<'_>) -> CommandResult {
         ids::parse_start(call.args.at(2))?,
         ids::parse_stop(call.args.at(3))?,
     );
-    reply_range(call, |stream| stream.range(start..=stop))
+    reply_range(call, start..=stop, End::Right)
 }
 
 fn xrevrange(call: &mut Call<'_>) -> CommandResult {
@@ -27,24 +30,20 @@ fn xrevrange(call: &mut Call<'_>) -> CommandResult {
         ids::parse_start(call.args.at(3))?,
         ids::parse_stop(call.args.at(2))?,
     );
-    reply_range(call, |stream| stream.range_back(start..=stop))
+    reply_range(call, start..=stop, End::Left)
 }
 
-fn reply_range<'a, I: Iterator<Item = Entry<'a>>>(
-    call: &'a mut Call<'_>,
-    range: impl FnOnce(&'a Stream) -> I,
-) -> CommandResult {
-    let count = count(call.args)?;
+fn reply_range(call: &mut Call<'_>, ids: RangeInclusive<Id>, towards: End) -> CommandResult {
+    let count = count(call.args)?.unwrap_or(usize::MAX);
     let Some(stream) = call.keys.stream(call.args.at(1))? else {
         call.reply.array(0);
         return Ok(());
     };
-    match count {
-        Some(0) => call.reply.null_array(),
-        count => write(
-            &mut call.reply,
-            range(stream).take(count.unwrap_or(usize::MAX)),
-        ),
+    stream.load_range(ids.clone(), towards, count, call.parts)?;
+    match towards {
+        _ if count == 0 => call.reply.null_array(),
+        End::Right => write(&mut call.reply, stream.range(ids).take(count)),
+        End::Left => write(&mut call.reply, stream.range_back(ids).take(count)),
     }
     Ok(())
 }

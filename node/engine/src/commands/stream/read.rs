@@ -9,6 +9,7 @@ use almandine_storage::Stream;
 use almandine_storage::stream::{ConsumerId, Id, Pending};
 
 use super::super::{Call, Command, CommandResult, NodeCall, Run};
+use super::parts;
 use super::propagation::{CreatesPending, Deliveries, GroupConsumer};
 use super::query::{Query, Syntax};
 use super::{entries, ids, no_such_key_or_group, seen_ms};
@@ -94,6 +95,7 @@ fn xread(call: &mut NodeCall<'_>) -> CommandResult {
         let Some(stream) = call.dbs[db].stream(key)? else {
             continue;
         };
+        parts::load_new(stream, first, query, 1, &mut call.session.parts)?;
         builder.stream(&mut call.reply, key, false, |builder, reply| {
             let before = builder.entries;
             for entry in stream.range(first..=Id::MAX).take(query.count) {
@@ -127,6 +129,9 @@ fn positions(call: &mut NodeCall<'_>, query: Query<'_>) -> Result<Vec<Id>, Comma
     for (index, (key, position)) in query.keys_and_ids(call.args).enumerate() {
         let stream = call.dbs[call.db].stream(key)?;
         let known = known.as_ref().and_then(|known| known.get(index).copied());
+        if let (b"+", Some(stream)) = (position, stream) {
+            stream.load_last(&mut call.session.parts)?;
+        }
         let last = || stream.map_or(Id::MIN, Stream::last_id);
         positions.push(match position {
             b"$" => known.unwrap_or_else(last),
@@ -163,7 +168,7 @@ fn wait(call: &mut NodeCall<'_>, query: Query<'_>, stream_wait: StreamWait) -> C
 
 /// The entries that XREADGROUP reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum ReadPosition {
+pub(super) enum ReadPosition {
     /// Entries not yet delivered to the group (`>`).
     New,
     /// The consumer's own pending entries after this ID.
@@ -190,6 +195,20 @@ fn xreadgroup(call: &mut NodeCall<'_>) -> CommandResult {
     }
     let keys = query.keys_and_ids(args).map(|(key, _)| key);
     work::check_sources(&call.keys(), keys, work::traversal_steps)?;
+    if call.params.has_tier() {
+        for ((key, _), position) in query.keys_and_ids(args).zip(&positions) {
+            parts::load_for_consumer(
+                &mut call.keys(),
+                GroupConsumer {
+                    key,
+                    group,
+                    consumer,
+                },
+                *position,
+                query,
+            )?;
+        }
+    }
     let mut builder = ReplyBuilder::new(query, &mut call.reply);
     for ((key, _), position) in query.keys_and_ids(args).zip(positions) {
         if !builder.has_capacity(&call.reply) {
@@ -477,7 +496,7 @@ fn claimable_at(call: &mut Call<'_>, key: &[u8], group: &[u8], idle_ms: i64) -> 
     let group = stream.group(group)?;
     let mut oldest = group.idle(i64::MAX).take(SCAN_MAX).peekable();
     oldest.peek()?;
-    let existing = oldest.find(|id| stream.get(*id).is_some());
+    let existing = oldest.find(|id| stream.may_contain(*id));
     let since_ms = existing.and_then(|id| group.pending(id));
     let since_ms = since_ms.map_or(now_ms, |pending| pending.delivered_ms);
     Some(since_ms.saturating_add(idle_ms).max(now_ms + 1))

@@ -181,9 +181,19 @@ impl<'a> Options<'a> {
 
     /// Trims the stream at `key`.
     pub(super) fn trim(&self, call: &mut Call<'_>, key: &[u8]) -> Result<Trimmed, CommandError> {
-        let Some(bound) = self.bound else {
+        let Some(trim) = self.plan(call) else {
             return Ok(Trimmed::default());
         };
+        let stream = call.keys.stream_mut(key)?;
+        let trimmed = stream.map(|stream| stream.trim(&trim)).unwrap_or_default();
+        if trimmed.count > 0 {
+            call.changes.notify(call.db, key, Class::STREAM, "xtrim");
+        }
+        Ok(trimmed)
+    }
+
+    fn plan(&self, call: &Call<'_>) -> Option<Trim> {
+        let bound = self.bound?;
         let default_limit = match call.thresholds.stream_node_max_entries as u64 {
             0 => LIMIT_FOR_UNCAPPED_NODES,
             entries => entries.saturating_mul(LIMIT_NODES).min(LIMIT_MAX),
@@ -194,18 +204,22 @@ impl<'a> Options<'a> {
             Some((limit, _)) => Some(limit).filter(|limit| *limit > 0),
             None => Some(default_limit),
         };
-        let trim = Trim {
+        Some(Trim {
             to: bound,
             approximate: self.is_approximate,
             limit: max_entries,
             references: self.references,
-        };
-        let stream = call.keys.stream_mut(key)?;
-        let trimmed = stream.map(|stream| stream.trim(&trim)).unwrap_or_default();
-        if trimmed.count > 0 {
-            call.changes.notify(call.db, key, Class::STREAM, "xtrim");
+        })
+    }
+
+    /// Loads what the trim will need after `added` more entries.
+    pub(super) fn load(&self, call: &mut Call<'_>, key: &[u8], added: u64) -> CommandResult {
+        if let Some(trim) = self.plan(call)
+            && let Some(ValueRef::Stream(stream)) = call.keys.view(key)
+        {
+            stream.load_for_trim(&trim, added, call.parts)?;
         }
-        Ok(trimmed)
+        Ok(())
     }
 
     /// Propagates a deterministic form of the request, with the exact trim threshold and the generated `id`. Does
@@ -279,6 +293,7 @@ pub(super) fn references_at(args: Args<'_>, at: usize) -> Option<References> {
 fn xtrim(call: &mut Call<'_>) -> CommandResult {
     let options = Options::parse(call.args, Syntax::Xtrim, call.origin.is_replay())?;
     let key = call.args.at(1);
+    options.load(call, key, 0)?;
     let trimmed = options.trim(call, key)?;
     let deleted = trimmed.count;
     if deleted > 0 {

@@ -13,7 +13,7 @@ use almandine_catalog::CommandError;
 use almandine_catalog::events::Class;
 use almandine_protocol::Reply;
 use almandine_protocol::number::{self, Infinite, LongDouble};
-use almandine_storage::{Db, StrRef, Ttl, ValueRef, WrongType};
+use almandine_storage::{Db, Stored, StrRef, Ttl, ValueRef, WrongType};
 
 pub use self::entries::COMMANDS;
 use super::{Call, CommandResult};
@@ -25,9 +25,9 @@ const SHARE_THRESHOLD: usize = 64 * 1024;
 fn get(call: &mut Call<'_>) -> CommandResult {
     let string = match call.keys.get_without_thawing(call.args.at(1)) {
         None => None,
-        Some(ValueRef::String(string)) => Some(string),
-        Some(ValueRef::Cold(_)) => return Err(super::COLD),
-        Some(other) => Some(other.as_string().ok_or(WrongType)?),
+        Some(Stored::Warm(ValueRef::String(string))) => Some(string),
+        Some(Stored::Warm(other)) => Some(other.as_string().ok_or(WrongType)?),
+        Some(Stored::Cold(_)) => return Err(call.parts.decline().into()),
     };
     match string {
         None => call.reply.null(),

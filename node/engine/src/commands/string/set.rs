@@ -356,3 +356,9 @@ pub(super) fn msetex(call: &mut Call<'_>) -> CommandResult {
     call.reply.integer(i64::from(is_allowed));
     Ok(())
 }
+
+/// Whether SET has an option that needs the previous value.
+pub(super) fn reads_value(args: Args<'_>) -> bool {
+    let options = ["get", "ifeq", "ifne", "ifdeq", "ifdne"];
+    (3..args.len()).any(|at| options.iter().any(|option| args.is(at, option)))
+}

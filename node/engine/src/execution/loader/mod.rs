@@ -25,6 +25,7 @@ use almandine_storage::aof::{
     LogError, Manifest, ReadError, RequestReader, Tail, contains_request,
 };
 use almandine_storage::disk::{Disk, RealDisk};
+use almandine_storage::tier::Overflow;
 use almandine_storage::{Rng, Thresholds, rdb};
 use tracing::{error, info, warn};
 
@@ -77,6 +78,7 @@ pub struct Loader {
     thresholds: Thresholds,
     rng: Rng,
     load_checks: rdb::LoadChecks,
+    overflow: Overflow,
     now_ms: i64,
     /// Numbers of RDB keys loaded and skipped as expired.
     keys: (u64, u64),
@@ -239,6 +241,7 @@ impl Loader {
             requests: 0,
             thresholds: params.thresholds(),
             rng: Rng::new(seed),
+            overflow: Overflow::Keep,
             load_checks: params.rdb_load_checks(),
             now_ms: now_ms(),
             keys: (0, 0),
@@ -254,6 +257,7 @@ impl Loader {
         engine: &mut Engine,
         budget: Duration,
     ) -> Result<Option<Recovered>, LoadError> {
+        self.overflow = engine.core.node.overflow();
         let started = Instant::now();
         engine.core.start_replay(Origin::Aof);
         while started.elapsed() < budget {

@@ -35,7 +35,10 @@ impl Loader {
         let reader = reader.map_err(|error| LoadError::Snapshot(path.to_owned(), error))?;
         let io_error = |error| LoadError::File(path.to_owned(), ReadError::Io(error));
         Ok(SnapshotFile {
-            decoded: reader.read_ahead().map_err(io_error)?,
+            decoded: reader
+                .with_overflow(self.overflow.clone())
+                .read_ahead()
+                .map_err(io_error)?,
             position: 0,
             import: Box::new(RdbImport {
                 expired_before: skips_expired.then_some(self.now_ms),

@@ -9,6 +9,7 @@ use almandine_catalog::params::Params;
 use almandine_catalog::{Args, CommandId, Flags};
 use almandine_protocol::Reply;
 use almandine_storage::prefetch::{read_ahead, write_ahead};
+use almandine_storage::tier::{PartReads, Waiting};
 use almandine_storage::{AwaitedKeys, Databases, Db, KeyHasher, Layout, Loan};
 
 use super::output::{Event, Output};
@@ -81,6 +82,8 @@ pub(super) struct Partition {
     pub(super) evictions: WriteBuffer,
     evicted: u64,
     spliced: SplicedValues,
+    /// Unused, because keys with parts stay out of rounds.
+    parts: PartReads,
     prefetcher: Prefetcher,
     /// The key hash of every job, so that prefetching continues across queues.
     hashes: Vec<u64>,
@@ -97,6 +100,7 @@ impl Partition {
             keyspace: Keyspace::new(Databases::new(1, Layout::ByHash, 0), params, seed),
             reply_budget: ReplyBudget::default(),
             spliced: SplicedValues::default(),
+            parts: PartReads::new(Waiting::BlocksForAnySize),
             prefetcher: Prefetcher::default(),
             hashes: Vec::new(),
             events: Vec::new(),
@@ -217,6 +221,7 @@ impl Partition {
             db: 0,
             reply: Reply::new(&mut output.replies, job.version),
             spliced: &mut self.spliced,
+            parts: &mut self.parts,
         };
         let keyspace = &mut self.keyspace;
         if let Err(error) = keyspace.execute(handler, request, context.params, context.memory) {

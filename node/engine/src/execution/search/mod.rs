@@ -5,10 +5,12 @@ mod shard;
 
 use std::sync::atomic::Ordering;
 use std::task::{Poll, Waker};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
+use almandine_catalog::params::Policy;
 use almandine_catalog::{CommandError, OwnedRequest};
-use almandine_search::{Chunks, Summary, Task, Turn};
+use almandine_search::{Chunks, MemoryUse, Summary, Task, Turn};
+use almandine_storage::tier::Spill;
 use futures_channel::oneshot;
 use tracing::{info, warn};
 
@@ -20,11 +22,8 @@ use crate::clients::session::Session;
 use crate::cluster::search::Answer;
 use crate::commands::search::peers::Peers;
 use crate::commands::search::{DROPINDEX, failure};
+use crate::process::scheduler::{Priority, Work};
 use crate::registries::search::{Job, Owner, query_memory};
-
-/// A turn lasts as long as the time since the previous one, within these bounds.
-const TURN_MIN: Duration = Duration::from_micros(250);
-const TURN_MAX: Duration = Duration::from_millis(2);
 
 const SUPERSEDED: CommandError =
     CommandError::new("TRYAGAIN the node's role or its replicas have changed during the query");
@@ -35,10 +34,9 @@ pub type Outgoing = (oneshot::Sender<Chunks>, Answer);
 /// The scheduling state of search.
 #[derive(Debug, Default)]
 pub(super) struct SearchTurns {
-    last_end: Option<Instant>,
     /// When loaded definitions were last proposed to Raft.
     proposed_ms: i64,
-    /// The number of indexes, that of builds, and whether those are suspended, as last logged.
+    /// The number of indexes, that of builds, and whether any lacks memory, as last logged.
     logged: (u64, u64, bool),
 }
 
@@ -46,16 +44,23 @@ impl SearchTurns {
     fn log_changes(
         &mut self,
         Summary {
-            indexes, building, ..
+            indexes,
+            building,
+            failed,
+            ..
         }: Summary,
         lacks_memory: bool,
     ) {
-        let state = (indexes, building, building > 0 && lacks_memory);
+        let state = (
+            indexes,
+            building,
+            failed > 0 || (building > 0 && lacks_memory),
+        );
         match state {
             _ if std::mem::replace(&mut self.logged, state) == state => {}
             (.., true) => warn!(
                 building,
-                "Search indexes cannot be built within maxmemory; their queries fail"
+                failed, "Search indexes cannot be built within maxmemory; their queries fail"
             ),
             (.., false) => info!(indexes, building, "Search indexes changed"),
         }
@@ -72,15 +77,8 @@ impl Engine {
         let core = &mut self.core;
         catalog::journal_changes(core);
         catalog::propose_loaded(core, &mut self.search.proposed_ms);
-        // The margin lets an index that fitted before a restart be built again.
-        let limit = core
-            .params
-            .maxmemory
-            .saturating_add(core.params.maxmemory / 8);
-        let lacks_memory =
-            limit > 0 && !core.role.is_replica() && counted_memory(core) as u64 > limit;
+        let lacks_memory = check_memory(core);
         let search = &mut core.registries.search;
-        search.indexes.set_lacks_memory(lacks_memory);
         search
             .indexes
             .maintain(&core.keyspace.dbs[0], core.keyspace.now_ms, Instant::now());
@@ -92,7 +90,7 @@ impl Engine {
             .awaits_indexes
             .fetch_and(summary.building > 0, Ordering::Relaxed);
         let builds_indexes = &core.node.replication.builds_indexes;
-        builds_indexes.store(summary.building > 0, Ordering::Relaxed);
+        builds_indexes.store(summary.building + summary.failed > 0, Ordering::Relaxed);
         search.settle(|it| core.node.lazyfree.discard(it, 0));
         if !search.jobs.is_empty() {
             search.indexes.wake();
@@ -101,13 +99,14 @@ impl Engine {
 
     /// Runs one turn of the waiting queries and of background work.
     pub fn continue_search(&mut self) -> Vec<Outgoing> {
-        let (mut answers, started) = (Vec::new(), Instant::now());
+        let mut answers = Vec::new();
         if self.core.has_suspended_script() {
             return answers;
         }
         self.core.notify_changes();
-        let until =
-            started + (started - self.search.last_end.unwrap_or(started)).clamp(TURN_MIN, TURN_MAX);
+        check_memory(&mut self.core);
+        let slice = self.core.start_slice(Work::Search, Priority::Normal);
+        let until = slice.deadline;
         for _ in 0..self.core.registries.search.jobs.len() {
             let Some(job) = self.core.registries.search.jobs.pop_front() else {
                 break;
@@ -133,7 +132,7 @@ impl Engine {
             .registries
             .search
             .settle(|it| self.core.node.lazyfree.discard(it, 0));
-        self.search.last_end = Some(Instant::now());
+        self.core.end_slice(&slice, Instant::now() >= until);
         answers
     }
 
@@ -264,6 +263,29 @@ impl Core {
             .cluster_mode_view()
             .inspect(|view| self.registries.search.follow(view));
     }
+}
+
+/// Keeps index builds within `maxmemory`, on a replica too. Returns whether they are suspended.
+fn check_memory(core: &mut Core) -> bool {
+    let limit = core.params.maxmemory as usize;
+    let memory = (limit > 0 && core.has_indexes()).then(|| {
+        let policy = core.params.maxmemory_policy;
+        let evicts = policy != Policy::NoEviction
+            && (!policy.only_volatile() || core.keyspace.dbs.iter().any(|db| db.expires() > 0));
+        let spills =
+            core.node.tier.as_ref().is_some_and(|tier| {
+                !tier.is_exhausted() && tier.store.obstacle() != Some(Spill::Full)
+            });
+        MemoryUse {
+            used: counted_memory(core),
+            limit,
+            can_shrink: evicts || spills,
+        }
+    });
+    core.registries
+        .search
+        .indexes
+        .check_memory(memory, &core.keyspace.dbs[0])
 }
 
 fn drop_request(index: &[u8]) -> OwnedRequest {

@@ -9,6 +9,7 @@ use almandine_storage::{Db, KeyUse, SlotExport};
 use super::SlotTransfers;
 use super::{TransferError, TransferStep};
 use crate::commands::table;
+use crate::execution::eviction::overshoot;
 use crate::execution::slot_transfer::{may_transfer, slots_of};
 use crate::execution::snapshot::has_postponed_clients;
 use crate::execution::{Core, Requests};
@@ -18,6 +19,8 @@ use crate::scripting::kept::ScriptCursor;
 
 /// Bytes of keys per step, which bounds how long a step delays clients.
 const STEP_BYTES: usize = 192 << 10;
+/// The parts of frozen values that a step spills while memory is short.
+const SPILLS_PER_STEP: usize = 16;
 /// Writes to the moving slots wait while this many bytes of changes are unsent. Each round of catching up halves the
 /// limit, so that writers that are faster than the link cannot prolong the final pause.
 const BACKLOG_MAX: usize = 4 << 20;
@@ -201,6 +204,10 @@ impl SlotTransfers {
             export.has_missed_writes = advanced.is_err();
             advanced
                 .map_err(|error| TransferError::Permanent(format!("on the source, {error}")))?;
+            if let Some(tier) = &core.node.tier {
+                (0..SPILLS_PER_STEP)
+                    .all(|_| overshoot(core, 0) > 0 && export.keys.spill(&tier.store));
+            }
             if bytes.is_empty() && !export.keys.is_complete() && core.has_tier {
                 return Ok(None);
             }

@@ -1,7 +1,5 @@
 //! The target of a slot migration. Imported commands enter its journal, so they reach its replicas and its AOF.
 
-use std::time::Duration;
-
 use almandine_catalog::Args;
 use almandine_catalog::params::Policy;
 use almandine_cluster::id::NodeId;
@@ -37,7 +35,6 @@ const LAG_MAX: u64 = 4 << 20;
 const SILENCE_MAX_MS: i64 = 2000;
 /// Without eviction, an import leaves `maxmemory` divided by this free for the target's own clients.
 const HEADROOM_DIVISOR: usize = 20;
-const EVICTION_SLICE: Duration = Duration::from_micros(500);
 
 /// What the source asks the target to confirm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -310,10 +307,9 @@ impl Engine {
             .as_ref()
             .is_some_and(|it| !it.is_exhausted() && it.store.obstacle() != Some(Spill::Full));
         // Imported keys cannot be evicted, so stop evicting at half of `maxmemory`, or they could displace all others.
-        match (spills || imported < limit / 2).then(|| {
-            self.eviction
-                .evict_for(&mut self.core, EVICTION_SLICE, needed)
-        }) {
+        match (spills || imported < limit / 2)
+            .then(|| self.eviction.evict_for(&mut self.core, needed))
+        {
             Some(EvictionProgress::WithinLimit) => Ok(true),
             Some(EvictionProgress::InProgress | EvictionProgress::Waiting) => Ok(false),
             Some(EvictionProgress::Exhausted) | None => Err(TransferError::Permanent(format!(

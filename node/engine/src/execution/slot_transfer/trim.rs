@@ -4,8 +4,6 @@
 //! The deletions are journalled as UNLINK, which any replica or AOF reader understands. Clients are not notified,
 //! because the keys still exist on their owner.
 
-use std::time::Duration;
-
 use almandine_cluster::history::Id;
 use almandine_cluster::slot::{Slot, SlotSet};
 use almandine_storage::Removed;
@@ -14,11 +12,10 @@ use super::SlotTransfers;
 use crate::cluster::ClusterView;
 use crate::execution::Core;
 use crate::execution::slot_transfer::may_write_migrated_keys;
+use crate::process::scheduler::{Priority, Work};
 
 /// Keys per UNLINK.
 const BATCH_KEYS: usize = 128;
-/// How long one time slice delays clients.
-const SLICE: Duration = Duration::from_millis(2);
 
 /// Slots that have yet to be emptied.
 #[derive(Debug, Default)]
@@ -73,9 +70,13 @@ impl SlotTransfers {
         }
     }
 
-    /// Continues deleting obsolete copies. Called on every tick.
+    pub(in crate::execution) fn is_trimming(&self, core: &Core) -> bool {
+        !self.trim.is_done() && may_write_migrated_keys(core)
+    }
+
+    /// Deletes obsolete copies for one time slice.
     pub(in crate::execution) fn delete_unowned_keys(&mut self, core: &mut Core) {
-        if !self.trim.is_done() && may_write_migrated_keys(core) {
+        if self.is_trimming(core) {
             self.forget_history_of_old_shard(core);
             let mut trim = std::mem::take(&mut self.trim);
             trim_unowned(core, &mut trim);
@@ -118,20 +119,29 @@ pub(super) fn trim_unowned(core: &mut Core, trim: &mut Trim) {
 }
 
 fn trim_slice(core: &mut Core, trim: &mut Trim) {
-    let (deadline, db) = (core.stats.now() + SLICE, &mut core.keyspace.dbs[0]);
+    let slice = core.start_slice(Work::Trim, Priority::Normal);
+    // Removing one document from an index can take as long as a batch of plain keys.
+    let batch = if core.has_indexes() { 1 } else { BATCH_KEYS };
+    let db = &core.keyspace.dbs[0];
     if std::mem::replace(&mut trim.flushes, db.flushes()) != db.flushes() {
         trim.cursor = 0;
     }
     let (mut removed, mut count) = (Removed::default(), 0);
     while let Some(&slot) = trim.slots.last() {
-        let keys = db.remove_from_slot(slot.into(), &mut trim.cursor, BATCH_KEYS, &mut removed);
+        let keys = core.keyspace.dbs[0].remove_from_slot(
+            slot.into(),
+            &mut trim.cursor,
+            batch,
+            &mut removed,
+        );
         trim.slots.pop_if(|_| trim.cursor == 0);
         core.keyspace.changes.unlinked(&keys);
         count += keys.len() as u64;
-        if !keys.is_empty() && core.stats.now() > deadline {
+        if !keys.is_empty() && core.is_over(&slice) {
             break;
         }
     }
+    core.end_slice(&slice, !trim.is_done());
     if count > 0 {
         core.node.lazyfree.discard(removed, count);
     }

@@ -285,11 +285,11 @@ impl Core {
     }
 
     /// Lets the snapshot continue after [`Core::snapshot_failure`].
-    pub fn omit_unreadable_from_snapshot(&mut self) {
+    pub fn omit_unreadable_from_snapshot(&mut self) -> bool {
         self.keyspace
             .dbs
             .iter_mut()
-            .for_each(|db| db.omit_unreadable_from_snapshot());
+            .all(|db| db.omit_unreadable_from_snapshot())
     }
 
     /// Returns why the snapshot has stopped.

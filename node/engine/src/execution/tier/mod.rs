@@ -14,12 +14,13 @@ pub(super) mod spilling;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use almandine_catalog::{Args, CommandError, CommandId, Flags, OwnedRequest, Traits};
+use almandine_catalog::{Args, CommandError, CommandId, Flags, OwnedRequest, ValueUse, keys};
 use almandine_protocol::Reply;
 use almandine_storage::Thawed;
-use almandine_storage::tier::{Reads, Unreadable};
+use almandine_storage::tier::{PartError, READ_MEMORY_MAX, Reads, Unreadable, Waiting};
 
 use self::needs::{Lookahead, Need, for_each_cold};
+use super::core::Outcome;
 use super::eviction::EvictionProgress;
 use super::{Caller, Core, Engine, Requests, Stop};
 use crate::clients::session::Session;
@@ -27,8 +28,6 @@ use crate::commands::{Command, table, unreadable};
 
 /// With more memory in reads, clients do not read ahead.
 const READ_AHEAD_MEMORY_MAX: u64 = 16 << 20;
-/// With more, they wait before they start any read.
-const READ_MEMORY_MAX: u64 = 64 << 20;
 /// After this many waits, a request reads on the spot what has turned cold meanwhile.
 const FETCHES_MAX: u8 = 8;
 /// One in this many cold reads of a recently used key keeps its value in memory. That costs a write of another, which
@@ -37,15 +36,14 @@ const HOT_ADMISSION: usize = 4;
 /// The same for any other key, because not every policy tracks reads.
 const RANDOM_ADMISSION: usize = 64;
 
-const LOADING_POLL: Duration = Duration::from_micros(50);
+/// The unchanged parts of one value that stay in memory between commands.
+const PARTS_KEPT: usize = 16;
 
 const STUCK: CommandError = CommandError::new("OOM the tier accepts no writes.");
-const TOO_LARGE: CommandError =
-    CommandError::new("OOM the values of this request are larger than 'maxmemory'.");
 
 #[inline]
 fn declines_cold(command: &Command, session: &Session) -> bool {
-    command.traits.contains(Traits::DECLINES_COLD) && session.cold_reads.is_empty()
+    matches!(command.value_use, ValueUse::ReadsOrDeclines) && session.cold_reads.is_empty()
 }
 
 impl Engine {
@@ -79,7 +77,7 @@ impl Engine {
         self.fetch((command, args), requests, i, session)
     }
 
-    /// Starts the reads if request `i` has failed because its value is cold.
+    /// Starts the reads of request `i`, which has declined to run, unless its handler has.
     #[cold]
     pub(super) fn fetch_declined(
         &mut self,
@@ -87,11 +85,18 @@ impl Engine {
         requests: Requests<'_>,
         i: usize,
         session: &mut Session,
-    ) -> Option<Stop> {
-        declines_cold(command, session).then_some(())?;
-        // A read of one key is never refused.
+    ) -> Stop {
+        // Its lookups may have removed expired keys, which must be journalled before another client writes them.
+        self.core.record_expired();
+        self.core.notify_changes();
+        if session.parts.is_used() {
+            return Stop::Fetching;
+        }
+        // A read of one key is never refused. Without a cold key, the handler has found too many reads in progress.
         self.fetch((command, requests.args(i)), requests, i, session)
-            .ok()?
+            .ok()
+            .flatten()
+            .unwrap_or(Stop::Paused)
     }
 
     #[inline(never)]
@@ -151,21 +156,12 @@ impl Engine {
             if distinct.iter().map(|(_, size)| size).sum::<u64>()
                 > core.params.maxmemory.max(READ_MEMORY_MAX)
             {
-                return Err(TOO_LARGE);
+                return Err(PartError::TooLarge.into());
             }
         }
-        let staged = core
-            .node
-            .tier
-            .as_ref()
-            .map_or(0, |it| it.store.counters.staged.get());
-        // Finished reads may be held for long, by a stalled snapshot or client.
-        let is_reading = core
-            .node
-            .tier
-            .as_ref()
-            .is_some_and(|it| it.store.counters.reads.are_pending());
-        if staged > READ_MEMORY_MAX && is_reading && fetches == 0 {
+        let tier = core.node.tier.as_ref().map(|tier| &tier.store);
+        let staged = tier.map_or(0, |tier| tier.counters.staged.get());
+        if fetches == 0 && tier.is_some_and(|tier| tier.has_too_many_reads()) {
             return Ok(Some(Stop::Paused));
         } else if staged < READ_AHEAD_MEMORY_MAX {
             ahead.extend(requests, i + 1);
@@ -198,10 +194,7 @@ impl Core {
     }
 
     pub fn has_cold_values(&self) -> bool {
-        self.node
-            .tier
-            .as_ref()
-            .is_some_and(|it| it.store.counters.values.get() > 0)
+        self.node.tier.as_ref().is_some_and(|it| it.store.is_used())
     }
 
     /// Reads the cold values of the next requests of the AOF together, and blocks until that is done.
@@ -213,9 +206,7 @@ impl Core {
         let mut ahead = Lookahead::new(&self.keyspace.dbs, session.db);
         requests.for_each(|args| ahead.add_unchecked(args));
         session.cold_reads.request(ahead.within(READ_MEMORY_MAX));
-        while !session.cold_reads.are_done() {
-            std::thread::sleep(LOADING_POLL);
-        }
+        session.cold_reads.wait(Duration::MAX);
     }
 
     /// [`Core::execute`] for a command that may name cold keys.
@@ -227,7 +218,7 @@ impl Core {
         args: Args<'_>,
         session: &mut Session,
         out: &mut Vec<u8>,
-    ) -> bool {
+    ) -> Outcome {
         if caller != Caller::Client {
             spilling::bound_overshoot(self);
         }
@@ -238,12 +229,18 @@ impl Core {
                 let error = unreadable(error);
                 Reply::new(out, session.version).error(error.text_bytes());
                 self.stats.failed(command.name, error.code());
-                return false;
+                return Outcome::Failed;
             }
         };
-        let has_succeeded = self.execute_warm(caller, command, args, session, out);
+        if self.keyspace.origin.is_replay() {
+            session.parts.waiting = Waiting::BlocksForAnySize;
+        } else if caller != Caller::Client {
+            session.parts.waiting = Waiting::Blocks;
+        }
+        let outcome = self.execute_warm(caller, command, args, session, out);
+        self.release_parts(command, args, session);
         let is_read = command.flags.contains(Flags::READONLY)
-            && !command.traits.contains(Traits::CONVERTS_VALUE)
+            && !matches!(command.value_use, ValueUse::Converts)
             && self.keyspace.changes.is_unchanged();
         for value in thawed.into_iter().filter(|_| is_read) {
             let odds = if self.keyspace.dbs.is_hot(value.idleness) {
@@ -256,7 +253,35 @@ impl Core {
                 self.keyspace.dbs[db].undo_thaw(value);
             }
         }
-        has_succeeded
+        outcome
+    }
+
+    /// Frees the parts that a command has loaded, except the last few, which the next command is likely to need.
+    #[inline(never)]
+    pub(super) fn release_parts(
+        &mut self,
+        command: &Command,
+        args: Args<'_>,
+        session: &mut Session,
+    ) {
+        if session.parts.is_used() && !session.parts.is_declined() {
+            // The spiller, which would free them when memory is short, stops while the tier is full or behind.
+            let is_stopped = self
+                .node
+                .tier
+                .as_ref()
+                .is_some_and(|tier| tier.store.obstacle().is_some());
+            let kept = if is_stopped && spilling::is_behind(self) {
+                0
+            } else {
+                PARTS_KEPT
+            };
+            let db = &mut self.keyspace.dbs[session.db];
+            let _ = keys::for_each(command, args, |key| {
+                db.release_parts(args.get(key.at).unwrap_or_default(), kept)
+            });
+        }
+        session.parts.finish();
     }
 
     fn thaw(

@@ -1,7 +1,7 @@
 //! Which cold values a request needs.
 
 use almandine_catalog::databases::DatabaseSpec;
-use almandine_catalog::{Args, KeyFlags, Traits, keys};
+use almandine_catalog::{Args, KeyFlags, ValueUse, keys};
 use almandine_storage::tier::{Cold, Window};
 use almandine_storage::{Databases, Db};
 
@@ -19,15 +19,11 @@ pub(super) enum Need {
 impl Need {
     #[inline]
     pub(super) fn of(command: &Command, args: Args<'_>) -> Need {
-        // GET and the IF conditions of SET.
-        let reads = |option: &[u8]| matches!(option, [b'g' | b'G' | b'i' | b'I', ..]);
-        match command.traits {
-            it if it.contains(Traits::IGNORES_VALUES) => Need::Nothing,
-            _ if command.key_parser == Some(keys::KeyParser::Set) && args.from(3).any(reads) => {
-                Need::Value
-            }
-            it if it.contains(Traits::REPLACES_VALUES) => Need::Etag,
-            _ => Need::Value,
+        match command.value_use {
+            ValueUse::Ignores => Need::Nothing,
+            ValueUse::ReplacesOrReads(reads) if reads(args) => Need::Value,
+            ValueUse::Replaces | ValueUse::ReplacesOrReads(_) => Need::Etag,
+            ValueUse::Reads | ValueUse::ReadsOrDeclines | ValueUse::Converts => Need::Value,
         }
     }
 }

@@ -1,23 +1,24 @@
 //! Keeps memory within `maxmemory` by spilling. Eviction drives it, and evicts only what the tier cannot take.
 
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
 
 use almandine_catalog::{Args, keys};
 use almandine_storage::Usage;
-use almandine_storage::tier::{Reads, Spill};
+use almandine_storage::tier::{READ_MEMORY_MAX, Reads, Spill};
 
 use crate::commands::Command;
 use crate::execution::Core;
 use crate::execution::eviction::{EvictionProgress, TOLERANCE_DIVISOR, overshoot};
 use crate::process::buffers::Account;
+use crate::process::scheduler::{Priority, Work};
 
 /// How far a script, a transaction or a replay may exceed `maxmemory` before the command thread waits for the disk.
 const OVERSHOOT_MAX: usize = 16 << 20;
 /// With `maxmemory` divided by this free, memory is plentiful.
 const PLENTY_DIVISOR: usize = 16;
-/// How long a writer that is ahead of the tier spills before it yields.
-const CATCH_UP_SLICE: Duration = Duration::from_micros(200);
+/// The memory of a cold key, without its name, and of a cold part.
+const COLD_KEY_BYTES: usize = 64;
+const PART_BYTES: usize = 256;
 /// How long connections may take to report their buffers.
 const REPORT_DELAY_MS: u64 = 500;
 /// With more keys, `tier-spill-all` covers only those that a command names, and the rest on the next tick.
@@ -30,6 +31,7 @@ pub(in crate::execution) fn make_room(core: &mut Core, bytes: usize) -> Option<E
     if overshoot(core, bytes) == 0 {
         return Some(EvictionProgress::WithinLimit);
     }
+    report_changes(core);
     match core.node.spill(&mut core.keyspace.dbs) {
         Some(Spill::Moved) => Some(EvictionProgress::InProgress),
         Some(Spill::Searching | Spill::Busy) => Some(EvictionProgress::Waiting),
@@ -38,6 +40,26 @@ pub(in crate::execution) fn make_room(core: &mut Core, bytes: usize) -> Option<E
         // A broken disk must not cost keys.
         None => Some(EvictionProgress::Exhausted),
     }
+}
+
+/// An index takes a change of a cold key for a change of its TTL, so no value may be spilled before it is reported.
+fn report_changes(core: &mut Core) {
+    if core.has_indexes() && !core.keyspace.changes.touched.is_empty() {
+        core.notify_changes();
+    }
+}
+
+/// Whether evicting this key would free next to nothing: it is cold, the tier has space, and even all cold keys together
+/// take little memory, or less than the excess.
+pub(in crate::execution) fn is_futile_victim(core: &Core, db: usize, key: &[u8]) -> bool {
+    let Some(tier) = core.node.tier.as_ref().filter(|tier| tier.is_exhausted()) else {
+        return false;
+    };
+    let counters = &tier.store.counters;
+    let cold_memory = counters.values.get() as usize * (key.len() + COLD_KEY_BYTES)
+        + counters.parts.get() as usize * PART_BYTES;
+    core.keyspace.dbs[db].cold_keys().contains(key)
+        && cold_memory < overshoot(core, 0).max(core.params.maxmemory as usize / PLENTY_DIVISOR)
 }
 
 /// Decides whether to evict when no value can move. A cold key frees so little that a few large replies would cost the
@@ -93,13 +115,19 @@ pub(super) fn bound_overshoot(core: &mut Core) {
         0
     };
     if overshoot(core, 0) > slack {
+        report_changes(core);
         // The command must run even if the tier is stuck.
         let _ = core.node.spill_blocking(&mut core.keyspace.dbs, slack);
     }
 }
 
 pub(in crate::execution) fn tick(core: &mut Core) {
+    report_changes(core);
     let Some(tier) = &core.node.tier else { return };
+    tier.store.limit_loads(match core.params.maxmemory {
+        0 => u64::MAX,
+        limit => limit.max(READ_MEMORY_MAX),
+    });
     if !is_behind(core) {
         core.unexplained_since_ms = None;
     }
@@ -139,24 +167,27 @@ pub(in crate::execution) fn spill_all(
     }
     core.keyspace.dbs.clean(tier);
     tier.flush();
-    while tier.counters.writes.are_pending() && tier.counters.errors.get() == 0 {
-        std::thread::sleep(Duration::from_micros(20));
-    }
+    let counters = &tier.counters;
+    tier.completions
+        .wait_for(|| (!counters.writes.are_pending() || counters.errors.get() > 0).then_some(()));
 }
 
 impl Core {
     /// Spills for a moment if memory is clearly above the limit. `Exhausted` means that the tier is stuck, and
     /// `WithinLimit` that waiting would gain nothing.
     pub fn catch_up_tier(&mut self) -> EvictionProgress {
-        let started = std::time::Instant::now();
-        while is_behind(self) {
-            match make_room(self, 0) {
-                Some(EvictionProgress::InProgress) if started.elapsed() < CATCH_UP_SLICE => {}
-                Some(progress) => return progress,
-                None => break,
-            }
+        if !is_behind(self) {
+            return EvictionProgress::WithinLimit;
         }
-        EvictionProgress::WithinLimit
+        let slice = self.start_slice(Work::Eviction, Priority::Normal);
+        let progress = loop {
+            match is_behind(self).then(|| make_room(self, 0)).flatten() {
+                Some(EvictionProgress::InProgress) if !self.is_over(&slice) => {}
+                progress => break progress.unwrap_or(EvictionProgress::WithinLimit),
+            }
+        };
+        self.end_slice(&slice, progress == EvictionProgress::InProgress);
+        progress
     }
 
     /// Makes keys as hot as they are on the primary. Cold ones need their records in `reads`.

@@ -18,7 +18,9 @@ impl Probe {
             Probe::Scan(from) => {
                 let mut keys = Vec::new();
                 let step = dataset.scan(*from, |entry| {
-                    let complete = digest::complete(values.thawed(entry), VALUE_COST_MAX);
+                    let complete = values
+                        .thawed(entry)
+                        .and_then(|entry| digest::complete(entry, VALUE_COST_MAX));
                     keys.push((entry.key.to_vec(), complete));
                     cold::cost(entry).unwrap_or(complete.map_or(VALUE_COST_MAX, |it| it.cost))
                 });
@@ -29,7 +31,11 @@ impl Probe {
                 let found = db.and_then(|(index, _, db)| Some((index, db.stored(key)?)));
                 found.map_or(Answer::Nothing, |(db, entry)| Answer::Part {
                     db,
-                    part: digest::part(values.thawed(entry), at, STEP_COST),
+                    // The default matches no readable value.
+                    part: values
+                        .thawed(entry)
+                        .map(|entry| digest::part(entry, at, STEP_COST))
+                        .unwrap_or_default(),
                 })
             }
             Probe::Hot(from) => {

@@ -1,7 +1,7 @@
 //! The cold values that a probe needs, so that they can be read beforehand. Comparing them does not thaw their keys.
 
 use almandine_storage::tier::{Cold, Reads, Window};
-use almandine_storage::{StoredKey, Value};
+use almandine_storage::{AnyKey, Stored, StoredKey, Value};
 
 use super::{Answer, Dataset, Probe};
 
@@ -20,10 +20,11 @@ impl ColdValues {
         self.reads.request(wanted);
     }
 
-    /// Returns the key with its value in memory. An unreadable value stays cold, and gets a digest that differs.
-    pub(super) fn thawed<'a>(&'a mut self, entry: StoredKey<'a>) -> StoredKey<'a> {
-        let Some(cold) = entry.value.as_cold() else {
-            return entry;
+    /// Returns the key with its value in memory, or `None` if that is unreadable.
+    pub(super) fn thawed<'a>(&'a mut self, entry: AnyKey<'a>) -> Option<StoredKey<'a>> {
+        let cold = match entry.value {
+            Stored::Warm(value) => return Some(entry.with(value)),
+            Stored::Cold(cold) => cold,
         };
         if self.decoded.as_ref().is_none_or(|(last, _)| last != cold) {
             self.decoded = self
@@ -32,15 +33,12 @@ impl ColdValues {
                 .ok()
                 .map(|value| (cold.clone(), value));
         }
-        self.decoded.as_ref().map_or(entry, |(_, value)| StoredKey {
-            value: value.as_value_ref(),
-            ..entry
-        })
+        Some(entry.with(self.decoded.as_ref()?.1.as_value_ref()))
     }
 }
 
 /// The cost of a cold value in a scan, which must be known before it is read.
-pub(super) fn cost(entry: StoredKey<'_>) -> Option<usize> {
+pub(super) fn cost(entry: AnyKey<'_>) -> Option<usize> {
     entry.value.as_cold().map(|cold| 4 * cold.size())
 }
 

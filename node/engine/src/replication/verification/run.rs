@@ -133,7 +133,9 @@ impl Run {
                 match dataset.find(db, &key) {
                     None => self.findings.add(db, &key, "missing"),
                     Some(entry)
-                        if !digest::has_part(values.thawed(entry), &at, STEP_COST, &part) =>
+                        if !values.thawed(entry).is_some_and(|entry| {
+                            digest::has_part(entry, &at, STEP_COST, &part)
+                        }) =>
                     {
                         self.findings.add(db, &key, "changed");
                     }
@@ -170,7 +172,11 @@ impl Run {
                 (None, _) => self.findings.add(step.db, &key, "missing"),
                 // An equal value has an equal cost, so the replica does no more work than the primary did.
                 (Some(entry), Some(Complete { cost, .. })) => {
-                    if digest::complete(values.thawed(entry), cost.min(VALUE_COST_MAX)) != theirs {
+                    if values
+                        .thawed(entry)
+                        .and_then(|entry| digest::complete(entry, cost.min(VALUE_COST_MAX)))
+                        != theirs
+                    {
                         self.findings.add(step.db, &key, "changed");
                     }
                 }

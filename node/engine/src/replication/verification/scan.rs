@@ -1,7 +1,7 @@
 //! Scans all databases in steps of bounded cost. As with SCAN, every key that exists throughout is visited.
 
 use almandine_storage::digest::ELEMENT_COST;
-use almandine_storage::{Db, StoredKey};
+use almandine_storage::{AnyKey, Db};
 
 use super::Dataset;
 
@@ -36,7 +36,7 @@ pub struct Step {
 
 impl<'a> Dataset<'a> {
     /// Returns a key, even if it has expired.
-    pub(super) fn find(&self, db: u64, key: &[u8]) -> Option<StoredKey<'a>> {
+    pub(super) fn find(&self, db: u64, key: &[u8]) -> Option<AnyKey<'a>> {
         let db = usize::try_from(db).ok().filter(|db| *db < self.dbs.count());
         self.dbs[db?].stored(key)
     }
@@ -55,7 +55,7 @@ impl<'a> Dataset<'a> {
     pub(super) fn scan(
         &self,
         from: Cursor,
-        mut visit: impl FnMut(StoredKey<'_>) -> usize,
+        mut visit: impl FnMut(AnyKey<'_>) -> usize,
     ) -> Option<Step> {
         let (index, db_id, db) = self.db_from(from.db)?;
         let mut within = if db_id == from.db { from.within } else { 0 };

@@ -80,15 +80,7 @@ pub(super) async fn receive(
     let mode = match link.node.params().repl_diskless_load {
         "disabled" if !link.shard.send(HasData).await? => "swapdb",
         // The tier is sized for one dataset.
-        "swapdb"
-            if link
-                .node
-                .tier
-                .as_ref()
-                .is_some_and(|it| it.store.counters.values.get() > 0) =>
-        {
-            "disabled"
-        }
+        "swapdb" if link.node.tier.as_ref().is_some_and(|it| it.store.is_used()) => "disabled",
         // All replicas may be healing at once, and must not be left empty if the primary dies.
         "flush-before-load" if is_healing => "disabled",
         mode => mode,

@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::{self, BufWriter, Read, Write};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Instant;
 
 use almandine_engine::journal::import::RdbImport;
@@ -11,6 +12,7 @@ use almandine_engine::process::moment::now_ms;
 use almandine_engine::process::progress::Progress;
 use almandine_engine::replication::Incompatibility;
 use almandine_storage::rdb::Reader;
+use almandine_storage::tier::Overflow;
 use almandine_storage::{Databases, Rng};
 use tokio::sync::mpsc;
 
@@ -104,7 +106,7 @@ impl Work {
     pub(super) fn run(
         self,
         mut chunks: ChunkReader,
-        node: &Node,
+        node: &Arc<Node>,
     ) -> Result<Option<Loaded>, LinkError> {
         match self {
             Work::Validate(file) => {
@@ -128,7 +130,7 @@ impl Work {
 /// Checks an entire RDB file without keeping its contents.
 fn validate(source: impl Read, node: &Node) -> Result<(), LinkError> {
     let (mut empty, import) = (node.empty_databases(0), RdbImport::default());
-    let mut reader = open(source, node)?;
+    let mut reader = open(source, node)?.with_overflow(Overflow::Discard);
     loop {
         let at = reader.offset();
         let Some(item) = reader.next_item().map_err(rdb_error)? else {
@@ -142,7 +144,7 @@ fn validate(source: impl Read, node: &Node) -> Result<(), LinkError> {
 
 /// Loads an RDB file. Expired keys are loaded too, because the primary deletes them. If the file `is_validated`, no key
 /// may fail the load, so a duplicate replaces the earlier one.
-fn load(source: impl Read, node: &Node, is_validated: bool) -> Result<Loaded, LinkError> {
+fn load(source: impl Read, node: &Arc<Node>, is_validated: bool) -> Result<Loaded, LinkError> {
     let (params, mut rng) = (node.params(), new_rng(node));
     let mut dbs = node.empty_databases(rng.bits());
     dbs.set_now(0, params.access(now_ms(), rng.bits() as u32));
@@ -150,7 +152,10 @@ fn load(source: impl Read, node: &Node, is_validated: bool) -> Result<Loaded, Li
         replaces: is_validated,
         ..RdbImport::default()
     };
-    let (mut reader, mut progress) = (open(source, node)?, Progress::since(Instant::now()));
+    let (mut reader, mut progress) = (
+        open(source, node)?.with_overflow(node.overflow()),
+        Progress::since(Instant::now()),
+    );
     while let Some(batch) = reader.next_batch().map_err(rdb_error)? {
         let result = import.load_batch(batch, &mut dbs);
         result.map_err(|(at, message)| incompatible(message, at))?;

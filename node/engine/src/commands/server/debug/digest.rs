@@ -10,8 +10,7 @@ use almandine_protocol::number::write_shortest;
 use almandine_storage::array::MAX_INDEX;
 use almandine_storage::rdb::{self, Compression};
 use almandine_storage::stream::Id;
-use almandine_storage::tier::Reads;
-use almandine_storage::{Hash, Kind, StrRef, ValueRef, VectorSet};
+use almandine_storage::{Hash, Kind, Stored, StrRef, ValueRef, VectorSet};
 use sha1_smol::Sha1;
 
 use crate::commands::{CommandResult, NodeCall};
@@ -30,7 +29,7 @@ pub(super) fn digest(call: &mut NodeCall<'_>) -> CommandResult {
         db.for_each_entry(|key, value, expire_at| {
             let mut item = Digest::default();
             item.mix(key);
-            item.mix_value(value, expire_at.is_some());
+            item.mix_stored(value, expire_at.is_some());
             all.xor(&item.0);
         });
     }
@@ -45,7 +44,7 @@ pub(super) fn digest_value(call: &mut NodeCall<'_>) -> CommandResult {
         let has_ttl = db.expire_at(key).flatten().is_some();
         let mut digest = Digest::default();
         if let Some(value) = db.peek(key) {
-            digest.mix_value(value, has_ttl);
+            digest.mix_stored(Stored::Warm(value), has_ttl);
         }
         call.reply.simple(&digest.to_string());
     }
@@ -66,6 +65,15 @@ impl Digest {
     fn mix(&mut self, bytes: &[u8]) {
         self.xor(bytes);
         self.0 = Sha1::from(self.0).digest().bytes();
+    }
+
+    fn mix_stored(&mut self, value: Stored<'_>, has_ttl: bool) {
+        if value
+            .with_value(|value| self.mix_value(value, has_ttl))
+            .is_err()
+        {
+            self.mix(b"unreadable");
+        }
     }
 
     fn mix_string(&mut self, value: StrRef<'_>) {
@@ -110,8 +118,6 @@ impl Digest {
     }
 
     fn mix_value(&mut self, value: ValueRef<'_>, has_ttl: bool) {
-        let thawed = value.as_cold().and_then(|it| Reads::NONE.value(it).ok());
-        let value = thawed.as_ref().map_or(value, |it| it.as_value_ref());
         self.mix(&type_number(value.kind()).to_be_bytes());
         match value {
             ValueRef::String(value) => self.mix_string(value),
@@ -119,7 +125,6 @@ impl Digest {
                 self.mix_string(it.text());
                 self.mix(&it.etag().to_be_bytes());
             }
-            ValueRef::Cold(_) => self.mix(b"unreadable"),
             ValueRef::List(list) => list.iter().for_each(|element| self.mix_string(element)),
             ValueRef::Set(set) => set
                 .iter()

@@ -23,6 +23,7 @@ pub(super) fn object(call: &mut NodeCall<'_>) -> CommandResult {
     let encoding = encoding(db, key).ok_or(CommandError::NO_SUCH_KEY)?;
     // `details` samples elements to estimate memory usage. That is not reported here, so sample only one.
     let details = db.details(key, 1).ok_or(CommandError::NO_SUCH_KEY)?;
+    details.value.load_all(&mut call.session.parts)?;
     let mut text = format!(
         "Value at:{:#x} refcount:1 encoding:{encoding} serializedlength:{} lru:{} lru_seconds_idle:{idle}",
         details.address,
@@ -71,6 +72,7 @@ pub(super) fn quicklist(call: &mut NodeCall<'_>) -> CommandResult {
     let ValueRef::List(list @ List::Quicklist(_)) = value else {
         return Err(CommandError::new("ERR Not a quicklist encoded object."));
     };
+    value.load_all(&mut call.session.parts)?;
     let nodes = list.nodes().count();
     info!(elements = list.len(), nodes, "quicklist");
     for (number, node) in list.nodes().enumerate() {

@@ -8,7 +8,6 @@ use almandine_storage::Databases;
 use almandine_storage::disk::{Disk, DiskFile, RealDisk};
 use almandine_storage::rdb::search;
 use almandine_storage::rdb::{Item, Reader, Usage, Writer};
-use almandine_storage::tier::Reads;
 use tracing::{error, info};
 
 use crate::commands::server::persistence::require_dataset;
@@ -80,7 +79,8 @@ fn save(call: &NodeCall<'_>) -> io::Result<()> {
                 }
                 if result.is_ok() {
                     result = stored
-                        .with_value(Reads::NONE, |it| writer.entry(it))
+                        .value
+                        .with_value(|value| writer.entry(stored.with(value)))
                         .map_err(io::Error::other)
                         .flatten();
                 }

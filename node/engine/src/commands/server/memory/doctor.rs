@@ -14,7 +14,7 @@ const HEALTHY: &str =
     "The peak, the resident memory and the client buffers are in proportion to the data.\n";
 const ISSUES_HEADER: &str = "What to check:\n\n";
 const PEAK: &str = "- The peak was over 1.5 times the current use. Size the host or container for used_memory_peak, or set maxmemory.\n";
-const HIGH_RSS: &str = "- Resident memory is over 1.4 times used_memory. MEMORY PURGE returns empty pages to the system. Pages that still hold some values are reused by later writes. To free those too, restart the node, after a failover if it is a primary.\n";
+const HIGH_RSS: &str = "- Resident memory is over 1.4 times used_memory. With activedefrag yes, the node compacts its memory by itself. MEMORY PURGE starts a pass now.\n";
 const BUFFERS: &str = "- Clients hold over 200 KiB each on average. CLIENT LIST shows the largest under tot-mem; slow subscribers and long pipelines are the usual cause. Bound them with maxmemory-clients or client-output-buffer-limit.\n";
 
 pub(super) fn report(memory: &Memory) -> String {

@@ -1,5 +1,7 @@
 //! The tier without a driver, so that all I/O is synchronous.
 
+pub(crate) mod simulation;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
@@ -19,7 +21,7 @@ impl Fixture {
         let dir =
             std::env::temp_dir().join(format!("almandine-tier-{name}-{}", std::process::id()));
         Fixture {
-            tier: Tier::create(&dir, 64 << 20).unwrap(),
+            tier: Tier::create(&dir, Size::Bytes(64 << 20)).unwrap(),
             dir,
             dbs: Databases::new(2, Layout::ByHash, 1),
         }
@@ -74,7 +76,7 @@ fn overwritten_values_of_any_size_stay_intact_and_their_space_is_reclaimed() {
         it.dbs.clean(&it.tier);
     }
     it.tier.maintain().unwrap();
-    assert_eq!(it.tier.file.handle.metadata().unwrap().len(), 0);
+    assert_eq!(it.dir.join("almandine.tier").metadata().unwrap().len(), 0);
 }
 
 #[test]

@@ -1,0 +1,21 @@
+// Tells compaction which blocks to move. mimalloc's own mi_unsafe_heap_page_is_under_utilized ignores the pages that no
+// thread owns, which are most pages of a loaded dataset.
+
+#include <mimalloc.h>
+#include <mimalloc/internal.h>
+
+// Whether more than an eighth of the page at `address` is free. mimalloc does not reuse a fuller page that no thread
+// owns, so a higher threshold would move blocks in circles.
+bool almandine_is_on_sparse_page(const void* address) {
+  const mi_page_t* page = _mi_safe_ptr_page(address);
+  if (page == NULL || page->block_size > MI_LARGE_MAX_OBJ_SIZE) {
+    return false;
+  }
+  // The caller's block keeps the page alive. Another thread may change the count, which only makes the answer stale.
+  const size_t used = *(const volatile uint16_t*)&page->used;
+  if (used + page->reserved / 8U >= page->reserved) {
+    return false;
+  }
+  // This thread's next block of that size would be on the same page.
+  return page != mi_page_queue(mi_theap_get_default(), page->block_size)->first;
+}

@@ -8,6 +8,7 @@ mod healing;
 mod health;
 mod history;
 mod import;
+mod memory;
 mod messages;
 mod mock_bucket;
 mod object_storage;

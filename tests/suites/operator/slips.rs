@@ -241,25 +241,7 @@ impl Group {
                 let fault = [LinkFault::Closed, LinkFault::Silent][any % 2];
                 self.nodes.block_between(replicas, port, fault);
             }
-            Slip::AnnouncedAddress => {
-                let port = free_port().expect("a free port");
-                let line = format!(
-                    "CONFIG SET cluster-announce-port {port} cluster-announce-tls-port {port}"
-                );
-                self.change(replica, &line);
-                // The announcement is committed after the reply.
-                self.until("new address", |it| {
-                    let members = it
-                        .ask(it.primary, "CLUSTER VOTERS")
-                        .elements()?
-                        .pop()?
-                        .elements()?;
-                    members
-                        .iter()
-                        .filter_map(Value::text)
-                        .find(|it| it.contains(&format!(":{port} ")))
-                });
-            }
+            Slip::AnnouncedAddress => self.announce_free_port(replica),
             Slip::SmallerMaxmemory => {
                 let setting = ["1mb", "1mb maxmemory-policy allkeys-lru", "4gb"][any];
                 self.change(replica, &format!("CONFIG SET maxmemory {setting}"));
@@ -288,6 +270,25 @@ impl Group {
                 self.change(any, "CONFIG SET cluster-preferred-endpoint-type hostname")
             }
         }
+    }
+
+    fn announce_free_port(&self, replica: usize) {
+        let port = free_port().expect("a free port");
+        let line =
+            format!("CONFIG SET cluster-announce-port {port} cluster-announce-tls-port {port}");
+        self.change(replica, &line);
+        // The announcement is committed after the reply.
+        self.until("new address", |it| {
+            let members = it
+                .ask(it.primary, "CLUSTER VOTERS")
+                .elements()?
+                .pop()?
+                .elements()?;
+            members
+                .iter()
+                .filter_map(Value::text)
+                .find(|it| it.contains(&format!(":{port} ")))
+        });
     }
 
     fn replace_certificate(&self, node: usize, slip: Slip) {

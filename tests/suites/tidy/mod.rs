@@ -73,6 +73,10 @@ const LONG_FILES: &[(&str, usize)] = &[
 const ALLOWED_SLEEPS: &[(&str, &str)] = &[
     ("tests/src/crash_points/keys.rs", "paces the writer"),
     (
+        "tests/examples/background_latency.rs",
+        "paces the probes of a benchmark",
+    ),
+    (
         "tests/src/crash_points/trial.rs",
         "polls less often than `wait_until`, because each poll queries every node",
     ),

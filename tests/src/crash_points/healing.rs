@@ -21,9 +21,7 @@ fn prepare(trial: &mut Trial) -> Done {
     start_with_writer(trial)?;
     let replica = &trial.nodes[REPLICA];
     replica.call("CONFIG SET replica-read-only no")?;
-    keys::for_each(&mut replica.client()?, &[diverged_key()], |key| {
-        key.write().to_vec()
-    })?;
+    keys::for_each(&mut replica.client()?, &[diverged_key()], keys::Key::write)?;
     // Of the files, only a snapshot keeps a replica's own writes.
     if trial.setting.persistence == Persistence::Snapshots {
         trial.insist(REPLICA, "SAVE")?;

@@ -12,6 +12,7 @@ use crate::resp::{Client, Value};
 
 /// The pause between the writer's requests.
 const PACE: Duration = Duration::from_millis(15);
+const LIST_LENGTH: usize = 4;
 
 /// Hash tags of the slots at both ends of the range and in the middle, so that every migration moves some keys.
 static TAGS: LazyLock<[String; 3]> = LazyLock::new(|| {
@@ -59,21 +60,36 @@ impl Key {
         Slot::of(self.name.as_bytes()).index()
     }
 
+    /// A tenth of the keys are lists, which a trial with a tier spills in parts.
+    fn is_list(&self) -> bool {
+        self.name.ends_with('3')
+    }
+
     /// A tenth of the keys get an ETag.
     fn has_etag(&self) -> bool {
         self.name.ends_with('7')
     }
 
-    pub(super) fn write(&self) -> [&str; 3] {
-        [
-            if self.has_etag() {
-                "SETWITHETAG"
-            } else {
-                "APPEND"
-            },
-            &self.name,
-            &self.name,
-        ]
+    pub(super) fn write(&self) -> Vec<&str> {
+        if self.is_list() {
+            [
+                &["RPUSH", &self.name],
+                &[self.name.as_str(); LIST_LENGTH][..],
+            ]
+            .concat()
+        } else if self.has_etag() {
+            vec!["SETWITHETAG", &self.name, &self.name]
+        } else {
+            vec!["APPEND", &self.name, &self.name]
+        }
+    }
+
+    fn read(&self) -> Vec<&str> {
+        if self.is_list() {
+            vec!["LRANGE", &self.name, "0", "-1"]
+        } else {
+            vec!["GETWITHETAG", &self.name]
+        }
     }
 }
 
@@ -101,16 +117,19 @@ pub(super) fn for_each(
 pub(super) fn find(client: &mut Client, keys: &[Key]) -> Result<Vec<bool>, String> {
     // Only a cluster needs this.
     client.line("READONLY").map_err(|error| error.to_string())?;
-    let values = for_each(client, keys, |key| vec!["GETWITHETAG", &key.name])?;
+    let values = for_each(client, keys, Key::read)?;
     let check = |(key, reply): (&Key, Value)| match reply.elements().as_deref() {
-        None => Ok(false),
+        None | Some([]) => Ok(false),
+        Some(list) if key.is_list() && list == vec![Value::bulk(&key.name); LIST_LENGTH] => {
+            Ok(true)
+        }
         // An operation that is retried with REPLACE raises the ETag.
         Some([Value::Integer(etag), value])
             if (*etag > 0) == key.has_etag() && value.bytes() == Some(key.name.as_bytes()) =>
         {
             Ok(true)
         }
-        Some(found) => Err(format!("{key:?} has the ETag and value {found:?}")),
+        Some(found) => Err(format!("{key:?} holds {found:?}")),
     };
     keys.iter().zip(values).map(check).collect()
 }
@@ -194,11 +213,7 @@ fn write(mut node: SocketAddr, key: &Key) -> Option<()> {
         } else {
             vec!["SELECT", &db]
         };
-        match client
-            .pipeline(&[first, key.write().to_vec()])
-            .ok()?
-            .as_slice()
-        {
+        match client.pipeline(&[first, key.write()]).ok()?.as_slice() {
             [_, Value::Integer(_)] => return Some(()),
             [_, Value::Error(text)] if text.starts_with(b"MOVED") || text.starts_with(b"ASK") => {
                 is_asking = text.starts_with(b"ASK");

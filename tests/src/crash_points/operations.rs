@@ -447,7 +447,7 @@ fn seal_backup(trial: &mut Trial) -> Done {
 fn prepare_restore(trial: &mut Trial) -> Done {
     let (dir, restored) = (Directory::new(), trial.keys("restored", 6));
     let source = scratch_node(&dir)?;
-    keys::for_each(&mut source.client(), &restored, |key| key.write().to_vec())?;
+    keys::for_each(&mut source.client(), &restored, Key::write)?;
     run_tool(trial, &["backup", "backup"], source.address().port())?;
     trial.start_shard()
 }

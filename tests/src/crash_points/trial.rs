@@ -313,6 +313,7 @@ impl Trial {
         if let Ok(spills_all) = std::env::var("ALMANDINE_TIER_SPILL_ALL") {
             // Scratch space is outside the model of the disk.
             host.add_args(&["--tier-dir", "../tier", "--tier-spill-all", &spills_all]);
+            host.add_args(&["--list-max-listpack-size", "1"]);
         }
         if self.setting.mode != Mode::Standalone {
             // The secret keeps the nodes of other trials out.
@@ -401,7 +402,7 @@ impl Trial {
     }
 
     pub(super) fn store(&mut self, keys: &[Key]) -> Done {
-        self.on_owners(keys, |key| key.write().to_vec())
+        self.on_owners(keys, Key::write)
     }
 
     fn on_owners(&mut self, keys: &[Key], command: impl Fn(&Key) -> Vec<&str>) -> Done {

@@ -34,12 +34,28 @@ enum Stage {
     /// This many vectors have yet to join a graph.
     Linking(usize),
     Complete,
-    /// The index did not fit below `limit`, and is empty. It would take about `needed` bytes.
-    Failed {
-        needed: usize,
-        limit: usize,
-        at: Instant,
-    },
+    /// The index did not fit, and is empty.
+    Failed(Failure),
+}
+
+/// The state of the node when a build failed.
+#[derive(Debug, Clone, Copy)]
+struct Failure {
+    at: Instant,
+    /// The estimated size of the entire index.
+    needed: usize,
+    limit: usize,
+    keys: usize,
+    /// The memory in use without the index.
+    rest: usize,
+}
+
+impl Failure {
+    /// Estimates the size of the index now, assuming that it has shrunk with the data.
+    fn needed(&self, keys: usize, used: usize) -> usize {
+        let share = |now: usize, then: usize| (now as f64 / then.max(1) as f64).min(1.0);
+        (self.needed as f64 * share(keys, self.keys).min(share(used, self.rest))) as usize
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,13 +77,13 @@ impl Build {
     }
 
     pub(super) fn has_failed(&self) -> bool {
-        matches!(self.stage, Stage::Failed { .. })
+        matches!(self.stage, Stage::Failed(_))
     }
 
     /// Records a step of work after the scan.
     pub(super) fn record_link(&mut self, unlinked: usize) {
         self.stage = match self.stage {
-            Stage::Failed { .. } => self.stage,
+            Stage::Failed(_) => self.stage,
             Stage::Scanning if unlinked > 0 => Stage::Linking(unlinked),
             Stage::Linking(left @ 1..) if unlinked > 0 => Stage::Linking(left - 1),
             _ => Stage::Complete,
@@ -84,23 +100,27 @@ impl Build {
         }
     }
 
-    /// `size` is that of the index, and `progress` the share of the keys that it has read.
+    /// `size` is that of the index, which has read `scanned` of the database's `keys`.
     pub(super) fn check(
         &mut self,
         memory: Option<MemoryUse>,
         size: usize,
-        progress: f64,
+        scanned: usize,
+        keys: usize,
     ) -> Verdict {
         let short_since = self.short_since.take();
         let stage = match (self.stage, memory) {
-            (Stage::Failed { needed, limit, at }, Some(memory))
-                if memory.limit <= limit
-                    && (at.elapsed() < RETRY_DELAY
-                        || memory.used.saturating_add(needed) > self.allowed(memory.limit)) =>
+            (Stage::Failed(failure), Some(memory))
+                if memory.limit <= failure.limit
+                    && (failure.at.elapsed() < RETRY_DELAY
+                        || memory
+                            .used
+                            .saturating_add(failure.needed(keys, memory.used))
+                            > self.allowed(memory.limit)) =>
             {
                 return Verdict::Continue;
             }
-            (Stage::Failed { .. }, _) => Stage::Scanning,
+            (Stage::Failed(_), _) => Stage::Scanning,
             (Stage::Complete, _) | (_, None) => return Verdict::Continue,
             (
                 _,
@@ -126,13 +146,16 @@ impl Build {
                 if self.is_rebuild && since.elapsed() < PAUSE_MAX {
                     return Verdict::Pause;
                 }
+                let progress = scanned.max(1) as f64 / keys.max(1) as f64;
                 let needed = ((growth as f64 / progress.min(1.0)) as usize)
                     .saturating_add(self.base + margin);
-                Stage::Failed {
+                Stage::Failed(Failure {
+                    at: Instant::now(),
                     needed,
                     limit,
-                    at: Instant::now(),
-                }
+                    keys,
+                    rest: used.saturating_sub(size),
+                })
             }
         };
         *self = Build {

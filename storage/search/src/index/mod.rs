@@ -146,11 +146,8 @@ impl Index {
 
     /// `keys` is the size of the database.
     pub(crate) fn check_memory(&mut self, memory: Option<MemoryUse>, keys: usize) -> Verdict {
-        self.build.check(
-            memory,
-            self.memory,
-            self.backlog.scanned.max(1) as f64 / keys.max(1) as f64,
-        )
+        self.build
+            .check(memory, self.memory, self.backlog.scanned, keys)
     }
 
     /// Whether a document's record is older than its key's value.

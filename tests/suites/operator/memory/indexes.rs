@@ -67,10 +67,11 @@ fn an_index_that_does_not_fit_fails_until_there_is_memory_for_it() {
     }
     ok(primary, "SET session 1");
     ok(primary, "DEL 0");
-    for node in &nodes {
-        ok(node, "CONFIG SET maxmemory 256mb");
-        until(node, || documents(node) == Some(13_999));
-    }
+    let replica = &nodes[0];
+    ok(replica, "CONFIG SET maxmemory 256mb");
+    until(replica, || documents(replica) == Some(13_999));
+    send(primary, (0..10_000).map(|key| format!("DEL {key}")));
+    until(primary, || documents(primary) == Some(4000));
 }
 
 #[test]

@@ -347,11 +347,22 @@ impl Db {
         Some((entry.into_value(), expire_at))
     }
 
-    /// Clones a key's value and expiry without recording an access.
+    /// Clones a key's value and expiry without recording an access. All its parts must be loaded.
     pub fn duplicate(&mut self, key: &[u8]) -> Option<(Value, Option<i64>)> {
-        self.warm_entry(key)
-            .filter(|entry| entry.cold().is_none())
-            .map(|entry| (entry.duplicate(), entry.expire_at()))
+        let entry = self
+            .warm_entry(key)
+            .filter(|entry| entry.cold().is_none())?;
+        let mut copy = entry.duplicate();
+        let parted = match &mut copy {
+            Value::List(list) => list.parted_mut(),
+            Value::Stream(stream) => Some(stream.parted_mut()),
+            _ => None,
+        };
+        // With shared records, the tier would accept more than fits after a restart.
+        if let Some(parted) = parted {
+            parted.drop_records();
+        }
+        Some((copy, entry.expire_at()))
     }
 
     /// Deletes a key. Returns whether it existed.

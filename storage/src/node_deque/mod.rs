@@ -36,6 +36,10 @@ pub(crate) trait Node: Clone + Debug + Compact {
     fn elements(&self) -> usize;
     fn memory(&self) -> usize;
     fn summarize(nodes: &[Self]) -> Self::Summary;
+    /// Summarizes a node in memory, which may leave out what is slow to compute.
+    fn summary(&self) -> Self::Summary {
+        Self::summarize(std::slice::from_ref(self))
+    }
     fn encode(&self, out: &mut Vec<u8>);
     /// Decodes the node that follows `before` elements in a part whose key is `first`.
     fn decode(bytes: &[u8], first: Self::Key, before: usize) -> Option<Self>;
@@ -90,7 +94,7 @@ impl<'a, N: Node> Span<'a, N> {
 
     pub(crate) fn summary(&self) -> N::Summary {
         match self.contents {
-            Contents::Node(node) => N::summarize(std::slice::from_ref(node)),
+            Contents::Node(node) => node.summary(),
             Contents::Cold(part, _) => part.summary,
         }
     }

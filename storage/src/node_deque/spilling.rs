@@ -47,6 +47,8 @@ pub(crate) trait Parted {
     /// Frees all but `kept` of the parts that have only been read.
     fn release_unchanged(&mut self, kept: usize);
     fn load_all(&self, request: &mut PartReads) -> Result<(), PartError>;
+    /// Drops the records of the loaded parts, which are thus written again when they spill.
+    fn drop_records(&mut self);
     /// Loads a node for an encoder that passes through all of them.
     fn load_next(&mut self, node: usize, reads: &mut Reads) -> Poll<Result<(), Unreadable>>;
     /// Returns the bytes that are only in the tier.
@@ -244,6 +246,16 @@ impl<N: Node> Parted for NodeDeque<N> {
             .map_or(Poll::Ready(Ok(())), |spilled| {
                 spilled.load_next(node, reads)
             })
+    }
+
+    fn drop_records(&mut self) {
+        let parts = self
+            .spilled
+            .iter_mut()
+            .flat_map(|spilled| &mut spilled.parts);
+        parts
+            .filter(|part| part.loaded().is_some())
+            .for_each(|part| part.record = None);
     }
 
     fn cold_bytes(&self) -> usize {

@@ -103,6 +103,8 @@ fn a_spilled_list_equals_one_in_memory() {
                 spill_some(parted, &tier, &mut rng);
             }
         }
+        // The open block would keep the tier alive, which the sanitizer reports as a leak.
+        tier.flush();
         assert!(tier.counters.reads.finished.get() > 0);
     }
 }
@@ -167,7 +169,9 @@ fn stream_command(stream: &mut Stream, rng: &mut Rng) -> Vec<Id> {
             stream.add_group(b"group", Group::new(id, None));
             let group = stream.group_mut(b"group").unwrap();
             group.last_id = id;
-            group.deliver(id, Pending::new(None, 0, 1));
+            for step in 0..=count as u64 {
+                group.deliver(id_at(id.ms.saturating_sub(step)), Pending::new(None, 0, 1));
+            }
         }
         _ => {
             stream.load_last(request).unwrap();
@@ -207,6 +211,7 @@ fn a_spilled_stream_equals_one_in_memory() {
             assert_eq!(actual, expected, "step {step}");
             spill_some(spilled.parted_mut(), &tier, &mut rng);
         }
+        tier.flush();
         assert!(dump(&spilled) == dump(&model));
     }
 }
@@ -268,6 +273,7 @@ fn a_snapshot_has_the_parts_of_its_start_while_they_change_and_spill() {
                     .filter(|length| *length > 1),
             )
         });
+        tier.flush();
         assert!(
             saved[0] == saved[1]
                 && tier.counters.parts.get() == 0

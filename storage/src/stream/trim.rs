@@ -40,29 +40,51 @@ pub struct Trim {
     pub references: References,
 }
 
+impl Trim {
+    /// Whether the trim may go on after a span, of which up to `kept` entries stay.
+    fn passes(&self, span: &Span<'_, Node>, length: u64, deleted: u64, kept: u64) -> bool {
+        covers(span, length + kept, self.to)
+            && self
+                .limit
+                .is_none_or(|limit| deleted + span.elements as u64 - kept <= limit)
+    }
+}
+
 /// The result of [`Stream::trim`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Trimmed {
     pub count: u64,
-    /// The last entry that was deleted by itself instead of with its node, as all are under [`References::Acked`].
-    pub last_single: Option<Id>,
+    /// Under [`References::Acked`], the ID up to which all unreferenced entries have been deleted.
+    pub reached: Option<Id>,
 }
 
 impl Stream {
     /// Deletes entries from the front.
     pub fn trim(&mut self, trim: &Trim) -> Trimmed {
-        let mut last_single = None;
+        let mut reached = None;
         let (mut deleted, mut index) = (0, 0);
         let horizon = self.horizon(trim);
         while !self.is_max_len_met(trim.to)
             && let Some(span) = self.0.nodes.span(index).filter(|span| span.key <= horizon)
         {
+            if let Some(largest) = self.as_entirely_kept(&span, trim) {
+                if !trim.passes(&largest, self.0.len, deleted, 0) {
+                    break;
+                }
+                index = span.nodes.end;
+                continue;
+            }
             let live = span.elements as u64;
             if trim.limit.is_some_and(|limit| deleted + live > limit) {
                 break;
             }
             let covers_node = covers(&span, self.0.len, trim.to);
-            if covers_node && trim.references == References::Keep {
+            if covers_node && self.is_unreferenced(&span, trim) {
+                if trim.references == References::Acked {
+                    // After XSETID, a deleted entry may have a higher ID than later ones.
+                    let before_next = self.0.nodes.key(span.nodes.end).and_then(Id::previous);
+                    reached = Some(span.summary().last.min(before_next.unwrap_or(Id::MAX)));
+                }
                 self.0.nodes.remove_span(index);
                 self.0.len -= live;
                 deleted += live;
@@ -74,7 +96,7 @@ impl Stream {
             let nodes = self.0.nodes.len();
             let ids = self.trim_within(index, trim);
             deleted += ids.len() as u64;
-            last_single = ids.last().copied().or(last_single);
+            reached = ids.last().copied().or(reached);
             // Advance only if the node still exists.
             index += usize::from(self.0.nodes.len() == nodes);
             if !covers_node {
@@ -86,7 +108,7 @@ impl Stream {
         }
         Trimmed {
             count: deleted,
-            last_single,
+            reached,
         }
     }
 
@@ -106,6 +128,37 @@ impl Stream {
             .unwrap_or(Id::MAX)
     }
 
+    /// Whether the trim can delete a span without looking at its entries.
+    fn is_unreferenced(&self, span: &Span<'_, Node>, trim: &Trim) -> bool {
+        trim.references == References::Keep
+            || (span.summary().last <= self.horizon(trim)
+                && self.pending_ids(span).next().is_none())
+    }
+
+    /// If all entries of a cold part stay, returns it with the size of its largest node, which decides whether the trim ends.
+    fn as_entirely_kept<'a>(&self, span: &Span<'a, Node>, trim: &Trim) -> Option<Span<'a, Node>> {
+        let bounds = (trim.references == References::Acked).then(|| span.summary())?;
+        let live = bounds.live?;
+        let mut pending = self
+            .groups()
+            .map(|(_, group)| group.pending_in(bounds.first_live..=bounds.last, None));
+        pending
+            .any(|entries| live.are(entries.map(|(id, _)| id)))
+            .then(|| {
+                let mut largest = span.clone();
+                largest.elements = live.most_per_node;
+                largest
+            })
+    }
+
+    /// Iterates over the IDs that are pending in a span, once for each group.
+    fn pending_ids(&self, span: &Span<'_, Node>) -> impl Iterator<Item = Id> {
+        let ids = span.key..=span.summary().last;
+        self.groups()
+            .flat_map(move |(_, group)| group.pending_in(ids.clone(), None))
+            .map(|(id, _)| id)
+    }
+
     /// Loads what [`Stream::trim`] will need after `added` more entries. Parts that are deleted entirely are not read.
     pub fn load_for_trim(
         &self,
@@ -118,31 +171,32 @@ impl Stream {
         if !nodes.has_parts() || matches!(trim.to, Bound::MaxLen(limit) if length <= limit) {
             return Ok(());
         }
-        // Entries that stay make the trim reach further.
-        let kept = match trim.references {
-            References::Acked => self
-                .groups()
-                .map(|(_, group)| group.pending_count() as u64)
-                .sum(),
-            References::Keep | References::Drop => 0,
-        };
         let horizon = self.horizon(trim);
-        let mut passed = 0_u64;
+        // The bounds of the number of deleted entries. Those that stay make the trim reach further.
+        let (mut fewest, mut most) = (0, 0);
         let mut needed = Vec::new();
         for span in nodes
             .spans(0, End::Right)
             .take_while(|span| span.key <= horizon)
         {
-            let remaining = length + kept - passed;
-            passed += span.elements as u64;
-            let is_passed = covers(&span, remaining, trim.to)
-                && trim
-                    .limit
-                    .is_none_or(|limit| passed.saturating_sub(kept) <= limit);
-            if span.node().is_none() && (!is_passed || trim.references != References::Keep) {
+            match self.as_entirely_kept(&span, trim) {
+                Some(largest) if trim.passes(&largest, length - fewest, fewest, 0) => continue,
+                Some(_) => break,
+                None => {}
+            }
+            let is_dropped =
+                trim.passes(&span, length - most, most, 0) && self.is_unreferenced(&span, trim);
+            let kept = match trim.references {
+                References::Acked => self.pending_ids(&span).take(span.elements).count() as u64,
+                References::Keep | References::Drop => 0,
+            };
+            let is_last = !trim.passes(&span, length - fewest, fewest, kept);
+            most += span.elements as u64;
+            fewest += span.elements as u64 - kept;
+            if span.node().is_none() && !is_dropped {
                 needed.push(span);
             }
-            if !is_passed {
+            if is_last {
                 break;
             }
         }

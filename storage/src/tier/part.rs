@@ -15,7 +15,7 @@ const AHEAD_MEMORY_MAX: u64 = 8 << 20;
 /// How long a hung disk may block the thread for a command that can fail.
 const BLOCKING_MAX: Duration = Duration::from_secs(5);
 
-/// The record of a part. It names no key, so renamed, copied and frozen values can share it.
+/// The record of a part. It names no key, so it survives a rename, and a frozen copy can share it.
 #[derive(Debug, Clone)]
 pub(crate) struct PartRecord(Arc<Mutex<Cold>>);
 

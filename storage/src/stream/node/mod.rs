@@ -13,6 +13,8 @@
 
 mod listpack;
 
+use std::hash::{DefaultHasher, Hasher};
+
 use super::Id;
 use crate::compaction::{Compact, Compactor};
 use crate::cow_box::CowBox;
@@ -159,6 +161,27 @@ pub(super) struct Bounds {
     pub(super) first_live: Id,
     /// This entry may be deleted.
     pub(super) last: Id,
+    /// `None` for a node in memory.
+    pub(super) live: Option<LiveEntries>,
+}
+
+/// What an ACKED trim must know to pass a part without reading it.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct LiveEntries {
+    digest: u64,
+    pub(super) most_per_node: usize,
+}
+
+impl LiveEntries {
+    pub(super) fn are(&self, ids: impl Iterator<Item = Id>) -> bool {
+        self.digest == digest(ids)
+    }
+}
+
+fn digest(ids: impl Iterator<Item = Id>) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    ids.for_each(|id| hasher.write(&id.to_bytes()));
+    hasher.finish()
 }
 
 impl node_deque::Node for Node {
@@ -185,12 +208,29 @@ impl node_deque::Node for Node {
     }
 
     fn summarize(nodes: &[Node]) -> Bounds {
-        let first = nodes[0].entries().find(|entry| !entry.is_deleted());
-        let last = nodes[nodes.len() - 1].entries().next_back();
-        let (first, last) = first.zip(last).expect("every node has a live entry");
+        let live = nodes
+            .iter()
+            .flat_map(Node::entries)
+            .filter(|entry| !entry.is_deleted());
+        Bounds {
+            first_live: nodes[0].summary().first_live,
+            last: nodes[nodes.len() - 1].summary().last,
+            live: Some(LiveEntries {
+                digest: digest(live.map(|entry| entry.id)),
+                most_per_node: nodes.iter().map(Node::live).fold(0, usize::max),
+            }),
+        }
+    }
+
+    fn summary(&self) -> Bounds {
+        let first = self.entries().find(|entry| !entry.is_deleted());
+        let (first, last) = first
+            .zip(self.entries().next_back())
+            .expect("every node has a live entry");
         Bounds {
             first_live: first.id,
             last: last.id,
+            live: None,
         }
     }
 

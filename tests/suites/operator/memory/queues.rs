@@ -182,3 +182,37 @@ fn queues_in_the_tier_move_to_another_shard_while_they_grow() {
     });
     drain(target, 0..40_000);
 }
+
+#[test]
+fn a_copy_of_a_queue_takes_the_space_that_it_needs_after_a_restart() {
+    let node = start("--maxmemory 16mb --tier-dir tier --tier-size 1gb");
+    ok(&node, "XGROUP CREATE {a}stream workers 0 MKSTREAM");
+    push(&node, 0..30_000);
+    for key in ["{a}list", "{a}stream"] {
+        ok(&node, &format!("RENAME {key} {key}:original"));
+        ok(&node, &format!("COPY {key}:original {key}"));
+    }
+    until(&node, || {
+        figure(&node, "tier_used_bytes") > 100_000 * JOB_BYTES
+    });
+    drain(&node, 0..30_000);
+}
+
+#[test]
+fn claims_and_trims_read_only_the_parts_that_they_must() {
+    let node = start("--maxmemory 16mb --tier-dir tier --tier-size 1gb");
+    ok(&node, "XGROUP CREATE s workers 0 MKSTREAM");
+    let text = "x".repeat(100_000);
+    for id in 1..=1000 {
+        ok(&node, &format!("XADD s {id} job {text}"));
+        ok(&node, "XREADGROUP GROUP workers one STREAMS s >");
+    }
+    let reads = figure(&node, "tier_reads");
+    ok(&node, "XAUTOCLAIM s workers two 9999999 0");
+    ok(&node, "XAUTOCLAIM s workers two 0 0 COUNT 10");
+    assert_eq!(ok(&node, "XTRIM s MAXLEN 200 ACKED").integer(), Some(0));
+    send(&node, (3..=1000).map(|id| format!("XACK s workers {id}")));
+    assert_eq!(ok(&node, "XTRIM s MAXLEN 200 ACKED").integer(), Some(800));
+    assert_eq!(ok(&node, "XTRIM s MAXLEN 10 DELREF").integer(), Some(190));
+    assert!(figure(&node, "tier_reads") < reads + 40);
+}

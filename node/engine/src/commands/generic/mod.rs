@@ -44,6 +44,9 @@ fn copy(call: &mut NodeCall<'_>) -> CommandResult {
         return Err(COPY_UNSUPPORTED);
     }
     if is_possible {
+        if let Some(value) = call.dbs[call.db].peek(source) {
+            value.load_all(&mut call.session.parts)?;
+        }
         thaw_etag(&mut call.dbs[target_db], target)?;
     }
     let old = call

@@ -141,9 +141,13 @@ enum ClaimOutcome {
     Deleted,
 }
 
+fn is_too_soon(pending: Pending, idle_ms: i64, now_ms: i64) -> bool {
+    idle_ms > 0 && pending.owner.is_some() && now_ms.saturating_sub(pending.delivered_ms) < idle_ms
+}
+
 impl Claim<'_> {
     fn try_claim(&self, stream: &mut Stream, group: &[u8], id: Id) -> ClaimOutcome {
-        let exists = stream.get(id).is_some();
+        let exists = stream.may_contain(id);
         let Some(group) = stream.group_mut(group) else {
             return ClaimOutcome::Skipped;
         };
@@ -157,11 +161,7 @@ impl Claim<'_> {
         if pending.is_none() && !self.options.is_forced {
             return ClaimOutcome::Skipped;
         }
-        let is_too_soon = |pending: Pending| {
-            pending.owner.is_some()
-                && self.now_ms.saturating_sub(pending.delivered_ms) < self.idle_ms
-        };
-        if self.idle_ms > 0 && pending.is_some_and(is_too_soon) {
+        if pending.is_some_and(|pending| is_too_soon(pending, self.idle_ms, self.now_ms)) {
             return ClaimOutcome::Skipped;
         }
         let before = pending.map_or(1, |pending| pending.deliveries);
@@ -276,6 +276,26 @@ fn autoclaim_options(args: Args<'_>) -> Result<(usize, bool), CommandError> {
     Ok((count, ids_only))
 }
 
+/// Returns the pending entries that XAUTOCLAIM may claim or find deleted.
+fn inspected(
+    stream: &Stream,
+    pending: impl Iterator<Item = (Id, Pending)>,
+    count: usize,
+    is_due: impl Fn(Pending) -> bool,
+) -> impl Iterator<Item = Id> {
+    let mut due = 0;
+    let scanned = pending.take(count.saturating_mul(SCAN_FACTOR));
+    scanned
+        .map_while(move |(id, pending)| {
+            (due < count).then(|| {
+                due += usize::from(is_due(pending));
+                let may_be_deleted = id < stream.first_id() || id <= stream.max_deleted_id();
+                (is_due(pending) || may_be_deleted).then_some(id)
+            })
+        })
+        .flatten()
+}
+
 fn xautoclaim(call: &mut Call<'_>) -> CommandResult {
     let (args, now_ms) = (call.args, seen_ms(call));
     let reader = GroupConsumer {
@@ -303,9 +323,9 @@ fn xautoclaim(call: &mut Call<'_>) -> CommandResult {
         .into_iter()
         .flat_map(|group| group.pending_in(start..=Id::MAX, None));
     stream.load_ids(
-        pending
-            .take(count.saturating_mul(SCAN_FACTOR))
-            .map(|(id, _)| id),
+        inspected(stream, pending, count, |pending| {
+            !is_too_soon(pending, idle_ms, now_ms)
+        }),
         call.parts,
     )?;
     let Some((owner, is_new)) = touch_consumer(stream, reader, now_ms) else {

@@ -259,7 +259,7 @@ impl<'a> Options<'a> {
             // ACKED keeps unacknowledged entries and deletes later ones, so only the last deleted ID shows where trimming
             // stopped.
             _ if self.references == References::Acked => {
-                let first_kept = trimmed.last_single.map_or(Some(Id::MIN), Id::next);
+                let first_kept = trimmed.reached.map_or(Some(Id::MIN), Id::next);
                 first_kept.map_or(Bound::MaxLen(0), Bound::MinId)
             }
             Some(Bound::MinId(_)) if stream.is_empty() => Bound::MinId(Id::MAX),

@@ -71,7 +71,7 @@ fn checks_every_path_and_creates_nothing() {
     let dir = TempDir::new("check-paths");
     dir.write(
         "a.conf",
-        "logfile log\npidfile pid\ndaemonize yes\nappendonly yes\nactivedefrag yes\n",
+        "logfile log\npidfile pid\ndaemonize yes\nappendonly yes\nactive-defrag-cycle-min 5\n",
     );
     dir.write("b.conf", "rename-command get fetch\ncluster-enabled yes\n");
     dir.write("users", "# team\nuser app on nopass +get\n");
@@ -79,7 +79,7 @@ fn checks_every_path_and_creates_nothing() {
         &dir,
         "a.conf b.conf --data",
         0,
-        "'activedefrag' has no effect",
+        "'active-defrag-cycle-min' has no effect",
     );
     assert_check(&dir, "missing.rdb users", 1, "ok       users: ACL file");
     assert_check(&dir, "--type acl users a.conf", 1, "should start with user");

@@ -179,7 +179,7 @@ fn unrelated_env_var_is_only_a_warning() {
 
 #[test]
 fn flags_override_env_and_env_overrides_file() {
-    let file = "hz 20\ntimeout 21\nmaxmemory 22mb\nsave 60 1\nactivedefrag yes\n";
+    let file = "hz 20\ntimeout 21\nmaxmemory 22mb\nsave 60 1\nactive-defrag-cycle-min 5\n";
     let environment = [("ALMANDINE_HZ", "30"), ("ALMANDINE_TIMEOUT", "31")];
     let mut node = Node::start(
         "layers",
@@ -196,7 +196,7 @@ fn flags_override_env_and_env_overrides_file() {
     assert_eq!(node.get("databases"), "16");
     assert!(
         node.log()
-            .contains("'activedefrag' has no effect: active defragmentation is not implemented")
+            .contains("'active-defrag-cycle-min' has no effect: memory compaction paces itself")
     );
 }
 
@@ -466,7 +466,7 @@ fn log_level_changes_at_runtime() {
     // The first change logs below the level and the second above it. Once the second appears, the first must have been
     // filtered out.
     assert_eq!(node.call("CONFIG SET timeout 600"), "+OK\r\n");
-    assert_eq!(node.call("CONFIG SET activedefrag yes"), "+OK\r\n");
+    assert_eq!(node.call("CONFIG SET active-defrag-cycle-min 5"), "+OK\r\n");
     wait_until("the warning is logged", || read().contains("no effect"));
     assert!(!read()[before.len()..].contains("timeout"), "{}", read());
 }

@@ -63,7 +63,7 @@ metadata:
   labels: {app.kubernetes.io/name: almandine-cluster}
   annotations:
     almandine/fixed-values: cluster
-    almandine/pod-checksum: "cfce948420a2b31261cb120306b187a5dd1573d947bc582bdc8e11b2ea3d124f"
+    almandine/pod-checksum: "7c0256c8462c8bd05a1039a421c688d5cce73ea3501d375d56ca45db95251d95"
 spec:
   serviceName: almandine-cluster-nodes
   replicas: 6

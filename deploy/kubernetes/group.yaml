@@ -64,7 +64,7 @@ metadata:
   labels: {app.kubernetes.io/name: almandine}
   annotations:
     almandine/fixed-values: group mymaster
-    almandine/pod-checksum: "ab97fa7e49742165ac161271bcefc7d596a1c31c0eec40fc88b2307d7e064878"
+    almandine/pod-checksum: "87ad81a2b8fbf6affd918a384b2222b19dec90d73fad74af1118935512a1a2a9"
 spec:
   serviceName: almandine-nodes
   replicas: 3

@@ -41,6 +41,7 @@ mod programs;
 mod rdb;
 mod renamed_commands;
 mod replication;
+mod search_frameworks;
 mod sentinel;
 mod sync_errors;
 mod threads;

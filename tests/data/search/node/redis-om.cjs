@@ -7,7 +7,11 @@ const { failover, mode } = require('./common.cjs');
 const types = {
   name: 'string', text: 'text', year: 'number', done: 'boolean', labels: 'string[]', due: 'date', place: 'point',
 };
-const fields = Object.fromEntries(Object.entries(types).map(([name, type]) => [name, { type }]));
+const fields = {
+  // First, because Redis Stack 7.4 misses phonetic matches in a field that follows one of another type.
+  owner: { type: 'text', matcher: 'dm:en', weight: 2 },
+  ...Object.fromEntries(Object.entries(types).map(([name, type]) => [name, { type }])),
+};
 fields.year.sortable = true;
 
 async function write(tasks) {
@@ -15,7 +19,9 @@ async function write(tasks) {
   for (const [n, text] of ['Walking the dog', 'Bake fresh bread', 'Paint the fence'].entries()) {
     const place = { longitude: n, latitude: 50 };
     const labels = ['home', `list-${n}`];
-    await tasks.save(`${n}`, { name: `task ${n}`, text, year: n, done: n === 1, labels, due: new Date(2020, n), place });
+    const owner = ['John', 'Catherine', 'Jon'][n];
+    const due = new Date(2020, n);
+    await tasks.save(`${n}`, { name: `task ${n}`, text, owner, year: n, done: n === 1, labels, due, place });
   }
 }
 
@@ -28,6 +34,11 @@ async function read(tasks) {
     [where('text').matches('walks'), [0]],
     [where('text').matchesExactly('fresh bread'), [1]],
     [where('text').matches('fense', { fuzzyMatching: true }), [2]],
+    [where('text').matches('pai*'), [2]],
+    [where('owner').matches('Jon'), [0, 2]],
+    [where('name').not.equals('task 0').and('name').not.equals('task 1'), [2]],
+    [where('done').is.false().and((group) => group.where('year').lt(1).or('owner').matches('Catherine')), [0]],
+    [tasks.searchRaw('@labels:{home} @year:[1 +inf]'), [1, 2]],
     [where('labels').containsOneOf('list-0', 'list-2'), [0, 2]],
     [where('due').after(new Date(2020, 1)), [2]],
     [where('place').inRadius((circle) => circle.origin(0, 50).radius(100).kilometers), [0, 1]],
@@ -36,6 +47,10 @@ async function read(tasks) {
     deepEqual(found.map((task) => task.year), expected, search.query);
   }
   equal(await tasks.search().return.maxId('year'), '2');
+  equal((await tasks.search().sortDescending('year').return.first()).owner, 'Jon');
+  deepEqual(await tasks.search().sortAscending('year').return.pageOfIds(1, 1), ['1']);
+  deepEqual((await tasks.fetch('1')).labels, ['home', 'list-1']);
+  await tasks.expire('1', 3600);
   await tasks.remove('2');
   equal(await tasks.search().return.count(), 2);
   await tasks.dropIndex();

@@ -182,7 +182,6 @@ impl Persistence {
             self.clear_rebuild_error();
             self.gates.notify();
         }
-        self.link_base();
         info!(bytes = size, "Background AOF rewrite finished successfully");
         let mut state = self.node.persistence.lock();
         state.rewrite.finish(true);
@@ -192,6 +191,8 @@ impl Persistence {
             is_disk_full: self.disk_full_since.is_some(),
         });
         drop(state);
+        // A client that sees the backup advance must also see that the rewrite has finished.
+        self.link_base();
         self.apply_appendonly();
     }
 

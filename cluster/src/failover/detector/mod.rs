@@ -522,7 +522,14 @@ impl Detector {
         let all = peer_states.map(|(&node, peer)| (node, peer.view.verdict, verdict(node, peer)));
         let changed: Vec<(NodeId, Verdict)> = all
             .filter(|(_, before, now)| before != now)
-            .map(|(node, _, now)| (node, now))
+            .flat_map(|(node, before, now)| {
+                // The last voter to notice skips the suspicion, whose step names the cause.
+                let has_skipped = (before, now) == (Verdict::Reachable, Verdict::Failed);
+                has_skipped
+                    .then_some((node, Verdict::Suspected))
+                    .into_iter()
+                    .chain([(node, now)])
+            })
             .collect();
         for &(node, verdict) in &changed {
             match verdict {

@@ -40,6 +40,23 @@ fn promote(world: &World, candidate: usize) -> Change {
 }
 
 #[test]
+fn every_node_that_sees_a_primary_fail_logs_the_cause() {
+    for delay in (0..100).step_by(10) {
+        let mut world = healthy_cluster(&[5], 0);
+        world.run(world.now + delay);
+        world.kill(0);
+        world.run_until(3000, |world| world.primary(0) != 0);
+        for host in &world.hosts {
+            let first = |stage| host.steps.iter().position(|step| step.stage == stage);
+            if let Some(failed) = first(Stage::Failed) {
+                assert!(first(Stage::Suspected).is_some_and(|at| at < failed));
+            }
+        }
+        assert!(!logged(&world, Stage::Failed).is_empty());
+    }
+}
+
+#[test]
 fn logs_each_automatic_failover_step_once() {
     let mut world = healthy_cluster(&[3], 0);
     world.kill(0);

@@ -29,8 +29,10 @@ impl ClusterVersion {
     pub const SEARCH: ClusterVersion = ClusterVersion(7);
     /// Adds the messages that refuse a joining node whose slots have an owner, and no log entries.
     pub const SLOT_CLAIMS: ClusterVersion = ClusterVersion(8);
+    /// Adds synonyms, dictionaries and further options of search indexes, and space for more settings.
+    pub const SEARCH_OPTIONS: ClusterVersion = ClusterVersion(9);
     /// The highest version that this release supports.
-    pub const SUPPORTED: ClusterVersion = ClusterVersion::SLOT_CLAIMS;
+    pub const SUPPORTED: ClusterVersion = ClusterVersion::SEARCH_OPTIONS;
 }
 
 impl Default for ClusterVersion {

@@ -102,12 +102,12 @@ impl Change {
     /// Returns the version that every member must support before the log may contain this change.
     pub fn version(&self) -> ClusterVersion {
         match self {
-            Change::Settings(update) if update.entries.keys().any(|it| it.kind.is_search()) => {
-                ClusterVersion::SEARCH
-            }
-            Change::Migration { .. } | Change::Goal { .. } | Change::Settings(_) => {
-                ClusterVersion::MANAGED
-            }
+            Change::Settings(update) => update
+                .entries
+                .keys()
+                .map(|key| key.kind.version())
+                .fold(ClusterVersion::MANAGED, Ord::max),
+            Change::Migration { .. } | Change::Goal { .. } => ClusterVersion::MANAGED,
             Change::SetClientAddress { .. } => ClusterVersion::CLIENT_ADDRESSES,
             _ => ClusterVersion::BASE,
         }

@@ -9,9 +9,12 @@ use serde::{Deserialize, Serialize};
 use super::Topology;
 use crate::frame::bytes;
 use crate::refusal::Refusal;
+use crate::version::ClusterVersion;
 
-/// Limit on all settings together, in bytes. A Raft snapshot must fit in one bus frame.
+/// Limit on one update, and on all settings together without [`SettingKind::Extension`], in bytes.
 const BYTES_MAX: usize = 512 << 10;
+/// Limit on all settings together. A Raft snapshot must fit in one bus frame.
+const EXTENDED_BYTES_MAX: usize = 3 << 20;
 /// An upper bound on the encoded size of a setting without its name and value.
 const ENTRY_OVERHEAD: usize = 80;
 
@@ -27,6 +30,10 @@ pub enum SettingKind {
     Index,
     /// Another name for a search index.
     Alias,
+    /// The words of a spelling dictionary.
+    Dictionary,
+    /// Marks settings that earlier releases would refuse for their size, or could not interpret. It has no value.
+    Extension,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -88,11 +95,24 @@ impl SettingKind {
             SettingKind::Library => "library",
             SettingKind::Index => "index",
             SettingKind::Alias => "alias",
+            SettingKind::Dictionary => "dictionary",
+            SettingKind::Extension => "extension",
         }
     }
 
     pub fn is_search(self) -> bool {
-        matches!(self, SettingKind::Index | SettingKind::Alias)
+        matches!(
+            self,
+            SettingKind::Index | SettingKind::Alias | SettingKind::Dictionary
+        )
+    }
+
+    pub(super) fn version(self) -> ClusterVersion {
+        match self {
+            SettingKind::Index | SettingKind::Alias => ClusterVersion::SEARCH,
+            SettingKind::Dictionary | SettingKind::Extension => ClusterVersion::SEARCH_OPTIONS,
+            _ => ClusterVersion::MANAGED,
+        }
     }
 
     pub fn key(self, name: &[u8]) -> SettingKey {
@@ -129,7 +149,32 @@ impl fmt::Debug for SettingValue {
     }
 }
 
+fn extension() -> SettingKey {
+    SettingKind::Extension.key(b"search")
+}
+
+impl SettingsUpdate {
+    /// Adds the mark of [`SettingKind::Extension`].
+    pub fn extend_settings(&mut self) {
+        self.entries
+            .insert(extension(), Some(SettingValue::Defined(Vec::new())));
+    }
+}
+
 impl Settings {
+    /// Whether the settings are too large after an update, unless they are extended.
+    pub fn need_extension_for(&self, update: &SettingsUpdate) -> bool {
+        self.get(&extension()).is_none() && self.size_after(update) > BYTES_MAX
+    }
+
+    fn size_after(&self, update: &SettingsUpdate) -> usize {
+        let stored = |key, value: Option<&SettingValue>| value.map_or(0, |_| size(key, value));
+        let before: usize = self.iter().map(|(key, value)| size(key, Some(value))).sum();
+        update.entries.iter().fold(before, |sum, (key, value)| {
+            sum + stored(key, value.as_ref()) - stored(key, self.get(key))
+        })
+    }
+
     pub fn get(&self, key: &SettingKey) -> Option<&SettingValue> {
         self.entries.get(key).map(|setting| &setting.value)
     }
@@ -168,12 +213,31 @@ impl Topology {
     }
 
     pub(super) fn update_settings(&mut self, update: &SettingsUpdate) -> Result<(), Refusal> {
-        let mut settings = Settings::clone(self.settings());
+        let settings = self.settings();
         // Cluster clients send one command to all nodes at once, so an update also succeeds if another node's identical
         // update has already stored its values.
         if !settings.matches(&update.expected) && !settings.matches(&update.entries) {
             return Err(Refusal::StaleSettings);
         }
+        let logged = update.expected.iter().chain(&update.entries);
+        if logged
+            .map(|(key, value)| size(key, value.as_ref()))
+            .sum::<usize>()
+            > BYTES_MAX
+        {
+            return Err(Refusal::SettingsTooLarge(BYTES_MAX));
+        }
+        let is_extended =
+            settings.get(&extension()).is_some() || update.entries.contains_key(&extension());
+        let limit = if is_extended {
+            EXTENDED_BYTES_MAX
+        } else {
+            BYTES_MAX
+        };
+        if settings.size_after(update) > limit {
+            return Err(Refusal::SettingsTooLarge(limit));
+        }
+        let settings = Arc::make_mut(&mut self.managed.settings);
         settings.revision += 1;
         let revision = settings.revision;
         for (key, value) in update.entries.clone() {
@@ -182,15 +246,6 @@ impl Topology {
                 None => settings.entries.remove(&key),
             };
         }
-        let stored: usize = settings
-            .iter()
-            .map(|(key, value)| size(key, Some(value)))
-            .sum();
-        let logged = update.expected.iter().chain(&update.entries);
-        if stored.max(logged.map(|(key, value)| size(key, value.as_ref())).sum()) > BYTES_MAX {
-            return Err(Refusal::SettingsTooLarge(BYTES_MAX));
-        }
-        self.managed.settings = Arc::new(settings);
         Ok(())
     }
 }

@@ -2,16 +2,37 @@
 
 use std::fmt;
 
-use serde::{Deserialize, Serialize};
-
-/// The text of an error reply.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Error(pub String);
+/// The reason why a command has failed. It displays as the text of the error reply.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Error {
+    /// A command or a document is invalid, or exceeds a limit.
+    Invalid(String),
+    Syntax {
+        offset: usize,
+        near: String,
+    },
+    UnknownArgument(String),
+    /// Queries and cursors need more than this many bytes.
+    QueryMemory(usize),
+    /// The index does not fit into `maxmemory`.
+    IndexMemory,
+    Building,
+    Closed,
+    /// Two nodes have different indexes of one name.
+    Replaced,
+    Timeout,
+    CursorNotFound,
+    /// A value in the tier is damaged.
+    Unreadable(String),
+    InvalidMessage(String),
+    /// The error reply of another node, or the reason why it cannot be asked.
+    Cluster(String),
+}
 
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 macro_rules! error {
-    ($($format:tt)+) => { $crate::error::Error(format!($($format)+)) };
+    ($($format:tt)+) => { $crate::error::Error::Invalid(format!($($format)+)) };
 }
 
 macro_rules! ensure {
@@ -27,7 +48,35 @@ pub(crate) use {ensure, error};
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        match self {
+            Error::Invalid(text) | Error::Cluster(text) => f.write_str(text),
+            Error::Syntax { offset, near } => {
+                write!(f, "Syntax error at offset {offset} near {near}")
+            }
+            Error::UnknownArgument(word) => write!(
+                f,
+                "Unknown argument `{word}`: it is misplaced or not supported"
+            ),
+            Error::QueryMemory(limit) => write!(
+                f,
+                "OOM queries and cursors need more than {limit} bytes; see 'search-query-memory'"
+            ),
+            Error::IndexMemory => f.write_str(
+                "OOM the index cannot be built within 'maxmemory'; \
+                 raise that, or drop the index without DD",
+            ),
+            Error::Building => f.write_str("TRYAGAIN the index is still being built"),
+            Error::Closed => {
+                f.write_str("TRYAGAIN the index was dropped or its keys were replaced")
+            }
+            Error::Replaced => f.write_str("TRYAGAIN the index was replaced"),
+            Error::Timeout => f.write_str("Timeout limit was reached"),
+            Error::CursorNotFound => f.write_str("Cursor not found"),
+            Error::Unreadable(cause) => write!(f, "IOERR {cause}"),
+            Error::InvalidMessage(cause) => {
+                write!(f, "ERR invalid message from another node: {cause}")
+            }
+        }
     }
 }
 
@@ -41,7 +90,7 @@ impl From<almandine_storage::json::Error> for Error {
 
 impl From<almandine_storage::tier::Unreadable> for Error {
     fn from(error: almandine_storage::tier::Unreadable) -> Self {
-        error!("IOERR {error}")
+        Error::Unreadable(error.to_string())
     }
 }
 
@@ -51,18 +100,15 @@ pub(crate) fn shown(text: &[u8]) -> String {
 }
 
 pub(crate) fn unsupported(word: impl AsRef<[u8]>) -> Error {
-    error!(
-        "Unknown argument `{}`: it is misplaced or not supported",
-        shown(word.as_ref())
-    )
+    Error::UnknownArgument(shown(word.as_ref()))
 }
 
 pub(crate) fn syntax(text: &[u8], at: usize) -> Error {
     let near = text[at.min(text.len().saturating_sub(1))..]
         .split(|it| *it == b' ')
         .next();
-    error!(
-        "Syntax error at offset {at} near {}",
-        shown(near.unwrap_or_default())
-    )
+    Error::Syntax {
+        offset: at,
+        near: shown(near.unwrap_or_default()),
+    }
 }

@@ -12,24 +12,29 @@
 
 mod error;
 mod expression;
-mod geo;
+mod id;
 mod index;
+mod markup;
 mod matching;
 mod memory;
 mod pace;
 mod pipeline;
+mod place;
 mod plan;
 mod query;
 mod schema;
 mod service;
+mod shape;
+#[cfg(test)]
+mod tests;
 mod text;
 mod value;
 mod words;
 
 pub use self::error::{Error, Result};
-pub use self::index::{MemoryUse, QueuedBytes, Scope};
-pub use self::schema::{Catalog, Definition, Source};
+pub use self::index::{MemoryUse, Prefixes, QueuedBytes, Scope};
+pub use self::schema::{Catalog, Definition, Entry, Source};
 pub use self::service::{
-    Chunks, Indexes, Operation, Pending, Prefixes, Request, Shards, Summary, Task, Turn,
+    Builds, Chunks, Indexes, Operation, Pending, Request, Shards, Summary, Task, Turn,
 };
 pub use self::words::Command;

@@ -5,7 +5,7 @@ use std::cell::{Cell, RefCell};
 use std::ops::{Deref, DerefMut};
 use std::rc::Rc;
 
-use crate::error::{Result, ensure};
+use crate::error::{Error, Result};
 
 /// Smaller values are freed on the spot.
 const GARBAGE_MIN: usize = 1 << 20;
@@ -22,11 +22,9 @@ pub(crate) struct Pool {
 impl Pool {
     /// Fails unless `bytes` more fit.
     pub(crate) fn check(&self, bytes: usize) -> Result<()> {
-        ensure!(
-            self.used.get().saturating_add(bytes) <= self.limit.get(),
-            "OOM queries and cursors need more than {} bytes; see 'search-query-memory'",
-            self.limit.get()
-        );
+        if self.used.get().saturating_add(bytes) > self.limit.get() {
+            return Err(Error::QueryMemory(self.limit.get()));
+        }
         Ok(())
     }
 

@@ -16,7 +16,7 @@ fuzz_target!(|input: &[u8]| {
     let (mut indexes, mut db) = (Indexes::new(|| 0), Db::new(Layout::ByHash, 0));
     db.insert(b"k", Value::Json(Json::parse(DOCUMENT).expect("valid JSON")), None);
     let schema = Vec::from_iter(SCHEMA.split(' ').map(Vec::from));
-    indexes.edit(|it| it.apply(&schema, Source::Client)).expect("a valid schema");
+    indexes.apply(&schema, Source::Client).expect("a valid schema");
     for operation in [Operation::Search, Operation::Aggregate, Operation::Hybrid, Operation::Explain] {
         for dialect in [b"1", b"2"] {
             let lines = [b"i\n", input, b"\nPARAMS\n2\nx\n12\nDIALECT\n", dialect].concat();

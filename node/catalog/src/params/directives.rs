@@ -113,6 +113,17 @@ pub fn find(name: &str) -> Option<DirectiveKind> {
         .or_else(|| is_module_param().then_some(MODULES))
 }
 
+/// Takes `DEFAULT_DIALECT n` out of the words of a `loadmodule` line for search, and returns `n`.
+pub(super) fn take_default_dialect<'a>(words: &mut Vec<&'a [u8]>) -> Option<&'a [u8]> {
+    words
+        .first()
+        .filter(|path| path.ends_with(b"redisearch.so"))?;
+    let at = words
+        .windows(2)
+        .position(|pair| pair[0].eq_ignore_ascii_case(b"DEFAULT_DIALECT"))?;
+    words.drain(at..at + 2).next_back()
+}
+
 /// Returns the warning for ignoring `loadmodule` of a bundled module.
 ///
 /// # Errors

@@ -292,7 +292,18 @@ impl Layers {
             }
             (DirectiveKind::RenameCommand, _) => return Err(ParamError::WORD_COUNT.to_string()),
             (DirectiveKind::Account(kind), words) => return self.add_account(kind, words),
-            (DirectiveKind::LoadModule, words) => directives::load_module(words)?,
+            (DirectiveKind::LoadModule, words) => {
+                let mut words = words.to_vec();
+                let dialect = directives::take_default_dialect(&mut words);
+                let reason = directives::load_module(&words)?;
+                if let Some(dialect) = dialect {
+                    self.warnings.push(format!(
+                        "'{name}' sets 'search-default-dialect', and has no other effect: {reason}"
+                    ));
+                    return self.set("search-default-dialect", &[dialect]);
+                }
+                reason
+            }
             (DirectiveKind::Ignored(reason), _) => reason.to_owned(),
             (DirectiveKind::Refused(reason), _) => return Err(reason.to_owned()),
         };
@@ -446,6 +457,13 @@ mod tests {
             layers.warnings,
             ["'list-max-ziplist-value' has no effect: see list-max-listpack-size"]
         );
+    }
+
+    #[test]
+    fn loadmodule_sets_the_default_dialect() {
+        let layers = from_text("loadmodule /a/redisearch.so NOGC DEFAULT_DIALECT 2").unwrap();
+        assert_eq!(get(&layers, "search-default-dialect"), "2");
+        assert!(from_text("loadmodule /a/redisearch.so DEFAULT_DIALECT 9").is_err());
     }
 
     #[test]

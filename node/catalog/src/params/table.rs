@@ -29,6 +29,8 @@ const U32: i64 = u32::MAX as i64;
 const I64: i64 = i64::MAX;
 
 const CLUSTER: Support = Inert("Almandine's Raft-based cluster does not implement this setting");
+const SEARCH_LIMIT: Support =
+    Inert("search has fixed limits, and fails instead of truncating a result");
 const LAZYFREE: Support = Inert("only UNLINK, flushes and eviction free values in the background");
 const ALLOCATOR: Support = Inert("memory compaction paces itself");
 const TITLE: Support = Inert("the process title is never changed");
@@ -140,6 +142,12 @@ parameters! {
         tier_size: u64 = "0", Int::memory(), Startup, Works, "Maximum size in bytes of the file in `tier-dir`, of which values can fill two thirds. At least 64mb; 0 means half of the space that is free at startup or taken by the node's data files.";
         tier_spill_all: bool = "no", YesNo, Live, Works, "For tests: after each command, write every value that can move to the tier, whatever its size.";
         search_timeout: u64 = "10000", Int::new(0, 86_400_000), Live, Works, "Milliseconds after which a search query without TIMEOUT fails. 0 means no limit.";
+        search_default_dialect: u8 = "1", Int::new(1, 4), Live, Works, "Dialect of search queries without DIALECT.";
+        search_on_timeout: String = "fail", Text::ANY, Live, Inert("a query that times out always fails"), "Whether a search query that times out fails or returns a partial result.";
+        search_min_prefix: i64 = "1", Int::new(-1, i64::MAX), Live, SEARCH_LIMIT, "Shortest prefix in a search query.";
+        search_max_prefix_expansions: i64 = "200000", Int::new(-1, i64::MAX), Live, SEARCH_LIMIT, "Limit on the terms that the patterns of a search query match.";
+        search_max_search_results: i64 = "1000000", Int::new(-1, i64::MAX), Live, SEARCH_LIMIT, "Limit on the results of FT.SEARCH.";
+        search_max_aggregate_results: i64 = "2147483648", Int::new(-1, i64::MAX), Live, SEARCH_LIMIT, "Limit on the results of FT.AGGREGATE.";
         search_query_memory: u64 = "536870912", Int::memory(), Live, Works, "Limit on the results that running search queries and open cursors hold together, in addition to `maxmemory`. Above 32mb, at most a quarter of `maxmemory` is used.";
         maxmemory_samples: usize = "5", Int::new(1, 64), Live, Works, "Number of keys sampled per eviction. Higher values are more accurate but use more CPU.";
         maxmemory_clients: MemoryOrPercent = "0", MemoryShare, Live, Works, "Limit on the total memory of client connections, in bytes or as a percentage of `maxmemory`. The largest clients are disconnected first. 0 means no limit.";

@@ -7,7 +7,7 @@ use almandine_cluster::slot::SlotSet;
 use almandine_cluster::topology::{
     SettingKey, SettingKind, SettingValue, Settings, SettingsUpdate,
 };
-use almandine_search::{Catalog, Chunks};
+use almandine_search::{Catalog, Chunks, Entry};
 use futures_channel::oneshot;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
@@ -82,50 +82,65 @@ impl Answer {
     }
 }
 
-pub(crate) fn catalog_of(settings: &Settings) -> Catalog {
+/// Returns the catalog that the settings define. It shares the unchanged entries of an earlier result.
+pub(crate) fn catalog_of(settings: &Settings, earlier: Option<(&Settings, &Catalog)>) -> Catalog {
     let mut catalog = Catalog::default();
     // Indexes sort before aliases.
     for (key, value) in settings.iter() {
-        match (key.kind, value.definition()) {
-            (SettingKind::Index, Some(encoded)) => catalog
+        let Some(encoded) = value.definition() else {
+            continue;
+        };
+        let entry = match key.kind {
+            SettingKind::Index => Entry::Index(&key.name),
+            SettingKind::Dictionary => Entry::Dictionary(&key.name),
+            SettingKind::Alias => {
+                // An alias that was added while its index was dropped refers to nothing.
+                let _ = catalog.set_alias(&key.name, encoded);
+                continue;
+            }
+            _ => continue,
+        };
+        match earlier.filter(|(stored, _)| stored.get(key) == Some(value)) {
+            Some((_, known)) => catalog.share(entry, known),
+            None => catalog
                 .load(encoded)
                 .unwrap_or_else(|error| warn!(%error, "Cannot use a search index")),
-            // An alias that was added while its index was dropped refers to nothing.
-            (SettingKind::Alias, Some(index)) => drop(catalog.set_alias(&key.name, index)),
-            _ => {}
         }
     }
     catalog
 }
 
-/// Returns the update that replaces `catalog_of(stored)` with `catalog`.
-pub(crate) fn update_for(catalog: &Catalog, stored: &Settings) -> SettingsUpdate {
-    let indexes = catalog
-        .definitions()
-        .map(|it| (SettingKind::Index.key(it.name()), it.encode()));
-    let aliases = catalog
-        .aliases()
-        .iter()
-        .map(|(alias, index)| (SettingKind::Alias.key(alias), index.clone()));
-    let known = catalog_of(stored);
-    let removable = stored.entries.keys().filter(|it| {
-        it.kind == SettingKind::Alias
-            || (it.kind == SettingKind::Index && known.find(&it.name).is_some())
-    });
-    let mut entries: BTreeMap<SettingKey, _> = removable.map(|key| (key.clone(), None)).collect();
-    entries.extend(
-        indexes
-            .chain(aliases)
-            .map(|(key, value)| (key, Some(SettingValue::Defined(value)))),
-    );
-    entries.retain(|key, value| stored.get(key) != value.as_ref());
-    SettingsUpdate {
-        expected: entries
-            .keys()
-            .map(|key| (key.clone(), stored.get(key).cloned()))
-            .collect(),
-        entries,
+/// Returns the update that replaces `known`, the catalog of `stored`, with `catalog`.
+pub(crate) fn update_for(catalog: &Catalog, known: &Catalog, stored: &Settings) -> SettingsUpdate {
+    let changed = catalog.entries_changed_since(known);
+    let old_aliases = stored
+        .entries
+        .keys()
+        .filter(|key| key.kind == SettingKind::Alias);
+    let mut entries: BTreeMap<SettingKey, _> = old_aliases.map(|key| (key.clone(), None)).collect();
+    for (alias, index) in catalog.aliases() {
+        entries.insert(
+            SettingKind::Alias.key(alias),
+            Some(SettingValue::Defined(index.clone())),
+        );
     }
+    for &entry in &changed {
+        let key = match entry {
+            Entry::Index(name) => SettingKind::Index.key(name),
+            Entry::Dictionary(name) => SettingKind::Dictionary.key(name),
+        };
+        entries.insert(key, catalog.encode_entry(entry).map(SettingValue::Defined));
+    }
+    entries.retain(|key, value| stored.get(key) != value.as_ref());
+    let expected = entries
+        .keys()
+        .map(|key| (key.clone(), stored.get(key).cloned()))
+        .collect();
+    let mut update = SettingsUpdate { expected, entries };
+    if changed.iter().any(|entry| catalog.is_newer(*entry)) || stored.need_extension_for(&update) {
+        update.extend_settings();
+    }
+    update
 }
 
 #[cfg(test)]
@@ -134,6 +149,32 @@ mod tests {
     use almandine_search::Source;
 
     use super::*;
+
+    #[test]
+    fn newer_features_need_the_stable_log_entry_of_cluster_version_9() {
+        let mut catalog = Catalog::default();
+        let mut encoded = String::new();
+        for line in [
+            "FT.CREATE i SCHEMA z GEOSHAPE",
+            "FT.SYNUPDATE i g x y",
+            "FT.DICTADD d w",
+        ] {
+            let known = catalog.clone();
+            catalog
+                .apply(
+                    &Vec::from_iter(line.split(' ').map(Vec::from)),
+                    Source::Client,
+                )
+                .unwrap();
+            let change = Change::Settings(update_for(&catalog, &known, &Settings::default()));
+            assert_eq!(change.version().0, 9);
+            encoded += &format!("{}\n", rmp_serde::to_vec(&change).unwrap().escape_ascii());
+        }
+        assert_eq!(
+            encoded,
+            include_str!("../../../../tests/data/golden/search-9/entry.txt")
+        );
+    }
 
     #[test]
     fn the_log_entry_and_the_requests_of_cluster_version_7_are_stable() {
@@ -146,7 +187,11 @@ mod tests {
                 )
                 .unwrap();
         }
-        let change = Change::Settings(update_for(&catalog, &Settings::default()));
+        let change = Change::Settings(update_for(
+            &catalog,
+            &Catalog::default(),
+            &Settings::default(),
+        ));
         assert_eq!(change.version().0, 7);
         let subjects = [
             Subject::Revision,

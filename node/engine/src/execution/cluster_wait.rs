@@ -153,7 +153,11 @@ impl Engine {
             return;
         }
         if outcome.is_ok() && pending.settings.iter().any(|it| it.kind.is_search()) {
-            return super::search::announce_change(&mut self.core, pending.client);
+            let reply = match pending.held {
+                HeldReply::Outcome => b"+OK\r\n".to_vec(),
+                HeldReply::Encoded(reply) => reply,
+            };
+            return super::search::announce_change(&mut self.core, pending.client, reply);
         }
         self.reply_to_cluster_waiter(pending, outcome);
     }

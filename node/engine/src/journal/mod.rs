@@ -309,8 +309,8 @@ impl Journal {
         let inner = self.lock();
         let exempt =
             inner.unwritten.capacity() + inner.writer_capacity + inner.backlog.excess_bytes();
-        // `charged` is the size of the replication buffers outside the journal.
-        let (used, charged) = Account::Replication.process_used_and_total();
+        // `charged` is the size of the exempt buffers outside the journal.
+        let (used, charged) = Account::process_used_and_exempt();
         (used, exempt + charged)
     }
 

@@ -13,12 +13,15 @@ pub enum Account {
     Clients,
     /// The replication stream and snapshots on their way to replicas or to disk. They never count toward `maxmemory`.
     Replication,
+    /// Running search queries, cursors, and indexes that are being freed. They never count toward `maxmemory`.
+    Search,
 }
 
 #[repr(align(64))]
 struct Total(AtomicUsize);
 
 static CLIENTS: Total = Total(AtomicUsize::new(0));
+static SEARCH: Total = Total(AtomicUsize::new(0));
 static REPLICATION: Total = Total(AtomicUsize::new(0));
 
 impl Account {
@@ -28,12 +31,13 @@ impl Account {
         self.counter().load(Ordering::Acquire)
     }
 
-    /// Returns the bytes allocated by the process ([`memory::used`]) and the total of this account. The total is read
-    /// before and after, and the larger value is returned, so that a buffer that another thread allocates or frees
-    /// meanwhile is not counted as key data.
-    pub fn process_used_and_total(self) -> (usize, usize) {
-        let before = self.total();
-        (memory::used(), before.max(self.total()))
+    /// Returns the bytes allocated by the process ([`memory::used`]) and the total of the accounts that never count
+    /// toward `maxmemory`. The total is read before and after, and the larger value is returned, so that a buffer that
+    /// another thread allocates or frees meanwhile is not counted as key data.
+    pub fn process_used_and_exempt() -> (usize, usize) {
+        let exempt = || Account::Replication.total() + Account::Search.total();
+        let before = exempt();
+        (memory::used(), before.max(exempt()))
     }
 
     #[inline]
@@ -41,6 +45,7 @@ impl Account {
         match self {
             Account::Clients => &CLIENTS.0,
             Account::Replication => &REPLICATION.0,
+            Account::Search => &SEARCH.0,
         }
     }
 }

@@ -196,7 +196,7 @@ impl KeyFilter for Prefixes {
 
 impl KeyObserver for Search {
     fn is_active(&self) -> bool {
-        !self.indexes.is_empty()
+        !self.indexes.catalog().is_empty()
     }
 
     fn filter(&self) -> &dyn KeyFilter {

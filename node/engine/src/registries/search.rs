@@ -8,12 +8,13 @@ use std::sync::Arc;
 
 use almandine_catalog::params::Params;
 use almandine_cluster::slot::{Slot, SlotSet};
+use almandine_cluster::topology::{Settings, SettingsUpdate};
 use almandine_cluster::version::ClusterVersion;
 use almandine_search::{Catalog, Chunks, Command, Error, Indexes, Source, Task};
 use futures_channel::oneshot;
 
 use crate::cluster::ClusterView;
-use crate::cluster::search::catalog_of;
+use crate::cluster::search::{catalog_of, update_for};
 use crate::process::buffers::{Account, MemoryCharge};
 use crate::process::memory;
 
@@ -59,7 +60,7 @@ impl Default for Search {
             view: None,
             journalled: Catalog::default(),
             is_journal_current: true,
-            charge: MemoryCharge::new(Account::Replication, 0),
+            charge: MemoryCharge::new(Account::Search, 0),
         }
     }
 }
@@ -105,6 +106,16 @@ impl Search {
             .is_some_and(|it| has_catalog(&it.borrow()))
     }
 
+    /// Returns the update that stores a catalog in the Raft log.
+    pub(crate) fn update_for(&self, catalog: &Catalog, stored: &Settings) -> SettingsUpdate {
+        let known = if self.follows_raft() {
+            self.indexes.catalog()
+        } else {
+            &Catalog::default()
+        };
+        update_for(catalog, known, stored)
+    }
+
     /// Returns the definitions for a snapshot.
     pub(crate) fn encode(&self) -> Vec<u8> {
         self.indexes.catalog().encode()
@@ -118,7 +129,7 @@ impl Search {
             .expect("the definitions were checked when they were read");
         (self.journalled, self.is_journal_current) = (loaded.clone(), false);
         if !self.follows_raft() {
-            self.indexes.edit(|catalog| *catalog = loaded);
+            self.indexes.replace_catalog(loaded);
         }
     }
 
@@ -131,9 +142,7 @@ impl Search {
         }
         match self.follows_raft() {
             true => Ok(()),
-            false => self
-                .indexes
-                .edit(|catalog| catalog.apply(command, Source::Replay)),
+            false => self.indexes.apply(command, Source::Replay),
         }
     }
 
@@ -152,7 +161,7 @@ impl Search {
         discard: impl Fn((Box<dyn std::any::Any + Send>, MemoryCharge)),
     ) {
         for (value, bytes) in self.indexes.take_garbage() {
-            discard((value, MemoryCharge::new(Account::Replication, bytes)));
+            discard((value, MemoryCharge::new(Account::Search, bytes)));
         }
         self.charge.set(self.indexes.query_memory());
     }
@@ -178,7 +187,10 @@ impl Search {
         if (has_catalog(view) || before.is_some_and(has_catalog))
             && before.is_none_or(|it| it.topology.settings() != settings)
         {
-            self.indexes.edit(|catalog| *catalog = catalog_of(settings));
+            let earlier = before
+                .filter(|view| has_catalog(view))
+                .map(|view| (&**view.topology.settings(), self.indexes.catalog()));
+            self.indexes.replace_catalog(catalog_of(settings, earlier));
             self.is_journal_current = false;
         }
     }

@@ -2,20 +2,23 @@
 
 use std::borrow::Cow;
 
+use chrono::Datelike;
 use memchr::memmem;
 
-use self::Function::{Lenient, Math, Strict};
-use super::number;
+use self::Function::{Calendar, Lenient, Math, Strict};
+use super::{calendar, number};
 use crate::error::{Result, ensure, error, shown};
-use crate::geo::Point;
+use crate::place::Point;
 use crate::text::lowercase;
 use crate::value::Value;
 
 /// Repeated calls of `format` could otherwise double a string each time.
 const FORMATTED_MAX: usize = 1 << 20;
+const MATCHED_TERMS_MAX: usize = 100;
+const COMPARED_MAX: usize = 4 << 20;
 const PARTS_MAX: usize = 1 << 16;
 
-type Arguments<'a> = &'a [Cow<'a, Value>];
+pub(super) type Arguments<'a> = &'a [Cow<'a, Value>];
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Function {
@@ -23,6 +26,8 @@ pub(super) enum Function {
     /// Called only if all arguments exist.
     Strict(fn(Arguments<'_>) -> Result<Value>),
     Lenient(fn(Arguments<'_>) -> Value),
+    /// Yields null for invalid arguments.
+    Calendar(fn(Arguments<'_>) -> Option<Value>),
 }
 
 impl Function {
@@ -42,9 +47,30 @@ impl Function {
             "minute" => (1..=1, Math(|it| it - it.rem_euclid(60.0))),
             "hour" => (1..=1, Math(|it| it - it.rem_euclid(3600.0))),
             "day" => (1..=1, Math(|it| it - it.rem_euclid(86400.0))),
+            "month" => (
+                1..=1,
+                Calendar(|time| calendar::part(time, calendar::start_of_month)),
+            ),
+            "year" => (1..=1, Calendar(|time| calendar::part(time, Datelike::year))),
+            "monthofyear" => (
+                1..=1,
+                Calendar(|time| calendar::part(time, Datelike::month0)),
+            ),
+            "dayofmonth" => (1..=1, Calendar(|time| calendar::part(time, Datelike::day))),
+            "dayofyear" => (
+                1..=1,
+                Calendar(|time| calendar::part(time, Datelike::ordinal0)),
+            ),
+            "dayofweek" => (
+                1..=1,
+                Calendar(|time| calendar::part(time, calendar::day_of_week)),
+            ),
+            "timefmt" => (1..=2, Calendar(calendar::format)),
+            "parsetime" => (2..=2, Calendar(calendar::parse)),
+            "matched_terms" => (1..=2, Strict(first_terms)),
             "to_number" => (1..=1, Math(|it| it)),
             "to_str" => (1..=1, Strict(|it| Ok(text(&it[0])?[..].into()))),
-            "exists" => (1..=1, Lenient(|it| it[0].exists().into())),
+            "exists" => (1..=1, Lenient(|value| (*value[0] != Value::Missing).into())),
             "case" => (
                 3..=3,
                 Lenient(|it| Value::clone(&it[if it[0].is_true() { 1 } else { 2 }])),
@@ -79,6 +105,7 @@ impl Function {
             _ if !arguments.iter().all(|it| it.exists()) => Ok(Value::Missing),
             Math(function) => Ok(Value::Number(function(number(&arguments[0])?))),
             Strict(function) => function(arguments),
+            Calendar(function) => Ok(function(arguments).unwrap_or(Value::Null)),
         }
     }
 }
@@ -97,9 +124,34 @@ fn upper(arguments: Arguments<'_>) -> Result<Value> {
     )))
 }
 
+/// Counts overlapping occurrences too.
 fn occurrences(arguments: Arguments<'_>) -> Result<Value> {
-    Ok(Value::Number(
-        memmem::find_iter(&text(&arguments[0])?, &text(&arguments[1])?).count() as f64,
+    let whole = text(&arguments[0])?;
+    let part = text(&arguments[1])?;
+    let finder = memmem::Finder::new(&part);
+    let starts = std::iter::successors(finder.find(&whole), |last| {
+        Some(last + 1 + finder.find(whole.get(last + 1..)?)?)
+    });
+    // Each occurrence is compared in full, so overlaps could take quadratic time.
+    let limit = (COMPARED_MAX + 4 * whole.len()) / part.len().max(1);
+    let count = starts.take(limit + 1).count();
+    ensure!(
+        count <= limit,
+        "contains is limited to {limit} overlapping occurrences of this string"
+    );
+    Ok(Value::Number(count as f64))
+}
+
+/// The parser supplies the terms as the first argument.
+fn first_terms(arguments: Arguments<'_>) -> Result<Value> {
+    let wanted = arguments.get(1).map_or(Ok(0.0), |count| number(count))? as usize;
+    let count = if wanted == 0 {
+        MATCHED_TERMS_MAX
+    } else {
+        wanted.min(MATCHED_TERMS_MAX)
+    };
+    Ok(Value::List(
+        arguments[0].items().iter().take(count).cloned().collect(),
     ))
 }
 

@@ -1,5 +1,6 @@
 //! The expressions of APPLY and FILTER. A computation on a missing value yields a missing value.
 
+mod calendar;
 mod functions;
 mod parse;
 
@@ -14,6 +15,13 @@ use crate::value::Value;
 
 #[derive(Debug)]
 pub(crate) struct Expression(Node);
+
+/// What an expression can read of a row.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Operand<'a> {
+    Property(&'a [u8]),
+    MatchedTerms,
+}
 
 #[derive(Debug)]
 enum Node {
@@ -51,12 +59,41 @@ impl Allowance {
 }
 
 impl Expression {
+    pub(crate) fn columns(&self) -> Vec<usize> {
+        let mut columns = Vec::new();
+        self.0.visit(&mut |node| {
+            if let Node::Column(column) = node {
+                columns.push(*column);
+            }
+        });
+        columns
+    }
+
+    pub(crate) fn uses_calendar(&self) -> bool {
+        let mut is_used = false;
+        self.0
+            .visit(&mut |node| is_used |= matches!(node, Node::Call(Function::Calendar(_), _)));
+        is_used
+    }
+
     pub(crate) fn evaluate(&self, row: &[Value], allowance: &mut Allowance) -> Result<Value> {
         self.0.evaluate(row, allowance).map(Cow::into_owned)
     }
 }
 
 impl Node {
+    fn visit(&self, visitor: &mut dyn FnMut(&Node)) {
+        visitor(self);
+        match self {
+            Node::Literal(_) | Node::Column(_) => {}
+            Node::Chain(first, rest) => {
+                first.visit(visitor);
+                rest.iter().for_each(|(_, node)| node.visit(visitor));
+            }
+            Node::Call(_, arguments) => arguments.iter().for_each(|node| node.visit(visitor)),
+        }
+    }
+
     fn evaluate<'a>(
         &'a self,
         row: &'a [Value],

@@ -3,9 +3,9 @@
 use std::cmp::Ordering;
 
 use super::Operator::{And, Arithmetic, Comparison, Or};
-use super::{Expression, Function, Node, Operator};
+use super::{Expression, Function, Node, Operand, Operator};
 use crate::error::{Result, ensure, syntax};
-use crate::text::{is_letter, span, unescape};
+use crate::text::{is_letter, span, unescape, unescape_punctuation};
 use crate::value::Value;
 use crate::words;
 
@@ -14,6 +14,8 @@ const DEPTH_MAX: usize = 64;
 
 /// The precedence of `^`, which alone applies from right to left.
 const POWER: u8 = 6;
+/// The precedence of comparisons, which `!` includes in its operand.
+const COMPARISON: u8 = 3;
 
 const OPERATORS: [(&str, u8, Operator); 14] = [
     ("||", 1, Or),
@@ -28,12 +30,16 @@ const OPERATORS: [(&str, u8, Operator); 14] = [
     ("-", 4, Arithmetic(|left, right| left - right)),
     ("*", 5, Arithmetic(|left, right| left * right)),
     ("/", 5, Arithmetic(|left, right| left / right)),
-    ("%", 5, Arithmetic(|left, right| left % right)),
+    (
+        "%",
+        5,
+        Arithmetic(|left, right| left.trunc() % right.trunc()),
+    ),
     ("^", POWER, Arithmetic(f64::powf)),
 ];
 
 /// Returns the column of a property.
-type Resolve<'a> = &'a mut dyn FnMut(&[u8]) -> Result<usize>;
+type Resolve<'a> = &'a mut dyn FnMut(Operand<'_>) -> Result<usize>;
 
 struct Parser<'a> {
     text: &'a [u8],
@@ -118,17 +124,17 @@ impl<'a> Parser<'a> {
                 self.require(b")")?;
                 inner
             }
-            b'!' => Node::Call(Function::NOT, vec![self.operand(depth + 1)?]),
+            b'!' => Node::Call(Function::NOT, vec![self.chain(COMPARISON, depth)?]),
             b'-' => Node::Call(Function::NEGATE, vec![self.operand(depth + 1)?]),
             b'+' => self.operand(depth + 1)?,
             b'@' => {
                 let name = unescape(self.run(is_letter));
-                Node::Column((self.resolve)(&name)?)
+                Node::Column((self.resolve)(Operand::Property(&name))?)
             }
             quote => {
-                let text = unescape(self.run(|it| it != quote));
+                let text = unescape_punctuation(self.run(|it| it != quote));
                 self.require(&[quote])?;
-                Node::Literal(Value::Text(text.into_owned()))
+                Node::Literal(Value::Text(text))
             }
         })
     }
@@ -154,6 +160,9 @@ impl<'a> Parser<'a> {
                 self.require(b",")?;
             }
             arguments.push(self.chain(0, depth)?);
+        }
+        if word.eq_ignore_ascii_case(b"matched_terms") {
+            arguments.insert(0, Node::Column((self.resolve)(Operand::MatchedTerms)?));
         }
         Ok(Node::Call(
             Function::find(word, arguments.len())?,

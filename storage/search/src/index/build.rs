@@ -80,6 +80,10 @@ impl Build {
         matches!(self.stage, Stage::Failed(_))
     }
 
+    pub(super) fn is_complete(&self) -> bool {
+        matches!(self.stage, Stage::Complete)
+    }
+
     /// Records a step of work after the scan.
     pub(super) fn record_link(&mut self, unlinked: usize) {
         self.stage = match self.stage {

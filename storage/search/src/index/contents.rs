@@ -9,7 +9,7 @@ use roaring::RoaringBitmap;
 use super::dictionary::Dictionary;
 use super::field::{FieldIndex, Values};
 use super::record::{self, COPY, Record, append_section};
-use crate::schema::{Definition, Flag, Input, Type};
+use crate::schema::{Definition, Flag, Input, Inputs, Type};
 use crate::text::lowercase;
 
 #[derive(Default)]
@@ -48,25 +48,26 @@ impl Contents {
         &mut self,
         definition: &Definition,
         id: u32,
-        inputs: Option<&[Option<Input<'_>>]>,
+        inputs: Option<&Inputs<'_>>,
         prepared: impl Fn(usize) -> Option<&'p [u8]>,
     ) -> Record {
         self.set_visible(id, false);
+        let language = inputs.map_or(definition.language, |inputs| inputs.language);
         let document = self.documents.value_mut(id);
         let (old, mut new, mut length) =
             (document.record.take().unwrap_or_default(), Vec::new(), 0.0);
         for (at, (index, field)) in self.fields.iter_mut().zip(&definition.fields).enumerate() {
             let old = || old.section(at).unwrap_or_default();
-            let Some(input) = inputs.and_then(|it| it[at].as_ref()) else {
+            let Some(input) = inputs.and_then(|inputs| inputs.fields[at].as_ref()) else {
                 if index.present.remove(id) && prepared(at).is_none() {
-                    index.replace((field, definition), id, old(), &Input::default());
+                    index.replace((field, definition), id, old(), &Input::default(), language);
                 }
                 continue;
             };
             index.present.insert(id);
             let section = match prepared(at) {
                 Some(section) => Cow::Borrowed(section),
-                None => Cow::Owned(index.replace((field, definition), id, old(), input)),
+                None => Cow::Owned(index.replace((field, definition), id, old(), input, language)),
             };
             append_section(&mut new, at, &section);
             if let Type::Text { weight } = field.kind {
@@ -83,6 +84,12 @@ impl Contents {
                     },
                 );
             }
+        }
+        if language != definition.language {
+            append_section(&mut new, record::LANGUAGE, &[language.number()]);
+        }
+        if let Some(inputs) = inputs.filter(|inputs| inputs.score != definition.score) {
+            append_section(&mut new, record::SCORE, &inputs.score.to_le_bytes());
         }
         document.record = inputs.map(|_| Record(new[..].into()));
         document.length = length.ceil() as u32;

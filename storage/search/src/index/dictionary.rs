@@ -9,6 +9,8 @@ use hashbrown::HashTable;
 use roaring::RoaringBitmap;
 
 const TABLES: usize = 64;
+/// Up to this many names share one table, which keeps small indexes small.
+const UNSPLIT_MAX: usize = 2048;
 
 pub(crate) struct Dictionary<T> {
     entries: Rows<Entry<T>>,
@@ -33,7 +35,7 @@ impl<T> Default for Dictionary<T> {
     fn default() -> Self {
         Dictionary {
             entries: Rows::new(1),
-            tables: (0..TABLES).map(|_| HashTable::new()).collect(),
+            tables: Box::new([HashTable::new()]),
             hasher: RandomState::default(),
             free: RoaringBitmap::new(),
         }
@@ -46,13 +48,21 @@ impl<T: Default> Dictionary<T> {
         self.entries.len()
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.end() as usize - self.free.len() as usize
+    }
+
     pub(super) fn is_empty(&self) -> bool {
-        self.tables.iter().all(HashTable::is_empty)
+        self.len() == 0
+    }
+
+    pub(super) fn is_used(&self, id: u32) -> bool {
+        !self.free.contains(id)
     }
 
     fn locate(&self, name: &[u8]) -> (usize, u32) {
         let hash = self.hasher.hash_one(name);
-        ((hash >> 32) as usize % TABLES, hash as u32)
+        ((hash >> 32) as usize & (self.tables.len() - 1), hash as u32)
     }
 
     pub(crate) fn find(&self, name: &[u8]) -> Option<u32> {
@@ -80,9 +90,20 @@ impl<T: Default> Dictionary<T> {
             self.entries.push([Entry::default()]);
         }
         self.entries.get_mut(id)[0].name = name.into();
-        let (table, hash) = self.locate(name);
-        self.tables[table].insert_unique(spread(hash), (hash, id), |it| spread(it.0));
+        self.link(id);
+        if let [only] = &mut *self.tables
+            && only.len() > UNSPLIT_MAX
+        {
+            let all = std::mem::take(only);
+            self.tables = (0..TABLES).map(|_| HashTable::new()).collect();
+            all.into_iter().for_each(|(_, id)| self.link(id));
+        }
         id
+    }
+
+    fn link(&mut self, id: u32) {
+        let (table, hash) = self.locate(&self.entry(id).name);
+        self.tables[table].insert_unique(spread(hash), (hash, id), |(hash, _)| spread(*hash));
     }
 
     pub(super) fn remove(&mut self, id: u32) {

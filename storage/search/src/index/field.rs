@@ -7,15 +7,19 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::record;
 use super::terms::Terms;
 use super::vectors::Vectors;
+use crate::query::Analysis;
 use crate::schema::{Definition, Field, Flag, Input, Type};
+use crate::text::Language;
 
-/// Numbers or latitudes in ascending order, with their documents.
+/// Numbers, latitudes or the bottom edges of shapes in ascending order, with their documents.
 pub(crate) type Numbers = Tree<(f64, u32)>;
 
 pub(crate) struct FieldIndex {
     /// The documents that have the field.
     pub(crate) present: RoaringBitmap,
     pub(crate) values: Values,
+    /// The greatest height that a shape has had.
+    pub(crate) tallest: f64,
 }
 
 pub(crate) enum Values {
@@ -25,7 +29,7 @@ pub(crate) enum Values {
 }
 
 /// Identifies the source of a section, so that a write skips the fields that it has not changed.
-pub(super) fn digest(input: &Input<'_>) -> [u8; record::DIGEST] {
+pub(super) fn digest(input: &Input<'_>, language: Language) -> [u8; record::DIGEST] {
     let components = Vec::from_iter(input.components.iter().map(|it| it.to_le_bytes()));
     let parts = input
         .strings
@@ -33,23 +37,27 @@ pub(super) fn digest(input: &Input<'_>) -> [u8; record::DIGEST] {
         .map(|it| &it[..])
         .chain([components.as_flattened()]);
     parts
-        .fold(0, |seed, part| xxh3_64_with_seed(part, seed))
+        .fold(language.number().into(), |seed, part| {
+            xxh3_64_with_seed(part, seed)
+        })
         .to_le_bytes()
 }
 
 impl FieldIndex {
     pub(super) fn new(field: &Field, definition: &Definition) -> FieldIndex {
         let values = match field.kind {
-            Type::Text { .. } if !field.has(Flag::NoStem) => {
-                Values::Terms(Terms::new(Some(definition.language)))
-            }
-            Type::Text { .. } | Type::Tag { .. } => Values::Terms(Terms::new(None)),
-            Type::Numeric | Type::Geo => Values::Numbers(Tree::default()),
+            Type::Text { .. } => Values::Terms(Terms::new(Analysis {
+                language: (!field.has(Flag::NoStem)).then_some(definition.language),
+                is_phonetic: field.has(Flag::Phonetic),
+            })),
+            Type::Tag { .. } => Values::Terms(Terms::default()),
+            Type::Numeric | Type::Geo | Type::Shape(_) => Values::Numbers(Tree::default()),
             Type::Vector(kind) => Values::Vectors(Vectors::new(kind)),
         };
         FieldIndex {
             present: RoaringBitmap::new(),
             values,
+            tallest: 0.0,
         }
     }
 
@@ -60,6 +68,7 @@ impl FieldIndex {
         document: u32,
         old: &[u8],
         input: &Input<'_>,
+        language: Language,
     ) -> Vec<u8> {
         let mut section = match self.values {
             Values::Numbers(_) => input
@@ -67,22 +76,25 @@ impl FieldIndex {
                 .iter()
                 .flat_map(|it| it.to_le_bytes())
                 .collect(),
-            _ => digest(input).to_vec(),
+            _ => digest(input, language).to_vec(),
         };
         match &mut self.values {
             _ if field.has(Flag::NoIndex) || section == old => {}
             Values::Terms(_) if old.starts_with(&section) => return old.to_vec(),
             Values::Terms(terms) => {
-                let new = terms.split(field, &input.strings, &definition.stop_words);
+                let new = terms.split(field, &input.strings, &definition.stop_words, language);
                 section.extend(new.iter().flat_map(|it| it.to_le_bytes()));
                 terms.replace(document, record::terms(old).collect(), new);
             }
             Values::Numbers(numbers) => {
-                let step = if matches!(field.kind, Type::Geo) {
-                    2
-                } else {
-                    1
+                let step = match field.kind {
+                    Type::Geo => 2,
+                    Type::Shape(_) => usize::MAX,
+                    _ => 1,
                 };
+                if let (Type::Shape(_), [bottom, top, ..]) = (field.kind, &input.numbers[..]) {
+                    self.tallest = self.tallest.max(top - bottom);
+                }
                 for number in record::numbers(old).step_by(step) {
                     numbers.remove(|it| *it < (number, document));
                 }

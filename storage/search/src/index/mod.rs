@@ -6,10 +6,14 @@ mod contents;
 mod dictionary;
 mod field;
 mod id_set;
+mod prefixes;
 mod queue;
 mod record;
 mod revision;
+mod scan;
 mod terms;
+#[cfg(test)]
+mod tests;
 mod vectors;
 
 use std::cell::{Cell, RefCell};
@@ -17,6 +21,7 @@ use std::collections::BTreeSet;
 use std::rc::{Rc, Weak};
 use std::task::{Poll, Waker, ready};
 
+use almandine_storage::tier::Reads;
 use almandine_storage::{Db, Stored};
 use roaring::RoaringBitmap;
 
@@ -27,16 +32,20 @@ pub(crate) use self::build::Verdict;
 pub(crate) use self::contents::Contents;
 pub(crate) use self::field::Values;
 pub(crate) use self::id_set::Union;
+pub use self::prefixes::Prefixes;
 pub use self::queue::QueuedBytes;
 use self::queue::{Queue, Work};
 pub(crate) use self::record::{GAP, Record};
 use self::revision::Revision;
+pub(crate) use self::scan::Scan;
 pub(crate) use self::terms::Terms;
 pub(crate) use self::vectors::Approximation;
 use crate::error::Error;
+use crate::id::{FieldId, TermId};
 use crate::memory::Pool;
 use crate::pace::Pace;
 use crate::schema::{Definition, Document};
+use crate::text::{Language, chinese};
 
 /// Documents per step of background work that does not read keys.
 const STEP: u32 = 512;
@@ -65,7 +74,14 @@ pub(crate) struct Host {
 pub(crate) struct Index {
     pub(crate) definition: Rc<Definition>,
     pub(crate) contents: Contents,
+    /// The changed keys that are long or cold.
     pub(crate) backlog: Backlog,
+    /// Reads the keys that are older than the index, or than its last fields.
+    scan: Option<Rc<Scan>>,
+    /// The number of fields that were complete before that scan.
+    old_fields: usize,
+    /// The number of queries in each dialect that this node has received.
+    pub(crate) uses: [usize; 4],
     pub(crate) failures: Failures,
     /// The size of `contents`, in bytes.
     pub(crate) memory: usize,
@@ -108,10 +124,16 @@ impl Host {
 
 impl Index {
     pub(crate) fn new(definition: Rc<Definition>, host: Rc<Host>) -> Index {
+        if definition.language == Language::Chinese {
+            chinese::prepare();
+        }
         let mut index = Index {
             definition: definition.clone(),
             contents: Contents::default(),
             backlog: Backlog::default(),
+            scan: None,
+            old_fields: 0,
+            uses: [0; 4],
             failures: Failures::default(),
             memory: 0,
             is_closed: false,
@@ -127,12 +149,60 @@ impl Index {
         index
     }
 
-    /// Adopts a definition with further fields, and reads all keys again.
+    /// Adopts a definition with further fields. A scan must then read all keys again.
     pub(crate) fn extend(&mut self, definition: Rc<Definition>) {
+        let is_rebuild = self.is_rebuilding();
+        self.old_fields = self.ready_fields();
         self.measure(|contents, _| contents.add_fields(&definition));
         self.definition = definition;
-        self.backlog.start_scan();
         self.build = Build::start(self.memory);
+        self.build.is_rebuild = is_rebuild;
+    }
+
+    pub(crate) fn running_scan(&self) -> Option<&Rc<Scan>> {
+        self.scan.as_ref().filter(|scan| !scan.is_done())
+    }
+
+    pub(crate) fn is_scanning(&self) -> bool {
+        self.running_scan().is_some()
+    }
+
+    /// Whether the index lacks documents that it had before a restart or a full resync.
+    pub(crate) fn is_rebuilding(&self) -> bool {
+        self.build.is_rebuild && self.is_scanning()
+    }
+
+    pub(crate) fn is_built(&self) -> bool {
+        self.build.is_complete()
+    }
+
+    /// Returns the number of keys that the last scan has passed.
+    pub(crate) fn scanned(&self) -> usize {
+        self.scan.as_ref().map_or(0, |scan| scan.passed())
+    }
+
+    /// Returns how many fields, from the first on, cover all keys.
+    pub(crate) fn ready_fields(&self) -> usize {
+        if self.is_scanning() || self.has_failed() {
+            self.old_fields
+        } else {
+            self.contents.fields.len()
+        }
+    }
+
+    /// Whether [`Index::maintain`], after it has found no work, can continue once a read completes.
+    pub(crate) fn awaits_reads(&self) -> bool {
+        self.backlog.len() > 0
+    }
+
+    /// Whether changes have left work for [`Index::maintain`].
+    pub(crate) fn has_work(&self) -> bool {
+        self.backlog.len() > 0 || self.revision.is_some() || self.contents.unlinked_vectors() > 0
+    }
+
+    /// See [`Terms::order_until`].
+    pub(crate) fn order_terms(&mut self, field: FieldId, end: TermId) -> bool {
+        self.measure(|contents, _| contents.fields[field].terms_mut().order_until(end))
     }
 
     /// Notes that the index has existed before, with about the same keys.
@@ -146,8 +216,7 @@ impl Index {
 
     /// `keys` is the size of the database.
     pub(crate) fn check_memory(&mut self, memory: Option<MemoryUse>, keys: usize) -> Verdict {
-        self.build
-            .check(memory, self.memory, self.backlog.scanned, keys)
+        self.build.check(memory, self.memory, self.scanned(), keys)
     }
 
     /// Whether a document's record is older than its key's value.
@@ -161,20 +230,19 @@ impl Index {
 
     pub(crate) fn close(&mut self) {
         self.is_closed = true;
+        self.scan = None;
         self.backlog = Backlog::default();
         self.revision = None;
         self.queued.clear();
         self.discard_contents();
     }
 
-    /// Closes the index, and returns an empty one that continues its build, unless that has failed.
+    /// Closes the index, and returns an empty one with the same state of the build.
     pub(crate) fn replace(&mut self) -> Index {
         self.close();
         let mut empty = Index::new(self.definition.clone(), self.host.clone());
         empty.build = self.build;
-        if self.has_failed() {
-            empty.backlog = Backlog::default();
-        }
+
         empty
     }
 
@@ -234,7 +302,8 @@ impl Index {
         if known.is_some_and(|id| self.queued.contains(id)) {
             return;
         }
-        if self.queued.admits(work) && self.backlog.push(key) {
+        if self.queued.admits(work) && !self.backlog.is_full() {
+            self.backlog.push(key);
             let id =
                 known.unwrap_or_else(|| self.measure(|contents, _| contents.documents.insert(key)));
             self.retired.remove(id);
@@ -287,6 +356,11 @@ impl Index {
     }
 
     fn read_key(&mut self, key: &[u8], db: &Db, long: Long) {
+        self.read_fetched_key(key, db, long, None);
+    }
+
+    /// `reads` defaults to those of the backlog.
+    fn read_fetched_key(&mut self, key: &[u8], db: &Db, long: Long, reads: Option<&Reads>) {
         self.failures.unreadable.remove(key);
         let now_ms = self.host.now_ms.get();
         let stored = db
@@ -296,7 +370,7 @@ impl Index {
         let thawed;
         let value = match stored.filter(|_| deadline > now_ms).map(|it| it.value) {
             Some(Stored::Cold(cold)) => {
-                thawed = self.backlog.reads.value(cold).ok();
+                thawed = reads.unwrap_or(&self.backlog.reads).value(cold).ok();
                 self.failures
                     .unreadable
                     .extend(thawed.is_none().then(|| key.to_vec()));
@@ -311,7 +385,7 @@ impl Index {
             .map_or(Ok(None), |document| definition.read(key, document));
         let known = self.contents.documents.find(key);
         let old = known.and_then(|id| self.contents.documents.entry(id).value.record.as_ref());
-        let work = revision::work_if_long(outcome.as_ref().ok().and_then(Option::as_deref), old);
+        let work = revision::work_if_long(outcome.as_ref().ok().and_then(Option::as_ref), old);
         if let (Some(work), Long::Queue) = (work, long) {
             return self.queue(key, db, work);
         }
@@ -334,7 +408,7 @@ impl Index {
         let id = self.measure(|contents, definition| {
             let id = known.unwrap_or_else(|| contents.documents.insert(key));
             if !is_long {
-                contents.replace(definition, id, inputs.as_deref(), |_| None);
+                contents.replace(definition, id, inputs.as_ref(), |_| None);
                 contents.set_visible(id, is_visible);
             }
             contents.set_deadline(id, deadline);
@@ -342,7 +416,7 @@ impl Index {
         });
         if is_long {
             self.revision = Some(self.measure(|contents, _| {
-                Revision::new(id, definition.clone(), inputs.as_deref(), contents)
+                Revision::new(id, definition.clone(), inputs.as_ref(), contents)
             }));
         }
         self.report_change(id, is_needed);
@@ -379,21 +453,8 @@ impl Index {
             );
         } else if self.backlog.has_passed(mark) {
             return Poll::Ready(false);
-        } else if self.backlog.is_scanning() && self.host.lacks_memory.get() {
-            // Writers may be waiting for the queued documents.
-            let Some(id) = self.queued.first() else {
-                return Poll::Pending;
-            };
-            self.read_key(
-                &self.contents.documents.entry(id).name.clone(),
-                db,
-                Long::Start,
-            );
         } else {
-            let key = ready!(
-                self.backlog
-                    .advance(db, &self.definition, &self.host.waker.borrow())
-            );
+            let key = ready!(self.backlog.advance(db, &self.host.waker.borrow()));
             key.inspect(|key| self.read_key(key, db, Long::Start));
             self.backlog.release();
         }
@@ -417,18 +478,16 @@ impl Index {
     pub(crate) fn maintain(&mut self, db: &Db) -> bool {
         self.catch_up(db, self.backlog.mark(), i64::MAX) == Poll::Ready(true)
             || self.reclaim()
-            || self.link_vector()
+            || (!self.is_scanning() && self.link_vector())
     }
 
     fn link_vector(&mut self) -> bool {
         let has_linked = self.measure(|contents, _| contents.link_vector());
-        if !self.backlog.is_scanning() {
-            self.build.record_link(if has_linked {
-                self.contents.unlinked_vectors()
-            } else {
-                0
-            });
-        }
+        self.build.record_link(if has_linked {
+            self.contents.unlinked_vectors()
+        } else {
+            0
+        });
         has_linked
     }
 

@@ -5,9 +5,12 @@
 //! | section | bytes |
 //! |---|---|
 //! | a TEXT or TAG field | a digest of the source, then the number of each term in order |
-//! | a NUMERIC or GEO field | the numbers |
+//! | a NUMERIC, GEO or GEOSHAPE field | the numbers |
 //! | a VECTOR field | a digest of the source |
 //! | the copy of a SORTABLE field | its first string |
+//! | the score and the language, unless they are those of the index | a number each |
+
+use crate::text::{LANGUAGES, Language};
 
 /// Stands between the terms of two values, so that no phrase spans them.
 pub(crate) const GAP: u32 = u32::MAX;
@@ -15,6 +18,8 @@ pub(super) const DIGEST: usize = 8;
 
 /// Added to a field's position for the section of its copy.
 pub(super) const COPY: usize = 1 << 15;
+pub(super) const SCORE: usize = COPY - 1;
+pub(super) const LANGUAGE: usize = COPY - 2;
 
 #[derive(Default)]
 pub(crate) struct Record(pub(super) Box<[u8]>);
@@ -71,6 +76,14 @@ impl Record {
     #[inline]
     pub(crate) fn numbers(&self, field: usize) -> impl Iterator<Item = f64> {
         numbers(self.section(field).unwrap_or_default())
+    }
+
+    pub(crate) fn score(&self) -> Option<f64> {
+        numbers(self.section(SCORE)?).next()
+    }
+
+    pub(crate) fn language(&self) -> Option<Language> {
+        Some(LANGUAGES[usize::from(self.section(LANGUAGE)?[0])].1)
     }
 
     pub(crate) fn copy(&self, field: usize) -> Option<&[u8]> {

@@ -12,21 +12,18 @@ use super::contents::Contents;
 use super::field::{Values, digest};
 use super::queue::Work;
 use super::record::{self, GAP, Record};
-use crate::schema::{Definition, Flag, Input, Type};
-use crate::text;
+use crate::schema::{Definition, Flag, Input, Inputs, Type};
+use crate::text::{self, Language, chinese};
 
 /// A document with more bytes of text, or with a larger record, is revised in steps.
 const AT_ONCE_MAX: usize = 16 << 10;
 /// The bytes of text, or of a record, per step.
 const STEP_BYTES: usize = 512;
 
-pub(super) fn work_if_long(
-    inputs: Option<&[Option<Input<'_>>]>,
-    old: Option<&Record>,
-) -> Option<Work> {
+pub(super) fn work_if_long(inputs: Option<&Inputs<'_>>, old: Option<&Record>) -> Option<Work> {
     let strings = inputs
         .into_iter()
-        .flatten()
+        .flat_map(|inputs| &inputs.fields)
         .flatten()
         .flat_map(|input| &input.strings);
     let bytes = strings
@@ -39,7 +36,7 @@ pub(super) fn work_if_long(
 pub(super) struct Revision {
     pub(super) id: u32,
     definition: Rc<Definition>,
-    inputs: Option<Vec<Option<Input<'static>>>>,
+    inputs: Option<Inputs<'static>>,
     /// The TEXT and TAG fields that have changed.
     fields: Vec<FieldRevision>,
     /// The previous record, once it has been replaced.
@@ -60,7 +57,16 @@ struct FieldRevision {
 }
 
 /// Returns the length of a first piece of `text` that ends before a separator, or at the end.
-fn piece_length(text: &[u8], kind: Type) -> usize {
+fn piece_length(text: &[u8], kind: Type, language: Language) -> usize {
+    if language == Language::Chinese && matches!(kind, Type::Text { .. }) {
+        let is_boundary = |at: &usize| {
+            text[at - 1] != b'\\'
+                && (text[*at].is_ascii_whitespace() || chinese::starts_with_stop(&text[*at..]))
+        };
+        return (STEP_BYTES..text.len())
+            .find(is_boundary)
+            .unwrap_or(text.len());
+    }
     let mut end = 0;
     loop {
         end += match kind {
@@ -84,10 +90,11 @@ impl Revision {
     pub(super) fn new(
         id: u32,
         definition: Rc<Definition>,
-        inputs: Option<&[Option<Input<'_>>]>,
+        inputs: Option<&Inputs<'_>>,
         contents: &Contents,
     ) -> Revision {
         let old = contents.documents.entry(id).value.record.as_ref();
+        let language = inputs.map_or(definition.language, |inputs| inputs.language);
         let changed = definition
             .fields
             .iter()
@@ -95,9 +102,10 @@ impl Revision {
             .filter_map(|(at, field)| {
                 let has_terms = matches!(contents.fields[at].values, Values::Terms(_))
                     && !field.has(Flag::NoIndex);
-                let input = inputs.and_then(|inputs| inputs[at].as_ref());
-                let section = has_terms
-                    .then(|| input.map_or_else(Vec::new, |input| digest(input).to_vec()))?;
+                let input = inputs.and_then(|inputs| inputs.fields[at].as_ref());
+                let section = has_terms.then(|| {
+                    input.map_or_else(Vec::new, |input| digest(input, language).to_vec())
+                })?;
                 let is_same = input.is_some()
                     && old
                         .and_then(|old| old.section(at))
@@ -120,8 +128,15 @@ impl Revision {
         Revision {
             id,
             fields: changed.collect(),
-            inputs: inputs
-                .map(|inputs| inputs.iter().map(|input| input.as_ref().map(own)).collect()),
+            inputs: inputs.map(|inputs| Inputs {
+                fields: inputs
+                    .fields
+                    .iter()
+                    .map(|input| input.as_ref().map(own))
+                    .collect(),
+                language,
+                score: inputs.score,
+            }),
             definition,
             old: None,
         }
@@ -143,15 +158,18 @@ impl Revision {
                 )
             };
             self.old =
-                Some(contents.replace(&self.definition, self.id, self.inputs.as_deref(), prepared));
+                Some(contents.replace(&self.definition, self.id, self.inputs.as_ref(), prepared));
         }
         false
     }
 
     /// Returns whether any text was left.
     fn add_terms(&mut self, contents: &mut Contents) -> bool {
+        let Some(inputs) = &self.inputs else {
+            return false;
+        };
         let next = self.fields.iter_mut().find_map(|revision| {
-            let text = self.inputs.as_ref()?[revision.field]
+            let text = inputs.fields[revision.field]
                 .as_ref()?
                 .strings
                 .get(revision.string)?;
@@ -168,15 +186,21 @@ impl Revision {
             revision.section.extend(GAP.to_le_bytes());
         }
         let rest = &text[revision.offset..];
-        let piece = &rest[..piece_length(rest, field.kind)];
+        let piece = &rest[..piece_length(rest, field.kind, inputs.language)];
         let terms = contents.fields[revision.field].terms_mut();
-        for term in terms.split(field, &[piece.into()], &self.definition.stop_words) {
+        for term in terms.split(
+            field,
+            &[piece.into()],
+            &self.definition.stop_words,
+            inputs.language,
+        ) {
             revision.section.extend(term.to_le_bytes());
             if revision.settled.insert(term) {
                 terms.dictionary.value_mut(term).insert(self.id);
             }
         }
-        revision.offset += piece.len() + 1;
+        // A separator at the start of the rest would add an empty tag.
+        revision.offset += piece.len() + usize::from(!field.is_text());
         if piece.len() == rest.len() {
             revision.string += 1;
             revision.offset = 0;

@@ -24,11 +24,15 @@ impl Reader<'_> {
         pattern: &Pattern,
         visitor: &mut TermVisitor<'_>,
     ) -> Result<()> {
+        if !matches!(pattern, Pattern::Exact(_)) {
+            self.order_terms(field).await;
+        }
         let prefix = match pattern {
-            Pattern::Exact(word) => return self.look_up(field, pattern, (word, None), visitor),
+            Pattern::Exact(word) => return self.look_up(field, pattern, &[word], None, visitor),
             Pattern::Stemmed { word, stem } => {
-                return self.look_up(field, pattern, (word, Some(stem)), visitor);
+                return self.look_up(field, pattern, &[word, stem], Some(stem), visitor);
             }
+            Pattern::Sound(code) => return self.look_up(field, pattern, &[], Some(code), visitor),
             Pattern::Prefix(prefix) => &prefix[..],
             _ => &[],
         };
@@ -41,7 +45,7 @@ impl Reader<'_> {
                     .take_while(|it| terms.text(*it).starts_with(prefix))
                 {
                     let (text, mut work) = (terms.text(term), TEST_WORK);
-                    if pattern.matches(text, None) {
+                    if pattern.matches(text, terms.analysis) {
                         visitor(contents, terms, term)?;
                         work += VISIT_WORK;
                     }
@@ -57,24 +61,24 @@ impl Reader<'_> {
         Ok(())
     }
 
+    /// Visits the matches among the `words` and the terms with a stem or sound.
     fn look_up(
         &self,
         field: usize,
         pattern: &Pattern,
-        (word, stem): (&[u8], Option<&[u8]>),
+        words: &[&[u8]],
+        form: Option<&[u8]>,
         visitor: &mut TermVisitor<'_>,
     ) -> Result<()> {
         self.with(|contents| {
             let terms = contents.fields[field].terms();
-            let (exact, related) = (
-                terms.dictionary.find(word),
-                stem.into_iter().flat_map(|it| terms.with_stem(it)),
-            );
-            let related = related.filter(|it| {
-                Some(*it) != exact && pattern.matches(terms.text(*it), terms.language)
-            });
-            related
-                .chain(exact)
+            let mut found =
+                Vec::from_iter(words.iter().filter_map(|word| terms.dictionary.find(word)));
+            found.dedup();
+            found.extend(form.into_iter().flat_map(|form| terms.with_form(form)));
+            found
+                .into_iter()
+                .filter(|term| terms.can_match(*term, pattern))
                 .try_for_each(|term| visitor(contents, terms, term))
         })
     }

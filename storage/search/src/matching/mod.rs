@@ -4,13 +4,15 @@
 //! started. The others are tested against their records whenever they are used, so every row matches the query.
 
 mod expansion;
-mod judge;
+mod marks;
+mod matcher;
 mod nearest;
 mod reader;
 mod results;
+mod scorer;
 mod selection;
 
-pub(crate) use self::judge::Statistics;
 pub(crate) use self::reader::{Reader, Workspace};
-pub(crate) use self::results::Results;
-pub(crate) use self::selection::Selection;
+pub(crate) use self::results::{Detail, Ranking, Results};
+pub(crate) use self::scorer::Statistics;
+pub(crate) use self::selection::{Measurement, Selection};

@@ -9,13 +9,16 @@ use almandine_storage::tier::{Reads, Window};
 use almandine_storage::{Db, Stored, prefetch};
 use roaring::RoaringBitmap;
 
-use crate::error::{Result, error, shown};
+use crate::error::{Error, Result, shown};
+use crate::id::FieldId;
 use crate::index::{Changed, Contents, Host, Index, Record};
 use crate::pace::{Pace, yield_if};
 use crate::schema::Document;
 
 /// Documents that are prefetched, or read from the tier, together.
 const BATCH: usize = 64;
+/// With at most this many keys, a scan is so short that every command waits for it.
+const FEW_KEYS: usize = 256;
 
 /// What the running task works with.
 pub(crate) struct Workspace {
@@ -29,6 +32,8 @@ pub(crate) struct Reader<'a> {
     pub(crate) space: &'a Workspace,
     index: &'a RefCell<Index>,
     pub(super) changed: Rc<Changed>,
+    /// The later fields were still being added when the query started.
+    pub(crate) ready_fields: usize,
 }
 
 /// A document in its current state.
@@ -57,18 +62,24 @@ pub(super) type Visitor<'v> = dyn FnMut(&Candidate<'_>) -> Result<ControlFlow<()
 pub(super) const CONTINUE: Result<ControlFlow<()>> = Ok(ControlFlow::Continue(()));
 
 impl<'a> Reader<'a> {
-    /// Waits until the index reflects every earlier write and expiry, and helps it to.
-    pub(crate) async fn open(
-        space: &'a Workspace,
-        index: &'a RefCell<Index>,
-    ) -> Result<Reader<'a>> {
-        let (mark, now_ms) = (index.borrow().backlog.mark(), space.host.now_ms.get());
+    /// Waits until the first `fields` fields reflect every earlier write and expiry, and helps them to.
+    pub(crate) async fn catch_up(space: &Workspace, index: &RefCell<Index>, fields: usize) {
+        let has_few_keys = space.db.borrow().len() <= FEW_KEYS;
+        let mark = index.borrow().backlog.mark();
+        let now_ms = space.host.now_ms.get();
+        let step = || {
+            let db = space.db.borrow();
+            let scan = index.borrow().running_scan().cloned();
+            match scan.filter(|_| {
+                index.borrow().ready_fields() < fields
+                    || (has_few_keys && !space.host.lacks_memory.get())
+            }) {
+                Some(scan) => scan.step(&db, &space.host).map(|()| true),
+                None => index.borrow_mut().catch_up(&db, mark, now_ms),
+            }
+        };
         let caught_up = std::future::poll_fn(|task| {
-            while ready!(
-                index
-                    .borrow_mut()
-                    .catch_up(&space.db.borrow(), mark, now_ms)
-            ) {
+            while ready!(step()) {
                 if space.pace.is_over() {
                     task.waker().wake_by_ref();
                     return Poll::Pending;
@@ -77,24 +88,36 @@ impl<'a> Reader<'a> {
             Poll::Ready(())
         });
         caught_up.await;
-        if let Some(key) = index.borrow().failures.unreadable.first() {
-            return Err(error!(
-                "IOERR the index lacks the key '{}', whose value in the tier is unreadable",
+    }
+
+    /// Starts to read once the first `fields` fields are current.
+    pub(crate) async fn open(
+        space: &'a Workspace,
+        index: &'a RefCell<Index>,
+        fields: usize,
+    ) -> Result<Reader<'a>> {
+        Reader::catch_up(space, index, fields).await;
+        let mut current = index.borrow_mut();
+        if let Some(key) = current.failures.unreadable.first() {
+            return Err(Error::Unreadable(format!(
+                "the index lacks the key '{}', whose value in the tier is unreadable",
                 shown(key)
-            ));
+            )));
         }
         Ok(Reader {
             space,
             index,
-            changed: index.borrow_mut().watch(),
+            changed: current.watch(),
+            ready_fields: current.ready_fields(),
         })
     }
 
-    /// Like [`Reader::open`], but only for the rest of the time slice.
-    pub(crate) fn catch_up_briefly(space: &Workspace, index: &RefCell<Index>) {
-        let (mut index, db) = (index.borrow_mut(), space.db.borrow());
-        let mark = index.backlog.mark();
-        while index.catch_up(&db, mark, i64::MAX) == Poll::Ready(true) && !space.pace.is_over() {}
+    /// Sorts and stems the terms of a field that have waited for that.
+    pub(super) async fn order_terms(&self, field: FieldId) {
+        let end = self.with(|contents| contents.fields[field].terms().dictionary.end());
+        while !self.index.borrow_mut().order_terms(field, end) {
+            self.pause().await;
+        }
     }
 
     pub(crate) fn with<T>(&self, read: impl FnOnce(&Contents) -> T) -> T {

@@ -5,15 +5,16 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use roaring::RoaringBitmap;
+use serde::{Deserialize, Serialize};
 
-use super::judge::Judge;
 use super::reader::{Access, CONTINUE, Candidate};
-use super::{Reader, Selection, Statistics};
+use super::scorer::Scorer;
+use super::{Reader, Selection, Statistics, marks};
 use crate::error::Result;
 use crate::memory::Held;
 use crate::pipeline::{Pipeline, Rank, Role, Rows};
-use crate::plan::{Arrangement, Direction, Origin, Plan, Step};
-use crate::value::Value;
+use crate::plan::{Arrangement, Direction, KEY, Origin, Plan, SCORE, Step};
+use crate::value::{Row, Value};
 
 /// Further documents are chosen in case some stop matching before they are loaded.
 const SPARES: usize = 8;
@@ -23,9 +24,27 @@ type Hit = (Rank, Box<[u8]>, u32);
 
 pub(crate) struct Results<'a> {
     reader: &'a Reader<'a>,
-    judge: Judge<'a>,
+    scorer: Scorer<'a>,
     plan: &'a Plan,
     branch: usize,
+    /// The origin of each column. Those that are not needed count as computed.
+    origins: Vec<&'a Origin>,
+}
+
+/// How much of each match a row holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Detail {
+    Complete,
+    /// The key, the score and what later steps read. [`Results::complete`] loads the rest.
+    Brief,
+}
+
+/// What makes the scores of all shards comparable.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Ranking {
+    /// Without them, scores depend only on this node.
+    pub(crate) statistics: Option<Statistics>,
+    pub(crate) best_score: Option<f64>,
 }
 
 fn size(hit: &Hit) -> usize {
@@ -33,37 +52,96 @@ fn size(hit: &Hit) -> usize {
 }
 
 impl<'a> Results<'a> {
-    /// Runs a branch of a plan. Without `statistics`, scores depend only on this node.
-    pub(crate) async fn collect(
+    /// Selects the matches of a branch, and prepares to score them.
+    pub(crate) async fn select(
         mut selection: Selection<'a>,
         plan: &'a Plan,
         branch: usize,
-        role: Role,
-        statistics: Option<Statistics>,
-    ) -> Result<Rows> {
-        let (reader, wanted) = (selection.reader, &plan.branches[branch]);
-        let mut matches = selection.matches(wanted).await?;
-        if let Some(scorer) = wanted.scorer {
-            let statistics = statistics.unwrap_or_else(|| selection.statistics());
-            selection.judge.set_scorer(scorer, &statistics);
+        keys: Option<&[Vec<u8>]>,
+        ranking: Ranking,
+    ) -> Result<(Results<'a>, RoaringBitmap)> {
+        let matches = selection.matches(keys).await?;
+        if let Some(scoring) = plan.branches[branch].scoring {
+            let statistics = ranking.statistics.unwrap_or_else(|| selection.statistics());
+            selection.scorer.set_scoring(scoring, &statistics);
+            selection.scorer.best_score = ranking.best_score.unwrap_or(0.0);
         }
         let results = Results {
-            reader,
-            judge: selection.judge,
+            reader: selection.reader,
+            scorer: selection.scorer,
             plan,
             branch,
+            origins: plan.origins.iter().collect(),
         };
-        let (mut pipeline, mut total) = (
-            Pipeline::new(&wanted.steps, role, &reader.space.host.pool),
-            matches.len(),
-        );
+        Ok((results, matches))
+    }
+
+    pub(crate) async fn best_score(&self, matches: &RoaringBitmap) -> Result<f64> {
+        let mut best = 0.0;
+        let mut visitor = |document: &Candidate<'_>| {
+            best = self.scorer.score(document).max(best);
+            CONTINUE
+        };
+        self.reader
+            .visit(
+                &mut matches.iter(),
+                Access::Records(self.scorer.passes()),
+                &mut visitor,
+            )
+            .await?;
+        Ok(best)
+    }
+
+    /// Returns complete rows for earlier brief ones, in any order. Each keeps its score, and passes the filters again.
+    pub(crate) async fn complete(
+        mut self,
+        matches: &RoaringBitmap,
+        score_of: &dyn Fn(&[u8]) -> Value,
+    ) -> Result<Rows> {
+        let space = self.reader.space;
+        let mut pipeline =
+            Pipeline::for_single_rows(&self.plan.branches[self.branch].steps, &space.host.pool);
+        self.origins[SCORE] = &Origin::Computed;
+        let mut visitor = |document: &Candidate<'_>| {
+            if self.scorer.still_matches(document) {
+                let mut row = self.row(document)?;
+                row[SCORE] = score_of(document.key);
+                pipeline.push(row)?;
+            }
+            CONTINUE
+        };
+        self.reader
+            .visit(&mut matches.iter(), Access::Values, &mut visitor)
+            .await?;
+        pipeline.finish(0, &space.pace).await
+    }
+
+    /// Runs the steps of the branch.
+    pub(crate) async fn collect(
+        mut self,
+        mut matches: RoaringBitmap,
+        role: Role,
+        detail: Detail,
+    ) -> Result<Rows> {
+        let reader = self.reader;
+        let wanted = &self.plan.branches[self.branch];
+        let mut pipeline = Pipeline::new(&wanted.steps, role, &reader.space.host.pool);
+        if detail == Detail::Brief {
+            pipeline.shorten_output();
+            for (column, origin) in self.origins.iter_mut().enumerate() {
+                if ![KEY, SCORE].contains(&column) && !self.plan.inputs.contains(&column) {
+                    *origin = &Origin::Computed;
+                }
+            }
+        }
+        let mut total = matches.len();
         match (wanted.query.nearest, wanted.steps.first()) {
             (Some((target, count)), _) => {
                 let (target, mut missing) = (&wanted.query.targets[target], count);
                 while missing > 0 && !matches.is_empty() {
                     reader.with(|it| matches &= &it.fields[target.field].present);
                     let nearest = reader.nearest(target, missing, &matches).await?;
-                    missing -= results
+                    missing -= self
                         .load(&mut nearest.iter(), missing, &mut pipeline)
                         .await?;
                     matches -= nearest;
@@ -79,18 +157,16 @@ impl<'a> Results<'a> {
                     count,
                 })),
             ) if order.len() <= 1 && total > *count as u64 => {
-                results
-                    .load_first(
-                        matches,
-                        order.first().copied(),
-                        offset + count,
-                        &mut pipeline,
-                    )
-                    .await?;
+                self.load_first(
+                    matches,
+                    order.first().copied(),
+                    offset + count,
+                    &mut pipeline,
+                )
+                .await?;
             }
             _ => drop(
-                results
-                    .load(&mut matches.iter(), usize::MAX, &mut pipeline)
+                self.load(&mut matches.iter(), usize::MAX, &mut pipeline)
                     .await?,
             ),
         }
@@ -98,23 +174,48 @@ impl<'a> Results<'a> {
     }
 
     #[inline]
-    fn value(&self, origin: &Origin, it: &Candidate<'_>) -> Result<Value> {
-        Ok(match (origin, &it.document) {
-            (Origin::Key, _) => it.key.into(),
-            (Origin::Score, _) if self.plan.branches[self.branch].scorer.is_some() => {
-                Value::Number(self.judge.score(it))
+    fn value(&self, origin: &Origin, candidate: &Candidate<'_>) -> Result<Value> {
+        Ok(match (origin, &candidate.document) {
+            (Origin::Key, _) => candidate.key.into(),
+            (Origin::Score, _) if self.plan.branches[self.branch].scoring.is_some() => {
+                Value::Number(self.scorer.score(candidate))
             }
-            (Origin::Distance { branch, target }, _) if *branch == self.branch => {
-                self.judge.distance(*target, it).map(f64::from).into()
-            }
-            (Origin::Number(field), _) => it.record.numbers(*field).next().into(),
-            (Origin::Copy(field), _) => it.record.copy(*field).map(Value::from).unwrap_or_default(),
+            (Origin::Distance { branch, target }, _) if *branch == self.branch => self
+                .scorer
+                .distance(*target, candidate)
+                .map(f64::from)
+                .into(),
+            (Origin::Number(field), _) => candidate.record.numbers(*field).next().into(),
+            (Origin::Copy(field), _) => candidate
+                .record
+                .copy(*field)
+                .map(Value::from)
+                .unwrap_or_default(),
             (Origin::Selected(selector, rendering), Some(document)) => {
                 document.value(selector, *rendering)?
             }
-            (Origin::Everything(rendering), Some(document)) => document.everything(*rendering),
+            (Origin::Everything(rendering), Some(document)) => {
+                document.everything(*rendering, self.scorer.definition)
+            }
+            (Origin::MatchedTerms, _) => marks::matched_terms(&self.scorer, candidate),
             _ => Value::Missing,
         })
+    }
+
+    fn row(&self, document: &Candidate<'_>) -> Result<Row> {
+        let pool = &self.reader.space.host.pool;
+        let mut row = Vec::with_capacity(self.origins.len());
+        let mut bytes = 0;
+        for origin in &self.origins {
+            let value = self.value(origin, document)?;
+            bytes += value.size();
+            pool.check(bytes)?;
+            row.push(value);
+        }
+        if !self.plan.markup.is_empty() {
+            marks::mark_up(self.plan, &self.scorer, document, &mut row, pool)?;
+        }
+        Ok(row)
     }
 
     /// Passes up to `limit` rows to the pipeline, and returns their number.
@@ -124,25 +225,18 @@ impl<'a> Results<'a> {
         limit: usize,
         pipeline: &mut Pipeline<'_>,
     ) -> Result<usize> {
-        let (origins, mut count) = (&self.plan.origins, 0);
-        let access = if origins.iter().any(Origin::needs_value) {
+        let mut count = 0;
+        let access = if self.origins.iter().any(|origin| origin.needs_value()) {
             Access::Values
         } else {
             Access::Rows
         };
         self.reader
             .visit(ids, access, &mut |it| {
-                if !self.judge.still_matches(it) {
+                if !self.scorer.still_matches(it) {
                     return CONTINUE;
                 }
-                let (mut row, mut bytes) = (Vec::with_capacity(origins.len()), 0);
-                for origin in origins {
-                    let value = self.value(origin, it)?;
-                    bytes += value.size();
-                    self.reader.space.host.pool.check(bytes)?;
-                    row.push(value);
-                }
-                pipeline.push(row)?;
+                pipeline.push(self.row(it)?)?;
                 count += 1;
                 if count == limit || pipeline.is_saturated() {
                     Ok(ControlFlow::Break(()))
@@ -198,7 +292,7 @@ impl<'a> Results<'a> {
         let access = if origin.needs_value() {
             Access::Values
         } else {
-            Access::Records(self.judge.passes())
+            Access::Records(self.scorer.passes())
         };
         let mut hits: Held<BTreeSet<Hit>> = Held::new(&self.reader.space.host.pool);
         self.reader
@@ -208,7 +302,7 @@ impl<'a> Results<'a> {
                     rank.cmp(&last.0).then_with(|| it.key.cmp(&last.1)) == Ordering::Less
                 };
                 if (hits.len() < capacity || hits.last().is_some_and(precedes))
-                    && self.judge.still_matches(it)
+                    && self.scorer.still_matches(it)
                 {
                     if hits.len() == capacity
                         && let Some(last) = hits.pop_last()

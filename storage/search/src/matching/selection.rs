@@ -1,14 +1,15 @@
 //! Computes the set of matches from the inverted indexes.
 
 use std::ops::RangeInclusive;
+use std::time::{Duration, Instant};
 
 use roaring::RoaringBitmap;
 
-use super::judge::Judge;
+use super::matcher::Expansion;
+use super::scorer::Scorer;
 use super::{Reader, Statistics};
 use crate::error::{Result, ensure};
 use crate::index::Union;
-use crate::plan::Branch;
 use crate::query::{Node, Query};
 use crate::schema::Definition;
 
@@ -18,10 +19,21 @@ const TEST_COST: u64 = 8;
 
 pub(crate) struct Selection<'a> {
     pub(super) reader: &'a Reader<'a>,
-    pub(super) judge: Judge<'a>,
+    pub(super) scorer: Scorer<'a>,
     /// The number of documents of each leaf.
     counts: Vec<f64>,
     terms: usize,
+    /// For FT.PROFILE: the finished nodes whose parent is not finished.
+    measurements: Option<Vec<Measurement<'a>>>,
+}
+
+/// How one node of a query was selected.
+pub(crate) struct Measurement<'a> {
+    pub(crate) node: &'a Node,
+    pub(crate) time: Duration,
+    /// The matches among the documents that earlier nodes have left.
+    pub(crate) matches: u64,
+    pub(crate) children: Vec<Measurement<'a>>,
 }
 
 impl<'a> Selection<'a> {
@@ -32,9 +44,10 @@ impl<'a> Selection<'a> {
     ) -> Self {
         Selection {
             reader,
-            judge: Judge::new(query, definition),
+            scorer: Scorer::new(query, definition),
             counts: vec![0.0; query.leaves.len()],
             terms: 0,
+            measurements: None,
         }
     }
 
@@ -47,28 +60,44 @@ impl<'a> Selection<'a> {
     }
 
     pub(super) fn statistics(&self) -> Statistics {
-        let totals = self
-            .reader
-            .with(|it| [it.visible.len() as f64, it.total_length as f64]);
-        Statistics([&totals[..], &self.counts].concat())
+        self.reader.with(|contents| Statistics {
+            documents: contents.visible.len() as f64,
+            total_length: contents.total_length as f64,
+            frequencies: self.counts.clone(),
+        })
     }
 
-    pub(super) async fn matches(&mut self, branch: &Branch) -> Result<RoaringBitmap> {
-        let scope = self.reader.with(|it| match &branch.keys {
+    pub(crate) async fn measure(
+        mut self,
+        keys: Option<&[Vec<u8>]>,
+    ) -> Result<Vec<Measurement<'a>>> {
+        self.measurements = Some(Vec::new());
+        self.matches(keys).await?;
+        Ok(self.measurements.unwrap_or_default())
+    }
+
+    /// Returns the matches among `keys`, or among all documents.
+    pub(super) async fn matches(&mut self, keys: Option<&[Vec<u8>]>) -> Result<RoaringBitmap> {
+        let scope = self.reader.with(|contents| match keys {
             Some(keys) => {
-                RoaringBitmap::from_iter(keys.iter().filter_map(|key| it.documents.find(key)))
-                    & &it.visible
+                RoaringBitmap::from_iter(keys.iter().filter_map(|key| contents.documents.find(key)))
+                    & &contents.visible
             }
-            None => it.visible.clone(),
+            None => contents.visible.clone(),
         });
-        let selected = self.select(&branch.query.root, &scope).await?;
+        let root = &self.scorer.query.root;
+        let selected = self.select(root, &scope).await?;
         let changed = &*self.reader.changed.borrow() & &scope;
-        Ok((selected - &changed) | self.verify(&branch.query.root, &changed).await?)
+        Ok((selected - &changed) | self.verify(root, &changed).await?)
     }
 
     async fn expand(&mut self, leaf: usize) -> Result<RoaringBitmap> {
-        let (mut union, wanted) = (Union::default(), &self.judge.query.leaves[leaf]);
-        for &field in &wanted.fields {
+        let (mut union, wanted) = (Union::default(), &self.scorer.query.leaves[leaf]);
+        for &field in wanted
+            .fields
+            .iter()
+            .filter(|field| **field < self.reader.ready_fields)
+        {
             let mut found = Vec::new();
             for pattern in &wanted.patterns {
                 self.reader
@@ -87,7 +116,10 @@ impl<'a> Selection<'a> {
             }
             found.sort_unstable();
             found.dedup();
-            self.judge.terms[leaf].extend((!found.is_empty()).then_some((field, found)));
+            self.scorer.matcher.expansions[leaf].push(Expansion {
+                field,
+                terms: found,
+            });
         }
         let documents = union.finish();
         self.counts[leaf] = self
@@ -98,8 +130,8 @@ impl<'a> Selection<'a> {
 
     async fn verify(&self, node: &Node, ids: &RoaringBitmap) -> Result<RoaringBitmap> {
         self.reader
-            .filter(ids, self.judge.passes(), &|it| {
-                self.judge.test(node, it).is_some()
+            .filter(ids, self.scorer.passes(), &|it| {
+                self.scorer.test(node, it).is_some()
             })
             .await
     }
@@ -116,18 +148,51 @@ impl<'a> Selection<'a> {
     }
 
     /// Returns the documents of `scope` that match. Expands each leaf exactly once.
-    async fn select(&mut self, node: &Node, scope: &RoaringBitmap) -> Result<RoaringBitmap> {
+    async fn select(&mut self, node: &'a Node, scope: &RoaringBitmap) -> Result<RoaringBitmap> {
         self.reader.pause().await;
+        let start = self
+            .measurements
+            .as_ref()
+            .map(|earlier| (earlier.len(), Instant::now()));
+        let selected = self.select_unmeasured(node, scope).await?;
+        if let Some(((first_child, started), all)) = start.zip(self.measurements.as_mut()) {
+            let children = all.split_off(first_child);
+            all.push(Measurement {
+                node,
+                time: started.elapsed(),
+                matches: selected.len(),
+                children,
+            });
+        }
+        Ok(selected)
+    }
+
+    async fn intersect(
+        &mut self,
+        nodes: &'a [Node],
+        scope: &RoaringBitmap,
+    ) -> Result<RoaringBitmap> {
+        let mut nodes = Vec::from_iter(nodes);
+        nodes.sort_by_key(|node| cost(node));
+        let mut rest = None;
+        for node in nodes {
+            rest = Some(Box::pin(self.select(node, rest.as_ref().unwrap_or(scope))).await?);
+        }
+        Ok(rest.unwrap_or_default())
+    }
+
+    async fn select_unmeasured(
+        &mut self,
+        node: &'a Node,
+        scope: &RoaringBitmap,
+    ) -> Result<RoaringBitmap> {
         Ok(match node {
             Node::All => scope.clone(),
             Node::Nothing => RoaringBitmap::new(),
-            Node::And(nodes) => {
-                let (mut nodes, mut rest) = (Vec::from_iter(nodes), None);
-                nodes.sort_by_key(|it| cost(it));
-                for node in nodes {
-                    rest = Some(Box::pin(self.select(node, rest.as_ref().unwrap_or(scope))).await?);
-                }
-                rest.unwrap_or_default()
+            Node::And(nodes) => self.intersect(nodes, scope).await?,
+            Node::Near(nodes, _) => {
+                let candidates = self.intersect(nodes, scope).await?;
+                self.verify(node, &candidates).await?
             }
             Node::Or(nodes) => {
                 let mut all = RoaringBitmap::new();
@@ -141,8 +206,15 @@ impl<'a> Selection<'a> {
                 .await
                 .map(|_| scope.clone())?,
             Node::Weighted(_, node) => Box::pin(self.select(node, scope)).await?,
+            Node::Leaf(leaf)
+                if self.scorer.definition.language_field.is_some()
+                    && self.scorer.query.leaves[*leaf].is_text =>
+            {
+                let candidates = self.expand(*leaf).await? & scope;
+                self.verify(node, &candidates).await?
+            }
             Node::Leaf(leaf) => self.expand(*leaf).await? & scope,
-            Node::Phrase(leaves, _) => {
+            Node::Phrase(leaves) => {
                 let mut rest = None;
                 for leaf in leaves {
                     rest = Some(self.expand(*leaf).await? & rest.as_ref().unwrap_or(scope));
@@ -157,10 +229,15 @@ impl<'a> Selection<'a> {
                 let band = self.narrow(*field, &circle.latitudes(), scope).await;
                 self.verify(node, band.as_ref().unwrap_or(scope)).await?
             }
+            Node::Shape(field, region) => {
+                let tallest = self.reader.with(|contents| contents.fields[*field].tallest);
+                let band = self.narrow(*field, &region.bottoms(tallest), scope).await;
+                self.verify(node, band.as_ref().unwrap_or(scope)).await?
+            }
             Node::Missing(field) => self.reader.with(|it| scope - &it.fields[*field].present),
             Node::Within(target, radius) => {
                 self.reader
-                    .within(&self.judge.query.targets[*target], *radius, scope)
+                    .within(&self.scorer.query.targets[*target], *radius, scope)
                     .await
             }
         })
@@ -172,8 +249,8 @@ fn cost(node: &Node) -> u8 {
     match node {
         Node::Leaf(_) | Node::Missing(_) | Node::Nothing => 0,
         Node::Range(..) => 2,
-        Node::Phrase(..) | Node::Circle(..) => 3,
-        Node::Within(..) => 4,
+        Node::Phrase(..) | Node::Near(..) | Node::Circle(..) => 3,
+        Node::Shape(..) | Node::Within(..) => 4,
         _ => 1,
     }
 }

@@ -1,14 +1,17 @@
 //! GROUPBY and its reducers.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, RandomState};
 use std::rc::Rc;
+
+use almandine_storage::Rng;
 
 use super::Role;
 use super::sorter::Rank;
 use crate::error::Result;
 use crate::expression::Allowance;
 use crate::memory::{Held, Pool};
-use crate::plan::{Direction, Group, KEY, Reducer, Statistic};
+use crate::plan::{Direction, FirstBy, Group, KEY, Reducer, Statistic};
 use crate::value::{Row, Value, size_of_row};
 
 pub(super) struct Groups<'a> {
@@ -25,8 +28,43 @@ pub(super) struct Groups<'a> {
 struct State {
     moments: Moments,
     numbers: Vec<f64>,
+    sample: Option<Box<Sample>>,
     distinct: BTreeSet<Value>,
     first: Option<Box<(Rank, Value, Value)>>,
+}
+
+/// Reservoir sampling.
+struct Sample {
+    values: Vec<Value>,
+    seen: usize,
+    rng: Rng,
+}
+
+impl Default for Sample {
+    fn default() -> Self {
+        Sample {
+            values: Vec::new(),
+            seen: 0,
+            rng: Rng::new(RandomState::new().hash_one(0)),
+        }
+    }
+}
+
+impl Sample {
+    /// Returns the bytes by which the sample has grown.
+    fn add(&mut self, value: &Value, size: usize) -> usize {
+        self.seen += 1;
+        if self.values.len() < size {
+            self.values.push(value.clone());
+            return value.size();
+        }
+        let replaced = self.values.get_mut(self.rng.below(self.seen));
+        replaced.map_or(0, |old| {
+            value
+                .size()
+                .saturating_sub(std::mem::replace(old, value.clone()).size())
+        })
+    }
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -67,10 +105,13 @@ impl Moments {
     fn get(self, statistic: Statistic) -> f64 {
         match statistic {
             Statistic::Count => self.count,
+            Statistic::Sum | Statistic::Mean if self.count == 0.0 => f64::NAN,
+            Statistic::Min if self.count == 0.0 => f64::INFINITY,
+            Statistic::Max if self.count == 0.0 => f64::NEG_INFINITY,
             Statistic::Sum => self.sum,
             Statistic::Min => self.min,
             Statistic::Max => self.max,
-            Statistic::Mean => self.sum / self.count.max(1.0),
+            Statistic::Mean => self.sum / self.count,
             Statistic::Deviation => (self.squares / (self.count - 1.0).max(1.0)).sqrt(),
         }
     }
@@ -96,26 +137,23 @@ impl Moments {
     }
 }
 
-impl Reducer {
-    fn input_size(self, row: &[Value]) -> usize {
-        match self {
-            Reducer::Statistic(None, _) => 0,
-            Reducer::Statistic(Some(input), _)
-            | Reducer::Quantile(input, _)
-            | Reducer::CountDistinct(input)
-            | Reducer::ToList(input) => row[input].size(),
-            Reducer::First(input, by) => [input, KEY, by.map_or(KEY, |it| it.0)]
-                .iter()
-                .map(|it| row[*it].size())
-                .sum(),
-        }
-    }
+fn numbers(value: &Value) -> impl Iterator<Item = f64> {
+    value.items().iter().filter_map(Value::number)
 }
 
 impl State {
     /// Returns the bytes by which the state has grown.
     fn add(&mut self, reducer: Reducer, row: &[Value]) -> usize {
         match reducer {
+            Reducer::Statistic(Some(input), Statistic::Deviation) => {
+                numbers(&row[input]).for_each(|number| self.moments.merge(Moments::of(number)));
+                0
+            }
+            Reducer::Sample(input, _) if !row[input].exists() => 0,
+            Reducer::Sample(input, size) => {
+                self.sample.get_or_insert_default().add(&row[input], size)
+            }
+            Reducer::First(_, FirstBy::Arrival) if self.first.is_some() => 0,
             Reducer::Statistic(input, _) => {
                 self.moments.merge(
                     input
@@ -126,18 +164,25 @@ impl State {
                 0
             }
             Reducer::Quantile(input, _) => {
-                self.numbers.extend(row[input].number());
-                size_of::<f64>()
+                self.numbers.extend(numbers(&row[input]));
+                row[input].items().len() * size_of::<f64>()
             }
             Reducer::CountDistinct(input) | Reducer::ToList(input) => {
+                let keeps_null = matches!(reducer, Reducer::ToList(_));
                 let items = row[input].items().iter();
                 items
-                    .filter(|it| it.exists() && self.distinct.insert(Value::clone(it)))
+                    .filter(|it| {
+                        (it.exists() || (keeps_null && **it == Value::Null))
+                            && self.distinct.insert(Value::clone(it))
+                    })
                     .map(|it| 2 * it.size())
                     .sum()
             }
             Reducer::First(input, by) => {
-                let (column, direction) = by.unwrap_or((KEY, Direction::Ascending));
+                let (column, direction) = match by {
+                    FirstBy::Column(column, direction) => (column, direction),
+                    FirstBy::Arrival => (KEY, Direction::Ascending),
+                };
                 let new = (
                     Rank(row[column].clone(), direction),
                     row[KEY].clone(),
@@ -171,6 +216,7 @@ impl State {
                 pool.discard(self.distinct, count * size_of::<Value>());
                 Value::Number(count as f64)
             }
+            Reducer::Sample(..) => Value::List(self.sample.unwrap_or_default().values),
             Reducer::ToList(_) => Value::List(self.distinct.into_iter().collect()),
             Reducer::First(..) => self
                 .first
@@ -214,7 +260,8 @@ impl<'a> Groups<'a> {
             .step
             .reducers
             .iter()
-            .map(|it| it.0.input_size(row))
+            .flat_map(|(reducer, _)| reducer.inputs())
+            .map(|column| row[column].size())
             .sum();
         for mut combination in 0..combinations {
             let key = Vec::from_iter(lists.clone().map(|items| {

@@ -6,6 +6,7 @@ mod groups;
 mod rows;
 mod sorter;
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use self::groups::Groups;
@@ -17,8 +18,8 @@ use crate::error::Result;
 use crate::expression::{Allowance, Expression};
 use crate::memory::Pool;
 use crate::pace::Pace;
-use crate::plan::Step;
-use crate::value::Row;
+use crate::plan::{KEY, SCORE, Step};
+use crate::value::{Row, Value};
 
 /// Which part of the steps a pipeline runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,6 +33,10 @@ pub(crate) struct Pipeline<'a> {
     stages: Vec<Stage<'a>>,
     out: Rows,
     pool: Rc<Pool>,
+    /// The steps that the merging node runs on the output.
+    later: &'a [Step],
+    /// The only columns of the output, if it is shortened.
+    kept: Option<BTreeSet<usize>>,
 }
 
 enum Stage<'a> {
@@ -53,6 +58,8 @@ impl<'a> Pipeline<'a> {
             stages: Vec::new(),
             out: Rows::new(pool),
             pool: pool.clone(),
+            later: &[],
+            kept: None,
         };
         let split = steps
             .iter()
@@ -68,7 +75,33 @@ impl<'a> Pipeline<'a> {
                 _ => pipeline.add(step, Role::Whole),
             }
         }
+        if role == Role::Shard {
+            pipeline.later = &steps[split..];
+        }
         pipeline
+    }
+
+    /// Runs only APPLY and FILTER.
+    pub(crate) fn for_single_rows(steps: &'a [Step], pool: &Rc<Pool>) -> Self {
+        let mut pipeline = Pipeline::new(&[], Role::Whole, pool);
+        for step in steps
+            .iter()
+            .filter(|step| matches!(step, Step::Apply(..) | Step::Filter(_)))
+        {
+            pipeline.add(step, Role::Whole);
+        }
+        pipeline
+    }
+
+    /// Reduces the output to the key, the score and what the merging node reads.
+    pub(crate) fn shorten_output(&mut self) {
+        self.kept = Some(
+            self.later
+                .iter()
+                .flat_map(Step::inputs)
+                .chain([KEY, SCORE])
+                .collect(),
+        );
     }
 
     fn add(&mut self, step: &'a Step, role: Role) {
@@ -137,6 +170,11 @@ impl<'a> Pipeline<'a> {
                     return Ok(());
                 }
                 Stage::Count(count) => *count += 1,
+            }
+        }
+        if let Some(kept) = &self.kept {
+            for column in (0..row.len()).filter(|column| !kept.contains(column)) {
+                row[column] = Value::Missing;
             }
         }
         self.out.push(&row)

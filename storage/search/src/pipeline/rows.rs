@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::error::{Result, error};
+use crate::error::{Error, Result};
 use crate::memory::{Held, Pool};
 use crate::value::{Row, Value};
 
@@ -29,8 +29,7 @@ pub(crate) fn encode(value: &(impl Serialize + ?Sized), out: &mut Vec<u8>) {
 }
 
 pub(crate) fn decode<T: for<'a> Deserialize<'a>>(bytes: &mut &[u8]) -> Result<T> {
-    rmp_serde::from_read(bytes)
-        .map_err(|error| error!("ERR invalid message from another node: {error}"))
+    rmp_serde::from_read(bytes).map_err(|error| Error::InvalidMessage(error.to_string()))
 }
 
 impl Rows {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::steps::{self, Clause};
 use super::{Common, Format, Paging, Plan, SCORE};
 use crate::error::Result;
-use crate::schema::Definition;
+use crate::schema::{Definition, Synonyms};
 use crate::words::Words;
 
 /// The defaults. The idle time is also the limit.
@@ -16,10 +16,14 @@ const PAGING: Paging = Paging {
 
 impl Plan {
     /// `words` start with the query.
-    pub(crate) fn aggregate(mut words: Words<'_>, definition: &Definition) -> Result<Plan> {
+    pub(crate) fn aggregate<'a>(
+        mut words: Words<'a>,
+        definition: &Definition,
+        synonyms: Option<&'a Synonyms>,
+    ) -> Result<Plan> {
         let text = words.value("the query")?;
         let (mut common, mut clauses, mut paging, mut adds_scores) =
-            (Common::default(), Vec::new(), None, false);
+            (Common::new(synonyms), Vec::new(), None, false);
         while let Some(option) = words.keyword() {
             match (option.as_str(), &mut paging) {
                 ("ADDSCORES", _) => adds_scores = true,
@@ -41,7 +45,7 @@ impl Plan {
             columns.name(b"__score", SCORE)?;
         }
         branch.steps.extend(steps::resolve(clauses, &mut columns)?);
-        branch.scorer = (adds_scores || columns.uses_score).then_some(common.scorer);
+        branch.scoring = (adds_scores || columns.uses_score).then_some(common.scoring);
         Ok(Plan {
             paging,
             ..common.plan(vec![branch], columns, Format::Aggregate)

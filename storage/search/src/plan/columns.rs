@@ -1,5 +1,7 @@
 //! Assigns a column to each property that a command names.
 
+use std::collections::BTreeMap;
+
 use almandine_storage::Kind;
 
 use super::{Format, Layout};
@@ -29,6 +31,7 @@ pub(crate) enum Origin {
     Copy(usize),
     Selected(Selector, Rendering),
     Everything(Rendering),
+    MatchedTerms,
 }
 
 impl Origin {
@@ -47,6 +50,11 @@ pub(super) struct Columns<'a> {
     /// Whether rows stand for groups instead of keys.
     pub(super) is_grouped: bool,
     pub(super) uses_score: bool,
+    pub(super) are_rows_sorted: bool,
+    /// See [`Layout::stand_ins`].
+    stand_ins: Vec<usize>,
+    /// See [`Columns::first_value`].
+    first_values: BTreeMap<usize, usize>,
 }
 
 pub(super) fn bare(name: &[u8]) -> &[u8] {
@@ -57,7 +65,7 @@ impl<'a> Columns<'a> {
     pub(super) fn new(definition: &'a Definition, dialect: Dialect) -> Self {
         Columns {
             definition,
-            rendering: if dialect == Dialect::Three {
+            rendering: if dialect >= Dialect::Three {
                 Rendering::Array
             } else {
                 Rendering::First
@@ -67,6 +75,9 @@ impl<'a> Columns<'a> {
             everything: None,
             is_grouped: false,
             uses_score: false,
+            are_rows_sorted: false,
+            stand_ins: Vec::new(),
+            first_values: BTreeMap::new(),
         }
     }
 
@@ -112,15 +123,39 @@ impl<'a> Columns<'a> {
             .inspect(|it| self.uses_score |= *it == SCORE)
     }
 
-    /// Returns the column of a property that a step uses. A field that has not been loaded comes from the index if possible.
+    /// Returns the column that a step computes with for a property.
     pub(super) fn resolve(&mut self, name: &[u8]) -> Result<usize> {
+        let shown = self.resolve_shown(name)?;
+        Ok(self.first_value(shown)?.unwrap_or(shown))
+    }
+
+    /// If a column shows a JSON array of all selected values, returns one with the first of them.
+    pub(super) fn first_value(&mut self, shown: usize) -> Result<Option<usize>> {
+        if let Origin::Selected(selector, Rendering::Array) = &self.origins[shown]
+            && self.definition.kind == Kind::Json
+            && !self.first_values.contains_key(&shown)
+        {
+            self.add_first_value(shown, Origin::Selected(selector.clone(), Rendering::First))?;
+        }
+        Ok(self.first_values.get(&shown).copied())
+    }
+
+    pub(super) fn add_first_value(&mut self, shown: usize, origin: Origin) -> Result<usize> {
+        let column = self.add(origin)?;
+        self.first_values.insert(shown, column);
+        Ok(column)
+    }
+
+    /// Returns the column that shows a property. A field that has not been loaded comes from the index if possible.
+    pub(super) fn resolve_shown(&mut self, name: &[u8]) -> Result<usize> {
         let (name, fields) = (bare(name), &self.definition.fields);
         if let Some(column) = self.find(name) {
             return Ok(column);
         }
+        let has_hash = self.everything.is_some() && self.definition.kind == Kind::Hash;
         let origin = match self.definition.field(name).filter(|_| !self.is_grouped) {
             Some(field) if matches!(fields[field].kind, Type::Numeric) => Origin::Number(field),
-            Some(field) if fields[field].is_copied() => Origin::Copy(field),
+            Some(field) if fields[field].is_copied() && !has_hash => Origin::Copy(field),
             None if self.everything.is_none() => {
                 return Err(error!(
                     "Property `{}` not loaded nor in schema",
@@ -129,7 +164,15 @@ impl<'a> Columns<'a> {
             }
             _ => Origin::Selected(self.definition.selector(name)?, Rendering::First),
         };
-        self.show(name, origin)
+        let column = self.show(name, origin)?;
+        if self
+            .definition
+            .field(name)
+            .is_some_and(|field| fields[field].selector.text == name)
+        {
+            self.stand_ins.push(column);
+        }
+        Ok(column)
     }
 
     /// Returns a column with the value that the key has.
@@ -176,6 +219,7 @@ impl<'a> Columns<'a> {
                 format,
                 properties: self.properties,
                 everything: self.everything,
+                stand_ins: self.stand_ins,
             },
         )
     }

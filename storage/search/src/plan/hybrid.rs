@@ -7,7 +7,7 @@ use super::steps::{self, Clause};
 use super::{Branch, Common, Direction, Format, Fusion, KEY, Method, PAGE, Plan, SCORE, Step};
 use crate::error::{Result, ensure, error, unsupported};
 use crate::query::{Dialect, Node, Options, Query, Target};
-use crate::schema::Definition;
+use crate::schema::{Definition, Synonyms};
 use crate::words::{self, Words};
 
 const YIELD: &str = "YIELD_SCORE_AS";
@@ -88,10 +88,10 @@ impl<'a> Similarity<'a> {
         }
         query.targets.push(target);
         match self.is_range {
-            true => query.restrict(Node::Within(
+            true => query.restrict(vec![Node::Within(
                 0,
                 radius.ok_or_else(|| error!("Missing required argument RADIUS"))?,
-            )),
+            )]),
             false => query.nearest = Some((0, count.min(window))),
         }
         Ok(query)
@@ -146,8 +146,8 @@ struct Arguments<'a> {
 }
 
 impl<'a> Arguments<'a> {
-    fn parse(mut words: Words<'a>) -> Result<Self> {
-        let (mut common, mut text_name, mut clauses) = (Common::default(), None, Vec::new());
+    fn parse(mut words: Words<'a>, synonyms: Option<&'a Synonyms>) -> Result<Self> {
+        let (mut common, mut text_name, mut clauses) = (Common::new(synonyms), None, Vec::new());
         common.options.dialect = Dialect::Two;
         words.require("SEARCH")?;
         let text = words.value("SEARCH")?;
@@ -188,7 +188,11 @@ impl<'a> Arguments<'a> {
 
 impl Plan {
     /// `words` start with SEARCH.
-    pub(crate) fn hybrid(words: Words<'_>, definition: &Definition) -> Result<Plan> {
+    pub(crate) fn hybrid(
+        words: Words<'_>,
+        definition: &Definition,
+        synonyms: Option<&Synonyms>,
+    ) -> Result<Plan> {
         let Arguments {
             common,
             text,
@@ -196,7 +200,7 @@ impl Plan {
             similarity,
             combination,
             clauses,
-        } = Arguments::parse(words)?;
+        } = Arguments::parse(words, synonyms)?;
         let (method, window, name) = (combination.method, combination.window, combination.name);
         let (text, vector) = (
             without_vectors(text, definition, &common.options)?,
@@ -239,13 +243,13 @@ impl Plan {
             Branch {
                 query: text,
                 keys: None,
-                scorer: Some(common.scorer),
+                scoring: Some(common.scoring),
                 steps: vec![Step::top(SCORE, Direction::Descending, window)],
             },
             Branch {
                 query: vector,
                 keys: None,
-                scorer: None,
+                scoring: None,
                 steps: vec![nearest],
             },
         ];

@@ -6,33 +6,44 @@ mod hybrid;
 mod search;
 mod steps;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
 use self::columns::Columns;
 pub(crate) use self::columns::{KEY, Origin, SCORE};
-pub(crate) use self::steps::{Arrangement, Direction, Group, Reducer, Statistic, Step};
+pub(crate) use self::steps::{Arrangement, Direction, FirstBy, Group, Reducer, Statistic, Step};
 use crate::error::{Result, ensure, shown, unsupported};
-use crate::query::{Dialect, Options, Query};
-use crate::schema::Definition;
+use crate::id::FieldId;
+use crate::markup::Markup;
+use crate::query::{Dialect, Expander, Options, Query};
+use crate::schema::{Definition, Synonyms};
 use crate::text::LANGUAGES;
 use crate::words::Words;
 
 /// The number of results without LIMIT.
 const PAGE: usize = 10;
-const DIALECTS: [(&str, Dialect); 3] = [
+pub(crate) const DIALECTS: [(&str, Dialect); 4] = [
     ("1", Dialect::One),
     ("2", Dialect::Two),
     ("3", Dialect::Three),
+    ("4", Dialect::Four),
 ];
-const SCORERS: [(&str, Scorer); 7] = [
-    ("BM25STD", Scorer::Bm25),
-    ("BM25", Scorer::Bm25),
-    ("BM25STD.TANH", Scorer::Bm25Tanh),
-    ("TFIDF", Scorer::TfIdf),
-    ("TFIDF.DOCNORM", Scorer::TfIdfByLength),
-    ("DISMAX", Scorer::DisMax),
-    ("DOCSCORE", Scorer::Constant),
+const EXPANDERS: [(&str, Option<Expander>); 4] = [
+    ("DEFAULT", None),
+    ("SBSTEM", Some(Expander::Stems)),
+    ("SYNONYM", Some(Expander::Synonyms)),
+    ("PHONETIC", Some(Expander::Sounds)),
+];
+const SCORERS: [(&str, Scoring); 8] = [
+    ("BM25STD", Scoring::Bm25),
+    ("BM25", Scoring::Bm25),
+    ("BM25STD.TANH", Scoring::Bm25Tanh),
+    ("BM25STD.NORM", Scoring::Bm25Relative),
+    ("TFIDF", Scoring::TfIdf),
+    ("TFIDF.DOCNORM", Scoring::TfIdfByLength),
+    ("DISMAX", Scoring::DisMax),
+    ("DOCSCORE", Scoring::Constant),
 ];
 
 pub(crate) struct Plan {
@@ -44,6 +55,51 @@ pub(crate) struct Plan {
     pub(crate) layout: Rc<Layout>,
     pub(crate) timeout: Option<Duration>,
     pub(crate) paging: Option<Paging>,
+    pub(crate) dialect: Dialect,
+    pub(crate) markup: BTreeMap<FieldId, Markup>,
+    /// The columns that the steps of any branch read.
+    pub(crate) inputs: BTreeSet<usize>,
+}
+
+impl Plan {
+    /// Returns the last field of the schema that the index must have for this plan.
+    pub(crate) fn last_field(&self) -> Option<FieldId> {
+        let named = self.branches.iter().flat_map(|Branch { query, .. }| {
+            query
+                .targets
+                .iter()
+                .map(|target| target.field)
+                .chain(query.last_named)
+        });
+        let read = self.origins.iter().filter_map(|origin| match origin {
+            Origin::Number(field) | Origin::Copy(field) => Some(*field),
+            _ => None,
+        });
+        named.chain(read).max()
+    }
+
+    /// Whether each row stands for a key and has some of its value, which can then be loaded for the wanted rows alone.
+    pub(crate) fn can_load_late(&self) -> bool {
+        let is_grouped = self.branches[0]
+            .steps
+            .iter()
+            .any(|step| matches!(step, Step::Group(_)));
+        self.fusion.is_none()
+            && !is_grouped
+            && self
+                .origins
+                .iter()
+                .any(|origin| origin.needs_value() || matches!(origin, Origin::Copy(_)))
+    }
+
+    /// Returns the number of rows that LIMIT skips.
+    pub(crate) fn offset(&self) -> usize {
+        let offsets = self.branches[0].steps.iter().map(|step| match step {
+            Step::Arrange(arrangement) => arrangement.offset,
+            _ => 0,
+        });
+        offsets.max().unwrap_or(0)
+    }
 }
 
 pub(crate) struct Branch {
@@ -51,15 +107,17 @@ pub(crate) struct Branch {
     /// INKEYS.
     pub(crate) keys: Option<Vec<Vec<u8>>>,
     /// `None` if nothing depends on scores.
-    pub(crate) scorer: Option<Scorer>,
+    pub(crate) scoring: Option<Scoring>,
     pub(crate) steps: Vec<Step>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum Scorer {
+pub(crate) enum Scoring {
     #[default]
     Bm25,
     Bm25Tanh,
+    /// Divided by the best score.
+    Bm25Relative,
     TfIdf,
     TfIdfByLength,
     DisMax,
@@ -88,6 +146,8 @@ pub(crate) struct Layout {
     pub(crate) properties: Vec<(Vec<u8>, usize)>,
     /// The column that lists all fields of the key.
     pub(crate) everything: Option<usize>,
+    /// The columns with the index's version of a field. If `everything` has the field, the reply shows that instead.
+    pub(crate) stand_ins: Vec<usize>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -112,21 +172,33 @@ pub(crate) struct Paging {
 #[derive(Default)]
 struct Common<'a> {
     options: Options<'a>,
-    scorer: Scorer,
+    scoring: Scoring,
     timeout: Option<Duration>,
 }
 
 impl<'a> Common<'a> {
+    fn new(synonyms: Option<&'a Synonyms>) -> Self {
+        Common {
+            options: Options {
+                synonyms,
+                ..Options::default()
+            },
+            ..Common::default()
+        }
+    }
+
     fn parse(&mut self, option: &str, words: &mut Words<'a>) -> Result<()> {
         let options = &mut self.options;
         match option {
             "DIALECT" => options.dialect = words.choice(option, &DIALECTS)?,
+            "EXPANDER" => options.expander = words.choice(option, &EXPANDERS)?,
+            "NOSTOPWORDS" => options.keeps_stop_words = true,
             "VERBATIM" => options.is_verbatim = true,
             "LANGUAGE" => options.language = Some(words.choice(option, &LANGUAGES)?),
             "SLOP" => options.proximity.slop = Some(words.count(option)?),
             "INORDER" => options.proximity.is_ordered = true,
             "INFIELDS" => options.fields = words.list(option)?.0,
-            "SCORER" => self.scorer = words.choice(option, &SCORERS)?,
+            "SCORER" => self.scoring = words.choice(option, &SCORERS)?,
             "TIMEOUT" => self.timeout = Some(Duration::from_millis(words.count(option)? as u64)),
             // Totals are always exact.
             "WITHCOUNT" | "WITHOUTCOUNT" => {}
@@ -168,11 +240,12 @@ impl<'a> Common<'a> {
             let count = query.nearest.filter(|it| it.0 == target).map(|it| it.1);
             steps.extend(count.map(|count| Step::top(column, Direction::Ascending, count)));
         }
+        columns.are_rows_sorted = !steps.is_empty();
         Ok((
             Branch {
                 query,
                 keys: None,
-                scorer: None,
+                scoring: None,
                 steps,
             },
             columns,
@@ -182,6 +255,13 @@ impl<'a> Common<'a> {
     fn plan(&self, branches: Vec<Branch>, columns: Columns<'_>, format: Format) -> Plan {
         let (origins, layout) = columns.finish(format);
         Plan {
+            inputs: branches
+                .iter()
+                .flat_map(|branch| &branch.steps)
+                .flat_map(Step::inputs)
+                .collect(),
+            dialect: self.options.dialect,
+            markup: BTreeMap::new(),
             origins,
             branches,
             fusion: None,

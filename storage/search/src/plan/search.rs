@@ -1,11 +1,18 @@
 //! The arguments of FT.SEARCH.
 
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use almandine_storage::Kind;
+
 use super::columns::bare;
 use super::{Arrangement, Common, Direction, Format, PAGE, Plan, SCORE, Step};
 use crate::error::{Result, ensure, error, shown};
-use crate::geo::Circle;
-use crate::query::{self, Node};
-use crate::schema::{Definition, Type};
+use crate::id::FieldId;
+use crate::markup::{self, Markup, Summary, Tags};
+use crate::place::Circle;
+use crate::query::{self, Dialect, Node};
+use crate::schema::{Definition, Synonyms, Type};
 use crate::words::Words;
 
 const RESULTS_MAX: usize = 1_000_000;
@@ -21,11 +28,19 @@ struct Arguments<'a> {
     limit: Option<(usize, usize)>,
     keys: Option<Words<'a>>,
     filters: Vec<Node>,
+    markup: BTreeMap<FieldId, Markup>,
 }
 
 impl<'a> Arguments<'a> {
-    fn parse(mut words: Words<'a>, definition: &Definition) -> Result<Self> {
-        let mut it = Arguments::default();
+    fn parse(
+        mut words: Words<'a>,
+        definition: &Definition,
+        synonyms: Option<&'a Synonyms>,
+    ) -> Result<Self> {
+        let mut it = Arguments {
+            common: Common::new(synonyms),
+            ..Arguments::default()
+        };
         let field = |name: &[u8], kind: Type| {
             let field = definition
                 .field(name)
@@ -39,6 +54,20 @@ impl<'a> Arguments<'a> {
                 "WITHSCORES" => it.has_scores = true,
                 "WITHSORTKEYS" => it.has_sort_keys = true,
                 "RETURN" => it.returned = Some(words.list(&option)?),
+                "HIGHLIGHT" => {
+                    let fields = markup::parse_fields(&mut words, definition)?;
+                    let tags = Rc::new(Tags::parse(&mut words)?);
+                    for field in fields {
+                        it.markup.entry(field).or_default().tags = Some(tags.clone());
+                    }
+                }
+                "SUMMARIZE" => {
+                    let fields = markup::parse_fields(&mut words, definition)?;
+                    let summary = Rc::new(Summary::parse(&mut words)?);
+                    for field in fields {
+                        it.markup.entry(field).or_default().summary = Some(summary.clone());
+                    }
+                }
                 "INKEYS" => it.keys = Some(words.list(&option)?),
                 "SORTBY" => it.sort = Some((bare(next()?), Direction::parse(&mut words))),
                 "LIMIT" => it.limit = Some((words.count(&option)?, words.count(&option)?)),
@@ -53,15 +82,25 @@ impl<'a> Arguments<'a> {
                 _ => it.common.parse(&option, &mut words)?,
             }
         }
+        ensure!(
+            it.markup.is_empty()
+                || definition.kind == Kind::Hash
+                || it.common.options.dialect < Dialect::Three,
+            "HIGHLIGHT and SUMMARIZE on JSON need dialect 1 or 2"
+        );
         Ok(it)
     }
 }
 
 impl Plan {
     /// `words` start with the query.
-    pub(crate) fn search(mut words: Words<'_>, definition: &Definition) -> Result<Plan> {
+    pub(crate) fn search(
+        mut words: Words<'_>,
+        definition: &Definition,
+        synonyms: Option<&Synonyms>,
+    ) -> Result<Plan> {
         let text = words.value("the query")?;
-        let it = Arguments::parse(words, definition)?;
+        let it = Arguments::parse(words, definition, synonyms)?;
         let (offset, count) = it.limit.unwrap_or((0, PAGE));
         ensure!(
             count <= RESULTS_MAX,
@@ -73,14 +112,12 @@ impl Plan {
         );
         let (mut branch, mut columns) = it.common.branch(text, definition)?;
         branch.keys = it.keys.map(|keys| keys.0.to_vec());
-        if !it.filters.is_empty() {
-            branch.query.restrict(Node::And(it.filters));
-        }
+        branch.query.restrict(it.filters);
 
         let mut order = Vec::new();
         match it.sort {
             Some((name, direction)) => order.push((columns.resolve(name)?, direction)),
-            None if branch.query.ranks(&branch.query.root) => {
+            None if branch.query.ranks(&branch.query.root) || definition.score_field.is_some() => {
                 order.push((SCORE, Direction::Descending))
             }
             None => {}
@@ -107,16 +144,16 @@ impl Plan {
             }
             None => columns.load_everything()?,
         }
-        branch.scorer =
-            ((is_scored || columns.uses_score) && count > 0).then_some(it.common.scorer);
-        Ok(it.common.plan(
-            vec![branch],
-            columns,
-            Format::Search {
-                has_scores: it.has_scores,
-                has_content,
-                sort_key,
-            },
-        ))
+        branch.scoring =
+            ((is_scored || columns.uses_score) && count > 0).then_some(it.common.scoring);
+        let format = Format::Search {
+            has_scores: it.has_scores,
+            has_content,
+            sort_key,
+        };
+        Ok(Plan {
+            markup: it.markup,
+            ..it.common.plan(vec![branch], columns, format)
+        })
     }
 }

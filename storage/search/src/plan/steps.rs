@@ -1,12 +1,13 @@
 //! The steps of FT.AGGREGATE and FT.HYBRID.
 
 use super::PAGE;
-use super::columns::{Columns, Origin, bare};
+use super::columns::{Columns, KEY, Origin, bare};
 use crate::error::{Result, ensure, error, shown};
-use crate::expression::Expression;
+use crate::expression::{Expression, Operand};
 use crate::words::Words;
 
 const STEPS_MAX: usize = 128;
+const SAMPLE_MAX: usize = 1000;
 const KEYS_MAX: usize = 64;
 
 pub(crate) enum Step {
@@ -44,7 +45,32 @@ pub(crate) enum Reducer {
     Quantile(usize, f64),
     CountDistinct(usize),
     ToList(usize),
-    First(usize, Option<(usize, Direction)>),
+    /// With the size of the sample.
+    Sample(usize, usize),
+    First(usize, FirstBy),
+}
+
+/// The order in which FIRST_VALUE takes the rows.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum FirstBy {
+    Column(usize, Direction),
+    /// That of an earlier step.
+    Arrival,
+}
+
+impl Reducer {
+    pub(crate) fn inputs(self) -> impl Iterator<Item = usize> {
+        let columns = match self {
+            Reducer::Statistic(input, _) => [input, None, None],
+            Reducer::Quantile(input, _)
+            | Reducer::CountDistinct(input)
+            | Reducer::ToList(input)
+            | Reducer::Sample(input, _) => [Some(input), None, None],
+            Reducer::First(input, FirstBy::Column(by, _)) => [input, KEY, by].map(Some),
+            Reducer::First(input, FirstBy::Arrival) => [Some(input), Some(KEY), None],
+        };
+        columns.into_iter().flatten()
+    }
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -85,6 +111,25 @@ impl Direction {
 }
 
 impl Step {
+    /// Returns the columns that the step reads.
+    pub(crate) fn inputs(&self) -> Vec<usize> {
+        match self {
+            Step::Apply(_, expression) | Step::Filter(expression) => expression.columns(),
+            Step::Arrange(arrangement) => arrangement
+                .order
+                .iter()
+                .flatten()
+                .map(|(column, _)| *column)
+                .collect(),
+            Step::Group(group) => group
+                .reducers
+                .iter()
+                .flat_map(|(reducer, _)| reducer.inputs())
+                .chain(group.keys.iter().copied())
+                .collect(),
+        }
+    }
+
     pub(super) fn top(column: usize, direction: Direction, count: usize) -> Step {
         Step::Arrange(Arrangement {
             order: Some(vec![(column, direction)]),
@@ -151,7 +196,12 @@ pub(super) fn resolve(clauses: Vec<Clause<'_>>, columns: &mut Columns<'_>) -> Re
     );
     let mut steps = Vec::new();
     for clause in clauses {
-        let mut expression = |text| Expression::parse(text, &mut |name| columns.resolve(name));
+        let mut expression = |text| {
+            Expression::parse(text, &mut |operand| match operand {
+                Operand::Property(name) => columns.resolve(name),
+                Operand::MatchedTerms => columns.add(Origin::MatchedTerms),
+            })
+        };
         match clause {
             Clause::Apply(text, name) => {
                 let expression = expression(text)?;
@@ -166,25 +216,7 @@ pub(super) fn resolve(clauses: Vec<Clause<'_>>, columns: &mut Columns<'_>) -> Re
             }
             Clause::LoadEverything => columns.load_everything()?,
             Clause::Load(fields) => drop(columns.load_list(fields)?),
-            Clause::Sort(mut words, max) => {
-                let it = arrangement(&mut steps);
-                ensure!(
-                    it.order.is_none(),
-                    "Multiple SORTBY steps are not allowed. Sort multiple fields in a single step"
-                );
-                let order = it.order.insert(Vec::new());
-                while !words.is_empty() {
-                    ensure!(
-                        order.len() < KEYS_MAX,
-                        "SORTBY is limited to {KEYS_MAX} properties"
-                    );
-                    order.push((
-                        columns.resolve(words.value("SORTBY")?)?,
-                        Direction::parse(&mut words),
-                    ));
-                }
-                it.count = max.filter(|it| *it > 0).unwrap_or(it.count);
-            }
+            Clause::Sort(words, max) => sort(words, max, &mut steps, columns)?,
             Clause::Limit(offset, count) => {
                 let it = arrangement(&mut steps);
                 (it.offset, it.count) = (offset, count);
@@ -197,6 +229,50 @@ pub(super) fn resolve(clauses: Vec<Clause<'_>>, columns: &mut Columns<'_>) -> Re
     Ok(steps)
 }
 
+fn sort(
+    mut words: Words<'_>,
+    max: Option<usize>,
+    steps: &mut Vec<Step>,
+    columns: &mut Columns<'_>,
+) -> Result<()> {
+    let mut order = Vec::new();
+    while !words.is_empty() {
+        ensure!(
+            order.len() < KEYS_MAX,
+            "SORTBY is limited to {KEYS_MAX} properties"
+        );
+        order.push((
+            columns.resolve(words.value("SORTBY")?)?,
+            Direction::parse(&mut words),
+        ));
+    }
+    let shared = arrangement(steps);
+    ensure!(
+        shared.order.is_none(),
+        "Multiple SORTBY steps are not allowed. Sort multiple fields in a single step"
+    );
+    let count = max.filter(|max| *max > 0).unwrap_or(shared.count);
+    // The step of an earlier LIMIT cannot sort by a value that is computed after it.
+    let mut later = steps
+        .iter()
+        .rev()
+        .take_while(|step| !matches!(step, Step::Arrange(_)));
+    if later.any(
+        |step| matches!(step, Step::Apply(output, _) if order.iter().any(|key| key.0 == *output)),
+    ) {
+        steps.push(Step::Arrange(Arrangement {
+            order: None,
+            offset: 0,
+            count,
+        }));
+    }
+    let own = arrangement(steps);
+    own.order = Some(order);
+    own.count = count;
+    columns.are_rows_sorted = true;
+    Ok(())
+}
+
 fn group(
     names: Words<'_>,
     reductions: &[Reduction<'_>],
@@ -206,13 +282,16 @@ fn group(
         names.0.len() <= KEYS_MAX,
         "GROUPBY is limited to {KEYS_MAX} properties"
     );
-    let keys = names
+    let mut keys = names
         .0
         .iter()
-        .map(|it| columns.resolve(it))
+        .map(|name| columns.resolve_shown(name))
         .collect::<Result<Vec<_>>>()?;
     let mut properties =
         Vec::from_iter(names.0.iter().map(|it| bare(it).to_vec()).zip(keys.clone()));
+    for (_, shown) in &properties {
+        keys.extend(columns.first_value(*shown)?);
+    }
     let mut reducers = Vec::new();
     for reduction in reductions {
         let (name, column) = (reduction.name(), columns.add(Origin::Computed)?);
@@ -222,7 +301,16 @@ fn group(
             shown(&name)
         );
         properties.push((name, column));
-        reducers.push((reduction.reducer(columns)?, column));
+        let reducer = reduction.reducer(columns)?;
+        reducers.push((reducer, column));
+        if let Reducer::First(shown, order) = reducer
+            && let Some(first) = columns.first_value(shown)?
+        {
+            reducers.push((
+                Reducer::First(first, order),
+                columns.add_first_value(column, Origin::Computed)?,
+            ));
+        }
     }
     columns.start_group(properties);
     Ok(Group { keys, reducers })
@@ -243,7 +331,12 @@ impl Reduction<'_> {
 
     fn reducer(&self, columns: &mut Columns<'_>) -> Result<Reducer> {
         let (function, mut words) = (shown(self.function).to_ascii_uppercase(), self.arguments);
-        let mut input = || columns.resolve(words.value(&function)?);
+        let mut input = || match function.as_str() {
+            "TOLIST" | "FIRST_VALUE" | "RANDOM_SAMPLE" => {
+                columns.resolve_shown(words.value(&function)?)
+            }
+            _ => columns.resolve(words.value(&function)?),
+        };
         let reducer = match function.as_str() {
             "COUNT" => Reducer::Statistic(None, Statistic::Count),
             "SUM" => Reducer::Statistic(Some(input()?), Statistic::Sum),
@@ -258,18 +351,22 @@ impl Reduction<'_> {
                 ensure!(share <= 1.0, "Percentage must be between 0.0 and 1.0");
                 Reducer::Quantile(input, share)
             }
+            "RANDOM_SAMPLE" => {
+                let input = input()?;
+                let size = words.count(&function)?;
+                ensure!(size <= SAMPLE_MAX, "Sample size too large");
+                Reducer::Sample(input, size)
+            }
             "FIRST_VALUE" => {
-                let (input, by) = (
-                    input()?,
-                    words
-                        .optional("BY")?
-                        .map(|it| columns.resolve(it))
-                        .transpose()?,
-                );
-                Reducer::First(
-                    input,
-                    by.map(|column| (column, Direction::parse(&mut words))),
-                )
+                let input = input()?;
+                let order = match words.optional("BY")? {
+                    Some(name) => {
+                        FirstBy::Column(columns.resolve(name)?, Direction::parse(&mut words))
+                    }
+                    None if columns.are_rows_sorted => FirstBy::Arrival,
+                    None => FirstBy::Column(KEY, Direction::Ascending),
+                };
+                Reducer::First(input, order)
             }
             _ => return Err(error!("No such reducer: {function}")),
         };

@@ -1,10 +1,39 @@
 //! Parses what follows `=>`: the attributes of a clause, and KNN.
 
 use super::parse::{Parsed, Parser};
-use super::{Node, Proximity, Target};
-use crate::error::{Result, unsupported};
+use super::{Node, Pattern, Proximity, Target};
+use crate::error::{Result, ensure, unsupported};
+use crate::schema::Flag;
 use crate::text::is_letter;
 use crate::words::Words;
+
+const BOOLEANS: [(&str, bool); 2] = [("true", true), ("false", false)];
+
+impl Node {
+    /// Requires the words of each conjunction to be close together.
+    pub(super) fn brought_close(self, proximity: Proximity) -> Node {
+        let inner = |node: Node| node.brought_close(proximity);
+        match self {
+            _ if proximity == Proximity::default() => self,
+            Node::And(_) => Node::Near(
+                self.into_conjuncts().into_iter().map(inner).collect(),
+                proximity,
+            ),
+            Node::Or(nodes) => Node::Or(nodes.into_iter().map(inner).collect()),
+            Node::Not(node) => Node::Not(Box::new(inner(*node))),
+            Node::Optional(node) => Node::Optional(Box::new(inner(*node))),
+            Node::Weighted(weight, node) => Node::Weighted(weight, Box::new(inner(*node))),
+            other => other,
+        }
+    }
+
+    fn into_conjuncts(self) -> Vec<Node> {
+        match self {
+            Node::And(nodes) => nodes.into_iter().flat_map(Node::into_conjuncts).collect(),
+            other => vec![other],
+        }
+    }
+}
 
 impl Target {
     /// Reads the value of one option of a vector search.
@@ -15,6 +44,14 @@ impl Target {
             "EF_RUNTIME" => settings.effort = words.count(option)?,
             "EPSILON" => settings.epsilon = words.amount(option)?,
             "BATCH_SIZE" => settings.effort = settings.effort.max(words.count(option)?),
+            // Each shard returns all its candidates, so this hint is not needed.
+            "SHARD_K_RATIO" => {
+                let ratio = words.amount(option)?;
+                ensure!(
+                    ratio > 0.0 && ratio <= 1.0,
+                    "SHARD_K_RATIO must be above 0 and at most 1"
+                );
+            }
             "HYBRID_POLICY" | "POLICY" => {
                 settings.graph = words.choice(
                     option,
@@ -49,18 +86,19 @@ impl Parser<'_> {
         Ok(words)
     }
 
-    pub(super) fn with_attributes(&mut self, node: Option<Node>) -> Parsed {
+    /// The leaves of `node` are those from `first_leaf` on.
+    pub(super) fn with_attributes(&mut self, node: Option<Node>, first_leaf: usize) -> Parsed {
         let (attributes, mut weight, mut proximity) =
             (self.attributes()?, None, Proximity::default());
         let mut words = Words(&attributes);
         while let Some(option) = words.keyword() {
             match (option.as_str(), &node) {
                 ("WEIGHT", _) => weight = Some(words.amount(&option)?),
-                ("SLOP", _) => proximity.slop = Some(words.count(&option)?),
-                ("INORDER", _) => {
-                    proximity.is_ordered =
-                        words.choice(&option, &[("true", true), ("false", false)])?
+                ("PHONETIC", _) => {
+                    self.set_phonetic(first_leaf, words.choice(&option, &BOOLEANS)?)?
                 }
+                ("SLOP", _) => proximity.slop = Some(words.count(&option)?),
+                ("INORDER", _) => proximity.is_ordered = words.choice(&option, &BOOLEANS)?,
                 (_, Some(Node::Within(target, _))) => {
                     self.query.targets[*target].configure(&option, &mut words)?
                 }
@@ -68,38 +106,29 @@ impl Parser<'_> {
             }
         }
         Ok(
-            node.map(|node| match (self.bring_close(node, proximity), weight) {
+            node.map(|node| match (node.brought_close(proximity), weight) {
                 (node, Some(weight)) => Node::Weighted(weight, Box::new(node)),
                 (node, None) => node,
             }),
         )
     }
 
-    /// Makes a phrase of the words in each conjunction.
-    pub(super) fn bring_close(&self, node: Node, proximity: Proximity) -> Node {
-        let inner = |node| self.bring_close(node, proximity);
-        match node {
-            _ if proximity == Proximity::default() => node,
-            Node::And(nodes) => {
-                let (mut leaves, mut rest) = (Vec::new(), Vec::new());
-                for node in nodes {
-                    match node {
-                        Node::Leaf(leaf) if self.query.leaves[leaf].is_text => leaves.push(leaf),
-                        other => rest.push(inner(other)),
-                    }
-                }
-                let runs = leaves.chunk_by(|one, next| {
-                    self.query.leaves[*one].fields == self.query.leaves[*next].fields
-                });
-                rest.extend(runs.map(|run| Node::Phrase(run.to_vec(), proximity)));
-                Node::And(rest)
-            }
-            Node::Or(nodes) => Node::Or(nodes.into_iter().map(inner).collect()),
-            Node::Not(node) => Node::Not(Box::new(inner(*node))),
-            Node::Optional(node) => Node::Optional(Box::new(inner(*node))),
-            Node::Weighted(weight, node) => Node::Weighted(weight, Box::new(inner(*node))),
-            other => other,
+    /// Applies `$phonetic` to the leaves from `first_leaf` on.
+    fn set_phonetic(&mut self, first_leaf: usize, is_wanted: bool) -> Result<()> {
+        for leaf in self.query.leaves[first_leaf..]
+            .iter_mut()
+            .filter(|leaf| leaf.is_text)
+        {
+            ensure!(
+                leaf.fields
+                    .iter()
+                    .any(|field| self.definition.fields[*field].has(Flag::Phonetic)),
+                "field does not support phonetics"
+            );
+            leaf.patterns
+                .retain(|pattern| is_wanted || !matches!(pattern, Pattern::Sound(_)));
         }
+        Ok(())
     }
 
     /// Reads `[KNN count @field $vector ...]`.

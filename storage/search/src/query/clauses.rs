@@ -2,12 +2,14 @@
 
 use std::ops::RangeInclusive;
 
-use super::parse::{Parsed, Parser};
-use super::{Dialect, Leaf, Node, Pattern, Proximity, Target};
+use super::parse::{Parsed, Parser, combine};
+use super::{Dialect, Expander, Leaf, Node, Pattern, Target};
 use crate::error::{Result, ensure, error, shown};
-use crate::geo::Circle;
+use crate::id::FieldId;
+use crate::place::Circle;
 use crate::schema::{Flag, Type};
-use crate::text::{self, is_letter, lowercase, unescape};
+use crate::shape::{RELATIONS, Region};
+use crate::text::{self, Language, is_letter, lowercase, unescape, unescape_punctuation};
 use crate::words;
 
 /// The limit on wildcard and fuzzy patterns, in bytes.
@@ -48,7 +50,7 @@ impl<'a> Parser<'a> {
         let pattern = match self.skip_spaces() {
             [b'"' | b'\'', ..] => return self.quoted().and_then(|it| self.phrase(it)).map(Some),
             [b'w', b'\'', ..] if self.options.dialect != Dialect::One => {
-                Pattern::Glob(lowercase(&self.glob()?).into_owned())
+                Pattern::Glob(lowercase(self.glob()?).into_owned())
             }
             [b'%', ..] => self.fuzzy()?,
             [b'*', rest @ ..] if text::span(rest, |it| is_letter(it) || it == b'$') == 0 => {
@@ -73,7 +75,9 @@ impl<'a> Parser<'a> {
         let (start, is_parameter) = (self.at, self.take_adjacent("$"));
         match self.run(is_letter) {
             [] => Err(self.error()),
-            _ if is_parameter => Ok(self.substitute(&self.text[start..self.at])?.to_vec()),
+            _ if is_parameter => Ok(unescape_punctuation(
+                self.substitute(&self.text[start..self.at])?,
+            )),
             word => Ok(unescape(word).into_owned()),
         }
     }
@@ -89,22 +93,70 @@ impl<'a> Parser<'a> {
             self.run(|it| is_letter(it) || it == b'.');
             return self.phrase(&self.text[start..self.at]).map(Some);
         }
-        let pattern = match affixed(word, (is_suffix, self.take_adjacent("*"))) {
-            Pattern::Exact(word)
-                if self.text[start] != b'$' && self.definition.stop_words.contains(&word) =>
-            {
-                return Ok(None);
+        match affixed(word, (is_suffix, self.take_adjacent("*"))) {
+            Pattern::Exact(word) if self.text[start] != b'$' && self.is_stop_word(&word) => {
+                Ok(None)
             }
-            Pattern::Exact(word) if !self.options.is_verbatim => Pattern::Stemmed {
-                stem: text::stem(
-                    &word,
-                    self.options.language.unwrap_or(self.definition.language),
-                ),
+            Pattern::Exact(text) if self.language() == Language::Chinese && !text.is_ascii() => {
+                let words = self
+                    .split(&text)?
+                    .into_iter()
+                    .map(|word| self.expanded(word));
+                Ok(combine(words.collect::<Result<_>>()?, Node::And))
+            }
+            Pattern::Exact(word) => self.expanded(word).map(Some),
+            pattern => Ok(Some(Node::Leaf(self.text_leaf(pattern)))),
+        }
+    }
+
+    fn language(&self) -> Language {
+        self.options.language.unwrap_or(self.definition.language)
+    }
+
+    fn is_stop_word(&self, word: &[u8]) -> bool {
+        !self.options.keeps_stop_words && self.definition.stop_words.contains(word)
+    }
+
+    /// Splits a text like that of a document.
+    fn split(&mut self, text: &[u8]) -> Result<Vec<Vec<u8>>> {
+        let mut words = Vec::new();
+        text::for_each_word(text, self.language(), |word, _| {
+            words.extend((!self.is_stop_word(word)).then(|| word.to_vec()))
+        });
+        words.iter().try_for_each(|_| self.count_clause())?;
+        Ok(words)
+    }
+
+    /// Returns a leaf for a word, its other forms, its synonyms and the words that sound alike.
+    fn expanded(&mut self, word: Vec<u8>) -> Result<Node> {
+        let options = self.options;
+        let mut related = Vec::new();
+        if options.expands(Expander::Sounds)
+            && self
+                .fields
+                .iter()
+                .any(|field| self.definition.fields[*field].has(Flag::Phonetic))
+        {
+            related.extend(text::sound(&word).map(Pattern::Sound));
+        }
+        if let Some(synonyms) = options.synonyms
+            && options.expands(Expander::Synonyms)
+        {
+            for synonym in synonyms.of(&word) {
+                self.charge(synonym.len() + 1)?;
+                related.push(Pattern::Exact(synonym.clone()));
+            }
+        }
+        let leaf = self.text_leaf(if options.expands(Expander::Stems) {
+            Pattern::Stemmed {
+                stem: text::stem(&word, self.language()),
                 word,
-            },
-            other => other,
-        };
-        Ok(Some(Node::Leaf(self.text_leaf(pattern))))
+            }
+        } else {
+            Pattern::Exact(word)
+        });
+        self.query.leaves[leaf].patterns.extend(related);
+        Ok(Node::Leaf(leaf))
     }
 
     /// Reads the text between the next byte and its next occurrence.
@@ -117,15 +169,11 @@ impl<'a> Parser<'a> {
     }
 
     fn phrase(&mut self, text: &[u8]) -> Result<Node> {
-        let mut words = Vec::new();
+        let mut words = self.split(text)?;
         if text.is_empty() {
             self.require_empty_values(&self.fields)?;
             words.push(Vec::new());
         }
-        text::for_each_word(text, |word| {
-            words.extend((!self.definition.stop_words.contains(word)).then(|| word.to_vec()))
-        });
-        words.iter().try_for_each(|_| self.count_clause())?;
         let leaves = Vec::from_iter(
             words
                 .into_iter()
@@ -134,17 +182,11 @@ impl<'a> Parser<'a> {
         Ok(match leaves[..] {
             [] => Node::Nothing,
             [leaf] => Node::Leaf(leaf),
-            _ => Node::Phrase(
-                leaves,
-                Proximity {
-                    slop: Some(0),
-                    is_ordered: true,
-                },
-            ),
+            _ => Node::Phrase(leaves),
         })
     }
 
-    fn require_empty_values(&self, fields: &[usize]) -> Result<()> {
+    fn require_empty_values(&self, fields: &[FieldId]) -> Result<()> {
         let are_indexed = fields.is_empty()
             || fields
                 .iter()
@@ -157,23 +199,14 @@ impl<'a> Parser<'a> {
     }
 
     /// Reads `w'pattern'`, in which only `*` and `?` are special.
-    fn glob(&mut self) -> Result<Vec<u8>> {
+    fn glob(&mut self) -> Result<&'a [u8]> {
         self.at += 1;
-        let mut rest = self.quoted().and_then(|it| self.substitute(it))?;
+        let pattern = self.quoted().and_then(|text| self.substitute(text))?;
         ensure!(
-            rest.len() <= PATTERN_MAX,
+            pattern.len() <= PATTERN_MAX,
             "A wildcard pattern is limited to {PATTERN_MAX} bytes"
         );
-        let mut glob = Vec::new();
-        loop {
-            let plain = text::span(rest, |it| it != b'[');
-            glob.extend_from_slice(&rest[..plain]);
-            let Some(after) = rest.get(plain + 1..) else {
-                return Ok(glob);
-            };
-            glob.extend(b"\\[");
-            rest = after;
-        }
+        Ok(pattern)
     }
 
     fn fuzzy(&mut self) -> Result<Pattern> {
@@ -191,9 +224,10 @@ impl<'a> Parser<'a> {
     }
 
     /// Reads a field's name. In dialect 1, an unknown field matches nothing.
-    fn field(&mut self) -> Result<Option<usize>> {
+    fn field(&mut self) -> Result<Option<FieldId>> {
         let (start, name) = (self.at - 1, unescape(self.run(is_letter)));
         let field = self.definition.field(&name);
+        self.query.last_named = self.query.last_named.max(field);
         ensure!(!name.is_empty(), "{}", self.error());
         ensure!(
             field.is_some() || self.options.dialect == Dialect::One,
@@ -204,7 +238,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Returns the field if it is indexed and has the type `wanted`.
-    fn typed(&self, field: Option<usize>, wanted: &str) -> Result<Option<usize>> {
+    fn typed(&self, field: Option<FieldId>, wanted: &str) -> Result<Option<FieldId>> {
         let Some(it) = field.map(|it| &self.definition.fields[it]) else {
             return Ok(None);
         };
@@ -242,10 +276,11 @@ impl<'a> Parser<'a> {
             (&[field], [b'{', ..]) => self.tags(field).map(Some),
             (&[field], [b'[', ..]) => self.bracketed(field).map(Some),
             (named, _) if has_colon => {
-                let fields = named
+                let mut fields: Vec<FieldId> = named
                     .iter()
                     .filter_map(|it| self.typed(*it, "TEXT").transpose())
                     .collect::<Result<_>>()?;
+                fields.retain(|field| self.options.searches(&self.definition.fields[*field].name));
                 let outer = std::mem::replace(&mut self.fields, fields);
                 let node = self.field_operand()?;
                 self.fields = outer;
@@ -256,7 +291,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    fn tags(&mut self, field: Option<usize>) -> Result<Node> {
+    fn tags(&mut self, field: Option<FieldId>) -> Result<Node> {
         let (fields, mut patterns) = (Vec::from_iter(self.typed(field, "TAG")?), Vec::new());
         self.require("{")?;
         while patterns.is_empty() || self.take("|") {
@@ -271,7 +306,7 @@ impl<'a> Parser<'a> {
         Ok(Node::Leaf(self.query.leaves.len() - 1))
     }
 
-    fn tag(&mut self, fields: &[usize]) -> Result<Pattern> {
+    fn tag(&mut self, fields: &[FieldId]) -> Result<Pattern> {
         let keeps_case = fields
             .iter()
             .any(|it| self.definition.fields[*it].has(Flag::CaseSensitive));
@@ -284,12 +319,12 @@ impl<'a> Parser<'a> {
         };
         let is_suffix = self.take("*");
         let text = match self.text[self.at..] {
-            [b'w', b'\'', ..] if !is_suffix => return Ok(Pattern::Glob(fold(&self.glob()?))),
-            [b'"' | b'\'', ..] => unescape(self.quoted()?).into_owned(),
+            [b'w', b'\'', ..] if !is_suffix => return Ok(Pattern::Glob(fold(self.glob()?))),
+            [b'"' | b'\'', ..] => unescape_punctuation(self.quoted()?),
             [b'$', ..] if self.options.dialect != Dialect::One => self.term()?,
             _ => match self.run(|it| !b"|{}*".contains(&it)) {
                 [] => return Err(self.error()),
-                text => unescape(text).into_owned(),
+                text => unescape_punctuation(text),
             },
         };
         let is_prefix = self.take_adjacent("*");
@@ -321,7 +356,12 @@ impl<'a> Parser<'a> {
 
     pub(super) fn argument(&mut self) -> Result<Vec<u8>> {
         self.skip_spaces();
-        match self.run(|it| !it.is_ascii_whitespace() && !b",;|()]}".contains(&it)) {
+        let mut word = self.run(|byte| !byte.is_ascii_whitespace() && !b",;|()]}".contains(&byte));
+        if let Some(arrow) = memchr::memmem::find(word, b"=>") {
+            self.at -= word.len() - arrow;
+            word = &word[..arrow];
+        }
+        match word {
             [] => Err(self.error()),
             word @ [b'$', ..] => Ok(self.substitute(word)?.to_vec()),
             [b'-', word @ ..] => Ok([b"-", self.substitute(word)?].concat()),
@@ -329,14 +369,14 @@ impl<'a> Parser<'a> {
         }
     }
 
-    fn range_of(&self, field: Option<usize>, min: &[u8], max: &[u8]) -> Result<Node> {
+    fn range_of(&self, field: Option<FieldId>, min: &[u8], max: &[u8]) -> Result<Node> {
         let range = range(min, max)?;
         Ok(self
             .typed(field, Type::Numeric.name())?
             .map_or(Node::Nothing, |it| Node::Range(it, range)))
     }
 
-    fn comparison(&mut self, field: Option<usize>) -> Result<Node> {
+    fn comparison(&mut self, field: Option<FieldId>) -> Result<Node> {
         let operator = ["==", "!=", ">=", "<=", ">", "<"]
             .into_iter()
             .find(|it| self.take(it))
@@ -353,9 +393,23 @@ impl<'a> Parser<'a> {
         }
     }
 
-    fn bracketed(&mut self, field: Option<usize>) -> Result<Node> {
+    fn bracketed(&mut self, field: Option<FieldId>) -> Result<Node> {
         match (&self.arguments()?[..], field) {
             ([only], _) => self.range_of(field, only, only),
+            ([relation, shape], Some(id))
+                if let Type::Shape(system) = self.definition.fields[id].kind =>
+            {
+                let region = Region::new(
+                    words::choice(relation, "GEOSHAPE", &RELATIONS)?,
+                    shape,
+                    system,
+                )?;
+                self.charge(region.bytes())?;
+                self.query.shape_bytes += region.bytes();
+                Ok(self
+                    .typed(field, "GEOSHAPE")?
+                    .map_or(Node::Nothing, |field| Node::Shape(field, region)))
+            }
             ([min, max], _) => self.range_of(field, min, max),
             ([keyword, radius, blob], Some(field))
                 if keyword.eq_ignore_ascii_case(b"VECTOR_RANGE") =>

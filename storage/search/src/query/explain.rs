@@ -2,7 +2,10 @@
 
 use super::{Node, Pattern, Query};
 use crate::error::shown;
+use crate::id::FieldId;
 use crate::schema::Definition;
+use crate::shape::RELATIONS;
+use crate::words::name_of;
 
 type Lines = Vec<String>;
 
@@ -26,6 +29,7 @@ fn pattern(pattern: &Pattern, scope: &str) -> Lines {
             );
         }
         Pattern::Exact(word) => shown(word),
+        Pattern::Sound(code) => format!("<{}(expanded)", shown(code)),
         Pattern::Prefix(text) => format!("PREFIX{{{}*}}", shown(text)),
         Pattern::Suffix(text) => format!("SUFFIX{{*{}}}", shown(text)),
         Pattern::Infix(text) => format!("INFIX{{*{}*}}", shown(text)),
@@ -64,8 +68,30 @@ impl Query {
         )
     }
 
+    fn leaf_lines(&self, leaf: usize, definition: &Definition) -> Lines {
+        let leaf = &self.leaves[leaf];
+        let names = leaf
+            .fields
+            .iter()
+            .take(64)
+            .map(|field| shown(&definition.fields[*field].name));
+        let names = shown(Vec::from_iter(names).join("|").as_bytes());
+        let is_scoped = leaf.is_text && leaf.fields.len() < definition.text_fields().count();
+        let scope = if is_scoped {
+            format!("@{names}:")
+        } else {
+            String::new()
+        };
+        let lines = leaf.patterns.iter().flat_map(|each| pattern(each, &scope));
+        match leaf.patterns.len() {
+            _ if !leaf.is_text => block(&format!("TAG:@{names} "), lines, ""),
+            1 => lines.collect(),
+            _ => block(&format!("{scope}UNION "), lines, ""),
+        }
+    }
+
     fn lines(&self, node: &Node, definition: &Definition) -> Lines {
-        let name = |field: &usize| shown(&definition.fields[*field].name);
+        let name = |field: &FieldId| shown(&definition.fields[*field].name);
         let inner = |node: &Node| self.lines(node, definition);
         match node {
             Node::All => vec!["<WILDCARD>".to_owned()],
@@ -77,42 +103,27 @@ impl Query {
             Node::Weighted(weight, node) => {
                 block("", inner(node), &format!(" => {{ $weight: {weight}; }}"))
             }
-            Node::Phrase(leaves, it) => {
-                let words = leaves.iter().flat_map(|it| inner(&Node::Leaf(*it)));
-                match (it.slop.map_or(-1, usize::cast_signed), it.is_ordered) {
-                    (0, true) => block("EXACT ", words, ""),
-                    (slop, order) => block(
-                        "INTERSECT ",
-                        words,
-                        &format!(" => {{ $slop: {slop}; $inorder: {order}; }}"),
-                    ),
-                }
-            }
-            Node::Leaf(leaf) => {
-                let leaf = &self.leaves[*leaf];
-                let names = shown(
-                    Vec::from_iter(leaf.fields.iter().take(64).map(name))
-                        .join("|")
-                        .as_bytes(),
+            Node::Phrase(leaves) => block(
+                "EXACT ",
+                leaves
+                    .iter()
+                    .flat_map(|leaf| self.leaf_lines(*leaf, definition)),
+                "",
+            ),
+            Node::Near(nodes, proximity) => {
+                let slop = proximity.slop.map_or(-1, usize::cast_signed);
+                let attributes = format!(
+                    " => {{ $slop: {slop}; $inorder: {}; }}",
+                    proximity.is_ordered
                 );
-                if !leaf.is_text {
-                    return block(
-                        &format!("TAG:@{names} "),
-                        leaf.patterns.iter().flat_map(|it| pattern(it, "")),
-                        "",
-                    );
-                }
-                let is_scoped =
-                    leaf.fields.len() < definition.fields.iter().filter(|it| it.is_text()).count();
-                pattern(
-                    &leaf.patterns[0],
-                    &if is_scoped {
-                        format!("@{names}:")
-                    } else {
-                        String::new()
-                    },
-                )
+                block("INTERSECT ", nodes.iter().flat_map(inner), &attributes)
             }
+            Node::Leaf(leaf) => self.leaf_lines(*leaf, definition),
+            Node::Shape(field, region) => vec![format!(
+                "GEOSHAPE{{@{} {}}}",
+                name(field),
+                name_of(region.relation, &RELATIONS)
+            )],
             Node::Range(field, range) => vec![format!(
                 "NUMERIC {{{:?} <= @{} <= {:?}}}",
                 range.start(),

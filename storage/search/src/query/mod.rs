@@ -14,10 +14,12 @@ use std::ops::RangeInclusive;
 use almandine_storage::vector::Probe;
 
 pub(crate) use self::clauses::range;
-pub(crate) use self::pattern::Pattern;
+pub(crate) use self::pattern::{Analysis, Pattern};
 use crate::error::{Result, error, shown};
-use crate::geo::Circle;
-use crate::schema::{Definition, Type, VectorType};
+use crate::id::FieldId;
+use crate::place::Circle;
+use crate::schema::{Definition, Synonyms, Type, VectorType};
+use crate::shape::Region;
 use crate::text::Language;
 
 /// A query whose fields have been resolved against a schema.
@@ -28,6 +30,10 @@ pub(crate) struct Query {
     pub(crate) targets: Vec<Target>,
     /// KNN: a target, and how many of the nearest matches are wanted.
     pub(crate) nearest: Option<(usize, usize)>,
+    /// The last field of the schema that the query names.
+    pub(crate) last_named: Option<FieldId>,
+    /// The size of all shapes, as a measure of the work to test them.
+    pub(crate) shape_bytes: usize,
 }
 
 #[derive(Debug, Default)]
@@ -42,11 +48,14 @@ pub(crate) enum Node {
     Optional(Box<Node>),
     Weighted(f64, Box<Node>),
     Leaf(usize),
-    /// Leaves that occur close together in one value.
-    Phrase(Vec<usize>, Proximity),
-    Range(usize, RangeInclusive<f64>),
-    Circle(usize, Circle),
-    Missing(usize),
+    /// Leaves that follow each other in one value.
+    Phrase(Vec<usize>),
+    /// A conjunction whose words are close together.
+    Near(Vec<Node>, Proximity),
+    Range(FieldId, RangeInclusive<f64>),
+    Circle(FieldId, Circle),
+    Shape(FieldId, Region),
+    Missing(FieldId),
     /// A target and a radius.
     Within(usize, f32),
 }
@@ -54,7 +63,7 @@ pub(crate) enum Node {
 /// Matches if one of the fields has a term that fits one of the patterns. All such terms score as one.
 #[derive(Debug)]
 pub(crate) struct Leaf {
-    pub(crate) fields: Vec<usize>,
+    pub(crate) fields: Vec<FieldId>,
     pub(crate) patterns: Vec<Pattern>,
     pub(crate) is_text: bool,
 }
@@ -69,7 +78,7 @@ pub(crate) struct Proximity {
 /// A vector to compare documents with.
 #[derive(Debug)]
 pub(crate) struct Target {
-    pub(crate) field: usize,
+    pub(crate) field: FieldId,
     pub(crate) probe: Probe,
     /// The field's settings, as the query overrides them. Without a graph, the search is exact.
     pub(crate) settings: VectorType,
@@ -83,21 +92,43 @@ pub(crate) struct Options<'a> {
     pub(crate) dialect: Dialect,
     pub(crate) parameters: BTreeMap<&'a [u8], &'a [u8]>,
     pub(crate) is_verbatim: bool,
+    /// `None` means all.
+    pub(crate) expander: Option<Expander>,
+    pub(crate) keeps_stop_words: bool,
+    pub(crate) synonyms: Option<&'a Synonyms>,
     pub(crate) language: Option<Language>,
     /// INFIELDS.
     pub(crate) fields: &'a [Vec<u8>],
     pub(crate) proximity: Proximity,
 }
 
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Dialect {
     #[default]
     One,
     Two,
     Three,
+    /// In Redis, dialect 3 without exact totals.
+    Four,
+}
+
+/// What a word finds in addition to itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Expander {
+    Stems,
+    Synonyms,
+    Sounds,
 }
 
 impl<'a> Options<'a> {
+    fn searches(&self, field: &[u8]) -> bool {
+        self.fields.is_empty() || self.fields.iter().any(|name| name == field)
+    }
+
+    fn expands(&self, expander: Expander) -> bool {
+        !self.is_verbatim && self.expander.is_none_or(|only| only == expander)
+    }
+
     /// Replaces `$name` with the parameter's value.
     pub(crate) fn substitute(&self, word: &'a [u8]) -> Result<&'a [u8]> {
         match word.strip_prefix(b"$") {
@@ -133,9 +164,17 @@ impl Target {
 }
 
 impl Query {
-    /// Adds a condition.
-    pub(crate) fn restrict(&mut self, node: Node) {
-        self.root = Node::And(vec![std::mem::take(&mut self.root), node]);
+    /// Adds conditions.
+    pub(crate) fn restrict(&mut self, mut nodes: Vec<Node>) {
+        for node in &nodes {
+            if let Node::Range(field, _) | Node::Circle(field, _) = node {
+                self.last_named = self.last_named.max(Some(*field));
+            }
+        }
+        if !nodes.is_empty() {
+            nodes.insert(0, std::mem::take(&mut self.root));
+            self.root = Node::And(nodes);
+        }
     }
 
     /// Whether matches of `node` can differ in score.
@@ -143,7 +182,7 @@ impl Query {
         match node {
             Node::Leaf(leaf) => self.leaves[*leaf].is_text,
             Node::Phrase(..) | Node::Or(_) | Node::Optional(_) => true,
-            Node::And(nodes) => nodes.iter().any(|it| self.ranks(it)),
+            Node::And(nodes) | Node::Near(nodes, _) => nodes.iter().any(|it| self.ranks(it)),
             Node::Weighted(_, node) => self.ranks(node),
             _ => false,
         }

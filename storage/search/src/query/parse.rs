@@ -1,13 +1,14 @@
 //! Parses the operators of a query by recursive descent.
 //!
-//! | | dialect 1 | dialects 2 and 3 |
+//! | | dialect 1 | later dialects |
 //! |---|---|---|
 //! | binds tightest | adjacent words, then `\|` | adjacent clauses |
-//! | `-` and `~` cover | the rest of the group | one clause |
+//! | `-` and `~` cover | the rest of the group, up to the next such sign | one clause |
 //! | `@field:` covers | words and their alternatives | one clause |
 
 use super::{Dialect, Node, Options, Query};
 use crate::error::{Error, Result, ensure, syntax};
+use crate::id::FieldId;
 use crate::schema::Definition;
 use crate::text::{is_letter, span};
 
@@ -26,7 +27,7 @@ pub(super) struct Parser<'a> {
     pub(super) options: &'a Options<'a>,
     pub(super) query: Query,
     /// The TEXT fields in which words are searched.
-    pub(super) fields: Vec<usize>,
+    pub(super) fields: Vec<FieldId>,
     bytes: usize,
     clauses: usize,
     depth: usize,
@@ -38,24 +39,27 @@ impl Query {
         definition: &Definition,
         options: &Options<'_>,
     ) -> Result<Query> {
-        let fields = definition.fields.iter().enumerate().filter(|(_, it)| {
-            it.is_text() && (options.fields.is_empty() || options.fields.contains(&it.name))
-        });
+        let fields = definition
+            .text_fields()
+            .filter(|field| options.searches(&definition.fields[*field].name));
         let mut parser = Parser {
             text,
             at: 0,
             definition,
             options,
             query: Query::default(),
-            fields: fields.map(|it| it.0).collect(),
+            fields: fields.collect(),
             bytes: 0,
             clauses: 0,
             depth: 0,
         };
         parser.charge(text.len())?;
+        if !options.fields.is_empty() {
+            parser.query.last_named = parser.fields.last().copied();
+        }
         if !parser.rest().is_empty() {
             let root = parser.group()?.unwrap_or_default();
-            parser.query.root = parser.bring_close(root, options.proximity);
+            parser.query.root = root.brought_close(options.proximity);
         }
         if parser.take("=>") {
             ensure!(
@@ -72,7 +76,7 @@ impl Query {
     }
 }
 
-fn combine(mut nodes: Vec<Node>, operator: fn(Vec<Node>) -> Node) -> Option<Node> {
+pub(super) fn combine(mut nodes: Vec<Node>, operator: fn(Vec<Node>) -> Node) -> Option<Node> {
     if nodes.len() > 1 {
         Some(operator(nodes))
     } else {
@@ -85,7 +89,7 @@ impl<'a> Parser<'a> {
         syntax(self.text, self.at)
     }
 
-    fn charge(&mut self, bytes: usize) -> Result<()> {
+    pub(super) fn charge(&mut self, bytes: usize) -> Result<()> {
         self.bytes += bytes;
         ensure!(
             self.bytes <= BYTES_MAX,
@@ -114,7 +118,7 @@ impl<'a> Parser<'a> {
         loop {
             let follows_word = self.text[..self.at].last().is_some_and(|it| is_letter(*it));
             match &self.text[self.at..] {
-                [b'-', b'0'..=b'9', ..] => {}
+                [b'-', b'0'..=b'9', ..] if follows_word => {}
                 [b'\'', rest @ ..] if follows_word || !rest.contains(&b'\'') => {}
                 [b'$' | b'\'', ..] if self.options.dialect == Dialect::One => {}
                 rest @ ([] | [b'=', b'>', ..] | [b'\\', _, ..]) => return rest,
@@ -160,8 +164,8 @@ impl<'a> Parser<'a> {
 
     pub(super) fn group(&mut self) -> Parsed {
         match self.options.dialect {
-            Dialect::One => self.sequence(Parser::field_operand),
-            _ => self.alternatives(|it| it.sequence(Parser::unary)),
+            Dialect::One => self.sequence(Parser::field_operand, b""),
+            _ => self.alternatives(|it| it.sequence(Parser::unary, b"")),
         }
     }
 
@@ -182,20 +186,31 @@ impl<'a> Parser<'a> {
         Ok(combine(nodes, Node::Or))
     }
 
-    fn sequence(&mut self, operand: fn(&mut Self) -> Parsed) -> Parsed {
+    /// Parses operands until the group ends, or one starts with one of the bytes `stops`.
+    fn sequence(&mut self, operand: fn(&mut Self) -> Parsed, stops: &[u8]) -> Parsed {
         let mut nodes = Vec::from_iter(operand(self)?);
-        while !matches!(self.rest(), [] | [b')' | b'|' | b'=', ..]) {
+        while self
+            .rest()
+            .first()
+            .is_some_and(|next| !b")|=".contains(next) && !stops.contains(next))
+        {
             nodes.extend(operand(self)?);
         }
         Ok(combine(nodes, Node::And))
     }
 
+    fn is_at_plain_word(&mut self) -> bool {
+        let rest = self.rest();
+        let length = span(rest, is_letter);
+        length > 0 && rest.get(length) != Some(&b'*')
+    }
+
     fn adjacent_words(&mut self) -> Parsed {
         let mut nodes = Vec::new();
         loop {
-            let is_word = span(self.rest(), is_letter) > 0;
+            let is_word = self.is_at_plain_word();
             nodes.extend(self.unary()?);
-            if !is_word || span(self.rest(), is_letter) == 0 {
+            if !is_word || !self.is_at_plain_word() {
                 return Ok(combine(nodes, Node::And));
             }
         }
@@ -211,10 +226,10 @@ impl<'a> Parser<'a> {
         let node = match self.rest() {
             [sign @ (b'-' | b'~'), ..] => {
                 self.at += 1;
-                let operand = if self.options.dialect == Dialect::One {
-                    self.group()?
-                } else {
-                    self.unary()?
+                let operand = match (self.options.dialect, sign) {
+                    (Dialect::One, b'-') => self.sequence(Parser::field_operand, b"-~\"")?,
+                    (Dialect::One, _) => self.sequence(Parser::field_operand, b"~")?,
+                    _ => self.unary()?,
                 };
                 operand.map(Box::new).map(if *sign == b'-' {
                     Node::Not
@@ -223,8 +238,9 @@ impl<'a> Parser<'a> {
                 })
             }
             _ => {
+                let first_leaf = self.query.leaves.len();
                 let clause = self.clause()?;
-                self.with_attributes(clause)?
+                self.with_attributes(clause, first_leaf)?
             }
         };
         self.depth -= 1;

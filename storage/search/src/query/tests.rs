@@ -1,6 +1,6 @@
 use almandine_storage::Rng;
 
-use super::{Dialect, Options, Pattern, Query};
+use super::{Analysis, Dialect, Options, Pattern, Query};
 use crate::error::Result;
 use crate::expression::{Allowance, Expression};
 use crate::schema::{Catalog, Source};
@@ -116,7 +116,7 @@ fn random_tokens_parse_or_fail_with_one_line() {
         for _ in 0..20_000 {
             match parse(&soup(&mut rng, tokens)) {
                 Ok(_) => accepted += 1,
-                Err(error) => assert!(!error.0.contains('\n'), "{error}"),
+                Err(error) => assert!(!error.to_string().contains('\n'), "{error}"),
             }
         }
     }
@@ -154,7 +154,7 @@ fn size_and_nesting_are_limited() {
             assert!(
                 parse(&unit.repeat(count))
                     .expect_err("too much")
-                    .0
+                    .to_string()
                     .ends_with(limit)
             );
         }
@@ -174,10 +174,25 @@ fn fuzzy_words_count_edits_of_characters() {
     ] {
         for edits in 0..=3 {
             assert_eq!(
-                Pattern::Fuzzy("käse".chars().collect(), edits).matches(term.as_bytes(), None),
+                Pattern::Fuzzy("käse".chars().collect(), edits)
+                    .matches(term.as_bytes(), Analysis::default()),
                 distance <= edits,
                 "{term}"
             );
         }
+    }
+}
+
+#[test]
+fn wildcards_agree_with_key_patterns_on_ascii() {
+    let mut rng = seeded();
+    for _ in 0..20_000 {
+        let pattern = soup(&mut rng, r"a b * ? \* \\").replace(' ', "");
+        let term = soup(&mut rng, r"a a b * \").replace(' ', "") + "a";
+        assert_eq!(
+            Pattern::Glob(pattern.clone().into()).matches(term.as_bytes(), Analysis::default()),
+            almandine_storage::glob::matches(pattern.as_bytes(), term.as_bytes()),
+            "{pattern} {term}"
+        );
     }
 }

@@ -8,6 +8,7 @@ use almandine_storage::json::{self, Dialect, Evaluator, JsonRef, Path};
 use almandine_storage::work::Budget;
 use almandine_storage::{Hash, Json, Kind, StrRef, ValueRef};
 
+use super::Definition;
 use crate::error::{Result, ensure};
 use crate::value::Value;
 
@@ -145,13 +146,13 @@ impl<'a> Document<'a> {
         })
     }
 
-    /// Returns a list of all names and values.
-    pub(crate) fn everything(&self, rendering: Rendering) -> Value {
+    /// Returns a list of all names and values, except those that set the score and the language.
+    pub(crate) fn everything(&self, rendering: Rendering, definition: &Definition) -> Value {
         Value::List(match self.content {
             Content::Hash(hash) => {
-                let live = hash
-                    .iter()
-                    .filter(|(name, _)| self.is_live(hash, &bytes(*name)));
+                let live = hash.iter().filter(|(name, _)| {
+                    self.is_live(hash, &bytes(*name)) && !definition.hides(&bytes(*name))
+                });
                 live.flat_map(|(name, value)| [name, value])
                     .map(|it| Value::Text(it.to_vec()))
                     .collect()

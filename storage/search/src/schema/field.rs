@@ -5,6 +5,7 @@ use almandine_storage::vector::{DIMENSIONS_MAX, GraphShape, Metric};
 
 use super::Selector;
 use crate::error::{Result, ensure, error, shown, unsupported};
+use crate::shape::{SYSTEMS, System};
 use crate::words::Words;
 
 /// In the order of FT.INFO.
@@ -43,7 +44,7 @@ pub(crate) struct Field {
     pub(crate) name: Vec<u8>,
     pub(crate) selector: Selector,
     pub(crate) kind: Type,
-    flags: u8,
+    flags: u16,
     /// The number of words that define it.
     pub(super) length: usize,
 }
@@ -54,6 +55,7 @@ pub(crate) enum Type {
     Tag { separator: Option<u8> },
     Numeric,
     Geo,
+    Shape(System),
     Vector(VectorType),
 }
 
@@ -68,6 +70,8 @@ pub(crate) enum Flag {
     SuffixTrie,
     IndexEmpty,
     IndexMissing,
+    /// FT.INFO does not show it, as in Redis.
+    Phonetic,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -106,7 +110,12 @@ impl Field {
             "NUMERIC" => Type::Numeric,
             "GEO" => Type::Geo,
             "VECTOR" => Type::Vector(VectorType::parse(words)?),
-            "GEOSHAPE" => return Err(unsupported("GEOSHAPE")),
+            "GEOSHAPE" => {
+                let named = SYSTEMS
+                    .iter()
+                    .find(|(name, _)| !words.is(1, "AS") && words.take(name));
+                Type::Shape(named.map_or(System::Spherical, |(_, system)| *system))
+            }
             _ => return Err(error!("Invalid field type for field `{}`", shown(name))),
         };
         let mut field = Field {
@@ -120,7 +129,7 @@ impl Field {
         let keeps_case =
             on == Kind::Json || field.has(Flag::CaseSensitive) || matches!(kind, Type::Numeric);
         field.flags |=
-            u8::from(field.has(Flag::Sortable) && keeps_case) << Flag::Unnormalized as u8;
+            u16::from(field.has(Flag::Sortable) && keeps_case) << Flag::Unnormalized as u8;
         field.length = before - words.0.len();
         Ok(field)
     }
@@ -129,7 +138,14 @@ impl Field {
     fn parse_option(&mut self, words: &mut Words<'_>) -> Result<bool> {
         match &mut self.kind {
             Type::Text { weight } if words.take("WEIGHT") => *weight = words.amount("WEIGHT")?,
-            Type::Text { .. } if words.take("PHONETIC") => return Err(unsupported("PHONETIC")),
+            Type::Text { .. } if words.take("PHONETIC") => {
+                // Redis, too, has one algorithm for all four.
+                words.choice(
+                    "PHONETIC",
+                    &["dm:en", "dm:fr", "dm:pt", "dm:es"].map(|name| (name, ())),
+                )?;
+                self.flags |= 1 << Flag::Phonetic as u8;
+            }
             Type::Tag { separator } if words.take("SEPARATOR") => {
                 let text = words.value("SEPARATOR")?;
                 ensure!(
@@ -168,7 +184,7 @@ impl Type {
     fn allows(self, flag: Flag) -> bool {
         match flag {
             Flag::CaseSensitive => matches!(self, Type::Tag { .. }),
-            Flag::NoStem => matches!(self, Type::Text { .. }),
+            Flag::NoStem | Flag::Phonetic => matches!(self, Type::Text { .. }),
             Flag::SuffixTrie | Flag::IndexEmpty => {
                 matches!(self, Type::Text { .. } | Type::Tag { .. })
             }
@@ -183,6 +199,7 @@ impl Type {
             Type::Tag { .. } => "TAG",
             Type::Numeric => "NUMERIC",
             Type::Geo => "GEO",
+            Type::Shape(_) => "GEOSHAPE",
             Type::Vector(_) => "VECTOR",
         }
     }

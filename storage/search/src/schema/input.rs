@@ -5,16 +5,26 @@ use std::borrow::Cow;
 use almandine_storage::json::{self, JsonRef};
 
 use super::document::Item;
-use super::{Document, Field, Type, VectorType};
+use super::{Document, Field, Flag, Type, VectorType};
 use crate::error::{Result, error, shown};
-use crate::geo::Point;
+use crate::place::Point;
+use crate::shape::Shape;
+use crate::text::Language;
 use crate::words;
+
+/// What an index reads of a document.
+pub(crate) struct Inputs<'a> {
+    /// `None` for each field that the document lacks.
+    pub(crate) fields: Vec<Option<Input<'a>>>,
+    pub(crate) language: Language,
+    pub(crate) score: f64,
+}
 
 /// Only the members that the field's type needs are filled.
 #[derive(Default)]
 pub(crate) struct Input<'a> {
     pub(crate) strings: Vec<Cow<'a, [u8]>>,
-    /// For each point, its latitude and longitude.
+    /// For each point, its latitude and longitude. For a shape, [`Shape::encode`].
     pub(crate) numbers: Vec<f64>,
     /// The components of all vectors.
     pub(crate) components: Vec<f32>,
@@ -26,6 +36,10 @@ impl<'a> Input<'a> {
         let mut input = None;
         for item in document.select(&field.selector)? {
             if matches!(item, Item::Json(it) if it.kind() == json::Type::Null) {
+                // A null is not missing. Every document that has a vector field needs a vector, though.
+                if field.has(Flag::IndexMissing) && !matches!(field.kind, Type::Vector(_)) {
+                    input.get_or_insert_default();
+                }
                 continue;
             }
             let input: &mut Input<'a> = input.get_or_insert_default();
@@ -55,6 +69,8 @@ impl<'a> Input<'a> {
             Type::Geo => self
                 .numbers
                 .extend(Point::parse(&bytes).map(|it| [it.latitude, it.longitude])?),
+            Type::Shape(_) if !self.numbers.is_empty() => return None,
+            Type::Shape(system) => self.numbers = Shape::parse(&bytes, system).ok()?.encode(),
             Type::Vector(vector) => self.components = vector.decode(&bytes).ok()?,
         }
         self.strings.push(bytes);

@@ -4,18 +4,21 @@ mod catalog;
 mod document;
 mod field;
 mod input;
+mod vocabulary;
 
 use almandine_storage::Kind;
 
-pub use self::catalog::{Catalog, Source};
+pub use self::catalog::{Catalog, Entry, Source};
 pub(crate) use self::document::{Document, Rendering, Selector};
 pub(crate) use self::field::{ELEMENTS, FLAGS, Field, Flag, METRICS, Type, VectorType};
-pub(crate) use self::input::Input;
+pub(crate) use self::input::{Input, Inputs};
+pub(crate) use self::vocabulary::{Synonyms, WordList};
 use crate::error::{Result, ensure, error, shown, unsupported};
-use crate::expression::{Allowance, Expression};
+use crate::expression::{Allowance, Expression, Operand};
+use crate::id::FieldId;
 use crate::text::{LANGUAGES, Language, StopWords, lowercase};
 use crate::value::Value;
-use crate::words::{Command, Words};
+use crate::words::{self, Command, Words};
 
 pub(crate) const KINDS: [(&str, Kind); 2] = [("HASH", Kind::Hash), ("JSON", Kind::Json)];
 const FIELDS_MAX: usize = 1024;
@@ -31,10 +34,13 @@ pub struct Definition {
     prefixes: Vec<Vec<u8>>,
     pub(crate) filter: Option<Filter>,
     pub(crate) language: Language,
+    pub(crate) language_field: Option<Selector>,
     pub(crate) score: f64,
+    pub(crate) score_field: Option<Selector>,
     pub(crate) stop_words: StopWords,
     /// Options that tune RediSearch's data structures.
     pub(crate) hints: Vec<String>,
+    /// SKIPINITIALSCAN, which is not stored.
     pub(crate) skips_scan: bool,
     pub(crate) fields: Vec<Field>,
 }
@@ -48,80 +54,107 @@ pub(crate) struct Filter {
     columns: Vec<Option<Selector>>,
 }
 
+impl PartialEq for Definition {
+    fn eq(&self, other: &Self) -> bool {
+        self.words == other.words
+    }
+}
+
 impl Definition {
     fn parse(arguments: &[Vec<u8>]) -> Result<Definition> {
-        let size: usize = arguments.iter().map(|it| it.len() + 1).sum();
+        let size: usize = arguments.iter().map(|word| word.len() + 1).sum();
         ensure!(
             size <= BYTES_MAX,
             "An index definition is limited to {BYTES_MAX} bytes"
         );
-        let mut it = Definition {
+        let mut definition = Definition {
             words: arguments.to_vec(),
             kind: Kind::Hash,
             prefixes: Vec::new(),
             filter: None,
-            language: Language::English,
+            language: Language::ENGLISH,
+            language_field: None,
             score: 1.0,
+            score_field: None,
             stop_words: StopWords::Default,
             hints: Vec::new(),
             skips_scan: false,
             fields: Vec::new(),
         };
-        let (mut words, mut filter) = (Words(arguments), None);
+        let mut words = Words(arguments);
         words.value("the index name")?;
+        // These can refer to the schema.
+        let [mut filter, mut language_field, mut score_field] = [None; 3];
         loop {
             let option = words.keyword().ok_or_else(|| error!("No schema found"))?;
             match option.as_str() {
                 "SCHEMA" => break,
-                "ON" => it.kind = words.choice(&option, &KINDS)?,
-                "PREFIX" => it.prefixes = words.list(&option)?.0.to_vec(),
                 "FILTER" => filter = Some(words.value(&option)?),
-                "LANGUAGE" => it.language = words.choice(&option, &LANGUAGES)?,
-                "SCORE" => it.score = words.amount(&option)?,
-                "STOPWORDS" => {
-                    it.stop_words = StopWords::Custom(
-                        words
-                            .list(&option)?
-                            .0
-                            .iter()
-                            .map(|it| lowercase(it).into_owned())
-                            .collect(),
-                    )
-                }
-                "MAXTEXTFIELDS" | "NOOFFSETS" | "NOHL" | "NOFIELDS" | "NOFREQS" => {
-                    it.hints.push(option)
-                }
-                "SKIPINITIALSCAN" => {
-                    it.words.remove(it.words.len() - words.0.len() - 1);
-                    it.skips_scan = true;
-                }
-                _ => return Err(unsupported(option)),
+                "LANGUAGE_FIELD" => language_field = Some(words.value(&option)?),
+                "SCORE_FIELD" => score_field = Some(words.value(&option)?),
+                _ => definition.parse_option(option, &mut words)?,
             }
         }
+        definition.parse_fields(words)?;
+        if definition.prefixes.is_empty() {
+            definition.prefixes.push(Vec::new());
+        }
+        let selector = |text| Selector::new(text, definition.kind);
+        definition.language_field = language_field.map(selector).transpose()?;
+        definition.score_field = score_field.map(selector).transpose()?;
+        definition.filter = filter
+            .map(|text| definition.parse_filter(text))
+            .transpose()?;
+        Ok(definition)
+    }
+
+    fn parse_option(&mut self, option: String, words: &mut Words<'_>) -> Result<()> {
+        match option.as_str() {
+            "ON" => self.kind = words.choice(&option, &KINDS)?,
+            "PREFIX" => self.prefixes = words.list(&option)?.0.to_vec(),
+            "LANGUAGE" => self.language = words.choice(&option, &LANGUAGES)?,
+            "SCORE" => self.score = words.amount(&option)?,
+            "STOPWORDS" => {
+                let list = words.list(&option)?.0.iter();
+                self.stop_words =
+                    StopWords::Custom(list.map(|word| lowercase(word).into_owned()).collect());
+            }
+            "MAXTEXTFIELDS" | "NOOFFSETS" | "NOHL" | "NOFIELDS" | "NOFREQS" => {
+                self.hints.push(option)
+            }
+            "SKIPINITIALSCAN" => {
+                self.words.remove(self.words.len() - words.0.len() - 1);
+                self.skips_scan = true;
+            }
+            _ => return Err(unsupported(option)),
+        }
+        Ok(())
+    }
+
+    fn parse_fields(&mut self, mut words: Words<'_>) -> Result<()> {
         ensure!(!words.is_empty(), "Fields arguments are missing");
         while !words.is_empty() {
-            let field = Field::parse(&mut words, it.kind)?;
+            let field = Field::parse(&mut words, self.kind)?;
             ensure!(
-                it.field(&field.name).is_none(),
+                self.field(&field.name).is_none(),
                 "Duplicate field in schema - {}",
                 shown(&field.name)
             );
             ensure!(
-                it.fields.len() < FIELDS_MAX,
+                self.fields.len() < FIELDS_MAX,
                 "Schema is limited to {FIELDS_MAX} fields"
             );
-            it.fields.push(field);
+            self.fields.push(field);
         }
-        if it.prefixes.is_empty() {
-            it.prefixes.push(Vec::new());
-        }
-        it.filter = filter.map(|text| it.parse_filter(text)).transpose()?;
-        Ok(it)
+        Ok(())
     }
 
     fn parse_filter(&self, text: &[u8]) -> Result<Filter> {
         let mut columns: Vec<Option<Selector>> = vec![None];
-        let expression = Expression::parse(text, &mut |name| {
+        let expression = Expression::parse(text, &mut |operand| {
+            let Operand::Property(name) = operand else {
+                return Err(error!("The filter of an index has no matched terms"));
+            };
             let new = (name != b"__key")
                 .then(|| self.selector(name))
                 .transpose()?;
@@ -154,8 +187,31 @@ impl Definition {
         &self.prefixes
     }
 
-    pub(crate) fn covers(&self, key: &[u8]) -> bool {
-        self.prefixes.iter().any(|it| key.starts_with(it))
+    /// Whether releases before cluster version 9 refuse the definition.
+    pub fn has_newer_options(&self) -> bool {
+        let is_newer =
+            |field: &Field| field.has(Flag::Phonetic) || matches!(field.kind, Type::Shape(_));
+        self.language == Language::Chinese
+            || self.language_field.is_some()
+            || self.score_field.is_some()
+            || self.fields.iter().any(is_newer)
+            || self
+                .filter
+                .as_ref()
+                .is_some_and(|filter| filter.expression.uses_calendar())
+    }
+
+    /// Whether a reply with all fields of a hash leaves this one out.
+    fn hides(&self, name: &[u8]) -> bool {
+        self.language_field
+            .iter()
+            .chain(&self.score_field)
+            .any(|selector| selector.text == name)
+            && self.field(name).is_none()
+    }
+
+    pub(crate) fn text_fields(&self) -> impl Iterator<Item = FieldId> {
+        (0..self.fields.len()).filter(|field| self.fields[*field].is_text())
     }
 
     /// Returns the position of a field.
@@ -188,7 +244,7 @@ impl Definition {
         &self,
         key: &[u8],
         document: &Document<'a>,
-    ) -> Result<Option<Vec<Option<Input<'a>>>>> {
+    ) -> Result<Option<Inputs<'a>>> {
         if let Some(Filter {
             expression,
             columns,
@@ -207,10 +263,26 @@ impl Definition {
                 return Ok(None);
             }
         }
-        self.fields
-            .iter()
-            .map(|field| Input::read(field, document))
-            .collect::<Result<_>>()
-            .map(Some)
+        let value = |selector: &Option<Selector>| {
+            selector.as_ref().map_or(Ok(Value::Missing), |selector| {
+                document.value(selector, Rendering::First)
+            })
+        };
+        // As in Redis, an invalid language or score means the default.
+        let language = value(&self.language_field)?
+            .text()
+            .and_then(|name| words::choice(&name, "LANGUAGE", &LANGUAGES).ok());
+        let score = value(&self.score_field)?
+            .number()
+            .filter(|score| score.is_finite());
+        Ok(Some(Inputs {
+            fields: self
+                .fields
+                .iter()
+                .map(|field| Input::read(field, document))
+                .collect::<Result<_>>()?,
+            language: language.unwrap_or(self.language),
+            score: score.unwrap_or(self.score),
+        }))
     }
 }

@@ -1,4 +1,5 @@
-//! Cursors. Each holds the remaining rows of a finished aggregation, so later writes do not affect it.
+//! Cursors. Each holds the remaining rows of an aggregation. For rows that show stored values it holds only the keys,
+//! and loads one page at a time.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -7,22 +8,89 @@ use std::time::Instant;
 
 use almandine_protocol::{Reply, Version};
 
+use super::job::Job;
 use super::reply::Page;
-use super::{Indexes, Task};
-use crate::error::{Result, ensure, error};
-use crate::matching::Workspace;
+use super::{Indexes, Request, Task};
+use crate::error::{Error, Result, ensure, error};
+use crate::matching::Detail;
+use crate::memory::Held;
 use crate::pipeline::Rows;
-use crate::plan::{Layout, Paging};
+use crate::plan::{Layout, Paging, Plan};
 use crate::schema::{Catalog, Definition};
 use crate::words::Words;
 
-const CURSORS_MAX: usize = 1024;
+pub(super) const CURSORS_MAX: usize = 1024;
 
 pub(super) struct Cursor {
-    pub(super) index: Rc<Definition>,
-    pub(super) layout: Rc<Layout>,
-    pub(super) rows: Rows,
-    pub(super) paging: Paging,
+    index: Rc<Definition>,
+    /// Each page starts a new job, because the index may have been rebuilt.
+    request: Request,
+    _request_memory: Held<()>,
+    /// That of `rows`, if they are complete.
+    layout: Rc<Layout>,
+    rows: Rows,
+    detail: Detail,
+    paging: Paging,
+}
+
+impl Cursor {
+    pub(super) async fn open(job: &Job, plan: &Plan, paging: Paging) -> Result<Cursor> {
+        let detail = if job.can_load_late(plan) {
+            Detail::Brief
+        } else {
+            Detail::Complete
+        };
+        let mut memory = Held::<()>::new(&job.space.host.pool);
+        memory.charge(
+            job.words
+                .iter()
+                .map(|word| size_of_val(word) + word.len())
+                .sum(),
+        )?;
+        Ok(Cursor {
+            index: job.definition.clone(),
+            request: Request {
+                operation: job.operation,
+                words: job.words.clone(),
+                timeout: job.timeout,
+                shards: job.shards.clone(),
+            },
+            _request_memory: memory,
+            layout: plan.layout.clone(),
+            rows: job.branch(plan, 0, detail).await?,
+            detail,
+            paging,
+        })
+    }
+
+    /// Returns the number of rows on the page.
+    async fn write_page(
+        &mut self,
+        job: &Job,
+        out: &mut Vec<u8>,
+        version: Version,
+    ) -> Result<usize> {
+        let limit = self.paging.count;
+        let (rows, layout) = match self.detail {
+            Detail::Complete => (&mut self.rows, &self.layout),
+            Detail::Brief => {
+                let plan = job.plan_with(0)?;
+                (
+                    &mut job.complete(plan, &mut self.rows, limit).await?,
+                    &plan.layout,
+                )
+            }
+        };
+        let count = rows.count.min(limit);
+        let page = Page {
+            layout,
+            version,
+            started: Instant::now(),
+        };
+        page.write(rows, limit, out, &job.space)
+            .await
+            .map(|()| count)
+    }
 }
 
 /// The cursors that are not being read, with the times at which they close.
@@ -32,6 +100,14 @@ pub(super) struct Cursors(RefCell<BTreeMap<u64, (Cursor, Instant)>>);
 impl Cursors {
     pub(super) fn count(&self) -> usize {
         self.0.borrow().len()
+    }
+
+    pub(super) fn count_of(&self, index: &[u8]) -> usize {
+        self.0
+            .borrow()
+            .values()
+            .filter(|(cursor, _)| cursor.index.name() == index)
+            .count()
     }
 
     /// Closes the cursors that are idle, or whose index has been dropped.
@@ -46,37 +122,31 @@ impl Cursors {
             .retain(|_, it| it.1 > now && exists(&it.0.index));
     }
 
-    /// Writes the next rows, and keeps the cursor if it has more.
+    /// Writes the next rows. As in Redis, the cursor closes with the first page that is not full.
     pub(super) async fn write_page(
         &self,
         mut id: u64,
         mut cursor: Cursor,
+        job: &Job,
         out: &mut Vec<u8>,
         version: Version,
-        space: &Workspace,
     ) -> Result<()> {
         ensure!(
             self.count() < CURSORS_MAX,
             "Too many cursors: a node is limited to {CURSORS_MAX}"
         );
         Reply::new(out, version).array(2);
-        Page {
-            layout: &cursor.layout,
-            version,
-            started: Instant::now(),
+        if cursor.write_page(job, out, version).await? < cursor.paging.count {
+            Reply::new(out, version).integer(0);
+            return Ok(());
         }
-        .write(&mut cursor.rows, cursor.paging.count, out, space)
-        .await?;
-        let (mut open, end) = (self.0.borrow_mut(), Instant::now() + cursor.paging.idle);
+        let mut open = self.0.borrow_mut();
         while id == 0 || open.contains_key(&id) {
             id += 1;
         }
-        Reply::new(out, version).integer(if cursor.rows.count > 0 {
-            id.cast_signed()
-        } else {
-            0
-        });
-        open.extend((cursor.rows.count > 0).then_some((id, (cursor, end))));
+        Reply::new(out, version).integer(id.cast_signed());
+        let end = Instant::now() + cursor.paging.idle;
+        open.insert(id, (cursor, end));
         Ok(())
     }
 }
@@ -99,25 +169,25 @@ impl Indexes {
             .borrow_mut()
             .extract_if(id..=id, |_, it| it.0.index.name() == index)
             .next();
-        let (_, (mut cursor, _)) = found.ok_or_else(|| {
-            error!(
-                "Cursor {}",
-                if reads { "not found" } else { "does not exist" }
-            )
-        })?;
-        cursor.paging.count = count.filter(|it| *it > 0).unwrap_or(cursor.paging.count);
-        let (cursors, space) = (self.cursors.clone(), self.space.clone());
-        Ok(Task::new(Box::pin(async move {
-            let mut out = Vec::new();
-            match reads {
-                true => {
-                    cursors
-                        .write_page(id, cursor, &mut out, version, &space)
-                        .await?
-                }
-                false => Reply::new(&mut out, version).ok(),
-            }
-            Ok(vec![out])
-        })))
+        if !reads {
+            found.ok_or_else(|| error!("Cursor does not exist"))?;
+            return Ok(Task::new(Box::pin(async { Ok(vec![b"+OK\r\n".to_vec()]) })));
+        }
+        let (_, (mut cursor, _)) = found.ok_or(Error::CursorNotFound)?;
+        cursor.paging.count = count
+            .filter(|count| *count > 0)
+            .unwrap_or(cursor.paging.count);
+        let job = Rc::new(self.job(cursor.request.clone())?);
+        let cursors = self.cursors.clone();
+        Ok(Task::of(
+            job.clone(),
+            Box::pin(async move {
+                let mut out = Vec::new();
+                cursors
+                    .write_page(id, cursor, &job, &mut out, version)
+                    .await?;
+                Ok(vec![out])
+            }),
+        ))
     }
 }

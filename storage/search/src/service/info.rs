@@ -2,56 +2,30 @@
 
 use almandine_protocol::{Reply, Version};
 
-use self::Item::{Bulk, Count, List, Map, Real, Word};
+use super::cursors::CURSORS_MAX;
+use super::item::Item::{self, Bulk, Count, List, Map, Real, Word};
+use super::item::word;
 use crate::index::{Index, Values};
 use crate::schema::{Definition, ELEMENTS, FLAGS, Field, KINDS, METRICS, Type};
+use crate::shape::SYSTEMS;
 use crate::text::{LANGUAGES, Language, StopWords};
 use crate::value::{Row, Value};
 use crate::words::name_of;
 
 const MEGABYTE: f64 = (1 << 20) as f64;
 
-enum Item<'a> {
-    Word(&'a [u8]),
-    Bulk(&'a [u8]),
-    Count(usize),
-    Real(f64),
-    List(Vec<Item<'a>>),
-    Map(Vec<(&'static str, Item<'a>)>),
-}
-
-fn word(text: &str) -> Item<'_> {
-    Word(text.as_bytes())
-}
-
-impl Item<'_> {
-    fn write(&self, reply: &mut Reply<'_>) {
-        match self {
-            Word(text) if !text.iter().any(u8::is_ascii_control) => reply.simple(text),
-            Word(text) | Bulk(text) => reply.bulk(text),
-            Count(count) => reply.length(*count),
-            Real(number) => reply.double(*number),
-            List(items) => {
-                reply.array(items.len());
-                items.iter().for_each(|it| it.write(reply));
-            }
-            Map(pairs) => {
-                reply.map(pairs.len());
-                for (name, item) in pairs {
-                    reply.simple(name);
-                    item.write(reply);
-                }
-            }
-        }
-    }
+/// How this node has used an index.
+pub(super) struct Usage {
+    /// The queries in each dialect.
+    pub(super) queries: [usize; 4],
+    pub(super) cursors: usize,
+    /// Those of all indexes.
+    pub(super) all_cursors: usize,
 }
 
 /// Returns one shard's share of what [`write`] reports. The database has `keys` keys.
 pub(super) fn figures(index: &Index, keys: usize) -> Row {
-    let (contents, is_scanning) = (
-        &index.contents,
-        index.backlog.is_scanning() || index.has_failed(),
-    );
+    let (contents, is_scanning) = (&index.contents, index.is_scanning() || index.has_failed());
     let (mut terms, mut records, mut vector_memory) = (0, 0, 0);
     for (field, definition) in contents.fields.iter().zip(&index.definition.fields) {
         records += field.present.intersection_len(&contents.visible) as usize;
@@ -62,7 +36,7 @@ pub(super) fn figures(index: &Index, keys: usize) -> Row {
         }
     }
     let unscanned = if is_scanning {
-        keys.saturating_sub(index.backlog.scanned).max(1)
+        keys.saturating_sub(index.scanned()).max(1)
     } else {
         0
     };
@@ -82,7 +56,7 @@ pub(super) fn figures(index: &Index, keys: usize) -> Row {
         .failures
         .last
         .iter()
-        .flat_map(|(key, error)| [error.0.as_bytes().into(), key[..].into()]);
+        .flat_map(|(key, error)| [error.to_string().as_bytes().into(), key[..].into()]);
     numbers
         .into_iter()
         .map(|it| Value::Number(it as f64))
@@ -90,77 +64,117 @@ pub(super) fn figures(index: &Index, keys: usize) -> Row {
         .collect()
 }
 
-pub(super) fn write(definition: &Definition, figures: &[Value], reply: &mut Reply<'_>) {
-    let numbers =
-        std::array::from_fn(|at| figures.get(at).and_then(Value::number).unwrap_or(0.0) as usize);
-    let [
-        documents,
-        end,
-        terms,
-        records,
-        memory,
-        vector_memory,
-        failures,
-        keys,
-        unscanned,
-        unlinked,
-    ] = numbers;
-    let last = |at: usize| {
-        if let Some(Value::Text(text)) = figures.get(numbers.len() + at) {
-            &text[..]
-        } else {
-            b"N/A"
-        }
-    };
+/// Returns the entries for what only RediSearch has. They keep the others in their positions.
+fn zeros(names: &'static str) -> Vec<(&'static str, Item<'static>)> {
+    names.split(' ').map(|name| (name, Real(0.0))).collect()
+}
+
+fn sizes(
+    [documents, end, terms, records, memory, vector_memory]: [usize; 6],
+) -> Vec<(&'static str, Item<'static>)> {
     let megabytes = |bytes: usize| Real(bytes as f64 / MEGABYTE);
+    let mean = |sum: usize, count: usize| {
+        Real(if count == 0 {
+            0.0
+        } else {
+            sum as f64 / count as f64
+        })
+    };
+    let inverted = memory.saturating_sub(vector_memory);
     let mut pairs = vec![
-        ("index_name", Word(definition.name())),
-        (
-            "index_options",
-            List(definition.hints.iter().map(|it| word(it)).collect()),
-        ),
-        ("index_definition", rule(definition)),
-        (
-            "attributes",
-            List(
-                definition
-                    .fields
-                    .iter()
-                    .map(|it| attribute(it, reply.version()))
-                    .collect(),
-            ),
-        ),
         ("num_docs", Count(documents)),
         ("max_doc_id", Count(end)),
         ("num_terms", Count(terms)),
         ("num_records", Count(records)),
-        (
-            "inverted_sz_mb",
-            megabytes(memory.saturating_sub(vector_memory)),
-        ),
+        ("inverted_sz_mb", megabytes(inverted)),
         ("vector_index_sz_mb", megabytes(vector_memory)),
-        ("total_index_memory_sz_mb", megabytes(memory)),
-        ("hash_indexing_failures", Count(failures)),
-        ("indexing", Count(unscanned.min(1))),
-        (
-            "percent_indexed",
-            Real(1.0 - unscanned as f64 / keys as f64),
-        ),
-        ("unlinked_vectors", Count(unlinked)),
+        ("total_inverted_index_blocks", Count(0)),
     ];
+    pairs.extend(zeros(
+        "offset_vectors_sz_mb doc_table_size_mb sortable_values_size_mb \
+         key_table_size_mb tag_overhead_sz_mb text_overhead_sz_mb",
+    ));
+    pairs.push(("total_index_memory_sz_mb", megabytes(memory)));
+    pairs.extend(zeros("geoshapes_sz_mb"));
+    pairs.push(("records_per_doc_avg", mean(records, documents)));
+    pairs.push(("bytes_per_record_avg", mean(inverted, records)));
+    pairs.extend(zeros("offsets_per_term_avg offset_bits_per_record_avg"));
+    pairs
+}
+
+pub(super) fn write(
+    definition: &Definition,
+    figures: &[Value],
+    usage: &Usage,
+    reply: &mut Reply<'_>,
+) {
+    let numbers: [usize; 10] =
+        std::array::from_fn(|at| figures.get(at).and_then(Value::number).unwrap_or(0.0) as usize);
+    let [size @ .., failures, keys, unscanned, unlinked] = numbers;
+    let last = |at: usize| match figures.get(numbers.len() + at) {
+        Some(Value::Text(text)) => &text[..],
+        _ => b"N/A",
+    };
+    let options = definition.hints.iter().map(|hint| word(hint));
+    let fields = definition.fields.iter();
+    let attributes = fields
+        .clone()
+        .map(|field| attribute(field, reply.version()));
+    let mut pairs = vec![
+        ("index_name", Word(definition.name())),
+        ("index_options", List(options.collect())),
+        ("index_definition", rule(definition)),
+        ("attributes", List(attributes.collect())),
+    ];
+    pairs.extend(sizes(size));
+    pairs.push(("hash_indexing_failures", Count(failures)));
+    pairs.extend(zeros("total_indexing_time"));
+    let progress = 1.0 - unscanned as f64 / keys as f64;
+    let collector = zeros(
+        "bytes_collected total_ms_run total_cycles average_cycle_time_ms last_run_time_ms \
+         gc_numeric_trees_missed gc_blocks_denied",
+    );
+    let cursors = vec![
+        ("global_idle", Count(usage.all_cursors)),
+        ("global_total", Count(usage.all_cursors)),
+        ("index_capacity", Count(CURSORS_MAX)),
+        ("index_total", Count(usage.cursors)),
+    ];
+    pairs.extend([
+        ("indexing", Count(unscanned.min(1))),
+        ("percent_indexed", Real(progress)),
+        ("number_of_uses", Count(usage.queries.iter().sum())),
+        ("cleaning", Count(0)),
+        ("gc_stats", Map(collector)),
+        ("cursor_stats", Map(cursors)),
+    ]);
     if let StopWords::Custom(words) = &definition.stop_words {
-        pairs.push((
-            "stopwords_list",
-            List(words.iter().map(|it| Bulk(it)).collect()),
-        ));
+        let words = words.iter().map(|word| Bulk(word));
+        pairs.push(("stopwords_list", List(words.collect())));
     }
+    let dialects = ["dialect_1", "dialect_2", "dialect_3", "dialect_4"]
+        .into_iter()
+        .zip(usage.queries.map(|count| Count(count.min(1))));
     let errors = vec![
         ("indexing failures", Count(failures)),
         ("last indexing error", Word(last(0))),
         ("last indexing error key", Bulk(last(1))),
     ];
-    pairs.push(("Index Errors", Map(errors)));
+    let names = fields.map(|field| Map(names(field)));
+    pairs.extend([
+        ("dialect_stats", Map(dialects.collect())),
+        ("Index Errors", Map(errors)),
+        ("field statistics", List(names.collect())),
+        ("unlinked_vectors", Count(unlinked)),
+    ]);
     Map(pairs).write(reply);
+}
+
+fn names(field: &Field) -> Vec<(&'static str, Item<'_>)> {
+    vec![
+        ("identifier", Word(&field.selector.text)),
+        ("attribute", Word(&field.name)),
+    ]
 }
 
 fn rule(definition: &Definition) -> Item<'_> {
@@ -177,26 +191,30 @@ fn rule(definition: &Definition) -> Item<'_> {
             .as_ref()
             .map(|it| ("filter", Word(&it.text))),
     );
-    if definition.language != Language::English {
+    if definition.language != Language::ENGLISH {
         pairs.push((
             "default_language",
             word(name_of(definition.language, &LANGUAGES)),
         ));
     }
+    if let Some(field) = &definition.language_field {
+        pairs.push(("language_field", Word(&field.text)));
+    }
     pairs.push(("default_score", Real(definition.score)));
+    if let Some(field) = &definition.score_field {
+        pairs.push(("score_field", Word(&field.text)));
+    }
     Map(pairs)
 }
 
 fn attribute(field: &Field, version: Version) -> Item<'_> {
-    let mut pairs = vec![
-        ("identifier", Word(&field.selector.text)),
-        ("attribute", Word(&field.name)),
-        ("type", word(field.kind.name())),
-    ];
+    let mut pairs = names(field);
+    pairs.push(("type", word(field.kind.name())));
     match &field.kind {
         Type::Text { weight } => pairs.push(("WEIGHT", Real(*weight))),
         Type::Tag { separator } => pairs.push(("SEPARATOR", Word(separator.as_slice()))),
         Type::Numeric | Type::Geo => {}
+        Type::Shape(system) => pairs.push(("coord_system", word(name_of(*system, &SYSTEMS)))),
         Type::Vector(it) => {
             pairs.extend([
                 ("algorithm", word(it.graph.map_or("FLAT", |_| "HNSW"))),

@@ -1,7 +1,6 @@
-//! Runs a command on the node that has received it: gathers a part from each shard, and merges the parts.
+//! Parses a command, and replies to it on the node that has received it.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -9,17 +8,16 @@ use almandine_protocol::{Reply, Version};
 use serde::{Deserialize, Serialize};
 
 use super::cursors::{Cursor, Cursors};
-use super::part::{Part, Question};
-use super::task::GRACE;
-use super::{Chunks, Indexes, Pending, Task, fusion, info, reply};
+use super::info::{self, Usage};
+use super::part::Part;
+use super::reply::Page;
+use super::spelling::Spelling;
+use super::{Chunks, Indexes, Pending, Task, profile};
 use crate::error::{Error, Result, ensure, error, shown};
 use crate::index::Index;
-use crate::matching::{Statistics, Workspace};
-use crate::memory::Held;
-use crate::pipeline::{Pipeline, Role, Rows};
+use crate::matching::Workspace;
 use crate::plan::Plan;
 use crate::schema::Definition;
-use crate::value::Value;
 use crate::words::Words;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,8 +29,13 @@ pub enum Operation {
     Info,
     TagValues,
     DeleteDocuments,
+    Profile,
+    SpellCheck,
+    /// FT.EXPLAINCLI.
+    ExplainLines,
 }
 
+#[derive(Clone)]
 pub struct Request {
     pub operation: Operation,
     /// The arguments, starting with the index.
@@ -47,6 +50,9 @@ pub struct Request {
 pub trait Shards {
     /// Returns the result of [`Indexes::answer`] on each shard. Together, they must cover every key exactly once.
     fn ask(&self, question: Vec<u8>, deadline: Option<Instant>) -> Pending<Vec<Chunks>>;
+
+    /// Whether a node runs a release that understands only the questions of cluster version 7.
+    fn has_older_node(&self) -> bool;
 }
 
 pub(super) struct Job {
@@ -54,6 +60,9 @@ pub(super) struct Job {
     pub(super) words: Vec<Vec<u8>>,
     pub(super) definition: Rc<Definition>,
     pub(super) plan: Option<Plan>,
+    pub(super) spelling: Option<Spelling>,
+    pub(super) timeout: Duration,
+    pub(super) parsing_time: Duration,
     pub(super) index: Rc<RefCell<Index>>,
     pub(super) space: Rc<Workspace>,
     pub(super) shards: Option<Rc<dyn Shards>>,
@@ -67,8 +76,37 @@ impl Operation {
     pub fn unknown_index(self, name: &[u8]) -> Error {
         match self {
             Operation::Info | Operation::TagValues => error!("Unknown index name"),
-            Operation::DeleteDocuments => error!("Unknown Index name"),
+            Operation::DeleteDocuments | Operation::SpellCheck => error!("Unknown Index name"),
             _ => error!("{}: no such index", shown(name)),
+        }
+    }
+}
+
+impl Request {
+    /// Names the dialect that applies without a DIALECT option, so that all shards use the same.
+    pub fn set_default_dialect(&mut self, dialect: u8) {
+        let mut rest = Words(self.words.get(1..).unwrap_or_default());
+        let operation = match self.operation {
+            Operation::Profile => profile::parse_subject(&mut rest).ok(),
+            other => Some(other),
+        };
+        let has_dialect = matches!(
+            operation,
+            Some(
+                Operation::Search
+                    | Operation::Aggregate
+                    | Operation::Explain
+                    | Operation::ExplainLines
+                    | Operation::SpellCheck
+            )
+        );
+        if has_dialect && dialect != 1 && !rest.is_empty() {
+            // A later option overrides this one.
+            let after_query = self.words.len() - rest.0.len() + 1;
+            self.words.splice(
+                after_query..after_query,
+                ["DIALECT".into(), dialect.to_string().into()],
+            );
         }
     }
 }
@@ -83,26 +121,37 @@ impl Indexes {
             shards,
         }: Request,
     ) -> Result<Job> {
+        let started = Instant::now();
         let mut rest = Words(&words);
         let name = rest.value("the index")?;
         let index = self
             .catalog
             .find(name)
-            .and_then(|it| self.index(it.name()))
+            .and_then(|it| self.roster.get(it.name()))
             .ok_or_else(|| operation.unknown_index(name))?
             .clone();
         let definition = index.borrow().definition.clone();
-        let plan = match operation {
-            Operation::Search | Operation::Explain => Some(Plan::search(rest, &definition)?),
-            Operation::Aggregate => Some(Plan::aggregate(rest, &definition)?),
-            Operation::Hybrid => Some(Plan::hybrid(rest, &definition)?),
-            Operation::Info | Operation::TagValues | Operation::DeleteDocuments => None,
+        let synonyms = self.catalog.synonyms(definition.name());
+        let subject = match operation {
+            Operation::Profile => profile::parse_subject(&mut rest)?,
+            other => other,
         };
+        let plan = match subject {
+            Operation::Search | Operation::Explain | Operation::ExplainLines => {
+                Some(Plan::search(rest, &definition, synonyms)?)
+            }
+            Operation::Aggregate => Some(Plan::aggregate(rest, &definition, synonyms)?),
+            Operation::Hybrid => Some(Plan::hybrid(rest, &definition, synonyms)?),
+            _ => None,
+        };
+        let spelling = (operation == Operation::SpellCheck)
+            .then(|| Spelling::parse(rest, &definition, &self.catalog))
+            .transpose()?;
         // An alias may change while the shards are asked.
         words[0] = definition.name().to_vec();
         let timeout = plan.as_ref().and_then(|it| it.timeout).unwrap_or(timeout);
         let deletes = operation == Operation::DeleteDocuments;
-        let deadline = Instant::now()
+        let deadline = started
             .checked_add(timeout)
             .filter(|_| !timeout.is_zero() && !deletes);
         let doomed = (deletes && shards.is_none()).then(RefCell::default);
@@ -111,6 +160,9 @@ impl Indexes {
             words,
             definition,
             plan,
+            spelling,
+            timeout,
+            parsing_time: started.elapsed(),
             index,
             space: self.space.clone(),
             shards,
@@ -121,7 +173,11 @@ impl Indexes {
 
     /// Starts a command. The task yields the reply as one chunk. A cursor gets the ID `cursor`, or the next free one.
     pub fn start(&self, request: Request, version: Version, cursor: u64) -> Result<Task> {
-        let (job, cursors) = (Rc::new(self.job(request)?), self.cursors.clone());
+        let job = Rc::new(self.job(request)?);
+        let cursors = self.cursors.clone();
+        if let Some(plan) = &job.plan {
+            job.index.borrow_mut().uses[plan.dialect as usize] += 1;
+        }
         Ok(Task::of(
             job.clone(),
             Box::pin(async move {
@@ -134,6 +190,21 @@ impl Indexes {
 }
 
 impl Job {
+    /// Returns how many fields of the schema must cover all keys before the job reads the index.
+    pub(super) fn needed_fields(&self) -> usize {
+        match (self.operation, &self.plan) {
+            // FT.INFO reports on a first build. During a rebuild, the number of documents would seem to have dropped.
+            (Operation::Info, _) => self.index.borrow().is_rebuilding().into(),
+            (Operation::TagValues, _) => self
+                .words
+                .get(1)
+                .and_then(|name| self.definition.field(name))
+                .map_or(1, |field| field + 1),
+            (_, Some(plan)) => plan.last_field().map_or(1, |field| field + 1),
+            (_, None) => self.definition.fields.len(),
+        }
+    }
+
     async fn reply(
         &self,
         out: &mut Vec<u8>,
@@ -141,134 +212,55 @@ impl Job {
         cursors: &Cursors,
         cursor: u64,
     ) -> Result<()> {
-        let (mut reply, started) = (Reply::new(out, version), Instant::now());
+        let mut reply = Reply::new(out, version);
+        let explain = |plan: &Plan| plan.branches[0].query.explain(&self.definition);
         match (self.operation, &self.plan) {
-            (Operation::Explain, Some(plan)) => {
-                reply.bulk(plan.branches[0].query.explain(&self.definition).as_bytes())
+            (Operation::Explain, Some(plan)) => reply.bulk(explain(plan).as_bytes()),
+            (Operation::ExplainLines, Some(plan)) => {
+                let text = explain(plan).replace('\r', " ");
+                reply.array(text.split('\n').count());
+                text.split('\n').for_each(|line| reply.simple(line));
             }
-            (_, Some(plan)) => {
-                let mut rows = self.branch(plan, 0).await?;
-                if let Some(fusion) = &plan.fusion {
-                    rows = fusion::fuse(fusion, [rows, self.branch(plan, 1).await?], &self.space)
-                        .await?;
-                }
-                let Some(paging) = plan.paging else {
-                    return reply::Page {
-                        layout: &plan.layout,
-                        version,
-                        started,
-                    }
-                    .write(&mut rows, usize::MAX, out, &self.space)
-                    .await;
-                };
-                let first = Cursor {
-                    index: self.definition.clone(),
-                    layout: plan.layout.clone(),
-                    rows,
-                    paging,
-                };
-                cursors
-                    .write_page(cursor, first, out, version, &self.space)
-                    .await?;
+            (Operation::Profile, Some(plan)) => {
+                ensure!(plan.paging.is_none(), "FT.PROFILE does not support cursor");
+                Box::pin(self.write_profile(plan, out, version)).await?;
             }
-            (Operation::Info, _) => info::write(
-                &self.definition,
-                &self.sum(Part::Figures).await?,
-                &mut reply,
-            ),
+            (_, Some(plan)) if let Some(paging) = plan.paging => {
+                let opened = Box::pin(Cursor::open(self, plan, paging)).await?;
+                Box::pin(cursors.write_page(cursor, opened, self, out, version)).await?;
+            }
+            (_, Some(plan)) => self.write_results(plan, out, version).await?,
+            (Operation::Info, _) => {
+                let figures = self.sum(Part::Figures).await?;
+                let usage = Usage {
+                    queries: self.index.borrow().uses,
+                    cursors: cursors.count_of(self.definition.name()),
+                    all_cursors: cursors.count(),
+                };
+                info::write(&self.definition, &figures, &usage, &mut reply);
+            }
             (Operation::TagValues, _) => self.tag_values(&mut reply).await?,
+            _ if let Some(spelling) = &self.spelling => {
+                let parts = self.gather(Part::Spelling).await?;
+                Box::pin(spelling.write(parts, &mut reply, &self.space)).await?;
+            }
             _ => self.gather(Part::Deletion).await.map(|_| reply.ok())?,
         }
         Ok(())
     }
 
-    async fn gather(&self, part: Part) -> Result<Vec<Rows>> {
-        let Some(shards) = &self.shards else {
-            return Ok(vec![Box::pin(self.compute(part, Role::Whole)).await?]);
+    pub(super) async fn write_results(
+        &self,
+        plan: &Plan,
+        out: &mut Vec<u8>,
+        version: Version,
+    ) -> Result<()> {
+        let page = Page {
+            layout: &plan.layout,
+            version,
+            started: Instant::now(),
         };
-        let answers = shards
-            .ask(
-                Question::encode(self, part),
-                self.deadline.map(|it| it + GRACE),
-            )
-            .await?;
-        answers
-            .into_iter()
-            .map(|it| Rows::from_chunks(it, &self.space.host.pool))
-            .collect()
-    }
-
-    /// Gathers one row from each shard, adds up the numbers, and keeps the first of other values.
-    async fn sum(&self, part: Part) -> Result<Vec<Value>> {
-        let mut sums = Vec::new();
-        for mut rows in self.gather(part).await? {
-            let row = rows.pop()?.unwrap_or_default();
-            sums.resize(row.len().max(sums.len()), Value::Missing);
-            for pair in sums.iter_mut().zip(row) {
-                match pair {
-                    (Value::Number(sum), Value::Number(number)) => *sum += number,
-                    (sum @ Value::Missing, value) => *sum = value,
-                    _ => {}
-                }
-            }
-        }
-        Ok(sums)
-    }
-
-    async fn branch(&self, plan: &Plan, branch: usize) -> Result<Rows> {
-        if self.shards.is_none() {
-            return Box::pin(self.compute(Part::Rows(branch, None), Role::Whole)).await;
-        }
-        let (wanted, mut statistics) = (&plan.branches[branch], None);
-        if wanted.scorer.is_some() && !wanted.query.leaves.is_empty() {
-            statistics = Some(Statistics(
-                self.sum(Part::Statistics(branch))
-                    .await?
-                    .iter()
-                    .filter_map(Value::number)
-                    .collect(),
-            ));
-        }
-        let (mut pipeline, mut total) = (
-            Pipeline::new(&wanted.steps, Role::Merge, &self.space.host.pool),
-            0,
-        );
-        for mut rows in self.gather(Part::Rows(branch, statistics)).await? {
-            total = rows.total.saturating_add(total);
-            while let Some(row) = rows.pop()? {
-                ensure!(
-                    row.len() == plan.origins.len(),
-                    "ERR invalid row from another node"
-                );
-                pipeline.push(row)?;
-                self.space.pace.pause().await;
-            }
-        }
-        pipeline
-            .finish(
-                wanted
-                    .query
-                    .nearest
-                    .map_or(total, |it| total.min(it.1 as u64)),
-                &self.space.pace,
-            )
+        page.write(&mut self.results(plan).await?, usize::MAX, out, &self.space)
             .await
-    }
-
-    async fn tag_values(&self, reply: &mut Reply<'_>) -> Result<()> {
-        let mut tags: Held<BTreeSet<Value>> = Held::new(&self.space.host.pool);
-        for mut rows in self.gather(Part::Tags).await? {
-            while let Some(tag) = rows.pop()?.and_then(|mut it| it.pop()) {
-                tags.charge(2 * tag.size())?;
-                tags.insert(tag);
-                self.space.pace.pause().await;
-            }
-        }
-        reply.set(tags.len());
-        for tag in tags.iter() {
-            reply::write_value(tag, reply);
-            self.space.pace.pause().await;
-        }
-        Ok(())
     }
 }

@@ -2,16 +2,20 @@
 
 mod cursors;
 mod fusion;
+mod gather;
 mod info;
+mod item;
 mod job;
 mod part;
+mod profile;
 mod reply;
+mod roster;
+mod spelling;
 mod task;
 #[cfg(test)]
 mod tests;
 
 use std::any::Any;
-use std::cell::RefCell;
 use std::rc::Rc;
 use std::task::Waker;
 use std::time::Instant;
@@ -21,28 +25,30 @@ use almandine_storage::{Db, Layout};
 
 use self::cursors::Cursors;
 pub use self::job::{Operation, Request, Shards};
+use self::roster::{OldKeys, Roster};
 pub use self::task::{Pending, Task, Turn};
-use crate::index::{Host, Index, MemoryUse, QueuedBytes, Scope, Verdict};
+use crate::error::Result;
+use crate::index::{Host, Index, MemoryUse, Prefixes, QueuedBytes, Scope};
 use crate::matching::Workspace;
 use crate::pace::Pace;
 pub use crate::pipeline::Chunks;
-use crate::schema::{Catalog, Definition};
+use crate::schema::{Catalog, Entry, Source};
 
 /// All indexes of a node. They cover database 0.
 pub struct Indexes {
     catalog: Catalog,
-    /// In the order of the catalog.
-    indexes: Vec<Rc<RefCell<Index>>>,
-    prefixes: Prefixes,
-    /// The index whose turn it is for background work.
-    next: usize,
+    roster: Roster,
     space: Rc<Workspace>,
     cursors: Rc<Cursors>,
 }
 
-/// The key prefixes of each index, for use on any thread.
-#[derive(Debug, Default)]
-pub struct Prefixes(Vec<Vec<Vec<u8>>>);
+/// The number of indexes, and of those that are not complete.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Builds {
+    pub indexes: u64,
+    pub building: u64,
+    pub failed: u64,
+}
 
 /// Figures for INFO.
 #[derive(Debug, Clone, Copy, Default)]
@@ -56,17 +62,6 @@ pub struct Summary {
     pub index_memory: u64,
     pub query_memory: u64,
     pub cursors: u64,
-}
-
-impl Prefixes {
-    /// Returns the positions of the indexes that cover a key.
-    pub fn matching(&self, key: &[u8]) -> impl Iterator<Item = usize> {
-        (0..self.0.len()).filter(move |at| {
-            self.0[*at]
-                .iter()
-                .any(|it| it.is_empty() || key.starts_with(it))
-        })
-    }
 }
 
 impl Indexes {
@@ -88,9 +83,7 @@ impl Indexes {
         };
         Indexes {
             catalog: Catalog::default(),
-            indexes: Vec::new(),
-            prefixes: Prefixes::default(),
-            next: 0,
+            roster: Roster::new(space.host.clone()),
             space: Rc::new(space),
             cursors: Rc::default(),
         }
@@ -98,7 +91,7 @@ impl Indexes {
 
     #[inline]
     pub fn is_empty(&self) -> bool {
-        self.indexes.is_empty()
+        self.roster.len() == 0
     }
 
     pub fn catalog(&self) -> &Catalog {
@@ -106,7 +99,7 @@ impl Indexes {
     }
 
     pub fn prefixes(&self) -> &Prefixes {
-        &self.prefixes
+        self.roster.prefixes()
     }
 
     /// Sets what is woken when tasks or [`Indexes::maintain`] can continue.
@@ -119,19 +112,8 @@ impl Indexes {
     }
 
     /// Suspends, fails or restarts builds. `memory` is `None` without a limit. Returns whether builds are suspended.
-    pub fn check_memory(&mut self, mut memory: Option<MemoryUse>, db: &Db) -> bool {
-        let mut is_suspended = false;
-        for index in &mut self.indexes {
-            let verdict = index.borrow_mut().check_memory(memory, db.len());
-            is_suspended |= verdict == Verdict::Pause;
-            if verdict == Verdict::Replace {
-                if let Some(memory) = &mut memory {
-                    memory.used = memory.used.saturating_sub(index.borrow().memory);
-                }
-                let replacement = index.borrow_mut().replace();
-                *index = Rc::new(replacement.into());
-            }
-        }
+    pub fn check_memory(&mut self, memory: Option<MemoryUse>, db: &Db) -> bool {
+        let is_suspended = self.roster.check_memory(memory, db.len());
         self.space.host.lacks_memory.set(is_suspended);
         is_suspended
     }
@@ -144,83 +126,69 @@ impl Indexes {
     /// Hides the keys outside a scope. Running tasks that have started to read must be dropped.
     pub fn set_scope(&self, scope: Scope) {
         self.space.host.scope.replace(Some(scope));
-        self.indexes
+        self.roster
             .iter()
-            .for_each(|it| it.borrow_mut().start_rescoping());
+            .for_each(|index| index.borrow_mut().start_rescoping());
+        self.roster.alert_all();
     }
 
-    /// Changes the catalog, and creates, extends and drops indexes to match it.
-    pub fn edit<T>(&mut self, change: impl FnOnce(&mut Catalog) -> T) -> T {
-        let result = change(&mut self.catalog);
-        let reused = |definition: &Rc<Definition>| {
-            let index = self.index(definition.name())?;
-            let known = index.borrow().definition.clone();
-            if !Rc::ptr_eq(&known, definition) && known.words != definition.words {
-                definition
-                    .extends(&known)
-                    .then(|| index.borrow_mut().extend(definition.clone()))?;
-            }
-            Some(index.clone())
-        };
-        let new = self.catalog.definitions().map(|it| {
-            reused(it)
-                .unwrap_or_else(|| Rc::new(Index::new(it.clone(), self.space.host.clone()).into()))
-        });
-        let new = new.collect();
-        for old in std::mem::replace(&mut self.indexes, new) {
-            if !self
-                .index(old.borrow().definition.name())
-                .is_some_and(|it| Rc::ptr_eq(it, &old))
-            {
-                old.borrow_mut().close();
+    /// Applies a command to the catalog, and to the index that it names.
+    pub fn apply(&mut self, command: &[Vec<u8>], source: Source) -> Result<()> {
+        let name = command.get(1).map_or(&[][..], Vec::as_slice);
+        let aliased = self.catalog.aliases().get(name).cloned();
+        self.catalog.apply(command, source)?;
+        for name in [name].into_iter().chain(aliased.as_deref()) {
+            let definition = self.catalog.definition(name);
+            let skips_scan = definition.is_some_and(|definition| definition.skips_scan);
+            self.roster.set(
+                name,
+                definition,
+                if skips_scan {
+                    OldKeys::Skip
+                } else {
+                    OldKeys::Read
+                },
+            );
+        }
+        self.wake();
+        Ok(())
+    }
+
+    /// Creates, extends and drops indexes to match another catalog.
+    pub fn replace_catalog(&mut self, catalog: Catalog) {
+        for entry in catalog.entries_changed_since(&self.catalog) {
+            if let Entry::Index(name) = entry {
+                self.roster
+                    .set(name, catalog.definition(name), OldKeys::Read);
             }
         }
-        self.prefixes = Prefixes(
-            self.catalog
-                .definitions()
-                .map(|it| it.prefixes().to_vec())
-                .collect(),
-        );
+        self.catalog = catalog;
         self.wake();
-        result
-    }
-
-    fn index(&self, name: &[u8]) -> Option<&Rc<RefCell<Index>>> {
-        let at = self
-            .indexes
-            .binary_search_by(|it| it.borrow().definition.name().cmp(name))
-            .ok()?;
-        Some(&self.indexes[at])
     }
 
     /// Starts all indexes afresh, after the database has been emptied or replaced.
     pub fn rebuild(&mut self) {
-        self.indexes
-            .drain(..)
-            .for_each(|it| it.borrow_mut().close());
-        self.edit(|_| ());
-        self.indexes
+        self.roster.clear();
+        for definition in self.catalog.definitions() {
+            self.roster
+                .set(definition.name(), Some(definition), OldKeys::Read);
+        }
+        self.roster
             .iter()
             .for_each(|index| index.borrow_mut().mark_as_rebuilt());
+        self.wake();
     }
 
     /// Must be called after every change to a key, its value or a TTL.
     pub fn key_changed(&self, key: &[u8], db: &Db) {
-        self.prefixes
-            .matching(key)
-            .for_each(|at| self.indexes[at].borrow_mut().key_changed(key, db));
+        self.roster.key_changed(key, db);
     }
 
     /// Does at least one step of background work, if there is any. Wakes the waker if more remains at `until`.
     pub fn maintain(&mut self, db: &Db, now_ms: i64, until: Instant) {
         self.space.host.now_ms.set(now_ms);
-        for _ in 0..self.indexes.len() {
-            self.next = (self.next + 1) % self.indexes.len();
-            while self.indexes[self.next].borrow_mut().maintain(db) {
-                if Instant::now() >= until {
-                    return self.wake();
-                }
-            }
+        if self.roster.maintain(db, until) {
+            self.wake();
         }
     }
 
@@ -238,12 +206,30 @@ impl Indexes {
         self.space.host.pool.garbage.take()
     }
 
+    /// Unlike [`Indexes::summary`], this does not visit all indexes.
+    pub fn builds(&self) -> Builds {
+        let mut builds = Builds {
+            indexes: self.roster.len() as u64,
+            ..Builds::default()
+        };
+        for index in self.roster.unbuilt().map(|index| index.borrow()) {
+            builds.building += u64::from(index.is_scanning());
+            builds.failed += u64::from(index.has_failed());
+        }
+        builds
+    }
+
     pub fn summary(&self) -> Summary {
-        let sum = |of: fn(&Index) -> u64| self.indexes.iter().map(|it| of(&it.borrow())).sum();
+        let sum = |of: fn(&Index) -> u64| self.roster.iter().map(|index| of(&index.borrow())).sum();
+        let Builds {
+            indexes,
+            building,
+            failed,
+        } = self.builds();
         Summary {
-            indexes: self.indexes.len() as u64,
-            building: sum(|it| it.backlog.is_scanning().into()),
-            failed: sum(|index| index.has_failed().into()),
+            indexes,
+            building,
+            failed,
             documents: sum(|it| it.contents.visible.len()),
             failures: sum(|it| it.failures.count),
             unlinked_vectors: sum(|it| it.contents.unlinked_vectors() as u64),
@@ -256,13 +242,15 @@ impl Indexes {
 
 impl CompactInSteps for Indexes {
     fn compact_step(&mut self, at: &mut Cursor, compactor: &mut Compactor) -> bool {
-        let Some(index) = self.indexes.get(at.stage) else {
+        let Some(slot) = self.roster.slots().get(at.stage) else {
             return true;
         };
-        let is_done = index
-            .borrow_mut()
-            .contents
-            .compact_step(at.inner(), compactor);
+        let is_done = slot.as_ref().is_none_or(|index| {
+            index
+                .borrow_mut()
+                .contents
+                .compact_step(at.inner(), compactor)
+        });
         at.advance_if(is_done)
     }
 }

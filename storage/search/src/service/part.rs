@@ -1,5 +1,6 @@
 //! One shard's part in a command.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -9,10 +10,12 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::job::Job;
 use super::{Indexes, Operation, Request, Task, info};
-use crate::error::{Result, ensure, error};
-use crate::matching::{Reader, Results, Selection, Statistics};
+use crate::error::{Error, Result, ensure, error};
+use crate::id::DocSet;
+use crate::matching::{Detail, Ranking, Reader, Results, Selection, Statistics};
 use crate::pace::yield_if;
 use crate::pipeline::{Role, Rows, decode, encode};
+use crate::plan::Plan;
 use crate::query::Pattern;
 use crate::schema::Type;
 use crate::value::Value;
@@ -28,6 +31,26 @@ pub(super) enum Part {
     Figures,
     Tags,
     Deletion,
+    /// The general form of `Rows`.
+    Matches(usize, Ranking, Detail),
+    BestScore(usize, Ranking),
+    /// The complete rows for these keys and scores.
+    Documents(Vec<(Value, Value)>),
+    Spelling,
+    /// The shard's section of FT.PROFILE's reply.
+    Profile {
+        is_resp3: bool,
+    },
+}
+
+impl Part {
+    /// Whether releases before cluster version 9 cannot answer.
+    pub(super) fn is_newer(&self) -> bool {
+        !matches!(
+            self,
+            Part::Statistics(_) | Part::Rows(..) | Part::Figures | Part::Tags | Part::Deletion
+        )
+    }
 }
 
 /// A shard parses the command again, so it must have the same definition.
@@ -39,6 +62,10 @@ pub(super) struct Question {
     definition: (usize, u64),
     timeout: Option<Duration>,
     part: Part,
+}
+
+fn invalid_question() -> Error {
+    Error::InvalidMessage("the command has no such part".into())
 }
 
 fn digest(words: &[Vec<u8>]) -> u64 {
@@ -81,10 +108,9 @@ impl Indexes {
             timeout: Duration::ZERO,
             shards: None,
         })?;
-        ensure!(
-            job.definition.words.get(..definition.0).map(digest) == Some(definition.1),
-            "TRYAGAIN the index was replaced"
-        );
+        if job.definition.words.get(..definition.0).map(digest) != Some(definition.1) {
+            return Err(Error::Replaced);
+        }
         let job = Rc::new(Job {
             deadline: timeout.and_then(|it| Instant::now().checked_add(it)),
             ..job
@@ -99,47 +125,110 @@ impl Indexes {
 impl Job {
     pub(super) async fn compute(&self, part: Part, role: Role) -> Result<Rows> {
         let mut rows = Rows::new(&self.space.host.pool);
-        // FT.INFO reports on a build instead of waiting for it.
+        // FT.INFO also works while a value is unreadable.
         if let Part::Figures = part {
-            Reader::catch_up_briefly(&self.space, &self.index);
-            return rows
-                .push(&info::figures(
-                    &self.index.borrow(),
-                    self.space.db.borrow().len(),
-                ))
-                .map(|()| rows);
+            Reader::catch_up(&self.space, &self.index, self.needed_fields()).await;
+            rows.push(&info::figures(
+                &self.index.borrow(),
+                self.space.db.borrow().len(),
+            ))?;
+            return Ok(rows);
         }
-        let reader = Reader::open(&self.space, &self.index).await?;
-        let select = |branch: usize| {
-            let plan = self
-                .plan
-                .as_ref()
-                .filter(|it| branch < it.branches.len())
-                .ok_or_else(|| error!("ERR invalid question"))?;
-            Result::<_>::Ok((
-                plan,
-                Selection::new(&reader, &plan.branches[branch].query, &self.definition),
-            ))
-        };
+        let reader = &Reader::open(&self.space, &self.index, self.needed_fields()).await?;
         match part {
             Part::Rows(branch, statistics) => {
-                let (plan, selection) = select(branch)?;
-                return Results::collect(selection, plan, branch, role, statistics).await;
+                let ranking = Ranking {
+                    statistics,
+                    best_score: None,
+                };
+                let (results, matches) = self.select(reader, branch, ranking).await?;
+                return results.collect(matches, role, Detail::Complete).await;
             }
-            Part::Statistics(branch) => rows.push(&Vec::from_iter(
-                select(branch)?
-                    .1
-                    .survey()
-                    .await?
-                    .0
-                    .into_iter()
-                    .map(Value::Number),
-            ))?,
-            Part::Tags => self.list_tags(&reader, &mut rows).await?,
-            Part::Deletion => self.delete_documents(&reader).await,
+            Part::Matches(branch, ranking, detail) => {
+                let (results, matches) = self.select(reader, branch, ranking).await?;
+                return results.collect(matches, role, detail).await;
+            }
+            Part::BestScore(branch, ranking) => {
+                let (results, matches) = self.select(reader, branch, ranking).await?;
+                rows.push(&[Value::Number(results.best_score(&matches).await?)])?;
+            }
+            Part::Documents(scores) => return Box::pin(self.load_documents(reader, scores)).await,
+            Part::Statistics(branch) => {
+                let numbers = Vec::from(self.selection(reader, branch)?.survey().await?);
+                rows.push(&Vec::from_iter(numbers.into_iter().map(Value::Number)))?;
+            }
+            Part::Profile { is_resp3 } => rows.push(&[Value::Text(
+                Box::pin(self.profile_shard(reader, role, is_resp3)).await?,
+            )])?,
+            Part::Spelling => {
+                let spelling = self.spelling.as_ref().ok_or_else(invalid_question)?;
+                spelling
+                    .look_up(reader, &self.definition, &mut rows)
+                    .await?;
+            }
+            Part::Tags => self.list_tags(reader, &mut rows).await?,
+            Part::Deletion => self.delete_documents(reader).await,
             Part::Figures => {}
         }
         Ok(rows)
+    }
+
+    /// Returns the plan, if it has this branch.
+    pub(super) fn plan_with(&self, branch: usize) -> Result<&Plan> {
+        self.plan
+            .as_ref()
+            .filter(|plan| branch < plan.branches.len())
+            .ok_or_else(invalid_question)
+    }
+
+    pub(super) fn selection<'a>(
+        &'a self,
+        reader: &'a Reader<'a>,
+        branch: usize,
+    ) -> Result<Selection<'a>> {
+        Ok(Selection::new(
+            reader,
+            &self.plan_with(branch)?.branches[branch].query,
+            &self.definition,
+        ))
+    }
+
+    pub(super) async fn select<'a>(
+        &'a self,
+        reader: &'a Reader<'a>,
+        branch: usize,
+        ranking: Ranking,
+    ) -> Result<(Results<'a>, DocSet)> {
+        let plan = self.plan_with(branch)?;
+        let keys = plan.branches[branch].keys.as_deref();
+        Results::select(self.selection(reader, branch)?, plan, branch, keys, ranking).await
+    }
+
+    async fn load_documents(
+        &self,
+        reader: &Reader<'_>,
+        scores: Vec<(Value, Value)>,
+    ) -> Result<Rows> {
+        let scores = BTreeMap::from_iter(
+            scores
+                .into_iter()
+                .filter_map(|(key, score)| Some((key.text()?.into_owned(), score))),
+        );
+        let keys = Vec::from_iter(scores.keys().cloned());
+        let selection = self.selection(reader, 0)?;
+        let (results, matches) = Results::select(
+            selection,
+            self.plan_with(0)?,
+            0,
+            Some(&keys),
+            Ranking::default(),
+        )
+        .await?;
+        results
+            .complete(&matches, &|key| {
+                scores.get(key).cloned().unwrap_or_default()
+            })
+            .await
     }
 
     async fn list_tags(&self, reader: &Reader<'_>, rows: &mut Rows) -> Result<()> {

@@ -166,6 +166,13 @@ impl Page<'_> {
         }
     }
 
+    fn is_stand_in(&self, name: &[u8]) -> bool {
+        self.layout
+            .properties
+            .iter()
+            .any(|(other, column)| other == name && self.layout.stand_ins.contains(column))
+    }
+
     fn properties(&self, row: &[Value], reply: &mut Reply<'_>) {
         let named = self
             .layout
@@ -189,6 +196,7 @@ impl Page<'_> {
             ) {
                 // The field of SORTBY comes first, but as the key has it.
                 (Some(known), Format::Search { .. }) => known.1 = value,
+                (Some(known), _) if self.is_stand_in(name) => known.1 = value,
                 (Some(_), _) => {}
                 (None, _) => pairs.push((name, value)),
             }

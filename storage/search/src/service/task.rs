@@ -10,7 +10,7 @@ use almandine_storage::Db;
 
 use super::job::Job;
 use super::{Chunks, Indexes, Operation};
-use crate::error::{Result, error};
+use crate::error::{Error, Result};
 
 /// A node that waits for shards times out later than they do, because their errors say more.
 pub(super) const GRACE: Duration = Duration::from_millis(50);
@@ -71,22 +71,22 @@ impl Job {
                 Duration::ZERO
             },
         );
-        let lacks_memory = index.has_failed()
-            || (index.backlog.is_scanning() && self.space.host.lacks_memory.get());
-        if lacks_memory && self.operation != Operation::Info {
-            Err(error!(
-                "OOM the index cannot be built within 'maxmemory'; raise that, or drop the index without DD"
-            ))
+        let is_building = index.is_scanning() && index.ready_fields() < self.needed_fields();
+        if (index.has_failed() && self.operation != Operation::Info)
+            || (is_building && self.space.host.lacks_memory.get())
+        {
+            Err(Error::IndexMemory)
         } else if index.is_closed && self.shards.is_none() {
-            Err(error!(
-                "TRYAGAIN the index was dropped or its keys were replaced"
-            ))
-        } else if self.deadline.is_none_or(|it| Instant::now() < it + grace) {
+            Err(Error::Closed)
+        } else if self
+            .deadline
+            .is_none_or(|deadline| Instant::now() < deadline + grace)
+        {
             Ok(())
-        } else if !index.backlog.is_scanning() {
-            Err(error!("Timeout limit was reached"))
+        } else if is_building {
+            Err(Error::Building)
         } else {
-            Err(error!("TRYAGAIN the index is still being built"))
+            Err(Error::Timeout)
         }
     }
 }

@@ -26,12 +26,10 @@ impl Node {
     fn new(schema: &str) -> Node {
         let (mut indexes, line) = (Indexes::new(|| 0), format!("FT.CREATE i SCHEMA {schema}"));
         indexes
-            .edit(|it| {
-                it.apply(
-                    &Vec::from_iter(line.split(' ').map(Vec::from)),
-                    Source::Client,
-                )
-            })
+            .apply(
+                &Vec::from_iter(line.split(' ').map(Vec::from)),
+                Source::Client,
+            )
             .expect("a valid schema");
         Node {
             indexes,
@@ -241,7 +239,7 @@ impl Node {
     }
 
     fn terms(&self) -> usize {
-        let index = self.indexes.indexes[0].borrow();
+        let index = self.indexes.roster.get(b"i").expect("the index").borrow();
         index
             .contents
             .fields
@@ -305,4 +303,34 @@ fn a_row_matches_although_its_long_text_changes_at_every_pause_of_the_query() {
             assert!(row[1].clone().elements().unwrap()[1] == Value::bulk(&*texts[0]));
         }
     }
+}
+
+#[test]
+fn the_questions_of_cluster_version_9_are_stable() {
+    use super::part::Part;
+    use crate::matching::{Detail, Ranking};
+    use crate::value::Value;
+
+    let ranking = Ranking {
+        statistics: Some(vec![1.0, 2.0, 3.0].into()),
+        best_score: Some(4.0),
+    };
+    let parts = [
+        Part::Rows(0, ranking.statistics.clone()),
+        Part::Matches(0, ranking.clone(), Detail::Brief),
+        Part::Matches(0, Ranking::default(), Detail::Complete),
+        Part::BestScore(1, ranking),
+        Part::Documents(vec![(b"k"[..].into(), Value::Number(1.0))]),
+        Part::Spelling,
+        Part::Profile { is_resp3: true },
+    ];
+    let mut bytes = Vec::new();
+    crate::pipeline::encode(
+        &(parts, Operation::Profile, Operation::SpellCheck),
+        &mut bytes,
+    );
+    assert_eq!(
+        bytes.escape_ascii().to_string(),
+        include_str!("../../../../tests/data/golden/search-9/parts.txt").trim_end()
+    );
 }

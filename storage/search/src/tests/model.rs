@@ -1,31 +1,33 @@
-//! Random writes, and random queries that are compared with a scan of the keys.
+//! Random queries that are compared with a scan of the documents. The process tests include this file too.
 
-use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::collections::{BTreeMap, BTreeSet};
 
 use almandine_storage::Rng;
-use almandine_tests::process::wait_until;
-use almandine_tests::resp::{Client, Value};
-
-use super::{flat, quoted};
-use crate::operator::fixture::TIMEOUT;
 
 pub(super) const CREATE: &str = "FT.CREATE i PREFIX 1 d: SCHEMA t TEXT g TAG INDEXMISSING n NUMERIC v VECTOR HNSW 6 TYPE UINT8 DIM 3 DISTANCE_METRIC L2";
 /// Words that start alike have the same stem.
 const WORDS: [&str; 7] = ["walk", "walking", "walked", "jump", "jumps", "red", "green"];
-const TAGS: usize = 40;
 
-type Document = BTreeMap<String, String>;
+const REDUCERS: [(&str, Reducer); 2] = [
+    ("SUM", |numbers| match numbers {
+        [] => "nan".to_owned(),
+        _ => numbers.iter().sum::<usize>().to_string(),
+    }),
+    ("COUNT_DISTINCT", |numbers| {
+        BTreeSet::from_iter(numbers).len().to_string()
+    }),
+];
+
+type Reducer = fn(&[usize]) -> String;
+pub(super) type Document = BTreeMap<String, String>;
 type Test = Box<dyn Fn(&Document) -> bool>;
-/// Sends requests, each to the owner of its first key.
-pub(super) type Send<'a> = &'a mut dyn FnMut(&[Vec<String>]) -> Vec<Value>;
 
 pub(super) struct Model {
     pub(super) rng: Rng,
-    documents: BTreeMap<String, Document>,
+    pub(super) documents: BTreeMap<String, Document>,
 }
 
-fn split(line: &str) -> Vec<String> {
+pub(super) fn split(line: &str) -> Vec<String> {
     line.split(' ').map(str::to_owned).collect()
 }
 
@@ -37,7 +39,7 @@ fn parts<'a>(document: &'a Document, field: &str) -> Vec<&'a str> {
         .collect()
 }
 
-fn number(document: &Document) -> Option<usize> {
+pub(super) fn number(document: &Document) -> Option<usize> {
     document.get("n")?.parse().ok()
 }
 
@@ -53,77 +55,15 @@ fn counted(total: usize, rows: Vec<String>) -> String {
 }
 
 impl Model {
-    pub(super) fn new() -> Model {
+    pub(super) fn with_rng(rng: Rng) -> Model {
         Model {
-            rng: Rng::new(almandine_tests::seed()),
+            rng,
             documents: BTreeMap::new(),
         }
     }
 
-    fn word(&mut self) -> &'static str {
+    pub(super) fn word(&mut self) -> &'static str {
         WORDS[self.rng.below(WORDS.len())]
-    }
-
-    fn random_write(&mut self) -> Vec<String> {
-        let text = Vec::from_iter((0..=self.rng.below(5)).map(|_| self.word())).join(",");
-        let (tag, field) = (
-            self.rng.below(TAGS),
-            ["t", "g", "n", "v"][self.rng.below(4)],
-        );
-        let [key, other] = [(); 2].map(|()| {
-            format!(
-                "{}:{{{tag}}}{}",
-                ["d", "d", "d", "x"][self.rng.below(4)],
-                self.rng.below(4)
-            )
-        });
-        let (n, v) = (self.rng.below(50), 100 + self.rng.below(900));
-        split(&match self.rng.below(20) {
-            0 => format!("DEL {key}"),
-            1 => format!("HDEL {key} {field}"),
-            2 => format!("RENAME {key} {other}"),
-            3 => format!("COPY {key} {other} REPLACE"),
-            4 => format!("SET {key} text PX 1"),
-            5 => format!("PEXPIRE {key} 1"),
-            6 => format!("HPEXPIRE {key} 1 FIELDS 1 {field}"),
-            7 => format!("EXPIRE {key} 9999"),
-            8 => format!("HINCRBY {key} n 7"),
-            9 => format!("HSET {key} n invalid"),
-            10 | 11 => format!("HSET {key} t {text}"),
-            _ => format!("HSET {key} t {text} g {},{} n {n} v {v}", n % 3, v % 5),
-        })
-    }
-
-    /// Returns once the short TTLs have passed.
-    pub(super) fn write(&mut self, send: Send<'_>) {
-        send(&Vec::from_iter((0..300).map(|_| self.random_write())));
-        let written = Instant::now();
-        assert!(wait_until(TIMEOUT, || written.elapsed() > Duration::from_millis(5)));
-    }
-
-    pub(super) fn scan(&mut self, send: Send<'_>) {
-        let requests = Vec::from_iter(
-            (0..4 * TAGS).map(|it| split(&format!("HGETALL d:{{{}}}{}", it / 4, it % 4))),
-        );
-        let documents = requests
-            .iter()
-            .zip(send(&requests))
-            .filter(|(_, reply)| !reply.text().is_some_and(|it| it.starts_with("WRONGTYPE")))
-            .map(|(request, reply)| {
-                assert!(!reply.is_error(), "{}", flat(reply));
-                (
-                    request[1].clone(),
-                    Document::from_iter(
-                        split(&flat(reply))
-                            .chunks_exact(2)
-                            .map(|it| (it[0].clone(), it[1].clone())),
-                    ),
-                )
-            });
-        self.documents = documents
-            .filter(|(_, it)| !it.is_empty() && it.contains_key("n") == number(it).is_some())
-            .collect();
-        assert!(self.documents.len() > 20);
     }
 
     fn query(&mut self, depth: usize) -> (String, Test) {
@@ -183,9 +123,8 @@ impl Model {
     }
 
     /// Checks a page, groups and the nearest vectors for each of several queries.
-    pub(super) fn check(&mut self, client: &mut Client) {
-        client.timeout(TIMEOUT);
-        let mut ask = |line: String| quoted(client, &format!("{line} DIALECT 2 TIMEOUT 50000"));
+    pub(super) fn compare(&mut self, run: &mut dyn FnMut(&str) -> String) {
+        let mut ask = |line: String| run(&format!("{line} DIALECT 2 TIMEOUT 50000"));
         for _ in 0..10 {
             let ((query, test), offset, count) =
                 (self.query(3), self.rng.below(8), self.rng.below(30));
@@ -209,13 +148,7 @@ impl Model {
             for (tag, it) in matches.iter().filter_map(|it| Some((it.1.get("g")?, it.1))) {
                 groups.entry(tag).or_default().extend(number(it));
             }
-            let sum: fn(&[usize]) -> usize = |it| it.iter().sum();
-            for (reducer, reduce) in [
-                ("SUM", sum),
-                ("COUNT_DISTINCT", |it| {
-                    std::collections::BTreeSet::from_iter(it).len()
-                }),
-            ] {
+            for (reducer, reduce) in REDUCERS {
                 let rows = groups
                     .iter()
                     .take(10)

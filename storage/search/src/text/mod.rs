@@ -1,29 +1,54 @@
-//! Splits text into words, and reduces words to their stems.
+//! Splits text into words, and reduces words to their stems and sounds.
+
+pub(crate) mod chinese;
+#[cfg(test)]
+mod tests;
 
 use std::borrow::Cow;
+use std::ops::Range;
 
-pub(crate) use rust_stemmers::Algorithm as Language;
-use rust_stemmers::Stemmer;
+use rphonetic::{DoubleMetaphone, Encoder};
+use rust_stemmers::{Algorithm, Stemmer};
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum Language {
+    Snowball(Algorithm),
+    /// Split with a dictionary, and not stemmed.
+    Chinese,
+}
+
+impl Language {
+    pub(crate) const ENGLISH: Language = Language::Snowball(Algorithm::English);
+
+    /// Returns the position in [`LANGUAGES`].
+    pub(crate) fn number(self) -> u8 {
+        LANGUAGES
+            .iter()
+            .take_while(|(_, other)| *other != self)
+            .count() as u8
+    }
+}
 
 /// Greek is left out, because the crate's stemmer for it panics on some words.
-pub(crate) const LANGUAGES: [(&str, Language); 17] = [
-    ("arabic", Language::Arabic),
-    ("danish", Language::Danish),
-    ("dutch", Language::Dutch),
-    ("english", Language::English),
-    ("finnish", Language::Finnish),
-    ("french", Language::French),
-    ("german", Language::German),
-    ("hungarian", Language::Hungarian),
-    ("italian", Language::Italian),
-    ("norwegian", Language::Norwegian),
-    ("portuguese", Language::Portuguese),
-    ("romanian", Language::Romanian),
-    ("russian", Language::Russian),
-    ("spanish", Language::Spanish),
-    ("swedish", Language::Swedish),
-    ("tamil", Language::Tamil),
-    ("turkish", Language::Turkish),
+pub(crate) const LANGUAGES: [(&str, Language); 18] = [
+    ("arabic", Language::Snowball(Algorithm::Arabic)),
+    ("chinese", Language::Chinese),
+    ("danish", Language::Snowball(Algorithm::Danish)),
+    ("dutch", Language::Snowball(Algorithm::Dutch)),
+    ("english", Language::Snowball(Algorithm::English)),
+    ("finnish", Language::Snowball(Algorithm::Finnish)),
+    ("french", Language::Snowball(Algorithm::French)),
+    ("german", Language::Snowball(Algorithm::German)),
+    ("hungarian", Language::Snowball(Algorithm::Hungarian)),
+    ("italian", Language::Snowball(Algorithm::Italian)),
+    ("norwegian", Language::Snowball(Algorithm::Norwegian)),
+    ("portuguese", Language::Snowball(Algorithm::Portuguese)),
+    ("romanian", Language::Snowball(Algorithm::Romanian)),
+    ("russian", Language::Snowball(Algorithm::Russian)),
+    ("spanish", Language::Snowball(Algorithm::Spanish)),
+    ("swedish", Language::Snowball(Algorithm::Swedish)),
+    ("tamil", Language::Snowball(Algorithm::Tamil)),
+    ("turkish", Language::Snowball(Algorithm::Turkish)),
 ];
 
 /// Sorted.
@@ -33,8 +58,12 @@ const STOP_WORDS: [&str; 33] = [
     "they", "this", "to", "was", "will", "with",
 ];
 
-/// The lengths of the words that are stemmed, in bytes.
-const STEMMED: std::ops::RangeInclusive<usize> = 4..=64;
+/// Shorter words of a document are not stemmed, in bytes.
+const STEMMED_MIN: usize = 4;
+/// Shorter words of a document are not found by their sound.
+const SOUNDED_MIN: usize = 3;
+/// Longer words have neither a stem nor a sound.
+const REDUCED_MAX: usize = 64;
 
 /// The words that are neither indexed nor searched.
 #[derive(Debug)]
@@ -104,23 +133,76 @@ pub(crate) fn unescape(text: &[u8]) -> Cow<'_, [u8]> {
     .collect()
 }
 
-/// Visits the words of a text in lower case.
-pub(crate) fn for_each_word(mut text: &[u8], mut visit: impl FnMut(&[u8])) {
-    while !text.is_empty() {
-        let length = span(text, is_letter);
-        if length > 0 {
-            visit(&lowercase(&unescape(&text[..length])));
+/// Removes only the backslashes before punctuation and spaces.
+pub(crate) fn unescape_punctuation(text: &[u8]) -> Vec<u8> {
+    let is_special = |byte: &u8| byte.is_ascii_punctuation() || byte.is_ascii_whitespace();
+    let mut bytes = text.iter().copied().peekable();
+    std::iter::from_fn(|| match bytes.next()? {
+        b'\\' => bytes.next_if(is_special).or(Some(b'\\')),
+        byte => Some(byte),
+    })
+    .collect()
+}
+
+/// Visits the words of a text in lower case, with their places in it.
+pub(crate) fn for_each_word(
+    text: &[u8],
+    language: Language,
+    mut visit: impl FnMut(&[u8], Range<usize>),
+) {
+    let mut emit = |place: Range<usize>| visit(&lowercase(&unescape(&text[place.clone()])), place);
+    let mut start = 0;
+    while start < text.len() {
+        let end = start + span(&text[start..], is_letter);
+        if language == Language::Chinese
+            && let Ok(run) = str::from_utf8(&text[start..end])
+        {
+            chinese::split(run, &mut |word| emit(start + word.start..start + word.end));
+        } else if end > start {
+            emit(start..end);
         }
-        text = text.get(length + 1..).unwrap_or_default();
+        start = end + 1;
     }
 }
 
+/// Returns the stem of a word in a query.
 pub(crate) fn stem(word: &[u8], language: Language) -> Vec<u8> {
-    match str::from_utf8(word) {
-        Ok(text) if STEMMED.contains(&word.len()) => Stemmer::create(language)
-            .stem(text)
-            .into_owned()
-            .into_bytes(),
+    match (str::from_utf8(word), language) {
+        (Ok(text), Language::Snowball(algorithm)) if word.len() <= REDUCED_MAX => {
+            Stemmer::create(algorithm)
+                .stem(text)
+                .into_owned()
+                .into_bytes()
+        }
         _ => word.to_vec(),
     }
+}
+
+/// Returns the stem of a word in a document, if that differs from the word.
+pub(crate) fn indexed_stem(word: &[u8], language: Language) -> Option<Vec<u8>> {
+    (word.len() >= STEMMED_MIN)
+        .then(|| stem(word, language))
+        .filter(|stem| stem != word)
+}
+
+/// Returns the primary Double Metaphone code of a word in a query.
+pub(crate) fn sound(word: &[u8]) -> Option<Vec<u8>> {
+    if word.len() > REDUCED_MAX {
+        return None;
+    }
+    // The rules are for ASCII letters, and skip digits.
+    let letters = word.iter().map(|byte| {
+        if byte.is_ascii_alphabetic() {
+            char::from(*byte)
+        } else {
+            '0'
+        }
+    });
+    let code = DoubleMetaphone::default().encode(&String::from_iter(letters));
+    (!code.is_empty()).then(|| code.into_bytes())
+}
+
+/// Like [`sound`], for a word in a document.
+pub(crate) fn indexed_sound(word: &[u8]) -> Option<Vec<u8>> {
+    (word.len() >= SOUNDED_MIN).then(|| sound(word))?
 }

@@ -1,6 +1,9 @@
 //! Search indexes where they meet persistence, replication, the cluster, memory limits and the tools.
 
+mod features;
+#[path = "../../../../storage/search/src/tests/model.rs"]
 mod model;
+mod writes;
 
 use std::fs;
 
@@ -373,7 +376,7 @@ fn cursors_evict_no_keys_and_close_with_their_index() {
     (0..8).for_each(|_| {
         drop(ask(
             &node,
-            "FT.AGGREGATE i * LOAD * WITHCURSOR COUNT 1; SET k v",
+            "FT.AGGREGATE i * GROUPBY 1 @t WITHCURSOR COUNT 1; SET k v",
         ))
     });
     assert!(gauge(&node, "query_bytes") > 6_000_000);

@@ -3,12 +3,11 @@
 use almandine_catalog::CommandError;
 use almandine_cluster::topology::Change;
 use almandine_cluster::version::ClusterVersion;
-use almandine_search::{Catalog, Source};
+use almandine_search::{Catalog, Command, Source};
 
-use super::{authorize, failure, queries, require_top_level, words};
+use super::{authorize, failure, queries, require_top_level, require_version, words};
 use crate::acl::Permissions;
 use crate::cluster::errors::refusal_error;
-use crate::cluster::search::update_for;
 use crate::commands::settings::rights;
 use crate::commands::{CommandResult, NodeCall};
 
@@ -45,33 +44,11 @@ pub(super) fn list_aliases(call: &mut NodeCall<'_>) -> CommandResult {
 }
 
 pub(super) fn create(call: &mut NodeCall<'_>) -> CommandResult {
-    match older_member(call) {
-        _ if call.origin.is_replay() => change(call),
-        _ if call.db != 0 => Err(CommandError::new("Cannot create index on db != 0")),
-        Some(member) => Err(CommandError::text(format!(
-            "ERR Node {member} runs a release without search; upgrade it first"
-        ))),
-        None => change(call),
+    if call.db != 0 && !call.origin.is_replay() {
+        return Err(CommandError::new("Cannot create index on db != 0"));
     }
-}
-
-/// Libraries create indexes on their own, which would stop an older replica during a rolling upgrade.
-fn older_member(call: &NodeCall<'_>) -> Option<String> {
-    let (topology, observations) = (
-        call.cluster.topology()?,
-        call.services.cluster()?.observations(),
-    );
-    let is_older = |node: &&_| {
-        observations
-            .peer_versions
-            .get(*node)
-            .is_some_and(|it| *it < ClusterVersion::SEARCH)
-    };
-    Some(
-        topology
-            .label(*topology.members().keys().find(is_older)?)
-            .to_string(),
-    )
+    require_version(call, ClusterVersion::SEARCH)?;
+    change(call)
 }
 
 pub(super) fn drop_index(call: &mut NodeCall<'_>) -> CommandResult {
@@ -83,53 +60,79 @@ pub(super) fn drop_index(call: &mut NodeCall<'_>) -> CommandResult {
     change(call)
 }
 
+/// Runs a command whose first argument is an index or an alias.
 pub(super) fn change(call: &mut NodeCall<'_>) -> CommandResult {
-    let command = [
-        vec![call.command.name.to_ascii_uppercase().into_bytes()],
-        words(call.args)?,
-    ]
-    .concat();
+    if !call.origin.is_replay() {
+        admit(call)?;
+    }
+    commit(call, |_| ())?;
+    call.reply.ok();
+    Ok(())
+}
+
+pub(super) fn set_alias(call: &mut NodeCall<'_>) -> CommandResult {
+    let catalog = call.registries.search.indexes.catalog();
+    authorize(call, catalog.find(call.args.at(2)), Permissions::READ)?;
+    change(call)
+}
+
+fn command(call: &NodeCall<'_>) -> Result<Command, CommandError> {
+    let name = call.command.name.to_ascii_uppercase().into_bytes();
+    Ok([vec![name], words(call.args)?].concat())
+}
+
+/// Checks the client's access to the indexes before and after its command, and that all members can apply it.
+fn admit(call: &NodeCall<'_>) -> CommandResult {
+    let catalog = call.registries.search.indexes.catalog();
+    let name = call.args.at(1);
+    authorize(call, catalog.find(name), Permissions::READ)?;
+    authorize(
+        call,
+        catalog
+            .aliases()
+            .get(name)
+            .and_then(|index| catalog.find(index)),
+        Permissions::READ,
+    )?;
+    if let Some(definition) = catalog.preview(&command(call)?).map_err(failure)? {
+        rights::require_prefixes(call, definition.prefixes(), Permissions::READ)?;
+        if definition.has_newer_options() {
+            require_version(call, ClusterVersion::SEARCH_OPTIONS)?;
+        }
+    }
+    Ok(())
+}
+
+/// Applies the command to the catalog, or in a cluster proposes that. `inspect` sees the resulting catalog.
+pub(super) fn commit<T>(
+    call: &mut NodeCall<'_>,
+    inspect: impl FnOnce(&Catalog) -> T,
+) -> Result<T, CommandError> {
+    let command = command(call)?;
+    // With SKIPINITIALSCAN, the earlier writes of a transaction are older than the index.
+    call.signal_touched_keys();
     if call.origin.is_replay() {
         call.registries.search.replay(&command).map_err(failure)?;
+    } else if let Some(view) = call.cluster.cluster_mode_view() {
+        require_top_level(call)?;
+        let search = &call.registries.search;
+        let mut draft = search.indexes.catalog().clone();
+        draft.apply(&command, Source::Client).map_err(failure)?;
+        let update = search.update_for(&draft, view.topology.settings());
+        call.cluster
+            .propose(Change::Settings(update))
+            .map_err(refusal_error)?;
+        return Ok(inspect(&draft));
     } else {
-        let changed = draft(call, &command)?;
-        if let Some(view) = call.cluster.cluster_mode_view() {
-            let update = update_for(&changed, view.topology.settings());
-            call.cluster
-                .propose(Change::Settings(update))
-                .map_err(refusal_error)?;
-            call.reply.ok();
-            return Ok(());
-        }
         call.registries
             .search
             .indexes
-            .edit(|catalog| *catalog = changed);
+            .apply(&command, Source::Client)
+            .map_err(failure)?;
     }
     call.changes.watched = true;
     call.changes.dirty += 1;
     call.changes
         .journal(&Vec::from_iter(command.iter().map(Vec::as_slice)));
-    call.reply.ok();
-    Ok(())
-}
-
-/// Returns the catalog after a client's command.
-fn draft(call: &NodeCall<'_>, command: &[Vec<u8>]) -> Result<Catalog, CommandError> {
-    require_top_level(call)?;
-    let (mut catalog, name) = (
-        call.registries.search.indexes.catalog().clone(),
-        call.args.at(1),
-    );
-    let check = |catalog: &Catalog| {
-        authorize(call, catalog.find(name), Permissions::READ)?;
-        authorize(
-            call,
-            catalog.aliases().get(name).and_then(|it| catalog.find(it)),
-            Permissions::READ,
-        )
-    };
-    check(&catalog)?;
-    catalog.apply(command, Source::Client).map_err(failure)?;
-    check(&catalog).map(|()| catalog)
+    Ok(inspect(call.registries.search.indexes.catalog()))
 }

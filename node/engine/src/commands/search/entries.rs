@@ -3,7 +3,7 @@
 use almandine_catalog::{Acl, Flags, Group, Traits};
 use almandine_search::Operation;
 
-use super::{definitions, queries};
+use super::{config, definitions, queries, vocabulary};
 use crate::commands::{Command, Run};
 
 const READ: Command = Command {
@@ -38,7 +38,7 @@ const ALTER: Command = Command {
     arity: -6,
     flags: CREATE.flags,
     summary: "Adds fields to a search index.",
-    args: "index SCHEMA ADD field...",
+    args: "index [SKIPINITIALSCAN] SCHEMA ADD field...",
     ..CHANGE
 };
 
@@ -58,6 +58,7 @@ const ALIASADD: Command = Command {
     arity: 3,
     summary: "Adds an alias for a search index.",
     args: "alias index",
+    run: Run::Node(definitions::set_alias),
     ..CHANGE
 };
 const ALIASUPDATE: Command = Command {
@@ -71,6 +72,31 @@ const ALIASDEL: Command = Command {
     summary: "Removes an alias of a search index.",
     args: "alias",
     ..CHANGE
+};
+
+const SYNUPDATE: Command = Command {
+    name: "ft.synupdate",
+    arity: -4,
+    flags: CREATE.flags,
+    summary: "Adds words to a synonym group of a search index.",
+    complexity: "O(N) with N words",
+    args: "index group [SKIPINITIALSCAN] word...",
+    run: Run::Node(vocabulary::update_synonyms),
+    ..CHANGE
+};
+const DICTADD: Command = Command {
+    name: "ft.dictadd",
+    arity: -3,
+    summary: "Adds words to a spelling dictionary.",
+    args: "dictionary word...",
+    run: Run::Node(vocabulary::change_dictionary),
+    ..SYNUPDATE
+};
+const DICTDEL: Command = Command {
+    name: "ft.dictdel",
+    flags: CHANGE.flags,
+    summary: "Removes words from a spelling dictionary.",
+    ..DICTADD
 };
 
 /// A name under which Redis Stack or Redis 8 replicates a command.
@@ -169,6 +195,64 @@ pub static COMMANDS: &[Command] = &[
         run: Run::Node(queries::cursor),
         ..READ
     },
+    Command {
+        name: "ft.explaincli",
+        arity: -3,
+        summary: "Shows how a query is parsed, as a list of lines.",
+        complexity: "O(N) with N clauses",
+        run: Run::Node(|call| queries::read(call, Operation::ExplainLines)),
+        ..READ
+    },
+    Command {
+        name: "ft.profile",
+        arity: -5,
+        summary: "Runs a query, and reports the time that its parts take.",
+        args: "index subject=<SEARCH|AGGREGATE|HYBRID> [LIMITED] QUERY query [option...]",
+        run: Run::Node(|call| queries::read(call, Operation::Profile)),
+        ..READ
+    },
+    Command {
+        name: "ft.spellcheck",
+        arity: -3,
+        summary: "Offers similar words for the unknown words of a query.",
+        complexity: "O(N) with N terms, for each unknown word",
+        run: Run::Node(|call| queries::read(call, Operation::SpellCheck)),
+        ..READ
+    },
+    Command {
+        name: "ft.config",
+        arity: -3,
+        flags: Flags::MODULE.union(Flags::ADMIN).union(Flags::NOSCRIPT),
+        summary: "Gets or sets a search parameter by its name in Redis Stack.",
+        complexity: "O(1)",
+        args: "action=<GET|SET> option [value]",
+        run: Run::Node(config::run),
+        ..READ
+    },
+    SYNUPDATE,
+    Command {
+        name: "ft.syndump",
+        arity: 2,
+        summary: "Lists the synonyms of a search index with their groups.",
+        complexity: SYNUPDATE.complexity,
+        args: "index",
+        run: Run::Node(vocabulary::dump_synonyms),
+        ..READ
+    },
+    DICTADD,
+    DICTDEL,
+    Command {
+        name: "ft.dictdump",
+        arity: 2,
+        summary: "Lists the words of a spelling dictionary.",
+        complexity: SYNUPDATE.complexity,
+        args: "dictionary",
+        run: Run::Node(vocabulary::dump_dictionary),
+        ..READ
+    },
+    replicated("_ft.synupdate", SYNUPDATE),
+    replicated("_ft.dictadd", DICTADD),
+    replicated("_ft.dictdel", DICTDEL),
     replicated("ft._createifnx", CREATE),
     replicated("_ft._createifnx", CREATE),
     replicated("ft._alterifnx", ALTER),

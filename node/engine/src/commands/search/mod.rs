@@ -1,11 +1,14 @@
 //! The FT commands. `almandine_search` parses and runs them; `execution/search.rs` continues those that yield.
 
+mod config;
 mod definitions;
 mod entries;
 pub(crate) mod peers;
 mod queries;
+mod vocabulary;
 
 use almandine_catalog::{Args, CommandError};
+use almandine_cluster::version::ClusterVersion;
 use almandine_search::{Definition, Error};
 
 pub use self::entries::COMMANDS;
@@ -17,8 +20,8 @@ use crate::acl::Permissions;
 const WORDS_MAX: usize = 1 << 16;
 const BYTES_MAX: usize = 2 << 20;
 
-pub(crate) fn failure(Error(text): Error) -> CommandError {
-    CommandError::text(text)
+pub(crate) fn failure(error: Error) -> CommandError {
+    CommandError::text(error.to_string())
 }
 
 /// Copies the arguments after the command's name.
@@ -51,5 +54,40 @@ fn require_top_level(call: &NodeCall<'_>) -> CommandResult {
             "ERR In a cluster, search commands are not allowed in a transaction or script",
         )),
         false => Ok(()),
+    }
+}
+
+/// Returns a member of the cluster or group whose release lacks a version.
+fn older_member(call: &NodeCall<'_>, version: ClusterVersion) -> Option<String> {
+    let topology = call
+        .cluster
+        .topology()
+        .filter(|topology| topology.version() < version)?;
+    let observations = call.services.cluster()?.observations();
+    let is_older = |node: &&_| {
+        observations
+            .peer_versions
+            .get(*node)
+            .is_some_and(|own| *own < version)
+    };
+    Some(
+        topology
+            .label(*topology.members().keys().find(is_older)?)
+            .to_string(),
+    )
+}
+
+/// Refuses a write that would stop an older replica during a rolling upgrade. Libraries send those on their own.
+pub(super) fn require_version(call: &NodeCall<'_>, version: ClusterVersion) -> CommandResult {
+    let feature = if version == ClusterVersion::SEARCH {
+        "search"
+    } else {
+        "this search feature"
+    };
+    match older_member(call, version).filter(|_| !call.origin.is_replay()) {
+        Some(member) => Err(CommandError::text(format!(
+            "ERR Node {member} runs a release without {feature}; upgrade it first"
+        ))),
+        None => Ok(()),
     }
 }

@@ -33,6 +33,8 @@ const CURSOR_BITS: u32 = 31;
 pub(crate) struct Peers {
     view: LatestView,
     effects: EffectSink,
+    /// See [`Shards::has_older_node`].
+    pub(super) has_older_node: bool,
 }
 
 /// Returns the primaries that own slots.
@@ -74,6 +76,7 @@ impl Peers {
         Some(Peers {
             view: search.view.clone()?,
             effects: effects.clone(),
+            has_older_node: false,
         })
     }
 
@@ -100,7 +103,7 @@ impl Peers {
             let is_outdated =
                 || !Arc::ptr_eq(&view, &self.view()) && !owners(&view).eq(owners(&self.view()));
             if owners(&view).map(|it| it.1.len()).sum::<usize>() < almandine_storage::SLOTS {
-                return Err(Error(
+                return Err(Error::Cluster(
                     "CLUSTERDOWN A search needs all slots to be served".to_owned(),
                 ));
             }
@@ -128,7 +131,7 @@ impl Peers {
                 .await
                 {
                     Some(Answer::Done(part)) => drop(parts.insert(node, part)),
-                    Some(Answer::Failed(error)) => return Err(Error(error)),
+                    Some(Answer::Failed(error)) => return Err(Error::Cluster(error)),
                     Some(Answer::Retry(reason)) => obstacle = Some((node, reason)),
                     None => obstacle = Some((node, "did not answer".to_owned())),
                 }
@@ -139,7 +142,7 @@ impl Peers {
             if Instant::now() + delay + RETRY_MAX / 2
                 >= *retry_end.get_or_insert_with(|| Instant::now() + TIMEOUT)
             {
-                return Err(Error(format!(
+                return Err(Error::Cluster(format!(
                     "TRYAGAIN The search needs node {}, which {reason}",
                     view.topology.label(node)
                 )));
@@ -155,8 +158,8 @@ impl Peers {
         }
     }
 
-    /// Replies OK once the reachable nodes have this node's catalog, so that a client can use any of them next.
-    pub(crate) fn announce(self) -> Task {
+    /// Replies once the reachable nodes have this node's catalog, so that a client can use any of them next.
+    pub(crate) fn announce(self, reply: Vec<u8>) -> Task {
         Task::new(Box::pin(async move {
             let (view, end) = (self.view(), Instant::now() + ANNOUNCEMENT_TIMEOUT);
             let mut behind = Vec::from_iter(
@@ -177,7 +180,7 @@ impl Peers {
                     behind.extend(matches!(answer, Some(Answer::Retry(_))).then_some(node));
                 }
             }
-            Ok(vec![b"+OK\r\n".to_vec()])
+            Ok(vec![reply])
         }))
     }
 
@@ -196,9 +199,7 @@ impl Peers {
         version: Version,
     ) -> Task {
         Task::new(Box::pin(async move {
-            let (end, lost) = (Instant::now() + TIMEOUT, || {
-                Error("Cursor not found".to_owned())
-            });
+            let (end, lost) = (Instant::now() + TIMEOUT, || Error::CursorNotFound);
             let node = self
                 .view()
                 .topology
@@ -211,7 +212,7 @@ impl Peers {
             };
             match receive(self.send(node, subject), || Instant::now() >= end).await {
                 Some(Answer::Done(reply)) => Ok(reply),
-                Some(Answer::Failed(error)) => Err(Error(error)),
+                Some(Answer::Failed(error)) => Err(Error::Cluster(error)),
                 // A page may be lost, so the client must not try again.
                 Some(Answer::Retry(_)) | None => Err(lost()),
             }
@@ -220,6 +221,10 @@ impl Peers {
 }
 
 impl Shards for Peers {
+    fn has_older_node(&self) -> bool {
+        self.has_older_node
+    }
+
     fn ask(&self, question: Vec<u8>, deadline: Option<Instant>) -> Pending<Vec<Chunks>> {
         Box::pin(self.clone().gather(question, deadline))
     }

@@ -6,10 +6,11 @@ use std::time::{Duration, Instant};
 
 use almandine_catalog::CommandError;
 use almandine_catalog::events::Class;
+use almandine_cluster::version::ClusterVersion;
 use almandine_search::{Chunks, Operation, Request, Shards, Task, Turn};
 
 use super::peers::Peers;
-use super::{authorize, failure, require_top_level, words};
+use super::{authorize, failure, older_member, require_top_level, words};
 use crate::acl::Permissions;
 use crate::commands::{CommandResult, NodeCall};
 use crate::process::scheduler;
@@ -20,7 +21,9 @@ use crate::registries::wait::Wait;
 const ATOMIC_TIMEOUT: Duration = Duration::from_millis(500);
 
 fn peers(call: &NodeCall<'_>) -> Option<Peers> {
-    Peers::new(&call.registries.search, call.services.effects())
+    let mut peers = Peers::new(&call.registries.search, call.services.effects())?;
+    peers.has_older_node = older_member(call, ClusterVersion::SEARCH_OPTIONS).is_some();
+    Some(peers)
 }
 
 fn start(
@@ -37,17 +40,15 @@ fn start(
         Duration::from_millis(call.params.search_timeout),
         peers.map(|it| Rc::new(it) as Rc<dyn Shards>),
     );
+    let mut request = Request {
+        operation,
+        words: words(call.args)?,
+        timeout,
+        shards,
+    };
+    request.set_default_dialect(call.params.search_default_dialect);
     indexes
-        .start(
-            Request {
-                operation,
-                words: words(call.args)?,
-                timeout,
-                shards,
-            },
-            call.reply.version(),
-            cursor,
-        )
+        .start(request, call.reply.version(), cursor)
         .map_err(failure)
 }
 

@@ -362,8 +362,8 @@ impl Core {
     /// Whether the node has a key, a function, or an index that only its dataset defines.
     pub fn has_data(&self) -> bool {
         let has_functions = self.scripting.functions.codes().next().is_some();
-        let has_indexes =
-            !self.registries.search.indexes.is_empty() && !self.registries.search.follows_raft();
+        let has_indexes = !self.registries.search.indexes.catalog().is_empty()
+            && !self.registries.search.follows_raft();
         self.has_valid_dataset() && (self.keyspace.key_count() > 0 || has_functions || has_indexes)
     }
 

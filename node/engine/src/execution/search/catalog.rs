@@ -5,7 +5,6 @@ use almandine_cluster::topology::Change;
 use almandine_cluster::view::State;
 
 use crate::cluster::change::ClusterChange;
-use crate::cluster::search::update_for;
 use crate::execution::Core;
 use crate::execution::settings::may_write_libraries;
 use crate::node::effects::{ClusterRequest, Effect, NO_TICKET};
@@ -26,7 +25,7 @@ pub(super) fn journal_changes(core: &mut Core) {
 /// Gives a cluster that has never had an index those of the files that it was started from.
 pub(super) fn propose_loaded(core: &Core, proposed_ms: &mut i64) {
     let search = &core.registries.search;
-    if !search.indexes.is_empty()
+    if !search.indexes.catalog().is_empty()
         && !search.follows_raft()
         && let Some(view) = core.cluster.cluster_mode_view()
         && view.routing.state() == State::Ok
@@ -34,7 +33,7 @@ pub(super) fn propose_loaded(core: &Core, proposed_ms: &mut i64) {
         && core.keyspace.now_ms.abs_diff(*proposed_ms) >= PROPOSAL_INTERVAL_MS
     {
         *proposed_ms = core.keyspace.now_ms;
-        let update = update_for(search.indexes.catalog(), view.topology.settings());
+        let update = search.update_for(search.indexes.catalog(), view.topology.settings());
         let change = ClusterChange::Proposals(vec![Proposal::Change(Change::Settings(update))]);
         core.node
             .effects

@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use almandine_catalog::params::Policy;
 use almandine_catalog::{CommandError, OwnedRequest};
-use almandine_search::{Chunks, MemoryUse, Summary, Task, Turn};
+use almandine_search::{Builds, Chunks, MemoryUse, Task, Turn};
 use almandine_storage::tier::Spill;
 use futures_channel::oneshot;
 use tracing::{info, warn};
@@ -43,12 +43,11 @@ pub(super) struct SearchTurns {
 impl SearchTurns {
     fn log_changes(
         &mut self,
-        Summary {
+        Builds {
             indexes,
             building,
             failed,
-            ..
-        }: Summary,
+        }: Builds,
         lacks_memory: bool,
     ) {
         let state = (
@@ -83,14 +82,14 @@ impl Engine {
             .indexes
             .maintain(&core.keyspace.dbs[0], core.keyspace.now_ms, Instant::now());
         search.indexes.close_stale_cursors();
-        let summary = search.indexes.summary();
-        self.search.log_changes(summary, lacks_memory);
+        let builds = search.indexes.builds();
+        self.search.log_changes(builds, lacks_memory);
         core.node
             .replication
             .awaits_indexes
-            .fetch_and(summary.building > 0, Ordering::Relaxed);
+            .fetch_and(builds.building > 0, Ordering::Relaxed);
         let builds_indexes = &core.node.replication.builds_indexes;
-        builds_indexes.store(summary.building + summary.failed > 0, Ordering::Relaxed);
+        builds_indexes.store(builds.building + builds.failed > 0, Ordering::Relaxed);
         search.settle(|it| core.node.lazyfree.discard(it, 0));
         if !search.jobs.is_empty() {
             search.indexes.wake();
@@ -293,10 +292,10 @@ fn drop_request(index: &[u8]) -> OwnedRequest {
 }
 
 /// Replies to a client whose change of the catalog has been committed.
-pub(super) fn announce_change(core: &mut Core, client: u64) {
+pub(super) fn announce_change(core: &mut Core, client: u64, reply: Vec<u8>) {
     catalog::journal_changes(core);
     let search = &mut core.registries.search;
     if let Some(peers) = Peers::new(search, &core.node.effects) {
-        search.add(peers.announce(), Owner::Client(client), None);
+        search.add(peers.announce(reply), Owner::Client(client), None);
     }
 }

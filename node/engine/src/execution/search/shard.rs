@@ -69,7 +69,7 @@ impl Engine {
             }
             (Subject::Part { question, .. }, _) => indexes.answer(&question),
         };
-        task.map_err(|error| Answer::Failed(error.0))
+        task.map_err(|error| Answer::Failed(error.to_string()))
     }
 
     /// Returns why this node may not have all current keys of its shard's slots.

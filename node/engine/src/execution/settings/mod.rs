@@ -113,7 +113,11 @@ impl AppliedSettings {
         let (mut accounts, mut failures) = (Vec::new(), BTreeMap::new());
         for &(key, value) in &entries {
             let result = match key.kind {
-                SettingKind::Option | SettingKind::Index | SettingKind::Alias => continue,
+                SettingKind::Option
+                | SettingKind::Index
+                | SettingKind::Alias
+                | SettingKind::Dictionary
+                | SettingKind::Extension => continue,
                 SettingKind::User | SettingKind::Role => {
                     accounts.push((key, value));
                     continue;

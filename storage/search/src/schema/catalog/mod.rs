@@ -1,23 +1,28 @@
-//! All definitions and aliases, and the commands that change them.
+//! All definitions, aliases, synonyms and dictionaries, and the commands that change them.
 
-use std::collections::BTreeMap;
+mod encoding;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use almandine_storage::rdb::search::{decode_commands, encode_commands};
+pub use self::encoding::Entry;
+use super::vocabulary::check_size;
+use super::{Definition, Field, Synonyms, WordList};
+use crate::error::{Result, ensure, error, unsupported};
+use crate::words::Words;
 
-use super::{Definition, Field};
-use crate::error::{Result, ensure, error, shown, unsupported};
-use crate::words::{Command, Words};
-
-/// The limit on indexes, and that on aliases.
+/// The limit on indexes, and those on aliases and on dictionaries.
 const NAMES_MAX: usize = 4096;
-const ALIAS_BYTES_MAX: usize = 4096;
+const NAME_BYTES_MAX: usize = 4096;
 
 /// The authoritative state of search.
 #[derive(Debug, Clone, Default)]
 pub struct Catalog {
     definitions: BTreeMap<Vec<u8>, Rc<Definition>>,
     aliases: BTreeMap<Vec<u8>, Vec<u8>>,
+    /// By the name of the index.
+    synonyms: BTreeMap<Vec<u8>, Rc<Synonyms>>,
+    dictionaries: BTreeMap<Vec<u8>, Rc<WordList>>,
 }
 
 /// Where a command comes from.
@@ -28,27 +33,9 @@ pub enum Source {
     Replay,
 }
 
-fn command(name: &str, arguments: &[&Vec<u8>]) -> Command {
-    [name.into()]
-        .into_iter()
-        .chain(arguments.iter().map(|it| it.to_vec()))
-        .collect()
-}
-
-impl Definition {
-    fn command(&self) -> Command {
-        command("FT._CREATEIFNX", &Vec::from_iter(&self.words))
-    }
-
-    /// Returns the input for [`Catalog::load`].
-    pub fn encode(&self) -> Vec<u8> {
-        encode_commands(&[self.command()])
-    }
-}
-
 impl Catalog {
     pub fn is_empty(&self) -> bool {
-        self.definitions.is_empty()
+        self.definitions.is_empty() && self.dictionaries.is_empty()
     }
 
     pub fn definitions(&self) -> impl ExactSizeIterator<Item = &Rc<Definition>> {
@@ -67,67 +54,78 @@ impl Catalog {
             .or_else(|| self.definitions.get(self.aliases.get(name)?))
     }
 
-    /// Returns the commands that turn `earlier` into this catalog.
-    pub fn commands_since(&self, earlier: &Catalog) -> Vec<Command> {
-        let differs = |name| {
-            self.definitions.get(name).map(|it| &it.words)
-                != earlier.definitions.get(name).map(|it| &it.words)
-        };
-        let unaliased = earlier
-            .aliases
-            .keys()
-            .filter(|it| !self.aliases.contains_key(*it));
-        let dropped = earlier.definitions.keys().filter(|it| differs(*it));
-        let created = self.definitions.iter().filter(|it| differs(it.0));
-        let aliased = self
-            .aliases
-            .iter()
-            .filter(|(alias, index)| differs(*index) || earlier.aliases.get(*alias) != Some(index));
-        (unaliased.map(|alias| command("FT._ALIASDELIFX", &[alias])))
-            .chain(dropped.map(|name| command("FT._DROPINDEXIFX", &[name])))
-            .chain(created.map(|(_, definition)| definition.command()))
-            .chain(aliased.map(|(alias, index)| command("FT.ALIASUPDATE", &[alias, index])))
-            .collect()
+    pub(crate) fn definition(&self, name: &[u8]) -> Option<&Rc<Definition>> {
+        self.definitions.get(name)
     }
 
-    /// Returns the RESP commands that create this catalog.
-    pub fn encode(&self) -> Vec<u8> {
-        encode_commands(&self.commands_since(&Catalog::default()))
+    pub(crate) fn synonyms(&self, index: &[u8]) -> Option<&Synonyms> {
+        self.synonyms.get(index).map(Rc::as_ref)
     }
 
-    /// Applies encoded commands.
-    pub fn load(&mut self, encoded: &[u8]) -> Result<()> {
-        for command in decode_commands(encoded)
-            .ok_or_else(|| error!("the search index definitions are damaged"))?
-        {
-            let name = shown(command.get(1).map_or(&[], Vec::as_slice));
-            self.apply(&command, Source::Replay)
-                .map_err(|error| error!("cannot load the search index '{name}': {error}"))?;
+    /// Returns the synonym groups of each word.
+    pub fn synonym_groups(&self, index: &[u8]) -> Option<&BTreeMap<Vec<u8>, BTreeSet<Vec<u8>>>> {
+        self.synonyms(index).map(Synonyms::groups_by_word)
+    }
+
+    pub(crate) fn dictionary(&self, name: &[u8]) -> Option<&Rc<WordList>> {
+        self.dictionaries.get(name)
+    }
+
+    pub fn dictionary_words(&self, name: &[u8]) -> Option<&BTreeSet<Vec<u8>>> {
+        self.dictionary(name).map(|list| list.words())
+    }
+
+    /// Returns the definition that a command would create or extend, if it is such a command.
+    pub fn preview(&self, command: &[Vec<u8>]) -> Result<Option<Definition>> {
+        let mut words = Words(command);
+        let verb = words.keyword().unwrap_or_default();
+        let name = words.value("the name")?;
+        let exists = self.definitions.contains_key(name);
+        match verb.trim_start_matches('_') {
+            "FT._CREATEIFNX" if exists => Ok(None),
+            "FT.CREATE" | "FT._CREATEIFNX" => {
+                let definition = Definition::parse(&command[1..])?;
+                ensure!(!exists, "Index already exists");
+                ensure!(
+                    self.definitions.len() < NAMES_MAX,
+                    "The number of indexes is limited to {NAMES_MAX}"
+                );
+                Ok(Some(definition))
+            }
+            verb @ ("FT.ALTER" | "FT._ALTERIFNX") => {
+                let index = self
+                    .find(name)
+                    .ok_or_else(|| error!("Unknown index name"))?;
+                Catalog::altered(index, words, |field| {
+                    verb == "FT.ALTER" || index.field(&field.name).is_none()
+                })
+                .map(Some)
+            }
+            _ => Ok(None),
         }
-        Ok(())
     }
 
     /// Applies a command, or changes nothing. Deleting the documents of a dropped index is left to the caller.
     pub fn apply(&mut self, command: &[Vec<u8>], source: Source) -> Result<()> {
+        if let Some(definition) = self.preview(command)? {
+            self.definitions
+                .insert(definition.name().to_vec(), Rc::new(definition));
+            return Ok(());
+        }
         let mut words = Words(command);
         let verb = words.keyword().unwrap_or_default();
         let name = words.value("the name")?;
         let index = self.find(name).cloned();
         match verb.trim_start_matches('_') {
-            "FT._CREATEIFNX" if self.definitions.contains_key(name) => Ok(()),
-            "FT.CREATE" | "FT._CREATEIFNX" => {
-                self.create(Definition::parse(&command[1..])?, source)
-            }
-            verb @ ("FT.ALTER" | "FT._ALTERIFNX") => {
+            "FT._CREATEIFNX" => Ok(()),
+            "FT.SYNUPDATE" => {
                 let index = index.ok_or_else(|| error!("Unknown index name"))?;
-                ensure!(
-                    !words.take("SKIPINITIALSCAN") || source == Source::Replay,
-                    "{}",
-                    unsupported("SKIPINITIALSCAN")
-                );
-                self.alter(&index, words, |field| {
-                    verb == "FT.ALTER" || index.field(&field.name).is_none()
-                })
+                self.add_synonyms(index.name(), words, source)
+            }
+            "FT.DICTADD" => self.add_words(name, words.0, source),
+            "FT.DICTDEL" => {
+                self.remove_words(name, words.0);
+                Ok(())
             }
             "FT._DROPINDEXIFX" | "FT._DROPIFX" if index.is_none() => Ok(()),
             "FT.DROPINDEX" | "FT._DROPINDEXIFX" | "FT._DROPIFX" => {
@@ -139,6 +137,7 @@ impl Catalog {
                 words.finish()?;
                 self.aliases.retain(|_, it| it != index.name());
                 self.definitions.remove(index.name());
+                self.synonyms.remove(index.name());
                 Ok(())
             }
             "FT._ALIASADDIFNX" if self.aliases.contains_key(name) => Ok(()),
@@ -157,32 +156,53 @@ impl Catalog {
         }
     }
 
-    fn create(&mut self, definition: Definition, source: Source) -> Result<()> {
-        ensure!(
-            !self.definitions.contains_key(definition.name()),
-            "Index already exists"
-        );
-        ensure!(
-            self.definitions.len() < NAMES_MAX,
-            "The number of indexes is limited to {NAMES_MAX}"
-        );
-        // Redis, too, indexes all keys when it loads them.
-        ensure!(
-            !definition.skips_scan || source == Source::Replay,
-            "{}",
-            unsupported("SKIPINITIALSCAN")
-        );
-        self.definitions
-            .insert(definition.name().to_vec(), Rc::new(definition));
+    fn add_synonyms(&mut self, index: &[u8], mut words: Words<'_>, source: Source) -> Result<()> {
+        let group = words.value("the group")?;
+        words.take("SKIPINITIALSCAN");
+        if source == Source::Client {
+            check_size(
+                self.synonyms(index).map_or(0, Synonyms::bytes),
+                group,
+                words.0,
+            )?;
+        }
+        if !words.is_empty() {
+            Rc::make_mut(self.synonyms.entry(index.to_vec()).or_default()).add(group, words.0);
+        }
         Ok(())
     }
 
-    fn alter(
-        &mut self,
+    fn add_words(&mut self, name: &[u8], words: &[Vec<u8>], source: Source) -> Result<()> {
+        let known = self.dictionary(name);
+        if source == Source::Client {
+            check_size(known.map_or(0, |list| list.bytes()), b"", words)?;
+            ensure!(
+                known.is_some()
+                    || (self.dictionaries.len() < NAMES_MAX && name.len() <= NAME_BYTES_MAX),
+                "Dictionaries are limited to {NAMES_MAX}, with names of {NAME_BYTES_MAX} bytes"
+            );
+        }
+        if !words.is_empty() {
+            Rc::make_mut(self.dictionaries.entry(name.to_vec()).or_default()).add(words);
+        }
+        Ok(())
+    }
+
+    fn remove_words(&mut self, name: &[u8], words: &[Vec<u8>]) {
+        if let Some(list) = self.dictionaries.get_mut(name) {
+            Rc::make_mut(list).remove(words);
+            if list.words().is_empty() {
+                self.dictionaries.remove(name);
+            }
+        }
+    }
+
+    fn altered(
         index: &Definition,
         mut words: Words<'_>,
         is_wanted: impl Fn(&Field) -> bool,
-    ) -> Result<()> {
+    ) -> Result<Definition> {
+        let skips_scan = words.take("SKIPINITIALSCAN");
         words.require("SCHEMA")?;
         words.require("ADD")?;
         let mut all = index.words.clone();
@@ -197,9 +217,10 @@ impl Catalog {
                 );
             }
         }
-        self.definitions
-            .insert(index.name().to_vec(), Rc::new(Definition::parse(&all)?));
-        Ok(())
+        Ok(Definition {
+            skips_scan,
+            ..Definition::parse(&all)?
+        })
     }
 
     pub fn set_alias(&mut self, alias: &[u8], index: &[u8]) -> Result<()> {
@@ -209,8 +230,8 @@ impl Catalog {
         );
         let has_room = self.aliases.len() < NAMES_MAX || self.aliases.contains_key(alias);
         ensure!(
-            has_room && alias.len() <= ALIAS_BYTES_MAX,
-            "Aliases are limited to {NAMES_MAX}, of {ALIAS_BYTES_MAX} bytes each"
+            has_room && alias.len() <= NAME_BYTES_MAX,
+            "Aliases are limited to {NAMES_MAX}, of {NAME_BYTES_MAX} bytes each"
         );
         self.aliases.insert(alias.to_vec(), index.to_vec());
         Ok(())

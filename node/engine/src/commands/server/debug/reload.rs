@@ -62,7 +62,7 @@ fn save(call: &NodeCall<'_>) -> io::Result<()> {
         .version_for(call.dbs.rdb_version());
     let mut writer = Writer::with_version(version, file, compression, checksum);
     writer.aux(b"redis-ver", almandine_catalog::REDIS_VERSION.as_bytes())?;
-    if !call.registries.search.indexes.is_empty() {
+    if !call.registries.search.indexes.catalog().is_empty() {
         writer.aux(search::AUX_NAME, &call.registries.search.encode())?;
     }
     for code in call.scripting.functions.codes() {

@@ -7,7 +7,8 @@ use almandine_storage::rdb::{Compression, Item, Reader, Verify, dump};
 use almandine_storage::{Rng, Thresholds};
 
 use crate::contents::{
-    LIBRARY, filters_and_sketches, json_documents, newer_samples, samples, write_file,
+    LIBRARY, filters_and_sketches, json_documents, newer_samples, samples, suggestion_dictionaries,
+    write_file,
 };
 use crate::differential::Requests;
 use crate::process::Identity;
@@ -92,6 +93,7 @@ fn snapshots() -> Vec<Vec<u8>> {
     let files = keys
         .chain(json_documents())
         .chain(filters_and_sketches())
+        .chain(suggestion_dictionaries())
         .map(|key| write_file(&[key].into(), &[LIBRARY]));
     files.filter(|file| file.len() <= MAX_INPUT_LEN).collect()
 }

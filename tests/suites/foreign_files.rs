@@ -319,9 +319,10 @@ fn redis_stack_snapshots_load_with_the_recorded_replies() {
 }
 
 #[test]
-fn a_search_dictionary_is_refused_by_name() {
+fn a_search_dictionary_in_an_unknown_encoding_is_refused_by_name() {
     let mut bytes = redis_stack_file("one-string.rdb");
-    // The count in the file's empty block.
+    // The encoding version and the count in the file's empty block.
+    bytes[0x89] = 2;
     bytes[0x8d] = 1;
     let error = read_file(&bytes, Verify::No)
         .map(drop)

@@ -10,6 +10,7 @@ mod list;
 mod path_hash;
 mod probabilistic;
 mod set;
+mod suggestions;
 mod tagged;
 mod vector;
 mod zset;
@@ -46,6 +47,7 @@ macro_rules! with_collections {
             TDigest "TDIS-TYPE" t_digest t_digest_mut;
             PathHash "pathhash" path_hash path_hash_mut path_hash_or_create;
             VectorSet "vectorset" vector_set vector_set_mut vector_set_or_create;
+            Suggestions "trietype0" suggestions suggestions_mut suggestions_or_create;
         }
     };
 }

@@ -29,6 +29,7 @@ impl KeySize {
             ValueRef::Stream(it) => usize::try_from(it.len()).ok(),
             ValueRef::Array(it) => Some(it.len()),
             ValueRef::VectorSet(it) => Some(it.len()),
+            ValueRef::Suggestions(dictionary) => Some(dictionary.len()),
             _ => None,
         });
         KeySize {

@@ -25,7 +25,7 @@ pub struct Position {
     pub section: u64,
     /// An offset, index or scan cursor.
     pub index: u64,
-    /// A path, vector name or stream ID.
+    /// A path, vector name, suggestion or stream ID.
     pub name: Vec<u8>,
 }
 
@@ -172,6 +172,7 @@ fn length(value: ValueRef<'_>) -> u64 {
         ValueRef::Json(json) => json.view().text_len(),
         ValueRef::PathHash(paths) => paths.fields(),
         ValueRef::VectorSet(set) => set.len(),
+        ValueRef::Suggestions(dictionary) => dictionary.len(),
         ValueRef::Bloom(_)
         | ValueRef::Cuckoo(_)
         | ValueRef::CountMin(_)

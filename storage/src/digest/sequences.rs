@@ -11,7 +11,7 @@ use crate::list::End;
 use crate::probabilistic::RdbItem;
 use crate::stream::{Group, Id};
 use crate::tier::{PartError, PartReads, Waiting};
-use crate::{Array, Json, List, StrRef, Stream, ValueRef, VectorSet, hyperloglog};
+use crate::{Array, Json, List, StrRef, Stream, Suggestions, ValueRef, VectorSet, hyperloglog};
 
 pub(super) fn add_part(
     value: ValueRef<'_>,
@@ -29,6 +29,7 @@ pub(super) fn add_part(
         ValueRef::Array(array) => add_array(array, at, hasher),
         ValueRef::Json(json) => add_json(json, at, hasher),
         ValueRef::VectorSet(set) => add_vectors(set, at, hasher),
+        ValueRef::Suggestions(dictionary) => add_suggestions(dictionary, at, hasher),
         ValueRef::Bloom(it) => add_items(it.rdb_items(to_usize(at.section)), at, hasher),
         ValueRef::Cuckoo(it) => add_items(it.rdb_items(to_usize(at.section)), at, hasher),
         ValueRef::CountMin(it) => add_items(it.rdb_items(to_usize(at.section)), at, hasher),
@@ -142,6 +143,25 @@ fn add_vectors(set: &VectorSet, at: &Position, hasher: &mut Hasher) -> Option<Po
             hasher.number(range.map_or(0, f32::to_bits).into());
         }
         hasher.bytes(set.attributes(name).flatten().unwrap_or_default());
+    }
+    None
+}
+
+fn add_suggestions(
+    dictionary: &Suggestions,
+    at: &Position,
+    hasher: &mut Hasher,
+) -> Option<Position> {
+    for entry in dictionary.iter_from(&at.name) {
+        if !hasher.next_element() {
+            return Some(Position {
+                name: entry.text().to_vec(),
+                ..Position::default()
+            });
+        }
+        hasher.bytes(entry.text());
+        hasher.number(entry.score().to_bits().into());
+        hasher.bytes(entry.payload().unwrap_or_default());
     }
     None
 }

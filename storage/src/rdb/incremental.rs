@@ -241,6 +241,7 @@ mod tests {
     use super::*;
     use crate::list::End;
     use crate::stream::{Group, Id, Pending};
+    use crate::suggestions::{Suggestion, Update};
     use crate::{Array, Hash, List, PathHash, Rng, Set, Stream, Thresholds, VectorSet, Zset};
 
     fn stored(value: ValueRef<'_>) -> StoredKey<'_> {
@@ -307,6 +308,11 @@ mod tests {
         let (mut list, mut set) = (List::default(), Set::default());
         let (mut hash, mut zset) = (Hash::default(), Zset::default());
         let (mut array, mut paths) = (Array::default(), PathHash::default());
+        let mut suggestions = crate::Suggestions::default();
+        for length in [0, 1, 100, CHUNK_THRESHOLD + 1] {
+            let entry = Suggestion::new(format!("Text {length}").as_bytes(), 1.5, &vec![7; length]);
+            suggestions.add(entry.unwrap(), Update::Replace);
+        }
         let mut vectors = VectorSet::default();
         for (n, text) in texts.iter().enumerate() {
             array.set((n * n) as u64, text);
@@ -343,6 +349,7 @@ mod tests {
             ValueRef::Array(&array),
             ValueRef::PathHash(&paths),
             ValueRef::VectorSet(&vectors),
+            ValueRef::Suggestions(&suggestions),
             ValueRef::Hash(&packed),
             ValueRef::Set(&ints),
         ] {

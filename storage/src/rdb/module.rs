@@ -42,6 +42,7 @@ impl<I: Input> Decoder<I> {
             ("TopK-TYPE", 0) => self.top_k(),
             ("TDIS-TYPE", 0) => self.t_digest(),
             ("vectorset", 0) => self.vector_set(),
+            ("trietype0", 1) => self.suggestions(),
             ("almn-etag", 0) => self.tagged_string(),
             ("almn-zttl", 0) => self.expiring_zset(),
             ("TSDB-TYPE", _) => Err(DecodeError::unsupported("a time series")),
@@ -60,8 +61,8 @@ impl<I: Input> Decoder<I> {
         Ok((name.collect(), id % (1 << VERSION_BITS)))
     }
 
-    /// Returns the search indexes in module AUX data, or `None` for the empty blocks that Redis Stack writes into every
-    /// file. Refuses all other data.
+    /// Returns the search indexes or spelling dictionaries in module AUX data, or `None` for the empty blocks that
+    /// Redis Stack writes into every file. Refuses all other data.
     pub(super) fn module_aux(&mut self) -> Result<Option<Vec<u8>>, DecodeError> {
         let (name, version) = self.module_type()?;
         let description = match name.as_str() {
@@ -83,6 +84,9 @@ impl<I: Input> Decoder<I> {
                 0 => opcode = length::read_plain(&mut self.input)?,
                 count if name == "ft_index0" => {
                     return self.search_indexes(count, version).map(Some);
+                }
+                count if name == "scdtype00" => {
+                    return self.search_dictionaries(count, version).map(Some);
                 }
                 _ => {}
             }

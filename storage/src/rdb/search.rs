@@ -1,7 +1,10 @@
 //! Search index definitions in RDB files.
 //!
 //! Almandine stores the commands that create them in an AUX field, which other servers skip. The reader presents
-//! RediSearch's `ft_index0` data as such a field too. Whether an option is supported is decided when the commands run.
+//! RediSearch's `ft_index0` and `scdtype00` data as such fields too, so a file can have several, which add up.
+//! Whether an option is supported is decided when the commands run.
+
+use std::collections::BTreeMap;
 
 use super::decoder::Decoder;
 use super::error::DecodeError;
@@ -13,15 +16,16 @@ pub const AUX_NAME: &[u8] = b"search-indexes";
 
 /// RediSearch 2.8 to 8.10.
 const VERSIONS: std::ops::RangeInclusive<u64> = 23..=27;
+const DICTIONARIES_VERSION: u64 = 1;
 const HAS_STOP_WORDS: u64 = 0x8;
 const HAS_SYNONYMS: u64 = 0x100;
 const IS_TEMPORARY: u64 = 0x200;
-const FIELD_OPTIONS: [(u64, &str); 8] = [
+const IS_PHONETIC: u64 = 0x8;
+const FIELD_OPTIONS: [(u64, &str); 7] = [
     (0x1, "SORTABLE"),
     (0x20, "UNF"),
     (0x2, "NOSTEM"),
     (0x4, "NOINDEX"),
-    (0x8, "PHONETIC"),
     (0x40, "WITHSUFFIXTRIE"),
     (0x100, "INDEXEMPTY"),
     (0x200, "INDEXMISSING"),
@@ -30,6 +34,10 @@ const LANGUAGES: &str = "english arabic basque catalan chinese danish dutch finn
     indonesian irish lithuanian nepali norwegian portuguese romanian russian spanish swedish tamil turkish armenian serbian yiddish";
 /// Bounds the memory that a damaged count can claim.
 const COUNT_MAX: u64 = 1 << 16;
+/// Keeps a command far below the limit on its words.
+const TERMS_PER_COMMAND: usize = 512;
+/// Bounds the copies of a term, of which each of its synonym groups gets one.
+const SYNONYM_BYTES_MAX: usize = 1 << 20;
 const INVALID: DecodeError = DecodeError::Corrupt("invalid search index");
 
 type Words = Vec<Vec<u8>>;
@@ -71,6 +79,32 @@ pub fn decode_commands(mut rest: &[u8]) -> Option<Vec<Words>> {
     Some(commands)
 }
 
+/// Returns the commands that add `terms` to a spelling dictionary.
+pub fn dictionary_commands(name: &[u8], terms: &[Vec<u8>]) -> Vec<Words> {
+    batched(&["FT.DICTADD".into(), name.into()], terms)
+}
+
+/// Returns the commands that create the synonym groups of an index, given each term with its groups.
+pub fn synonym_commands(index: &[u8], terms: Vec<(Vec<u8>, Words)>) -> Vec<Words> {
+    let mut members = BTreeMap::<Vec<u8>, Words>::new();
+    for (term, groups) in terms {
+        for group in groups {
+            members.entry(group).or_default().push(term.clone());
+        }
+    }
+    members
+        .into_iter()
+        .flat_map(|(group, terms)| batched(&["FT.SYNUPDATE".into(), index.into(), group], &terms))
+        .collect()
+}
+
+fn batched(start: &[Vec<u8>], terms: &[Vec<u8>]) -> Vec<Words> {
+    terms
+        .chunks(TERMS_PER_COMMAND)
+        .map(|batch| [start, batch].concat())
+        .collect()
+}
+
 fn words(text: &str) -> Words {
     text.split(' ').map(Vec::from).collect()
 }
@@ -99,26 +133,64 @@ impl<I: Input> Decoder<I> {
         Ok(out)
     }
 
+    /// Reads `count` spelling dictionaries, and returns the value for [`AUX_NAME`].
+    pub(super) fn search_dictionaries(
+        &mut self,
+        count: u64,
+        version: u64,
+    ) -> Result<Vec<u8>, DecodeError> {
+        if version != DICTIONARIES_VERSION {
+            return Err(DecodeError::unsupported(format!(
+                "a search dictionary in encoding {version}"
+            )));
+        }
+        let mut out = Vec::new();
+        for _ in 0..count {
+            let name = self.c_string()?;
+            let mut terms = Vec::new();
+            for _ in 0..self.module_uint()? {
+                terms.push(self.c_string()?);
+                // How often the term was added.
+                self.module_double()?;
+            }
+            out.extend(encode_commands(&dictionary_commands(&name, &terms)));
+        }
+        self.expect_opcode(module_opcode::END)?;
+        Ok(out)
+    }
+
+    /// Reads each term with its groups. A thesaurus can exceed [`COUNT_MAX`], so only the input bounds their number.
+    fn synonyms(&mut self) -> Result<Vec<(Vec<u8>, Words)>, DecodeError> {
+        let mut terms = Vec::new();
+        for _ in 0..self.module_uint()? {
+            let term = self.c_string()?;
+            let groups = self.repeated(Self::c_string)?;
+            if term.len().saturating_mul(groups.len()) > SYNONYM_BYTES_MAX {
+                return Err(INVALID);
+            }
+            terms.push((term, groups));
+        }
+        Ok(terms)
+    }
+
     fn search_index(&mut self, version: u64) -> Result<Vec<Words>, DecodeError> {
         let (name, flags) = (self.c_string()?, self.module_uint()?);
         let fields = self.repeated(|it| it.search_field(version))?.concat();
-        let mut create = vec![
-            "FT._CREATEIFNX".into(),
-            name.clone(),
-            "ON".into(),
-            self.c_string()?,
-        ];
+        let key_type = self.c_string()?;
+        let is_json = key_type == b"JSON";
+        let mut create = vec!["FT._CREATEIFNX".into(), name.clone(), "ON".into(), key_type];
         create.extend(counted("PREFIX", self.repeated(Self::c_string)?));
-        for (option, default) in [
+        // Indexes from older releases of Redis name these hash fields by default, even on JSON.
+        for (option, ignored) in [
             ("FILTER", ""),
-            ("LANGUAGE_FIELD", "__language"),
-            ("SCORE_FIELD", "__score"),
+            ("LANGUAGE_FIELD", if is_json { "__language" } else { "" }),
+            ("SCORE_FIELD", if is_json { "__score" } else { "" }),
             ("PAYLOAD_FIELD", "__payload"),
         ] {
             let value = self
                 .optional_string()?
-                .filter(|it| it != default.as_bytes());
-            create.extend(value.into_iter().flat_map(|it| [option.into(), it]));
+                .filter(|value| value != ignored.as_bytes());
+            create.extend(value.into_iter().flat_map(|value| [option.into(), value]));
         }
         create.extend(words(&format!(
             "SCORE {} LANGUAGE {}",
@@ -130,16 +202,22 @@ impl<I: Input> Decoder<I> {
         if flags & HAS_STOP_WORDS != 0 {
             create.extend(counted("STOPWORDS", self.repeated(Self::c_string)?));
         }
-        if flags & HAS_SYNONYMS != 0 && self.module_uint()? > 0 {
-            return Err(DecodeError::unsupported("a search index with synonyms"));
-        }
+        let synonyms = match flags & HAS_SYNONYMS {
+            0 => Vec::new(),
+            _ => synonym_commands(&name, self.synonyms()?),
+        };
         let seconds = self.module_uint()?;
         if flags & IS_TEMPORARY != 0 {
             create.extend(words(&format!("TEMPORARY {seconds}")));
         }
         let aliases =
             self.repeated(|it| Ok(vec!["FT.ALIASUPDATE".into(), it.c_string()?, name.clone()]))?;
-        Ok([vec![[create, words("SCHEMA"), fields].concat()], aliases].concat())
+        Ok([
+            vec![[create, words("SCHEMA"), fields].concat()],
+            synonyms,
+            aliases,
+        ]
+        .concat())
     }
 
     fn search_field(&mut self, version: u64) -> Result<Words, DecodeError> {
@@ -168,12 +246,12 @@ impl<I: Input> Decoder<I> {
                 field.push(self.c_string()?);
             }
             16 => field.extend(self.skip_uints(1)?.vector_field(version)?),
-            32 => {
-                return Err(DecodeError::unsupported(
-                    "a search index with a GEOSHAPE field",
-                ));
-            }
+            32 => field.extend(["GEOSHAPE".into(), self.one_of("FLAT SPHERICAL")?.into()]),
             _ => return Err(INVALID),
+        }
+        if options & IS_PHONETIC != 0 {
+            // Redis does not store the matcher.
+            field.extend(words("PHONETIC dm:en"));
         }
         field.extend(
             FIELD_OPTIONS

@@ -137,10 +137,11 @@ pub(super) fn content_of(value: &Value) -> Content {
         | ValueRef::Cuckoo(_)
         | ValueRef::CountMin(_)
         | ValueRef::TopK(_)
+        | ValueRef::Suggestions(_)
         | ValueRef::TDigest(_) => {
             let mut payload = Vec::new();
             rdb::dump(value.as_value_ref(), Compression::None, &mut payload);
-            Content::Probabilistic(payload)
+            Content::Dumped(payload)
         }
         ValueRef::PathHash(hash) => {
             let paths = hash.iter_from(Unbounded).map(|(path, fields)| {
@@ -208,7 +209,7 @@ fn value_of(content: &Content) -> Value {
             Value::Array(array)
         }
         Content::Json(text) => Value::Json(Json::parse(text).expect("valid JSON")),
-        Content::Probabilistic(payload) => restore(payload),
+        Content::Dumped(payload) => restore(payload),
         Content::PathHash(paths) => {
             let mut hash = PathHash::default();
             for (path, fields) in paths {

@@ -14,6 +14,7 @@ mod probabilistic;
 mod samples;
 mod server;
 mod stream;
+mod suggestions;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,6 +27,7 @@ pub use probabilistic::filters_and_sketches;
 pub use samples::{LIBRARY, samples};
 pub use server::{fill, read_contents, read_databases};
 pub use stream::{GroupContent, StreamContent};
+pub use suggestions::suggestion_dictionaries;
 
 /// All keys of a server, by database and name.
 pub type Contents = BTreeMap<(usize, Vec<u8>), KeyState>;
@@ -47,8 +49,8 @@ pub enum Content {
     Hash(BTreeMap<Vec<u8>, Vec<u8>>),
     Zset(BTreeMap<Vec<u8>, f64>),
     Stream(StreamContent),
-    /// The uncompressed DUMP payload of a filter or sketch.
-    Probabilistic(Vec<u8>),
+    /// The uncompressed DUMP payload of a filter, sketch or suggestion dictionary.
+    Dumped(Vec<u8>),
     /// The elements by index, and the next insert index.
     Array(BTreeMap<u64, Vec<u8>>, u64),
     /// Valkey's `pathhash` type: an ordered map from paths (byte strings) to hashes.

@@ -57,7 +57,7 @@ fn commands(name: &[u8], content: &Content) -> Vec<Vec<Vec<u8>>> {
         }
         Content::String(text) => ("SET", vec![text.clone()]),
         Content::Json(text) => ("JSON.SET", vec![b"$".to_vec(), text.clone()]),
-        Content::Probabilistic(payload) => ("RESTORE", vec![b"0".to_vec(), payload.clone()]),
+        Content::Dumped(payload) => ("RESTORE", vec![b"0".to_vec(), payload.clone()]),
         Content::List(elements) => ("RPUSH", elements.clone()),
         Content::Set(members) => ("SADD", members.iter().cloned().collect()),
         Content::Hash(pairs) => {
@@ -180,7 +180,7 @@ fn content(client: &mut Client, name: &[u8]) -> Option<Content> {
             Content::Array(elements, array_index(&ok(client, &[b"ARNEXT", name])))
         }
         "ReJSON-RL" => Content::Json(ok(client, &[b"JSON.GET", name]).text()?.into()),
-        "MBbloom--" | "MBbloomCF" | "CMSk-TYPE" | "TopK-TYPE" | "TDIS-TYPE" => {
+        "MBbloom--" | "MBbloomCF" | "CMSk-TYPE" | "TopK-TYPE" | "TDIS-TYPE" | "trietype0" => {
             content_of(&restore(ok(client, &[b"DUMP", name]).bytes()?))
         }
         "pathhash" => path_hash(client, name),

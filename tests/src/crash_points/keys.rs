@@ -70,6 +70,11 @@ impl Key {
         self.name.ends_with('7')
     }
 
+    /// A tenth of the keys are suggestion dictionaries, in which a repeated write raises the score.
+    fn is_dictionary(&self) -> bool {
+        self.name.ends_with('5')
+    }
+
     pub(super) fn write(&self) -> Vec<&str> {
         if self.is_list() {
             [
@@ -77,6 +82,16 @@ impl Key {
                 &[self.name.as_str(); LIST_LENGTH][..],
             ]
             .concat()
+        } else if self.is_dictionary() {
+            vec![
+                "FT.SUGADD",
+                &self.name,
+                "tea",
+                "2",
+                "INCR",
+                "PAYLOAD",
+                &self.name,
+            ]
         } else if self.has_etag() {
             vec!["SETWITHETAG", &self.name, &self.name]
         } else {
@@ -87,6 +102,8 @@ impl Key {
     fn read(&self) -> Vec<&str> {
         if self.is_list() {
             vec!["LRANGE", &self.name, "0", "-1"]
+        } else if self.is_dictionary() {
+            vec!["FT.SUGGET", &self.name, "", "WITHSCORES", "WITHPAYLOADS"]
         } else {
             vec!["GETWITHETAG", &self.name]
         }
@@ -121,6 +138,9 @@ pub(super) fn find(client: &mut Client, keys: &[Key]) -> Result<Vec<bool>, Strin
     let check = |(key, reply): (&Key, Value)| match reply.elements().as_deref() {
         None | Some([]) => Ok(false),
         Some(list) if key.is_list() && list == vec![Value::bulk(&key.name); LIST_LENGTH] => {
+            Ok(true)
+        }
+        Some(entry) if key.is_dictionary() && entry == ["tea", "1", &key.name].map(Value::bulk) => {
             Ok(true)
         }
         // An operation that is retried with REPLACE raises the ETag.

@@ -47,6 +47,8 @@ const TEMPLATES: &[&str] = &[
     "CMS.INCRBY sketch:K M N",
     "TOPK.RESERVE top:K 3",
     "TOPK.ADD top:K M M M",
+    "FT.SUGADD suggestions:K M N INCR PAYLOAD V",
+    "FT.SUGDEL suggestions:K M",
     "TDIGEST.CREATE digest:K",
     "TDIGEST.ADD digest:K N N",
     "TDIGEST.QUANTILE digest:K 0.5",

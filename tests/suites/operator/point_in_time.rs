@@ -102,6 +102,10 @@ fn every_type_database_and_extended_ttl_is_restored_and_persisted() {
     assert_eq!(call(&source, &["WAIT", "1", "1"]), Value::Integer(0));
     run_all(&source, "FLUSHALL");
     fill(&mut source.client(), &samples());
+    run_all(
+        &source,
+        "FT.SUGADD words tea 1; FT.SUGADD words jam 2; FT.SUGDEL words tea",
+    );
     call(&source, &["FUNCTION", "LOAD", LIBRARY]);
     run_all(
         &source,

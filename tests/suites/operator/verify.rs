@@ -120,6 +120,11 @@ const CHANGES: &[(&str, &str, &str)] = &[
     ("vectors", "VADD @ VALUES 2 1 2 a", "VSETATTR @ a {}"),
     ("bloom", "BF.ADD @ a", "BF.ADD @ b"),
     ("cuckoo", "CF.ADD @ a", "CF.ADD @ b"),
+    (
+        "suggestions",
+        "FT.SUGADD @ a 1",
+        "FT.SUGADD @ a 1 PAYLOAD p",
+    ),
     ("top", "TOPK.RESERVE @ 3", "TOPK.ADD @ a"),
     ("digest", "TDIGEST.CREATE @", "TDIGEST.ADD @ 1"),
     (
@@ -131,6 +136,11 @@ const CHANGES: &[(&str, &str, &str)] = &[
         "large-sketch",
         "CMS.INITBYDIM @ 300000 3",
         "CMS.INCRBY @ a 1",
+    ),
+    (
+        "large-suggestions",
+        "*12000 FT.SUGADD @ e# 1",
+        "FT.SUGADD @ e9999 2",
     ),
     ("large-list", "*12000 RPUSH @ e#", "LSET @ -1 x"),
     ("large-set", "*12000 SADD @ e#", "SREM @ e7;SADD @ x"),

@@ -1,6 +1,8 @@
-//! Filters and sketches stay identical on replicas and in files.
+//! Filters, sketches and suggestion dictionaries stay identical on replicas and in files.
 
-use almandine_tests::contents::{differences, fill, filters_and_sketches, read_contents};
+use almandine_tests::contents::{
+    differences, fill, filters_and_sketches, read_contents, suggestion_dictionaries,
+};
 use almandine_tests::process::{TestNode, wait_until};
 use almandine_tests::resp::{Client, Value};
 
@@ -32,6 +34,12 @@ fn write(client: &mut Client, round: usize) {
     call(client, "CF.DEL MBbloomCF:small 20");
     call(client, "TDIGEST.MERGE merged 1 TDIS-TYPE:small");
     call(client, "COPY TopK-TYPE:small copy REPLACE");
+    call(client, "COPY suggestions:small suggestions:copy REPLACE");
+    call(
+        client,
+        "FT.SUGADD suggestions:small tea 0.1 INCR PAYLOAD green",
+    );
+    call(client, "FT.SUGDEL suggestions:copy tea");
 }
 
 fn start(args: &[&str]) -> TestNode {
@@ -48,6 +56,7 @@ fn copies_stay_identical_despite_other_defaults_reads_and_saves() {
         primary.allow_torn_aof();
         let mut client = primary.client();
         fill(&mut client, &filters_and_sketches());
+        fill(&mut client, &suggestion_dictionaries());
         write(&mut client, 0);
         call(&mut client, "BGREWRITEAOF");
         assert!(wait_until(TIMEOUT, || field(

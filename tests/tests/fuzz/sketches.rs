@@ -59,7 +59,7 @@ fn exercise(value: &mut Value, number: u8) -> String {
 fn damaged_value_is_refused_or_behaves_like_its_reloaded_copy() {
     let samples = filters_and_sketches().into_values();
     let payloads = samples.filter_map(|state| match state.content {
-        Content::Probabilistic(payload) if payload.len() < 4096 => Some(payload),
+        Content::Dumped(payload) if payload.len() < 4096 => Some(payload),
         _ => None,
     });
     let payloads: Vec<Vec<u8>> = payloads.collect();

@@ -188,7 +188,8 @@ impl Stream {
             }
             "flushdb" | "flushall" => return Ok(Step::Flush),
             _ if args.is(0, "function") || args.is(0, "script") => return Ok(Step::Code),
-            _ if module == Some(Module::Search) => return Ok(Step::Index),
+            // Suggestion dictionaries belong to the same module, but are keys.
+            _ if module == Some(Module::Search) && keys.is_empty() => return Ok(Step::Index),
             _ => {}
         }
         let positions = Vec::from_iter(keys.into_iter().map(|at| (at, Slot::of(args.at(at)))));

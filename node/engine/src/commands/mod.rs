@@ -60,6 +60,7 @@ pub mod set;
 pub mod sorted_set;
 pub mod stream;
 pub mod string;
+pub mod suggestions;
 pub mod transactions;
 pub mod vector;
 mod wait;

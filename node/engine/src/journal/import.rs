@@ -13,6 +13,8 @@ use crate::journal::{History, Id};
 
 /// Key counts in a file are untrusted, so a table is presized to at most this multiple of the keys loaded so far.
 const RESERVE_FACTOR: usize = 64;
+/// Bounds how often the search definitions of one file are checked.
+const INDEX_FIELDS_MAX: usize = 16;
 
 /// Options and progress of an RDB load, and the file's metadata.
 #[derive(Debug, Default)]
@@ -30,6 +32,8 @@ pub struct RdbImport {
     pub scripts: Vec<Vec<u8>>,
     /// The commands that create the search indexes.
     pub indexes: Vec<u8>,
+    /// The number of AUX fields in `indexes`.
+    pub index_fields: usize,
     /// The database selected in the replication stream at the snapshot point.
     pub stream_db: usize,
     /// Replication ID at the snapshot point.
@@ -107,8 +111,7 @@ impl RdbImport {
                 name: search::AUX_NAME,
                 value,
             } => {
-                check_indexes(value)?;
-                self.indexes = value.to_vec();
+                self.add_indexes(value)?;
             }
             Item::Aux { name, value } => self.apply_aux_field(name, value),
             Item::Function(code) => self.functions.push(code.to_vec()),
@@ -132,6 +135,19 @@ impl RdbImport {
             }
         }
         Ok(())
+    }
+
+    /// Redis Stack stores its indexes before the keys, and its spelling dictionaries after them.
+    fn add_indexes(&mut self, commands: &[u8]) -> Result<(), String> {
+        self.index_fields += 1;
+        if self.index_fields > INDEX_FIELDS_MAX {
+            return Err(format!(
+                "it has more than {INDEX_FIELDS_MAX} lists of search definitions"
+            ));
+        }
+        self.indexes.extend_from_slice(commands);
+        // Lists that are valid alone may conflict, or exceed a limit together.
+        check_indexes(&self.indexes)
     }
 
     /// Validates an item without loading it, so duplicates within the file go undetected.

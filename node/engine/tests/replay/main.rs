@@ -90,7 +90,7 @@ fn an_aof_loads_whatever_data_its_commands_meet() {
         for _ in 0..REQUESTS_PER_SEQUENCE {
             let journal = sequence.step(&mut Coverage::default());
             // Definitions and the selected database never depended on keys.
-            let text = String::from_utf8_lossy(&journal);
+            let text = String::from_utf8_lossy(&journal).replace("FT.SUG", "SUG");
             if rng.below(5) > 0
                 || ["FUNCTION", "FT.", "FLUSH", "SELECT"]
                     .iter()

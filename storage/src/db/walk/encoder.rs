@@ -33,7 +33,7 @@ pub struct EncodeCursor {
     pub(crate) scratch: Option<crate::Listpack>,
     /// The stream ID after which a list of entries resumes.
     pub(crate) after: Option<crate::stream::Id>,
-    /// The current path of a path hash, a Valkey data type that maps paths to hashes.
+    /// The current path of a path hash, a Valkey data type that maps paths to hashes, or the current suggestion.
     pub(crate) path: Vec<u8>,
     /// Whether the current path's header has been written.
     pub(crate) in_fields: bool,

@@ -43,6 +43,7 @@ fn text(value: ValueRef<'_>) -> String {
         | ValueRef::Cuckoo(_)
         | ValueRef::CountMin(_)
         | ValueRef::TopK(_)
+        | ValueRef::Suggestions(_)
         | ValueRef::TDigest(_) => vec![format!("{value:?}")],
         ValueRef::PathHash(hash) => {
             let paths = hash.iter_from(std::ops::Bound::Unbounded);

@@ -13,6 +13,7 @@ use crate::{
 mod compatibility;
 mod field_ttl;
 mod path_hashes;
+mod search;
 mod vectors;
 
 /// A value's contents in comparable form.

@@ -27,6 +27,7 @@ fn samples() -> Contents {
     let all = [
         contents::samples(),
         contents::filters_and_sketches(),
+        contents::suggestion_dictionaries(),
         contents::json_documents(),
         contents::arrays(&newest),
         contents::vector_sets(&newest),

@@ -9,7 +9,7 @@ use almandine_tests::seed;
 use super::{figure, ok, peak_resident, reply, scale, send, start, until};
 use crate::operator::fixture::{port, run};
 
-const TYPES: usize = 8;
+const TYPES: usize = 9;
 
 /// Returns a request that stores `text` in a value of one of the types.
 fn store(kind: usize, key: &str, text: &str) -> String {
@@ -21,6 +21,7 @@ fn store(kind: usize, key: &str, text: &str) -> String {
         4 => format!("ZADD {key} 1 {text}"),
         5 => format!("XADD {key} * field {text}"),
         6 => format!("ARSET {key} 0 {text}"),
+        7 => format!("FT.SUGADD {key} text 1 PAYLOAD {text}"),
         _ => format!("JSON.SET {key} $ [\"{text}\"]"),
     }
 }

@@ -33,6 +33,7 @@ pub static COMMAND_LISTS: &[&[Command]] = &[
     super::probabilistic::cuckoo::COMMANDS,
     super::probabilistic::t_digest::COMMANDS,
     super::probabilistic::top_k::COMMANDS,
+    super::suggestions::COMMANDS,
     super::pubsub::COMMANDS,
     super::replication::COMMANDS,
     super::scripting::eval::COMMANDS,

@@ -18,7 +18,7 @@ const NO_REPLY: Value = Value::Null;
 
 /// Runs commands that are separated by semicolons, and returns the last reply.
 #[track_caller]
-fn call(server: &ServerProcess, lines: &str) -> Value {
+pub(super) fn call(server: &ServerProcess, lines: &str) -> Value {
     let requests: Vec<Vec<_>> = lines
         .split(';')
         .map(|line| line.split_whitespace().collect())
@@ -32,7 +32,7 @@ fn repeat(server: &ServerProcess, count: usize, line: impl Fn(usize) -> String) 
     call(server, &(1..=count).map(line).collect::<Vec<_>>().join(";"));
 }
 
-fn import(from: SocketAddr, target: &ServerProcess, flags: &str) -> Output {
+pub(super) fn import(from: SocketAddr, target: &ServerProcess, flags: &str) -> Output {
     let checkpoint = target.dir().join("import.json");
     run(
         target.address().port(),
@@ -44,7 +44,7 @@ fn import(from: SocketAddr, target: &ServerProcess, flags: &str) -> Output {
 }
 
 #[track_caller]
-fn assert_output(output: Output, code: i32, texts: &[&str]) {
+pub(super) fn assert_output(output: Output, code: i32, texts: &[&str]) {
     let all = format!("{}{}", output.out, output.err);
     assert!(
         exit_code(&output) == Some(code) && texts.iter().all(|text| all.contains(text)),
@@ -53,7 +53,7 @@ fn assert_output(output: Output, code: i32, texts: &[&str]) {
 }
 
 #[track_caller]
-fn assert_same(source: &ServerProcess, target: &ServerProcess) {
+pub(super) fn assert_same(source: &ServerProcess, target: &ServerProcess) {
     let [expected, found] = [source, target].map(|server| read_contents(&mut server.client()));
     assert_eq!(differences(&expected, &found), Vec::<String>::new());
 }
@@ -73,7 +73,7 @@ fn encode(reply: &Value) -> Vec<u8> {
 }
 
 /// Imitates another product: forwards requests to `server`, except those to which `intercept` replies.
-fn imitate(
+pub(super) fn imitate(
     server: &ServerProcess,
     intercept: impl Fn(&[&str]) -> Option<Value> + Clone + Send + 'static,
 ) -> SocketAddr {

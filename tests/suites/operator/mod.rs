@@ -17,6 +17,7 @@ mod recover;
 mod roles;
 mod routing;
 mod search;
+mod search_import;
 mod secrets;
 mod series;
 mod slips;

@@ -41,6 +41,9 @@ pub struct Flags {
     /// Write the source's only database, or the one in --db, to this database
     #[arg(long, value_name = "NUMBER")]
     into_db: Option<u32>,
+    /// Copy this spelling dictionary, which the source cannot list; may be repeated
+    #[arg(long = "dictionary", value_name = "NAME")]
+    dictionaries: Vec<String>,
     /// Show what would be copied, and change nothing
     #[arg(long)]
     dry_run: bool,
@@ -150,7 +153,7 @@ fn transfer(
     let failed_libraries = functions::copy(libraries, loader, flags.replace)?;
     let failed_indexes = shards
         .first()
-        .map_or(Ok(0), |it| indexes::copy(it, loader, flags.replace))?;
+        .map_or(Ok(0), |shard| indexes::copy(shard, loader, flags))?;
     let copied = copy::run(shards, loader, checkpoint, flags.replace)?;
     loader.finish()?;
     line(format!(

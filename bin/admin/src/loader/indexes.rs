@@ -1,7 +1,8 @@
 //! Creates search indexes on the target.
 
 use almandine_protocol::Value;
-use almandine_search::Catalog;
+use almandine_search::{Catalog, Command};
+use almandine_storage::rdb::search::dictionary_commands;
 use anyhow::{Context, Result};
 
 use super::Loader;
@@ -45,13 +46,29 @@ impl Loader {
             .map(drop)
     }
 
+    /// Adds terms to a spelling dictionary.
+    pub(crate) fn add_terms(&mut self, dictionary: &[u8], terms: &[Vec<u8>]) -> Result<()> {
+        for command in dictionary_commands(dictionary, terms) {
+            self.on_one_primary(|connection| connection.call(&command))?;
+        }
+        Ok(())
+    }
+
     /// Creates the indexes and aliases. Those of the same name on the target remain, unless they are to be replaced.
+    /// Spelling dictionaries are merged.
     pub(crate) fn add_indexes(&mut self, catalog: &Catalog, replaces: bool) -> Result<()> {
         catalog
             .definitions()
             .filter(|_| replaces)
             .try_for_each(|it| self.drop_index(it.name()))?;
-        for mut command in catalog.commands_since(&Catalog::default()) {
+        let mut commands = catalog.commands_since(&Catalog::default());
+        let adds_synonyms = |command: &Command| command[0] == b"FT.SYNUPDATE";
+        if !replaces && commands.iter().any(adds_synonyms) {
+            // An index that remains must not gain synonyms.
+            let kept = self.index_names()?;
+            commands.retain(|command| !(adds_synonyms(command) && kept.contains(&command[1])));
+        }
+        for mut command in commands {
             if !replaces && command[0] == b"FT.ALIASUPDATE" {
                 command[0] = b"FT._ALIASADDIFNX".to_vec();
             }

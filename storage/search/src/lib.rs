@@ -12,6 +12,7 @@
 
 mod error;
 mod expression;
+mod graph_file;
 mod id;
 mod index;
 mod markup;
@@ -32,7 +33,10 @@ mod value;
 mod words;
 
 pub use self::error::{Error, Result};
-pub use self::index::{MemoryUse, Prefixes, QueuedBytes, Scope};
+pub use self::graph_file::{GraphError, GraphFile, GraphId, Restored};
+pub use self::index::{
+    Graph, GraphExport, GraphImport, Lag, MemoryUse, Prefixes, QueuedBytes, Scope,
+};
 pub use self::schema::{Catalog, Definition, Entry, Source};
 pub use self::service::{
     Builds, Chunks, Indexes, Operation, Pending, Request, Shards, Summary, Task, Turn,

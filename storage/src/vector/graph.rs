@@ -7,6 +7,7 @@
 //! ```
 //! All links are bidirectional, as Redis requires in RDB files, so a removal can find every incoming link.
 
+use super::bridges::Need;
 use super::rows::Rows;
 use super::search::{GraphSearch, Neighbour, accept_all};
 use super::vectors::{VectorRef, Vectors};
@@ -26,6 +27,19 @@ const BATCH: usize = 4;
 /// Budget of pairs compared when repairing links after a removal, and the minimum per node.
 const REPAIR_PAIRS: usize = 1 << 14;
 const PARTNERS_MIN: usize = 8;
+/// With [`Linking::Bridged`], the candidates kept on each level of a descent. A single one gets stuck in the wrong
+/// cluster. An insertion takes more care, because its mistake lasts.
+const SEARCH_BEAM: usize = 8;
+const INSERTION_BEAM: usize = 32;
+
+/// How a graph chooses and follows its links.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Linking {
+    /// A full node keeps its nearest links. Vector sets use this, and clients can see their links.
+    Nearest,
+    /// A full node also keeps its links to other clusters.
+    Bridged,
+}
 
 /// The links of a vector.
 #[derive(Debug, Clone, Default)]
@@ -85,6 +99,7 @@ pub(super) struct Graph {
     pub(super) entry: u32,
     /// `M`: links per new node and level. Level 0 allows twice as many.
     links: usize,
+    linking: Linking,
 }
 
 impl Graph {
@@ -93,7 +108,21 @@ impl Graph {
             nodes: Rows::new(1),
             entry: 0,
             links: links.min(LINKS_MAX),
+            linking: Linking::Nearest,
         }
+    }
+
+    /// Creates a graph that keeps tight clusters connected.
+    pub(super) fn bridged(links: usize) -> Self {
+        Graph {
+            linking: Linking::Bridged,
+            ..Graph::new(links)
+        }
+    }
+
+    /// Whether a node stays well connected without one of its links.
+    pub(super) fn can_spare_link(&self, index: u32, level: usize) -> bool {
+        self.node(index).links(level).len() > self.links / 2
     }
 
     pub(super) fn len(&self) -> u32 {
@@ -139,15 +168,32 @@ impl Graph {
         effort: usize,
     ) -> Option<GraphSearch> {
         let count = self.nodes.len();
-        (count > 0).then(|| GraphSearch::new(self.descend(vectors, from, 0), count, limit, effort))
+        (count > 0).then(|| {
+            GraphSearch::new(
+                self.descend(vectors, from, 0, SEARCH_BEAM),
+                count,
+                limit,
+                effort,
+            )
+        })
     }
 
-    /// Descends greedily from the entry point through the levels above `level`, and returns the nearest node found.
-    fn descend(&self, vectors: &Vectors, from: VectorRef<'_>, level: usize) -> Neighbour {
+    /// Descends from the entry point through the levels above `level`, and returns the nearest node found.
+    fn descend(
+        &self,
+        vectors: &Vectors,
+        from: VectorRef<'_>,
+        level: usize,
+        beam: usize,
+    ) -> Neighbour {
         let mut found = Vec::new();
         vectors.distances(from, &[self.entry], &mut found);
         let mut nearest = found[0];
         for level in (level + 1..=self.level()).rev() {
+            if self.linking == Linking::Bridged {
+                nearest = self.search(vectors, from, nearest, level, beam)[0];
+                continue;
+            }
             loop {
                 found.clear();
                 vectors.distances(from, self.node(nearest.index()).links(level), &mut found);
@@ -179,7 +225,6 @@ impl Graph {
     /// Links the most recently added vector, considering `effort` candidates per level.
     pub(super) fn insert(&mut self, vectors: &Vectors, effort: usize, rng: &mut Rng) {
         let (index, top) = (self.nodes.len(), self.level());
-        let effort = effort.min(EFFORT_MAX);
         let mut level = 0;
         while level < LEVEL_MAX && rng.below(self.links) == 0 {
             level += 1;
@@ -188,15 +233,22 @@ impl Graph {
         if index == 0 {
             return;
         }
-        let from = vectors.get(index);
-        let mut start = self.descend(vectors, from, level);
-        for level in (0..=level.min(top)).rev() {
-            let found = self.search(vectors, from, start, level, effort);
-            start = found.first().copied().unwrap_or(start);
-            self.connect(vectors, index, &found, level);
-        }
+        self.link_node(vectors, index, effort);
         if level > top {
             self.entry = index;
+        }
+    }
+
+    /// Links a node to its neighbours on each of its levels. It may have links already.
+    pub(super) fn link_node(&mut self, vectors: &Vectors, index: u32, effort: usize) {
+        let level = self.node(index).level();
+        let from = vectors.get(index);
+        let mut start = self.descend(vectors, from, level, INSERTION_BEAM.min(effort));
+        for level in (0..=level.min(self.level())).rev() {
+            let mut found = self.search(vectors, from, start, level, effort.min(EFFORT_MAX));
+            found.retain(|candidate| candidate.index() != index);
+            start = found.first().copied().unwrap_or(start);
+            self.connect(vectors, index, &found, level);
         }
     }
 
@@ -228,11 +280,27 @@ impl Graph {
         }
         let missing = self.links - chosen.len();
         chosen.extend(rest.iter().take(missing));
-        let mut is_linked = false;
-        for candidate in chosen {
-            is_linked |= self.link(vectors, index, candidate, level);
+        for (rank, candidate) in chosen.into_iter().enumerate() {
+            let need = if rank < indexes.len() {
+                Need::Bridge
+            } else {
+                Need::Shortcut
+            };
+            let other = candidate.index();
+            let is_admitted = match self.linking {
+                Linking::Nearest => self.admit_nearer_link(vectors, candidate, level),
+                Linking::Bridged => {
+                    !self.node(index).links(level).contains(&other)
+                        && [other, index].into_iter().all(|end| {
+                            self.admit_link(vectors, end, level, candidate.distance(), need)
+                        })
+                }
+            };
+            if is_admitted {
+                self.add_link(index, other, level);
+            }
         }
-        if !is_linked {
+        if self.node(index).links(level).is_empty() {
             self.force_link(index, found, level);
         }
     }
@@ -246,33 +314,30 @@ impl Graph {
         }
     }
 
-    /// Links a new node to `candidate`, which may drop its farthest link to stay within the limit. Returns whether a
-    /// link was made.
-    fn link(&mut self, vectors: &Vectors, index: u32, candidate: Neighbour, level: usize) -> bool {
+    /// Returns whether a new node may link to `candidate`, which may drop its farthest link to stay within the limit.
+    fn admit_nearer_link(&mut self, vectors: &Vectors, candidate: Neighbour, level: usize) -> bool {
         let other = candidate.index();
         let links = self.node(other).links(level);
         if links.len() >= self.max_links(level) {
             let mut distances = Vec::new();
             vectors.distances(vectors.get(other), links, &mut distances);
             let is_droppable = |link: &&Neighbour| {
-                let links = self.node(link.index()).links(level).len();
-                link.distance() > candidate.distance() && links > self.links / 2
+                link.distance() > candidate.distance() && self.can_spare_link(link.index(), level)
             };
             let Some(farthest) = distances.iter().filter(is_droppable).max().copied() else {
                 return false;
             };
             self.remove_link(other, farthest.index(), level);
         }
-        self.add_link(index, other, level);
         true
     }
 
-    fn add_link(&mut self, one: u32, other: u32, level: usize) {
+    pub(super) fn add_link(&mut self, one: u32, other: u32, level: usize) {
         self.links_mut(one, level).push(other);
         self.links_mut(other, level).push(one);
     }
 
-    fn remove_link(&mut self, one: u32, other: u32, level: usize) {
+    pub(super) fn remove_link(&mut self, one: u32, other: u32, level: usize) {
         self.links_mut(one, level).retain(|link| *link != other);
         self.links_mut(other, level).retain(|link| *link != one);
     }
@@ -332,7 +397,10 @@ impl Graph {
             pairs.extend(positions.map(|(other, candidate)| (*candidate, one, other)));
         }
         pairs.sort_unstable();
-        let mut is_repaired = vec![false; nodes.len()];
+        let mut is_repaired = match self.linking {
+            Linking::Nearest => vec![false; nodes.len()],
+            Linking::Bridged => self.bridge_gap(vectors, nodes, &pairs, level),
+        };
         for (_, one, other) in pairs {
             let [a, b] = [one, other].map(|position| nodes[position]);
             let is_full = |node| self.node(node).links(level).len() >= self.max_links(level);
@@ -357,7 +425,7 @@ impl Graph {
             self.entry = (0..self.nodes.len()).find(is_linked).unwrap_or(index);
         }
         let from = vectors.get(index);
-        let start = self.descend(vectors, from, 0);
+        let start = self.descend(vectors, from, 0, SEARCH_BEAM);
         let found = self.search(vectors, from, start, 0, self.links);
         self.force_link(index, &found, 0);
     }

@@ -164,7 +164,7 @@ impl Vectors {
 }
 
 impl Graph {
-    fn push(&mut self, node: Node) {
+    pub(super) fn push(&mut self, node: Node) {
         let node_id = self.nodes.len();
         if node_id == 0 || node.level() > self.level() {
             self.entry = node_id;

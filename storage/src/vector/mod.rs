@@ -9,6 +9,7 @@
 //!
 //! HNSW is a layered graph that links each vector to its near neighbours, for approximate searches.
 
+mod bridges;
 mod graph;
 mod index;
 mod kernels;
@@ -19,6 +20,7 @@ mod search;
 #[cfg(test)]
 mod tests;
 mod vectors;
+mod walk;
 
 use std::ops::RangeInclusive;
 
@@ -35,6 +37,7 @@ pub use self::projection::MATRIX_MAX;
 pub(crate) use self::projection::Projection;
 pub use self::rows::Rows;
 pub use self::search::Neighbour;
+pub use self::walk::{Walk, WalkStep};
 
 /// Maximum number of dimensions.
 pub const DIMENSIONS_MAX: usize = 1 << 16;

@@ -93,6 +93,19 @@ impl<T> Rows<T> {
         last
     }
 
+    /// Exchanges two rows, which must exist.
+    pub fn swap(&mut self, one: u32, other: u32) {
+        if one == other {
+            return;
+        }
+        let (low_chunk, low) = self.locate(one.min(other));
+        let (high_chunk, high) = self.locate(one.max(other));
+        let (earlier, later) = self.chunks.split_at_mut(high_chunk);
+        let (before, high_row) = later[0].split_at_mut(high);
+        let low_items = earlier.get_mut(low_chunk).map_or(before, Vec::as_mut_slice);
+        low_items[low..][..self.width].swap_with_slice(&mut high_row[..self.width]);
+    }
+
     /// Returns heap usage in bytes, excluding memory owned by the items.
     pub(super) fn memory(&self) -> usize {
         let items: usize = self.chunks.iter().map(Vec::capacity).sum();

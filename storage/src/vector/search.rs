@@ -5,7 +5,7 @@
 //! pausing.
 
 use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::collections::{BTreeMap, BinaryHeap};
 
 use super::graph::Graph;
 use super::vectors::{VectorRef, Vectors};
@@ -84,6 +84,13 @@ impl Visited {
         is_new
     }
 
+    /// Unmarks a node. Returns whether it had been visited.
+    fn remove(&mut self, index: u32) -> bool {
+        let was_visited = !self.insert(index);
+        self.0[index as usize / 64] &= !(1 << (index % 64));
+        was_visited
+    }
+
     /// Marks nodes as visited, and replaces `fresh` with those that were not.
     fn insert_all(&mut self, indexes: &[u32], fresh: &mut Vec<u32>) {
         // Whether a node is new is unpredictable, so find the new ones without branching.
@@ -142,6 +149,28 @@ impl GraphSearch {
             limit,
             effort,
         }
+    }
+
+    /// Follows nodes to their new indexes, and forgets those that have none.
+    pub(super) fn renumber(&mut self, mut moves: BTreeMap<u32, Option<u32>>) {
+        moves.retain(|from, _| self.visited.remove(*from));
+        if moves.is_empty() {
+            return;
+        }
+        for to in moves.values().flatten() {
+            self.visited.insert(*to);
+        }
+        let follow = |node: Neighbour| match moves.get(&node.index()) {
+            Some(to) => to.map(|to| Neighbour::new(node.distance(), to)),
+            None => Some(node),
+        };
+        self.found = self.found.drain(..).filter_map(follow).collect();
+        self.best = self.best.drain().filter_map(follow).collect();
+        self.open = self
+            .open
+            .drain()
+            .filter_map(|node| follow(node.0).map(Reverse))
+            .collect();
     }
 
     /// Returns whether `candidate` is too far to improve a full result set.

@@ -80,6 +80,7 @@ const DEPENDENCIES: &[Dependency] = &[
         "foldhash",
         &[
             "storage/search/src/index/dictionary.rs",
+            "storage/search/src/index/vectors/digests.rs",
             "storage/src/regex.rs",
             "storage/src/tier/",
             "node/engine/src/registries/outgoing.rs",

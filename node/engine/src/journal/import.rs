@@ -230,7 +230,9 @@ fn db_index(entry: &Entry<'_>, count: usize) -> Result<usize, String> {
 }
 
 fn check_indexes(encoded: &[u8]) -> Result<(), String> {
-    Catalog::default().load(encoded).map_err(|error| error.to_string())
+    Catalog::default()
+        .load(encoded)
+        .map_err(|error| error.to_string())
 }
 
 fn duplicate_key_error(key: &[u8]) -> String {

@@ -43,7 +43,8 @@ pub struct Locked {
 pub struct FileLocks(Mutex<BTreeMap<PathBuf, (DataFile, File)>>);
 
 impl DataFile {
-    fn lock_path(self, params: &Params) -> PathBuf {
+    /// Returns the path of the lock file.
+    pub fn lock_path(self, params: &Params) -> PathBuf {
         let name = match self {
             DataFile::Snapshot => params.dbfilename.clone(),
             DataFile::Aof => format!("{}.{}", params.appenddirname, params.appendfilename),
@@ -90,6 +91,11 @@ impl FileLocks {
     /// Another process holds the lock.
     pub fn acquire(&self, file: DataFile, params: &Params) -> Result<(), Locked> {
         self.acquire_all([file], params)
+    }
+
+    /// Whether this node holds the lock of `file`. It may wait for a thread that is opening a lock file.
+    pub fn holds(&self, file: DataFile, params: &Params) -> bool {
+        self.held().contains_key(&file.lock_path(params))
     }
 
     /// Unlocks `file`.

@@ -21,10 +21,13 @@ use super::messages::ShutdownRequest;
 use crate::actors::failure_detector::messages::{PrepareShutdown, ShutdownReady};
 use crate::actors::persistence::messages::{FinalSave, FinalSaveDone, Finish};
 use crate::actors::replication::messages::{AnnounceShutdown, RequestAcks};
+use crate::actors::shard::graph_cache::StoreGraphs;
 use crate::actors::shard::messages::{Drain, UnblockClient};
 
 /// How long to wait for a running command. A slower one can be abandoned, because it has not been acknowledged.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long to wait for the files of HNSW graphs. They are a cache, and the previous ones stay usable.
+const GRAPHS_TIMEOUT: Duration = Duration::from_secs(2);
 /// The interval between checks of lagging replicas.
 const CATCH_UP_POLL: Duration = Duration::from_millis(10);
 /// Time for clients whose writes were paused by the handover to receive their redirect before they are disconnected.
@@ -198,8 +201,20 @@ impl NodeActor {
         let persistence = self.persistence.clone();
         let written = async move {
             // An actor that has already stopped has nothing left to write.
-            if let Some(shard) = shard {
-                let _ = shard.send(Drain).timeout(COMMAND_TIMEOUT).await;
+            let responsive = match shard {
+                Some(shard) if shard.send(Drain).timeout(COMMAND_TIMEOUT).await.is_ok() => {
+                    Some(shard)
+                }
+                _ => None,
+            };
+            if let Some(shard) = responsive
+                && shard
+                    .send(StoreGraphs)
+                    .timeout(GRAPHS_TIMEOUT)
+                    .await
+                    .is_err()
+            {
+                warn!("Exiting before all graph files are up to date");
             }
             if let Some(persistence) = persistence {
                 let _ = persistence.send(Finish).await;

@@ -2,12 +2,13 @@
 //!
 //! `NodeActor` starts `ShardActor` on worker 0, the command thread. It owns an [`Engine`], which connections on that thread
 //! borrow and other connections reach by message, and runs its periodic maintenance. Under load it executes commands on a
-//! thread pool (`batches.rs`). It accepts the messages in `messages.rs` and `slot_transfer.rs`, `Evict`, `Inquire` and `Published`.
-//! If it stops or panics, the process exits.
+//! thread pool (`batches.rs`). It accepts the messages in `messages.rs` and `slot_transfer.rs`, `Evict`, `Inquire`, `Published`
+//! and `StoreGraphs`. If it stops or panics, the process exits.
 
 mod background;
 mod batches;
 pub mod eviction;
+pub mod graph_cache;
 pub mod handle;
 pub mod link;
 pub mod messages;
@@ -78,6 +79,7 @@ pub struct ShardActor {
     /// Set while the AOF is reloaded after a rewind, which truncates writes that the primary never received.
     rewinding: Option<rewind::Rewinding>,
     last_tick: Tick,
+    graph_cache: Rc<graph_cache::FinalWrite>,
     /// `NodeActor`, which is notified when loading completes.
     root: Recipient<Recovered>,
     _exit_guard: ExitGuard,
@@ -107,6 +109,7 @@ impl ShardActor {
             loader: None,
             snapshots: Snapshots::default(),
             rewinding: None,
+            graph_cache: Rc::default(),
             root,
             _exit_guard: exit_guard,
         }
@@ -183,6 +186,10 @@ impl Actor for ShardActor {
     fn started(&mut self, ctx: &mut Context<Self>) {
         task::spawn(secret_files::watch(self.node.clone()));
         task::spawn(search::run(self.engine.clone()));
+        task::spawn(graph_cache::run(
+            self.engine.clone(),
+            self.graph_cache.clone(),
+        ));
         ctx.set_mailbox_capacity(MAILBOX);
         self.update_parallelism();
         ctx.run_later(TICK, Self::tick);

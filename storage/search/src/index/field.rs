@@ -30,13 +30,9 @@ pub(crate) enum Values {
 
 /// Identifies the source of a section, so that a write skips the fields that it has not changed.
 pub(super) fn digest(input: &Input<'_>, language: Language) -> [u8; record::DIGEST] {
-    let components = Vec::from_iter(input.components.iter().map(|it| it.to_le_bytes()));
-    let parts = input
+    input
         .strings
         .iter()
-        .map(|it| &it[..])
-        .chain([components.as_flattened()]);
-    parts
         .fold(language.number().into(), |seed, part| {
             xxh3_64_with_seed(part, seed)
         })
@@ -76,9 +72,12 @@ impl FieldIndex {
                 .iter()
                 .flat_map(|it| it.to_le_bytes())
                 .collect(),
+            // `Vectors` recognises unchanged vectors by its own digests.
+            Values::Vectors(_) => Vec::new(),
             _ => digest(input, language).to_vec(),
         };
         match &mut self.values {
+            Values::Vectors(vectors) => vectors.replace(document, &input.components),
             _ if field.has(Flag::NoIndex) || section == old => {}
             Values::Terms(_) if old.starts_with(&section) => return old.to_vec(),
             Values::Terms(terms) => {
@@ -102,7 +101,6 @@ impl FieldIndex {
                     numbers.insert((number, document), |it| *it < (number, document));
                 }
             }
-            Values::Vectors(vectors) => vectors.replace(document, &input.components),
         }
         section
     }

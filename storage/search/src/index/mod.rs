@@ -5,6 +5,7 @@ mod build;
 mod contents;
 mod dictionary;
 mod field;
+mod graphs;
 mod id_set;
 mod prefixes;
 mod queue;
@@ -31,6 +32,7 @@ pub use self::build::MemoryUse;
 pub(crate) use self::build::Verdict;
 pub(crate) use self::contents::Contents;
 pub(crate) use self::field::Values;
+pub use self::graphs::{Graph, GraphExport, GraphImport, Lag};
 pub(crate) use self::id_set::Union;
 pub use self::prefixes::Prefixes;
 pub use self::queue::QueuedBytes;
@@ -190,9 +192,9 @@ impl Index {
         }
     }
 
-    /// Whether [`Index::maintain`], after it has found no work, can continue once a read completes.
+    /// Whether [`Index::maintain`], after it has found no work, can continue once the tier or a graph file has been read.
     pub(crate) fn awaits_reads(&self) -> bool {
-        self.backlog.len() > 0
+        self.backlog.len() > 0 || (!self.is_scanning() && self.has_work())
     }
 
     /// Whether changes have left work for [`Index::maintain`].
@@ -483,11 +485,11 @@ impl Index {
 
     fn link_vector(&mut self) -> bool {
         let has_linked = self.measure(|contents, _| contents.link_vector());
-        self.build.record_link(if has_linked {
-            self.contents.unlinked_vectors()
-        } else {
-            0
-        });
+        let unlinked = self.contents.unlinked_vectors();
+        // Linking waits while a graph is restored from its file, and the build is not complete then.
+        if has_linked || unlinked == 0 {
+            self.build.record_link(unlinked);
+        }
         has_linked
     }
 

@@ -6,7 +6,7 @@
 //! |---|---|
 //! | a TEXT or TAG field | a digest of the source, then the number of each term in order |
 //! | a NUMERIC, GEO or GEOSHAPE field | the numbers |
-//! | a VECTOR field | a digest of the source |
+//! | a VECTOR field | none |
 //! | the copy of a SORTABLE field | its first string |
 //! | the score and the language, unless they are those of the index | a number each |
 

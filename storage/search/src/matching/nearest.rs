@@ -1,10 +1,10 @@
 //! Vector searches among a set of documents.
 //!
-//! A graph search cannot pause, because removals renumber the graph. One that would take long becomes an exact scan.
+//! Graph searches and exact scans both run in short steps, so only their total cost decides between them.
 
 use std::collections::BTreeSet;
 
-use almandine_storage::vector::Neighbour;
+use almandine_storage::vector::{Neighbour, WalkStep};
 use roaring::RoaringBitmap;
 
 use super::Reader;
@@ -13,8 +13,7 @@ use crate::index::Approximation;
 use crate::memory::Held;
 use crate::query::Target;
 
-/// The components that one graph search may compare, and one step of a scan.
-const GRAPH_COMPONENTS: usize = 8 << 20;
+/// The components that one step compares.
 const STEP_COMPONENTS: usize = 128 << 10;
 /// Visiting a vector costs as much as this many more components.
 const OVERHEAD: usize = 128;
@@ -25,37 +24,74 @@ const FANOUT: usize = 16;
 type Choice = (Neighbour, Box<[u8]>, u32);
 /// Its estimated memory.
 const CHOICE_BYTES: usize = 96;
+/// The estimated memory of a graph search for each candidate that it keeps.
+const CANDIDATE_BYTES: usize = 64;
+/// The results of a graph search that one step ranks.
+const STEP_RESULTS: usize = 512;
+
+fn comparisons_per_step(target: &Target) -> usize {
+    STEP_COMPONENTS / (target.settings.dimensions + OVERHEAD)
+}
 
 impl Reader<'_> {
     /// Also returns the documents that remain to be scanned, or `None` if a scan of all is cheaper or necessary.
     /// All of `scope` must have the field.
-    fn approximate(
+    async fn approximate(
         &self,
         target: &Target,
         count: usize,
         scope: &RoaringBitmap,
     ) -> Option<(Approximation, RoaringBitmap)> {
         target.settings.graph?;
-        self.with(|contents| {
-            let (field, size) = (&contents.fields[target.field], scope.len() as usize);
-            let (vectors, budget) = (
-                field.vectors(),
-                size.min(GRAPH_COMPONENTS / (target.settings.dimensions + OVERHEAD)),
-            );
+        let size = scope.len() as usize;
+        let mut memory: Held<()> = Held::new(&self.space.host.pool);
+        let (mut walk, unlinked, is_filtered) = self.with(|contents| {
+            let field = &contents.fields[target.field];
+            let vectors = field.vectors();
+            let unlinked = &vectors.unlinked & scope;
+            let linked = size - unlinked.len() as usize;
             let expected = count
                 .checked_mul(FANOUT * vectors.linked())?
-                .checked_div(size)?;
-            (expected < budget).then_some(())?;
-            let mut it = vectors.search(
-                &target.probe,
-                count,
-                budget,
-                (!field.present.is_subset(scope)).then_some(scope),
-            )?;
-            it.sharing &= scope;
-            let rest = (&vectors.unlinked & scope) | &it.sharing;
-            Some((it, rest))
-        })
+                .checked_div(linked)?;
+            (expected < linked).then_some(())?;
+            memory
+                .charge(expected / FANOUT * CANDIDATE_BYTES + vectors.linked() / 8)
+                .ok()?;
+            Some((
+                vectors.start_walk(&target.probe, count)?,
+                unlinked,
+                !field.present.is_subset(scope),
+            ))
+        })?;
+        let comparisons = comparisons_per_step(target).max(FANOUT);
+        // A walk that has cost as much as a scan is given up.
+        for _ in 0..size.div_ceil(comparisons) {
+            let has_changed = !self.changed.borrow().is_empty();
+            let allowed = (is_filtered || has_changed).then_some(scope);
+            let step = self.with(|contents| {
+                contents.fields[target.field].vectors().continue_walk(
+                    walk,
+                    &target.probe,
+                    comparisons,
+                    allowed,
+                )
+            });
+            match step {
+                WalkStep::Paused(paused) => walk = paused,
+                WalkStep::Done(mut result) if result.distances.len() == count => {
+                    // A vector may have changed its document since the walk accepted it.
+                    result
+                        .found
+                        .retain(|(id, _)| !has_changed || scope.contains(*id));
+                    result.sharing &= scope;
+                    let rest = unlinked | &result.sharing | (&*self.changed.borrow() & scope);
+                    return Some((result, rest));
+                }
+                WalkStep::Done(_) | WalkStep::Lost => break,
+            }
+            self.pause().await;
+        }
+        None
     }
 
     async fn scan(
@@ -66,10 +102,7 @@ impl Reader<'_> {
     ) {
         let mut ids = scope.iter();
         while ids.len() > 0 {
-            let batch = Vec::from_iter(
-                ids.by_ref()
-                    .take(STEP_COMPONENTS / (target.settings.dimensions + OVERHEAD)),
-            );
+            let batch = Vec::from_iter(ids.by_ref().take(comparisons_per_step(target)));
             take(self.with(|it| {
                 it.fields[target.field]
                     .vectors()
@@ -117,11 +150,15 @@ impl Reader<'_> {
         };
         match self
             .approximate(target, count.max(target.settings.effort), scope)
+            .await
             .filter(|it| is_enough(&it.0))
         {
             Some((approximation, rest)) => {
                 self.scan(target, &rest, &mut take).await;
-                take(approximation.found);
+                for found in approximation.found.chunks(STEP_RESULTS) {
+                    take(found.to_vec());
+                    self.pause().await;
+                }
             }
             None => self.scan(target, scope, &mut take).await,
         }
@@ -142,7 +179,7 @@ impl Reader<'_> {
             inside.extend(found.iter().filter(|it| it.1 <= radius).map(|it| it.0))
         };
         let mut count = target.settings.effort.max(FANOUT);
-        while let Some((it, rest)) = self.approximate(target, count, &scope) {
+        while let Some((it, rest)) = self.approximate(target, count, &scope).await {
             // The farther half of a graph search is less reliable.
             if it.distances[count / 2] > radius * (1.0 + target.settings.epsilon as f32) {
                 take(it.found);

@@ -275,8 +275,11 @@ impl VectorType {
             "vector blob size ({size}) does not match index's expected size ({expected})."
         );
         let vector = Vec::from_iter(blob.as_chunks().0.iter().map(|it| decode(*it)));
+        // Unlike `all`, a fold without an early exit is vectorised.
         ensure!(
-            vector.iter().all(|it| it.is_finite()),
+            vector
+                .iter()
+                .fold(true, |all, component| all & component.is_finite()),
             "vector has a component that is not finite."
         );
         Ok(vector)

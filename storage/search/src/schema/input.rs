@@ -71,7 +71,10 @@ impl<'a> Input<'a> {
                 .extend(Point::parse(&bytes).map(|it| [it.latitude, it.longitude])?),
             Type::Shape(_) if !self.numbers.is_empty() => return None,
             Type::Shape(system) => self.numbers = Shape::parse(&bytes, system).ok()?.encode(),
-            Type::Vector(vector) => self.components = vector.decode(&bytes).ok()?,
+            Type::Vector(vector) => {
+                self.components = vector.decode(&bytes).ok()?;
+                return Some(());
+            }
         }
         self.strings.push(bytes);
         Some(())

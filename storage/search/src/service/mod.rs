@@ -3,6 +3,7 @@
 mod cursors;
 mod fusion;
 mod gather;
+mod graphs;
 mod info;
 mod item;
 mod job;

@@ -1,6 +1,7 @@
 //! Search indexes where they meet persistence, replication, the cluster, memory limits and the tools.
 
 mod features;
+mod graph_files;
 #[path = "../../../../storage/search/src/tests/model.rs"]
 mod model;
 mod writes;

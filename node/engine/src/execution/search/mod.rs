@@ -1,6 +1,7 @@
 //! Gives queries and index builds their turns between requests.
 
 mod catalog;
+pub mod graphs;
 mod shard;
 
 use std::sync::atomic::Ordering;

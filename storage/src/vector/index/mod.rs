@@ -1,11 +1,16 @@
 //! Unnamed, unquantised vectors for search indexes.
 
-use super::graph::Graph;
+#[cfg(test)]
+mod tests;
+
+use super::graph::{Graph, LEVEL_MAX, Node};
 use super::rows::Rows;
 use super::search::Neighbour;
 use super::vectors::Vectors;
+use super::walk::Removals;
 use crate::Rng;
 use crate::compaction::Compactor;
+use crate::table::prefetch;
 
 /// How a distance is measured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,14 +32,15 @@ pub struct GraphShape {
 
 /// A query vector.
 #[derive(Debug)]
-pub struct Probe(Vectors);
+pub struct Probe(pub(super) Vectors);
 
 /// Vectors at dense positions. Those that are linked into the graph come first.
 #[derive(Debug)]
 pub struct VectorIndex {
-    vectors: Vectors,
+    pub(super) vectors: Vectors,
     /// The graph, and the effort of an insertion.
-    graph: Option<(Graph, usize)>,
+    pub(super) graph: Option<(Graph, usize)>,
+    pub(super) removals: Removals,
 }
 
 impl Probe {
@@ -45,7 +51,7 @@ impl Probe {
     }
 }
 
-fn pairs(found: Vec<Neighbour>) -> impl Iterator<Item = (u32, f32)> {
+pub(super) fn pairs(found: Vec<Neighbour>) -> impl Iterator<Item = (u32, f32)> {
     found.into_iter().map(|it| (it.index(), it.distance()))
 }
 
@@ -53,7 +59,8 @@ impl VectorIndex {
     pub fn new(dimensions: usize, metric: Metric, graph: Option<GraphShape>) -> VectorIndex {
         VectorIndex {
             vectors: Vectors::Floats(Rows::new(dimensions), metric),
-            graph: graph.map(|it| (Graph::new(it.links), it.effort.max(it.links))),
+            graph: graph.map(|it| (Graph::bridged(it.links), it.effort.max(it.links))),
+            removals: Removals::default(),
         }
     }
 
@@ -94,6 +101,7 @@ impl VectorIndex {
         if let Some((graph, _)) = self.graph.as_mut().filter(|it| position < it.0.len()) {
             graph.swap_remove(&self.vectors, position);
             gap = graph.len();
+            self.removals.record(position, gap);
         }
         if let Vectors::Floats(rows, _) = &mut self.vectors {
             let moved = rows.swap_remove(gap);
@@ -117,29 +125,77 @@ impl VectorIndex {
         pairs(found)
     }
 
-    /// Searches the graph for up to `count` accepted vectors, nearest first. Gives up after `budget` comparisons.
-    pub fn search(
-        &self,
-        probe: &Probe,
-        count: usize,
-        budget: usize,
-        accepts: &dyn Fn(u32) -> bool,
-    ) -> Option<impl Iterator<Item = (u32, f32)> + use<>> {
-        let ((graph, _), from, mut bytes) = (
-            self.graph.as_ref()?,
-            probe.0.get(0),
-            budget * self.vectors.width(),
-        );
-        let mut search = graph.start_search(&self.vectors, from, count, usize::MAX)?;
-        search
-            .resume(graph, &self.vectors, from, 0, &mut bytes, &mut |position| {
-                (accepts(position), 0)
-            })
-            .then(|| pairs(search.finish()))
+    /// Returns the neighbours of a linked vector on each of its levels, from level 0 up.
+    pub fn links(&self, position: u32) -> impl Iterator<Item = &[u32]> {
+        let node = self
+            .graph
+            .iter()
+            .map(move |(graph, _)| graph.node(position));
+        node.flat_map(|node| (0..=node.level()).map(|level| node.links(level)))
     }
-}
 
-impl VectorIndex {
+    /// Searches for further neighbours of a linked vector.
+    pub fn relink(&mut self, position: u32) {
+        if let Some((graph, effort)) = &mut self.graph {
+            graph.link_node(&self.vectors, position, *effort);
+        }
+    }
+
+    /// Drops up to `count` nodes from the end of the graph, without repairing the rest.
+    pub fn unlink_last(&mut self, count: usize) {
+        let Some((graph, _)) = &mut self.graph else {
+            return;
+        };
+        self.removals.record_clearing();
+        graph.entry = 0;
+        for last in (0..graph.len()).rev().take(count) {
+            for level in 0..=graph.node(last).level() {
+                for link in std::mem::take(graph.links_mut(last, level)) {
+                    graph.remove_link(last, link, level);
+                }
+            }
+            graph.nodes.swap_remove(last);
+        }
+    }
+
+    /// Exchanges an unlinked vector with the first unlinked one, and links it to the given neighbours, which are in
+    /// ascending order on each level. Returns its new position, or `None` without a change if the links are invalid.
+    pub fn link_to(&mut self, position: u32, base: Vec<u32>, upper: Vec<Vec<u32>>) -> Option<u32> {
+        let (Some((graph, _)), Vectors::Floats(rows, _)) = (&mut self.graph, &mut self.vectors)
+        else {
+            return None;
+        };
+        let node = Node::with_links(base, upper);
+        let next = graph.len();
+        let is_valid = |level| {
+            let exists =
+                |link: &u32| *link < next && (level == 0 || graph.node(*link).level() >= level);
+            node.links(level).is_sorted_by(|one, other| one < other)
+                && node.links(level).iter().all(exists)
+        };
+        if node.level() > LEVEL_MAX
+            || !(next..rows.len()).contains(&position)
+            || !(0..=node.level()).all(is_valid)
+        {
+            return None;
+        }
+        // The cache misses of the neighbours overlap with each other and with the exchange.
+        for link in node.links(0) {
+            prefetch(std::ptr::from_ref(graph.node(*link)).cast::<u8>());
+        }
+        rows.swap(position, next);
+        for link in node.links(0) {
+            prefetch(graph.node(*link).links(0).as_ptr_range().end.cast::<u8>());
+        }
+        for level in 0..=node.level() {
+            for link in node.links(level) {
+                graph.links_mut(*link, level).push(next);
+            }
+        }
+        graph.push(node);
+        Some(next)
+    }
+
     /// Moves a vector and its links off sparse pages.
     pub fn compact_row(&mut self, row: u32, compactor: &mut Compactor) {
         self.vectors.compact_row(row, compactor);

@@ -4,25 +4,25 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use almandine_storage::compaction::{Compact, CompactInSteps, Compactor, Cursor};
-use roaring::RoaringBitmap;
 
 use super::dictionary::Dictionary;
 use super::field::{FieldIndex, Values};
 use super::record::{self, COPY, Record, append_section};
+use crate::id::{DocId, DocSet, FieldId};
 use crate::schema::{Definition, Flag, Input, Inputs, Type};
 use crate::text::lowercase;
 
 #[derive(Default)]
 pub(crate) struct Contents {
     /// By key. A key keeps its number while it changes.
-    pub(crate) documents: Dictionary<Indexed>,
+    pub(crate) documents: Dictionary<DocId, Indexed>,
     pub(crate) fields: Vec<FieldIndex>,
     /// The documents that queries see.
-    pub(crate) visible: RoaringBitmap,
+    pub(crate) visible: DocSet,
     /// The sum of their lengths.
     pub(crate) total_length: u64,
     /// When keys must be read again, because they or their fields expire.
-    deadlines: BTreeSet<(i64, u32)>,
+    deadlines: BTreeSet<(i64, DocId)>,
 }
 
 #[derive(Default)]
@@ -47,16 +47,18 @@ impl Contents {
     pub(super) fn replace<'p>(
         &mut self,
         definition: &Definition,
-        id: u32,
+        id: DocId,
         inputs: Option<&Inputs<'_>>,
-        prepared: impl Fn(usize) -> Option<&'p [u8]>,
+        prepared: impl Fn(FieldId) -> Option<&'p [u8]>,
     ) -> Record {
         self.set_visible(id, false);
         let language = inputs.map_or(definition.language, |inputs| inputs.language);
         let document = self.documents.value_mut(id);
         let (old, mut new, mut length) =
             (document.record.take().unwrap_or_default(), Vec::new(), 0.0);
-        for (at, (index, field)) in self.fields.iter_mut().zip(&definition.fields).enumerate() {
+        for (at, (index, field)) in
+            FieldId::all().zip(self.fields.iter_mut().zip(&definition.fields))
+        {
             let old = || old.section(at).unwrap_or_default();
             let Some(input) = inputs.and_then(|inputs| inputs.fields[at].as_ref()) else {
                 if index.present.remove(id) && prepared(at).is_none() {
@@ -69,14 +71,14 @@ impl Contents {
                 Some(section) => Cow::Borrowed(section),
                 None => Cow::Owned(index.replace((field, definition), id, old(), input, language)),
             };
-            append_section(&mut new, at, &section);
+            append_section(&mut new, at.0, &section);
             if let Type::Text { weight } = field.kind {
                 length += weight * record::terms(&section).len() as f64;
             }
             if let Some(first) = input.strings.first().filter(|_| field.is_copied()) {
                 append_section(
                     &mut new,
-                    COPY + at,
+                    COPY + at.0,
                     &if field.has(Flag::Unnormalized) {
                         first.clone()
                     } else {
@@ -96,7 +98,7 @@ impl Contents {
         old
     }
 
-    pub(super) fn set_visible(&mut self, id: u32, is_visible: bool) {
+    pub(super) fn set_visible(&mut self, id: DocId, is_visible: bool) {
         let document = &self.documents.entry(id).value;
         if is_visible && document.record.is_some() && self.visible.insert(id) {
             self.total_length += u64::from(document.length);
@@ -106,7 +108,7 @@ impl Contents {
     }
 
     /// `i64::MAX` means never.
-    pub(super) fn set_deadline(&mut self, id: u32, at_ms: i64) {
+    pub(super) fn set_deadline(&mut self, id: DocId, at_ms: i64) {
         let new = std::num::NonZeroI64::new(at_ms).filter(|_| at_ms < i64::MAX);
         if let Some(old) = std::mem::replace(&mut self.documents.value_mut(id).deadline, new) {
             self.deadlines.remove(&(old.get(), id));
@@ -115,7 +117,7 @@ impl Contents {
     }
 
     /// Returns a document whose deadline has passed.
-    pub(super) fn due(&self, now_ms: i64) -> Option<u32> {
+    pub(super) fn due(&self, now_ms: i64) -> Option<DocId> {
         self.deadlines
             .first()
             .filter(|it| it.0 <= now_ms)

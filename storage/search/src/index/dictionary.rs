@@ -8,14 +8,16 @@ use foldhash::quality::RandomState;
 use hashbrown::HashTable;
 use roaring::RoaringBitmap;
 
+use crate::id::Id;
+
 const TABLES: usize = 64;
 /// Up to this many names share one table, which keeps small indexes small.
 const UNSPLIT_MAX: usize = 2048;
 
-pub(crate) struct Dictionary<T> {
+pub(crate) struct Dictionary<I, T> {
     entries: Rows<Entry<T>>,
     /// Each name's hash and number.
-    tables: Box<[HashTable<(u32, u32)>]>,
+    tables: Box<[HashTable<(u32, I)>]>,
     hasher: RandomState,
     free: RoaringBitmap,
 }
@@ -31,7 +33,7 @@ fn spread(hash: u32) -> u64 {
     u64::from(hash) << 32 | u64::from(hash)
 }
 
-impl<T> Default for Dictionary<T> {
+impl<I: Id, T> Default for Dictionary<I, T> {
     fn default() -> Self {
         Dictionary {
             entries: Rows::new(1),
@@ -42,7 +44,7 @@ impl<T> Default for Dictionary<T> {
     }
 }
 
-impl<T: Default> Dictionary<T> {
+impl<I: Id, T: Default> Dictionary<I, T> {
     /// Returns a number above all that are in use.
     pub(crate) fn end(&self) -> u32 {
         self.entries.len()
@@ -56,8 +58,8 @@ impl<T: Default> Dictionary<T> {
         self.len() == 0
     }
 
-    pub(super) fn is_used(&self, id: u32) -> bool {
-        !self.free.contains(id)
+    pub(super) fn is_used(&self, id: I) -> bool {
+        !self.free.contains(id.number())
     }
 
     fn locate(&self, name: &[u8]) -> (usize, u32) {
@@ -65,7 +67,7 @@ impl<T: Default> Dictionary<T> {
         ((hash >> 32) as usize & (self.tables.len() - 1), hash as u32)
     }
 
-    pub(crate) fn find(&self, name: &[u8]) -> Option<u32> {
+    pub(crate) fn find(&self, name: &[u8]) -> Option<I> {
         let (table, hash) = self.locate(name);
         let found = self.tables[table].find(spread(hash), |it| {
             it.0 == hash && *self.entry(it.1).name == *name
@@ -75,21 +77,21 @@ impl<T: Default> Dictionary<T> {
 
     /// `id` must be below [`Dictionary::end`]. An unused entry has default values.
     #[inline]
-    pub(crate) fn entry(&self, id: u32) -> &Entry<T> {
-        &self.entries.get(id)[0]
+    pub(crate) fn entry(&self, id: I) -> &Entry<T> {
+        &self.entries.get(id.number())[0]
     }
 
-    pub(super) fn value_mut(&mut self, id: u32) -> &mut T {
-        &mut self.entries.get_mut(id)[0].value
+    pub(super) fn value_mut(&mut self, id: I) -> &mut T {
+        &mut self.entries.get_mut(id.number())[0].value
     }
 
     /// Adds a new name under the lowest unused number.
-    pub(super) fn insert(&mut self, name: &[u8]) -> u32 {
-        let id = self.free.min().unwrap_or(self.end());
-        if !self.free.remove(id) {
+    pub(super) fn insert(&mut self, name: &[u8]) -> I {
+        let id = I::new(self.free.min().unwrap_or(self.end()));
+        if !self.free.remove(id.number()) {
             self.entries.push([Entry::default()]);
         }
-        self.entries.get_mut(id)[0].name = name.into();
+        self.entries.get_mut(id.number())[0].name = name.into();
         self.link(id);
         if let [only] = &mut *self.tables
             && only.len() > UNSPLIT_MAX
@@ -101,13 +103,13 @@ impl<T: Default> Dictionary<T> {
         id
     }
 
-    fn link(&mut self, id: u32) {
+    fn link(&mut self, id: I) {
         let (table, hash) = self.locate(&self.entry(id).name);
         self.tables[table].insert_unique(spread(hash), (hash, id), |(hash, _)| spread(*hash));
     }
 
-    pub(super) fn remove(&mut self, id: u32) {
-        let entry = std::mem::take(&mut self.entries.get_mut(id)[0]);
+    pub(super) fn remove(&mut self, id: I) {
+        let entry = std::mem::take(&mut self.entries.get_mut(id.number())[0]);
         let (table, hash) = self.locate(&entry.name);
         let table = &mut self.tables[table];
         if let Ok(found) = table.find_entry(spread(hash), |it| it.1 == id) {
@@ -116,11 +118,11 @@ impl<T: Default> Dictionary<T> {
         if table.len() * 4 < table.capacity() {
             table.shrink_to_fit(|it| spread(it.0));
         }
-        self.free.insert(id);
+        self.free.insert(id.number());
     }
 }
 
-impl<T: Compact> CompactInSteps for Dictionary<T> {
+impl<I: Id, T: Compact> CompactInSteps for Dictionary<I, T> {
     fn compact_step(&mut self, at: &mut Cursor, compactor: &mut Compactor) -> bool {
         let Some(id) = at.next_index(self.entries.len()) else {
             return true;

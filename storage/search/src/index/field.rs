@@ -1,22 +1,22 @@
 //! The index of one field.
 
 use almandine_storage::tree::Tree;
-use roaring::RoaringBitmap;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::record;
 use super::terms::Terms;
 use super::vectors::Vectors;
+use crate::id::{DocId, DocSet};
 use crate::query::Analysis;
 use crate::schema::{Definition, Field, Flag, Input, Type};
 use crate::text::Language;
 
 /// Numbers, latitudes or the bottom edges of shapes in ascending order, with their documents.
-pub(crate) type Numbers = Tree<(f64, u32)>;
+pub(crate) type Numbers = Tree<(f64, DocId)>;
 
 pub(crate) struct FieldIndex {
     /// The documents that have the field.
-    pub(crate) present: RoaringBitmap,
+    pub(crate) present: DocSet,
     pub(crate) values: Values,
     /// The greatest height that a shape has had.
     pub(crate) tallest: f64,
@@ -51,7 +51,7 @@ impl FieldIndex {
             Type::Vector(kind) => Values::Vectors(Vectors::new(kind)),
         };
         FieldIndex {
-            present: RoaringBitmap::new(),
+            present: DocSet::default(),
             values,
             tallest: 0.0,
         }
@@ -61,7 +61,7 @@ impl FieldIndex {
     pub(super) fn replace(
         &mut self,
         (field, definition): (&Field, &Definition),
-        document: u32,
+        document: DocId,
         old: &[u8],
         input: &Input<'_>,
         language: Language,
@@ -82,7 +82,7 @@ impl FieldIndex {
             Values::Terms(_) if old.starts_with(&section) => return old.to_vec(),
             Values::Terms(terms) => {
                 let new = terms.split(field, &input.strings, &definition.stop_words, language);
-                section.extend(new.iter().flat_map(|it| it.to_le_bytes()));
+                section.extend(new.iter().flat_map(|term| term.0.to_le_bytes()));
                 terms.replace(document, record::terms(old).collect(), new);
             }
             Values::Numbers(numbers) => {

@@ -3,12 +3,11 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use roaring::RoaringBitmap;
-
 use super::vectors::{Import, Vectors};
 use super::{Index, Values};
 use crate::error::shown;
 use crate::graph_file::{GraphError, GraphId, Restored};
+use crate::id::{DocSet, FieldId};
 
 /// A smaller graph is built so quickly that it gets no file.
 const VECTORS_MIN: usize = 256;
@@ -30,7 +29,7 @@ pub(super) struct FileState {
 pub struct Graph {
     pub id: GraphId,
     index: Rc<RefCell<Index>>,
-    field: usize,
+    field: FieldId,
 }
 
 /// How far a file lags behind its graph.
@@ -53,7 +52,7 @@ impl Graph {
             (is_incomplete || indexed.vectors().len() >= VECTORS_MIN).then(|| Graph {
                 id,
                 index: shared.clone(),
-                field: at,
+                field: FieldId(at),
             })
         });
         graphs.collect()
@@ -76,7 +75,7 @@ impl Graph {
 
     /// Returns `true` at most once: when the keys have been read, if most vectors are still unlinked.
     pub fn take_restore_request(&self) -> bool {
-        let take = |vectors: &mut Vectors, _: &RoaringBitmap| {
+        let take = |vectors: &mut Vectors, _: &DocSet| {
             !std::mem::replace(&mut vectors.file.is_offered, true)
                 && vectors.backlog() > vectors.linked()
         };
@@ -85,7 +84,7 @@ impl Graph {
 
     /// Call about once a second: a graph is quiet if it has not changed since the previous call.
     pub fn poll_lag(&self, has_file: bool) -> Lag {
-        let poll = |vectors: &mut Vectors, _: &RoaringBitmap| {
+        let poll = |vectors: &mut Vectors, _: &DocSet| {
             let is_quiet =
                 std::mem::replace(&mut vectors.file.polled, vectors.changes) == vectors.changes;
             let divisor = if is_quiet {
@@ -133,15 +132,12 @@ impl Graph {
         })
     }
 
-    fn with<T>(
-        &self,
-        work: impl FnOnce(&mut Vectors, &RoaringBitmap) -> T,
-    ) -> Result<T, GraphError> {
+    fn with<T>(&self, work: impl FnOnce(&mut Vectors, &DocSet) -> T) -> Result<T, GraphError> {
         let mut index = self.index.borrow_mut();
         let field = index
             .contents
             .fields
-            .get_mut(self.field)
+            .get_mut(self.field.0)
             .ok_or(GraphError::Closed)?;
         match &mut field.values {
             Values::Vectors(vectors) => Ok(work(vectors, &field.present)),
@@ -203,12 +199,12 @@ impl GraphImport {
 
     fn step<T>(
         &mut self,
-        work: impl FnOnce(&mut Vectors, &mut Import, &RoaringBitmap) -> Result<T, GraphError>,
+        work: impl FnOnce(&mut Vectors, &mut Import, &DocSet) -> Result<T, GraphError>,
     ) -> Result<T, GraphError> {
         self.graph.index.borrow_mut().measure(|contents, _| {
             let field = contents
                 .fields
-                .get_mut(self.graph.field)
+                .get_mut(self.graph.field.0)
                 .ok_or(GraphError::Closed)?;
             match &mut field.values {
                 Values::Vectors(vectors) if vectors.is_importing() => {

@@ -3,30 +3,34 @@
 use almandine_storage::compaction::{Compact, Compactor};
 use roaring::RoaringBitmap;
 
+use crate::id::{DocId, DocSet, Id};
+
 const FEW_MAX: usize = 256;
 
 #[derive(Default)]
-pub(crate) enum IdSet {
+pub(crate) enum IdSet<I> {
     #[default]
     Empty,
-    One(u32),
+    One(I),
     /// Sorted.
-    Few(Vec<u32>),
+    Few(Vec<I>),
     Many(Box<RoaringBitmap>),
 }
 
-impl IdSet {
+impl<I: Id> IdSet<I> {
     pub(super) fn is_empty(&self) -> bool {
         matches!(self, IdSet::Empty)
     }
 
-    pub(super) fn insert(&mut self, id: u32) {
+    pub(super) fn insert(&mut self, id: I) {
         match self {
             IdSet::Empty => *self = IdSet::One(id),
             IdSet::One(only) if *only == id => {}
             IdSet::One(only) => *self = IdSet::Few(vec![id.min(*only), id.max(*only)]),
             IdSet::Few(ids) if ids.len() == FEW_MAX => {
-                *self = IdSet::Many(Box::new(ids.iter().copied().chain([id]).collect()))
+                *self = IdSet::Many(Box::new(
+                    ids.iter().copied().chain([id]).map(I::number).collect(),
+                ))
             }
             IdSet::Few(ids) if ids.last() < Some(&id) => ids.push(id),
             IdSet::Few(ids) => {
@@ -34,11 +38,11 @@ impl IdSet {
                     ids.insert(at, id);
                 }
             }
-            IdSet::Many(ids) => drop(ids.try_push(id).is_ok() || ids.insert(id)),
+            IdSet::Many(ids) => drop(ids.try_push(id.number()).is_ok() || ids.insert(id.number())),
         }
     }
 
-    pub(super) fn remove(&mut self, id: u32) {
+    pub(super) fn remove(&mut self, id: I) {
         match self {
             IdSet::One(only) if *only == id => *self = IdSet::Empty,
             IdSet::Empty | IdSet::One(_) => {}
@@ -55,35 +59,35 @@ impl IdSet {
                 }
             }
             IdSet::Many(ids) => {
-                if ids.remove(id) && ids.len() <= FEW_MAX as u64 / 2 {
-                    *self = IdSet::Few(ids.iter().collect());
+                if ids.remove(id.number()) && ids.len() <= FEW_MAX as u64 / 2 {
+                    *self = IdSet::Few(ids.iter().map(I::new).collect());
                 }
             }
         }
     }
 
     #[inline]
-    pub(super) fn append_to(&self, out: &mut Vec<u32>) {
+    pub(super) fn append_to(&self, out: &mut Vec<I>) {
         match self {
             IdSet::Empty => {}
             IdSet::One(id) => out.push(*id),
             IdSet::Few(ids) => out.extend_from_slice(ids),
-            IdSet::Many(ids) => out.extend(ids.iter()),
+            IdSet::Many(ids) => out.extend(ids.iter().map(I::new)),
         }
     }
 
-    pub(super) fn to_vec(&self) -> Vec<u32> {
+    pub(super) fn to_vec(&self) -> Vec<I> {
         let mut ids = Vec::new();
         self.append_to(&mut ids);
         ids
     }
 
-    pub(super) fn last(&self) -> Option<u32> {
+    pub(super) fn last(&self) -> Option<I> {
         match self {
             IdSet::Empty => None,
             IdSet::One(id) => Some(*id),
             IdSet::Few(ids) => ids.last().copied(),
-            IdSet::Many(ids) => ids.max(),
+            IdSet::Many(ids) => ids.max().map(I::new),
         }
     }
 
@@ -91,8 +95,8 @@ impl IdSet {
     pub(crate) fn intersects(&self, other: &RoaringBitmap) -> bool {
         match self {
             IdSet::Empty => false,
-            IdSet::One(id) => other.contains(*id),
-            IdSet::Few(ids) => ids.iter().any(|it| other.contains(*it)),
+            IdSet::One(id) => other.contains(id.number()),
+            IdSet::Few(ids) => ids.iter().any(|id| other.contains(id.number())),
             IdSet::Many(ids) => !ids.is_disjoint(other),
         }
     }
@@ -102,13 +106,13 @@ impl IdSet {
 #[derive(Default)]
 pub(crate) struct Union {
     merged: RoaringBitmap,
-    loose: Vec<u32>,
+    loose: Vec<DocId>,
 }
 
 impl Union {
     const LOOSE_MAX: usize = 1 << 14;
 
-    pub(crate) fn add(&mut self, set: &IdSet) {
+    pub(crate) fn add(&mut self, set: &IdSet<DocId>) {
         match set {
             IdSet::Many(ids) if self.merged.is_empty() || ids.len() >= Union::LOOSE_MAX as u64 => {
                 self.merged |= &**ids
@@ -118,7 +122,7 @@ impl Union {
         self.extend([]);
     }
 
-    pub(crate) fn extend(&mut self, ids: impl IntoIterator<Item = u32>) {
+    pub(crate) fn extend(&mut self, ids: impl IntoIterator<Item = DocId>) {
         self.loose.extend(ids);
         if self.loose.len() >= Union::LOOSE_MAX {
             self.merge();
@@ -126,27 +130,31 @@ impl Union {
     }
 
     fn merge(&mut self) {
-        let size = self.loose.iter().max().map_or(0, |it| *it as usize / 8 + 1);
+        let size = self
+            .loose
+            .iter()
+            .max()
+            .map_or(0, |id| id.0 as usize / 8 + 1);
         // Setting bits is faster than sorting, unless they are sparse.
         if size < 64 * self.loose.len() {
             let mut bytes = vec![0_u8; size];
             self.loose
                 .drain(..)
-                .for_each(|id| bytes[id as usize / 8] |= 1 << (id % 8));
+                .for_each(|DocId(id)| bytes[id as usize / 8] |= 1 << (id % 8));
             self.merged |= RoaringBitmap::from_lsb0_bytes(0, &bytes);
         } else {
             self.loose.sort_unstable();
-            self.merged |= RoaringBitmap::from_iter(self.loose.drain(..));
+            self.merged |= RoaringBitmap::from_iter(self.loose.drain(..).map(Id::number));
         }
     }
 
-    pub(crate) fn finish(mut self) -> RoaringBitmap {
+    pub(crate) fn finish(mut self) -> DocSet {
         self.merge();
-        self.merged
+        DocSet(self.merged)
     }
 }
 
-impl Compact for IdSet {
+impl<I> Compact for IdSet<I> {
     fn compact(&mut self, compactor: &mut Compactor) {
         match self {
             IdSet::Few(ids) => compactor.vec(ids),

@@ -24,7 +24,6 @@ use std::task::{Poll, Waker, ready};
 
 use almandine_storage::tier::Reads;
 use almandine_storage::{Db, Stored};
-use roaring::RoaringBitmap;
 
 use self::backlog::Backlog;
 use self::build::Build;
@@ -43,7 +42,7 @@ pub(crate) use self::scan::Scan;
 pub(crate) use self::terms::Terms;
 pub(crate) use self::vectors::Approximation;
 use crate::error::Error;
-use crate::id::{FieldId, TermId};
+use crate::id::{DocId, DocSet, FieldId, TermId};
 use crate::memory::Pool;
 use crate::pace::Pace;
 use crate::schema::{Definition, Document};
@@ -56,7 +55,7 @@ const STEP: u32 = 512;
 pub type Scope = Rc<dyn Fn(&[u8]) -> bool>;
 
 /// The documents that have changed since a query started.
-pub(crate) type Changed = RefCell<RoaringBitmap>;
+pub(crate) type Changed = RefCell<DocSet>;
 
 /// What all indexes of a node share.
 pub(crate) struct Host {
@@ -94,7 +93,7 @@ pub(crate) struct Index {
     rescoped: Option<u32>,
     queries: Vec<Weak<Changed>>,
     /// Removed documents that keep their numbers, so that a running query cannot meet one key under two.
-    retired: RoaringBitmap,
+    retired: DocSet,
     /// The long document that is being indexed or removed. Its key has left the backlog.
     revision: Option<Revision>,
     /// The documents whose keys have changed and wait in the backlog.
@@ -143,7 +142,7 @@ impl Index {
             host,
             rescoped: None,
             queries: Vec::new(),
-            retired: RoaringBitmap::new(),
+            retired: DocSet::default(),
             revision: None,
             build: Build::start(0),
         };
@@ -222,7 +221,7 @@ impl Index {
     }
 
     /// Whether a document's record is older than its key's value.
-    pub(crate) fn is_stale(&self, id: u32) -> bool {
+    pub(crate) fn is_stale(&self, id: DocId) -> bool {
         self.queued.contains(id)
             || self
                 .revision
@@ -320,7 +319,7 @@ impl Index {
 
     /// Works on a stale document ahead of the backlog, until the slice is over. If its key has changed again during its
     /// revision, the work is finished at once, because a query could otherwise wait for ever.
-    pub(crate) fn refresh(&mut self, id: u32, db: &Db, pace: &Pace) {
+    pub(crate) fn refresh(&mut self, id: DocId, db: &Db, pace: &Pace) {
         let mut is_contested = false;
         while self.is_stale(id) {
             let is_current = self
@@ -425,7 +424,7 @@ impl Index {
     }
 
     /// Notifies the running queries, and frees the document's number unless it `is_needed`.
-    fn report_change(&mut self, id: u32, is_needed: bool) {
+    fn report_change(&mut self, id: DocId, is_needed: bool) {
         self.queued.remove(id);
         self.queries
             .retain(|it| it.upgrade().map(|it| it.borrow_mut().insert(id)).is_some());
@@ -469,7 +468,7 @@ impl Index {
             self.host.clone(),
         );
         self.measure(|contents, _| {
-            for id in first..end {
+            for id in (first..end).map(DocId) {
                 contents.set_visible(id, host.shows(&contents.documents.entry(id).name));
             }
         });

@@ -4,6 +4,8 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use crate::id::DocId;
+
 /// Writers should wait while more bytes of text are queued. Further removals are carried out at once.
 const BYTES_MAX: usize = 1 << 20;
 /// Writes that cannot wait, such as those of a primary, are indexed at once beyond this.
@@ -43,7 +45,7 @@ impl QueuedBytes {
 }
 
 pub(super) struct Queue {
-    documents: BTreeMap<u32, Work>,
+    documents: BTreeMap<DocId, Work>,
     total: Rc<QueuedBytes>,
 }
 
@@ -55,11 +57,11 @@ impl Queue {
         }
     }
 
-    pub(super) fn contains(&self, id: u32) -> bool {
+    pub(super) fn contains(&self, id: DocId) -> bool {
         self.documents.contains_key(&id)
     }
 
-    pub(super) fn first(&self) -> Option<u32> {
+    pub(super) fn first(&self) -> Option<DocId> {
         self.documents.keys().next().copied()
     }
 
@@ -73,13 +75,13 @@ impl Queue {
         }
     }
 
-    pub(super) fn insert(&mut self, id: u32, work: Work) {
+    pub(super) fn insert(&mut self, id: DocId, work: Work) {
         let (account, bytes) = self.total.account(work);
         account.update(|sum| sum + bytes);
         self.documents.insert(id, work);
     }
 
-    pub(super) fn remove(&mut self, id: u32) {
+    pub(super) fn remove(&mut self, id: DocId) {
         if let Some(work) = self.documents.remove(&id) {
             let (account, bytes) = self.total.account(work);
             account.update(|sum| sum - bytes);

@@ -10,10 +10,11 @@
 //! | the copy of a SORTABLE field | its first string |
 //! | the score and the language, unless they are those of the index | a number each |
 
+use crate::id::{FieldId, TermId};
 use crate::text::{LANGUAGES, Language};
 
 /// Stands between the terms of two values, so that no phrase spans them.
-pub(crate) const GAP: u32 = u32::MAX;
+pub(crate) const GAP: TermId = TermId(u32::MAX);
 pub(super) const DIGEST: usize = 8;
 
 /// Added to a field's position for the section of its copy.
@@ -31,14 +32,14 @@ pub(super) fn append_section(record: &mut Vec<u8>, section: usize, bytes: &[u8])
 }
 
 #[inline]
-pub(super) fn terms(section: &[u8]) -> impl ExactSizeIterator<Item = u32> + Clone {
+pub(super) fn terms(section: &[u8]) -> impl ExactSizeIterator<Item = TermId> + Clone {
     section
         .get(DIGEST..)
         .unwrap_or_default()
         .as_chunks()
         .0
         .iter()
-        .map(|it| u32::from_le_bytes(*it))
+        .map(|it| TermId(u32::from_le_bytes(*it)))
 }
 
 #[inline]
@@ -56,7 +57,12 @@ impl Record {
     }
 
     #[inline]
-    pub(crate) fn section(&self, wanted: usize) -> Option<&[u8]> {
+    pub(crate) fn section(&self, field: FieldId) -> Option<&[u8]> {
+        self.find(field.0)
+    }
+
+    #[inline]
+    fn find(&self, wanted: usize) -> Option<&[u8]> {
         let mut rest = &self.0[..];
         loop {
             let (&[low, high, length @ ..], after) = rest.split_first_chunk::<6>()?;
@@ -69,24 +75,24 @@ impl Record {
     }
 
     #[inline]
-    pub(crate) fn terms(&self, field: usize) -> impl ExactSizeIterator<Item = u32> + Clone {
+    pub(crate) fn terms(&self, field: FieldId) -> impl ExactSizeIterator<Item = TermId> + Clone {
         terms(self.section(field).unwrap_or_default())
     }
 
     #[inline]
-    pub(crate) fn numbers(&self, field: usize) -> impl Iterator<Item = f64> {
+    pub(crate) fn numbers(&self, field: FieldId) -> impl Iterator<Item = f64> {
         numbers(self.section(field).unwrap_or_default())
     }
 
     pub(crate) fn score(&self) -> Option<f64> {
-        numbers(self.section(SCORE)?).next()
+        numbers(self.find(SCORE)?).next()
     }
 
     pub(crate) fn language(&self) -> Option<Language> {
-        Some(LANGUAGES[usize::from(self.section(LANGUAGE)?[0])].1)
+        Some(LANGUAGES[usize::from(self.find(LANGUAGE)?[0])].1)
     }
 
-    pub(crate) fn copy(&self, field: usize) -> Option<&[u8]> {
-        self.section(COPY + field)
+    pub(crate) fn copy(&self, field: FieldId) -> Option<&[u8]> {
+        self.find(COPY + field.0)
     }
 }

@@ -12,6 +12,7 @@ use super::contents::Contents;
 use super::field::{Values, digest};
 use super::queue::Work;
 use super::record::{self, GAP, Record};
+use crate::id::{DocId, FieldId};
 use crate::schema::{Definition, Flag, Input, Inputs, Type};
 use crate::text::{self, Language, chinese};
 
@@ -34,7 +35,7 @@ pub(super) fn work_if_long(inputs: Option<&Inputs<'_>>, old: Option<&Record>) ->
 }
 
 pub(super) struct Revision {
-    pub(super) id: u32,
+    pub(super) id: DocId,
     definition: Rc<Definition>,
     inputs: Option<Inputs<'static>>,
     /// The TEXT and TAG fields that have changed.
@@ -45,7 +46,7 @@ pub(super) struct Revision {
 
 #[derive(Default)]
 struct FieldRevision {
-    field: usize,
+    field: FieldId,
     section: Vec<u8>,
     /// The next string of the input, and the position in it.
     string: usize,
@@ -88,17 +89,15 @@ fn piece_length(text: &[u8], kind: Type, language: Language) -> usize {
 
 impl Revision {
     pub(super) fn new(
-        id: u32,
+        id: DocId,
         definition: Rc<Definition>,
         inputs: Option<&Inputs<'_>>,
         contents: &Contents,
     ) -> Revision {
         let old = contents.documents.entry(id).value.record.as_ref();
         let language = inputs.map_or(definition.language, |inputs| inputs.language);
-        let changed = definition
-            .fields
-            .iter()
-            .enumerate()
+        let changed = FieldId::all()
+            .zip(&definition.fields)
             .filter_map(|(at, field)| {
                 let has_terms = matches!(contents.fields[at].values, Values::Terms(_))
                     && !field.has(Flag::NoIndex);
@@ -183,7 +182,7 @@ impl Revision {
             && revision.offset == 0
             && revision.section.len() > record::DIGEST
         {
-            revision.section.extend(GAP.to_le_bytes());
+            revision.section.extend(GAP.0.to_le_bytes());
         }
         let rest = &text[revision.offset..];
         let piece = &rest[..piece_length(rest, field.kind, inputs.language)];
@@ -194,8 +193,8 @@ impl Revision {
             &self.definition.stop_words,
             inputs.language,
         ) {
-            revision.section.extend(term.to_le_bytes());
-            if revision.settled.insert(term) {
+            revision.section.extend(term.0.to_le_bytes());
+            if revision.settled.insert(term.0) {
                 terms.dictionary.value_mut(term).insert(self.id);
             }
         }
@@ -221,7 +220,7 @@ impl Revision {
         let terms = contents.fields[revision.field].terms_mut();
         for term in record::terms(&section[revision.removed..]).take(STEP_BYTES / size_of::<u32>())
         {
-            if term != GAP && revision.settled.insert(term) {
+            if term != GAP && revision.settled.insert(term.0) {
                 terms.remove(self.id, term);
             }
         }

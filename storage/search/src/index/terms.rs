@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::dictionary::Dictionary;
 use super::id_set::IdSet;
 use super::record::GAP;
-use crate::id::TermId;
+use crate::id::{DocId, TermId};
 use crate::query::{Analysis, Pattern};
 use crate::schema::{Field, Flag, Type};
 use crate::text::{self, Language, StopWords};
@@ -22,7 +22,7 @@ const ORDER_STEP: usize = 64;
 #[derive(Default)]
 pub(crate) struct Terms {
     /// The documents of each term.
-    pub(crate) dictionary: Dictionary<IdSet>,
+    pub(crate) dictionary: Dictionary<TermId, IdSet<DocId>>,
     /// The terms before this one are in `alphabetical` and `forms`.
     ordered_end: TermId,
     alphabetical: Tree<TermId>,
@@ -77,15 +77,15 @@ impl Terms {
         if self.dictionary.is_used(self.ordered_end) {
             self.order(self.ordered_end);
         }
-        self.ordered_end += 1;
+        self.ordered_end.0 += 1;
     }
 
-    pub(crate) fn text(&self, term: u32) -> &[u8] {
+    pub(crate) fn text(&self, term: TermId) -> &[u8] {
         &self.dictionary.entry(term).name
     }
 
     /// Iterates in alphabetical order, starting at `first`.
-    pub(crate) fn starting_at(&self, first: &[u8]) -> impl Iterator<Item = u32> + use<'_> {
+    pub(crate) fn starting_at(&self, first: &[u8]) -> impl Iterator<Item = TermId> + use<'_> {
         self.alphabetical
             .iter_from(self.alphabetical.rank(|it| self.text(*it) < first))
     }
@@ -107,7 +107,7 @@ impl Terms {
         values: &[Cow<'_, [u8]>],
         stop_words: &StopWords,
         language: Language,
-    ) -> Vec<u32> {
+    ) -> Vec<TermId> {
         let mut terms = Vec::with_capacity(64);
         for value in values {
             if let Type::Tag { separator } = field.kind {
@@ -153,7 +153,7 @@ impl Terms {
     }
 
     /// Replaces the terms of a document.
-    pub(super) fn replace(&mut self, document: u32, mut old: Vec<u32>, mut new: Vec<u32>) {
+    pub(super) fn replace(&mut self, document: DocId, mut old: Vec<TermId>, mut new: Vec<TermId>) {
         for terms in [&mut old, &mut new] {
             terms.sort_unstable();
             terms.dedup();
@@ -167,7 +167,7 @@ impl Terms {
         }
     }
 
-    pub(super) fn remove(&mut self, document: u32, term: u32) {
+    pub(super) fn remove(&mut self, document: DocId, term: TermId) {
         let documents = self.dictionary.value_mut(term);
         documents.remove(document);
         if documents.is_empty() {
@@ -214,7 +214,7 @@ impl Terms {
         let term = self.dictionary.insert(text);
         if term < self.ordered_end {
             self.order(term);
-        } else if term - self.ordered_end >= UNORDERED_MAX {
+        } else if term.0 - self.ordered_end.0 >= UNORDERED_MAX {
             self.order_next();
         }
         term

@@ -2,6 +2,7 @@ use std::collections::BTreeSet;
 
 use super::Prefixes;
 use super::id_set::{IdSet, Union};
+use crate::id::DocId;
 use crate::query::tests::seeded;
 
 #[test]
@@ -10,7 +11,7 @@ fn a_posting_set_equals_a_plain_set_as_it_grows_and_shrinks() {
     let mut set = IdSet::default();
     let mut model = BTreeSet::new();
     for turn in 0..20_000 {
-        let id = rng.below(400) as u32 * 300;
+        let id = DocId(rng.below(400) as u32 * 300);
         if turn % 5000 < 1500 && rng.below(8) > 0 {
             set.insert(id);
             model.insert(id);

@@ -2,10 +2,9 @@
 
 use std::ops::RangeInclusive;
 
-use roaring::RoaringBitmap;
-
 use super::Reader;
 use crate::error::Result;
+use crate::id::{DocSet, FieldId, TermId};
 use crate::index::{Contents, Terms, Union};
 use crate::query::Pattern;
 
@@ -15,12 +14,12 @@ const STEP: usize = 4096;
 const TEST_WORK: usize = 200;
 const VISIT_WORK: usize = 2000;
 
-type TermVisitor<'v> = dyn FnMut(&Contents, &Terms, u32) -> Result<()> + 'v;
+type TermVisitor<'v> = dyn FnMut(&Contents, &Terms, TermId) -> Result<()> + 'v;
 
 impl Reader<'_> {
     pub(crate) async fn visit_terms(
         &self,
-        field: usize,
+        field: FieldId,
         pattern: &Pattern,
         visitor: &mut TermVisitor<'_>,
     ) -> Result<()> {
@@ -64,7 +63,7 @@ impl Reader<'_> {
     /// Visits the matches among the `words` and the terms with a stem or sound.
     fn look_up(
         &self,
-        field: usize,
+        field: FieldId,
         pattern: &Pattern,
         words: &[&[u8]],
         form: Option<&[u8]>,
@@ -83,7 +82,7 @@ impl Reader<'_> {
         })
     }
 
-    pub(super) fn count_in_range(&self, field: usize, range: &RangeInclusive<f64>) -> u64 {
+    pub(super) fn count_in_range(&self, field: FieldId, range: &RangeInclusive<f64>) -> u64 {
         self.with(|contents| {
             let numbers = contents.fields[field].numbers();
             numbers
@@ -92,11 +91,7 @@ impl Reader<'_> {
         })
     }
 
-    pub(super) async fn in_range(
-        &self,
-        field: usize,
-        range: &RangeInclusive<f64>,
-    ) -> RoaringBitmap {
+    pub(super) async fn in_range(&self, field: FieldId, range: &RangeInclusive<f64>) -> DocSet {
         let (mut union, mut last) = (Union::default(), None);
         loop {
             last = self.with(|contents| {

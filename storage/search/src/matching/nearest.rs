@@ -5,10 +5,10 @@
 use std::collections::BTreeSet;
 
 use almandine_storage::vector::{Neighbour, WalkStep};
-use roaring::RoaringBitmap;
 
 use super::Reader;
 use crate::error::Result;
+use crate::id::{DocId, DocSet};
 use crate::index::Approximation;
 use crate::memory::Held;
 use crate::query::Target;
@@ -21,7 +21,7 @@ const OVERHEAD: usize = 128;
 const FANOUT: usize = 16;
 
 /// The distance, the key and the number of a document.
-type Choice = (Neighbour, Box<[u8]>, u32);
+type Choice = (Neighbour, Box<[u8]>, DocId);
 /// Its estimated memory.
 const CHOICE_BYTES: usize = 96;
 /// The estimated memory of a graph search for each candidate that it keeps.
@@ -40,8 +40,8 @@ impl Reader<'_> {
         &self,
         target: &Target,
         count: usize,
-        scope: &RoaringBitmap,
-    ) -> Option<(Approximation, RoaringBitmap)> {
+        scope: &DocSet,
+    ) -> Option<(Approximation, DocSet)> {
         target.settings.graph?;
         let size = scope.len() as usize;
         let mut memory: Held<()> = Held::new(&self.space.host.pool);
@@ -94,12 +94,7 @@ impl Reader<'_> {
         None
     }
 
-    async fn scan(
-        &self,
-        target: &Target,
-        scope: &RoaringBitmap,
-        take: &mut dyn FnMut(Vec<(u32, f32)>),
-    ) {
+    async fn scan(&self, target: &Target, scope: &DocSet, take: &mut dyn FnMut(Vec<(DocId, f32)>)) {
         let mut ids = scope.iter();
         while ids.len() > 0 {
             let batch = Vec::from_iter(ids.by_ref().take(comparisons_per_step(target)));
@@ -117,12 +112,12 @@ impl Reader<'_> {
         &self,
         target: &Target,
         count: usize,
-        scope: &RoaringBitmap,
-    ) -> Result<RoaringBitmap> {
+        scope: &DocSet,
+    ) -> Result<DocSet> {
         let mut best: Held<BTreeSet<Choice>> = Held::new(&self.space.host.pool);
         best.charge(CHOICE_BYTES * count.min(scope.len() as usize))?;
-        let mut chosen = RoaringBitmap::new();
-        let mut take = |found: Vec<(u32, f32)>| {
+        let mut chosen = DocSet::default();
+        let mut take = |found: Vec<(DocId, f32)>| {
             for (id, distance) in found {
                 // Keys decide between equal distances.
                 let rank = Neighbour::new(distance, 0);
@@ -165,17 +160,12 @@ impl Reader<'_> {
         Ok(chosen)
     }
 
-    pub(super) async fn within(
-        &self,
-        target: &Target,
-        radius: f32,
-        scope: &RoaringBitmap,
-    ) -> RoaringBitmap {
+    pub(super) async fn within(&self, target: &Target, radius: f32, scope: &DocSet) -> DocSet {
         let (mut scope, mut inside) = (
             self.with(|it| scope & &it.fields[target.field].present),
-            RoaringBitmap::new(),
+            DocSet::default(),
         );
-        let mut take = |found: Vec<(u32, f32)>| {
+        let mut take = |found: Vec<(DocId, f32)>| {
             inside.extend(found.iter().filter(|it| it.1 <= radius).map(|it| it.0))
         };
         let mut count = target.settings.effort.max(FANOUT);

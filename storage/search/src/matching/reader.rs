@@ -7,10 +7,9 @@ use std::task::{Poll, ready};
 
 use almandine_storage::tier::{Reads, Window};
 use almandine_storage::{Db, Stored, prefetch};
-use roaring::RoaringBitmap;
 
 use crate::error::{Error, Result, shown};
-use crate::id::FieldId;
+use crate::id::{DocId, DocSet, FieldId, TermId};
 use crate::index::{Changed, Contents, Host, Index, Record};
 use crate::pace::{Pace, yield_if};
 use crate::schema::Document;
@@ -38,7 +37,7 @@ pub(crate) struct Reader<'a> {
 
 /// A document in its current state.
 pub(super) struct Candidate<'a> {
-    pub(super) id: u32,
+    pub(super) id: DocId,
     pub(super) key: &'a [u8],
     pub(super) record: &'a Record,
     pub(super) length: u32,
@@ -115,7 +114,7 @@ impl<'a> Reader<'a> {
     /// Sorts and stems the terms of a field that have waited for that.
     pub(super) async fn order_terms(&self, field: FieldId) {
         let end = self.with(|contents| contents.fields[field].terms().dictionary.end());
-        while !self.index.borrow_mut().order_terms(field, end) {
+        while !self.index.borrow_mut().order_terms(field, TermId(end)) {
             self.pause().await;
         }
     }
@@ -125,7 +124,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Indexes a queued change of a document until the slice is over. Returns whether the document is current.
-    pub(crate) fn refresh(&self, id: u32) -> bool {
+    pub(crate) fn refresh(&self, id: DocId) -> bool {
         let mut index = self.index.borrow_mut();
         index.refresh(id, &self.space.db.borrow(), &self.space.pace);
         !index.is_stale(id)
@@ -138,7 +137,7 @@ impl<'a> Reader<'a> {
     /// Visits those of the documents that still exist.
     pub(super) async fn visit(
         &self,
-        ids: &mut dyn Iterator<Item = u32>,
+        ids: &mut dyn Iterator<Item = DocId>,
         access: Access,
         visitor: &mut Visitor<'_>,
     ) -> Result<()> {
@@ -167,7 +166,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Starts to fetch a part of the batch, and returns its length.
-    fn fetch(&self, batch: &[u32], access: Access, reads: &mut Reads) -> usize {
+    fn fetch(&self, batch: &[DocId], access: Access, reads: &mut Reads) -> usize {
         let (index, db) = (self.index.borrow(), self.space.db.borrow());
         let entries = batch.iter().map(|id| index.contents.documents.entry(*id));
         if access != Access::Values {
@@ -190,7 +189,7 @@ impl<'a> Reader<'a> {
     /// Continues with whether the time slice is over.
     fn visit_slice(
         &self,
-        ids: &mut &[u32],
+        ids: &mut &[DocId],
         access: Access,
         reads: &Reads,
         visitor: &mut Visitor<'_>,
@@ -263,11 +262,11 @@ impl<'a> Reader<'a> {
 
     pub(super) async fn filter(
         &self,
-        ids: &RoaringBitmap,
+        ids: &DocSet,
         passes: usize,
         accepts: &dyn Fn(&Candidate<'_>) -> bool,
-    ) -> Result<RoaringBitmap> {
-        let mut kept = RoaringBitmap::new();
+    ) -> Result<DocSet> {
+        let mut kept = DocSet::default();
         let mut visitor = |it: &Candidate<'_>| {
             if accepts(it) {
                 kept.insert(it.id);

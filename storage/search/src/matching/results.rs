@@ -4,13 +4,13 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};
 
 use super::reader::{Access, CONTINUE, Candidate};
 use super::scorer::Scorer;
 use super::{Reader, Selection, Statistics, marks};
 use crate::error::Result;
+use crate::id::{DocId, DocSet};
 use crate::memory::Held;
 use crate::pipeline::{Pipeline, Rank, Role, Rows};
 use crate::plan::{Arrangement, Direction, KEY, Origin, Plan, SCORE, Step};
@@ -20,7 +20,7 @@ use crate::value::{Row, Value};
 const SPARES: usize = 8;
 
 /// A document with its key.
-type Hit = (Rank, Box<[u8]>, u32);
+type Hit = (Rank, Box<[u8]>, DocId);
 
 pub(crate) struct Results<'a> {
     reader: &'a Reader<'a>,
@@ -59,7 +59,7 @@ impl<'a> Results<'a> {
         branch: usize,
         keys: Option<&[Vec<u8>]>,
         ranking: Ranking,
-    ) -> Result<(Results<'a>, RoaringBitmap)> {
+    ) -> Result<(Results<'a>, DocSet)> {
         let matches = selection.matches(keys).await?;
         if let Some(scoring) = plan.branches[branch].scoring {
             let statistics = ranking.statistics.unwrap_or_else(|| selection.statistics());
@@ -76,7 +76,7 @@ impl<'a> Results<'a> {
         Ok((results, matches))
     }
 
-    pub(crate) async fn best_score(&self, matches: &RoaringBitmap) -> Result<f64> {
+    pub(crate) async fn best_score(&self, matches: &DocSet) -> Result<f64> {
         let mut best = 0.0;
         let mut visitor = |document: &Candidate<'_>| {
             best = self.scorer.score(document).max(best);
@@ -95,7 +95,7 @@ impl<'a> Results<'a> {
     /// Returns complete rows for earlier brief ones, in any order. Each keeps its score, and passes the filters again.
     pub(crate) async fn complete(
         mut self,
-        matches: &RoaringBitmap,
+        matches: &DocSet,
         score_of: &dyn Fn(&[u8]) -> Value,
     ) -> Result<Rows> {
         let space = self.reader.space;
@@ -119,7 +119,7 @@ impl<'a> Results<'a> {
     /// Runs the steps of the branch.
     pub(crate) async fn collect(
         mut self,
-        mut matches: RoaringBitmap,
+        mut matches: DocSet,
         role: Role,
         detail: Detail,
     ) -> Result<Rows> {
@@ -221,7 +221,7 @@ impl<'a> Results<'a> {
     /// Passes up to `limit` rows to the pipeline, and returns their number.
     async fn load(
         &self,
-        ids: &mut dyn Iterator<Item = u32>,
+        ids: &mut dyn Iterator<Item = DocId>,
         limit: usize,
         pipeline: &mut Pipeline<'_>,
     ) -> Result<usize> {
@@ -250,7 +250,7 @@ impl<'a> Results<'a> {
 
     async fn load_first(
         &self,
-        mut matches: RoaringBitmap,
+        mut matches: DocSet,
         order: Option<(usize, Direction)>,
         count: usize,
         pipeline: &mut Pipeline<'_>,
@@ -282,7 +282,7 @@ impl<'a> Results<'a> {
 
     async fn first(
         &self,
-        matches: &RoaringBitmap,
+        matches: &DocSet,
         order: Option<(usize, Direction)>,
         capacity: usize,
     ) -> Result<Held<BTreeSet<Hit>>> {

@@ -3,12 +3,11 @@
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
-use roaring::RoaringBitmap;
-
 use super::matcher::Expansion;
 use super::scorer::Scorer;
 use super::{Reader, Statistics};
 use crate::error::{Result, ensure};
+use crate::id::{DocSet, FieldId};
 use crate::index::Union;
 use crate::query::{Node, Query};
 use crate::schema::Definition;
@@ -77,10 +76,10 @@ impl<'a> Selection<'a> {
     }
 
     /// Returns the matches among `keys`, or among all documents.
-    pub(super) async fn matches(&mut self, keys: Option<&[Vec<u8>]>) -> Result<RoaringBitmap> {
+    pub(super) async fn matches(&mut self, keys: Option<&[Vec<u8>]>) -> Result<DocSet> {
         let scope = self.reader.with(|contents| match keys {
             Some(keys) => {
-                RoaringBitmap::from_iter(keys.iter().filter_map(|key| contents.documents.find(key)))
+                DocSet::from_iter(keys.iter().filter_map(|key| contents.documents.find(key)))
                     & &contents.visible
             }
             None => contents.visible.clone(),
@@ -91,12 +90,12 @@ impl<'a> Selection<'a> {
         Ok((selected - &changed) | self.verify(root, &changed).await?)
     }
 
-    async fn expand(&mut self, leaf: usize) -> Result<RoaringBitmap> {
+    async fn expand(&mut self, leaf: usize) -> Result<DocSet> {
         let (mut union, wanted) = (Union::default(), &self.scorer.query.leaves[leaf]);
         for &field in wanted
             .fields
             .iter()
-            .filter(|field| **field < self.reader.ready_fields)
+            .filter(|field| field.0 < self.reader.ready_fields)
         {
             let mut found = Vec::new();
             for pattern in &wanted.patterns {
@@ -128,7 +127,7 @@ impl<'a> Selection<'a> {
         Ok(documents)
     }
 
-    async fn verify(&self, node: &Node, ids: &RoaringBitmap) -> Result<RoaringBitmap> {
+    async fn verify(&self, node: &Node, ids: &DocSet) -> Result<DocSet> {
         self.reader
             .filter(ids, self.scorer.passes(), &|it| {
                 self.scorer.test(node, it).is_some()
@@ -139,16 +138,16 @@ impl<'a> Selection<'a> {
     /// Returns the documents with a number in the range, unless testing those of `scope` is cheaper.
     async fn narrow(
         &self,
-        field: usize,
+        field: FieldId,
         range: &RangeInclusive<f64>,
-        scope: &RoaringBitmap,
-    ) -> Option<RoaringBitmap> {
+        scope: &DocSet,
+    ) -> Option<DocSet> {
         (self.reader.count_in_range(field, range) < TEST_COST * scope.len()).then_some(())?;
         Some(self.reader.in_range(field, range).await & scope)
     }
 
     /// Returns the documents of `scope` that match. Expands each leaf exactly once.
-    async fn select(&mut self, node: &'a Node, scope: &RoaringBitmap) -> Result<RoaringBitmap> {
+    async fn select(&mut self, node: &'a Node, scope: &DocSet) -> Result<DocSet> {
         self.reader.pause().await;
         let start = self
             .measurements
@@ -167,11 +166,7 @@ impl<'a> Selection<'a> {
         Ok(selected)
     }
 
-    async fn intersect(
-        &mut self,
-        nodes: &'a [Node],
-        scope: &RoaringBitmap,
-    ) -> Result<RoaringBitmap> {
+    async fn intersect(&mut self, nodes: &'a [Node], scope: &DocSet) -> Result<DocSet> {
         let mut nodes = Vec::from_iter(nodes);
         nodes.sort_by_key(|node| cost(node));
         let mut rest = None;
@@ -181,28 +176,24 @@ impl<'a> Selection<'a> {
         Ok(rest.unwrap_or_default())
     }
 
-    async fn select_unmeasured(
-        &mut self,
-        node: &'a Node,
-        scope: &RoaringBitmap,
-    ) -> Result<RoaringBitmap> {
+    async fn select_unmeasured(&mut self, node: &'a Node, scope: &DocSet) -> Result<DocSet> {
         Ok(match node {
             Node::All => scope.clone(),
-            Node::Nothing => RoaringBitmap::new(),
+            Node::Nothing => DocSet::default(),
             Node::And(nodes) => self.intersect(nodes, scope).await?,
             Node::Near(nodes, _) => {
                 let candidates = self.intersect(nodes, scope).await?;
                 self.verify(node, &candidates).await?
             }
             Node::Or(nodes) => {
-                let mut all = RoaringBitmap::new();
+                let mut all = DocSet::default();
                 for node in nodes {
                     all |= Box::pin(self.select(node, scope)).await?;
                 }
                 all
             }
             Node::Not(node) => scope - Box::pin(self.select(node, scope)).await?,
-            Node::Optional(node) => Box::pin(self.select(node, &RoaringBitmap::new()))
+            Node::Optional(node) => Box::pin(self.select(node, &DocSet::default()))
                 .await
                 .map(|_| scope.clone())?,
             Node::Weighted(_, node) => Box::pin(self.select(node, scope)).await?,

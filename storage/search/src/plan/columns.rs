@@ -6,6 +6,7 @@ use almandine_storage::Kind;
 
 use super::{Format, Layout};
 use crate::error::{Result, ensure, error, shown};
+use crate::id::FieldId;
 use crate::query::Dialect;
 use crate::schema::{Definition, Rendering, Selector, Type};
 use crate::words::Words;
@@ -26,9 +27,9 @@ pub(crate) enum Origin {
         target: usize,
     },
     /// The index's first number of a field.
-    Number(usize),
+    Number(FieldId),
     /// The index's copy of a SORTABLE field.
-    Copy(usize),
+    Copy(FieldId),
     Selected(Selector, Rendering),
     Everything(Rendering),
     MatchedTerms,

@@ -211,12 +211,17 @@ impl Definition {
     }
 
     pub(crate) fn text_fields(&self) -> impl Iterator<Item = FieldId> {
-        (0..self.fields.len()).filter(|field| self.fields[*field].is_text())
+        (0..self.fields.len())
+            .map(FieldId)
+            .filter(|field| self.fields[*field].is_text())
     }
 
     /// Returns the position of a field.
-    pub(crate) fn field(&self, name: &[u8]) -> Option<usize> {
-        self.fields.iter().position(|it| it.name == name)
+    pub(crate) fn field(&self, name: &[u8]) -> Option<FieldId> {
+        self.fields
+            .iter()
+            .position(|it| it.name == name)
+            .map(FieldId)
     }
 
     /// Selects a field of the schema, or else any hash field or JSON path.

@@ -199,8 +199,8 @@ impl Job {
                 .words
                 .get(1)
                 .and_then(|name| self.definition.field(name))
-                .map_or(1, |field| field + 1),
-            (_, Some(plan)) => plan.last_field().map_or(1, |field| field + 1),
+                .map_or(1, |field| field.0 + 1),
+            (_, Some(plan)) => plan.last_field().map_or(1, |field| field.0 + 1),
             (_, None) => self.definition.fields.len(),
         }
     }

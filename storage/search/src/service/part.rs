@@ -249,7 +249,7 @@ impl Job {
                     .dictionary
                     .entry(term)
                     .value
-                    .intersects(&contents.visible)
+                    .intersects(&contents.visible.0)
                 {
                     true => rows.push(&[terms.text(term).into()]),
                     false => Ok(()),
@@ -259,7 +259,8 @@ impl Job {
     }
 
     async fn delete_documents(&self, reader: &Reader<'_>) {
-        let mut ids = reader.with(|it| it.visible.clone()).into_iter();
+        let visible = reader.with(|contents| contents.visible.clone());
+        let mut ids = visible.iter();
         while let (1.., Some(doomed)) = (ids.len(), &self.doomed) {
             let batch = Vec::from_iter(ids.by_ref().take(DELETIONS));
             // A key that has changed may no longer be a document.

@@ -18,6 +18,7 @@ pub(super) use self::transfer::Import;
 use self::transfer::Transfer;
 use super::graphs::FileState;
 use super::id_set::{IdSet, Union};
+use crate::id::{DocId, DocSet};
 use crate::schema::VectorType;
 
 /// The result of a graph search.
@@ -25,21 +26,21 @@ pub(crate) struct Approximation {
     /// The distances of the vectors that were found, in ascending order.
     pub(crate) distances: Vec<f32>,
     /// Those that belong to a single document.
-    pub(crate) found: Vec<(u32, f32)>,
+    pub(crate) found: Vec<(DocId, f32)>,
     /// The documents of the others.
-    pub(crate) sharing: RoaringBitmap,
+    pub(crate) sharing: DocSet,
 }
 
 pub(crate) struct Vectors {
     index: VectorIndex,
     kind: VectorType,
     /// The documents and the digest at each position of `index`.
-    owners: Rows<(IdSet, Digest)>,
+    owners: Rows<(IdSet<DocId>, Digest)>,
     by_digest: DigestMap,
     /// The positions of each document. A JSON document can have several.
-    positions: Rows<IdSet>,
+    positions: Rows<IdSet<u32>>,
     /// The documents that a graph search can miss.
-    pub(crate) unlinked: RoaringBitmap,
+    pub(crate) unlinked: DocSet,
     /// The positions that an import has left with too few links, or without a document.
     unsettled: RoaringBitmap,
     /// Counts the nodes that have been linked or removed.
@@ -57,7 +58,7 @@ impl Vectors {
             owners: Rows::new(1),
             by_digest: DigestMap::default(),
             positions: Rows::new(1),
-            unlinked: RoaringBitmap::new(),
+            unlinked: DocSet::default(),
             unsettled: RoaringBitmap::new(),
             changes: 0,
             file: FileState::default(),
@@ -87,19 +88,19 @@ impl Vectors {
         self.index.memory()
     }
 
-    fn owners(&self, position: u32) -> &IdSet {
+    fn owners(&self, position: u32) -> &IdSet<DocId> {
         &self.owners.get(position)[0].0
     }
 
-    fn positions(&self, document: u32) -> &IdSet {
-        if document < self.positions.len() {
-            &self.positions.get(document)[0]
+    fn positions(&self, document: DocId) -> &IdSet<u32> {
+        if document.0 < self.positions.len() {
+            &self.positions.get(document.0)[0]
         } else {
             &IdSet::Empty
         }
     }
 
-    pub(super) fn replace(&mut self, document: u32, components: &[f32]) {
+    pub(super) fn replace(&mut self, document: DocId, components: &[f32]) {
         let vectors = components.chunks(self.kind.dimensions);
         let digests = Vec::from_iter(vectors.clone().map(digest));
         let mut old = self.positions(document).to_vec();
@@ -110,7 +111,7 @@ impl Vectors {
         }
         // A removal moves only vectors from higher positions.
         for position in old.into_iter().rev() {
-            self.positions.get_mut(document)[0].remove(position);
+            self.positions.get_mut(document.0)[0].remove(position);
             self.owners.get_mut(position)[0].0.remove(document);
             if self.owners(position).is_empty() {
                 self.remove(position);
@@ -127,7 +128,7 @@ impl Vectors {
     }
 
     /// Whether all vectors of a document have their links.
-    fn is_linked(&self, document: u32) -> bool {
+    fn is_linked(&self, document: DocId) -> bool {
         let positions = self.positions(document);
         positions
             .last()
@@ -142,7 +143,7 @@ impl Vectors {
         }
     }
 
-    fn insert(&mut self, document: u32, vector: &[f32], digest: Digest) {
+    fn insert(&mut self, document: DocId, vector: &[f32], digest: Digest) {
         let position = *self
             .by_digest
             .table(digest)
@@ -152,10 +153,10 @@ impl Vectors {
                 self.owners.push([(IdSet::Empty, digest)]);
                 self.owners.len() - 1
             });
-        while self.positions.len() <= document {
+        while self.positions.len() <= document.0 {
             self.positions.push([IdSet::Empty]);
         }
-        self.positions.get_mut(document)[0].insert(position);
+        self.positions.get_mut(document.0)[0].insert(position);
         self.owners.get_mut(position)[0].0.insert(document);
     }
 
@@ -179,7 +180,7 @@ impl Vectors {
         for (from, to) in self.index.remove(position) {
             let (owners, digest) = std::mem::take(&mut self.owners.get_mut(from)[0]);
             for owner in owners.to_vec() {
-                let positions = &mut self.positions.get_mut(owner)[0];
+                let positions = &mut self.positions.get_mut(owner.0)[0];
                 positions.remove(from);
                 positions.insert(to);
             }
@@ -216,7 +217,7 @@ impl Vectors {
     }
 
     /// Returns each document that has a vector, with its smallest distance.
-    pub(crate) fn distances(&self, probe: &Probe, documents: &[u32]) -> Vec<(u32, f32)> {
+    pub(crate) fn distances(&self, probe: &Probe, documents: &[DocId]) -> Vec<(DocId, f32)> {
         let (mut positions, mut owners) = (
             Vec::with_capacity(documents.len()),
             Vec::with_capacity(documents.len()),
@@ -250,10 +251,10 @@ impl Vectors {
         walk: Walk,
         probe: &Probe,
         comparisons: usize,
-        allowed: Option<&RoaringBitmap>,
+        allowed: Option<&DocSet>,
     ) -> WalkStep<Approximation> {
         let accepts =
-            |position| allowed.is_none_or(|allowed| self.owners(position).intersects(allowed));
+            |position| allowed.is_none_or(|allowed| self.owners(position).intersects(&allowed.0));
         match self.index.continue_walk(walk, probe, comparisons, &accepts) {
             WalkStep::Paused(walk) => WalkStep::Paused(walk),
             WalkStep::Done(nearest) => WalkStep::Done(self.with_owners(nearest)),
@@ -291,7 +292,8 @@ impl CompactInSteps for Vectors {
             .compact_row(row, compactor)
             .iter_mut()
             .map(|(ids, _)| ids);
-        for ids in owners.chain(self.positions.compact_row(row, compactor)) {
+        owners.for_each(|ids| ids.compact(compactor));
+        for ids in self.positions.compact_row(row, compactor) {
             ids.compact(compactor);
         }
         false

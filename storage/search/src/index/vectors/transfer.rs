@@ -12,6 +12,7 @@ use roaring::RoaringBitmap;
 
 use super::Vectors;
 use crate::graph_file::{GraphError, Restored};
+use crate::id::DocSet;
 
 /// A step ends once it has written this many bytes, or records for vectors of this many components.
 const STEP_BYTES: usize = 64 << 10;
@@ -126,13 +127,13 @@ impl Vectors {
     }
 
     /// `present` has all documents with a vector.
-    pub(crate) fn start_import(&mut self, present: &RoaringBitmap) {
+    pub(crate) fn start_import(&mut self, present: &DocSet) {
         self.unlinked = present.clone();
         self.transfer = Transfer::Preparation;
     }
 
     /// Leaves it to [`Vectors::link_next`] to empty the graph and build it again.
-    pub(crate) fn abort_import(&mut self, present: &RoaringBitmap) {
+    pub(crate) fn abort_import(&mut self, present: &DocSet) {
         self.unlinked = present.clone();
         self.transfer = Transfer::Rollback;
     }
@@ -206,12 +207,12 @@ impl Vectors {
         for (old, _, owners) in &moves {
             owners
                 .iter()
-                .for_each(|owner| self.positions.get_mut(*owner)[0].remove(*old));
+                .for_each(|owner| self.positions.get_mut(owner.0)[0].remove(*old));
         }
         for (_, new, owners) in &moves {
             owners
                 .iter()
-                .for_each(|owner| self.positions.get_mut(*owner)[0].insert(*new));
+                .for_each(|owner| self.positions.get_mut(owner.0)[0].insert(*new));
         }
         import.positions.push(Some(to));
         import.degrees.push((base_degree, upper_degree));

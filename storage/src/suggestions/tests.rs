@@ -53,7 +53,7 @@ fn check_completions(dictionary: &Suggestions, model: &BTreeMap<String, f32>, pr
 #[test]
 fn completions_match_an_exhaustive_search_as_the_dictionary_grows_and_shrinks() {
     for seed in 1..=3 {
-        println!("seed {seed}");
+        eprintln!("seed {seed}");
         let rng = &mut Rng::new(seed);
         let mut dictionary = Suggestions::default();
         let mut model = BTreeMap::new();

@@ -79,7 +79,7 @@ pub struct ShardActor {
     /// Set while the AOF is reloaded after a rewind, which truncates writes that the primary never received.
     rewinding: Option<rewind::Rewinding>,
     last_tick: Tick,
-    graph_cache: Rc<graph_cache::FinalWrite>,
+    graph_cache: Rc<graph_cache::Signals>,
     /// `NodeActor`, which is notified when loading completes.
     root: Recipient<Recovered>,
     _exit_guard: ExitGuard,
@@ -185,7 +185,7 @@ impl Actor for ShardActor {
 
     fn started(&mut self, ctx: &mut Context<Self>) {
         task::spawn(secret_files::watch(self.node.clone()));
-        task::spawn(search::run(self.engine.clone()));
+        task::spawn(search::run(self.engine.clone(), self.graph_cache.clone()));
         task::spawn(graph_cache::run(
             self.engine.clone(),
             self.graph_cache.clone(),

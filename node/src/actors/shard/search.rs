@@ -1,5 +1,6 @@
 //! Runs queries and index builds between requests, and answers the search requests of a cluster's nodes.
 
+use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Poll, Wake};
 
@@ -12,6 +13,7 @@ use almandine_engine::process::moment::Moment;
 use tokio::sync::Notify;
 
 use super::ShardActor;
+use super::graph_cache::Signals;
 use super::handle::LocalEngine;
 use crate::actors::reply_gate;
 use crate::actors::task;
@@ -31,7 +33,7 @@ impl Wake for Signal {
 }
 
 /// Takes at most one turn in each iteration of the event loop.
-pub(super) async fn run(local: LocalEngine) {
+pub(super) async fn run(local: LocalEngine, graph_cache: Rc<Signals>) {
     let signal = Arc::<Signal>::default();
     local.with(|engine| engine.set_search_waker(signal.clone().into()));
     loop {
@@ -47,6 +49,7 @@ pub(super) async fn run(local: LocalEngine) {
                 answers,
             ));
         }
+        graph_cache.search_turn.notify_one();
         tokio::task::yield_now().await;
     }
 }

@@ -25,7 +25,7 @@ pub(crate) struct FieldIndex {
 pub(crate) enum Values {
     Terms(Terms),
     Numbers(Numbers),
-    Vectors(Vectors),
+    Vectors(Box<Vectors>),
 }
 
 /// Identifies the source of a section, so that a write skips the fields that it has not changed.
@@ -48,7 +48,7 @@ impl FieldIndex {
             })),
             Type::Tag { .. } => Values::Terms(Terms::default()),
             Type::Numeric | Type::Geo | Type::Shape(_) => Values::Numbers(Tree::default()),
-            Type::Vector(kind) => Values::Vectors(Vectors::new(kind)),
+            Type::Vector(kind) => Values::Vectors(Box::new(Vectors::new(kind))),
         };
         FieldIndex {
             present: DocSet::default(),

@@ -64,7 +64,7 @@ impl Graph {
     }
 
     /// Whether the index is still reading the keys.
-    pub fn is_scanning(&self) -> bool {
+    fn is_scanning(&self) -> bool {
         self.index.borrow().is_scanning()
     }
 

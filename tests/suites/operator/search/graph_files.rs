@@ -10,7 +10,7 @@ use almandine_tests::resp::Value;
 use super::{ask, gauge, to, to_owners};
 use crate::operator::fixture::{TIMEOUT, plan, start_node, wait_until_healthy};
 
-const CREATE: &str = "FT.CREATE i SCHEMA v VECTOR HNSW 10 TYPE UINT8 DIM 4 DISTANCE_METRIC L2 EF_CONSTRUCTION 40 EF_RUNTIME 16";
+const CREATE: &str = "FT.CREATE i SCHEMA v VECTOR HNSW 10 TYPE UINT8 DIM 4 DISTANCE_METRIC L2 EF_CONSTRUCTION 200 EF_RUNTIME 16";
 const COUNT: usize = 2000;
 const SNAPSHOT_GRAPHS: &str = "dump.rdb.graphs";
 const AOF_GRAPHS: &str = "appendonlydir.appendonly.aof.graphs";
@@ -186,6 +186,7 @@ fn a_node_without_persistence_neither_writes_nor_removes_files() {
 fn a_failure_to_write_graph_files_affects_neither_saves_nor_writes() {
     let mut node = start_node(&["--save", "3600 1"]);
     node.allow_warning("Cannot update the graph files");
+    node.allow_warning("Cannot use a graph file");
     let obstacle = node.dir().join(SNAPSHOT_GRAPHS);
     fs::write(&obstacle, "").expect("a writable directory");
     build(&node, 0..300);

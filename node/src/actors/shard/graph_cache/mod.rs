@@ -21,9 +21,10 @@ use super::handle::LocalEngine;
 
 /// How often files are compared with their graphs.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// How often the task checks whether a load or a scan has ended, unless the checks would take more than a share of the time.
+/// How often the task checks for finished scans while search is busy. With many indexes, the checks take at most the
+/// time divided by `POLL_SHARE_DIVISOR`.
 const BUILD_INTERVAL: Duration = Duration::from_millis(10);
-const POLL_SHARE_DIVISOR: u32 = 50;
+const POLL_SHARE_DIVISOR: u32 = 100;
 /// The average rate of writes, in bytes per second.
 const WRITE_RATE: f64 = 2e6;
 const RETRY_DELAY: Duration = Duration::from_secs(10);
@@ -33,10 +34,13 @@ const RETRY_DELAY: Duration = Duration::from_secs(10);
 #[rtype(result = "()")]
 pub struct StoreGraphs;
 
-/// Passes [`StoreGraphs`] to the task.
+/// Connects the task with the rest of the command thread.
 #[derive(Default)]
-pub(super) struct FinalWrite {
-    requested: Notify,
+pub(super) struct Signals {
+    /// Search has taken a turn, so a scan may have ended.
+    pub(super) search_turn: Notify,
+    /// [`StoreGraphs`] has arrived, and has been handled.
+    shutdown: Notify,
     done: Notify,
 }
 
@@ -61,7 +65,7 @@ fn directory(params: &Params) -> Directory {
     Directory(guard.lock_path(params).with_extension("graphs"))
 }
 
-pub(super) async fn run(local: LocalEngine, final_write: Rc<FinalWrite>) {
+pub(super) async fn run(local: LocalEngine, signals: Rc<Signals>) {
     let mut cache = Cache {
         local,
         used: None,
@@ -76,18 +80,20 @@ pub(super) async fn run(local: LocalEngine, final_write: Rc<FinalWrite>) {
             cache.update(Lag::Large).await;
             updated = Instant::now();
         }
-        if tokio::time::timeout(pause, final_write.requested.notified())
-            .await
-            .is_ok()
-        {
-            break;
+        let next_turn = async {
+            tokio::time::sleep(pause).await;
+            signals.search_turn.notified().await;
+        };
+        tokio::select! {
+            _ = tokio::time::timeout(INTERVAL, next_turn) => {}
+            () = signals.shutdown.notified() => break,
         }
     }
     // An index that is newer than the last poll is written only after its chance to be restored.
     cache.restore_graphs().await;
     cache.next_write = Instant::now();
     cache.update(Lag::Slight).await;
-    final_write.done.notify_one();
+    signals.done.notify_one();
 }
 
 impl Cache {
@@ -95,17 +101,11 @@ impl Cache {
         self.local.0.engine.borrow().search_graphs()
     }
 
-    /// Restores the graphs of indexes that have just read their keys. Returns when to check again.
+    /// Restores the graphs of indexes that have just read their keys. Returns the least time until the next check.
     async fn restore_graphs(&self) -> Duration {
         let started = Instant::now();
-        let Some(graphs) = self.graphs() else {
-            return BUILD_INTERVAL;
-        };
-        let pause = if graphs.iter().any(Graph::is_scanning) {
-            (started.elapsed() * POLL_SHARE_DIVISOR).clamp(BUILD_INTERVAL, INTERVAL)
-        } else {
-            INTERVAL
-        };
+        let graphs = self.graphs().unwrap_or_default();
+        let pause = (started.elapsed() * POLL_SHARE_DIVISOR).max(BUILD_INTERVAL);
         for graph in graphs.iter().filter(|graph| graph.take_restore_request()) {
             let directory = directory(&self.local.0.node.params());
             let index = graph.index_name();
@@ -198,8 +198,8 @@ impl Handler<StoreGraphs> for ShardActor {
     type Result = ResponseFuture<()>;
 
     fn handle(&mut self, _: StoreGraphs, _: &mut Context<Self>) -> Self::Result {
-        let final_write = self.graph_cache.clone();
-        final_write.requested.notify_one();
-        Box::pin(async move { final_write.done.notified().await })
+        let signals = self.graph_cache.clone();
+        signals.shutdown.notify_one();
+        Box::pin(async move { signals.done.notified().await })
     }
 }

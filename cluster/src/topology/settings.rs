@@ -11,10 +11,12 @@ use crate::frame::bytes;
 use crate::refusal::Refusal;
 use crate::version::ClusterVersion;
 
-/// Limit on one update, and on all settings together without [`SettingKind::Extension`], in bytes.
+/// Limit on all settings together, and on one update, without [`SettingKind::Extension`], in bytes.
 const BYTES_MAX: usize = 512 << 10;
 /// Limit on all settings together. A Raft snapshot must fit in one bus frame.
 const EXTENDED_BYTES_MAX: usize = 3 << 20;
+/// One update can store all settings, and names each twice.
+const EXTENDED_UPDATE_BYTES_MAX: usize = EXTENDED_BYTES_MAX + BYTES_MAX;
 /// An upper bound on the encoded size of a setting without its name and value.
 const ENTRY_OVERHEAD: usize = 80;
 
@@ -162,9 +164,21 @@ impl SettingsUpdate {
 }
 
 impl Settings {
-    /// Whether the settings are too large after an update, unless they are extended.
-    pub fn need_extension_for(&self, update: &SettingsUpdate) -> bool {
-        self.get(&extension()).is_none() && self.size_after(update) > BYTES_MAX
+    /// Fails if an update, or the settings after it, would be too large.
+    pub fn check_size(&self, update: &SettingsUpdate) -> Result<(), Refusal> {
+        let is_extended =
+            self.get(&extension()).is_some() || update.entries.contains_key(&extension());
+        let (stored_max, logged_max) = if is_extended {
+            (EXTENDED_BYTES_MAX, EXTENDED_UPDATE_BYTES_MAX)
+        } else {
+            (BYTES_MAX, BYTES_MAX)
+        };
+        let logged = update.expected.iter().chain(&update.entries);
+        let logged: usize = logged.map(|(key, value)| size(key, value.as_ref())).sum();
+        if logged > logged_max || self.size_after(update) > stored_max {
+            return Err(Refusal::SettingsTooLarge(stored_max));
+        }
+        Ok(())
     }
 
     fn size_after(&self, update: &SettingsUpdate) -> usize {
@@ -219,24 +233,7 @@ impl Topology {
         if !settings.matches(&update.expected) && !settings.matches(&update.entries) {
             return Err(Refusal::StaleSettings);
         }
-        let logged = update.expected.iter().chain(&update.entries);
-        if logged
-            .map(|(key, value)| size(key, value.as_ref()))
-            .sum::<usize>()
-            > BYTES_MAX
-        {
-            return Err(Refusal::SettingsTooLarge(BYTES_MAX));
-        }
-        let is_extended =
-            settings.get(&extension()).is_some() || update.entries.contains_key(&extension());
-        let limit = if is_extended {
-            EXTENDED_BYTES_MAX
-        } else {
-            BYTES_MAX
-        };
-        if settings.size_after(update) > limit {
-            return Err(Refusal::SettingsTooLarge(limit));
-        }
+        settings.check_size(update)?;
         let settings = Arc::make_mut(&mut self.managed.settings);
         settings.revision += 1;
         let revision = settings.revision;

@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 
 use geo::{
     BoundingRect, Contains, Coord, CoordsIter, Geometry, Haversine, InterpolatePoint, Intersects,
-    LineString, Polygon, Rect, Relate, Translate, Validation,
+    LineString, MapCoordsInPlace, Polygon, Rect, Relate, Translate, Validation,
 };
 use wkt::TryFromWkt;
 
@@ -25,7 +25,10 @@ pub(crate) const RELATIONS: [(&str, Relation); 4] = [
 const POINTS_MAX: usize = 10_000;
 const RINGS_MAX: usize = 128;
 const BYTES_MAX: usize = 512 << 10;
-/// Products of coordinates must stay finite.
+/// The edges that a horizontal or vertical line may cross. The work grows with the square of this number.
+const DEPTH_MAX: i32 = 128;
+/// Products of coordinates must neither overflow nor underflow. A smaller one counts as 0.
+const COORDINATE_MIN: f64 = 1e-50;
 const COORDINATE_MAX: f64 = 1e100;
 /// The longitude that a segment spans, unless its edge would get too many.
 const SEGMENT_DEGREES: f64 = 0.1;
@@ -91,6 +94,17 @@ impl Shape {
                 .all(|point| point.x.abs() <= x_max && point.y.abs() <= y_max),
             "a coordinate is out of range"
         );
+        let flushed = |number: f64| {
+            if number.abs() < COORDINATE_MIN {
+                0.0
+            } else {
+                number
+            }
+        };
+        geometry.map_coords_in_place(|point| Coord {
+            x: flushed(point.x),
+            y: flushed(point.y),
+        });
         if let Geometry::Polygon(polygon) = &mut geometry {
             ensure!(
                 polygon.interiors().len() < RINGS_MAX,
@@ -103,6 +117,10 @@ impl Shape {
             if system == System::Spherical {
                 *polygon = flatten(polygon, SEGMENTS_MAX.min(POINTS_MAX / points));
             }
+            ensure!(
+                depth(polygon, |point| point.x).max(depth(polygon, |point| point.y)) <= DEPTH_MAX,
+                "a polygon is limited to {DEPTH_MAX} edges side by side"
+            );
             ensure!(polygon.is_valid(), "invalid geometry");
         }
         let bounds = geometry
@@ -159,6 +177,21 @@ impl Shape {
 
 fn rings(polygon: &Polygon) -> impl Iterator<Item = &LineString> {
     [polygon.exterior()].into_iter().chain(polygon.interiors())
+}
+
+/// Returns the greatest number of edges that span one position on an axis.
+fn depth(polygon: &Polygon, axis: fn(Coord) -> f64) -> i32 {
+    let ends = rings(polygon).flat_map(LineString::lines).flat_map(|edge| {
+        let [start, end] = [edge.start, edge.end].map(axis);
+        [(start.min(end), 1), (start.max(end), -1)]
+    });
+    let mut ends = Vec::from_iter(ends);
+    ends.sort_unstable_by(|one, other| one.0.total_cmp(&other.0).then(one.1.cmp(&other.1)));
+    let mut open = 0;
+    ends.iter().fold(0, |deepest, (_, change)| {
+        open += change;
+        deepest.max(open)
+    })
 }
 
 /// Moves a point by whole turns, as close to a longitude as possible.

@@ -66,7 +66,10 @@ const DEPENDENCIES: &[Dependency] = &[
     dependency("signal_hook", &["node/platform/src/"]),
     dependency("object_store", &["bin/admin/src/store/"]),
     dependency("futures_util", &["bin/admin/src/store/"]),
-    dependency("chrono", &["bin/admin/src/time.rs"]),
+    dependency(
+        "chrono",
+        &["bin/admin/src/time.rs", "storage/search/src/expression/"],
+    ),
     dependency("humantime", &["bin/admin/src/backup/"]),
     dependency(
         "crc",
@@ -79,6 +82,7 @@ const DEPENDENCIES: &[Dependency] = &[
     dependency(
         "foldhash",
         &[
+            "storage/search/src/index/prefixes.rs",
             "storage/search/src/index/dictionary.rs",
             "storage/search/src/index/vectors/digests.rs",
             "storage/src/regex.rs",
@@ -197,7 +201,11 @@ const DEPENDENCIES: &[Dependency] = &[
     ),
     dependency("hashbrown", &["storage/search/src/index/dictionary.rs"]),
     dependency("roaring", &["storage/search/src/"]),
-    dependency("rust_stemmers", &["storage/search/src/text.rs"]),
+    dependency("rust_stemmers", &["storage/search/src/text/mod.rs"]),
+    dependency("rphonetic", &["storage/search/src/text/mod.rs"]),
+    dependency("jieba_rs", &["storage/search/src/text/chinese.rs"]),
+    dependency("geo", &["storage/search/src/shape.rs"]),
+    dependency("wkt", &["storage/search/src/shape.rs"]),
     // TLS is confined to one package.
     dependency("rustls", &["node/tls/src/"]),
     dependency("rustls_native_certs", &["node/tls/src/client.rs"]),

@@ -33,6 +33,7 @@ const GLOSSARY: &[(&[&str], &str)] = &[
 const EXEMPT: &[&str] = &[
     "#[serde(rename",
     "Possible SECURITY ATTACK",
+    "Result processors profile",
     "almandine vault 1",
 ];
 

@@ -6,7 +6,8 @@ use almandine_storage::rdb::search::dictionary_commands;
 use anyhow::{Context, Result};
 
 use super::Loader;
-use crate::client::Connection;
+use crate::client::{Connection, field};
+use crate::deployment::Mode;
 
 impl Loader {
     /// Runs `step` on one primary. In a cluster, definitions apply to all.
@@ -46,6 +47,27 @@ impl Loader {
             .map(drop)
     }
 
+    /// FLUSHALL leaves the spelling dictionaries of a cluster.
+    pub(crate) fn drop_cluster_dictionaries(&mut self) -> Result<()> {
+        if self.deployment().mode != Mode::Cluster {
+            return Ok(());
+        }
+        let mut stored = Catalog::default();
+        let settings =
+            self.on_one_primary(|connection| connection.call(&["CLUSTER", "SETTINGS", "LIST"]))?;
+        for entry in settings.elements().unwrap_or_default() {
+            if let [Some(b"dictionary"), Some(encoded)] =
+                ["kind", "value"].map(|name| field(&entry, name).and_then(Value::bytes))
+            {
+                stored.load(encoded)?;
+            }
+        }
+        for command in Catalog::default().commands_since(&stored) {
+            self.on_one_primary(|connection| connection.call(&command))?;
+        }
+        Ok(())
+    }
+
     /// Adds terms to a spelling dictionary.
     pub(crate) fn add_terms(&mut self, dictionary: &[u8], terms: &[Vec<u8>]) -> Result<()> {
         for command in dictionary_commands(dictionary, terms) {
@@ -68,6 +90,8 @@ impl Loader {
             let kept = self.index_names()?;
             commands.retain(|command| !(adds_synonyms(command) && kept.contains(&command[1])));
         }
+        // A dictionary that is too large for a cluster must not cost the aliases.
+        commands.sort_by_key(|command| command[0] == b"FT.DICTADD");
         for mut command in commands {
             if !replaces && command[0] == b"FT.ALIASUPDATE" {
                 command[0] = b"FT._ALIASADDIFNX".to_vec();

@@ -25,7 +25,7 @@ use self::source::Source;
 use crate::backup::recording::{Playback, Until};
 use crate::backup::{Origin, Series, Settings};
 use crate::client::{Connector, Fields, Target};
-use crate::deployment::{Deployment, POLL_INTERVAL};
+use crate::deployment::{Deployment, Mode, POLL_INTERVAL};
 use crate::interrupt;
 use crate::loader::{Job, Loader, Replayer};
 use crate::output;
@@ -219,6 +219,9 @@ fn prepare(
     let history = playback
         .map(|it| History::check(it, &mut inventory, mode, limits, lookup))
         .transpose()?;
+    if mode == Mode::Cluster {
+        inventory.indexes.check_cluster_limits()?;
+    }
     // Reading the files can take minutes, in which the target may have changed.
     let mut loader = connect()?;
     if let Some(history) = &history {

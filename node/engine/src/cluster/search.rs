@@ -137,7 +137,7 @@ pub(crate) fn update_for(catalog: &Catalog, known: &Catalog, stored: &Settings) 
         .map(|key| (key.clone(), stored.get(key).cloned()))
         .collect();
     let mut update = SettingsUpdate { expected, entries };
-    if changed.iter().any(|entry| catalog.is_newer(*entry)) || stored.need_extension_for(&update) {
+    if changed.iter().any(|entry| catalog.is_newer(*entry)) || stored.check_size(&update).is_err() {
         update.extend_settings();
     }
     update

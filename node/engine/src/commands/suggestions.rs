@@ -1,10 +1,12 @@
 //! Commands for suggestion dictionaries. As in Redis, they raise no keyspace events, and most errors lack the ERR prefix.
 
 use almandine_catalog::{Acl, Args, CommandError, Flags, Group, KeyFlags, KeySpec};
+use almandine_cluster::version::ClusterVersion;
 use almandine_protocol::number;
 use almandine_storage::Suggestions;
 use almandine_storage::suggestions::{Completion, Matching, Suggestion, Update};
 
+use super::search::require_version;
 use super::{Call, Command, CommandResult, Run, work};
 
 const ADD_ARGS_MAX: usize = 7;
@@ -198,7 +200,10 @@ pub static COMMANDS: &[Command] = &[
         flags: WRITE.flags.union(Flags::DENYOOM),
         summary: "Adds a string to a suggestion dictionary, or changes its score.",
         args: "key:key string score:double [INCR] [PAYLOAD payload]",
-        run: Run::Keyspace(add),
+        run: Run::Node(|call| {
+            require_version(call, ClusterVersion::SEARCH_OPTIONS)?;
+            add(&mut call.keys())
+        }),
         ..WRITE
     },
     Command {

@@ -136,8 +136,10 @@ impl Compaction {
                 _ => Priority::Low,
             };
         self.floor = self.floor.min(waste);
-        waste > self.floor + slack()
-            && (self.priority != Priority::Low || now_ms >= self.rests_until_ms)
+        // An index build fills the free pages anyway, and queries are waiting for it.
+        let can_wait =
+            || now_ms < self.rests_until_ms || core.registries.search.indexes.has_running_build();
+        waste > self.floor + slack() && !(self.priority == Priority::Low && can_wait())
     }
 
     pub(super) fn compact_slice(&mut self, core: &mut Core) {

@@ -330,6 +330,8 @@ impl TestNode {
         self.session = session(self.session.id() + 1, &self.node);
         let queries = [
             "FT._LIST",
+            "FT.SYNDUMP i",
+            "FT.DICTDUMP words",
             "FT.ALIASLIST i",
             "FT.EXPLAIN i @c:{x}",
             "FT.EXPLAIN j @d:{x}",

@@ -46,7 +46,6 @@ use crate::id::{DocId, DocSet, FieldId, TermId};
 use crate::memory::Pool;
 use crate::pace::Pace;
 use crate::schema::{Definition, Document};
-use crate::text::{Language, chinese};
 
 /// Documents per step of background work that does not read keys.
 const STEP: u32 = 512;
@@ -125,9 +124,6 @@ impl Host {
 
 impl Index {
     pub(crate) fn new(definition: Rc<Definition>, host: Rc<Host>) -> Index {
-        if definition.language == Language::Chinese {
-            chinese::prepare();
-        }
         let mut index = Index {
             definition: definition.clone(),
             contents: Contents::default(),

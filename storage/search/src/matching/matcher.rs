@@ -139,18 +139,45 @@ impl<'a> Matcher<'a> {
             })
     }
 
-    /// Returns where the leaves occur, in ascending order. Positions continue from one TEXT field to the next.
-    pub(super) fn positions(&self, leaves: &[usize], document: &Candidate<'_>) -> Vec<usize> {
-        let mut positions = Vec::new();
+    /// Whether one leaf of each clause occurs close enough. Positions continue from one TEXT field to the next.
+    pub(super) fn are_close(
+        &self,
+        clauses: &[&[usize]],
+        proximity: Proximity,
+        document: &Candidate<'_>,
+    ) -> bool {
+        let width = proximity
+            .slop
+            .map_or(usize::MAX, |slop| clauses.len() + slop);
+        // For each clause, where it occurred last. With an order, where the last series that ends with it started.
+        let mut marks = vec![None; clauses.len()];
         let mut position = 0;
         for field in self.definition.text_fields() {
-            let is_match = self.test_for(leaves, field, document);
+            let tests = Vec::from_iter(
+                clauses
+                    .iter()
+                    .map(|leaves| self.test_for(leaves, field, document)),
+            );
             for term in document.record.terms(field) {
-                positions.extend(is_match(&term).then_some(position));
                 position += if term == GAP { GAP_POSITIONS } else { 1 };
+                for at in (0..tests.len()).filter(|at| tests[*at](&term)) {
+                    marks[at] = if proximity.is_ordered && at > 0 {
+                        marks[at - 1]
+                    } else {
+                        Some(position)
+                    };
+                }
+                let start = if proximity.is_ordered {
+                    marks.last()
+                } else {
+                    marks.iter().min()
+                };
+                if matches!(start, Some(Some(start)) if position - start < width) {
+                    return true;
+                }
             }
         }
-        positions
+        clauses.is_empty()
     }
 
     /// Returns the terms of a field that match any of the leaves.
@@ -184,24 +211,4 @@ impl<'a> Matcher<'a> {
                 .any(|(leaf, expansion)| self.matches(*leaf, expansion, *term, document))
         }
     }
-}
-
-/// Whether one position can be chosen from each sorted list, so that they are close enough.
-pub(super) fn are_close(lists: &[Vec<usize>], proximity: Proximity) -> bool {
-    let width = proximity.slop.map_or(usize::MAX, |slop| lists.len() + slop);
-    let starters = if proximity.is_ordered { 1 } else { lists.len() };
-    lists.is_empty()
-        || lists[..starters].iter().flatten().any(|&start| {
-            let mut previous = start;
-            lists.iter().all(|list| {
-                let earliest = if proximity.is_ordered {
-                    previous
-                } else {
-                    start
-                };
-                let next = list.get(list.partition_point(|position| *position < earliest));
-                next.inspect(|position| previous = **position)
-                    .is_some_and(|position| position - start < width)
-            })
-        })
 }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::matcher::{Matcher, are_close};
+use super::matcher::Matcher;
 use super::reader::Candidate;
 use crate::id::FieldId;
 use crate::index::GAP;
@@ -210,17 +210,22 @@ impl<'a> Scorer<'a> {
     ) -> Option<(f64, Vec<usize>)> {
         let mut sum = 0.0;
         let mut leaves = Vec::new();
-        let mut positions = Vec::new();
+        let mut clauses = Vec::new();
         for node in nodes {
             let first = leaves.len();
             sum += self.evaluate(node, document, &mut leaves)?;
-            if !matches!(node, Node::Optional(_)) {
-                positions.push(self.matcher.positions(&leaves[first..], document));
+            // Tags, numbers and exclusions have no position.
+            let has_words = leaves[first..]
+                .iter()
+                .any(|leaf| self.query.leaves[*leaf].is_text);
+            if has_words && !matches!(node, Node::Optional(_)) {
+                clauses.push(first..leaves.len());
             }
         }
-        // Tags, numbers and exclusions have no position.
-        positions.retain(|list| !list.is_empty());
-        are_close(&positions, proximity).then_some((sum, leaves))
+        let clauses = Vec::from_iter(clauses.into_iter().map(|range| &leaves[range]));
+        self.matcher
+            .are_close(&clauses, proximity, document)
+            .then_some((sum, leaves))
     }
 
     pub(super) fn distance(&self, target: usize, document: &Candidate<'_>) -> Option<f32> {

@@ -9,7 +9,7 @@ use super::{Reader, Statistics};
 use crate::error::{Result, ensure};
 use crate::id::{DocSet, FieldId};
 use crate::index::Union;
-use crate::query::{Node, Query};
+use crate::query::{Node, Pattern, Query};
 use crate::schema::Definition;
 
 const TERMS_MAX: usize = 200_000;
@@ -21,6 +21,8 @@ pub(crate) struct Selection<'a> {
     pub(super) scorer: Scorer<'a>,
     /// The number of documents of each leaf.
     counts: Vec<f64>,
+    /// Whether scores will be computed from `counts`.
+    pub(crate) needs_counts: bool,
     terms: usize,
     /// For FT.PROFILE: the finished nodes whose parent is not finished.
     measurements: Option<Vec<Measurement<'a>>>,
@@ -45,6 +47,7 @@ impl<'a> Selection<'a> {
             reader,
             scorer: Scorer::new(query, definition),
             counts: vec![0.0; query.leaves.len()],
+            needs_counts: true,
             terms: 0,
             measurements: None,
         }
@@ -84,10 +87,45 @@ impl<'a> Selection<'a> {
             }
             None => contents.visible.clone(),
         });
+        // Testing a few records is cheaper than walking a field's terms. Only scores need the walk.
+        if !self.needs_counts
+            && keys.is_some()
+            && self
+                .scorer
+                .query
+                .leaves
+                .iter()
+                .flat_map(|leaf| &leaf.patterns)
+                .any(Pattern::needs_walk)
+        {
+            return self.test_records(&scope).await;
+        }
         let root = &self.scorer.query.root;
         let selected = self.select(root, &scope).await?;
         let changed = &*self.reader.changed.borrow() & &scope;
         Ok((selected - &changed) | self.verify(root, &changed).await?)
+    }
+
+    /// Treats the documents like changed ones, for which the patterns decide instead of their expansions.
+    async fn test_records(&mut self, scope: &DocSet) -> Result<DocSet> {
+        for (leaf, expansions) in self
+            .scorer
+            .query
+            .leaves
+            .iter()
+            .zip(&mut self.scorer.matcher.expansions)
+        {
+            let fields = leaf
+                .fields
+                .iter()
+                .filter(|field| field.0 < self.reader.ready_fields);
+            expansions.extend(fields.map(|&field| Expansion {
+                field,
+                terms: Vec::new(),
+            }));
+        }
+        *self.reader.changed.borrow_mut() |= scope;
+        self.verify(&self.scorer.query.root, scope).await
     }
 
     async fn expand(&mut self, leaf: usize) -> Result<DocSet> {

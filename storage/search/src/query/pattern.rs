@@ -28,6 +28,14 @@ pub(crate) enum Pattern {
 }
 
 impl Pattern {
+    /// Whether its terms cannot be looked up.
+    pub(crate) fn needs_walk(&self) -> bool {
+        !matches!(
+            self,
+            Pattern::Exact(_) | Pattern::Stemmed { .. } | Pattern::Sound(_)
+        )
+    }
+
     pub(crate) fn matches(&self, term: &[u8], analysis: Analysis) -> bool {
         match self {
             Pattern::Exact(word) => term == word,

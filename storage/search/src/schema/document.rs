@@ -83,6 +83,7 @@ impl<'a> Document<'a> {
             valid_until: Cell::new(i64::MAX),
         };
         let exists = match content {
+            Content::Hash(hash) if hash.min_expiry().is_none() => !hash.is_empty(),
             Content::Hash(hash) => hash
                 .iter()
                 .any(|(name, _)| document.is_live(hash, &bytes(name))),

@@ -16,7 +16,7 @@ pub(crate) use self::vocabulary::{Synonyms, WordList};
 use crate::error::{Result, ensure, error, shown, unsupported};
 use crate::expression::{Allowance, Expression, Operand};
 use crate::id::FieldId;
-use crate::text::{LANGUAGES, Language, StopWords, lowercase};
+use crate::text::{LANGUAGES, Language, StopWords, chinese, lowercase};
 use crate::value::Value;
 use crate::words::{self, Command, Words};
 
@@ -277,6 +277,11 @@ impl Definition {
         let language = value(&self.language_field)?
             .text()
             .and_then(|name| words::choice(&name, "LANGUAGE", &LANGUAGES).ok());
+        let language = language.unwrap_or(self.language);
+        // Later, its memory would be charged to this index.
+        if language == Language::Chinese {
+            chinese::prepare();
+        }
         let score = value(&self.score_field)?
             .number()
             .filter(|score| score.is_finite());
@@ -286,7 +291,7 @@ impl Definition {
                 .iter()
                 .map(|field| Input::read(field, document))
                 .collect::<Result<_>>()?,
-            language: language.unwrap_or(self.language),
+            language,
             score: score.unwrap_or(self.score),
         }))
     }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::error::{Result, ensure};
 use crate::text::lowercase;
 
-/// The limit on a dictionary, and on the synonyms of an index. A snapshot encodes them in one step.
+/// The limit on all dictionaries and synonyms together. A snapshot encodes them in one step.
 const BYTES_MAX: usize = 8 << 20;
 /// What a word counts toward the limit in addition to its length.
 const WORD_OVERHEAD: usize = 16;
@@ -35,7 +35,7 @@ pub(super) fn check_size(used: usize, group: &[u8], words: &[Vec<u8>]) -> Result
     let added: usize = words.iter().map(|word| size(group, word)).sum();
     ensure!(
         used + added <= BYTES_MAX,
-        "A dictionary, or the synonyms of an index, are limited to {BYTES_MAX} bytes"
+        "All dictionaries and synonyms together are limited to {BYTES_MAX} bytes"
     );
     Ok(())
 }

@@ -207,6 +207,13 @@ impl Indexes {
         self.space.host.pool.garbage.take()
     }
 
+    /// Whether an index is reading the keys, or linking their vectors.
+    pub fn has_running_build(&self) -> bool {
+        self.roster
+            .unbuilt()
+            .any(|index| !index.borrow().has_failed())
+    }
+
     /// Unlike [`Indexes::summary`], this does not visit all indexes.
     pub fn builds(&self) -> Builds {
         let mut builds = Builds {

@@ -215,7 +215,8 @@ impl Job {
                 .filter_map(|(key, score)| Some((key.text()?.into_owned(), score))),
         );
         let keys = Vec::from_iter(scores.keys().cloned());
-        let selection = self.selection(reader, 0)?;
+        let mut selection = self.selection(reader, 0)?;
+        selection.needs_counts = false;
         let (results, matches) = Results::select(
             selection,
             self.plan_with(0)?,

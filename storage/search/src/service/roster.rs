@@ -14,10 +14,12 @@ use crate::schema::Definition;
 const SCANS_MAX: usize = 4;
 /// The idle indexes that a turn checks for expired documents and unused memory.
 const SWEEP: usize = 16;
+/// With more builds, their memory is checked less often, so that the average cost stays the same.
+const BUILDS_PER_CHECK: usize = 128;
 
 pub(super) type SharedIndex = Rc<RefCell<Index>>;
 
-/// Whether a new or extended index reads the existing keys.
+/// Whether a new index reads the existing keys.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum OldKeys {
     Read,
@@ -38,6 +40,7 @@ pub(super) struct Roster {
     busy: RefCell<BTreeSet<usize>>,
     last_served: usize,
     turns: usize,
+    memory_checks: usize,
 }
 
 impl Roster {
@@ -53,6 +56,7 @@ impl Roster {
             busy: RefCell::default(),
             last_served: 0,
             turns: 0,
+            memory_checks: 0,
         }
     }
 
@@ -87,7 +91,7 @@ impl Roster {
         &mut self,
         name: &[u8],
         definition: Option<&Rc<Definition>>,
-        mut old_keys: OldKeys,
+        old_keys: OldKeys,
     ) {
         let Some(definition) = definition else {
             return self.remove(name);
@@ -95,9 +99,6 @@ impl Roster {
         let index = match self.get(name).cloned() {
             Some(index) if index.borrow().definition == *definition => return,
             Some(index) if definition.extends(&index.borrow().definition) => {
-                if index.borrow().has_failed() {
-                    old_keys = OldKeys::Read;
-                }
                 index.borrow_mut().extend(definition.clone());
                 index
             }
@@ -163,6 +164,13 @@ impl Roster {
 
     /// Suspends, fails or restarts builds. Returns whether they are suspended.
     pub(super) fn check_memory(&mut self, mut memory: Option<MemoryUse>, keys: usize) -> bool {
+        self.memory_checks += 1;
+        if !self
+            .memory_checks
+            .is_multiple_of(1 + self.unbuilt.len() / BUILDS_PER_CHECK)
+        {
+            return self.host.lacks_memory.get();
+        }
         let mut is_suspended = false;
         for slot in &self.unbuilt {
             let Some(index) = &mut self.slots[*slot] else {

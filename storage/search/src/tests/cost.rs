@@ -43,7 +43,7 @@ fn a_cursor_skips_what_no_longer_matches_and_stays_open_after_a_full_page() {
     for mut deployment in Deployment::node_and_cluster() {
         fill(&mut deployment);
         let first = deployment
-            .ask("FT.AGGREGATE i word LOAD 1 extra FILTER @n<5 SORTBY 1 @n WITHCURSOR COUNT 1");
+            .ask("FT.AGGREGATE i wor* LOAD 1 extra FILTER @n<5 SORTBY 1 @n WITHCURSOR COUNT 1");
         assert_eq!(first, "[[5 [extra new n 0]] 7]");
         for line in ["HSET 1", "HSET 2 n 2 t other", "HSET 3 n 9 t word"] {
             deployment.change(line);
@@ -64,6 +64,7 @@ fn shards_send_only_the_documents_of_a_deep_page() {
     fill(&mut cluster);
     for query in [
         "FT.SEARCH i word WITHSCORES HIGHLIGHT LIMIT 1800 10",
+        "FT.SEARCH i wor* WITHSCORES HIGHLIGHT LIMIT 1800 10",
         "FT.SEARCH i * SORTBY n DESC WITHSORTKEYS LIMIT 1995 10",
         "FT.AGGREGATE i * LOAD * APPLY -@n AS m SORTBY 1 @m LIMIT 1800 10",
     ] {
@@ -84,7 +85,7 @@ fn during_an_alter_only_queries_that_name_a_new_field_wait() {
     let mut deployment = Deployment::new(0);
     fill(&mut deployment);
     assert_eq!(deployment.ask("FT.SEARCH i * LIMIT 0 0"), "[2000]");
-    deployment.change("FT.ALTER i SCHEMA ADD extra TEXT");
+    deployment.change("FT.ALTER i SKIPINITIALSCAN SCHEMA ADD extra TEXT");
     deployment.change("HSET 5 n 5 t word extra new");
     assert_eq!(
         deployment.ask("FT.SEARCH i `word @n:[1 9]` LIMIT 0 0"),

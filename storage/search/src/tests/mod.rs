@@ -267,3 +267,19 @@ fn the_commands_between_two_random_catalogs_turn_one_into_the_other() {
         assert_eq!(earlier.encode(), catalog.encode());
     }
 }
+
+#[test]
+fn degenerate_and_intricate_shapes_are_refused() {
+    let mut node = Deployment::new(0);
+    node.change("FT.CREATE i SCHEMA z GEOSHAPE FLAT");
+    let zigzag = String::from_iter((0..999).map(|y| format!("{} {y},", y % 2 * 999)));
+    for (points, error) in [
+        ("0 1e-200,1 5e-324,0 0".to_owned(), "invalid geometry"),
+        (zigzag + "-2 999,-2 -1", "side by side"),
+    ] {
+        let reply = node.ask(&format!(
+            "FT.SEARCH i `@z:[WITHIN $p]` DIALECT 3 PARAMS 2 p `POLYGON(({points}))`"
+        ));
+        assert!(reply.ends_with(error), "{reply}");
+    }
+}

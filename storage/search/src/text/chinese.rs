@@ -1,11 +1,11 @@
 //! Splits Chinese text, which has no spaces between its words.
 
 use std::ops::Range;
-use std::sync::{Once, OnceLock};
+use std::sync::LazyLock;
 
 use jieba_rs::Jieba;
 
-static DICTIONARY: OnceLock<Jieba> = OnceLock::new();
+static DICTIONARY: LazyLock<Jieba> = LazyLock::new(Jieba::new);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Class {
@@ -27,19 +27,9 @@ impl Class {
     }
 }
 
-/// Starts to load the dictionary on another thread, so that its memory is not charged to an index.
+/// Loads the dictionary, unless that has been done.
 pub(crate) fn prepare() {
-    static STARTED: Once = Once::new();
-    let load = || DICTIONARY.get_or_init(Jieba::new);
-    STARTED.call_once(|| {
-        if std::thread::Builder::new()
-            .name("dictionary".into())
-            .spawn(load)
-            .is_err()
-        {
-            load();
-        }
-    });
+    LazyLock::force(&DICTIONARY);
 }
 
 /// Whether a text starts with a Chinese comma or full stop.
@@ -56,9 +46,8 @@ pub(super) fn split(text: &str, visit: &mut dyn FnMut(Range<usize>)) {
         let end = length.map_or(text.len(), |length| start + length);
         match class {
             Class::Han => {
-                prepare();
                 // Guessing unknown words depends on their context, which a query lacks.
-                for word in DICTIONARY.wait().cut(&text[start..end], false) {
+                for word in DICTIONARY.cut(&text[start..end], false) {
                     visit(start + word.byte_start..start + word.byte_end);
                 }
             }

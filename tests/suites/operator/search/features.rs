@@ -1,10 +1,10 @@
 //! Synonyms, dictionaries, index options and settings through restarts, failovers and in a cluster.
 
-use almandine_tests::process::{ServerProcess, TestNode, wait_until};
+use almandine_tests::process::{Directory, ServerProcess, TestNode, wait_until};
 
 use super::{ask, fill, flat, gauge, to, to_owners};
 use crate::operator::fixture::{
-    TIMEOUT, plan, start_group, start_node, wait_until_healthy, with_role,
+    TIMEOUT, path, plan, port, run, start_group, start_node, wait_until_healthy, with_role,
 };
 
 const DEFINITIONS: [(&str, &str); 5] = [
@@ -65,8 +65,7 @@ fn vocabulary_and_options_survive_a_crash_with_an_aof_or_a_snapshot() {
         to(&node)(&documents());
         ask(&node, "FT.CREATE late SKIPINITIALSCAN SCHEMA t TEXT; SAVE");
         assert_eq!(ask(&node, "FT.SEARCH late * LIMIT 0 0"), "0");
-        node.kill();
-        node.restart().expect("a restart");
+        node.restart(&[]);
         expect(&node, &ANSWERS);
         assert_eq!(ask(&node, "FT.SEARCH late * LIMIT 0 0"), "4");
         ask(&node, "FT.DROPINDEX i; FT.DROPINDEX late");
@@ -125,8 +124,7 @@ fn the_number_of_documents_is_complete_right_after_a_restart() {
         ask(&node, "FT.CREATE i SCHEMA t TEXT");
         fill(&node, 0..20_000);
         ask(&node, "SAVE");
-        node.kill();
-        node.restart().expect("a restart");
+        node.restart(&[]);
         let info = node.client().line("FT.INFO i").expect("a reply");
         assert_eq!(flat(info.elements().expect("pairs").remove(9)), "20000");
         assert_eq!(gauge(&node, "indexes_building"), 0);
@@ -151,4 +149,55 @@ fn the_settings_of_redis_8_are_known_and_need_the_right_to_configure() {
     );
     ask(&node, "ACL SETUSER app on nopass ~* +@search");
     assert!(ask(&node, "AUTH app x; FT.CONFIG SET TIMEOUT 0").starts_with("NOPERM"));
+}
+
+#[test]
+fn a_new_cluster_adopts_megabytes_of_definitions_from_a_snapshot() {
+    let mut node = start_node(&[]);
+    for number in 0..25 {
+        let prefix = "x".repeat(100_000);
+        ask(
+            &node,
+            &format!("FT.CREATE big{number} PREFIX 1 {prefix} SCHEMA t TEXT"),
+        );
+    }
+    ask(&node, "FT.DICTADD d word; SAVE");
+    node.restart(&["--cluster-enabled", "yes"]);
+    assert_eq!(ask(&node, "CLUSTER ADDSLOTSRANGE 0 16383"), "OK");
+    assert!(wait_until(TIMEOUT, || ask(&node, "CLUSTER SETTINGS LIST")
+        .contains("dictionary")));
+    assert_eq!(
+        ask(&node, "FT.CREATE z SCHEMA t TEXT; FT.DICTDUMP d"),
+        "word"
+    );
+    assert_eq!(ask(&node, "FT._LIST").split(' ').count(), 26);
+}
+
+#[test]
+fn a_restore_replaces_the_dictionaries_of_a_cluster_or_changes_nothing() {
+    let source = start_node(&[]);
+    let nodes = plan().start_shards(2, 0);
+    let dir = Directory::new();
+    nodes.call_ok(0, "FT.DICTADD stale word");
+    let restore = |name: &str| {
+        run(port(&source), &format!("backup {}", path(&dir, name))).success();
+        run(
+            nodes.port(0),
+            &format!("restore {} --flush --yes", path(&dir, name)),
+        )
+    };
+    let long = "x".repeat(1_100_000);
+    ask(&source, &format!("FT.DICTADD d word {long}"));
+    assert!(
+        restore("large")
+            .err
+            .contains("dictionary 'd' are too large")
+    );
+    assert_eq!(ask(nodes.node(1), "FT.DICTDUMP stale"), "word");
+    ask(&source, &format!("FT.DICTDEL d {long}"));
+    restore("small").success();
+    expect(
+        nodes.node(0),
+        &[("FT.DICTDUMP stale", ""), ("FT.DICTDUMP d", "word")],
+    );
 }

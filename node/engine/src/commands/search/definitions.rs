@@ -1,9 +1,9 @@
 //! The commands that list and change indexes and aliases.
 
 use almandine_catalog::CommandError;
-use almandine_cluster::topology::Change;
+use almandine_cluster::topology::{Change, SettingValue, SettingsUpdate};
 use almandine_cluster::version::ClusterVersion;
-use almandine_search::{Catalog, Command, Source};
+use almandine_search::{Catalog, Command, Entry, Source};
 
 use super::{authorize, failure, queries, require_top_level, require_version, words};
 use crate::acl::Permissions;
@@ -119,6 +119,9 @@ pub(super) fn commit<T>(
         let mut draft = search.indexes.catalog().clone();
         draft.apply(&command, Source::Client).map_err(failure)?;
         let update = search.update_for(&draft, view.topology.settings());
+        if search.follows_raft() || search.indexes.catalog().is_empty() {
+            check_growth(&update)?;
+        }
         call.cluster
             .propose(Change::Settings(update))
             .map_err(refusal_error)?;
@@ -135,4 +138,22 @@ pub(super) fn commit<T>(
     call.changes
         .journal(&Vec::from_iter(command.iter().map(Vec::as_slice)));
     Ok(inspect(call.registries.search.indexes.catalog()))
+}
+
+fn check_growth(update: &SettingsUpdate) -> CommandResult {
+    let limit = Entry::CLUSTER_BYTES_MAX;
+    let size = |value: &Option<SettingValue>| {
+        value
+            .as_ref()
+            .and_then(SettingValue::definition)
+            .map_or(0, <[u8]>::len)
+    };
+    for (key, value) in &update.entries {
+        if size(value) > limit.max(update.expected.get(key).map_or(0, size)) {
+            return Err(CommandError::text(format!(
+                "ERR In a cluster, the {key} is limited to {limit} bytes"
+            )));
+        }
+    }
+    Ok(())
 }

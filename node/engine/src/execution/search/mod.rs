@@ -35,8 +35,8 @@ pub type Outgoing = (oneshot::Sender<Chunks>, Answer);
 /// The scheduling state of search.
 #[derive(Debug, Default)]
 pub(super) struct SearchTurns {
-    /// When loaded definitions were last proposed to Raft.
-    proposed_ms: i64,
+    /// The uptime at which loaded definitions may be proposed to Raft again.
+    next_proposal_ms: u64,
     /// The number of indexes, that of builds, and whether any lacks memory, as last logged.
     logged: (u64, u64, bool),
 }
@@ -76,7 +76,7 @@ impl Engine {
     pub(super) fn tick_search(&mut self) {
         let core = &mut self.core;
         catalog::journal_changes(core);
-        catalog::propose_loaded(core, &mut self.search.proposed_ms);
+        catalog::propose_loaded(core, &mut self.search.next_proposal_ms);
         let lacks_memory = check_memory(core);
         let search = &mut core.registries.search;
         search

@@ -20,6 +20,11 @@ pub enum Entry<'a> {
     Dictionary(&'a [u8]),
 }
 
+impl Entry<'_> {
+    /// The limit on its encoding in a cluster, where an update holds both the old and the new value.
+    pub const CLUSTER_BYTES_MAX: usize = 1 << 20;
+}
+
 fn command(words: &[&[u8]]) -> Command {
     words.iter().map(|word| word.to_vec()).collect()
 }

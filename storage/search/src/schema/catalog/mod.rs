@@ -156,15 +156,18 @@ impl Catalog {
         }
     }
 
+    fn vocabulary_bytes(&self) -> usize {
+        let synonyms = self.synonyms.values().map(|synonyms| synonyms.bytes());
+        synonyms
+            .chain(self.dictionaries.values().map(|list| list.bytes()))
+            .sum()
+    }
+
     fn add_synonyms(&mut self, index: &[u8], mut words: Words<'_>, source: Source) -> Result<()> {
         let group = words.value("the group")?;
         words.take("SKIPINITIALSCAN");
         if source == Source::Client {
-            check_size(
-                self.synonyms(index).map_or(0, Synonyms::bytes),
-                group,
-                words.0,
-            )?;
+            check_size(self.vocabulary_bytes(), group, words.0)?;
         }
         if !words.is_empty() {
             Rc::make_mut(self.synonyms.entry(index.to_vec()).or_default()).add(group, words.0);
@@ -175,7 +178,7 @@ impl Catalog {
     fn add_words(&mut self, name: &[u8], words: &[Vec<u8>], source: Source) -> Result<()> {
         let known = self.dictionary(name);
         if source == Source::Client {
-            check_size(known.map_or(0, |list| list.bytes()), b"", words)?;
+            check_size(self.vocabulary_bytes(), b"", words)?;
             ensure!(
                 known.is_some()
                     || (self.dictionaries.len() < NAMES_MAX && name.len() <= NAME_BYTES_MAX),
@@ -202,7 +205,8 @@ impl Catalog {
         mut words: Words<'_>,
         is_wanted: impl Fn(&Field) -> bool,
     ) -> Result<Definition> {
-        let skips_scan = words.take("SKIPINITIALSCAN");
+        // Without a scan, the old documents would seem to lack the new fields.
+        words.take("SKIPINITIALSCAN");
         words.require("SCHEMA")?;
         words.require("ADD")?;
         let mut all = index.words.clone();
@@ -217,10 +221,7 @@ impl Catalog {
                 );
             }
         }
-        Ok(Definition {
-            skips_scan,
-            ..Definition::parse(&all)?
-        })
+        Definition::parse(&all)
     }
 
     pub fn set_alias(&mut self, alias: &[u8], index: &[u8]) -> Result<()> {

@@ -21,6 +21,15 @@ pub fn read_start<T: ?Sized>(value: &T) {
     }
 }
 
+/// Prefetches every cache line of `value`.
+#[inline]
+pub fn read_all<T: ?Sized>(value: &T) {
+    let start = (&raw const *value).cast::<u8>();
+    for offset in (0..start.addr() % CACHE_LINE + size_of_val(value)).step_by(CACHE_LINE) {
+        prefetch(start.wrapping_add(offset));
+    }
+}
+
 /// Takes ownership of the cache line that `buffer` will grow into soon.
 #[inline]
 pub fn write_ahead<T>(buffer: &[T]) {

@@ -178,6 +178,27 @@ impl Hash {
         }
     }
 
+    /// Prefetches one field of each hash. It proceeds in stages, so that the cache misses of all hashes overlap.
+    pub fn prefetch(fields: &[(&Hash, &[u8])]) {
+        let tables = fields.iter().filter_map(|(hash, field)| match hash.repr() {
+            Repr::Table(table) => Some((table, field)),
+            Repr::Pack(_) | Repr::WithTtl(_) => None,
+        });
+        tables
+            .clone()
+            .for_each(|(table, _)| crate::prefetch::read_all(table));
+        let lookups = Vec::from_iter(tables.map(|(table, field)| (table, table.hash(field))));
+        for (table, hash) in &lookups {
+            table.prefetch_bucket(*hash);
+        }
+        for (table, hash) in &lookups {
+            table.prefetch_record(*hash);
+        }
+        for (table, hash) in &lookups {
+            table.prefetch_rest(*hash, |pair| pair.value().len());
+        }
+    }
+
     #[inline]
     pub fn contains(&self, field: &[u8]) -> bool {
         match self.repr() {

@@ -26,6 +26,10 @@ impl Backlog {
         self.keys.len()
     }
 
+    pub(super) fn keys(&self) -> impl Iterator<Item = &Vec<u8>> {
+        self.keys.iter()
+    }
+
     pub(super) fn is_full(&self) -> bool {
         self.len() >= KEYS_MAX
     }

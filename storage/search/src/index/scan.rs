@@ -4,10 +4,11 @@ use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 use std::task::{Poll, ready};
 
-use almandine_storage::{Db, Kind};
+use almandine_storage::{Db, Hash, Kind, ValueRef};
 
 use super::backlog::{BATCH, Backlog};
 use super::{Host, Index, Long, Prefixes};
+use crate::schema::Type;
 
 #[derive(Default)]
 pub(crate) struct Scan {
@@ -30,12 +31,36 @@ enum Stage {
 
 #[derive(Default)]
 struct Work {
-    members: Vec<(Weak<RefCell<Index>>, Kind)>,
+    members: Vec<Member>,
     prefixes: Prefixes,
     backlog: Backlog,
     key: Vec<u8>,
     /// The members that have yet to read `key`.
     readers: Vec<usize>,
+}
+
+struct Member {
+    index: Weak<RefCell<Index>>,
+    kind: Kind,
+    /// The hash field with a vector, if there is one.
+    vector: Option<Vec<u8>>,
+}
+
+impl Work {
+    /// Indexing a vector takes so little work that waiting for memory would dominate.
+    fn prefetch_vectors(&self, db: &Db) {
+        let fields = self.backlog.keys().filter_map(|key| {
+            let field = self
+                .prefixes
+                .matching(key)
+                .find_map(|at| self.members[at].vector.as_deref())?;
+            match db.stored(key)?.value.warm()? {
+                ValueRef::Hash(hash) => Some((hash, field)),
+                _ => None,
+            }
+        });
+        Hash::prefetch(&Vec::from_iter(fields));
+    }
 }
 
 impl Scan {
@@ -59,8 +84,16 @@ impl Scan {
         if !self.builds(&index) {
             work.prefixes
                 .insert(work.members.len(), index.definition.prefixes());
-            work.members
-                .push((Rc::downgrade(member), index.definition.kind));
+            let vector = index
+                .definition
+                .fields
+                .iter()
+                .find(|field| matches!(field.kind, Type::Vector(_)));
+            work.members.push(Member {
+                index: Rc::downgrade(member),
+                kind: index.definition.kind,
+                vector: vector.map(|field| field.selector.text.clone()),
+            });
             index.scan = Some(self.clone());
         }
     }
@@ -82,6 +115,7 @@ impl Scan {
             work.backlog.release();
             if work.backlog.len() == 0 {
                 self.list_keys(work, db);
+                work.prefetch_vectors(db);
                 return Poll::Ready(());
             }
             if let Some(key) = ready!(work.backlog.advance(db, &host.waker.borrow())) {
@@ -92,7 +126,7 @@ impl Scan {
         if let Some(member) = work
             .readers
             .last()
-            .and_then(|at| work.members[*at].0.upgrade())
+            .and_then(|at| work.members[*at].index.upgrade())
             && let mut index = member.borrow_mut()
             && self.builds(&index)
         {
@@ -120,7 +154,7 @@ impl Scan {
                 if work
                     .prefixes
                     .matching(stored.key)
-                    .any(|at| work.members[at].1 == stored.value.kind())
+                    .any(|at| work.members[at].kind == stored.value.kind())
                 {
                     work.backlog.push(stored.key);
                 }

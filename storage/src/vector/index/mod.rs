@@ -196,6 +196,13 @@ impl VectorIndex {
         Some(next)
     }
 
+    /// Prefetches a vector that [`VectorIndex::link_to`] will move.
+    pub fn prefetch(&self, position: u32) {
+        if let Vectors::Floats(rows, _) = &self.vectors {
+            crate::prefetch::read_all(rows.get(position));
+        }
+    }
+
     /// Moves a vector and its links off sparse pages.
     pub fn compact_row(&mut self, row: u32, compactor: &mut Compactor) {
         self.vectors.compact_row(row, compactor);

@@ -8,9 +8,11 @@
 //!   level    number of all links (u16), number of listed links (u16), ascending record numbers (u32 each)
 //! ```
 
+use almandine_storage::prefetch;
 use roaring::RoaringBitmap;
 
 use super::Vectors;
+use super::digests::Digest;
 use crate::graph_file::{GraphError, Restored};
 use crate::id::DocSet;
 
@@ -21,6 +23,9 @@ const STEP_COMPONENTS: usize = 512 << 10;
 const STEP_CHECKS: usize = 4096;
 /// The nodes that one step drops.
 const STEP_DROPS: usize = 512;
+
+/// The records whose cache misses an import overlaps.
+const BATCH: usize = 32;
 
 /// A conversion in progress.
 pub(super) enum Transfer {
@@ -54,18 +59,55 @@ fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
     Some(*first)
 }
 
+struct Record<'a> {
+    digest: Digest,
+    /// From level 0 up.
+    levels: Vec<Level<'a>>,
+}
+
+struct Level<'a> {
+    /// The former number of links.
+    degree: u16,
+    records: &'a [[u8; 4]],
+}
+
+impl<'a> Record<'a> {
+    fn parse(bytes: &mut &'a [u8]) -> Option<Record<'a>> {
+        let digest = (
+            u64::from_le_bytes(take(bytes)?),
+            u64::from_le_bytes(take(bytes)?),
+        );
+        let [upper] = take(bytes)?;
+        let levels = (0..=upper).map(|_| {
+            let degree = u16::from_le_bytes(take(bytes)?);
+            let listed = usize::from(u16::from_le_bytes(take(bytes)?));
+            Some(Level {
+                degree,
+                records: bytes.split_off(..4 * listed)?.as_chunks().0,
+            })
+        });
+        Some(Record {
+            digest,
+            levels: levels.collect::<Option<_>>()?,
+        })
+    }
+}
+
 impl Import {
-    /// Returns the former number of links, and the listed neighbours that exist.
-    fn read_level(&self, bytes: &mut &[u8], links_max: usize) -> Option<(u16, Vec<u32>)> {
-        let degree = u16::from_le_bytes(take(bytes)?);
-        let mut links = Vec::with_capacity(usize::from(degree).next_power_of_two().min(links_max));
-        for _ in 0..u16::from_le_bytes(take(bytes)?) {
-            let record = u32::from_le_bytes(take(bytes)?);
-            if let Some(position) = self.positions.get(record as usize)? {
+    fn position(&self, record: [u8; 4]) -> Option<&Option<u32>> {
+        self.positions.get(u32::from_le_bytes(record) as usize)
+    }
+
+    /// Returns the listed neighbours that exist.
+    fn links(&self, level: &Level<'_>, links_max: usize) -> Option<Vec<u32>> {
+        let mut links =
+            Vec::with_capacity(usize::from(level.degree).next_power_of_two().min(links_max));
+        for record in level.records {
+            if let Some(position) = self.position(*record)? {
                 links.push(*position);
             }
         }
-        Some((degree, links))
+        Some(links)
     }
 }
 
@@ -159,8 +201,16 @@ impl Vectors {
         mut records: &[u8],
     ) -> Result<(), GraphError> {
         while !records.is_empty() {
-            self.import_record(import, &mut records)
+            let batch = (0..BATCH)
+                .map_while(|_| (!records.is_empty()).then(|| Record::parse(&mut records)));
+            let batch: Vec<_> = batch
+                .collect::<Option<_>>()
                 .ok_or(GraphError::InvalidRecord)?;
+            self.prefetch(import, &batch);
+            for record in &batch {
+                self.import_record(import, record)
+                    .ok_or(GraphError::InvalidRecord)?;
+            }
         }
         // Stopping as soon as the verdict is certain bounds the memory for a file of any size.
         if import.positions.len() > 2 * self.len() {
@@ -169,26 +219,52 @@ impl Vectors {
         Ok(())
     }
 
-    fn import_record(&mut self, import: &mut Import, bytes: &mut &[u8]) -> Option<()> {
-        let links_max = self.kind.graph?.links;
-        let digest = (
-            u64::from_le_bytes(take(bytes)?),
-            u64::from_le_bytes(take(bytes)?),
+    /// Fetches what the records will read and exchange: their own vectors, and those after the last linked one.
+    fn prefetch(&mut self, import: &Import, batch: &[Record<'_>]) {
+        let displaced = (self.index.linked()..self.owners.len()).take(batch.len());
+        let digests = batch
+            .iter()
+            .map(|record| record.digest)
+            .chain(displaced.map(|position| self.owners.get(position)[0].1));
+        let positions = Vec::from_iter(
+            digests.filter_map(|digest| self.by_digest.table(digest).get(&digest).copied()),
         );
-        let [levels] = take(bytes)?;
-        let (base_degree, base) = import.read_level(bytes, 2 * links_max)?;
-        let mut upper = Vec::with_capacity(levels.into());
-        let mut upper_degree = 0_u16;
-        for _ in 0..levels {
-            let (degree, links) = import.read_level(bytes, links_max)?;
-            upper_degree = upper_degree.saturating_add(degree);
-            upper.push(links);
+        for &position in &positions {
+            prefetch::read_all(self.owners.get(position));
+            self.index.prefetch(position);
         }
+        for owner in positions
+            .iter()
+            .filter_map(|position| self.owners(*position).last())
+        {
+            prefetch::read_all(self.positions(owner));
+        }
+        let listed = batch.iter().flat_map(|record| record.levels[0].records);
+        listed
+            .filter_map(|record| import.position(*record))
+            .for_each(prefetch::read_all);
+    }
+
+    fn import_record(
+        &mut self,
+        import: &mut Import,
+        Record { digest, levels }: &Record<'_>,
+    ) -> Option<()> {
+        let links_max = self.kind.graph?.links;
+        let base = import.links(&levels[0], 2 * links_max)?;
+        let upper = levels[1..]
+            .iter()
+            .map(|level| import.links(level, links_max))
+            .collect::<Option<_>>()?;
+        let upper_degree = levels[1..]
+            .iter()
+            .map(|level| level.degree)
+            .fold(0, u16::saturating_add);
         // A vector that was removed and added again during the export has two records.
         let Some(position) = self
             .by_digest
-            .table(digest)
-            .get_mut(&digest)
+            .table(*digest)
+            .get_mut(digest)
             .filter(|position| **position >= self.index.linked())
         else {
             import.positions.push(None);
@@ -215,7 +291,7 @@ impl Vectors {
                 .for_each(|owner| self.positions.get_mut(owner.0)[0].insert(*new));
         }
         import.positions.push(Some(to));
-        import.degrees.push((base_degree, upper_degree));
+        import.degrees.push((levels[0].degree, upper_degree));
         Some(())
     }
 
@@ -229,6 +305,11 @@ impl Vectors {
             return Err(GraphError::Stale);
         }
         let first = import.degrees.len().saturating_sub(STEP_CHECKS);
+        for owner in
+            (first..import.degrees.len()).filter_map(|position| self.owners(position as u32).last())
+        {
+            prefetch::read_all(self.positions(owner));
+        }
         for (position, (base, upper)) in (first as u32..).zip(import.degrees.drain(first..)) {
             let is_weak = {
                 let mut degrees = self.index.links(position).map(<[u32]>::len);

@@ -124,10 +124,11 @@ class Generator:
     def operand(self, value: str) -> str:
         return self.parameter(value) if self.dialect > 1 and self.chance(0.15) else value
 
-    def term(self, allows_patterns: bool = True) -> str:
+    def term(self, is_scoped: bool = False, allows_patterns: bool = True) -> str:
         # Listed: Redis finds a phrase of one repeated word wherever the word is.
         word, other = self.rng.sample(WORDS, 2)
-        forms = [f'"{word} {other}"', f'"{word}"', word.capitalize()]
+        # Listed: Redis accepts a phrase in another field than the one that is searched.
+        forms = [f'"{word}"', word.capitalize()] + [f'"{word} {other}"'] * (not is_scoped)
         # Listed: patterns in Redis also match stems.
         if allows_patterns and word.isalpha() and word not in ("walk", "jump", "shoe", "try", "fly", "tried", "flying"):
             forms += [f"{word[:3]}*", f"%{word}%"]
@@ -165,7 +166,7 @@ class Generator:
         if depth > 0 and self.chance(0.3):
             return f"({self.query(depth - 1, is_text)})" + self.maybe("=>{$weight: 2}", 0.1)
         if is_text or self.chance(0.35):
-            return self.term()
+            return self.term(is_scoped=is_text)
         if self.chance(0.35):
             scoped = f"@{self.pick('t', 'u', 't|u')}:{self.clause(depth, True)}"
             # Listed: from dialect 2 on, Redis sometimes searches the following words in the field too.
@@ -202,7 +203,7 @@ class Generator:
         return [text, "SLOP", str(slop)] + ["INORDER"] * is_ordered
 
     def search(self) -> Case:
-        query = self.near() if self.chance(0.15) else [self.query(0), "INFIELDS", "1", "t"] if self.chance(0.05) else [self.query(2)]
+        query = self.near() if self.chance(0.15) else [self.query(0, is_text=True), "INFIELDS", "1", "t"] if self.chance(0.05) else [self.query(2)]
         case = Case(["FT.SEARCH", "i", *query])
         case.words += (self.maybe("VERBATIM ", 0.1) + self.maybe("INKEYS 3 d:1 d:2 d:9", 0.03)).split()
         # Redis Stack crashes on some sorts in dialect 4.

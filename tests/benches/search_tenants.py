@@ -16,7 +16,7 @@ import redis
 
 PORT = 7950
 TENANTS = 4000
-SCHEMA = "title TEXT body TEXT brand TAG state TAG price NUMERIC SORTABLE at NUMERIC place GEO".split()
+SCHEMA = ["title", "TEXT", "body", "TEXT", "brand", "TAG", "state", "TAG", "price", "NUMERIC", "SORTABLE", "at", "NUMERIC", "place", "GEO"]
 
 
 def cpu(server: subprocess.Popen) -> float:

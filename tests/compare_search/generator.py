@@ -9,8 +9,8 @@ import re
 import struct
 from dataclasses import dataclass, field
 
-WORDS = ("walk walking walked jump jumps red green blue try tried fly flying shoe shoes smith smyth jon john "
-         "sofa couch müller miller 15 2024 x1 snake_case").split()
+WORDS = ["walk", "walking", "walked", "jump", "jumps", "red", "green", "blue", "try", "tried", "fly", "flying", "shoe", "shoes",
+         "smith", "smyth", "jon", "john", "sofa", "couch", "müller", "miller", "15", "2024", "x1", "snake_case"]
 TAGS = ["red", "Red", "green", "dark blue", "a-b", "kim@example.org", "15", "1.5", "größe", "x_y", "c:\\dir"]
 DOCUMENTS = 40
 NUMBERS = [-7, -1.5, 0, 1, 2, 3, 4.25, 10, 15, 99, 1700000000]
@@ -219,7 +219,7 @@ class Generator:
         # Listed: Redis does not stem the filter.
         self.needs_verbatim = True
         scope = "*" if self.chance(0.2) else self.condition() if self.chance(0.5) else f"({self.query(0)})"
-        return Case(["FT.SEARCH", "i", f"{scope}=>[KNN {self.pick(1, 3, 8)} @v {probe} AS d]", *"SORTBY d RETURN 1 id".split()], ["id"])
+        return Case(["FT.SEARCH", "i", f"{scope}=>[KNN {self.pick(1, 3, 8)} @v {probe} AS d]", "SORTBY", "d", "RETURN", "1", "id"], ["id"])
 
     def highlight(self) -> Case:
         query = self.pick(" ", "|").join(self.term(allows_patterns=False) for _ in range(self.pick(1, 2)))
@@ -286,10 +286,10 @@ class Generator:
         case = Case(["FT.AGGREGATE", "i", "*" if self.chance(0.7) else self.condition()])
         if not self.is_json and self.chance(0.2):
             # Listed: after LOAD *, Redis compares numbers as strings.
-            case.words += ["LOAD", "*", "APPLY", self.string(2), "AS", "a", "FILTER", f"@c != {self.string(1)}", *"SORTBY 1 @c MAX 99".split()]
+            case.words += ["LOAD", "*", "APPLY", self.string(2), "AS", "a", "FILTER", f"@c != {self.string(1)}", "SORTBY", "1", "@c", "MAX", "99"]
             case.sorted_by = ["c"]
             return case
-        case.words += "LOAD 4 @id @c @m @n".split()
+        case.words += ["LOAD", "4", "@id", "@c", "@m", "@n"]
         for position in range(self.pick(0, 1, 1, 2)):
             if self.chance(0.4):
                 case.words += ["FILTER", self.predicate(self.pick(0, 1, 2))]

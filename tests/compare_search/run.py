@@ -119,8 +119,8 @@ def main() -> int:
                 load(servers, setup)
                 counts["differ"] += 1
                 line = shlex.join(word.hex() if isinstance(word, bytes) else word for word in case.words)
-                differences.append((len(line), f"seed {seed}: {line}\n  Almandine: {describe(replies[0], ours, theirs)}"
-                                               f"\n  Redis: {describe(replies[1], theirs, ours)}"))
+                both = f"  Almandine: {describe(replies[0], ours, theirs)}\n  Redis: {describe(replies[1], theirs, ours)}"
+                differences.append((len(line), f"seed {seed}: {line}\n{both}"))
     print(*(text for _, text in sorted(differences)[: flags.show]), dict(counts), sep="\n")
     return 1 if differences else 0
 

@@ -96,6 +96,8 @@ impl Persistence {
         let is_rewrite_due = has_data && (self.needs_aof() || self.has_grown());
         let may_postpone = !self.is_snapshot_awaited();
         if !backup_needs_aof && (is_rewrite_scheduled || is_rewrite_due) {
+            // BACKUP ABORT may have run since the first check. The rewrite must not go into the backup's temporary AOF.
+            self.apply_appendonly();
             self.start_snapshot(Reason::Rewrite(self.base_format()));
         } else if has_data && (is_save_scheduled || is_save_required) {
             self.start_snapshot(Reason::Background);

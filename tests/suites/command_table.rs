@@ -24,6 +24,11 @@ const VALKEY_92: &str = "added in Valkey 9.2, and the recording is from 9.1";
 
 /// Commands that are not in `data/commands.jsonl`, the recording of Redis and Valkey, with their reasons.
 const EXTENSIONS: &[(&str, &str)] = &[
+    ("cluster|endpoint", GARNET),
+    ("cluster|myparentid", GARNET),
+    ("commitaof", GARNET),
+    ("hcollect", GARNET),
+    ("secondaryof", GARNET),
     ("delifgreater", GARNET),
     ("getifnotmatch", GARNET),
     ("getwithetag", GARNET),

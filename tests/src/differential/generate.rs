@@ -345,6 +345,7 @@ mod tests {
         ("setifgreater", "Garnet; covered by transcripts"),
         ("setifmatch", "Garnet; covered by transcripts"),
         ("setwithetag", "Garnet; covered by transcripts"),
+        ("hcollect", "Garnet; covered by transcripts"),
         ("zcollect", "Garnet; covered by transcripts"),
         ("zexpire", "Garnet; covered by transcripts"),
         ("zexpireat", "Garnet; covered by transcripts"),

@@ -153,3 +153,45 @@ fn only_the_topology_refresh_of_lettuce_7_omits_a_failed_primary() {
         is_listed(it, REFRESH, "7.8.0.RELEASE")
     });
 }
+
+#[test]
+fn the_client_that_directs_a_switchover_keeps_all_its_connections() {
+    let (group, former) = group(group_plan(&[]), 3);
+    let next = (former + 1) % 3;
+    let library = "CLIENT SETINFO lib-name SE.Redis";
+    let mut director =
+        [0, 1, 2].map(|number| connect(&group, number, &[library, "CLIENT SETNAME admin"]));
+    let mut application = connect(&group, former, &[library, "CLIENT SETNAME application"]);
+    let tie_breaker = "SET __Booksleeve_TieBreak next";
+    assert_eq!(director[former].line(tie_breaker).unwrap(), Value::ok());
+    assert_eq!(
+        director[next].line("REPLICAOF NO ONE").unwrap(),
+        Value::ok()
+    );
+    // This pause lasts until the demoted primary has disconnected its clients.
+    assert_eq!(
+        application
+            .until_closed()
+            .expect("the connection is closed"),
+        []
+    );
+    assert!(director[former].line(tie_breaker).unwrap().is_error());
+    for (number, client) in director.iter_mut().enumerate() {
+        assert!(
+            !client
+                .line("PUBLISH __Booksleeve_MasterChanged next")
+                .unwrap()
+                .is_error()
+        );
+        if number != next {
+            assert_eq!(
+                client
+                    .line(&format!("REPLICAOF 127.0.0.1 {}", group.port(next)))
+                    .unwrap(),
+                Value::ok()
+            );
+        }
+        let info = client.line("INFO replication").unwrap().text().unwrap();
+        assert_eq!(info.contains("role:master"), number == next);
+    }
+}

@@ -243,3 +243,35 @@ fn forgotten_replica_with_data_can_be_reset() {
     assert_eq!(cluster.call(0, "CLUSTER RESET"), refused);
     assert_eq!(keys(&cluster, 0), Value::Integer(100));
 }
+
+#[test]
+fn replicate_may_follow_meet_at_once() {
+    let cluster = Plan::new().start(5);
+    let id = cluster.id(0);
+    cluster.call_ok(0, "CLUSTER ADDSLOTSRANGE 0 16383");
+    for replica in 1..5 {
+        let mut client = cluster.client(replica);
+        cluster.meet(0, replica);
+        assert_eq!(
+            client.call(&["CLUSTER", "REPLICATE", &id]).unwrap(),
+            Value::ok()
+        );
+        assert_eq!(
+            cluster.call(replica, "CLUSTER MYPARENTID"),
+            Value::bulk(&id)
+        );
+    }
+    assert_eq!(
+        cluster.call(1, &format!("CLUSTER ENDPOINT {id}")).text(),
+        Some(cluster.address(0).to_string())
+    );
+    for subcommand in ["REPLICATE", "ENDPOINT"] {
+        let stranger = "a".repeat(40);
+        assert_eq!(
+            cluster
+                .call(1, &format!("CLUSTER {subcommand} {stranger}"))
+                .text(),
+            Some(format!("ERR Unknown node {stranger}"))
+        );
+    }
+}

@@ -10,7 +10,7 @@ const WRITES: &str = "SETWITHETAG S N;SETIFMATCH S N N;SETIFGREATER S N N EX 900
     INCRBYFLOAT S N;INCREX S;APPEND S N;SETBIT S N 0;BITFIELD S SET u1 N 0;BITOP ONE S S S;BITOP OR S S;MSET S N S N;\
     RENAME S S;COPY S S REPLACE;GETSET S N;ZADD Z N N N N N N;ZADD Z XX GT N N;ZINCRBY Z N N;ZPOPMIN Z;ZCARD Z;\
     ZPEXPIRE Z 1 MEMBERS 2 N N;ZEXPIRE Z 9000 MEMBERS 2 N N;ZPERSIST Z MEMBERS 1 N;ZUNIONSTORE Z 2 Z Z;RENAME Z Z;\
-    ZREMRANGEBYRANK Z 1 1;ZRANGESTORE Z Z 0 N;COPY Z Z REPLACE;ZCOLLECT Z";
+    ZREMRANGEBYRANK Z 1 1;ZRANGESTORE Z Z 0 N;COPY Z Z REPLACE;ZCOLLECT Z;ZADD S N N";
 
 fn write(node: &ServerProcess, rng: &mut Rng) {
     let (mut client, writes) = (node.client(), Vec::from_iter(WRITES.split(';')));
@@ -82,4 +82,19 @@ fn a_replay_cannot_set_a_member_ttl_that_no_snapshot_can_hold() {
         "BACKUP REPLAY ZPEXPIREAT z 70368744177664 MEMBERS 1 m"
     ));
     assert!(!fails("DEBUG RELOAD"));
+}
+
+#[test]
+fn commitaof_fsyncs_the_writes_of_other_clients() {
+    let node = TestNode::start_with(&["--appendonly", "yes", "--appendfsync", "no"]);
+    let mut writer = node.client();
+    writer.line("SET k v").expect("a reply");
+    let mut is_synced =
+        || writer.line("WAITAOF 0 0 0").unwrap().elements().unwrap()[0].integer() == Some(1);
+    let commit = || node.client().line("COMMITAOF").unwrap().text().unwrap();
+    assert!(!is_synced());
+    assert_eq!(commit(), "AOF file committed");
+    assert!(is_synced());
+    writer.line("CONFIG SET appendonly no").expect("a reply");
+    assert_eq!(commit(), "ERR COMMITAOF needs appendonly yes");
 }

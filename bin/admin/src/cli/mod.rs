@@ -24,7 +24,7 @@ use crate::client::Target;
 use crate::output;
 
 /// Commands that must not move from the given nodes to their primary.
-const FOR_ONE_NODE: &[&str] = &["shutdown", "replicaof", "slaveof", "debug"];
+const FOR_ONE_NODE: &[&str] = &["shutdown", "replicaof", "secondaryof", "slaveof", "debug"];
 /// Commands after which the node keeps sending.
 const STREAMING: &[&str] = &["subscribe", "psubscribe", "ssubscribe", "monitor"];
 /// Commands whose replies would be taken for those of later ones.

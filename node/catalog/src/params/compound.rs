@@ -15,6 +15,12 @@ impl Kind for Addresses {
 
     fn read(&self, words: &[&[u8]], parsed: &mut Vec<String>) -> Result<(), ParamError> {
         parsed.clear();
+        let words = words.iter().flat_map(|word| {
+            word.strip_suffix(b",")
+                .unwrap_or(word)
+                .split(|byte| *byte == b',')
+        });
+        let words = Vec::from_iter(words.map(<[u8]>::trim_ascii));
         if words.len() > 16 {
             return Err(ParamError::new("Too many bind addresses specified."));
         }

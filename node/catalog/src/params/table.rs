@@ -132,6 +132,7 @@ parameters! {
         enable_debug_assert: bool = "no", YesNo, Startup, Inert("debug assertions are selected at build time"), "Enable additional debug assertions.";
         aclfile ~ "acl-file": String = "", Text::ANY, Startup, Works, "Path of the file of users and roles used by ACL LOAD and ACL SAVE. If empty, they are defined in the config file.";
         acllog_max_len: i64 = "128", Int::new(0, I64), Live, Works, "Maximum number of entries in the ACL LOG.";
+        acl_implicit_access: bool = "no", YesNo, Startup, Works, "Give all keys to a user that is defined without key rules, and all channels to one without channel rules, as Garnet does. `--auth ACL` sets it.";
         acl_pubsub_default: &'static str = "resetchannels", Choice(&["allchannels", "resetchannels"]), Live, Works, "Pub/sub channels that a new ACL user may access: all (`allchannels`) or none (`resetchannels`).";
         sanitize_dump_payload: &'static str = "no", Choice(&["no", "yes", "clients"]), Live, Inert("payloads are always validated"), "Fully validate RESTORE payloads.";
     }

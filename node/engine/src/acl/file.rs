@@ -255,6 +255,7 @@ impl FileReader<'_> {
         if self.set(kind, name, all).is_ok() {
             return;
         }
+        self.defaults.implicit_access = false;
         let mut has_other_error = false;
         // Apply the rules one at a time to find the errors; the empty first rule checks the name. The partial changes
         // are harmless, because the caller discards the ACL after any error.

@@ -54,6 +54,7 @@ impl Login {
         let defaults = Defaults {
             commands: &NO_COMMANDS,
             all_channels: true,
+            implicit_access: false,
         };
         let placeholder = User::new(DEFAULT_USER, 0, defaults);
         Login {

@@ -59,6 +59,7 @@ pub(crate) fn user(commands: &'static CommandIndex) -> Option<Arc<User>> {
     let defaults = Defaults {
         commands,
         all_channels: false,
+        implicit_access: false,
     };
     let mut user = User::new(MEMBER_USER, 0, defaults);
     for rule in ["+ping", "+psync", "+replconf"] {

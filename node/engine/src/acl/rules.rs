@@ -68,6 +68,8 @@ pub struct Defaults {
     pub commands: &'static CommandIndex,
     /// `acl-pubsub-default allchannels`.
     pub all_channels: bool,
+    /// `acl-implicit-access`.
+    pub implicit_access: bool,
 }
 
 impl Defaults {
@@ -75,6 +77,7 @@ impl Defaults {
         Defaults {
             commands,
             all_channels: params.acl_pubsub_default == "allchannels",
+            implicit_access: params.acl_implicit_access,
         }
     }
 }
@@ -223,6 +226,23 @@ pub(super) fn redact_passwords(rule: &[u8]) -> Vec<u8> {
         }
         rule => shown(rule),
     }
+}
+
+/// Returns the rules that `acl-implicit-access` adds to the definition of a user.
+pub(super) fn implied_by(definition: &[Vec<u8>]) -> Vec<Vec<u8>> {
+    let mut keys = Some(b"allkeys".to_vec());
+    let mut channels = Some(b"allchannels".to_vec());
+    for rule in definition {
+        match rule.to_ascii_lowercase().as_slice() {
+            b"resetkeys" | [b'~' | b'%', ..] => keys = None,
+            b"resetchannels" | [b'&', ..] => channels = None,
+            // Every line that a node saves has one of these flags, so loading it again grants nothing more.
+            b"sanitize-payload" | b"skip-sanitize-payload" => return Vec::new(),
+            rule if is_selector(rule) || rule.starts_with(b"role=") => return Vec::new(),
+            _ => {}
+        }
+    }
+    keys.into_iter().chain(channels).collect()
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use almandine_catalog::CommandIndex;
 use almandine_catalog::params::{Params, PasswordHash, sha256_hex};
 
 use super::role::Role;
-use super::rules::{has_blanks, redact_passwords};
+use super::rules::{has_blanks, implied_by, redact_passwords};
 use super::selector::RuleFormat;
 use super::user::User;
 use super::{DEFAULT_USER, Defaults, RuleError, join_selectors};
@@ -158,7 +158,13 @@ impl AclSnapshot {
         defaults: Defaults,
     ) -> Result<(), ChangeError> {
         check_user_name(name)?;
-        let rules = joined(rules)?;
+        let mut rules = joined(rules)?;
+        let reset = rules
+            .iter()
+            .rposition(|rule| rule.eq_ignore_ascii_case(b"reset"));
+        if defaults.implicit_access && (reset.is_some() || !self.users.contains_key(name)) {
+            rules.extend(implied_by(&rules[reset.unwrap_or(0)..]));
+        }
         let mut user = match self.users.get(name) {
             Some(user) => User::clone(user),
             None => self.new_user(name, defaults),
@@ -256,6 +262,7 @@ fn set_password(user: &mut User, params: &Params) {
     let defaults = Defaults {
         commands: user.commands(),
         all_channels: false,
+        implicit_access: false,
     };
     for rule in ["resetpass", &rule].into_iter().chain(accepted.as_deref()) {
         let applied = user.apply(rule.as_bytes(), defaults);

@@ -12,6 +12,7 @@ fn defaults() -> Defaults {
     Defaults {
         commands: table::index(),
         all_channels: false,
+        implicit_access: false,
     }
 }
 

@@ -105,6 +105,8 @@ pub struct Profile {
     pub no_touch: bool,
     /// The client requested this replica's promotion, so it is exempt when the promotion disconnects clients.
     pub wants_promotion: bool,
+    /// Until this Unix time, a demotion leaves the connection open: the client has requested it on another node.
+    pub directs_switchover_until_ms: i64,
     /// READONLY.
     pub is_readonly: bool,
     /// MONITOR.
@@ -312,6 +314,13 @@ impl Client {
 }
 
 impl Profile {
+    /// Whether the client is StackExchange.Redis. Its older versions identify themselves only in their default name.
+    pub fn caches_roles(&self) -> bool {
+        const LIBRARY: &[u8] = b"SE.Redis";
+        self.lib_name.starts_with(LIBRARY)
+            || self.name.windows(LIBRARY.len()).any(|part| part == LIBRARY)
+    }
+
     /// Returns the profile of a new connection.
     pub fn initial() -> Self {
         Profile {
@@ -335,6 +344,18 @@ impl Profile {
 }
 
 impl Clients {
+    /// Records that the StackExchange.Redis client `name` has told a replica to take over. It goes on to configure all
+    /// nodes over its existing connections, and fails if one of them closes.
+    pub fn expect_switchover_by(&self, name: &[u8], now_ms: i64) {
+        const DURATION_MS: i64 = 10_000;
+        for client in self.all() {
+            let mut profile = client.profile();
+            if profile.caches_roles() && profile.name == name {
+                profile.directs_switchover_until_ms = now_ms + DURATION_MS;
+            }
+        }
+    }
+
     /// Allocates a client ID.
     pub fn next_id(&self) -> u64 {
         self.last_id.fetch_add(1, Ordering::Relaxed) + 1

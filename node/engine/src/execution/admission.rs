@@ -360,6 +360,7 @@ fn close_if_demoted(core: &Core, session: &mut Session) {
     session.closing |= is_replaced
         && !core.cluster.is_cluster()
         && session.last_write_offset > 0
+        && session.client.profile().directs_switchover_until_ms < core.keyspace.now_ms
         && session.transaction.is_none();
 }
 

@@ -16,6 +16,7 @@ use crate::acl::Context;
 use crate::clients::restore::RestoreLock;
 use crate::clients::session::{ReplyMode, Session};
 use crate::commands::{Services, table};
+use crate::node::effects::{Effect, PersistenceRequest};
 use crate::registries::blocking::{BlockedCommand, Waiter};
 use crate::registries::wait::{Acknowledgements, Fsync, Wait};
 
@@ -35,6 +36,15 @@ impl Core {
                 fail_blocked(self, client, &Acknowledgements::AOF_DISABLED);
             } else if wanted.is_some_and(|wanted| wanted.is_satisfied(Services::new(&self.node))) {
                 finish_wait(self, client);
+            } else if wanted.is_some_and(|wanted| wanted.fsync == Fsync::Local) {
+                if self.params.appendonly {
+                    // An earlier fsync may have started before the writes reached the file.
+                    self.node
+                        .effects
+                        .emit(Effect::Persistence(PersistenceRequest::Fsync));
+                } else {
+                    finish_wait(self, client);
+                }
             }
         }
     }

@@ -9,7 +9,6 @@ use crate::clients::Peer;
 
 /// StackExchange.Redis subscribes to this channel, after its `ChannelPrefix`, and reloads all roles on any message.
 const ROLE_CHANNEL: &[u8] = b"__Booksleeve_MasterChanged";
-const ROLE_CACHING_LIB: &[u8] = b"SE.Redis";
 /// A client that connected this recently has probably been sent here by the failover itself.
 const NEW_CLIENT_MS: i64 = 100;
 
@@ -49,8 +48,8 @@ fn disconnect_replica_clients(core: &Core) {
         let is_established = !profile.blocked
             && core.keyspace.now_ms >= client.created_ms + NEW_CLIENT_MS
             && client.bytes_out.load(Ordering::Relaxed) > 0;
-        let may_cache_role = profile.lib_name.starts_with(ROLE_CACHING_LIB)
-            || (is_established && !core.cluster.is_cluster());
+        let may_cache_role =
+            profile.caches_roles() || (is_established && !core.cluster.is_cluster());
         if may_cache_role && !is_exempt && !profile.is_subscribed() {
             client.kill();
         }

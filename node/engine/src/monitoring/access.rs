@@ -156,6 +156,7 @@ mod tests {
             let defaults = Defaults {
                 commands: table::index(),
                 all_channels: false,
+                implicit_access: false,
             };
             let created = acl.set_user(name, rules.into_iter(), defaults);
             created.expect("rules are valid");

@@ -113,6 +113,8 @@ pub struct Acknowledgements {
 pub enum Fsync {
     /// WAIT.
     Nowhere,
+    /// COMMITAOF.
+    Local,
     Replicas,
     ReplicasAndLocal,
 }

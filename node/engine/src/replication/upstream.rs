@@ -48,6 +48,8 @@ pub struct Upstream {
     pub failure: Option<(String, i64)>,
     /// Whether this node refuses to sync, because the primary lacks some of its data.
     pub is_refused: bool,
+    /// The name of a client that has requested a switchover, until the link has passed it to the primary.
+    pub switchover_client: Option<Vec<u8>>,
 }
 
 impl std::fmt::Display for Incompatibility {
@@ -86,6 +88,7 @@ impl Upstream {
             attempts: (0, 0),
             failure: None,
             is_refused: false,
+            switchover_client: None,
         }
     }
 

@@ -247,8 +247,11 @@ impl Handler<ReplicationIdChanged> for ReplicationActor {
 impl Handler<RequestAcks> for ReplicationActor {
     type Result = ();
 
-    /// One GETACK at the end of the stream covers all clients that are waiting.
+    /// One GETACK at the end of the stream covers all clients that are waiting. A replica reports to its primary.
     fn handle(&mut self, _: RequestAcks, _: &mut Context<Self>) {
+        if let Some(link) = &self.primary {
+            link.do_send(RequestAcks);
+        }
         if !self.node.replication.is_failing_over() {
             self.request_acks();
         }
@@ -258,9 +261,9 @@ impl Handler<RequestAcks> for ReplicationActor {
 impl Handler<AnnounceShutdown> for ReplicationActor {
     type Result = ();
 
-    fn handle(&mut self, message: AnnounceShutdown, _: &mut Context<Self>) {
+    fn handle(&mut self, _: AnnounceShutdown, _: &mut Context<Self>) {
         if let Some(link) = &self.primary {
-            link.do_send(message);
+            link.do_send(RequestAcks);
         }
     }
 }

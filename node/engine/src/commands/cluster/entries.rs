@@ -184,6 +184,12 @@ const SUBCOMMANDS: &[Command] = &[
         ),
     ),
     documented(
+        "Returns the IP address and port of a node.",
+        "O(1)",
+        "node-id",
+        entry("cluster|endpoint", 3, QUERY_LOADING, show::endpoint),
+    ),
+    documented(
         "Promotes a replica to primary of its shard.",
         "O(1)",
         "[options=<FORCE|TAKEOVER>]",
@@ -267,6 +273,12 @@ const SUBCOMMANDS: &[Command] = &[
         Command {
             ..entry("cluster|myid", 2, QUERY_LOADING, show::myid)
         },
+    ),
+    documented(
+        "Returns the ID of the node's primary, or its own ID if it has none.",
+        "O(1)",
+        "",
+        entry("cluster|myparentid", 2, QUERY_LOADING, show::myparentid),
     ),
     since(
         "7.2.0",

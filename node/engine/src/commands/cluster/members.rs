@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use almandine_catalog::CommandError;
 use almandine_catalog::index::wrong_subcommand_syntax;
 use almandine_catalog::params::{BUS_OFFSET, is_host_name};
+use almandine_cluster::machine::Proposal;
 use almandine_cluster::topology::Change;
 use almandine_protocol::number;
 
@@ -75,7 +76,17 @@ pub(super) fn replicate(call: &mut NodeCall<'_>) -> CommandResult {
             "ERR To set a master the node must be empty and without assigned slots.",
         ));
     }
-    propose(call, Change::Replicate { node, primary })
+    let change = Change::Replicate { node, primary };
+    let is_empty = !topology.owns_keys(node) || call.dbs[0].visible_len() == 0;
+    if topology.member(primary).is_none() && is_empty && !call.in_exec {
+        // MEET returns before every node has applied it, so the Raft log decides. A node that is still joining
+        // holds its proposals until it is a member.
+        call.cluster
+            .request(ClusterChange::Proposals(vec![Proposal::Change(change)]));
+        call.reply.ok();
+        return Ok(());
+    }
+    propose(call, change)
 }
 
 /// Resets the node. Rejected in a transaction, which could not continue after the node has left its cluster.

@@ -1,5 +1,7 @@
 //! Read-only CLUSTER subcommands.
 
+use std::net::SocketAddr;
+
 use almandine_catalog::CommandError;
 use almandine_cluster::failover::FailoverRecord;
 use almandine_cluster::id::{NodeId, ShardId};
@@ -127,6 +129,27 @@ pub(super) fn replicas(call: &mut NodeCall<'_>) -> CommandResult {
 pub(super) fn myid(call: &mut NodeCall<'_>) -> CommandResult {
     let name = require_cluster_mode(call)?.to_hex();
     call.reply.bulk(name.as_bytes());
+    Ok(())
+}
+
+pub(super) fn myparentid(call: &mut NodeCall<'_>) -> CommandResult {
+    let view = call.cluster.cluster_mode_view().ok_or(DISABLED)?;
+    let name = view.primary().unwrap_or(view.myself).to_hex();
+    call.reply.bulk(name.as_bytes());
+    Ok(())
+}
+
+pub(super) fn endpoint(call: &mut NodeCall<'_>) -> CommandResult {
+    let endpoint = with_view(call, |view, _| {
+        let address = &view.topology.member(parse_node_id(call.args, 2)?)?.address;
+        // A node learns its own IP address from its first peer.
+        let local = call.session.client.local.parse::<SocketAddr>().ok();
+        let ip = address.ip.or(local.map(|local| local.ip()));
+        let ip = ip.map_or_else(String::new, |ip| ip.to_string());
+        Some(format!("{ip}:{}", address.port_for(view.over_tls)))
+    })?;
+    let endpoint = endpoint.ok_or_else(|| unknown_node(call.args, 2))?;
+    call.reply.bulk(endpoint.as_bytes());
     Ok(())
 }
 

@@ -1,5 +1,6 @@
 //! TTLs of hash fields and of the members of sets and sorted sets, together called elements here.
 
+pub(super) mod collect;
 pub(super) mod expire;
 pub(super) mod options;
 pub(super) mod query;

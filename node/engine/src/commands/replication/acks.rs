@@ -1,12 +1,16 @@
 //! WAIT and WAITAOF: block until the connection's writes have reached enough replicas and, optionally, the local disk.
+//! COMMITAOF waits for the writes of all connections.
 
 use almandine_catalog::{Args, CommandError};
 use almandine_protocol::Reply;
 
 use crate::commands::wait::deadline_after;
 use crate::commands::{CommandResult, NodeCall, Services};
-use crate::node::effects::Effect;
+use crate::node::effects::{Effect, PersistenceRequest};
 use crate::registries::wait::{Acknowledgements, Deadline, Fsync, Wait};
+
+/// How long COMMITAOF waits for a disk that is full or hangs.
+const COMMIT_TIMEOUT_MS: i64 = 60_000;
 
 pub(super) fn wait(call: &mut NodeCall<'_>) -> CommandResult {
     if call.services.replication().is_replica() {
@@ -43,6 +47,25 @@ pub(super) fn waitaof(call: &mut NodeCall<'_>) -> CommandResult {
     wait_for_acks(call, fsync, replicas, deadline)
 }
 
+/// All databases share the AOF, so the optional database number is only checked.
+pub(super) fn commitaof(call: &mut NodeCall<'_>) -> CommandResult {
+    if call.args.len() > 2 {
+        return Err(CommandError::SYNTAX);
+    }
+    if call.args.len() == 2 && !(0..call.dbs.count() as i64).contains(&call.args.integer(1)?) {
+        return Err(CommandError::new("ERR DB index is out of range"));
+    }
+    if !call.params.appendonly {
+        return Err(CommandError::new("ERR COMMITAOF needs appendonly yes"));
+    }
+    wait_for_acks(
+        call,
+        Fsync::Local,
+        0,
+        Deadline::At(call.now_ms + COMMIT_TIMEOUT_MS),
+    )
+}
+
 fn wait_for_acks(
     call: &mut NodeCall<'_>,
     fsync: Fsync,
@@ -55,16 +78,23 @@ fn wait_for_acks(
         .writes
         .as_ref()
         .is_some_and(|writes| !writes.is_empty());
+    let (offset, request) = match fsync {
+        Fsync::Local => (
+            call.services.journal().offset(),
+            Effect::Persistence(PersistenceRequest::Fsync),
+        ),
+        _ => (call.session.last_write_offset, Effect::RequestAcks),
+    };
     let required = Acknowledgements {
         fsync,
         replicas: usize::try_from(replicas).unwrap_or(0),
-        offset: (!has_pending_writes).then_some(call.session.last_write_offset),
+        offset: (!has_pending_writes).then_some(offset),
     };
     if call.in_exec || required.is_satisfied(call.services) {
         required.write_reply(call.services, &mut call.reply);
         return Ok(());
     }
-    call.services.effects().emit(Effect::RequestAcks);
+    call.services.effects().emit(request);
     call.wait(Wait::Acknowledgements(required, deadline))
 }
 
@@ -87,14 +117,23 @@ impl Acknowledgements {
             return false;
         };
         let on_disk = self.fsync != Fsync::Nowhere;
-        let is_synced =
-            self.fsync != Fsync::ReplicasAndLocal || services.journal().is_synced(offset);
+        let is_synced = matches!(self.fsync, Fsync::Nowhere | Fsync::Replicas)
+            || services.journal().is_synced(offset);
         is_synced && services.replication().count_acknowledged(offset, on_disk) >= self.replicas
     }
 
     /// Writes the current acknowledgement counts.
     pub fn write_reply(&self, services: Services<'_>, reply: &mut Reply<'_>) {
         let offset = self.offset.unwrap_or_else(|| services.journal().offset());
+        match self.fsync {
+            Fsync::Local if services.journal().is_synced(offset) => {
+                return reply.simple("AOF file committed");
+            }
+            Fsync::Local => {
+                return reply.error(b"ERR The AOF has not been fsynced; see INFO persistence");
+            }
+            _ => {}
+        }
         let replicas = services
             .replication()
             .count_acknowledged(offset, self.fsync != Fsync::Nowhere);

@@ -7,6 +7,18 @@ use crate::commands::{Command, Run};
 
 pub static COMMANDS: &[Command] = &[
     Command {
+        name: "commitaof",
+        arity: -1,
+        flags: Flags::ADMIN.union(Flags::NOSCRIPT).union(Flags::NO_MULTI),
+        group: Group::Server,
+        since: "1.0.0",
+        summary: "Fsyncs the writes of all clients to the AOF.",
+        complexity: "O(1)",
+        args: "[database:integer]",
+        run: Run::Node(acks::commitaof),
+        ..Command::DEFAULTS
+    },
+    Command {
         name: "failover",
         arity: -1,
         flags: Flags::ADMIN.union(Flags::NOSCRIPT).union(Flags::STALE),
@@ -76,6 +88,21 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns the server's role, its replication offset, and its primary or replicas.",
         complexity: "O(1)",
         run: Run::Node(role::role),
+        ..Command::DEFAULTS
+    },
+    Command {
+        name: "secondaryof",
+        arity: 3,
+        flags: Flags::ADMIN
+            .union(Flags::NO_ASYNC_LOADING)
+            .union(Flags::NOSCRIPT)
+            .union(Flags::STALE),
+        group: Group::Server,
+        since: "1.0.0",
+        summary: "Changes the server's primary; Garnet's alias of REPLICAOF.",
+        complexity: "O(1)",
+        args: "args=<host-port=(host port:integer)|no-one=(NO ONE)>",
+        run: Run::Node(replicaof::secondaryof),
         ..Command::DEFAULTS
     },
     Command {

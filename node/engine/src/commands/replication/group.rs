@@ -71,7 +71,14 @@ pub(super) fn replicaof(call: &mut NodeCall<'_>, target: Option<ExternalPrimary>
         }
         // Promote this node, through a lossless switchover if the primary is reachable.
         (false, None) => {
-            call.session.client.profile().wants_promotion = true;
+            let mut profile = call.session.client.profile();
+            profile.wants_promotion = true;
+            let name = profile.caches_roles().then(|| profile.name.clone());
+            drop(profile);
+            call.services
+                .replication()
+                .update_upstream(|upstream| upstream.switchover_client = name);
+            call.services.effects().emit(Effect::RequestAcks);
             call.cluster.request(ClusterChange::Failover(Force::IfDown));
             call.reply.ok();
             Ok(())

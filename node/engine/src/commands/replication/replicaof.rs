@@ -66,3 +66,14 @@ pub(super) fn replicaof(call: &mut NodeCall<'_>) -> CommandResult {
     call.reply.ok();
     Ok(())
 }
+
+/// ACL rules and `rename-command` lines written for Redis do not name this alias, so it must not get around them.
+pub(super) fn secondaryof(call: &mut NodeCall<'_>) -> CommandResult {
+    let words = [b"REPLICAOF", call.args.at(1), call.args.at(2)];
+    if !call.session.login.user().may_call(&words) {
+        return Err(CommandError::new(
+            "NOPERM SECONDARYOF needs the permission to run REPLICAOF",
+        ));
+    }
+    replicaof(call)
+}

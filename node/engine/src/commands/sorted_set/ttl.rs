@@ -1,11 +1,11 @@
 //! Garnet's commands for the TTLs of sorted set members.
 
-use almandine_catalog::keys::KeyParser;
 use almandine_catalog::{Acl, Flags, Group, KeyFlags, KeySpec};
+use almandine_storage::Kind;
 
 use super::super::expiry::ExpiryUnit;
-use super::super::field_ttl::{ElementKind::SortedMembers, expire, query};
-use super::super::{Command, CommandResult, NodeCall, Run};
+use super::super::field_ttl::{ElementKind::SortedMembers, collect, expire, query};
+use super::super::{Command, Run};
 
 const WRITE: Command = Command {
     flags: Flags::FAST.union(Flags::WRITE),
@@ -34,21 +34,11 @@ const READ: Command = Command {
 pub(in crate::commands) static COMMANDS: &[Command] = &[
     Command {
         name: "zcollect",
-        arity: -2,
-        flags: Flags::WRITE,
-        keys: &[KeySpec::keys(
-            1,
-            -1,
-            KeyFlags::RW
-                .union(KeyFlags::UPDATE)
-                .union(KeyFlags::INCOMPLETE),
-        )],
-        key_parser: Some(KeyParser::Zcollect),
+        acl: Acl::SORTEDSET,
+        group: Group::SortedSet,
         summary: "Removes the expired members of sorted sets.",
-        complexity: "O(N) where N is the number of expired members",
-        args: "key:key...",
-        run: Run::Node(zcollect),
-        ..WRITE
+        run: Run::Node(|call| collect::run(call, Kind::Zset)),
+        ..collect::COMMAND
     },
     Command {
         name: "zexpire",
@@ -113,18 +103,3 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         ..READ
     },
 ];
-
-/// `*` stands for all keys of the database, and includes hashes and sets.
-fn zcollect(call: &mut NodeCall<'_>) -> CommandResult {
-    let db = &mut call.dbs[call.db];
-    for key in call.args.from(1) {
-        match key {
-            b"*" => db.expire_all_fields(),
-            _ => {
-                db.zset(key)?;
-            }
-        }
-    }
-    call.reply.ok();
-    Ok(())
-}

@@ -49,7 +49,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         arity: 3,
         summary: "Returns a string's ETag, and its value unless the ETag is the given one.",
         args: "key:key etag:integer",
-        run: Run::Keyspace(|call| get(call, Some(parse_etag(call.args, 2)?))),
+        run: Run::Keyspace(|call| get(call, Some(call.args.integer(2).map_err(|_| INVALID)?))),
         ..READ
     },
     Command {
@@ -101,6 +101,11 @@ fn etag_of(value: Option<ValueRef<'_>>) -> Result<Option<i64>, WrongType> {
         Some(ValueRef::Tagged(it)) => Ok(Some(it.etag())),
         Some(_) => Err(WrongType),
     }
+}
+
+/// Returns the ETag that a write is compared with. A value of another type counts as missing.
+fn current_etag(call: &mut Call<'_>) -> Option<i64> {
+    etag_of(call.keys.peek(call.args.at(1))).unwrap_or(None)
 }
 
 #[derive(Default)]
@@ -164,9 +169,7 @@ fn reply_pair(call: &mut Call<'_>, etag: i64, has_value: bool) {
 
 fn setwithetag(call: &mut Call<'_>) -> CommandResult {
     let options = Options::parse(call, 3)?;
-    let next = etag_of(call.keys.peek(call.args.at(1)))?
-        .map(successor)
-        .transpose()?;
+    let next = current_etag(call).map(successor).transpose()?;
     let etag = next.max(options.min_etag).unwrap_or(1);
     store(call, etag, options.ttl.unwrap_or(Ttl::Clear));
     call.reply.integer(etag);
@@ -180,7 +183,7 @@ fn set_if(
     new_etag: fn(i64) -> Result<i64, CommandError>,
 ) -> CommandResult {
     let (given, options) = (parse_etag(call.args, 3)?, Options::parse(call, 4)?);
-    match etag_of(call.keys.peek(call.args.at(1)))? {
+    match current_etag(call) {
         Some(current) if !allows(&given, &current) => {
             reply_pair(call, current, !options.omits_value)
         }
@@ -196,15 +199,20 @@ fn set_if(
 /// Propagates an unconditional write, so that a restore into other data does not skip it.
 fn store(call: &mut Call<'_>, etag: i64, ttl: Ttl) {
     let (key, value) = (call.args.at(1), call.args.at(2));
+    let has_other_type = etag_of(call.keys.peek(key)).is_err();
     let expire_at = match ttl {
         Ttl::At(at) if at <= call.now_ms => {
             remove(call, key);
             return;
         }
         Ttl::At(at) => Some(at),
-        Ttl::Keep => call.keys.expire_at(key).flatten(),
-        Ttl::Clear => None,
+        Ttl::Keep if !has_other_type => call.keys.expire_at(key).flatten(),
+        Ttl::Keep | Ttl::Clear => None,
     };
+    if has_other_type {
+        // Replicas before 0.8.0 would reject the write.
+        call.changes.journal(&[b"UNLINK", key]);
+    }
     call.changes
         .before_overwrite(call.keys, call.db, key, Kind::String);
     call.keys.insert(
@@ -231,8 +239,7 @@ fn store(call: &mut Call<'_>, etag: i64, ttl: Ttl) {
 
 fn delifgreater(call: &mut Call<'_>) -> CommandResult {
     let (key, given) = (call.args.at(1), parse_etag(call.args, 2)?);
-    let is_deleted =
-        etag_of(call.keys.peek(key))?.is_some_and(|etag| given > etag) && remove(call, key);
+    let is_deleted = current_etag(call).is_some_and(|etag| given > etag) && remove(call, key);
     call.reply.integer(is_deleted.into());
     Ok(())
 }

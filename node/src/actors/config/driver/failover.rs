@@ -7,6 +7,7 @@ use almandine_cluster::driver::{DataRole, Input};
 use almandine_cluster::switchover::SwitchoverRequest;
 use almandine_cluster::topology::Role;
 use almandine_engine::clients::Peer;
+use almandine_engine::process::moment::now_ms;
 use almandine_engine::replication::LinkState;
 use tracing::info;
 
@@ -67,7 +68,8 @@ impl ClusterDriver {
         let clients = clients.iter().filter(|client| client.id <= last_client);
         let mut count = 0;
         for client in clients {
-            if client.profile().peer == Peer::Client {
+            let profile = client.profile();
+            if profile.peer == Peer::Client && profile.directs_switchover_until_ms < now_ms() {
                 client.kill();
                 count += 1;
             }

@@ -1,7 +1,7 @@
 //! A replica's link to its primary.
 //!
 //! `ReplicationActor` starts a `PrimaryLinkActor` whenever the primary changes. It owns the connection, applies the
-//! stream to the keyspace, acknowledges offsets and reconnects after errors. It accepts `Stop`, `AnnounceShutdown`
+//! stream to the keyspace, acknowledges offsets and reconnects after errors. It accepts `Stop`, `RequestAcks`
 //! and `VerificationChanged`. It stops and closes the connection when the role changes, and is restarted after a panic.
 //!
 //! ```text
@@ -64,7 +64,7 @@ use crate::actors::handshake::Handshakes;
 use crate::actors::persistence::PersistenceActor;
 use crate::actors::replication::ReplicationActor;
 use crate::actors::replication::messages::{
-    AnnounceShutdown, ReplicationIdChanged, VerificationChanged,
+    ReplicationIdChanged, RequestAcks, VerificationChanged,
 };
 use crate::actors::shard::ShardActor;
 use crate::actors::shard::handle::LocalEngine;
@@ -550,10 +550,10 @@ impl Actor for PrimaryLinkActor {
     }
 }
 
-impl Handler<AnnounceShutdown> for PrimaryLinkActor {
+impl Handler<RequestAcks> for PrimaryLinkActor {
     type Result = ();
 
-    fn handle(&mut self, _: AnnounceShutdown, _: &mut Context<Self>) {
+    fn handle(&mut self, _: RequestAcks, _: &mut Context<Self>) {
         self.ack_requested.notify_one();
     }
 }

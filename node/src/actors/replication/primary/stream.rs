@@ -69,6 +69,7 @@ pub(super) async fn replicate(
             () = prober.hot_keys_due() => {}
             () = link.ack_requested.notified() => {
                 prober.accept_requests()?;
+                announce_switchover_client(link, connection).await?;
                 acked = acknowledge(link, connection, prober.standing()).await?;
             }
             () = wait_durable_past(link, acked), if is_behind => {
@@ -198,4 +199,23 @@ async fn acknowledge(
     }
     connection.request(&args).await?;
     Ok(acked)
+}
+
+/// Earlier releases ignore this request.
+async fn announce_switchover_client(
+    link: &Link,
+    connection: &mut Connection,
+) -> Result<(), LinkError> {
+    let mut name = None;
+    link.node
+        .replication
+        .update_upstream(|upstream| name = upstream.switchover_client.take());
+    match name {
+        Some(name) => {
+            connection
+                .request(&[b"REPLCONF", b"switchover-client", &name])
+                .await
+        }
+        None => Ok(()),
+    }
 }

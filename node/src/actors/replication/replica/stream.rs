@@ -213,6 +213,8 @@ pub(super) fn process_acks(link: &mut Link, parser: &mut Parser) -> Result<bool,
             acknowledged |= handle_ack(link, args);
             if let Some(payload) = Probe::payload(args) {
                 link.probe.receive(payload)?;
+            } else if args.len() == 3 && args.is(0, "replconf") && args.is(1, "switchover-client") {
+                link.node.clients.expect_switchover_by(args.at(2), now_ms());
             }
         }
         let used = match (batch.requests.last(), parsed) {

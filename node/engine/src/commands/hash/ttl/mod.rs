@@ -6,9 +6,10 @@ mod setex;
 mod tests;
 
 use almandine_catalog::{Acl, Flags, Group, KeyFlags, KeySpec};
+use almandine_storage::Kind;
 
 use super::super::expiry::ExpiryUnit;
-use super::super::field_ttl::{ElementKind::Fields, expire, query};
+use super::super::field_ttl::{ElementKind::Fields, collect, expire, query};
 use super::super::{Command, Run};
 use getex::hgetex;
 use setex::hsetex;
@@ -36,6 +37,14 @@ const READ: Command = Command {
 };
 
 pub static COMMANDS: &[Command] = &[
+    Command {
+        name: "hcollect",
+        acl: Acl::HASH,
+        group: Group::Hash,
+        summary: "Removes the expired fields of hashes.",
+        run: Run::Node(|call| collect::run(call, Kind::Hash)),
+        ..collect::COMMAND
+    },
     Command {
         name: "hexpire",
         arity: -6,

@@ -15,6 +15,7 @@ use clap::builder::OsStringValueParser;
 use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, ArgMatches, Command, Subcommand as _};
 
+use crate::garnet::{MissingDir, Origin, Replacement, SettingError, Settings, Translation};
 use crate::subcommands::Subcommand;
 use crate::{garnet, mistakes};
 
@@ -50,6 +51,21 @@ impl From<clap::Error> for EarlyExit {
     }
 }
 
+impl From<SettingError> for EarlyExit {
+    fn from(
+        SettingError {
+            origin,
+            subject,
+            reason,
+        }: SettingError,
+    ) -> Self {
+        match origin {
+            Origin::Flag => usage_error(&subject, &reason).into(),
+            Origin::File => EarlyExit::Configuration(format!("{subject}: {reason}")),
+        }
+    }
+}
+
 /// Parses the arguments (excluding the binary name), the config file and the environment.
 ///
 /// # Errors
@@ -63,8 +79,10 @@ pub(crate) fn parse(args: impl Iterator<Item = OsString>) -> Result<StartupConfi
         }
         parsed => parsed?,
     };
-    let config_file = config_file(&matches)?;
+    let mut settings = Settings::from_args(&args);
+    let config_file = config_file(&matches, &mut settings)?;
     let mut layers = Layers::new(table::named);
+    translation(&settings, &mut layers, &matches, Origin::File).apply()?;
     let config_error = |error: &dyn std::fmt::Display| EarlyExit::Configuration(error.to_string());
     if let Some(path) = &config_file {
         layers.file(path).map_err(|error| config_error(&error))?;
@@ -85,9 +103,15 @@ pub(crate) fn parse(args: impl Iterator<Item = OsString>) -> Result<StartupConfi
     layers
         .environment(environment)
         .map_err(|error| config_error(&error))?;
-    apply_flags(&mut layers, &matches)?;
+    apply_flags(
+        translation(&settings, &mut layers, &matches, Origin::Flag),
+        &matches,
+    )?;
     let (renames, accounts) = (layers.renames().clone(), layers.accounts().to_vec());
-    let (params, mut warnings) = layers.finish().map_err(|error| config_error(&error))?;
+    let (mut params, mut warnings) = layers.finish().map_err(|error| config_error(&error))?;
+    garnet::reconcile(&settings, &mut params, &accounts)?;
+    garnet::check_dirs(&settings, &params).map_err(EarlyExit::Configuration)?;
+    warnings.extend(garnet::warnings(&settings, &params));
     warnings.extend(mistakes::unit_warnings(&params));
     Ok(StartupConfig {
         params,
@@ -285,7 +309,7 @@ pub(crate) fn multi_value_flag(name: &'static str) -> Arg {
 }
 
 /// Returns the values of each occurrence of a flag.
-pub(crate) fn occurrences<'a>(
+fn occurrences<'a>(
     matches: &'a ArgMatches,
     name: &str,
 ) -> impl Iterator<Item = Vec<&'a OsStr>> + use<'a> {
@@ -307,10 +331,28 @@ fn directives(
     names.flat_map(|(name, _)| occurrences(matches, name).map(|words| (*name, words)))
 }
 
-fn apply_flags(layers: &mut Layers, matches: &ArgMatches) -> Result<(), EarlyExit> {
-    layers.begin_flags();
-    garnet::apply(layers, matches)
-        .map_err(|(flag, reason)| usage_error(&format!("--{flag}"), &reason))?;
+fn translation<'a>(
+    settings: &'a Settings,
+    layers: &'a mut Layers,
+    matches: &ArgMatches,
+    origin: Origin,
+) -> Translation<'a> {
+    let missing_dir = if matches.get_flag(CHECK_CONFIG) {
+        MissingDir::UseAncestor
+    } else {
+        MissingDir::Create
+    };
+    Translation {
+        settings,
+        layers,
+        origin,
+        missing_dir,
+    }
+}
+
+fn apply_flags(mut translation: Translation<'_>, matches: &ArgMatches) -> Result<(), EarlyExit> {
+    translation.layers.begin_flags();
+    translation.apply()?;
     let param_occurrences = |param: &'static Param| {
         occurrences(matches, param.name).map(|mut words| {
             if let (Some("yes"), [word]) = (param.implicit_value, &mut words[..]) {
@@ -325,24 +367,41 @@ fn apply_flags(layers: &mut Layers, matches: &ArgMatches) -> Result<(), EarlyExi
     for (name, words) in given.chain(directives(matches, |directive| {
         directive != DirectiveKind::Include
     })) {
-        let words: Vec<&[u8]> = words.iter().map(|word| word.as_encoded_bytes()).collect();
-        let result = layers.flag(name, &words);
+        let replacement = match words[..] {
+            [word] => translation.replacement(name, word)?,
+            _ => Replacement::Keep,
+        };
+        let words: Vec<&[u8]> = match &replacement {
+            Replacement::Keep => words.iter().map(|word| word.as_encoded_bytes()).collect(),
+            Replacement::Path(path) => vec![path.as_os_str().as_encoded_bytes()],
+            Replacement::Skip => continue,
+        };
+        let result = translation.layers.flag(name, &words);
         result.map_err(|reason| usage_error(&format!("--{name}"), &reason))?;
     }
     Ok(())
 }
 
-/// Returns the config file given as FILE or with Garnet's `--config-import-path`.
-fn config_file(matches: &ArgMatches) -> Result<Option<PathBuf>, EarlyExit> {
+/// Returns the config file given as FILE or with `--config-import-path`. A `garnet.conf` goes into `settings` instead,
+/// so that CONFIG REWRITE cannot overwrite it.
+fn config_file(
+    matches: &ArgMatches,
+    settings: &mut Settings,
+) -> Result<Option<PathBuf>, SettingError> {
+    const IMPORT: &str = "config-import-path";
     let file = matches.get_one::<OsString>(FILE).map(PathBuf::from);
-    let imported =
-        garnet::import(matches).map_err(|reason| usage_error("--config-import-path", &reason))?;
+    let imported = occurrences(matches, IMPORT)
+        .flatten()
+        .last()
+        .map(PathBuf::from);
     match (file, imported) {
-        (Some(_), Some(_)) => Err(usage_error(
-            "--config-import-path",
-            "cannot be combined with a FILE argument",
-        )
-        .into()),
+        (Some(_), Some(_)) => {
+            Err(settings.error(IMPORT, "cannot be combined with a FILE argument"))
+        }
+        (Some(path), None) if garnet::is_json(&path) => settings.read_file(&path).map(|()| None),
+        (None, Some(path)) if !settings.is("config-import-format", "RedisConf") => {
+            settings.read_file(&path).map(|()| None)
+        }
         (file, imported) => Ok(file.or(imported)),
     }
 }

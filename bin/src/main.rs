@@ -1,7 +1,7 @@
 //! The `almandine` binary: parses the configuration, sets up logging and runs a node or a subcommand.
 //!
 //! ```text
-//!   arguments, environment, file ── cli.rs, garnet.rs ──▶ parameters ──▶ logging.rs, pid_file.rs ──▶ almandine_node::run
+//!   arguments, environment, file ── cli.rs, garnet/ ──▶ parameters ──▶ logging.rs, pid_file.rs ──▶ almandine_node::run
 //!
 //!   service.rs    the Windows service        supervisor.rs  systemd and Upstart notifications
 //!   signals.rs    shutdown, log reopening    subcommands.rs the list of subcommands

@@ -119,8 +119,8 @@ fn with_tip(mut error: clap::Error, words: &[&str]) -> clap::Error {
     }
     let unknown = error.get(ContextKind::InvalidArg).map(ToString::to_string);
     let tip = unknown_flag(&unknown.unwrap_or_default(), words).or_else(|| not_a_file(words));
-    // A flag that exists only to be refused is no help.
-    let is_useless = |it: &ContextValue| garnet::is_refused(it.to_string().trim_start_matches('-'));
+    // A flag that exists only to be ignored is no help.
+    let is_useless = |it: &ContextValue| garnet::is_ignored(it.to_string().trim_start_matches('-'));
     if tip.is_some() || error.get(ContextKind::SuggestedArg).is_some_and(is_useless) {
         error.remove(ContextKind::SuggestedArg);
     }

@@ -18,8 +18,6 @@ use almandine_platform::process;
 use almandine_storage::tier::{Size, Tier};
 use tracing::warn;
 
-use crate::garnet;
-
 /// Renames commands, enters `dir` and loads the users. Also returns a warning, if any. A process can call this once.
 pub(crate) fn prepare(
     params: &Params,
@@ -29,7 +27,6 @@ pub(crate) fn prepare(
     let renamed = table::rename(renames);
     assert!(renamed, "renames must precede the first lookup");
     enter_dir(params)?;
-    garnet::check_dir(params)?;
     acl::file::load_at_startup(params, table::index(), accounts)
 }
 

@@ -16,7 +16,8 @@ use crate::startup;
 
 pub(super) fn check_file(path: &Path, loads_data: bool) -> Result<String, String> {
     // The prefix keeps the name from being parsed as a flag.
-    match cli::parse(iter::once(Path::new(".").join(path).into())) {
+    match cli::parse(iter::once("--check-config".into()).chain([Path::new(".").join(path).into()]))
+    {
         Ok(config) => check(path, config, loads_data),
         Err(EarlyExit::Configuration(reason)) => Err(reason),
         Err(EarlyExit::Usage(error)) => Err(error.to_string()),

@@ -3,6 +3,7 @@
 mod check;
 mod dev;
 mod drill;
+mod garnet;
 mod mistakes;
 mod process;
 mod shipped;
@@ -72,19 +73,12 @@ fn invalid_flag_exits_with_2() {
         ),
         (&["--lua", "false"], "--lua: not supported"),
         (&["--cluster-timeout", "0"], "positive number of seconds"),
-        (
-            &["-p", "32m"],
-            "--page: not supported: storage needs no tuning",
-        ),
+        (&["--tls"], "--tls: not supported"),
         (
             &["--auth", "AclWithAad"],
             "--auth: 'aclwithaad' is not supported",
         ),
         (&["--auth", "Password"], "--auth: Password needs --password"),
-        (
-            &["--config-import-path", "x"],
-            "--config-import-path: only files in the syntax of redis.conf",
-        ),
         (&["a.conf", "b.conf"], "unexpected argument 'b.conf'"),
     ] {
         let run = almandine(args);
@@ -201,66 +195,6 @@ fn flags_override_env_and_env_overrides_file() {
 }
 
 /// Garnet is Microsoft's Redis-compatible server.
-#[test]
-fn garnet_flags_map_to_parameters() {
-    let args = [
-        "-m",
-        "64mb",
-        "--auth",
-        "Password",
-        "--password",
-        "pw",
-        "--max-databases",
-        "3",
-        "--aof",
-        "true",
-        "--recover",
-        "--lua",
-        "--cluster-timeout",
-        "5",
-        "--aof-commit-wait",
-        "-q",
-    ];
-    let mut node = Node::start("garnet", "", &[], &args, "");
-    assert_eq!(node.call("AUTH pw"), "+OK\r\n");
-    assert_eq!(node.get("maxmemory"), "67108864");
-    assert_eq!(node.get("databases"), "3");
-    assert_eq!(node.get("appendonly"), "yes");
-    assert_eq!(node.get("appendfsync"), "always");
-    assert_eq!(node.get("cluster-node-timeout"), "5000");
-}
-
-#[test]
-fn refuses_to_start_empty_on_garnet_data() {
-    for (parent, file) in [("Store/checkpoints", "info.dat.0"), ("AOF", "aof.log.0")] {
-        let dir = TempDir::new("garnet-data");
-        fs::create_dir_all(dir.path(parent)).unwrap();
-        dir.write(&format!("{parent}/{file}"), "data");
-        let args = [
-            "--port",
-            "0",
-            "--unixsocket",
-            "socket",
-            "--aof",
-            "--recover",
-            "--checkpointdir",
-            ".",
-        ];
-        let run = process::almandine_in(&dir, &args);
-        assert_eq!(run.code, 1);
-        assert!(run.err.contains("`almandine import`"), "{}", run.err);
-        assert!(!dir.path("appendonlydir").exists());
-    }
-}
-
-#[test]
-fn loads_its_snapshot_next_to_garnet_data() {
-    let mut node = Node::start("garnet-imported", "", &[], &[], "");
-    assert_eq!(node.call("SET k v"), "+OK\r\n");
-    fs::create_dir_all(node.dir.path("Store/checkpoints")).unwrap();
-    assert_eq!(Node::restart(node).call("DBSIZE"), ":1\r\n");
-}
-
 #[test]
 fn dash_reads_config_from_stdin() {
     let mut node = Node::start(

@@ -28,7 +28,7 @@ pub(super) fn call(server: &ServerProcess, lines: &str) -> Value {
     replies.pop().expect("a reply")
 }
 
-fn repeat(server: &ServerProcess, count: usize, line: impl Fn(usize) -> String) {
+pub(super) fn repeat(server: &ServerProcess, count: usize, line: impl Fn(usize) -> String) {
     call(server, &(1..=count).map(line).collect::<Vec<_>>().join(";"));
 }
 

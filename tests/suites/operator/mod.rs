@@ -8,6 +8,7 @@ mod healing;
 mod health;
 mod history;
 mod import;
+mod import_garnet;
 mod memory;
 mod messages;
 mod mock_bucket;

@@ -40,12 +40,12 @@ const DEPENDENCIES: &[Dependency] = &[
     ),
     dependency("bytes", &["bin/admin/src/store/", "node/src/actors/bus/"]),
     dependency("cc", &["bin/allocator/build.rs", "node/lua/build.rs"]),
-    // `garnet.rs` defines Garnet-compatible aliases for the command-line flags.
+    // `garnet/` defines Garnet-compatible aliases for the command-line flags.
     dependency(
         "clap",
         &[
             "bin/src/cli.rs",
-            "bin/src/garnet.rs",
+            "bin/src/garnet/",
             "bin/src/mistakes.rs",
             "bin/src/service.rs",
             "bin/src/subcommands.rs",
@@ -179,12 +179,14 @@ const DEPENDENCIES: &[Dependency] = &[
     dependency("rcgen", &[]),
     // Matches untrusted patterns in linear time.
     dependency("regex_automata", &["storage/src/regex.rs"]),
+    dependency("jsonc_parser", &["bin/src/garnet/file.rs"]),
     dependency("zmij", &["storage/src/json/number.rs"]),
     // A third-party client for tests.
     dependency("redis", &[]),
     dependency(
         "rmp_serde",
         &[
+            "bin/admin/src/import/scan.rs",
             "cluster/src/raft/state.rs",
             "node/engine/src/cluster/search.rs",
             "storage/search/src/pipeline/rows.rs",

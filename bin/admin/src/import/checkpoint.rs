@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 use serde::{Deserialize, Serialize};
 
 use super::reader::Bytes;
-use super::source::Cursor;
+use super::scan::Cursor;
 use crate::client::Address;
 use crate::deployment::Deployment;
 

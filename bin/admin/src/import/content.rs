@@ -7,8 +7,8 @@ use almandine_protocol::Value;
 use almandine_storage::Json;
 
 use super::reader::{
-    Bytes, Expiry, Outcome, Request, error_text, is_unknown_command, push, scan_page, string,
-    strings,
+    Bytes, Expiry, Outcome, Product, Request, error_text, is_unknown_command, push, scan_page,
+    string, strings,
 };
 use super::stream::Stream;
 use crate::loader::Job;
@@ -17,6 +17,10 @@ use crate::loader::Job;
 pub(super) const PART: usize = 512;
 /// A write request ends with the element that makes it this large.
 const PART_BYTES: usize = 256 << 10;
+/// How many replies in a row may add nothing to a small value.
+const IDLE_REPLIES_MAX: u64 = 1000;
+/// How many elements a small value may gain while it is read.
+const GROWTH_MAX: u64 = 100_000;
 /// How far a server's clock may be ahead of the local one.
 const CLOCK_TOLERANCE_MS: i64 = 1000;
 
@@ -90,6 +94,18 @@ impl Table {
         Request::new(command, &[cursor, "COUNT", &PART.to_string()])
     }
 
+    /// Returns the request that replaces a scan of several pages. Garnet's cursors are positions, which shift when
+    /// members expire.
+    fn read_at_once(self, product: Product) -> Option<Request> {
+        match (product, self) {
+            (Product::Garnet, Table::Hash) => Some(Request::new("HGETALL", &[])),
+            (Product::Garnet, Table::Zset) => {
+                Some(Request::new("ZRANGE", &["0", "-1", "WITHSCORES"]))
+            }
+            _ => None,
+        }
+    }
+
     /// Requests the TTLs of the next members, if any are left.
     fn expiries(self, members: &Members, from: Bound<&Bytes>) -> Option<Request> {
         let (command, keyword) = match self {
@@ -110,6 +126,7 @@ impl Table {
     fn accept(
         self,
         members: &mut Members,
+        product: Product,
         request: &Request,
         reply: Value,
         next: &mut Option<Request>,
@@ -129,13 +146,23 @@ impl Table {
             *next = self.expiries(members, Bound::Excluded(names.last()?));
             return Some(());
         }
-        let (cursor, elements) = scan_page(reply)?;
+        let (cursor, elements) = if request.command.ends_with("SCAN") {
+            scan_page(reply)?
+        } else {
+            (None, strings(reply)?)
+        };
+        if cursor.is_some()
+            && let Some(request) = self.read_at_once(product)
+        {
+            *next = Some(request);
+            return Some(());
+        }
         let mut elements = elements.into_iter();
         while let Some(name) = elements.next() {
             let value = match self {
                 Table::Hash => elements.next()?,
                 Table::Set => Vec::new(),
-                Table::Zset => canonical_score(&elements.next()?)?,
+                Table::Zset => score_text(parse_score(&elements.next()?)?),
             };
             members.insert(
                 name,
@@ -181,14 +208,18 @@ impl Table {
     }
 }
 
-fn reads_expiries(request: &Request) -> bool {
+pub(super) fn reads_expiries(request: &Request) -> bool {
     request.command.ends_with("EXPIRETIME")
 }
 
+/// Parses a score as any server prints it.
+pub(super) fn parse_score(text: &[u8]) -> Option<f64> {
+    str::from_utf8(text).ok()?.parse().ok()
+}
+
 /// Servers print the same score with different digits, and only some keep the sign of zero.
-fn canonical_score(text: &[u8]) -> Option<Bytes> {
-    let score: f64 = str::from_utf8(text).ok()?.parse().ok()?;
-    Some(format!("{:?}", score + 0.0).into_bytes())
+pub(super) fn score_text(score: f64) -> Bytes {
+    format!("{:?}", score + 0.0).into_bytes()
 }
 
 fn push_parts<'a, const N: usize>(
@@ -211,11 +242,11 @@ fn push_parts<'a, const N: usize>(
 #[derive(PartialEq)]
 pub(super) struct Member {
     /// A field's value or a score.
-    value: Bytes,
+    pub(super) value: Bytes,
     expires_ms: Option<i64>,
 }
 
-type Members = BTreeMap<Bytes, Member>;
+pub(super) type Members = BTreeMap<Bytes, Member>;
 
 #[derive(PartialEq)]
 pub(super) enum Content {
@@ -229,6 +260,15 @@ pub(super) enum Content {
 }
 
 impl Content {
+    /// Whether the value is one that no key can have.
+    pub(super) fn is_empty(&self) -> bool {
+        match self {
+            Content::List(elements) => elements.is_empty(),
+            Content::Table(_, members) => members.is_empty(),
+            _ => false,
+        }
+    }
+
     /// A copy that has replaced a key with an ETag may have a later one than the original.
     pub(super) fn is_copy_of(&self, original: &Content, now_ms: i64) -> bool {
         match (self, original) {
@@ -284,6 +324,10 @@ pub(super) struct Fetch {
     content: Outcome<Option<Content>>,
     /// `None` once the read has ended.
     pub(super) next: Option<Request>,
+    /// The number of elements at the last [`Fetch::check_progress`].
+    elements: u64,
+    /// The number of replies since one had a new element.
+    idle_replies: u64,
 }
 
 impl Fetch {
@@ -292,6 +336,7 @@ impl Fetch {
         Fetch {
             content: Ok(Some(Content::Tagged(Vec::new(), 0))),
             next: Some(Request::new("GETWITHETAG", &[])),
+            ..Fetch::new(&Kind::String)
         }
     }
 
@@ -313,10 +358,12 @@ impl Fetch {
         Fetch {
             content: Ok(Some(content)),
             next: Some(request),
+            elements: 0,
+            idle_replies: 0,
         }
     }
 
-    pub(super) fn accept(&mut self, request: &Request, reply: Value) {
+    pub(super) fn accept(&mut self, product: Product, request: &Request, reply: Value) {
         let command = request.command;
         match error_text(&reply) {
             // Old versions and Garnet's cluster mode have no ETags. Other errors fail the key, to keep its ETag.
@@ -346,18 +393,47 @@ impl Fetch {
                 self.fail_if_present("unexpected reply to JSON.GET: no value".to_owned())
             }
             None => {
-                if self.store(request, reply).is_none() {
+                if self.store(product, request, reply).is_none() {
                     self.content = Err(format!("unexpected reply to {command}"));
                 }
             }
         }
     }
 
+    /// Fails a read that would not end. `length` is the value's length before the read, if the server has reported it.
+    pub(super) fn check_progress(&mut self, length: Option<u64>) {
+        let Some(next) = self.next.as_ref().filter(|next| !reads_expiries(next)) else {
+            return;
+        };
+        let elements = match &self.content {
+            Ok(Some(Content::List(elements))) => elements.len(),
+            Ok(Some(Content::Table(_, members))) => members.len(),
+            Ok(Some(Content::Stream(stream))) => stream.entry_count(),
+            _ => return,
+        } as u64;
+        self.idle_replies = if elements > self.elements {
+            0
+        } else {
+            self.idle_replies + 1
+        };
+        self.elements = elements;
+        // Expired members make a scan return empty pages.
+        let cause = if self.idle_replies > IDLE_REPLIES_MAX + length.unwrap_or(0) / 100 {
+            "its replies have no new elements"
+        } else if length.is_some_and(|length| elements.saturating_sub(GROWTH_MAX) / 4 > length) {
+            "the key grows as fast as it is read"
+        } else {
+            return;
+        };
+        self.content = Err(format!("{} does not end: {cause}", next.command));
+        self.next = None;
+    }
+
     fn fail_if_present(&mut self, reason: String) {
         (self.content, self.next) = (Err(reason), Some(Request::new("EXISTS", &[])));
     }
 
-    fn store(&mut self, request: &Request, reply: Value) -> Option<()> {
+    fn store(&mut self, product: Product, request: &Request, reply: Value) -> Option<()> {
         match self.content.as_mut().ok()?.as_mut()? {
             Content::String(bytes) => *bytes = string(reply)?,
             content @ Content::Tagged(..) => {
@@ -374,7 +450,7 @@ impl Fetch {
                 elements.extend(part);
             }
             Content::Table(table, members) => {
-                table.accept(members, request, reply, &mut self.next)?
+                table.accept(members, product, request, reply, &mut self.next)?
             }
             Content::Stream(stream) => stream.accept(request, reply, &mut self.next)?,
         }
@@ -382,13 +458,7 @@ impl Fetch {
     }
 
     pub(super) fn finish(self) -> Outcome<Option<Content>> {
-        Ok(self.content?.filter(|content| match content {
-            Content::List(elements) => !elements.is_empty(),
-            Content::Table(_, members) => !members.is_empty(),
-            Content::String(_) | Content::Tagged(..) | Content::Stream(_) | Content::Json(_) => {
-                true
-            }
-        }))
+        Ok(self.content?.filter(|content| !content.is_empty()))
     }
 }
 
@@ -430,7 +500,11 @@ mod tests {
                 .chain([Fetch::tagged()])
             {
                 while let Some(request) = fetch.next.take() {
-                    fetch.accept(&request, random_reply(&mut rng, 0));
+                    fetch.accept(
+                        [Product::Garnet, Product::Other][seed as usize % 2],
+                        &request,
+                        random_reply(&mut rng, 0),
+                    );
                     assert!(
                         fetch.content.is_ok()
                             || fetch.next.as_ref().is_none_or(|it| it.command == "EXISTS"),

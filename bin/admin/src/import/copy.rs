@@ -6,8 +6,9 @@ use almandine_protocol::Value;
 use anyhow::{Result, bail, ensure};
 
 use super::checkpoint::Checkpoint;
-use super::content::Kind;
-use super::reader::{Bytes, Etags, Key, Reader, error_text, groups, push};
+use super::content::{Kind, Table};
+use super::geo::Geo;
+use super::reader::{Bytes, Key, Product, Reader, error_text, groups, push};
 use super::source::{Shard, SourceLink, key_count};
 use crate::loader::{Job, Loader};
 use crate::output::{self, Unit};
@@ -46,18 +47,21 @@ pub(super) fn run(
     loader: &mut Loader,
     checkpoint: &mut Checkpoint,
     replaces: bool,
+    geo: &Geo,
 ) -> Result<Summary> {
     let mut copier = Copier {
         loader,
         checkpoint,
         replaces,
+        geo,
         summary: Summary::default(),
     };
     copier.delete_unfinished()?;
     let bar = output::progress("Copying", key_count(shards), Unit::Keys);
     for shard in shards {
         for &db in shard.databases.keys() {
-            let scan_name = format!("{} db={db} replace={replaces}", shard.identity());
+            let mut scan_name = format!("{} db={db} replace={replaces}", shard.identity());
+            scan_name.extend(geo.patterns.iter().map(|pattern| format!(" geo={pattern}")));
             let (cursor, mut scanned) = copier
                 .checkpoint
                 .scans
@@ -86,6 +90,7 @@ struct Copier<'a> {
     loader: &'a mut Loader,
     checkpoint: &'a mut Checkpoint,
     replaces: bool,
+    geo: &'a Geo,
     summary: Summary,
 }
 
@@ -104,7 +109,8 @@ impl Copier<'_> {
             let (small, mut rest): (Vec<_>, Vec<_>) =
                 group.into_iter().partition(|key| match key.kind {
                     Kind::Other(_) => true,
-                    Kind::String if source.etags == Etags::NotInDump => false,
+                    Kind::String if source.product == Product::Garnet => false,
+                    Kind::Table(Table::Zset) if self.geo.matches(&key.name) => false,
                     _ => key.size <= DUMP_BYTES_MAX,
                 });
             rest.extend(self.restore(source, small)?);
@@ -155,7 +161,11 @@ impl Copier<'_> {
             };
             let mut job = Job::new(db, &key.name);
             let prepared = content
-                .map(|content| content.write(key.expiry, &mut job))
+                .map(|mut content| {
+                    // Verification converts the value again, and reports any failure.
+                    let _ = self.geo.convert(&key.name, &mut content);
+                    content.write(key.expiry, &mut job)
+                })
                 .and_then(|()| {
                     self.loader
                         .limits()

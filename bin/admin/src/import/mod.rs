@@ -1,7 +1,8 @@
 //! `almandine import`: copies a running server or cluster that offers no replication.
 //!
 //! ```text
-//!   source.rs       finds and scans the source's primaries
+//!   source.rs       finds the source's primaries; scan.rs lists their keys
+//!   geo.rs          Garnet's geo indexes
 //!   reader.rs       pipelined reads from the source or the target
 //!   content.rs      values as ordinary commands read and write them; stream.rs for streams
 //!   copy.rs         the first pass
@@ -14,8 +15,10 @@ mod checkpoint;
 mod content;
 mod copy;
 mod functions;
+mod geo;
 mod indexes;
 mod reader;
+mod scan;
 mod source;
 mod stream;
 mod verify;
@@ -23,11 +26,16 @@ mod verify;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
+use almandine_storage::disk::parent;
 use anyhow::{Context, Result, ensure};
 
 use self::checkpoint::Checkpoint;
+use self::content::{Kind, Table};
 use self::functions::Libraries;
-use self::source::{Cursor, Shard, SourceFlags, key_count};
+use self::geo::Geo;
+use self::reader::{Bytes, groups};
+use self::scan::{Cursor, Scan};
+use self::source::{Shard, SourceFlags, is_garnet, key_count};
 use crate::client::Target;
 use crate::interrupt;
 use crate::loader::{Job, Loader};
@@ -44,6 +52,8 @@ pub struct Flags {
     /// Copy this spelling dictionary, which the source cannot list; may be repeated
     #[arg(long = "dictionary", value_name = "NAME")]
     dictionaries: Vec<String>,
+    #[command(flatten)]
+    geo: Geo,
     /// Show what would be copied, and change nothing
     #[arg(long)]
     dry_run: bool,
@@ -61,7 +71,7 @@ impl Flags {
     fn shards(&self, loader: &Loader) -> Result<Vec<Shard>> {
         let shards = self
             .source
-            .discover(self.target.connect_timeout)
+            .discover(self.target.connect_timeout, parent(&self.checkpoint))
             .context("cannot read the source")?;
         let databases = BTreeSet::from_iter(shards.iter().flat_map(|it| it.databases.keys()));
         ensure!(
@@ -69,6 +79,10 @@ impl Flags {
             "--into-db takes one database; choose it with --db"
         );
         for shard in &shards {
+            ensure!(
+                self.geo.patterns.is_empty() || is_garnet(&shard.info),
+                "the source is not Garnet, so --geo would move its places; omit the flag"
+            );
             let mut run_ids = loader
                 .deployment()
                 .nodes
@@ -113,6 +127,7 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
         count(loader.deployment().primaries().count(), "shard")
     ));
     line("Writes to the source during the copy may be missed. Stop them for an exact copy.");
+    warn_of_eviction(&loader);
     let libraries = functions::read(&shards)?;
     if flags.dry_run {
         return preview(flags, &shards, &libraries, &mut loader);
@@ -154,7 +169,7 @@ fn transfer(
     let failed_indexes = shards
         .first()
         .map_or(Ok(0), |shard| indexes::copy(shard, loader, flags))?;
-    let copied = copy::run(shards, loader, checkpoint, flags.replace)?;
+    let copied = copy::run(shards, loader, checkpoint, flags.replace, &flags.geo)?;
     loader.finish()?;
     line(format!(
         "Copied {} with DUMP and {} with read commands.",
@@ -169,7 +184,7 @@ fn transfer(
     }
 
     // A database may have received its first key meanwhile.
-    let verified = verify::run(&flags.shards(loader)?, loader, &copied.reasons)?;
+    let verified = verify::run(&flags.shards(loader)?, loader, &copied.reasons, &flags.geo)?;
     let latest = flags.shards(loader)?;
     ensure!(
         latest
@@ -179,6 +194,7 @@ fn transfer(
         "the source restarted, failed over or moved slots"
     );
     line(format!("Verified {}.", count(verified.equal, "key")));
+    report_geo(&flags.geo, &verified);
     if verified.opaque > 0 {
         line(format!(
             "warning: only the type and TTL of {} could be verified",
@@ -211,6 +227,16 @@ fn preview(
             let mut scan = shard.scan(db, Cursor::Start)?;
             while let Some(names) = scan.next_page()? {
                 let described = scan.reader.describe(&names)?;
+                if is_garnet(&shard.info) {
+                    let sorted_sets = described
+                        .keys
+                        .iter()
+                        .filter(|key| key.kind == Kind::Table(Table::Zset));
+                    let names = Vec::from_iter(sorted_sets.map(|key| key.name.clone()));
+                    for text in preview_geo(&flags.geo, &mut scan, &names)? {
+                        bar.suspend(|| line(text));
+                    }
+                }
                 for key in described.keys {
                     *kinds.entry((db, key.kind.name().to_owned())).or_default() += 1;
                 }
@@ -240,4 +266,59 @@ fn preview(
         count(existing, "key")
     ));
     Ok(())
+}
+
+fn warn_of_eviction(loader: &Loader) {
+    let evicts = loader.deployment().nodes.iter().any(|node| {
+        node.get("maxmemory").is_some_and(|bytes| bytes != "0")
+            && node.get("maxmemory_policy") != Some("noeviction")
+    });
+    if evicts {
+        line(
+            "warning: if the data exceeds the target's maxmemory, it evicts keys, including those that it already has",
+        );
+    }
+}
+
+fn report_geo(geo: &Geo, verified: &verify::Summary) {
+    if !geo.patterns.is_empty() {
+        line(format!(
+            "Converted the places of {}.",
+            count(verified.converted, "key")
+        ));
+    }
+    verified.geo_warnings.iter().for_each(line);
+    if verified.geo_like > 0 {
+        line(format!(
+            "warning: {} may need --geo PATTERN --replace; --dry-run names them all",
+            count(verified.geo_like, "key")
+        ));
+    }
+}
+
+/// Returns a line for each of these sorted sets that `--geo` matches or may have to.
+fn preview_geo(geo: &Geo, scan: &mut Scan, names: &[Bytes]) -> Result<Vec<String>> {
+    let mut lines = Vec::new();
+    let db = scan.reader.db;
+    for group in groups(&scan.reader.measure(names)?.keys) {
+        for (key, content) in group.iter().zip(scan.reader.contents(&group)?) {
+            let label = Job::new(db, &key.name).label();
+            let Some(content) = content.transpose() else {
+                continue;
+            };
+            match content
+                .and_then(|mut content| geo.convert(&key.name, &mut content).map(|()| content))
+            {
+                Err(reason) => lines.push(format!(
+                    "would fail: {label}: {}",
+                    output::printable(&reason)
+                )),
+                Ok(_) if geo.matches(&key.name) => {
+                    lines.push(format!("Would convert the places of {label}."))
+                }
+                Ok(content) => lines.extend(geo.warning(db, &key.name, &content)),
+            }
+        }
+    }
+    Ok(lines)
 }

@@ -1,12 +1,12 @@
 //! Reads many keys at once, in the same way from the source and from the target.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
 use almandine_protocol::Value;
 use anyhow::Result;
 
-use super::content::{Content, Fetch, Kind};
+use super::content::{Content, Fetch, Kind, reads_expiries};
 use crate::loader::{Job, Loader};
 
 /// Keys are read in groups of about this size.
@@ -73,6 +73,8 @@ pub(super) struct Key {
     pub(super) expiry: Option<Expiry>,
     /// An estimate in bytes.
     pub(super) size: u64,
+    /// The number of elements or bytes, if it was measured.
+    length: Option<u64>,
 }
 
 /// Splits keys into groups whose values can be held in memory together.
@@ -96,21 +98,25 @@ pub(super) struct Described {
     pub(super) failures: Vec<(Bytes, String)>,
 }
 
-/// Whether a server's strings can have ETags.
+/// The kinds of server that are read differently.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Etags {
-    Absent,
-    InDump,
-    NotInDump,
+pub(super) enum Product {
+    Almandine,
+    /// DUMP omits its ETags, and its cursors are not stable.
+    Garnet,
+    /// A server without ETags.
+    Other,
 }
 
 /// Reads from one database.
 pub(super) struct Reader<S> {
     pub(super) server: S,
     pub(super) db: u32,
-    pub(super) etags: Etags,
+    pub(super) product: Product,
     /// The errors of unknown and denied commands. They are not sent again, which would flood the server's ACL log.
     refused: BTreeMap<&'static str, Value>,
+    /// The commands that [`Reader::lacks_command`] has examined.
+    probed: BTreeSet<&'static str>,
 }
 
 impl<S: Server> Reader<S> {
@@ -118,7 +124,8 @@ impl<S: Server> Reader<S> {
         Reader {
             server,
             db,
-            etags: Etags::Absent,
+            product: Product::Other,
+            probed: BTreeSet::new(),
             refused: BTreeMap::new(),
         }
     }
@@ -133,7 +140,7 @@ impl<S: Server> Reader<S> {
             job
         });
         let mut received = self.server.run(&jobs.collect::<Vec<_>>())?.into_iter();
-        let replies: Vec<Value> = requests
+        let mut replies: Vec<Value> = requests
             .iter()
             .filter_map(|(_, request)| {
                 self.refused
@@ -142,14 +149,42 @@ impl<S: Server> Reader<S> {
                     .or_else(|| received.next())
             })
             .collect();
-        for ((_, request), reply) in requests.iter().zip(&replies) {
-            if error_text(reply)
-                .is_some_and(|text| is_unknown_command(&text) || is_denied_command(&text))
-            {
+        for ((key, request), reply) in requests.iter().zip(&mut replies) {
+            let Some(error) = error_text(reply) else {
+                continue;
+            };
+            if let Some(known) = self.refused.get(request.command) {
+                reply.clone_from(known);
+            } else if is_unknown_command(&error) || is_denied_command(&error) {
+                self.refused.insert(request.command, reply.clone());
+            } else if self.lacks_command(key, request, &error)? {
+                *reply = Value::Error(b"ERR unknown command".to_vec());
                 self.refused.insert(request.command, reply.clone());
             }
         }
         Ok(replies)
+    }
+
+    /// Returns whether `error` is how the server rejects a command that does not exist. Services word that freely.
+    fn lacks_command(&mut self, key: &[u8], request: &Request, error: &str) -> Result<bool> {
+        const MISSING: &str = "NOSUCHCOMMAND";
+        if !reads_expiries(request)
+            || error.starts_with("NOPERM")
+            || !self.probed.insert(request.command)
+        {
+            return Ok(false);
+        }
+        let mut job = Job::new(self.db, key);
+        push(&mut job, MISSING, &request.args);
+        // A server that limits the rate of requests rejects this one too.
+        push::<&str>(&mut job, "EXISTS", &[]);
+        let wording = |error: &str, command| error.to_ascii_uppercase().replace(command, "");
+        Ok(match &self.server.run(&[job])?[..] {
+            [missing, Value::Integer(_)] => error_text(missing).is_some_and(|missing| {
+                wording(&missing, MISSING) == wording(error, request.command)
+            }),
+            _ => false,
+        })
     }
 
     /// Runs a command that takes only a key, for each of the keys.
@@ -190,6 +225,7 @@ impl<S: Server> Reader<S> {
                         is_exact,
                     }),
                     size: 0,
+                    length: None,
                 }),
                 (error, ..) => described.failures.push((
                     name,
@@ -211,6 +247,7 @@ impl<S: Server> Reader<S> {
             .collect();
         let lengths = self.call(&lengths)?;
         for ((key, usage), length) in keys.iter_mut().zip(usages).zip(lengths) {
+            key.length = length.integer().map(i64::unsigned_abs);
             let [usage, length] =
                 [usage, length].map(|reply| reply.integer().unwrap_or(0).unsigned_abs());
             key.size = usage.max(length.saturating_mul(if key.kind == Kind::String {
@@ -228,7 +265,7 @@ impl<S: Server> Reader<S> {
         let mut fetches: Vec<Fetch> = keys
             .iter()
             .map(|key| match &key.kind {
-                Kind::String if self.etags != Etags::Absent => Fetch::tagged(),
+                Kind::String if self.product != Product::Other => Fetch::tagged(),
                 kind => Fetch::new(kind),
             })
             .collect();
@@ -251,7 +288,10 @@ impl<S: Server> Reader<S> {
                 .zip(self.call(&requests)?)
                 .zip(&requests)
             {
-                fetch.accept(request, reply);
+                fetch.accept(self.product, request, reply);
+            }
+            for (fetch, key) in fetches.iter_mut().zip(keys) {
+                fetch.check_progress(key.length);
             }
         }
     }
@@ -262,9 +302,14 @@ pub(super) fn error_text(reply: &Value) -> Option<String> {
 }
 
 pub(super) fn is_unknown_command(error: &str) -> bool {
-    error
-        .to_ascii_lowercase()
-        .starts_with("err unknown command")
+    let error = error.to_ascii_lowercase();
+    [
+        "err unknown command",
+        "err unsupported command",
+        "err command is not available",
+    ]
+    .iter()
+    .any(|start| error.starts_with(start))
 }
 
 fn is_denied_command(error: &str) -> bool {

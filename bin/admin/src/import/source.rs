@@ -1,13 +1,15 @@
 //! The server or cluster that is copied. It receives only read commands.
 
 use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use almandine_cluster::slot::{Slot, SlotSet};
 use almandine_protocol::{Value, peek_argument, write_request};
 use anyhow::{Context, Result, bail, ensure};
 
-use super::reader::{Bytes, Etags, Reader, Server, scan_page};
+use super::reader::{Product, Reader, Server};
+use super::scan::{Cursor, Scan};
 use crate::client::{Address, Connection, Connector, Endpoint, ErrorReply, Fields, Target};
 use crate::deployment::Retry;
 use crate::loader::Job;
@@ -56,7 +58,7 @@ pub(super) struct SourceFlags {
 
 impl SourceFlags {
     /// Finds the source's primaries and their databases.
-    pub(super) fn discover(&self, connect_timeout: u64) -> Result<Vec<Shard>> {
+    pub(super) fn discover(&self, connect_timeout: u64, spare_dir: &Path) -> Result<Vec<Shard>> {
         let access = Target {
             node: vec![self.from.clone()],
             user: self.from_user.clone(),
@@ -109,6 +111,7 @@ impl SourceFlags {
             );
             let candidates = match chosen {
                 _ if !slots.is_empty() => Some(vec![0]),
+                [] if is_garnet_with_keyspace(&info) => Some(vec![0]),
                 // Garnet allocates each database that is selected.
                 [] => (!is_garnet(&info)).then(|| (0..PROBED_DATABASES).collect()),
                 _ => Some(chosen.to_vec()),
@@ -117,6 +120,7 @@ impl SourceFlags {
             databases.retain(|db, _| chosen.is_empty() || chosen.contains(db));
             slots.sort_unstable();
             Ok(Shard {
+                spare_dir: spare_dir.to_owned(),
                 connector: connector.clone(),
                 address,
                 slots,
@@ -205,6 +209,15 @@ pub(super) fn is_garnet(info: &Fields) -> bool {
     info.get("garnet_version").is_some()
 }
 
+/// Garnet lists its databases since 2.1, so an empty list means an empty server.
+fn is_garnet_with_keyspace(info: &Fields) -> bool {
+    let version = info.get("garnet_version").unwrap_or_default();
+    version
+        .split('.')
+        .map_while(|number| number.parse::<u32>().ok())
+        .ge([2, 1])
+}
+
 /// Connections start in database 0, and some servers reject even SELECT 0.
 fn select(connection: &mut Connection, db: u32) -> Result<()> {
     if db != 0 {
@@ -218,6 +231,8 @@ pub(super) struct Shard {
     connector: Connector,
     address: Address,
     slots: Ranges,
+    /// The second choice for temporary files.
+    spare_dir: PathBuf,
     pub(super) info: Fields,
     pub(super) databases: BTreeMap<u32, u64>,
 }
@@ -249,11 +264,16 @@ impl Shard {
         };
         let mut reader = Reader::new(link, db);
         if is_garnet(&self.info) {
-            reader.etags = Etags::NotInDump;
+            reader.product = Product::Garnet;
         } else if self.info.get("almandine_version").is_some() {
-            reader.etags = Etags::InDump;
+            reader.product = Product::Almandine;
         }
-        Ok(Scan { reader, cursor })
+        Scan::start(
+            reader,
+            cursor,
+            self.databases.get(&db).copied().unwrap_or(0),
+            &self.spare_dir,
+        )
     }
 }
 
@@ -264,42 +284,8 @@ pub(super) fn key_count(shards: &[Shard]) -> u64 {
         .fold(0, u64::saturating_add)
 }
 
-#[derive(Debug, Clone, Default, serde::Serialize, serde::Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(super) enum Cursor {
-    #[default]
-    Start,
-    At(String),
-    End,
-}
-
-pub(super) struct Scan {
-    pub(super) reader: Reader<SourceLink>,
-    pub(super) cursor: Cursor,
-}
-
-impl Scan {
-    pub(super) fn next_page(&mut self) -> Result<Option<Vec<Bytes>>> {
-        let cursor = match &self.cursor {
-            Cursor::Start => "0",
-            Cursor::At(cursor) => cursor,
-            Cursor::End => return Ok(None),
-        };
-        let reply = self
-            .reader
-            .server
-            .connection
-            .call(&["SCAN", cursor, "COUNT", "1000"])?;
-        let (next, mut keys) = scan_page(reply).context("unexpected reply to SCAN")?;
-        self.cursor = next.map_or(Cursor::End, Cursor::At);
-        keys.sort_unstable();
-        keys.dedup();
-        Ok(Some(keys))
-    }
-}
-
 pub(super) struct SourceLink {
-    connection: Connection,
+    pub(super) connection: Connection,
     /// Garnet 2 sends no reply to TYPE for the types of its modules.
     may_skip_type: bool,
 }

@@ -142,6 +142,10 @@ impl Group {
 }
 
 impl Stream {
+    pub(super) fn entry_count(&self) -> usize {
+        self.entries.len()
+    }
+
     pub(super) fn entries_from(first: &str) -> Request {
         Request::new("XRANGE", &[first, "+", "COUNT", &PART.to_string()])
     }

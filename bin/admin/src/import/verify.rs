@@ -5,16 +5,19 @@ use std::collections::BTreeMap;
 
 use anyhow::Result;
 
-use super::content::{Content, Kind};
+use super::content::{Content, Kind, Table};
 use super::copy::Reasons;
-use super::reader::{Bytes, Key, Outcome, Reader, groups};
-use super::source::{Cursor, Shard, SourceLink, is_garnet, key_count};
+use super::geo::Geo;
+use super::reader::{Bytes, Key, Outcome, Product, Reader, groups};
+use super::scan::Cursor;
+use super::source::{Shard, SourceLink, is_garnet, key_count};
 use crate::loader::{Job, Loader};
 use crate::output::{self, Unit};
 use crate::time::Time;
 
 /// Allows for the delay between PTTL and reading the local clock.
 const TTL_TOLERANCE_MS: u64 = 10_000;
+const GEO_WARNINGS_MAX: usize = 100;
 
 #[derive(Default)]
 pub(super) struct Summary {
@@ -22,10 +25,20 @@ pub(super) struct Summary {
     /// Keys whose type and TTL are equal, and whose values cannot be compared.
     pub(super) opaque: u64,
     pub(super) failed: u64,
+    /// Geo indexes that were converted completely.
+    pub(super) converted: u64,
+    /// Other keys that look like geo indexes, and the warnings for the first of them.
+    pub(super) geo_like: u64,
+    pub(super) geo_warnings: Vec<String>,
 }
 
 /// Prints each key that is missing or different.
-pub(super) fn run(shards: &[Shard], loader: &mut Loader, reasons: &Reasons) -> Result<Summary> {
+pub(super) fn run(
+    shards: &[Shard],
+    loader: &mut Loader,
+    reasons: &Reasons,
+    geo: &Geo,
+) -> Result<Summary> {
     let bar = output::progress("Verifying", key_count(shards), Unit::Keys);
     let mut summary = Summary::default();
     for shard in shards {
@@ -35,9 +48,13 @@ pub(super) fn run(shards: &[Shard], loader: &mut Loader, reasons: &Reasons) -> R
                 target: Reader::new(&mut *loader, db),
                 is_garnet: is_garnet(&shard.info),
                 reasons,
+                geo,
                 summary: &mut summary,
             };
-            verifier.target.etags = scan.reader.etags;
+            // ETags are compared only if the source has them.
+            if scan.reader.product != Product::Other {
+                verifier.target.product = Product::Almandine;
+            }
             while let Some(names) = scan.next_page()? {
                 // A key or a field may expire between the two reads, so a difference has to show twice.
                 let suspects = verifier.differences(&mut scan.reader, &names)?;
@@ -59,6 +76,7 @@ struct Verifier<'a> {
     target: Reader<&'a mut Loader>,
     is_garnet: bool,
     reasons: &'a Reasons,
+    geo: &'a Geo,
     summary: &'a mut Summary,
 }
 
@@ -97,9 +115,16 @@ impl Verifier<'_> {
         Ok(differences)
     }
 
-    fn compare(&mut self, (key, content): Read<'_>, copy: Option<Read<'_>>) -> Outcome<()> {
-        if matches!(content, Ok(None)) {
-            return Ok(());
+    fn compare(&mut self, (key, mut content): Read<'_>, copy: Option<Read<'_>>) -> Outcome<()> {
+        let conversion = match &mut content {
+            Ok(Some(content)) => self.geo.convert(&key.name, content),
+            _ => Ok(()),
+        };
+        if content
+            .as_ref()
+            .is_ok_and(|content| content.as_ref().is_none_or(Content::is_empty))
+        {
+            return conversion;
         }
         let (copy, copied) = copy.ok_or("missing on the target")?;
         let has_same_expiry = match (key.expiry, copy.expiry) {
@@ -134,8 +159,23 @@ impl Verifier<'_> {
         {
             return Err("copied, but PFCOUNT cannot read Garnet's HyperLogLog format".to_owned());
         }
+        conversion?;
         self.summary.equal += 1;
+        if let Some(content) = content.filter(|_| self.is_garnet) {
+            self.record_geo(key, &content);
+        }
         Ok(())
+    }
+
+    fn record_geo(&mut self, key: &Key, content: &Content) {
+        let summary = &mut *self.summary;
+        summary.converted +=
+            u64::from(key.kind == Kind::Table(Table::Zset) && self.geo.matches(&key.name));
+        if let Some(warning) = self.geo.warning(self.target.db, &key.name, content) {
+            summary.geo_like += 1;
+            summary.geo_warnings.push(warning);
+            summary.geo_warnings.truncate(GEO_WARNINGS_MAX);
+        }
     }
 }
 

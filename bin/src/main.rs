@@ -126,7 +126,7 @@ fn run(config: StartupConfig) -> ExitCode {
     };
     let seed = startup::init_seeds();
     let result = Membership::open(&params, seed).and_then(|membership| {
-        let node = startup::build_node(params, users, seed, membership.as_ref());
+        let node = almandine_node::build_node(params, users, seed, membership.as_ref());
         if membership.is_some() {
             signal_log.set_level(node.params().loglevel);
         }

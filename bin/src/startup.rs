@@ -9,10 +9,8 @@ use almandine_catalog::Renames;
 use almandine_catalog::params::Params;
 use almandine_catalog::params::layers::Account;
 use almandine_engine::acl::{self, AclSnapshot};
-use almandine_engine::commands::{settings, table};
-use almandine_engine::node::Node;
+use almandine_engine::commands::table;
 use almandine_engine::process::memory;
-use almandine_node::actors::config::membership::Membership;
 use almandine_platform::fs::share_volume;
 use almandine_platform::process;
 use almandine_storage::tier::{Size, Tier};
@@ -45,28 +43,6 @@ pub(crate) fn init_seeds() -> u64 {
     let random = RandomState::new();
     almandine_storage::table::seed_hashing([random.hash_one(1), random.hash_one(2)]);
     random.hash_one(0)
-}
-
-/// Creates the node. Cluster-wide settings override `params` and `users`.
-pub(crate) fn build_node(
-    mut params: Params,
-    mut users: AclSnapshot,
-    seed: u64,
-    membership: Option<&Membership>,
-) -> Node {
-    if let Some(membership) = membership {
-        settings::apply_at_startup(membership.settings(), &mut params, &mut users);
-    }
-    let cluster_state = membership.map(|member| (member.cluster_view(&params), member.is_new()));
-    let is_in_group = params.is_in_group();
-    let node = Node::new(params, table::index(), seed);
-    // A replication group is a single shard that clients use like a standalone server.
-    let node = match cluster_state {
-        Some((cluster_view, is_new)) if is_in_group => node.in_group(cluster_view, is_new),
-        Some((cluster_view, is_new)) => node.in_cluster(cluster_view, is_new),
-        None => node,
-    };
-    node.with_users(users)
 }
 
 /// Creates an empty tier in `dir`, if the node has one.

@@ -21,6 +21,9 @@ use std::sync::atomic::Ordering;
 
 use actix::{Actor, System};
 use almandine_catalog::VERSION;
+use almandine_catalog::params::Params;
+use almandine_engine::acl::AclSnapshot;
+use almandine_engine::commands::{settings, table};
 use almandine_engine::node::Node;
 use almandine_tls::Credentials;
 use tracing::{error, info};
@@ -31,6 +34,28 @@ use crate::actors::node::NodeActor;
 use crate::actors::node::transport::Transport;
 use crate::actors::task;
 use crate::actors::{http, sentinel};
+
+/// Creates the node. Cluster-wide settings override `params` and `users`.
+pub fn build_node(
+    mut params: Params,
+    mut users: AclSnapshot,
+    seed: u64,
+    membership: Option<&Membership>,
+) -> Node {
+    if let Some(membership) = membership {
+        settings::apply_at_startup(membership.settings(), &mut params, &mut users);
+    }
+    let cluster_state = membership.map(|member| (member.cluster_view(&params), member.is_new()));
+    let is_in_group = params.is_in_group();
+    let node = Node::new(params, table::index(), seed);
+    // A replication group is a single shard that clients use like a standalone server.
+    let node = match cluster_state {
+        Some((cluster_view, is_new)) if is_in_group => node.in_group(cluster_view, is_new),
+        Some((cluster_view, is_new)) => node.in_cluster(cluster_view, is_new),
+        None => node,
+    };
+    node.with_users(users)
+}
 
 /// Runs a node until it shuts down.
 ///

@@ -56,22 +56,32 @@ pub fn read_expected(capture: &Path) -> Expected {
     Expected { args, nodes }
 }
 
-/// Copies a directory. A file `NAME.padded-to-N` becomes `NAME`, extended with zeros to N bytes.
-pub fn copy_tree(from: &Path, to: &Path) {
-    fs::create_dir_all(to).expect("a directory");
-    for path in entries(from) {
+/// Returns the files under a directory, with relative paths. `NAME.padded-to-N` becomes `NAME`, extended with zeros to N bytes.
+pub fn read_tree(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
+    let mut files = Vec::new();
+    for path in entries(dir) {
         let name = path.file_name().expect("a name").to_string_lossy();
         if path.is_dir() {
-            copy_tree(&path, &to.join(&*name));
-        } else if let Some((name, length)) = name.split_once(".padded-to-") {
-            let mut bytes = fs::read(&path).expect("a file");
-            bytes.resize(length.parse().expect("a length"), 0);
-            fs::write(to.join(name), bytes).expect("a copy");
-        } else {
-            fs::copy(&path, to.join(&*name)).expect("a copy");
+            files.extend(read_tree(&path).into_iter().map(|(inner, bytes)| (Path::new(&*name).join(inner), bytes)));
+            continue;
         }
+        let mut bytes = fs::read(&path).expect("a file");
+        let (name, length) = name.split_once(".padded-to-").map_or((&*name, bytes.len()), |(name, length)| (name, length.parse().expect("a length")));
+        bytes.resize(length, 0);
+        files.push((name.into(), bytes));
     }
+    files
 }
+
+/// Writes a file, and creates its directories.
+pub fn write_file(path: &Path, bytes: &[u8]) {
+    fs::create_dir_all(path.parent().expect("a parent")).expect("a directory");
+    fs::write(path, bytes).expect("a copy");
+}
+
+/// Copies the files of [`read_tree`].
+pub fn copy_tree(from: &Path, to: &Path) { for (name, bytes) in read_tree(from) { write_file(&to.join(name), &bytes); } }
+
 
 pub fn flatten(value: Value) -> String {
     match value {

@@ -19,7 +19,6 @@
 //!   tier/            every long operation on more data than memory
 //!   clients/         runs client libraries through failovers and slot migrations
 //!   crash_images/    the metadata store on a disk that loses unsynced writes
-//!   crash_points/    kills and power losses at each step of every long operation
 //!   golden.rs        the data directories of earlier releases
 //!   simulation/      cluster state machines with simulated clocks, disks and network
 //!   contents/        comparable dumps of servers and RDB files
@@ -39,7 +38,6 @@ pub mod cluster;
 pub mod contents;
 pub mod corpus;
 pub mod crash_images;
-pub mod crash_points;
 pub mod differential;
 pub mod exposition;
 pub mod facts;

@@ -13,7 +13,6 @@ mod command_line;
 mod command_table;
 mod connections;
 mod consistency;
-mod crash_points;
 mod damaged_log;
 mod data_files;
 mod differential;

@@ -51,7 +51,7 @@ pub(super) fn check(
     parts.extend(params.uses_tls().then_some("certificates"));
     parts.extend(membership.map(|_| "cluster state"));
     let parts = parts.join(", ");
-    let node = startup::build_node(params, users, seed, membership);
+    let node = almandine_node::build_node(params, users, seed, membership);
     almandine_node::load_certificates(&node)?;
     Ok(match loads_data {
         true => format!("{parts}, dataset with {}", data::load(subject, node)?),

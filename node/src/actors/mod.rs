@@ -45,6 +45,7 @@ pub mod meta_store;
 pub mod migration;
 pub mod node;
 pub mod persistence;
+pub mod planted;
 pub mod pubsub;
 mod rehearsal;
 pub mod replication;

@@ -4,7 +4,6 @@ mod clients;
 mod cluster_kills;
 mod corpus;
 mod crash_images;
-mod crash_points;
 mod differential;
 mod failovers;
 mod history;
@@ -65,7 +64,6 @@ pub(crate) fn run(args: &[String]) -> Result<ExitCode, Failure> {
         Some((tool, args)) if tool == "clients" => clients::run(args),
         Some((tool, args)) if tool == "soak" => soak::run(args),
         Some((tool, args)) if tool == "simulate" => simulate::run(args),
-        Some((tool, args)) if tool == "crash-points" => crash_points::run(args),
         Some((tool, args)) if tool == "crash-images" => crash_images::run(args),
         Some((tool, args)) if tool == "meta-store-kills" => crash_images::run_kills(args),
         Some((tool, args)) if tool == "meta-store-writer" => crash_images::run_writer(args),
@@ -98,7 +96,6 @@ fn help() -> String {
         scrapes::HELP,
         soak::HELP,
         crash_images::HELP,
-        crash_points::HELP,
         simulate::HELP,
     ]
     .concat()

@@ -7,7 +7,6 @@
     reason = "system calls through libc; each block has a SAFETY comment"
 )]
 
-pub mod intercept;
 
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd};

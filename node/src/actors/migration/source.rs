@@ -9,6 +9,7 @@ use tokio::time::{sleep, timeout};
 
 use super::wire::{Connection, Message, unexpected};
 use super::{POLL, Transfers};
+use crate::actors::planted::Bug;
 use crate::actors::shard::slot_transfer::Export;
 
 /// The most bytes in one message, which the target applies without serving clients in between.
@@ -72,7 +73,9 @@ pub(super) async fn send(
     };
     source.begin().await?;
     while !source.send_chunk(ExportStage::Copying).await? {}
-    source.await_saves().await?;
+    if !Bug::EarlyDeletion.is_planted() {
+        source.await_saves().await?;
+    }
 
     let paused_at = Instant::now();
     source.time_limit = PAUSED_TIMEOUT;

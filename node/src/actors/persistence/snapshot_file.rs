@@ -21,6 +21,7 @@ use super::messages::{EmptySnapshotWritten, SnapshotWritten};
 use super::saves::temporary_snapshot;
 use super::write_behind::WriteBehind;
 use crate::actors::exit_guard::ExitGuard;
+use crate::actors::planted::Bug;
 use crate::actors::shard::ShardActor;
 use crate::actors::shard::messages::{
     AbortSnapshot, SnapshotAck, SnapshotPart, SnapshotPiece, TakeSnapshot,
@@ -132,7 +133,9 @@ impl SnapshotFileActor {
         let Some(current) = &mut self.current else {
             return Ok(());
         };
-        current.file.sync()?;
+        if !Bug::MissingFsync.is_planted() {
+            current.file.sync()?;
+        }
         match &current.request.name {
             Some(name) => rename_durably(&current.request.temporary, name),
             None => Ok(()),

@@ -36,6 +36,7 @@ use super::load::{ChunkReader, Loaded, Work};
 use super::{Link, LinkError};
 use crate::actors::persistence::PersistenceActor;
 use crate::actors::persistence::messages::{Replace, Resume, Suspend};
+use crate::actors::planted::Bug;
 use crate::actors::replication::disk::close_in_background;
 use crate::actors::shard::ShardActor;
 use crate::actors::shard::messages::{
@@ -53,9 +54,13 @@ pub(super) async fn receive(
     link: &Link,
     connection: &mut Connection,
     (history, offset): (History, u64),
-    preserved: Option<Preserved>,
+    mut preserved: Option<Preserved>,
 ) -> Result<(), LinkError> {
     link.set_state(LinkState::Sync);
+    if Bug::EarlyPosition.is_planted() {
+        link.node.journal.restart(history.clone(), offset);
+        preserved = Some(Preserved { offset });
+    }
     let line = connection.line().await?;
     let framing = RdbFraming::parse(&line)
         .ok_or_else(|| LinkError::Refused(format!("invalid snapshot header: {line}")))?;

@@ -18,6 +18,7 @@ use tracing::{error, info, warn};
 
 use super::comparison::Comparison;
 use super::{Link, LinkError, rewind};
+use crate::actors::planted::Bug;
 use crate::actors::shard::ShardActor;
 use crate::actors::shard::messages::{
     AbortSnapshot, HasData, Preserved, SnapshotAck, SnapshotPart, SnapshotPiece, TakeSnapshot,
@@ -49,6 +50,7 @@ pub(super) async fn preserve(
         offset: comparison.end,
     };
     match comparison.node.safeguard(link.has_consent()) {
+        _ if Bug::SkippedQuarantine.is_planted() => return Ok(preserved),
         Safeguard::Discard => return Ok(preserved),
         Safeguard::Refuse if loses_data(link, divergence).await? => {
             return Err(LinkError::LacksData(divergence));

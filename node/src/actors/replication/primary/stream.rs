@@ -16,6 +16,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use super::connection::Connection;
 use super::probes::Prober;
 use super::{Link, LinkError, tier};
+use crate::actors::planted::Bug;
 use crate::actors::shard::messages::ReplicaError;
 
 /// The interval between periodic acknowledgements.
@@ -186,7 +187,7 @@ async fn acknowledge(
         true => link.node.locally_durable_offset(),
         false => link.node.journal.offset(),
     };
-    let offset = acked.to_string();
+    let offset = (acked + 1000 * u64::from(Bug::EarlyAcknowledgement.is_planted())).to_string();
     let mut args: Vec<&[u8]> = vec![b"REPLCONF", b"ACK", offset.as_bytes()];
     let synced = link.node.journal.synced_offset().unwrap_or(0).to_string();
     if link.node.params().appendonly {

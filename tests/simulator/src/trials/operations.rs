@@ -6,12 +6,12 @@ use std::path::Path;
 
 use super::host::Host;
 use super::keys::{self, Key, Promise};
-use super::steps::Fault;
 use super::trial::{Done, Mode, OTHER_DB, Persistence, Setting, Trial};
+use super::tripwire;
+use super::tripwire::Fault;
 use super::{healing, reshapes, search};
-use crate::golden;
-use crate::process::{Directory, Server, ServerBuilder, ServerProcess};
-use crate::sys::intercept::Scope;
+use crate::os;
+use almandine_tests::golden;
 
 pub(super) struct Operation {
     pub(super) name: &'static str,
@@ -113,7 +113,7 @@ fn has_snapshots(setting: Setting) -> bool {
     setting.persistence == Persistence::Snapshots
 }
 
-fn has_files(setting: Setting) -> bool {
+pub(super) fn has_files(setting: Setting) -> bool {
     setting.persistence != Persistence::None
 }
 
@@ -203,7 +203,7 @@ fn prepare_import(trial: &mut Trial) -> Done {
 }
 
 fn start_first_node(trial: &mut Trial) -> Done {
-    trial.nodes[0].start()?;
+    trial.nodes[0].start();
     trial.settle()
 }
 
@@ -252,7 +252,10 @@ fn prepare_full_resync(trial: &mut Trial) -> Done {
 }
 
 fn full_resync(trial: &mut Trial) -> Done {
-    await_syncs(trial, "sync_full", |it| it.nodes[1].start())?;
+    await_syncs(trial, "sync_full", |trial| {
+        trial.nodes[1].start();
+        Ok(())
+    })?;
     trial.wait("the replica to save", |it| {
         it.nodes[1].info("persistence", "rdb_bgsave_in_progress") == "0"
     })
@@ -277,14 +280,15 @@ pub(super) fn diverged_key() -> Key {
 
 /// Gives the primary a write that no replica receives, and freezes it until it has been replaced.
 fn diverge(trial: &mut Trial) -> Done {
-    trial.intercept(Some(Scope::FilesAndSockets));
     trial.start_shard()?;
     // The stream selects the database here, so the diverging write follows no further SELECT.
     let before = vec![Key::new("before", 0, OTHER_DB)];
     trial.store(&before)?;
     trial.promise(before, Promise::Nothing);
     trial.settle()?;
-    trial.nodes[0].lose_from(Some("diverged"));
+    os::isolate(trial.nodes[0].id);
+    let offset = |trial: &Trial| trial.nodes[0].info("replication", "master_repl_offset");
+    let before = offset(trial);
     let mut client = trial.nodes[0].client()?;
     client
         .line(&format!("SELECT {OTHER_DB}"))
@@ -293,9 +297,7 @@ fn diverge(trial: &mut Trial) -> Done {
     client
         .send(&diverged_key().write())
         .map_err(|error| error.to_string())?;
-    trial.wait("the write to be lost", |it| {
-        it.nodes[0].losing_connections() == 2
-    })?;
+    trial.wait("the write", |it| offset(it) != before)?;
     match trial.setting.persistence {
         Persistence::None => {}
         Persistence::Snapshots => {
@@ -309,16 +311,18 @@ fn diverge(trial: &mut Trial) -> Done {
         }
         Persistence::Aof => trial.fsync_aof(0)?,
     }
-    trial.nodes[0].signal(libc::SIGSTOP);
-    trial.wait("a failover", |it| it.is_primary(1) || it.is_primary(2))?;
-    trial.nodes[0].lose_from(None);
+    os::freeze(trial.nodes[0].id);
+    trial.wait("a failover", |it| {
+        (1..3).any(|node| it.nodes[node].info("replication", "connected_slaves") == "1")
+    })?;
     trial.promise(vec![diverged_key()], Promise::Absent);
     trial.start_writer();
     Ok(())
 }
 
 fn rejoin(trial: &mut Trial) -> Done {
-    trial.nodes[0].signal(libc::SIGCONT);
+    os::reconnect(trial.nodes[0].id);
+    os::thaw(trial.nodes[0].id);
     trial.settle()
 }
 
@@ -339,18 +343,16 @@ pub(super) fn is_quarantined(host: &Host) -> Result<bool, String> {
         .flatten()
         .flatten()
     {
-        let (path, dir) = (entry.path(), Directory::new());
-        let node = match path.extension().and_then(|it| it.to_str()) {
+        let path = entry.path();
+        let node = Host::for_node("scratch");
+        match path.extension().and_then(|it| it.to_str()) {
             Some("rdb") => {
-                fs::copy(&path, dir.path("dump.rdb")).map_err(|error| error.to_string())?;
-                scratch_node(&dir)?
+                fs::copy(&path, node.path("dump.rdb")).map_err(|error| error.to_string())?;
+                node.start_and_connect()?;
             }
             Some("resp") => {
-                let (node, bytes) = (
-                    scratch_node(&dir)?,
-                    fs::read(&path).map_err(|error| error.to_string())?,
-                );
-                let mut client = node.client();
+                let bytes = fs::read(&path).map_err(|error| error.to_string())?;
+                let mut client = node.start_and_connect()?;
                 client
                     .send_raw(&[&bytes, &b"QUIT\r\n"[..]].concat())
                     .map_err(|error| error.to_string())?;
@@ -358,11 +360,10 @@ pub(super) fn is_quarantined(host: &Host) -> Result<bool, String> {
                 if let Some(error) = replies.iter().find(|it| it.is_error()) {
                     return Err(format!("replaying {} fails: {error:?}", path.display()));
                 }
-                node
             }
             _ => continue,
-        };
-        let found = keys::check(&mut node.client(), &promises);
+        }
+        let found = keys::check(&mut node.client()?, &promises);
         is_found |=
             found.map_err(|error| format!("after replaying the quarantine file, {error}"))?[0];
     }
@@ -384,11 +385,6 @@ fn check_quarantine(trial: &mut Trial) -> Done {
     Err("the unreplicated write is in no quarantine file".to_owned())
 }
 
-fn scratch_node(dir: &Directory) -> Result<ServerProcess, String> {
-    let node = ServerBuilder::new(Server::Almandine).dir(dir).run();
-    node.map_err(|error| error.to_string())
-}
-
 fn promote(trial: &mut Trial) -> Done {
     trial.nodes[0].kill();
     trial.settle()
@@ -398,16 +394,16 @@ fn run_tool(trial: &mut Trial, args: &[&str], port: u16) -> Done {
     trial.tool.args.clear();
     trial.tool.add_args(args);
     trial.tool.add_args(&["--node", &port.to_string()]);
-    trial.tool.start()?;
+    trial.tool.start();
     await_tool(trial)
 }
 
 fn await_tool(trial: &mut Trial) -> Done {
     trial.wait("the tool to exit", |it| {
-        !it.tool.is_started() || it.tool.exit_status().is_some()
+        !it.tool.is_started() || it.tool.exit_code().is_some()
     })?;
-    match trial.tool.exit_status() {
-        Some(status) if status.success() => Ok(()),
+    match trial.tool.exit_code() {
+        Some(0) => Ok(()),
         status => Err(format!(
             "almandine {} has failed: {status:?}",
             trial.tool.args[0]
@@ -425,14 +421,14 @@ fn check_backup(trial: &mut Trial) -> Done {
     if !has_succeeded && !trial.tool.path("backup/manifest.json").exists() {
         return Ok(());
     }
-    let dir = Directory::new();
-    let node = scratch_node(&dir)?;
+    let node = Host::for_node("scratch");
+    node.start_and_connect()?;
     run_tool(trial, &["restore", "backup"], node.address().port())?;
     let saved = trial
         .promises
         .iter()
         .filter(|(key, _)| !key.name.contains("live"));
-    let checked = keys::check(&mut node.client(), &saved.cloned().collect::<Vec<_>>());
+    let checked = keys::check(&mut node.client()?, &saved.cloned().collect::<Vec<_>>());
     checked
         .map(drop)
         .map_err(|error| format!("in the backup, {error}"))
@@ -445,10 +441,11 @@ fn seal_backup(trial: &mut Trial) -> Done {
 }
 
 fn prepare_restore(trial: &mut Trial) -> Done {
-    let (dir, restored) = (Directory::new(), trial.keys("restored", 6));
-    let source = scratch_node(&dir)?;
-    keys::for_each(&mut source.client(), &restored, Key::write)?;
-    run_tool(trial, &["backup", "backup"], source.address().port())?;
+    let restored = trial.keys("restored", 6);
+    let source = Host::for_node("scratch");
+    keys::for_each(&mut source.start_and_connect()?, &restored, Key::write)?;
+    run_tool(trial, &["backup", "backup"], source.port)?;
+    source.kill();
     trial.start_shard()
 }
 
@@ -478,7 +475,7 @@ fn finish_restore(trial: &mut Trial) -> Done {
 
 /// The directories of a group that the oldest release with groups left after `kill -9`.
 fn old_group() -> std::path::PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("data/golden/releases/24e64f3/group-killed")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../data/golden/releases/24e64f3/group-killed")
 }
 
 fn prepare_upgrade(trial: &mut Trial) -> Done {
@@ -486,27 +483,27 @@ fn prepare_upgrade(trial: &mut Trial) -> Done {
         .into_iter()
         .enumerate()
     {
-        let node = trial.add(role, &["--replication-group", "golden"])?;
-        golden::copy_tree(
-            &old_group().join(number.to_string()),
-            &trial.nodes[node].path(""),
-        );
-        trial.nodes[node]
-            .sync_all()
-            .map_err(|error| error.to_string())?;
+        let node = trial.add(role, &["--replication-group", "golden"]);
+        let host = &trial.nodes[node];
+        for (name, bytes) in
+            os::outside(|| golden::read_tree(&old_group().join(number.to_string())))
+        {
+            golden::write_file(&host.path("").join(name), &bytes);
+        }
+        os::write_back(host.id, "");
     }
     trial.set_seeds(3);
-    trial.count_store_opening();
+    tripwire::lock().counts_store_opening = true;
     Ok(())
 }
 
 fn upgrade(trial: &mut Trial) -> Done {
-    trial.nodes.iter_mut().try_for_each(Host::start)?;
+    trial.nodes.iter().for_each(Host::start);
     trial.settle()
 }
 
 fn check_upgrade(trial: &mut Trial) -> Done {
-    let expected = golden::read_expected(&old_group());
+    let expected = os::outside(|| golden::read_expected(&old_group()));
     for (host, expected) in trial.nodes.iter().zip(&expected.nodes) {
         let id = host.info("replication", "group_node_id");
         if Some(&id) != expected.id.as_ref() {

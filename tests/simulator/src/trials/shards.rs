@@ -3,7 +3,7 @@
 use super::host::Host;
 use super::keys::{self, Key, Writer};
 use super::trial::{Done, Mode, Trial};
-use crate::resp::info_field;
+use almandine_tests::resp::info_field;
 
 impl Trial {
     /// Waits until every slot is served, and every running replica is in sync with its primary.
@@ -107,7 +107,25 @@ impl Trial {
             !is_refused
         })
         .map_err(|error| format!("{error}: {result:?}"))?;
-        result
+        result?;
+        self.wait("all copies to have the same digest", |trial| {
+            trial
+                .shards()
+                .is_some_and(|shards| shards.iter().all(|shard| trial.has_equal_copies(shard)))
+        })?;
+        self.check_log()
+    }
+
+    fn has_equal_copies(&self, shard: &Shard) -> bool {
+        let digests = Vec::from_iter(
+            shard
+                .nodes
+                .iter()
+                .map(|&node| self.nodes[node].text("DEBUG DIGEST")),
+        );
+        digests
+            .iter()
+            .all(|digest| !digest.is_empty() && *digest == digests[0])
     }
 
     fn check_shard(&self, shard: &Shard) -> Done {

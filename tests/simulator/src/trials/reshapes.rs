@@ -4,7 +4,7 @@ use super::host::Host;
 use super::keys::moving_slot;
 use super::operations::{Operation, is_replicated};
 use super::trial::{Done, Persistence, Trial};
-use crate::resp::Value;
+use almandine_tests::resp::Value;
 
 /// A primary and a replica for most slots, and the same for a small second shard.
 const TWO_SHARDS: [(&str, &str); 4] = [
@@ -149,10 +149,10 @@ fn start(trial: &mut Trial, nodes: &[(&'static str, &str)], shards: usize) -> Do
         trial.add(
             role,
             &["--cluster-enabled", "yes", "--availability-zone", zone],
-        )?;
+        );
     }
     trial.set_seeds(nodes.len());
-    trial.nodes.iter_mut().try_for_each(Host::start)?;
+    trial.nodes.iter().for_each(Host::start);
     trial.wait("the nodes to join", |it| {
         it.nodes
             .iter()
@@ -184,7 +184,9 @@ fn start(trial: &mut Trial, nodes: &[(&'static str, &str)], shards: usize) -> Do
 }
 
 fn flatten(reply: Result<Value, String>) -> String {
-    reply.map(crate::golden::flatten).unwrap_or_default()
+    reply
+        .map(almandine_tests::golden::flatten)
+        .unwrap_or_default()
 }
 
 /// Waits until the slot has moved and the source has deleted its copies.
@@ -227,8 +229,9 @@ fn migrate_keys(trial: &mut Trial) -> Done {
         source.call(&format!("CLUSTER SETSLOT {slot} MIGRATING {target_id}"))?;
     }
     loop {
-        let keys =
-            crate::golden::flatten(source.call(&format!("CLUSTER GETKEYSINSLOT {slot} 15"))?);
+        let keys = almandine_tests::golden::flatten(
+            source.call(&format!("CLUSTER GETKEYSINSLOT {slot} 15"))?,
+        );
         if keys.is_empty() {
             break;
         }
@@ -250,7 +253,7 @@ fn migrate_keys(trial: &mut Trial) -> Done {
         }
         // The periodic fsync may come at the worst moment.
         if trial.setting.persistence == Persistence::Aof {
-            source.sync_aof().map_err(|error| error.to_string())?;
+            source.sync_aof();
         }
     }
     if is_assigned {

@@ -1,24 +1,20 @@
-//! One run of an operation on new nodes: set up, operate until the crash, restart, and check.
+//! A deployment, the keys that it has promised, and the steps that all trials share.
 
-use std::fmt;
-use std::sync::{Arc, Mutex};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{fmt, mem, thread};
 
-use super::Case;
-use super::host::{Host, lock};
+use super::Options;
+use super::host::Host;
 use super::keys::{self, Key, Promise, Writer};
-use super::steps::{Fault, Point, Step, Tripwire};
-use crate::process::build;
-use crate::sys::intercept::Scope;
+use super::tripwire::{self, Fault};
+use crate::os;
 
-/// Generous, because trials share the machine.
+/// In simulated time.
 const TIMEOUT: Duration = Duration::from_secs(60);
-const POLL: Duration = Duration::from_millis(50);
-/// Another process may take a port before its node does, or while the node is down.
-const ATTEMPTS: usize = 3;
+/// The pause between polls doubles up to this.
+const POLL_MAX: Duration = Duration::from_millis(200);
 /// Log lines that fail a trial even if the nodes recover.
-const ALARMS: [&str; 3] = ["panicked", "The AOF lacks the writes", MISMATCH];
+const ALARMS: [&str; 2] = ["The AOF lacks the writes", MISMATCH];
 const MISMATCH: &str = "differs from its primary";
 /// The database of half of the keys outside a cluster.
 pub(super) const OTHER_DB: usize = 3;
@@ -44,13 +40,6 @@ pub(super) struct Setting {
     pub(super) mode: Mode,
 }
 
-/// Whether the crash happened at its step.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Outcome {
-    Reached,
-    Missed,
-}
-
 pub(super) type Done = Result<(), String>;
 
 impl Setting {
@@ -64,13 +53,7 @@ impl Setting {
     }
 
     fn args(self) -> Vec<&'static str> {
-        let mut args = vec![
-            "--io-uring",
-            "no",
-            "--enable-debug-command",
-            "yes",
-            "--save",
-        ];
+        let mut args = vec!["--save"];
         args.push(if self.persistence == Persistence::Snapshots {
             "3600 1"
         } else {
@@ -108,7 +91,6 @@ impl fmt::Display for Setting {
 }
 
 pub(super) struct Trial {
-    /// Declared first, so that it stops before the nodes.
     pub(super) writer: Option<Writer>,
     pub(super) setting: Setting,
     pub(super) fault: Fault,
@@ -125,114 +107,44 @@ pub(super) struct Trial {
     pub(super) is_cluster: bool,
     /// Whether the operation makes a replica differ on purpose.
     pub(super) expects_mismatch: bool,
-    tripwire: Arc<Mutex<Tripwire>>,
-}
-
-/// Runs the operation without a crash, and returns its steps.
-pub(super) fn record(case: Case) -> Result<Vec<Step>, String> {
-    attempt(case, Fault::Kill, |trial| {
-        trial.operate(case, None)?;
-        Ok(std::mem::take(&mut lock(&trial.tripwire).steps))
-    })
-}
-
-/// Runs the operation with a crash at `point`, and checks the result.
-pub(super) fn crash(case: Case, point: &Point) -> Result<Outcome, String> {
-    attempt(case, point.fault, |trial| {
-        let operated = trial.operate(case, Some(point.clone()));
-        let mut outcome = Outcome::Reached;
-        if !trial.has_crashed() {
-            operated?;
-            lock(&trial.tripwire).crash(0, point.fault);
-            outcome = if point.step.is_some() {
-                Outcome::Missed
-            } else {
-                outcome
-            };
-        }
-        trial.restart()?;
-        trial.settle()?;
-        (case.operation.finish)(trial)?;
-        trial.check().map(|()| outcome)
-    })
-}
-
-fn attempt<T>(
-    case: Case,
-    fault: Fault,
-    run: impl Fn(&mut Trial) -> Result<T, String>,
-) -> Result<T, String> {
-    let mut attempts = 0;
-    loop {
-        attempts += 1;
-        let mut trial = Trial::new(case.setting, fault)?;
-        let result = run(&mut trial);
-        let hosts = trial.nodes.iter().chain([&trial.tool]);
-        let logs: String = hosts.map(Host::log).collect();
-        let alarm = logs
-            .lines()
-            .filter(|line| !(trial.expects_mismatch && line.contains(MISMATCH)))
-            .find(|line| ALARMS.iter().any(|it| line.contains(it)));
-        let error = match (result, alarm) {
-            (Ok(value), None) => return Ok(value),
-            (_, Some(line)) => line.to_owned(),
-            (Err(_), None) if logs.contains("in use") && attempts < ATTEMPTS => continue,
-            (Err(error), None) => error,
-        };
-        let name = format!("crash-point-{}-{}.log", std::process::id(), trial.tool.port);
-        let path = build::scratch_dir().join(name);
-        std::fs::write(&path, logs).map_err(|cause| format!("{error}; no logs: {cause}"))?;
-        return Err(format!("{error}; the logs are in {}", path.display()));
-    }
+    options: Options,
 }
 
 impl Trial {
-    fn new(setting: Setting, fault: Fault) -> Result<Trial, String> {
-        let tripwire = Arc::new(Mutex::new(Tripwire::default()));
-        Ok(Trial {
+    /// `fault` is the worst that will happen, which decides the promises.
+    pub(super) fn new(setting: Setting, fault: Fault, options: Options) -> Trial {
+        Trial {
             writer: None,
             setting,
             fault,
             nodes: Vec::new(),
-            tool: Host::new(usize::MAX, "tool", tripwire.clone())
-                .map_err(|error| error.to_string())?,
+            tool: Host::new("tool"),
             promises: Vec::new(),
             keeps_acknowledged: setting.keeps_acknowledged(fault),
             has_succeeded: false,
             crashed: Vec::new(),
             is_cluster: false,
             expects_mismatch: false,
-            tripwire,
-        })
+            options,
+        }
     }
 
-    fn operate(&mut self, case: Case, target: Option<Point>) -> Done {
-        self.intercept(Some(
-            target.as_ref().map_or(Scope::FilesAndSockets, Point::scope),
-        ));
-        (case.operation.prepare)(self).map_err(|error| format!("while setting up: {error}"))?;
-        lock(&self.tripwire).arm(target);
-        let result = (case.operation.run)(self);
-        self.has_succeeded |= result.is_ok();
-        lock(&self.tripwire).disarm();
-        result
+    pub(super) fn has_crashed(&self) -> bool {
+        !tripwire::lock().crashed.is_empty()
     }
 
-    /// Sets what is intercepted in the processes that start from now on.
-    pub(super) fn intercept(&self, scope: Option<Scope>) {
-        lock(&self.tripwire).scope = scope;
+    pub(super) fn check_log(&self) -> Done {
+        let log = os::log();
+        let mut lines = log
+            .lines()
+            .filter(|line| !(self.expects_mismatch && line.contains(MISMATCH)));
+        lines
+            .find(|line| ALARMS.iter().any(|alarm| line.contains(alarm)))
+            .map_or(Ok(()), |line| Err(line.to_owned()))
     }
 
-    pub(super) fn count_store_opening(&self) {
-        lock(&self.tripwire).counts_store_opening = true;
-    }
-
-    fn has_crashed(&self) -> bool {
-        !lock(&self.tripwire).crashed.is_empty()
-    }
-
-    /// Restarts the nodes that the crash or the operation has stopped.
-    fn restart(&mut self) -> Done {
+    /// Stops the writer, and records what its replies have promised.
+    pub(super) fn stop_writer(&mut self) {
         let written = self.writer.as_mut().map(Writer::stop).unwrap_or_default();
         for (key, is_acknowledged) in written {
             let promise = Promise::Present.or_nothing(is_acknowledged && self.keeps_acknowledged);
@@ -247,25 +159,20 @@ impl Trial {
             }
             self.promises.push((key, promise));
         }
-        self.crashed = lock(&self.tripwire).crashed.clone();
-        for (index, host) in self
-            .nodes
-            .iter_mut()
-            .enumerate()
-            .chain([(usize::MAX, &mut self.tool)])
-        {
-            match self.fault {
-                Fault::PowerLoss(names) => host.lose_power(names)?,
-                Fault::Kill if self.crashed.contains(&index) => host.kill(),
-                Fault::Kill => host.signal(libc::SIGCONT),
+    }
+
+    /// Restarts the nodes that the crash or the operation has stopped.
+    pub(super) fn restart(&mut self) {
+        let crashed = mem::take(&mut tripwire::lock().crashed);
+        for (index, host) in self.nodes.iter().enumerate() {
+            self.crashed
+                .extend(crashed.contains(&host.id).then_some(index));
+            os::thaw(host.id);
+            os::reconnect(host.id);
+            if !host.is_started() {
+                host.start();
             }
         }
-        lock(&self.tripwire).crashed.clear();
-        self.intercept(None);
-        self.nodes
-            .iter_mut()
-            .filter(|it| !it.is_started())
-            .try_for_each(Host::start)
     }
 
     /// Polls until `condition` holds. Fails at once after the crash, or if a node exits by itself.
@@ -275,18 +182,20 @@ impl Trial {
         mut condition: impl FnMut(&mut Trial) -> bool,
     ) -> Done {
         let deadline = Instant::now() + TIMEOUT;
+        let mut pause = Duration::from_millis(25);
         while !condition(self) {
             let exited = self
                 .nodes
                 .iter_mut()
-                .find_map(|it| Some((it.port, it.exit_status()?)));
+                .find_map(|it| Some((it.port, it.exit_code()?)));
             if let Some((port, status)) = exited {
                 return Err(format!("the node on port {port} has exited ({status})"));
             }
             if self.has_crashed() || Instant::now() > deadline {
                 return Err(format!("gave up waiting for {what}"));
             }
-            thread::sleep(POLL);
+            thread::sleep(pause);
+            pause = POLL_MAX.min(2 * pause);
         }
         Ok(())
     }
@@ -304,36 +213,30 @@ impl Trial {
     }
 
     /// Adds a node with the setting's arguments, without starting it.
-    pub(super) fn add(&mut self, role: &'static str, args: &[&str]) -> Result<usize, String> {
-        let index = self.nodes.len();
-        let mut host =
-            Host::new(index, role, self.tripwire.clone()).map_err(|error| error.to_string())?;
-        host.add_args(&["--port", &host.port.to_string()]);
+    pub(super) fn add(&mut self, role: &'static str, args: &[&str]) -> usize {
+        let mut host = Host::for_node(role);
         host.add_args(&self.setting.args());
-        if let Ok(spills_all) = std::env::var("ALMANDINE_TIER_SPILL_ALL") {
-            // Scratch space is outside the model of the disk.
-            host.add_args(&["--tier-dir", "../tier", "--tier-spill-all", &spills_all]);
-            host.add_args(&["--list-max-listpack-size", "1"]);
-        }
-        if self.setting.mode != Mode::Standalone {
-            // The secret keeps the nodes of other trials out.
-            let secret = format!("{}-{}", std::process::id(), self.tool.port);
+        if self.options.tier {
             host.add_args(&[
-                "--cluster-port",
-                &host.bus_port.to_string(),
-                "--cluster-secret",
-                &secret,
+                "--tier-dir",
+                "tier",
+                "--tier-size",
+                "64mb",
+                "--tier-spill-all",
+                "yes",
+                "--list-max-listpack-size",
+                "1",
             ]);
         }
         host.add_args(args);
         self.is_cluster |= args.contains(&"--cluster-enabled");
         self.nodes.push(host);
-        Ok(index)
+        self.nodes.len() - 1
     }
 
     /// Makes the first `count` nodes the seeds of all nodes.
     pub(super) fn set_seeds(&mut self, count: usize) {
-        let seed = |it: &Host| format!("127.0.0.1:{}@{}", it.port, it.bus_port);
+        let seed = |it: &Host| it.address().to_string();
         let seeds: Vec<String> = self.nodes[..count].iter().map(seed).collect();
         self.nodes
             .iter_mut()
@@ -343,14 +246,14 @@ impl Trial {
     /// Starts a standalone node or a group of three, whose primary is node 0, and stores the saved keys.
     pub(super) fn start_shard(&mut self) -> Done {
         if self.setting.mode == Mode::Standalone {
-            self.add("primary", &[])?;
+            self.add("primary", &[]);
         } else {
             for role in ["primary", "replica", "other replica"] {
-                self.add(role, &["--replication-group", "crashes"])?;
+                self.add(role, &["--replication-group", "crashes"]);
             }
             self.set_seeds(3);
         }
-        self.nodes.iter_mut().try_for_each(Host::start)?;
+        self.nodes.iter().for_each(Host::start);
         self.settle()?;
         if !self.is_primary(0) {
             self.switch_over(0)?;
@@ -432,9 +335,8 @@ impl Trial {
     pub(super) fn fsync_aof(&mut self, node: usize) -> Done {
         let size = |it: &Trial| it.nodes[node].info("persistence", "aof_buffer_length");
         self.wait("the AOF to be written", |it| size(it) == "0")?;
-        self.nodes[node]
-            .sync_aof()
-            .map_err(|error| error.to_string())
+        self.nodes[node].sync_aof();
+        Ok(())
     }
 
     /// Keeps writing new keys until the restart.

@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use almandine_cluster::slot::Slot;
 
-use crate::resp::{Client, Value};
+use almandine_tests::resp::{Client, Value};
 
 /// The pause between the writer's requests.
 const PACE: Duration = Duration::from_millis(15);
 const LIST_LENGTH: usize = 4;
 
 /// Hash tags of the slots at both ends of the range and in the middle, so that every migration moves some keys.
-static TAGS: LazyLock<[String; 3]> = LazyLock::new(|| {
+pub(super) static TAGS: LazyLock<[String; 3]> = LazyLock::new(|| {
     [0..50, 8000..8100, 16_350..16_384].map(|slots| {
         let mut tags = (0_u32..).map(|number| format!("{{{number}}}"));
         let found = tags.find(|tag| slots.contains(&Slot::of(tag.as_bytes()).index()));
@@ -191,7 +191,8 @@ impl Writer {
             let (mut written, mut node) = (Vec::new(), 0);
             while !stop.load(Ordering::Relaxed) {
                 let key = Key::new("live", written.len(), db);
-                let is_acknowledged = write(nodes[node % nodes.len()], &key).is_some();
+                let is_acknowledged =
+                    request(nodes[node % nodes.len()], db, &key.write()).is_some();
                 node += usize::from(!is_acknowledged);
                 written.push((key, is_acknowledged));
                 thread::sleep(PACE);
@@ -222,28 +223,31 @@ impl Drop for Writer {
     }
 }
 
-/// Writes `key`, following redirects. Returns `None` unless it is acknowledged.
-fn write(mut node: SocketAddr, key: &Key) -> Option<()> {
-    let (db, mut is_asking) = (key.db.to_string(), false);
+/// Sends a request, following redirects. Returns `None` unless it succeeds.
+pub(super) fn request(mut node: SocketAddr, db: usize, words: &[&str]) -> Option<Value> {
+    let db = db.to_string();
+    let mut first = vec!["SELECT", &db];
     for _ in 0..3 {
         let mut client = Client::connect(node).ok()?;
         client.timeout(Duration::from_millis(500));
-        let first = if is_asking {
-            vec!["ASKING"]
-        } else {
-            vec!["SELECT", &db]
-        };
-        match client.pipeline(&[first, key.write()]).ok()?.as_slice() {
-            [_, Value::Integer(_)] => return Some(()),
-            [_, Value::Error(text)] if text.starts_with(b"MOVED") || text.starts_with(b"ASK") => {
-                is_asking = text.starts_with(b"ASK");
-                node = String::from_utf8_lossy(text)
+        match client
+            .pipeline(&[first.clone(), words.to_vec()])
+            .ok()?
+            .pop()?
+        {
+            Value::Error(text) if text.starts_with(b"MOVED") || text.starts_with(b"ASK") => {
+                first = if text.starts_with(b"ASK") {
+                    vec!["ASKING"]
+                } else {
+                    vec!["SELECT", &db]
+                };
+                node = String::from_utf8_lossy(&text)
                     .rsplit(' ')
                     .next()?
                     .parse()
                     .ok()?;
             }
-            _ => return None,
+            reply => return Some(reply).filter(|reply| !reply.is_error()),
         }
     }
     None

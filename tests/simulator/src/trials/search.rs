@@ -2,7 +2,7 @@
 
 use super::operations::Operation;
 use super::trial::{Done, Trial};
-use crate::resp::Value;
+use almandine_tests::resp::Value;
 
 pub(super) const DROP_INDEX: Operation = Operation {
     name: "drop-index",

@@ -1,0 +1,82 @@
+//! The command line.
+
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+
+use almandine_node::actors::planted::{Bug, PLANTED};
+use clap::Parser;
+
+use crate::os::forks::{TOTALS, print};
+use crate::programs;
+use crate::trials::{self, Options};
+
+const BUGS: [Bug; 5] = [
+    Bug::MissingFsync,
+    Bug::EarlyPosition,
+    Bug::SkippedQuarantine,
+    Bug::EarlyDeletion,
+    Bug::EarlyAcknowledgement,
+];
+
+/// Runs whole nodes on a simulated operating system
+#[derive(Parser)]
+struct Arguments {
+    #[command(subcommand)]
+    task: Task,
+    #[command(flatten)]
+    options: Options,
+    /// Switch on a bug, which the run must then report
+    #[arg(long, global = true, value_parser = parse_bug)]
+    plant: Option<Bug>,
+}
+
+#[derive(clap::Subcommand)]
+enum Task {
+    /// Crash each long operation at each of its steps
+    CrashPoints {
+        /// Only the cases whose name, such as rewrite-aof/aof/durable, starts with one of these
+        #[arg(long, value_delimiter = ',', default_value = "")]
+        only: Vec<String>,
+        /// Only the points whose description contains this
+        #[arg(long, default_value = "")]
+        points: String,
+    },
+    /// Run random faults and operator actions, one schedule for each seed from --seed on
+    Schedules {
+        #[arg(long, default_value_t = 1)]
+        count: u64,
+    },
+}
+
+fn parse_bug(name: &str) -> Result<Bug, String> {
+    if !cfg!(debug_assertions) {
+        return Err("only a debug build has planted bugs".to_owned());
+    }
+    BUGS.into_iter()
+        .find(|bug| format!("{bug:?}") == name)
+        .ok_or(format!("expected one of {BUGS:?}"))
+}
+
+pub(crate) fn run() -> i32 {
+    let Arguments {
+        task,
+        options,
+        plant,
+    } = Arguments::parse();
+    if let Some(bug) = plant {
+        PLANTED.get_or_init(|| bug);
+    }
+    let started = Instant::now();
+    programs::initialise();
+    match task {
+        Task::CrashPoints { only, points } => trials::crash_points(options, &only, &points),
+        Task::Schedules { count } => trials::schedules(options, count),
+    }
+    let passed = TOTALS.passed.load(Ordering::Relaxed);
+    let failed = TOTALS.failed.load(Ordering::Relaxed);
+    print(&format!(
+        "{passed} passed, {failed} failed in {:.1?}",
+        started.elapsed()
+    ));
+    (failed > 0 || passed == 0).into()
+}

@@ -1,0 +1,278 @@
+//! TCP between the hosts. All have the same IP address, and are told apart by their ports.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::mem;
+use std::time::Duration;
+
+use almandine_storage::Rng;
+use libc::{
+    EADDRINUSE, EAGAIN, ECONNREFUSED, ECONNRESET, EPIPE, EPOLLERR, EPOLLHUP, EPOLLIN, EPOLLOUT,
+    EPOLLRDHUP,
+};
+
+use super::{Errno, HostId, Outcome, TEST_HOST};
+
+pub(super) type SocketId = usize;
+/// How many bytes a socket may send that its peer has not read.
+const WINDOW: usize = 128 << 10;
+const FIRST_EPHEMERAL_PORT: usize = 30_000;
+
+enum Segment {
+    Connect,
+    Data(Vec<u8>),
+    Finish,
+    Reset,
+}
+
+#[derive(Default)]
+pub(super) struct Socket {
+    host: HostId,
+    pub(super) port: u16,
+    pub(super) peer_port: u16,
+    pub(super) peer: Option<SocketId>,
+    pub(super) error: Option<Errno>,
+    pub(super) is_nonblocking: bool,
+    pub(super) receive_timeout: Option<Duration>,
+    pub(super) send_timeout: Option<Duration>,
+    /// The connections that a listener has yet to accept.
+    backlog: VecDeque<SocketId>,
+    in_flight: VecDeque<Segment>,
+    pub(super) received: VecDeque<u8>,
+    window_used: usize,
+    has_sent_finish: bool,
+    has_received_finish: bool,
+    is_closed: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Network {
+    pub(super) sockets: Vec<Socket>,
+    /// The last listener of each port, which may be closed.
+    listeners: BTreeMap<u16, SocketId>,
+    /// Pairs of hosts between which nothing arrives, in both orders.
+    partitions: BTreeSet<(HostId, HostId)>,
+    /// The senders whose first segment has no time of arrival yet.
+    unscheduled: Vec<SocketId>,
+    arrivals: BTreeSet<(Duration, SocketId)>,
+    /// The senders that wait for a partition to end.
+    stalled: Vec<SocketId>,
+    /// The sockets that may have become ready.
+    pub(super) changed: Vec<SocketId>,
+}
+
+impl Network {
+    pub(super) fn open(&mut self, host: HostId) -> SocketId {
+        let id = self.sockets.len();
+        let port = (FIRST_EPHEMERAL_PORT + id % FIRST_EPHEMERAL_PORT) as u16;
+        self.sockets.push(Socket {
+            host,
+            port,
+            ..Socket::default()
+        });
+        id
+    }
+
+    /// Opens the other end of a connection.
+    pub(super) fn open_peer(&mut self, id: SocketId, host: HostId) -> SocketId {
+        let peer = self.open(host);
+        self.sockets[id].peer = Some(peer);
+        self.sockets[peer].peer = Some(id);
+        self.sockets[peer].port = self.sockets[id].peer_port;
+        self.sockets[peer].peer_port = self.sockets[id].port;
+        peer
+    }
+
+    fn listener(&self, port: u16) -> Option<SocketId> {
+        self.listeners
+            .get(&port)
+            .copied()
+            .filter(|id| !self.sockets[*id].is_closed)
+    }
+
+    pub(super) fn listen(&mut self, id: SocketId) -> Outcome<()> {
+        let port = self.sockets[id].port;
+        if self.listener(port).is_some() {
+            return Err(EADDRINUSE);
+        }
+        self.listeners.insert(port, id);
+        Ok(())
+    }
+
+    pub(super) fn connect(&mut self, id: SocketId, port: u16) {
+        self.sockets[id].peer_port = port;
+        self.transmit(id, Segment::Connect);
+    }
+
+    pub(super) fn accept(&mut self, id: SocketId) -> Outcome<SocketId> {
+        self.sockets[id].backlog.pop_front().ok_or(EAGAIN)
+    }
+
+    pub(super) fn send(&mut self, id: SocketId, bytes: &[u8]) -> Outcome<usize> {
+        let socket = &mut self.sockets[id];
+        if socket.error.is_some() || socket.has_sent_finish {
+            return Err(EPIPE);
+        }
+        if socket.peer.is_none() || socket.window_used == WINDOW {
+            return Err(EAGAIN);
+        }
+        let count = bytes.len().min(WINDOW - socket.window_used);
+        socket.window_used += count;
+        self.transmit(id, Segment::Data(bytes[..count].to_vec()));
+        Ok(count)
+    }
+
+    pub(super) fn peek(&mut self, id: SocketId, into: &mut [u8]) -> Outcome<usize> {
+        let socket = &mut self.sockets[id];
+        if socket.received.is_empty() && !socket.has_received_finish {
+            return Err(socket.error.unwrap_or(EAGAIN));
+        }
+        let count = into.len().min(socket.received.len());
+        into[..count].copy_from_slice(&socket.received.make_contiguous()[..count]);
+        Ok(count)
+    }
+
+    pub(super) fn consume(&mut self, id: SocketId, count: usize) {
+        self.sockets[id].received.drain(..count);
+        if let Some(peer) = self.sockets[id].peer {
+            if self.sockets[peer].window_used == WINDOW {
+                self.changed.push(peer);
+            }
+            self.sockets[peer].window_used -= count;
+        }
+    }
+
+    pub(super) fn finish(&mut self, id: SocketId) {
+        let socket = &mut self.sockets[id];
+        if socket.peer.is_some() && !mem::replace(&mut socket.has_sent_finish, true) {
+            self.transmit(id, Segment::Finish);
+        }
+    }
+
+    pub(super) fn close(&mut self, id: SocketId) {
+        if mem::replace(&mut self.sockets[id].is_closed, true) {
+            return;
+        }
+        if mem::take(&mut self.sockets[id].received).is_empty() {
+            self.finish(id);
+        } else {
+            self.transmit(id, Segment::Reset);
+        }
+        for waiting in mem::take(&mut self.sockets[id].backlog) {
+            self.close(waiting);
+        }
+    }
+
+    /// Forgets a host's connections without telling their peers. Those of the test are left to close normally.
+    pub(super) fn lose_power(&mut self, host: HostId) {
+        for id in 0..self.sockets.len() {
+            let socket = &self.sockets[id];
+            if socket.host == host && socket.peer_port != 0 && self.peer_host(id) != Some(TEST_HOST)
+            {
+                self.sockets[id].is_closed = true;
+                self.sockets[id].in_flight.clear();
+            }
+        }
+    }
+
+    /// Returns the epoll events of a socket.
+    pub(super) fn events(&self, id: SocketId) -> i32 {
+        let socket = &self.sockets[id];
+        let when = |applies: bool, events| if applies { events } else { 0 };
+        when(
+            !socket.received.is_empty() || !socket.backlog.is_empty(),
+            EPOLLIN,
+        ) | when(socket.has_received_finish, EPOLLIN | EPOLLRDHUP)
+            | when(
+                socket.peer.is_some() && socket.window_used < WINDOW,
+                EPOLLOUT,
+            )
+            | when(
+                socket.error.is_some(),
+                EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLHUP | EPOLLERR,
+            )
+    }
+
+    pub(super) fn partition(&mut self, a: HostId, b: HostId) {
+        self.partitions.extend([(a, b), (b, a)]);
+    }
+
+    /// Ends the partitions of one host.
+    pub(super) fn reconnect(&mut self, host: HostId) {
+        self.partitions.retain(|&(a, b)| a != host && b != host);
+        self.unscheduled.append(&mut self.stalled);
+    }
+
+    fn transmit(&mut self, id: SocketId, segment: Segment) {
+        if self.sockets[id].in_flight.is_empty() {
+            self.unscheduled.push(id);
+        }
+        self.sockets[id].in_flight.push_back(segment);
+    }
+
+    /// Delivers what is due, and returns the time of the next arrival.
+    pub(super) fn advance(&mut self, now: Duration, rng: &mut Rng) -> Duration {
+        while let Some(&(time, id)) = self.arrivals.first()
+            && time <= now
+        {
+            self.arrivals.pop_first();
+            self.deliver(id);
+        }
+        for id in self.unscheduled.drain(..) {
+            let spread_us = if rng.below(50) == 0 { 5000 } else { 200 };
+            self.arrivals.insert((
+                now + Duration::from_micros(20 + rng.below(spread_us) as u64),
+                id,
+            ));
+        }
+        self.arrivals
+            .first()
+            .map_or(Duration::MAX, |(time, _)| *time)
+    }
+
+    pub(super) fn peer_host(&self, id: SocketId) -> Option<HostId> {
+        let socket = &self.sockets[id];
+        let peer = socket
+            .peer
+            .or_else(|| self.listeners.get(&socket.peer_port).copied())?;
+        Some(self.sockets[peer].host)
+    }
+
+    fn deliver(&mut self, id: SocketId) {
+        if self
+            .peer_host(id)
+            .is_some_and(|to| self.partitions.contains(&(self.sockets[id].host, to)))
+        {
+            return self.stalled.push(id);
+        }
+        let Some(segment) = self.sockets[id].in_flight.pop_front() else {
+            return;
+        };
+        if !self.sockets[id].in_flight.is_empty() {
+            self.unscheduled.push(id);
+        }
+        let Some(peer) = self.sockets[id].peer else {
+            return self.establish(id);
+        };
+        let receiver = &mut self.sockets[peer];
+        match segment {
+            Segment::Data(_) if receiver.is_closed => self.transmit(peer, Segment::Reset),
+            Segment::Data(bytes) => receiver.received.extend(bytes),
+            Segment::Finish => receiver.has_received_finish = true,
+            Segment::Reset => receiver.error = Some(ECONNRESET),
+            Segment::Connect => unreachable!("a connected socket connects again"),
+        }
+        self.changed.push(peer);
+    }
+
+    fn establish(&mut self, id: SocketId) {
+        self.changed.push(id);
+        match self.listener(self.sockets[id].peer_port) {
+            Some(listener) if !self.sockets[id].is_closed => {
+                let peer = self.open_peer(id, self.sockets[listener].host);
+                self.sockets[listener].backlog.push_back(peer);
+                self.changed.push(listener);
+            }
+            _ => self.sockets[id].error = Some(ECONNREFUSED),
+        }
+    }
+}

@@ -1,0 +1,134 @@
+//! A simulated host with the arguments of its process, and a client for it.
+
+use std::fs::File;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use almandine_tests::resp::{Client, Value, info_field};
+
+use super::tripwire;
+use crate::os::{self, HostId, Process};
+use crate::programs;
+
+const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
+
+pub(super) struct Host {
+    pub(super) id: HostId,
+    pub(super) port: u16,
+    pub(super) args: Vec<String>,
+}
+
+impl Host {
+    pub(super) fn new(role: &'static str) -> Host {
+        let id = os::add_host();
+        tripwire::lock().add_host(id, role);
+        Host {
+            id,
+            port: 7000 + id as u16,
+            args: Vec::new(),
+        }
+    }
+
+    /// Returns a host with the arguments of a standalone node.
+    pub(super) fn for_node(role: &'static str) -> Host {
+        let mut host = Host::new(role);
+        host.add_args(&[
+            "--port",
+            &host.port.to_string(),
+            "--bind",
+            "127.0.0.1",
+            "--enable-debug-command",
+            "yes",
+        ]);
+        // Neither of these is simulated.
+        host.add_args(&["--io-uring", "no", "--busy-poll-us", "0"]);
+        // A sparse file saves each member from filling its reserve.
+        File::create(host.path("nodes.db.ballast"))
+            .and_then(|file| file.set_len(64 << 20))
+            .expect("a new disk");
+        os::write_back(host.id, "");
+        host
+    }
+
+    pub(super) fn path(&self, name: &str) -> PathBuf {
+        os::directory(self.id).join(name)
+    }
+
+    pub(super) fn address(&self) -> SocketAddr {
+        SocketAddr::from((Ipv4Addr::LOCALHOST, self.port))
+    }
+
+    pub(super) fn add_args(&mut self, args: &[&str]) {
+        self.args.extend(args.iter().copied().map(str::to_owned));
+    }
+
+    /// Starts the process without waiting for it, unless a crash has ended the operation.
+    pub(super) fn start(&self) {
+        assert!(!matches!(os::process(self.id), Process::Running { .. }));
+        if tripwire::lock().crashed.is_empty() {
+            let args = self.args.clone();
+            os::start(self.id, move || programs::run(&args));
+        }
+    }
+
+    /// Starts a standalone node, and waits until it has loaded its files.
+    pub(super) fn start_and_connect(&self) -> Result<Client, String> {
+        self.start();
+        while self.exit_code().is_none() && self.call("DBSIZE").is_err() {
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        self.client()
+    }
+
+    pub(super) fn kill(&self) {
+        os::kill(self.id);
+    }
+
+    pub(super) fn is_started(&self) -> bool {
+        os::process(self.id) != Process::None
+    }
+
+    pub(super) fn exit_code(&self) -> Option<i32> {
+        match os::process(self.id) {
+            Process::Exited { code } => Some(code),
+            _ => None,
+        }
+    }
+
+    pub(super) fn sync_aof(&self) {
+        os::write_back(self.id, ".incr.aof");
+    }
+
+    pub(super) fn client(&self) -> Result<Client, String> {
+        let mut client = Client::connect(self.address()).map_err(|error| error.to_string())?;
+        client.timeout(REPLY_TIMEOUT);
+        Ok(client)
+    }
+
+    /// Runs a command. An error reply is an error.
+    pub(super) fn call(&self, line: &str) -> Result<Value, String> {
+        match self.client()?.line(line) {
+            Ok(reply) if !reply.is_error() => Ok(reply),
+            Ok(error) => Err(format!(
+                "{line} on port {}: {}",
+                self.port,
+                error.text().unwrap_or_default()
+            )),
+            Err(error) => Err(format!("{line} on port {}: {error}", self.port)),
+        }
+    }
+
+    /// Returns the text of a reply, or an empty string after any failure.
+    pub(super) fn text(&self, line: &str) -> String {
+        self.call(line)
+            .ok()
+            .and_then(|it| it.text())
+            .unwrap_or_default()
+    }
+
+    pub(super) fn info(&self, section: &str, field: &str) -> String {
+        let info = self.text(&format!("INFO {section}"));
+        info_field(&info, field).unwrap_or_default().to_owned()
+    }
+}

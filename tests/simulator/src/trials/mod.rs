@@ -1,0 +1,129 @@
+//! Trials: a deployment is set up, suffers faults, recovers, and must have the keys that its configuration promises.
+//!
+//! ```text
+//!   operations.rs, reshapes.rs   the long operations that have crash points; a new one is one more row
+//!   steps.rs, tripwire.rs        name the steps, and crash at them
+//!   schedule.rs                  random faults and operator actions
+//!   trial.rs, host.rs            the deployment and its hosts
+//!   shards.rs                    waits for the nodes to settle, and checks each shard
+//!   keys.rs, churn.rs            the clients and the promises
+//! ```
+
+mod churn;
+mod healing;
+mod host;
+mod keys;
+mod operations;
+mod report;
+mod reshapes;
+mod schedule;
+mod search;
+mod shards;
+mod steps;
+mod trial;
+mod tripwire;
+
+use self::operations::{OPERATIONS, Operation};
+use self::trial::{Done, Setting, Trial};
+use self::tripwire::{Fault, Trigger};
+use crate::os::forks::{Children, Side};
+use crate::os::{self, Survivors};
+use crate::programs;
+
+/// This many schedules continue from the same deployment, which saves setting it up.
+const SCHEDULES_PER_DEPLOYMENT: u64 = 10;
+
+#[derive(Debug, Clone, Copy, clap::Args)]
+pub(crate) struct Options {
+    /// The same seed and build give exactly the same run
+    #[arg(long, global = true, default_value_t = 0)]
+    seed: u64,
+    /// Simulations that run at the same time
+    #[arg(long, global = true, default_value_t = 2, value_parser = clap::value_parser!(u8).range(1..))]
+    jobs: u8,
+    /// Keep all values in the tier
+    #[arg(long, global = true)]
+    tier: bool,
+    /// Print each trial that passes; twice, also the logs of all trials
+    #[arg(short, long, global = true, action = clap::ArgAction::Count)]
+    verbose: u8,
+}
+
+/// Runs `test` in a new world, in a child process.
+fn simulate(
+    children: &mut Children,
+    options: Options,
+    name: String,
+    test: impl FnOnce() -> Done + 'static,
+) {
+    children.wait_until(usize::from(options.jobs) - 1);
+    if children.fork(name.clone()) == Side::Child {
+        report::start(name, options.verbose);
+        os::run(options.seed, tripwire::observe, || {
+            programs::start_shared_services();
+            if let Err(error) = test() {
+                report::finish(Err(error));
+            }
+        });
+    }
+}
+
+pub(crate) fn crash_points(options: Options, only: &[String], points: &str) {
+    let mut children = Children::default();
+    for operation in OPERATIONS {
+        for setting in Setting::all().filter(|&setting| (operation.applies)(setting)) {
+            let case = format!("{}/{setting}", operation.name);
+            if !only.iter().any(|start| case.starts_with(start)) {
+                continue;
+            }
+            for fault in [Fault::Kill, Fault::PowerLoss(Survivors::Nothing)] {
+                let trigger = Trigger::EveryStep {
+                    fault,
+                    filter: points.to_owned(),
+                };
+                let name = format!("crash-points --seed {} --only {case}", options.seed);
+                simulate(&mut children, options, name, move || {
+                    crash_at_each_step(Trial::new(setting, fault, options), operation, trigger)
+                });
+            }
+        }
+    }
+    children.wait_until(0);
+}
+
+/// Runs the operation once. At each step the world forks, and the copy crashes there and goes on to the checks.
+fn crash_at_each_step(mut trial: Trial, operation: &Operation, trigger: Trigger) -> Done {
+    (operation.prepare)(&mut trial).map_err(|error| format!("while setting up: {error}"))?;
+    tripwire::lock().arm(trigger);
+    let result = (operation.run)(&mut trial);
+    trial.has_succeeded |= result.is_ok();
+    if !trial.has_crashed() {
+        result?;
+        tripwire::lock().pass_last_step(trial.nodes[0].id);
+    }
+    if trial.has_crashed() {
+        trial.stop_writer();
+        trial.restart();
+        trial.settle()?;
+        (operation.finish)(&mut trial)?;
+        report::finish(trial.check());
+    }
+    Ok(())
+}
+
+pub(crate) fn schedules(options: Options, count: u64) {
+    let mut children = Children::default();
+    let end = options.seed.saturating_add(count);
+    let mut first = options.seed;
+    while first < end {
+        let seed = first / SCHEDULES_PER_DEPLOYMENT;
+        let seeds = first..end.min((seed + 1).saturating_mul(SCHEDULES_PER_DEPLOYMENT));
+        let name = format!("schedules --seed {first}");
+        first = seeds.end;
+        let options = Options { seed, ..options };
+        simulate(&mut children, options, name, move || {
+            schedule::run_all(options, seeds)
+        });
+    }
+    children.wait_until(0);
+}

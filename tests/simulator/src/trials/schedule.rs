@@ -1,0 +1,184 @@
+//! Random schedules. In each round an operator acts while clients write, a fault strikes, and the deployment must recover.
+
+use std::ops::Range;
+use std::thread;
+use std::time::Duration;
+
+use almandine_storage::Rng;
+
+use super::host::Host;
+use super::keys::{moving_slot, request};
+use super::trial::{Done, Mode, Setting, Trial};
+use super::tripwire::{self, Fault, Trigger};
+use super::{Options, churn, report, reshapes};
+use crate::os::forks::Side;
+use crate::os::{self, Condition, Survivors};
+
+#[derive(Debug, Clone, Copy)]
+enum Trouble {
+    /// The host that takes a random one of the next steps is killed, or all lose power.
+    Crash(Fault),
+    PowerLoss(Survivors),
+    Shutdown,
+    Freeze,
+    Isolation,
+    /// Only the link to one other node fails.
+    Partition,
+    Disk(Condition),
+}
+
+fn choose<T: Copy>(rng: &mut Rng, choices: &[T]) -> T {
+    choices[rng.below(choices.len())]
+}
+
+/// Sets up the deployment of `options.seed`, and runs each schedule on a copy of it.
+pub(super) fn run_all(options: Options, seeds: Range<u64>) -> Done {
+    let mut rng = Rng::new(options.seed);
+    let outage = Fault::PowerLoss(Survivors::Nothing);
+    let cases = Setting::all().flat_map(|setting| [(setting, Fault::Kill), (setting, outage)]);
+    let (setting, fault) = choose(
+        &mut rng,
+        &Vec::from_iter(cases.filter(|(setting, fault)| setting.keeps_saved(*fault))),
+    );
+    let mut trial = Trial::new(setting, fault, options);
+    if setting.mode != Mode::Standalone && rng.below(2) == 0 {
+        (reshapes::MIGRATION.prepare)(&mut trial)?;
+    } else {
+        trial.start_shard()?;
+        trial.start_writer();
+    }
+    for seed in seeds {
+        if report::branch(format!("schedules --seed {seed}")) == Side::Child {
+            os::reseed(seed);
+            let result = run(&mut trial, &mut Rng::new(!seed));
+            report::finish(result.map_err(|error| {
+                format!("with {setting} on {} nodes, {error}", trial.nodes.len())
+            }));
+        }
+    }
+    Ok(())
+}
+
+fn run(trial: &mut Trial, rng: &mut Rng) -> Done {
+    let churn = churn::start(
+        trial.nodes.iter().map(Host::address).collect(),
+        Rng::new(rng.bits()),
+    );
+    for _ in 0..=rng.below(3) {
+        run_round(trial, rng)?;
+    }
+    drop(churn);
+    trial.stop_writer();
+    trial.check()
+}
+
+fn run_round(trial: &mut Trial, rng: &mut Rng) -> Done {
+    for _ in 0..rng.below(4) {
+        operate(trial, rng);
+    }
+    thread::sleep(Duration::from_micros(rng.below(20_000) as u64));
+    let victim = rng.below(trial.nodes.len());
+    let trouble = choose_trouble(trial, rng);
+    strike(trial, victim, trouble, rng);
+    for _ in 0..2 {
+        thread::sleep(Duration::from_millis(choose(
+            rng,
+            &[10, 50, 100, 400, 1200],
+        )));
+        if rng.below(3) == 0 {
+            operate(trial, rng);
+        }
+    }
+    tripwire::lock().disarm();
+    let id = trial.nodes[victim].id;
+    os::note(id, "the trouble ends");
+    os::set_disk(id, Condition::Healthy);
+    trial.restart();
+    // A supervisor restarts a node that had a reason to exit.
+    let may_exit = matches!(
+        trouble,
+        Trouble::Shutdown | Trouble::Disk(Condition::Failing | Condition::Full(_))
+    );
+    trial.wait("the deployment to recover", |trial| {
+        let is_settled = trial.shards().is_some();
+        let has_exited = trial.nodes[victim].exit_code().is_some();
+        if may_exit && has_exited {
+            trial.nodes[victim].start();
+        }
+        is_settled && !has_exited
+    })
+}
+
+fn choose_trouble(trial: &Trial, rng: &mut Rng) -> Trouble {
+    let survivors = choose(
+        rng,
+        &[Survivors::Nothing, Survivors::Names, Survivors::TornAppends],
+    );
+    let worst = match trial.fault {
+        Fault::Kill => Fault::Kill,
+        Fault::PowerLoss(_) => Fault::PowerLoss(survivors),
+    };
+    let free = rng.below(2000);
+    choose(
+        rng,
+        &[
+            Trouble::Crash(Fault::Kill),
+            Trouble::Crash(worst),
+            Trouble::Crash(worst),
+            Trouble::PowerLoss(survivors),
+            Trouble::Shutdown,
+            Trouble::Freeze,
+            Trouble::Isolation,
+            Trouble::Partition,
+            Trouble::Disk(Condition::Full(free)),
+            Trouble::Disk(Condition::Failing),
+            Trouble::Disk(Condition::Slow),
+        ],
+    )
+}
+
+fn strike(trial: &Trial, victim: usize, trouble: Trouble, rng: &mut Rng) {
+    let host = &trial.nodes[victim];
+    os::note(host.id, &format!("{trouble:?}"));
+    match trouble {
+        Trouble::Crash(fault) => tripwire::lock().arm(Trigger::Countdown {
+            fault,
+            steps: rng.below(40),
+        }),
+        Trouble::PowerLoss(survivors) => os::cut_power(host.id, survivors),
+        // Success closes the connection without a reply.
+        Trouble::Shutdown => drop(host.call("SHUTDOWN")),
+        Trouble::Freeze => os::freeze(host.id),
+        Trouble::Isolation => os::isolate(host.id),
+        Trouble::Partition => os::partition(host.id, trial.nodes[rng.below(trial.nodes.len())].id),
+        Trouble::Disk(condition) => os::set_disk(host.id, condition),
+    }
+}
+
+/// Sends a random node a command without waiting for the reply, which may be a refusal.
+fn operate(trial: &Trial, rng: &mut Rng) {
+    let migration = format!("CLUSTER MIGRATION IMPORT 0 {}", moving_slot());
+    let mut lines = vec![
+        "CLIENT KILL TYPE replica",
+        "CLUSTER FAILOVER",
+        "CONFIG SET repl-backlog-size 16kb",
+    ];
+    if super::operations::has_files(trial.setting) {
+        lines.extend(["BGSAVE", "BGREWRITEAOF", "BACKUP START", "BACKUP ABORT"]);
+    }
+    if trial.is_cluster {
+        lines.extend([
+            &migration,
+            &migration,
+            &migration,
+            "CLUSTER MIGRATION CANCEL ALL",
+        ]);
+    } else {
+        lines.push("FAILOVER");
+    }
+    let line = choose(rng, &lines).to_owned();
+    let host = &trial.nodes[rng.below(trial.nodes.len())];
+    os::note(host.id, &line);
+    let address = host.address();
+    thread::spawn(move || request(address, 0, &Vec::from_iter(line.split(' '))));
+}

@@ -1,0 +1,144 @@
+//! Sees the steps of all hosts, and crashes at them.
+
+use std::collections::BTreeMap;
+use std::sync::{LazyLock, Mutex, MutexGuard};
+
+use super::report;
+use super::steps::{COMMIT, Labeller, is_routine};
+use crate::os::forks::Side;
+use crate::os::{self, FileAction, HostId, Step, Survivors};
+
+/// The start of the role of a host that only repeats the steps of another.
+const BYSTANDER: &str = "other ";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fault {
+    /// `kill -9` of the process that is about to take the step.
+    Kill,
+    /// All hosts stop, and lose what they had not fsynced.
+    PowerLoss(Survivors),
+}
+
+#[derive(Clone)]
+pub(super) enum Trigger {
+    /// Crashes a copy of the world at each point whose description contains `filter`.
+    EveryStep { fault: Fault, filter: String },
+    /// Crashes this world after so many more steps.
+    Countdown { fault: Fault, steps: usize },
+}
+
+#[derive(Default)]
+pub(super) struct Tripwire {
+    trigger: Option<Trigger>,
+    labellers: BTreeMap<HostId, Labeller>,
+    counts: BTreeMap<String, usize>,
+    /// Whether the steps with which a starting node opens its metadata store count.
+    pub(super) counts_store_opening: bool,
+    /// The hosts that the crash has stopped.
+    pub(super) crashed: Vec<HostId>,
+}
+
+pub(super) fn lock() -> MutexGuard<'static, Tripwire> {
+    static TRIPWIRE: LazyLock<Mutex<Tripwire>> = LazyLock::new(Mutex::default);
+    TRIPWIRE
+        .try_lock()
+        .expect("no thread blocks while it holds the tripwire")
+}
+
+pub(super) fn observe(host: HostId, step: Step<'_>) {
+    lock().pass(host, step);
+}
+
+impl Tripwire {
+    pub(super) fn add_host(&mut self, host: HostId, role: &'static str) {
+        self.labellers.insert(host, Labeller::new(role));
+    }
+
+    pub(super) fn arm(&mut self, trigger: Trigger) {
+        self.trigger = Some(trigger);
+    }
+
+    pub(super) fn disarm(&mut self) {
+        self.trigger = None;
+    }
+
+    fn pass(&mut self, host: HostId, step: Step<'_>) {
+        let (Some(trigger), Some(labeller)) = (&mut self.trigger, self.labellers.get_mut(&host))
+        else {
+            return;
+        };
+        let follows_rename = labeller.has_renamed();
+        let Some(label) = labeller.label(step) else {
+            return;
+        };
+        let fault = match trigger {
+            &mut Trigger::Countdown { fault, steps: 0 } => return self.crash(host, fault),
+            Trigger::Countdown { steps, .. } => return *steps -= 1,
+            Trigger::EveryStep { fault, .. } => *fault,
+        };
+        let count = self.counts.entry(label.clone()).or_default();
+        *count += 1;
+        let is_commit = label.ends_with(COMMIT);
+        let is_opening = label.contains("nodes.db") && !is_commit;
+        // Every member commits each Raft entry, and the control plane's simulator crashes each of them there.
+        let is_repeat = label.starts_with(BYSTANDER)
+            || (is_commit && !label.contains("primary"))
+            || (is_routine(&label) && *count != 1);
+        if is_repeat || (is_opening && !self.counts_store_opening) {
+            return;
+        }
+        let moment = format!("before '{label}' #{count}");
+        let is_sync = matches!(step, Step::File(FileAction::Fsync, _));
+        match fault {
+            // An fsync changes nothing that survives a kill, so the next step stands for it. Of a commit, it is the only step.
+            Fault::Kill if is_sync && !is_commit => {}
+            // What a power loss leaves changes only with an fsync. Just before one, the most has been acknowledged.
+            Fault::PowerLoss(_) if !is_sync => {}
+            _ => self.branch(host, &moment, follows_rename),
+        }
+    }
+
+    pub(super) fn pass_last_step(&mut self, host: HostId) {
+        self.branch(host, "after the last step", true);
+        self.disarm();
+    }
+
+    fn branch(&mut self, host: HostId, moment: &str, follows_rename: bool) {
+        let Some(Trigger::EveryStep { fault, filter }) = self.trigger.clone() else {
+            return;
+        };
+        let variants: &[_] = match fault {
+            Fault::Kill => &[("kill", fault)],
+            _ if follows_rename => &[
+                ("power loss", fault),
+                (
+                    "power loss that keeps renames",
+                    Fault::PowerLoss(Survivors::Names),
+                ),
+            ],
+            _ => &[("power loss", fault)],
+        };
+        for (name, fault) in variants {
+            let point = format!("{name} {moment}");
+            if point.contains(&filter)
+                && report::branch(format!("{} --points \"{point}\"", report::name())) == Side::Child
+            {
+                return self.crash(host, *fault);
+            }
+        }
+    }
+
+    fn crash(&mut self, host: HostId, fault: Fault) {
+        self.disarm();
+        match fault {
+            Fault::Kill => {
+                self.crashed.push(host);
+                os::kill(host);
+            }
+            Fault::PowerLoss(survivors) => {
+                self.crashed.extend(os::hosts());
+                os::hosts().for_each(|host| os::cut_power(host, survivors));
+            }
+        }
+    }
+}

@@ -164,7 +164,7 @@ pub(super) fn preempt() {
 /// Shows a step to the observer. Does not return if the observer kills the caller.
 pub(super) fn announce(host: HostId, step: Step<'_>) {
     preempt();
-    with(|kernel| kernel.observer)(host, step);
+    super::outside(|| with(|kernel| kernel.observer)(host, step));
     if !with(|kernel| kernel.threads.is_alive(kernel.threads.current())) {
         fiber::suspend();
     }

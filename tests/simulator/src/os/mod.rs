@@ -14,6 +14,7 @@ mod descriptors;
 mod disk;
 mod fiber;
 pub(crate) mod forks;
+mod heap;
 mod kernel;
 mod network;
 mod threads;
@@ -72,6 +73,7 @@ pub(crate) type Observer = fn(HostId, Step<'_>);
 
 /// Runs `test` on host 0, and ends the real process with it.
 pub(crate) fn run(seed: u64, observer: Observer, test: impl FnOnce() + 'static) -> ! {
+    heap::map_arena();
     reseed(seed);
     with(|kernel| kernel.observer = observer);
     start(add_host(), || {
@@ -85,7 +87,8 @@ pub(crate) fn reseed(seed: u64) {
     with(|kernel| kernel.rng = Rng::new(seed));
 }
 
-/// Runs `work` against the real operating system.
+/// Runs `work` against the real operating system and heap. Whatever depends on the command line must use it, or it would
+/// change the run.
 pub(crate) fn outside<T>(work: impl FnOnce() -> T) -> T {
     let was_inside = IS_INSIDE.swap(false, Ordering::Relaxed);
     let result = work();

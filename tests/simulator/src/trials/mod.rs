@@ -99,7 +99,7 @@ fn crash_at_each_step(mut trial: Trial, operation: &Operation, trigger: Trigger)
     trial.has_succeeded |= result.is_ok();
     if !trial.has_crashed() {
         result?;
-        tripwire::lock().pass_last_step(trial.nodes[0].id);
+        os::outside(|| tripwire::lock().pass_last_step(trial.nodes[0].id));
     }
     if trial.has_crashed() {
         trial.stop_writer();

@@ -1,6 +1,5 @@
 //! Reports the result of the trial that this real process runs.
 
-use std::backtrace::Backtrace;
 use std::panic;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -18,7 +17,7 @@ pub(super) fn start(name: String, verbosity: u8) {
     rename(name);
     VERBOSITY.store(verbosity, Ordering::Relaxed);
     panic::set_hook(Box::new(|panic| {
-        os::outside(|| finish(Err(format!("{panic}\n{}", Backtrace::capture()))))
+        os::outside(|| finish(Err(panic.to_string())))
     }));
 }
 

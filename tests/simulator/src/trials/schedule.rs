@@ -48,7 +48,7 @@ pub(super) fn run_all(options: Options, seeds: Range<u64>) -> Done {
         trial.start_writer();
     }
     for seed in seeds {
-        if report::branch(format!("schedules --seed {seed}")) == Side::Child {
+        if os::outside(|| report::branch(format!("schedules --seed {seed}"))) == Side::Child {
             os::reseed(seed);
             let result = run(&mut trial, &mut Rng::new(!seed));
             report::finish(result.map_err(|error| {

@@ -5,7 +5,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::{Claim, DataState, Effect, Failover, LEASE_MS, Stage, TwoNodePolicy};
+use super::restart::Restart;
+use super::{
+    Claim, DataState, Detector, Effect, FailoverHistory, Grants, Health, LEASE_MS, LocalView, Stage,
+};
 use crate::id::{NodeId, ShardId};
 use crate::switches::{Rule, test_disables};
 
@@ -68,7 +71,7 @@ impl Authority {
 
 /// State that exists while this node is the primary of a shard.
 #[derive(Debug)]
-pub(super) struct PrimaryState {
+struct PrimaryState {
     shard: ShardId,
     started_at: u64,
     /// The last ping round before this node became primary.
@@ -109,28 +112,62 @@ impl PrimaryState {
     }
 }
 
-impl Failover {
-    /// Updates the primary state. Returns whether the lease claim has changed.
-    pub(super) fn update_primary_state(&mut self, now: u64) -> bool {
-        let own_shard = self.shard_of_primary(self.myself);
-        let before = self.primary_state.as_ref().map(|state| state.shard);
-        if own_shard != before {
-            self.primary_state =
-                own_shard.map(|shard| PrimaryState::new(shard, self.seq.number, now));
+/// This node's authority to serve, and the state from which it is derived.
+#[derive(Debug)]
+pub(super) struct Lease {
+    state: Option<PrimaryState>,
+    authority: Authority,
+    restart: Restart,
+}
+
+impl Lease {
+    pub(super) fn new(incarnation: u64) -> Lease {
+        Lease {
+            state: None,
+            authority: Authority::Denied(Reason::NotPrimary),
+            restart: Restart::new(incarnation),
         }
-        let serves_alone = self.serves_alone();
-        self.verify_restart(serves_alone, now);
-        if self.has_taken_over()
-            || self.awaits_data_of_empty_shard()
-            || self.has_best_partial_data(now)
+    }
+
+    pub(super) fn authority(&self) -> Authority {
+        self.authority
+    }
+
+    pub(super) fn is_valid(&self, now: u64) -> bool {
+        self.authority.is_valid(now)
+    }
+
+    /// Updates the primary state. Returns whether the lease claim has changed.
+    pub(super) fn update_role(
+        &mut self,
+        now: u64,
+        local: &mut LocalView,
+        detector: &Detector,
+        health: &Health,
+        history: &FailoverHistory,
+    ) -> bool {
+        let own_shard = local.primary_shard();
+        let before = self.state.as_ref().map(|state| state.shard);
+        if own_shard != before {
+            self.state = own_shard.map(|shard| PrimaryState::new(shard, local.seq().number, now));
+        }
+        let serves_alone = self.serves_alone(local, detector);
+        if let Some((shard, replica)) = self.restart.verify(serves_alone, local, detector)
+            && self.may_yield_to(replica, now, detector)
         {
-            self.accept_own_data();
+            self.restart.yield_to(shard, replica, now, local);
+        }
+        if history.has_taken_over()
+            || self.awaits_data_of_empty_shard(local)
+            || self.has_best_partial_data(now, local, detector)
+        {
+            self.accept_own_data(local);
         }
         let is_accepted = self.is_data_accepted();
-        let blocked_by = match (&self.log_view, self.data) {
+        let blocked_by = match (local.log(), local.data()) {
             (Some(log_view), _) if !log_view.is_current && !serves_alone => Some(Reason::Outdated),
             (_, None) => Some(Reason::Recovering),
-            _ if self.health.is_stepping_down() => Some(Reason::Impaired),
+            _ if health.is_stepping_down() => Some(Reason::Impaired),
             (_, Some(data))
                 if !data.is_complete
                     && !is_accepted
@@ -143,52 +180,27 @@ impl Failover {
             }
             _ => None,
         };
-        let Some(state) = &mut self.primary_state else {
+        let Some(state) = &mut self.state else {
             return before.is_some();
         };
         state.serves_alone = serves_alone;
         let previous = std::mem::replace(&mut state.blocked_by, blocked_by);
-        self.warn_if_waiting(now);
+        self.warn_if_waiting(now, local);
         own_shard != before || previous.is_some() != blocked_by.is_some()
     }
 
-    /// Returns whether every quorum includes this node, in which case it needs no lease.
-    pub(super) fn is_in_every_quorum(&self) -> bool {
-        let Some(log_view) = &self.log_view else {
-            return false;
-        };
-        let voter_sets = &log_view.voter_sets;
-        let votes =
-            voter_sets.voters.contains(&self.myself) && voter_sets.pending.contains(&self.myself);
-        votes && !voter_sets.can_lose_one()
-    }
-
-    /// Returns whether all other voters are suspected and the policy allows serving without them.
-    fn may_serve_alone(&self) -> bool {
-        let Some(log_view) = &self.log_view else {
-            return false;
-        };
-        let mut other_voters = log_view.voter_sets.all().filter(|&v| v != self.myself);
-        self.settings.two_node_policy == TwoNodePolicy::PrimarySurvives
-            && other_voters.all(|voter| self.detector.suspects_node(voter))
-    }
-
     /// Returns whether this node may serve without confirming that its topology is current.
-    fn serves_alone(&self) -> bool {
-        let served_alone = self
-            .primary_state
-            .as_ref()
-            .is_some_and(|state| state.serves_alone);
-        let is_complete = self.data.is_some_and(|data| data.is_complete);
-        self.is_in_every_quorum() && (served_alone || (is_complete && self.may_serve_alone()))
+    fn serves_alone(&self, local: &LocalView, detector: &Detector) -> bool {
+        let served_alone = self.state.as_ref().is_some_and(|state| state.serves_alone);
+        let is_complete = local.data().is_some_and(|data| data.is_complete);
+        local.is_in_every_quorum()
+            && (served_alone || (is_complete && detector.may_serve_alone(local)))
     }
 
     /// Whether this restarted primary waits for the data of a shard that has no keys, because CLUSTER LAYOUT has not
     /// given it slots yet. Such a shard does not fail over, so the wait would not end.
-    fn awaits_data_of_empty_shard(&self) -> bool {
-        let (Some(view), Some(state), Some(data)) =
-            (&self.log_view, &self.primary_state, self.data)
-        else {
+    fn awaits_data_of_empty_shard(&self, local: &LocalView) -> bool {
+        let (Some(view), Some(state), Some(data)) = (local.log(), &self.state, local.data()) else {
             return false;
         };
         !(data.is_complete && self.restart.is_verified)
@@ -199,42 +211,47 @@ impl Failover {
 
     /// Whether every member of the shard has incomplete data, and this primary has the most. If a replica has more, for example a
     /// later snapshot, its promotion is proposed.
-    fn has_best_partial_data(&mut self, now: u64) -> bool {
-        let (Some(log_view), Some(state), Some(data)) =
-            (&self.log_view, &self.primary_state, self.data)
-        else {
+    fn has_best_partial_data(
+        &mut self,
+        now: u64,
+        local: &mut LocalView,
+        detector: &Detector,
+    ) -> bool {
+        let (Some(state), Some(data)) = (&self.state, local.data()) else {
             return false;
         };
         // Right after a start the node may not know all members.
-        if !log_view.is_current || data.is_complete || state.is_accepted {
+        if !local.is_current() || data.is_complete || state.is_accepted {
             return false;
         }
         let (id, mut best) = (state.shard, None);
-        for (node, _) in log_view.topology.replicas(id) {
-            let Some(Some(
-                theirs @ DataState {
-                    is_complete: false, ..
-                },
-            )) = self.detector.data_in_pong_after(node, state.round_before)
-            else {
+        for node in local.replicas(id) {
+            let reported = detector.data_in_pong_after(node, state.round_before);
+            let Some(theirs) = reported.flatten().filter(|theirs| !theirs.is_complete) else {
                 return false;
             };
-            if theirs.priority > 0 && self.shard(id).is_some_and(|shard| shard.may_promote(node)) {
+            if theirs.priority > 0 && local.shard(id).is_some_and(|shard| shard.may_promote(node)) {
                 best = best.max(Some((theirs.position, node)));
             }
         }
         match best {
             Some((position, node)) if position.offset > 0 && position > data.position => {
-                self.yield_to(id, node, now);
+                if self.may_yield_to(node, now, detector) {
+                    self.restart.yield_to(id, node, now, local);
+                }
                 false
             }
             _ => true,
         }
     }
 
+    fn may_yield_to(&self, replica: NodeId, now: u64, detector: &Detector) -> bool {
+        detector.is_responsive(replica, now) && !self.authority.is_valid(now)
+    }
+
     /// Lets this primary serve the data that it has. Returns whether it was waiting for replicas with better data.
-    pub(super) fn accept_own_data(&mut self) -> bool {
-        let Some(state) = self.primary_state.as_mut().filter(|it| !it.is_accepted) else {
+    pub(super) fn accept_own_data(&mut self, local: &mut LocalView) -> bool {
+        let Some(state) = self.state.as_mut().filter(|it| !it.is_accepted) else {
             return false;
         };
         let was_awaiting_replicas = matches!(
@@ -243,29 +260,29 @@ impl Failover {
         );
         state.is_accepted = true;
         self.restart.is_verified = true;
-        self.repeat_acceptance();
+        self.repeat_acceptance(local);
         was_awaiting_replicas
     }
 
     /// Accepts the data again if needed: a full resync that started before the promotion can flush it after it was
     /// accepted.
-    pub(super) fn repeat_acceptance(&mut self) {
-        if self.is_data_accepted() && self.data.is_some_and(|data| !data.is_complete) {
-            self.effects.push(Effect::AcceptData);
+    pub(super) fn repeat_acceptance(&self, local: &mut LocalView) {
+        if self.is_data_accepted() && local.data().is_some_and(|data| !data.is_complete) {
+            local.emit(Effect::AcceptData);
         }
     }
 
     /// Whether this primary serves its data even if that is incomplete.
     pub(super) fn is_data_accepted(&self) -> bool {
-        let state = self.primary_state.as_ref();
+        let state = self.state.as_ref();
         state.is_some_and(|state| state.is_accepted)
     }
 
     /// Logs once that this restarted primary still waits for its replicas to report their data.
-    fn warn_if_waiting(&mut self, now: u64) {
+    fn warn_if_waiting(&mut self, now: u64, local: &mut LocalView) {
         let is_due =
             |state: &&mut PrimaryState| !state.has_warned && now >= state.started_at + WARN_MS;
-        let Some(state) = self.primary_state.as_mut().filter(is_due) else {
+        let Some(state) = self.state.as_mut().filter(is_due) else {
             return;
         };
         let reason = match state.blocked_by {
@@ -278,15 +295,16 @@ impl Failover {
             _ => return,
         };
         state.has_warned = true;
-        let shard = state.shard;
-        self.log_step(Stage::Waiting, shard, self.myself, reason);
+        local.log_step(Stage::Waiting, state.shard, local.id(), reason);
     }
 
     /// Returns the dataset state to report to peers.
-    pub(super) fn advertised_data(&self) -> Option<DataState> {
-        self.data.map(|data| DataState {
+    pub(super) fn advertised_data(&self, local: &LocalView) -> Option<DataState> {
+        // A restarted replica must not be promoted before it has compared offsets.
+        let is_unverified = !self.restart.is_verified && self.state.is_none() && local.is_durable();
+        local.data().map(|data| DataState {
             is_complete: data.is_complete || self.is_data_accepted(),
-            priority: match data.is_complete && data.priority > 0 && self.is_unverified_replica() {
+            priority: match data.is_complete && data.priority > 0 && is_unverified {
                 true => DataState::UNVERIFIED,
                 false => data.priority,
             },
@@ -295,26 +313,27 @@ impl Failover {
     }
 
     /// Returns whether this node is a primary that needs nothing but a lease to serve.
-    pub(super) fn can_claim_lease(&self) -> bool {
-        let state = self.primary_state.as_ref();
+    pub(super) fn can_claim(&self) -> bool {
+        let state = self.state.as_ref();
         state.is_some_and(|state| state.blocked_by.is_none())
     }
 
     /// Returns the lease claim to include in pings.
-    pub(super) fn claim(&self) -> Option<Claim> {
-        let state = self.primary_state.as_ref()?;
-        let log_view = self.log_view.as_ref()?;
+    pub(super) fn claim(&self, local: &LocalView, history: &FailoverHistory) -> Option<Claim> {
+        let state = self.state.as_ref()?;
+        let log_view = local.log()?;
+        let last_failover = history.latest(state.shard);
         state.blocked_by.is_none().then(|| Claim {
             shard: state.shard,
             voters: log_view.voter_sets.pending.iter().copied().collect(),
-            last_failover: self.own_promotion(state.shard),
+            last_failover: last_failover.filter(|record| record.to == local.id()),
         })
     }
 
     /// Records the send time of a ping round that claims the lease.
-    pub(super) fn record_round(&mut self, now: u64) {
-        let number = self.seq.number;
-        if let Some(state) = &mut self.primary_state
+    pub(super) fn record_round(&mut self, now: u64, local: &LocalView) {
+        let number = local.seq().number;
+        if let Some(state) = &mut self.state
             && state.blocked_by.is_none()
         {
             state.rounds.push_back((number, now));
@@ -325,7 +344,7 @@ impl Failover {
 
     /// Records that a voter granted the claim in ping round `number`.
     pub(super) fn record_grant(&mut self, voter: NodeId, number: u64) {
-        let Some(state) = &mut self.primary_state else {
+        let Some(state) = &mut self.state else {
             return;
         };
         let round = state.rounds.iter().find(|&&(round, _)| round == number);
@@ -339,53 +358,52 @@ impl Failover {
     pub(super) fn is_unable_to_claim(&self, now: u64, for_ms: u64) -> bool {
         let is_unable_to_claim =
             |state: &PrimaryState| state.blocked_by.is_some() && now >= state.started_at + for_ms;
-        self.primary_state.as_ref().is_some_and(is_unable_to_claim)
-    }
-
-    /// Whether leases are renewed half as often, and pings wait for their pongs.
-    pub(super) fn spares_voters(&self) -> bool {
-        let view = self.log_view.as_ref();
-        view.is_some_and(|it| it.topology.is_very_large()) && self.detector.has_long_timeouts()
+        self.state.as_ref().is_some_and(is_unable_to_claim)
     }
 
     /// Returns the interval between ping rounds.
-    pub(super) fn ping_interval_ms(&self, now: u64) -> u64 {
-        if self.spares_voters() {
+    pub(super) fn ping_interval(&self, now: u64, local: &LocalView, detector: &Detector) -> u64 {
+        if detector.spares_voters(local) {
             // A replica that does not vote already pings less often.
-            let is_frequent = self.is_voter(self.myself)
-                || self
-                    .primary_state
-                    .as_ref()
-                    .is_some_and(|it| self.holds_data(it.shard));
+            let shard = self.state.as_ref().map(|state| state.shard);
+            let is_frequent =
+                local.is_voter(local.id()) || shard.is_some_and(|shard| local.holds_data(shard));
             return super::PING_MS * if is_frequent { 2 } else { 1 };
         }
         let is_eager = |state: &PrimaryState| {
             let is_new = now < state.started_at + EAGER_MS;
             is_new && state.blocked_by.is_none() && !self.authority.is_valid(now)
         };
-        match self.primary_state.as_ref().is_some_and(is_eager) {
+        match self.state.as_ref().is_some_and(is_eager) {
             true => EAGER_PING_MS,
             false => super::PING_MS,
         }
     }
 
-    fn compute_authority(&self, now: u64) -> Authority {
-        let (Some(state), Some(log_view)) = (&self.primary_state, &self.log_view) else {
+    fn compute_authority(
+        &self,
+        now: u64,
+        local: &LocalView,
+        detector: &Detector,
+        grants: &Grants,
+    ) -> Authority {
+        let (Some(state), Some(log_view)) = (&self.state, local.log()) else {
             return Authority::Denied(Reason::NotPrimary);
         };
         if let Some(reason) = state.blocked_by {
             return Authority::Denied(reason);
         }
-        if self.is_in_every_quorum() {
+        if local.is_in_every_quorum() {
             // An entry that demotes this node is in its log, so the other voter may already have committed it.
-            if log_view.pending_demotions.contains(&self.myself)
+            if log_view.pending_demotions.contains(&local.id())
                 && !test_disables(Rule::PendingDemotionStopsPrimary)
             {
                 return Authority::Denied(Reason::Unconfirmed);
             }
             // A grant from the other voter proves that it has stopped serving. Without one, it must be down.
-            let has_granted = |voter| voter == self.myself || state.granted.contains_key(&voter);
-            let may_start = log_view.voter_sets.all().all(has_granted) || self.may_serve_alone();
+            let has_granted = |voter| voter == local.id() || state.granted.contains_key(&voter);
+            let may_start =
+                log_view.voter_sets.all().all(has_granted) || detector.may_serve_alone(local);
             return match state.has_served || may_start {
                 true => Authority::Until(u64::MAX),
                 false => Authority::Denied(Reason::Unconfirmed),
@@ -401,7 +419,7 @@ impl Failover {
             (until, _) => until.map_or(0, |sent_at| sent_at + LEASE_MS),
         };
         // Do not start serving while a lease from a previous voter set may be valid.
-        let is_settled = self.grants.is_settled(now) || self.authority.is_valid(now);
+        let is_settled = grants.is_settled(now) || self.authority.is_valid(now);
         // A lease outlives a change of voters, as it does on a primary that has not heard of the change yet.
         let held_until = match self.authority {
             Authority::Until(until) if state.has_served && until != u64::MAX => until,
@@ -414,22 +432,28 @@ impl Failover {
         }
     }
 
-    pub(super) fn update_authority(&mut self, now: u64) {
+    pub(super) fn update(
+        &mut self,
+        now: u64,
+        local: &mut LocalView,
+        detector: &Detector,
+        grants: &Grants,
+    ) {
         let was_in_every_quorum = self.authority == Authority::Until(u64::MAX);
         if was_in_every_quorum
-            && !self.is_in_every_quorum()
-            && let Some(state) = &mut self.primary_state
+            && !local.is_in_every_quorum()
+            && let Some(state) = &mut self.state
         {
             // The new voters have not granted this lease yet, but they have granted no competing one either.
             state.implicit_lease_until = now + LEASE_MS;
         }
-        let authority = self.compute_authority(now);
-        if let Some(state) = &mut self.primary_state {
+        let authority = self.compute_authority(now, local, detector, grants);
+        if let Some(state) = &mut self.state {
             state.has_served |= authority.is_valid(now);
         }
         if authority != self.authority {
             self.authority = authority;
-            self.effects.push(Effect::Authority(authority));
+            local.emit(Effect::Authority(authority));
         }
     }
 }

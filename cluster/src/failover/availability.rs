@@ -50,58 +50,45 @@ impl Failover {
     /// The availability as of the last tick.
     pub fn availability(&self) -> Availability {
         let now = self.ticked_at;
+        let own_shard = self.local.shard_and_primary();
         // Fewer than three members never have a voter to spare.
-        let is_small = self
-            .log_view
-            .as_ref()
-            .is_some_and(|view| view.topology.members().len() < 3);
+        let is_small = self.local.member_count().is_some_and(|count| count < 3);
         Availability {
-            spare_voters: self.spare_voters(),
+            spare_voters: self.detector.spare_voters(&self.local),
             has_been_redundant: self.monitor.has_been_redundant
                 || is_small
                 || test_disables(Rule::ReadinessNeedsQuorum),
-            lacks_primary: self
-                .shard_and_primary()
-                .is_some_and(|(shard, _)| !self.is_served(shard, now)),
+            lacks_primary: own_shard.is_some_and(|(shard, _)| !self.is_served(shard, now)),
             is_isolated: self.health.impairment == Some(Impairment::Isolated)
-                && self.lacks_min_insync(),
+                && self.in_sync.lacks_min_insync(),
         }
-    }
-
-    fn spare_voters(&self) -> usize {
-        let is_reachable = |node| node == self.myself || self.detector.is_reachable(node);
-        self.log_view
-            .as_ref()
-            .map_or(0, |view| view.voter_sets.spare(is_reachable))
     }
 
     pub(super) fn status_of(&self, node: NodeId, now: u64) -> Status {
-        if node == self.myself {
+        if node == self.local.id() {
             return Status {
                 impairment: self.health.impairment,
-                is_spare: self.is_spare(),
+                is_spare: self.local.is_spare(),
                 has_keys_at_risk: self.has_keys_at_risk(),
             };
         }
-        let known = self
-            .monitor
-            .statuses
-            .get(&node)
-            .filter(|(_, at)| now < at + STATUS_MS);
-        known.map(|&(status, _)| status).unwrap_or_default()
+        match self.monitor.statuses.get(&node) {
+            Some(&(status, at)) if now < at + STATUS_MS => status,
+            _ => Status::default(),
+        }
     }
 
     /// Whether the shard's primary serves clients. Only meaningful on voters and on members of the shard.
     pub(super) fn is_served(&self, shard: ShardId, now: u64) -> bool {
-        self.shard(shard).is_some_and(|&Shard { primary, .. }| {
-            let has_lease = match primary == self.myself {
-                true => self.authority.is_valid(now),
-                false => {
-                    !self.detector.suspects_node(primary) && self.detector.claims_lease(primary)
-                }
-            };
-            has_lease && self.status_of(primary, now).impairment.is_none()
-        })
+        let Some(&Shard { primary, .. }) = self.local.shard(shard) else {
+            return false;
+        };
+        let has_lease = if primary == self.local.id() {
+            self.lease.is_valid(now)
+        } else {
+            !self.detector.suspects_node(primary) && self.detector.claims_lease(primary)
+        };
+        has_lease && self.status_of(primary, now).impairment.is_none()
     }
 
     pub(super) fn monitor_availability(&mut self, now: u64) {
@@ -109,16 +96,15 @@ impl Failover {
             .statuses
             .retain(|_, (_, at)| now < *at + STATUS_MS);
         if !self.monitor.has_been_redundant {
-            let is_current = self.log_view.as_ref().is_some_and(|view| view.is_current);
             // A spare that is about to replace a failed member adds no redundancy yet.
-            let awaits_role = self.is_spare()
+            let awaits_role = self.local.is_spare()
                 && self
                     .detector
                     .failed(now)
                     .any(|(node, _)| self.vacancy(node).is_some());
-            self.monitor.has_been_redundant = is_current
+            self.monitor.has_been_redundant = self.local.is_current()
                 && self.grants.is_settled(now)
-                && self.spare_voters() > 0
+                && self.detector.spare_voters(&self.local) > 0
                 && !awaits_role;
         }
         if now >= self.monitor.next_check_at {
@@ -130,13 +116,13 @@ impl Failover {
     /// Logs once per outage that a shard has no primary.
     fn log_outages(&mut self, now: u64) {
         let before = std::mem::take(&mut self.monitor.outages);
-        let Some(topology) = self.log_view.as_ref().map(|view| view.topology.clone()) else {
+        let Some(topology) = self.local.topology().cloned() else {
             return;
         };
         let observed: BTreeSet<ShardId> = self
             .detector
             .observed()
-            .filter_map(|node| self.shard_of_primary(node))
+            .filter_map(|node| self.local.shard_of_primary(node))
             .collect();
         for id in observed {
             let shard = &topology.shards()[&id];
@@ -148,7 +134,8 @@ impl Failover {
             };
             let mut since = before.get(&id).copied().unwrap_or(Some(now));
             if since.take_if(|since| now >= *since + WARN_MS).is_some() {
-                self.log_step(Stage::Waiting, id, shard.primary, reason);
+                self.local
+                    .log_step(Stage::Waiting, id, shard.primary, reason);
             }
             self.monitor.outages.insert(id, since);
         }

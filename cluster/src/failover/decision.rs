@@ -15,10 +15,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::restart::has_synced;
-use super::{DataState, Effect, Failover, Message, RETRY_MS, SeqNo, Stage, VOTER_LEASE_MS};
+use super::{DataState, Failover, LocalView, Message, RETRY_MS, SeqNo, Stage, VOTER_LEASE_MS};
 use crate::id::{NodeId, ShardId};
 use crate::switches::{Rule, test_disables};
-use crate::topology::{AckMode, Change, Shard};
+use crate::topology::{AckMode, Shard};
 use crate::view::Verdict;
 
 /// How long a voter keeps its promise, by its own clock.
@@ -28,8 +28,6 @@ const ROUND_MS: u64 = 1500;
 /// How long a proposal may take before it counts as lost.
 const PROPOSAL_MS: u64 = 1000;
 
-/// Maximum age of a candidate's last report.
-const FRESH_MS: u64 = 400;
 /// For how many node timeouts a candidate may have been disconnected from a live primary
 /// (`cluster-replica-validity-factor`).
 const VALIDITY_FACTOR: u64 = 10;
@@ -81,14 +79,41 @@ impl Fences {
         self.requested.retain(|_, requested| now < requested.until);
         self.promises.retain(|_, promise| now < promise.until);
     }
+
+    pub(super) fn on_fence(&mut self, sender: NodeId, fence: Fence, now: u64, local: &LocalView) {
+        if !local.is_voter(local.id()) || !local.is_voter(sender) || fence.primary == local.id() {
+            return;
+        }
+        let until = now + ROUND_MS;
+        let requested = FenceEntry {
+            sender,
+            fence,
+            until,
+        };
+        self.requested.insert(fence.primary, requested);
+    }
+
+    pub(super) fn on_unfence(&mut self, sender: NodeId, fence: Fence) {
+        for entries in [&mut self.promises, &mut self.requested] {
+            entries.retain(|_, entry| (entry.sender, entry.fence) != (sender, fence));
+        }
+    }
+
+    /// Releases the voters from their promises. Must not be called once a promotion has been proposed.
+    fn release(&mut self, fence: Fence, local: &mut LocalView) {
+        for voter in Vec::from_iter(local.voters()) {
+            match voter == local.id() {
+                true => self.on_unfence(voter, fence),
+                false => local.send(voter, Message::Unfence(fence)),
+            }
+        }
+    }
 }
 
 /// The leader's side: a shard whose primary has failed.
 #[derive(Debug)]
 struct FailedShard {
-    primary: NodeId,
-    epoch: u64,
-    round: SeqNo,
+    fence: Fence,
     started_at: u64,
     requested_at: u64,
     fenced: BTreeSet<NodeId>,
@@ -97,16 +122,6 @@ struct FailedShard {
     /// The latest contact with the primary among the voters in `fenced`.
     last_seen_at: u64,
     proposed_at: Option<u64>,
-}
-
-impl FailedShard {
-    fn fence(&self) -> Fence {
-        Fence {
-            primary: self.primary,
-            epoch: self.epoch,
-            round: self.round,
-        }
-    }
 }
 
 /// The failovers that this node is running as Raft leader.
@@ -119,39 +134,46 @@ pub(super) struct Decisions {
     leader_since: Option<u64>,
 }
 
-/// Voter side.
-impl Failover {
-    pub(super) fn on_fence(&mut self, sender: NodeId, fence: Fence, now: u64) {
-        if !self.is_voter(self.myself) || !self.is_voter(sender) || fence.primary == self.myself {
+impl Decisions {
+    /// Returns whether a failover of the shard is in progress.
+    pub(super) fn is_failing_over(&self, shard: ShardId) -> bool {
+        self.failovers.contains_key(&shard)
+    }
+
+    pub(super) fn has_active_failover(&self) -> bool {
+        !self.failovers.is_empty()
+    }
+
+    /// Sends the fence to the voters that have not acknowledged it.
+    fn send_fences(&mut self, shard: ShardId, now: u64, local: &mut LocalView) {
+        let Some(failover) = self.failovers.get_mut(&shard) else {
+            return;
+        };
+        if now < failover.requested_at + RETRY_MS || failover.proposed_at.is_some() {
             return;
         }
-        let until = now + ROUND_MS;
-        let requested = FenceEntry {
-            sender,
-            fence,
-            until,
+        failover.requested_at = now;
+        let fence = failover.fence;
+        let is_pending = |voter: &NodeId| {
+            ![local.id(), fence.primary].contains(voter) && !failover.fenced.contains(voter)
         };
-        self.fences.requested.insert(fence.primary, requested);
-    }
-
-    pub(super) fn on_unfence(&mut self, sender: NodeId, fence: Fence) {
-        for entries in [&mut self.fences.promises, &mut self.fences.requested] {
-            entries.retain(|_, entry| (entry.sender, entry.fence) != (sender, fence));
+        let requested: Vec<NodeId> = local.voters().filter(is_pending).collect();
+        for voter in requested {
+            local.send(voter, Message::Fence(fence));
         }
     }
+}
 
+/// Voter side.
+impl Failover {
     /// Acknowledges the requested fences whose conditions now hold.
     pub(super) fn check_fences(&mut self, now: u64) {
         self.fences.remove_expired(now);
-        let requested: Vec<(NodeId, FenceEntry)> = {
-            let requested = self.fences.requested.iter();
-            let is_due = |primary| {
-                self.is_unavailable(primary, now) && self.grants.has_expired(primary, now)
-            };
-            let requested = requested.map(|(&primary, &requested)| (primary, requested));
-            requested.filter(|&(primary, _)| is_due(primary)).collect()
-        };
-        for (primary, requested) in requested {
+        let mut due = self.fences.requested.clone();
+        due.retain(|&primary, _| {
+            self.is_unavailable(primary, now) && self.grants.has_expired(primary, now)
+        });
+        for (primary, requested) in due {
             let FenceEntry { sender, fence, .. } = requested;
             self.fences.requested.remove(&primary);
             let until = now + PROMISE_MS;
@@ -162,9 +184,9 @@ impl Failover {
                 fence,
                 silence_ms: now.saturating_sub(self.detector.reported_at(primary)),
             };
-            match sender == self.myself {
+            match sender == self.local.id() {
                 true => self.on_fenced(sender, fenced, now),
-                false => self.send(sender, Message::Fenced(fenced)),
+                false => self.local.send(sender, Message::Fenced(fenced)),
             }
         }
     }
@@ -187,9 +209,9 @@ impl Failover {
 
     /// Returns whether a running primary has not requested its lease for too long, for example while loading its files.
     fn is_not_serving(&self, primary: NodeId, now: u64) -> bool {
-        let for_ms = self.settings.node_timeout_ms;
-        match primary == self.myself {
-            true => self.is_unable_to_claim(now, for_ms),
+        let for_ms = self.local.settings().node_timeout_ms;
+        match primary == self.local.id() {
+            true => self.lease.is_unable_to_claim(now, for_ms),
             false => self.detector.is_not_claiming(primary, now, for_ms),
         }
     }
@@ -213,8 +235,8 @@ impl Failover {
 
     /// Returns the dataset state that a node last reported.
     pub(super) fn reported_data(&self, node: NodeId) -> Option<DataState> {
-        match node == self.myself {
-            true => self.advertised_data(),
+        match node == self.local.id() {
+            true => self.lease.advertised_data(&self.local),
             false => self.detector.report(node).and_then(|report| report.data),
         }
     }
@@ -225,8 +247,9 @@ impl Failover {
     pub(super) fn on_fenced(&mut self, sender: NodeId, fenced: Fenced, now: u64) {
         let Fenced { fence, silence_ms } = fenced;
         let mut failovers = self.decisions.failovers.values_mut();
-        let failover = failovers
-            .find(|failover| (failover.primary, failover.round) == (fence.primary, fence.round));
+        let failover = failovers.find(|failover| {
+            (failover.fence.primary, failover.fence.round) == (fence.primary, fence.round)
+        });
         if let Some(failover) = failover {
             failover.fenced.insert(sender);
             failover.last_seen_at = failover.last_seen_at.max(now.saturating_sub(silence_ms));
@@ -234,43 +257,21 @@ impl Failover {
         }
     }
 
-    /// Returns whether a failover of the shard is in progress.
-    pub(super) fn is_failing_over(&self, shard: ShardId) -> bool {
-        self.decisions.failovers.contains_key(&shard)
-    }
-
-    pub(super) fn has_active_failover(&self) -> bool {
-        !self.decisions.failovers.is_empty()
-    }
-
-    /// Returns whether this node is the Raft leader and a quorum can form without one of the voters.
-    fn runs_failovers(&self) -> bool {
-        let log_view = self.log_view.as_ref();
-        log_view.is_some_and(|log_view| {
-            log_view.leader == Some(self.myself) && log_view.voter_sets.can_lose_one()
-        })
-    }
-
     pub(super) fn check_failovers(&mut self, now: u64) {
         let leader_since = self.decisions.leader_since.unwrap_or(now);
-        self.decisions.leader_since = self.runs_failovers().then_some(leader_since);
+        self.decisions.leader_since = self.local.runs_failovers().then_some(leader_since);
         let due = match self.decisions.leader_since {
             Some(_) => self.failed_shards(now),
             None => BTreeMap::new(),
         };
-        let is_same = |shard: &ShardId, failover: &FailedShard| {
-            let same = |shard_state: &Shard| {
-                (shard_state.primary, shard_state.epoch) == (failover.primary, failover.epoch)
-            };
-            due.get(shard).is_some_and(same)
-        };
-        let failovers = std::mem::take(&mut self.decisions.failovers);
-        let (kept, finished): (BTreeMap<_, _>, BTreeMap<_, _>) = failovers
-            .into_iter()
-            .partition(|(shard, failover)| is_same(shard, failover));
-        self.decisions.failovers = kept;
-        for failover in finished.into_values() {
-            self.release_fences(&failover);
+        for (id, failover) in std::mem::take(&mut self.decisions.failovers) {
+            let Fence { primary, epoch, .. } = failover.fence;
+            let is_same = |shard: &Shard| (shard.primary, shard.epoch) == (primary, epoch);
+            if due.get(&id).is_some_and(is_same) {
+                self.decisions.failovers.insert(id, failover);
+            } else if failover.proposed_at.is_none() {
+                self.fences.release(failover.fence, &mut self.local);
+            }
         }
         for (shard, shard_state) in &due {
             self.advance_failover(*shard, shard_state, now);
@@ -279,21 +280,21 @@ impl Failover {
 
     /// Returns the shards that need a failover and have a candidate.
     fn failed_shards(&self, now: u64) -> BTreeMap<ShardId, Shard> {
-        let Some(log_view) = &self.log_view else {
+        let Some(log_view) = self.local.log() else {
             return BTreeMap::new();
         };
         let shards = log_view.topology.shards().iter();
         // A primary may have failed to request its lease only because there was no Raft leader, so allow it one node
         // timeout.
         let leader_since = self.decisions.leader_since.unwrap_or(now);
-        let is_past_grace = now >= leader_since + self.settings.node_timeout_ms;
+        let is_past_grace = now >= leader_since + self.local.settings().node_timeout_ms;
         let is_due = |&(&id, shard): &(&ShardId, &Shard)| {
             let has_failed = self.detector.verdict(shard.primary) == Verdict::Failed;
             let is_unavailable = has_failed
                 || self.has_lost_data(shard.primary)
                 || (is_past_grace && self.is_not_serving(shard.primary, now));
             is_unavailable
-                && self.holds_data(id)
+                && self.local.holds_data(id)
                 && self.candidate(id, shard.primary, now).is_some()
         };
         let due = shards.filter(is_due);
@@ -301,6 +302,7 @@ impl Failover {
     }
 
     fn advance_failover(&mut self, shard: ShardId, shard_state: &Shard, now: u64) {
+        let primary = shard_state.primary;
         let is_expired = |failover: &FailedShard| match failover.proposed_at {
             Some(at) => now >= at + PROPOSAL_MS,
             None => now >= failover.started_at + ROUND_MS,
@@ -309,11 +311,11 @@ impl Failover {
         if failover.is_none_or(is_expired) {
             self.start_fencing_round(shard, shard_state, now);
         }
-        self.send_fences(shard, now);
+        self.decisions.send_fences(shard, now, &mut self.local);
         let Some(failover) = self.decisions.failovers.get(&shard) else {
             return;
         };
-        let is_fenced = self.log_view.as_ref().is_some_and(|log_view| {
+        let is_fenced = self.local.log().is_some_and(|log_view| {
             log_view
                 .voter_sets
                 .is_majority(|voter| failover.fenced.contains(&voter))
@@ -323,21 +325,19 @@ impl Failover {
             return;
         }
         let started_at = failover.started_at;
-        let reason = self.failover_reason(shard_state.primary);
+        let reason = self.failover_reason(primary);
         if let Some(failover) = self.decisions.failovers.get_mut(&shard)
             && !std::mem::replace(&mut failover.is_logged, true)
         {
-            self.log_step(Stage::Fenced, shard, shard_state.primary, reason);
+            self.local.log_step(Stage::Fenced, shard, primary, reason);
         }
-        let has_failed = self.detector.verdict(shard_state.primary) == Verdict::Failed;
-        let last_seen_at = self
-            .last_seen_at(shard, shard_state.primary)
-            .min(started_at);
+        let has_failed = self.detector.verdict(primary) == Verdict::Failed;
+        let last_seen_at = self.last_seen_at(shard, primary).min(started_at);
         let is_in_flight = has_failed && self.is_stream_in_flight(shard, last_seen_at, now);
         if !self.grants.is_settled(now) || is_in_flight {
             return;
         }
-        if let Some(candidate) = self.candidate(shard, shard_state.primary, now) {
+        if let Some(candidate) = self.candidate(shard, primary, now) {
             let is_complete = self
                 .reported_data(candidate)
                 .is_some_and(|data| data.is_complete);
@@ -346,13 +346,8 @@ impl Failover {
                     && (is_complete || test_disables(Rule::PrimariesHaveCompleteData)),
                 "only a replica with a complete dataset of the shard is promoted"
             );
-            let expected_epoch = shard_state.epoch;
-            self.log_step(Stage::Proposed, shard, candidate, reason);
-            self.effects.push(Effect::Propose(Change::Promote {
-                shard,
-                expected_epoch,
-                candidate,
-            }));
+            let epoch = shard_state.epoch;
+            self.local.promote(shard, epoch, candidate, reason);
             if let Some(failover) = self.decisions.failovers.get_mut(&shard) {
                 failover.proposed_at = Some(now);
             }
@@ -362,17 +357,15 @@ impl Failover {
     /// Starts a fencing round.
     fn start_fencing_round(&mut self, shard: ShardId, shard_state: &Shard, now: u64) {
         self.decisions.rounds += 1;
-        let round = SeqNo {
-            incarnation: self.seq.incarnation,
-            number: self.decisions.rounds,
+        let fence = Fence {
+            primary: shard_state.primary,
+            epoch: shard_state.epoch,
+            round: self.local.seq_no(self.decisions.rounds),
         };
-        let primary = shard_state.primary;
         let before = self.decisions.failovers.get(&shard);
         let is_logged = before.is_some_and(|before| before.is_logged);
         let failover = FailedShard {
-            primary,
-            epoch: shard_state.epoch,
-            round,
+            fence,
             started_at: now,
             requested_at: 0,
             fenced: BTreeSet::new(),
@@ -380,52 +373,10 @@ impl Failover {
             last_seen_at: 0,
             proposed_at: None,
         };
-        let fence = failover.fence();
         self.decisions.failovers.insert(shard, failover);
-        self.on_fence(self.myself, fence, now);
+        self.fences
+            .on_fence(self.local.id(), fence, now, &self.local);
         self.check_fences(now);
-    }
-
-    /// Sends the fence to the voters that have not acknowledged it.
-    fn send_fences(&mut self, shard: ShardId, now: u64) {
-        let Some(log_view) = &self.log_view else {
-            return;
-        };
-        let Some(failover) = self.decisions.failovers.get_mut(&shard) else {
-            return;
-        };
-        if now < failover.requested_at + RETRY_MS || failover.proposed_at.is_some() {
-            return;
-        }
-        failover.requested_at = now;
-        let (primary, fence) = (failover.primary, failover.fence());
-        let is_pending = |voter: &NodeId| {
-            ![self.myself, primary].contains(voter) && !failover.fenced.contains(voter)
-        };
-        let requested: Vec<NodeId> = log_view.voter_sets.all().filter(is_pending).collect();
-        for voter in requested {
-            self.send(voter, Message::Fence(fence));
-        }
-    }
-
-    /// Releases the voters from their promises, unless a promotion has been proposed.
-    fn release_fences(&mut self, failover: &FailedShard) {
-        let (None, Some(log_view)) = (failover.proposed_at, &self.log_view) else {
-            return;
-        };
-        let voters: Vec<NodeId> = log_view.voter_sets.all().collect();
-        let fence = failover.fence();
-        for voter in voters {
-            match voter == self.myself {
-                true => self.on_unfence(voter, fence),
-                false => self.send(voter, Message::Unfence(fence)),
-            }
-        }
-    }
-
-    /// Returns whether a node has reported recently and is not suspected.
-    pub(super) fn is_responsive(&self, node: NodeId, now: u64) -> bool {
-        self.detector.is_fresh(node, now, FRESH_MS) && !self.detector.suspects_node(node)
     }
 
     /// Returns the latest contact with the primary by this node or by a voter that has fenced it.
@@ -440,13 +391,10 @@ impl Failover {
     /// Prefers the highest position; health, `replica-priority` and the node ID break ties.
     pub(super) fn candidate(&self, id: ShardId, primary: NodeId, now: u64) -> Option<NodeId> {
         let last_seen_at = self.last_seen_at(id, primary);
-        let (topology, shard) = (&self.log_view.as_ref()?.topology, self.shard(id)?);
-        let validity = VALIDITY_FACTOR * self.settings.node_timeout_ms;
-        let reports = || {
-            topology
-                .replicas(id)
-                .map(|(node, _)| (node, self.fresh_report(node, now)))
-        };
+        let shard = self.local.shard(id)?;
+        let validity = VALIDITY_FACTOR * self.local.settings().node_timeout_ms;
+        let report = |node| (node, self.fresh_report(node, now));
+        let reports = || self.local.replicas(id).map(report);
         // Accept even a stale replica if the primary is back without its data and every replica has reported.
         let is_last_resort = self
             .fresh_report(primary, now)
@@ -454,7 +402,7 @@ impl Failover {
             && reports().all(|(_, data)| data.is_some());
         let eligible = reports().filter_map(|(node, data)| {
             let data = data?;
-            let linked_at = match node == self.myself {
+            let linked_at = match node == self.local.id() {
                 true => self.linked_at,
                 false => self.detector.linked_at(node),
             };
@@ -492,7 +440,7 @@ impl Failover {
 
     /// The report of a node that is reachable and has loaded its files.
     pub(super) fn fresh_report(&self, node: NodeId, now: u64) -> Option<DataState> {
-        let is_responsive = node == self.myself || self.is_responsive(node, now);
+        let is_responsive = node == self.local.id() || self.detector.is_responsive(node, now);
         self.reported_data(node).filter(|_| is_responsive)
     }
 }

@@ -134,7 +134,7 @@ impl Failover {
         now: u64,
     ) -> bool {
         let shard = claim.as_ref().map(|claim| claim.shard);
-        let is_primary = self.shard_of_primary(from).is_some();
+        let is_primary = self.local.shard_of_primary(from).is_some();
         self.detector
             .record_claim(from, is_primary, shard.is_some(), now);
         self.grants.release(from, shard);
@@ -167,33 +167,33 @@ impl Failover {
             }
             if !self.try_grant(holder, &pending.claim, now) {
                 self.grants.pending.insert(holder, pending);
-            } else if holder == self.myself {
-                self.record_grant(holder, pending.seq.number);
+            } else if holder == self.local.id() {
+                self.lease.record_grant(holder, pending.seq.number);
             } else {
                 let pong = Pong {
                     ping_seq: pending.seq,
                     is_lease_granted: true,
                     report: self.report(),
                 };
-                self.send(holder, Message::Pong(pong));
+                self.local.send(holder, Message::Pong(pong));
             }
         }
     }
 
     /// Extends the lease if this node is a voter and the claim is valid. Returns whether it was extended.
     pub(super) fn try_grant(&mut self, holder: NodeId, claim: &Claim, now: u64) -> bool {
-        let Some(log_view) = &self.log_view else {
+        let Some(log_view) = self.local.log() else {
             return false;
         };
         let voter_sets = &log_view.voter_sets;
         let is_primary = log_view.topology.role(holder) == Some(Role::Primary(claim.shard));
-        let epoch = self.shard(claim.shard).map_or(0, |shard| shard.epoch);
+        let epoch = self.local.shard(claim.shard).map_or(0, |shard| shard.epoch);
         let has_same_voters = voter_sets.pending.iter().eq(&claim.voters);
         // A committed promotion is in the log of at least one voter of every quorum. That voter must refuse, even if a
         // restart erased its promise not to renew the lease and it does not know yet that the entry is committed.
         let may_be_demoted = log_view.pending_demotions.contains(&holder);
         // A suspected holder would not receive the grant anyway.
-        let is_possible = voter_sets.contains(self.myself)
+        let is_possible = voter_sets.contains(self.local.id())
             && is_primary
             && has_same_voters
             && !may_be_demoted

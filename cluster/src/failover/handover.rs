@@ -10,11 +10,13 @@
 //! No write is lost, because the replica times out before the primary resumes. Either side can abort until the
 //! promotion is proposed.
 
-use super::{Cause, Effect, Failover, HandoverState, Message, Position, RETRY_MS, SeqNo, Stage};
+use super::{
+    Cause, Effect, Failover, HandoverState, LocalView, Message, Position, RETRY_MS, SeqNo, Shutdown,
+};
 use crate::id::{NodeId, ShardId};
 use crate::refusal::Refusal;
 use crate::switches::{Rule, test_disables};
-use crate::topology::{Change, Role};
+use crate::topology::Role;
 use crate::view::Verdict;
 
 /// How long a replica tries to take over, as in Redis.
@@ -102,11 +104,10 @@ pub enum HandoverMessage {
     Drain,
 }
 
-/// A node's handover state, as replica and as primary.
+/// A node's handover state as a replica.
 #[derive(Debug, Default)]
 pub(super) struct Handovers {
     request: Option<Request>,
-    pause: Option<Pause>,
     /// Number of handovers started.
     rounds: u64,
     /// When the Raft leader may start another handover.
@@ -132,11 +133,145 @@ impl Handovers {
     }
 
     /// Returns the state as shown in INFO.
-    pub(super) fn state(&self) -> HandoverState {
-        match (&self.request, &self.pause) {
+    pub(super) fn state(&self, pause: &WritePause) -> HandoverState {
+        match (&self.request, &pause.active) {
             (Some(request), _) if request.is_proposed => HandoverState::InProgress,
             (None, None) => HandoverState::Idle,
             _ => HandoverState::WaitingForSync,
+        }
+    }
+
+    /// Whether the primary can still end this handover. It cannot after the proposal, which may be committed.
+    fn may_cancel(&self, from: NodeId, round: SeqNo) -> bool {
+        self.request.as_ref().is_some_and(|request| {
+            (request.primary, request.round) == (from, round) && !request.is_proposed
+        })
+    }
+
+    /// Discards the pause position when the link to the primary is lost, because a pause does not survive a restart.
+    pub(super) fn forget_pause_position(&mut self, node: NodeId) {
+        let request = self.request.as_mut();
+        if let Some(request) = request.filter(|request| request.primary == node) {
+            request.target = None;
+        }
+    }
+}
+
+/// A node's handover state as a primary. Writes are paused for at most one replica.
+#[derive(Debug, Default)]
+pub(super) struct WritePause {
+    active: Option<Pause>,
+}
+
+impl WritePause {
+    fn on_request(
+        &mut self,
+        replica: NodeId,
+        request: (SeqNo, u64, Option<SeqNo>),
+        now: u64,
+        local: &mut LocalView,
+        shutdown: &Shutdown,
+    ) {
+        let (round, epoch, offer) = request;
+        if let Some(pause) = &self.active
+            && (pause.replica, pause.round) == (replica, round)
+        {
+            return self.send_position(local);
+        }
+        let own_shard = local.primary_shard().filter(|&id| {
+            local.shard(id).is_some_and(|shard| shard.epoch == epoch)
+                && local.role(replica) == Some(Role::Replica(id))
+        });
+        // A stalled replica may respond to a withdrawn offer.
+        let is_valid_offer = offer.is_none_or(|offer| shutdown.is_current_offer(offer));
+        if own_shard.is_none() || self.active.is_some() || !is_valid_offer {
+            let declined = HandoverMessage::Declined { round };
+            return local.send(replica, Message::Handover(declined));
+        }
+        let until = now + TIMEOUT_MS + PAUSE_MARGIN_MS;
+        self.active = Some(Pause {
+            replica,
+            round,
+            until,
+            position: None,
+            pending_abort: None,
+        });
+        local.emit(Effect::PauseWrites {
+            round,
+            until_ms: until,
+        });
+    }
+
+    /// Records that writes are paused and sends the position to the replica.
+    pub(super) fn on_paused(&mut self, round: SeqNo, position: Position, local: &mut LocalView) {
+        if let Some(pause) = &mut self.active
+            && pause.round == round
+        {
+            pause.position = Some(position);
+            self.send_position(local);
+        }
+    }
+
+    fn send_position(&self, local: &mut LocalView) {
+        let Some(pause) = &self.active else {
+            return;
+        };
+        if let Some(position) = pause.position {
+            let round = pause.round;
+            let paused = HandoverMessage::Paused { round, position };
+            local.send(pause.replica, Message::Handover(paused));
+        }
+    }
+
+    /// Returns whether this primary is pausing writes for a handover.
+    pub(super) fn is_active(&self) -> bool {
+        self.active.is_some()
+    }
+
+    /// Aborts the handover on the primary. Once the pause position has been sent, the replica may have proposed its
+    /// promotion and must confirm the abort.
+    pub(super) fn abort(&mut self, client: Option<u64>, now: u64, local: &mut LocalView) {
+        let Some(pause) = &mut self.active else {
+            return;
+        };
+        let abort = pause.pending_abort.get_or_insert_default();
+        abort.clients.extend(client);
+        match pause.position {
+            Some(_) => self.check(now, local),
+            None => {
+                let declined = HandoverMessage::Declined { round: pause.round };
+                local.send(pause.replica, Message::Handover(declined));
+                self.resume_writes(Ok(()), local);
+            }
+        }
+    }
+
+    pub(super) fn check(&mut self, now: u64, local: &mut LocalView) {
+        let is_primary = local.primary_shard().is_some();
+        let Some(pause) = &mut self.active else {
+            return;
+        };
+        if !is_primary {
+            self.resume_writes(Err(Refusal::AlreadyPromoted), local);
+        } else if now >= pause.until {
+            self.resume_writes(Ok(()), local);
+        } else if let Some(pending_abort) = &mut pause.pending_abort
+            && now >= pending_abort.sent_at + RETRY_MS
+        {
+            pending_abort.sent_at = now;
+            let abort = HandoverMessage::AbortRequested { round: pause.round };
+            local.send(pause.replica, Message::Handover(abort));
+        }
+    }
+
+    /// Resumes writes and replies to the clients that requested an abort.
+    fn resume_writes(&mut self, abort_result: Result<(), Refusal>, local: &mut LocalView) {
+        let pause = self.active.take();
+        let pending_abort = pause.and_then(|pause| pause.pending_abort);
+        local.emit(Effect::ResumeWrites);
+        for client in pending_abort.unwrap_or_default().clients {
+            let outcome = abort_result.clone();
+            local.emit(Effect::Reply { client, outcome });
         }
     }
 }
@@ -162,7 +297,7 @@ impl Failover {
 
     /// Starts a handover, unless the request is outdated.
     pub(super) fn on_drain_request(&mut self, now: u64) {
-        let primary = self.log_view.as_ref().zip(self.shard_and_primary());
+        let primary = self.local.log().zip(self.local.shard_and_primary());
         if now >= self.handovers.next_drain_at
             && primary.is_some_and(|(view, (_, primary))| view.topology.is_draining(primary))
         {
@@ -172,8 +307,8 @@ impl Failover {
 
     /// Continues the handover at the new epoch if the shard has received slots meanwhile. The promotion would otherwise be refused,
     /// and writes would stay paused until the timeout.
-    fn follow_epoch(&mut self) {
-        let (Some(request), Some(view)) = (&mut self.handovers.request, &self.log_view) else {
+    pub(super) fn follow_epoch(&mut self) {
+        let (Some(request), Some(view)) = (&mut self.handovers.request, self.local.log()) else {
             return;
         };
         let shard = view.topology.shards().get(&request.shard);
@@ -199,11 +334,10 @@ impl Failover {
         if self.handovers.request.is_some() {
             return Err(Refusal::FailoverInProgress);
         }
-        let (Some(Role::Replica(shard)), Some(log_view)) = (self.role(self.myself), &self.log_view)
-        else {
+        let Some(Role::Replica(shard)) = self.local.role(self.local.id()) else {
             return Err(Refusal::NotReplica);
         };
-        let Some(own_shard) = log_view.topology.shards().get(&shard) else {
+        let Some(own_shard) = self.local.shard(shard) else {
             return Err(Refusal::UnknownPrimary);
         };
         // A requester that falls back to FORCE need not wait for the failure detector.
@@ -213,24 +347,20 @@ impl Failover {
             return Err(Refusal::PrimaryDown);
         }
         // A linked replica is incomplete only if it differs from its primary, and then catching up does not help.
-        let differs = self.data.is_some_and(|it| it.is_linked && !it.is_complete);
-        if differs || !own_shard.may_promote(self.myself) {
+        let data = self.local.data();
+        let differs = data.is_some_and(|it| it.is_linked && !it.is_complete);
+        if differs || !own_shard.may_promote(self.local.id()) {
             return Err(Refusal::NotInSync);
         }
-        let (primary, epoch, revision) = (own_shard.primary, own_shard.epoch, own_shard.revision);
         self.handovers.rounds += 1;
-        let round = SeqNo {
-            incarnation: self.seq.incarnation,
-            number: self.handovers.rounds,
-        };
         Ok(Request {
             requester,
-            round,
-            primary,
+            round: self.local.seq_no(self.handovers.rounds),
+            primary: own_shard.primary,
             shard,
-            epoch,
-            first_epoch: epoch,
-            revision,
+            epoch: own_shard.epoch,
+            first_epoch: own_shard.epoch,
+            revision: own_shard.revision,
             started_at: now,
             requested_at: 0,
             target: None,
@@ -245,12 +375,12 @@ impl Failover {
                 self.force(client, false, self.ticked_at);
             }
             (Requester::Client(client) | Requester::ForcingClient(client), outcome) => {
-                self.effects.push(Effect::Reply { client, outcome });
+                self.local.emit(Effect::Reply { client, outcome });
             }
         }
     }
 
-    fn advance_request(&mut self, now: u64) {
+    pub(super) fn advance_request(&mut self, now: u64) {
         let Some(request) = &self.handovers.request else {
             return;
         };
@@ -258,11 +388,12 @@ impl Failover {
             return self.finish_request(outcome);
         }
         // Without a live replication link, the same offset may refer to different data.
-        let data = self.data.filter(|data| data.is_linked && data.is_complete);
+        let data = self.local.data();
+        let data = data.filter(|data| data.is_linked && data.is_complete);
         // A new primary cannot serve right after a voter change, and a replica cannot catch up without its link. Do not
         // pause writes in either case.
         let may_start =
-            (self.is_in_every_quorum() || self.grants.is_settled(now)) && data.is_some();
+            (self.local.is_in_every_quorum() || self.grants.is_settled(now)) && data.is_some();
         let Some(request) = &mut self.handovers.request else {
             return;
         };
@@ -279,14 +410,9 @@ impl Failover {
         };
         if request.target.is_some_and(has_caught_up) && !request.is_proposed {
             request.is_proposed = true;
-            let change = Change::Promote {
-                shard: request.shard,
-                expected_epoch: request.epoch,
-                candidate: self.myself,
-            };
-            let (shard, cause) = (request.shard, request.cause());
-            self.log_step(Stage::Proposed, shard, self.myself, cause.name());
-            self.effects.push(Effect::Propose(change));
+            let Request { shard, epoch, .. } = *request;
+            let reason = request.cause().name();
+            self.local.promote(shard, epoch, self.local.id(), reason);
         } else if request.target.is_none() && may_start && now >= request.requested_at + RETRY_MS {
             request.requested_at = now;
             let (primary, round, epoch) = (request.primary, request.round, request.epoch);
@@ -299,15 +425,7 @@ impl Failover {
                 epoch,
                 offer,
             };
-            self.send(primary, Message::Handover(pause_request));
-        }
-    }
-
-    /// Discards the pause position when the link to the primary is lost, because a pause does not survive a restart.
-    pub(super) fn forget_pause_position(&mut self, node: NodeId) {
-        let request = self.handovers.request.as_mut();
-        if let Some(request) = request.filter(|request| request.primary == node) {
-            request.target = None;
+            self.local.send(primary, Message::Handover(pause_request));
         }
     }
 
@@ -325,31 +443,17 @@ impl Failover {
         if outcome.is_err() && !request.is_proposed {
             let round = request.round;
             let cancelled = HandoverMessage::Cancelled { round };
-            self.send(request.primary, Message::Handover(cancelled));
+            self.local
+                .send(request.primary, Message::Handover(cancelled));
         }
         self.reply(request.requester, outcome);
     }
 
-    /// Handles the primary's abort request. Ignored after the proposal, which may be committed.
-    fn on_abort_requested(&mut self, from: NodeId, round: SeqNo) {
-        let may_abort = |request: &Request| {
-            (request.primary, request.round) == (from, round) && !request.is_proposed
-        };
-        if self.handovers.request.as_ref().is_some_and(may_abort) {
-            self.finish_request(Err(Refusal::PrimaryAborted));
-        }
-    }
-
     /// Returns the result of the handover, or `None` while it is in progress.
     fn outcome(&self, request: &Request, now: u64) -> Option<Result<(), Refusal>> {
-        let own_shard = self
-            .log_view
-            .as_ref()?
-            .topology
-            .shards()
-            .get(&request.shard);
+        let own_shard = self.local.topology()?.shards().get(&request.shard);
         match own_shard {
-            Some(own_shard) if own_shard.primary == self.myself => return Some(Ok(())),
+            Some(own_shard) if own_shard.primary == self.local.id() => return Some(Ok(())),
             Some(own_shard) if own_shard.primary == request.primary => {}
             _ => return Some(Err(Refusal::PrimaryChanged)),
         }
@@ -371,135 +475,6 @@ impl Failover {
             _ => Refusal::CatchUpTimedOut,
         }))
     }
-
-    fn on_declined(&mut self, from: NodeId, round: SeqNo) {
-        let is_current = |request: &Request| {
-            request.primary == from && request.round == round && !request.is_proposed
-        };
-        if self.handovers.request.as_ref().is_some_and(is_current)
-            && let Some(request) = self.handovers.request.take()
-        {
-            self.reply(request.requester, Err(Refusal::PrimaryDeclined));
-        }
-    }
-}
-
-/// Primary side.
-impl Failover {
-    fn on_pause_request(
-        &mut self,
-        replica: NodeId,
-        request: (SeqNo, u64, Option<SeqNo>),
-        now: u64,
-    ) {
-        let (round, epoch, offer) = request;
-        if let Some(pause) = &self.handovers.pause
-            && (pause.replica, pause.round) == (replica, round)
-        {
-            return self.send_pause_position();
-        }
-        let own_shard = self.shard_of_primary(self.myself);
-        let own_shard = own_shard.and_then(|shard| {
-            let own_shard = self.shard(shard)?;
-            (own_shard.epoch == epoch && self.role(replica) == Some(Role::Replica(shard)))
-                .then_some(())
-        });
-        // A stalled replica may respond to a withdrawn offer.
-        let is_valid_offer = offer.is_none_or(|offer| self.is_current_offer(offer));
-        if own_shard.is_none() || self.handovers.pause.is_some() || !is_valid_offer {
-            let declined = HandoverMessage::Declined { round };
-            return self.send(replica, Message::Handover(declined));
-        }
-        let until = now + TIMEOUT_MS + PAUSE_MARGIN_MS;
-        self.handovers.pause = Some(Pause {
-            replica,
-            round,
-            until,
-            position: None,
-            pending_abort: None,
-        });
-        self.effects.push(Effect::PauseWrites {
-            round,
-            until_ms: until,
-        });
-    }
-
-    /// Records that writes are paused and sends the position to the replica.
-    pub(super) fn on_paused(&mut self, round: SeqNo, position: Position) {
-        if let Some(pause) = &mut self.handovers.pause
-            && pause.round == round
-        {
-            pause.position = Some(position);
-            self.send_pause_position();
-        }
-    }
-
-    fn send_pause_position(&mut self) {
-        let Some(pause) = &self.handovers.pause else {
-            return;
-        };
-        if let Some(position) = pause.position {
-            let round = pause.round;
-            let paused = HandoverMessage::Paused { round, position };
-            self.send(pause.replica, Message::Handover(paused));
-        }
-    }
-
-    /// Returns whether this primary is pausing writes for a handover.
-    pub(super) fn is_handing_over(&self) -> bool {
-        self.handovers.pause.is_some()
-    }
-
-    /// Aborts the handover on the primary. Once the pause position has been sent, the replica may have proposed its
-    /// promotion and must confirm the abort.
-    pub(super) fn abort_pause(&mut self, client: Option<u64>, now: u64) {
-        let Some(pause) = &mut self.handovers.pause else {
-            return;
-        };
-        pause
-            .pending_abort
-            .get_or_insert_default()
-            .clients
-            .extend(client);
-        match pause.position {
-            Some(_) => self.check_pause(now),
-            None => {
-                let (replica, round) = (pause.replica, pause.round);
-                let declined = HandoverMessage::Declined { round };
-                self.send(replica, Message::Handover(declined));
-                self.resume_writes(Ok(()));
-            }
-        }
-    }
-
-    fn check_pause(&mut self, now: u64) {
-        let is_primary = self.shard_of_primary(self.myself).is_some();
-        let Some(pause) = &mut self.handovers.pause else {
-            return;
-        };
-        if !is_primary {
-            self.resume_writes(Err(Refusal::AlreadyPromoted));
-        } else if now >= pause.until {
-            self.resume_writes(Ok(()));
-        } else if let Some(pending_abort) = &mut pause.pending_abort
-            && now >= pending_abort.sent_at + RETRY_MS
-        {
-            pending_abort.sent_at = now;
-            let (replica, round) = (pause.replica, pause.round);
-            let abort = HandoverMessage::AbortRequested { round };
-            self.send(replica, Message::Handover(abort));
-        }
-    }
-
-    /// Resumes writes and replies to the clients that requested an abort.
-    fn resume_writes(&mut self, abort_result: Result<(), Refusal>) {
-        let pause = self.handovers.pause.take();
-        let pending_abort = pause.and_then(|pause| pause.pending_abort);
-        self.effects.push(Effect::ResumeWrites);
-        for client in pending_abort.unwrap_or_default().clients {
-            self.reply(Requester::Client(client), abort_result.clone());
-        }
-    }
 }
 
 /// Both sides.
@@ -509,21 +484,15 @@ impl Failover {
         let outcome = match &self.handovers.request {
             Some(request) if request.is_proposed => Err(Refusal::AlreadyProposed),
             Some(_) => Ok(()),
-            None if self.is_handing_over() => return self.abort_pause(Some(client), now),
+            None if self.pause.is_active() => {
+                return self.pause.abort(Some(client), now, &mut self.local);
+            }
             None => Err(Refusal::NothingToAbort),
         };
         if outcome.is_ok() {
             self.finish_request(Err(Refusal::Aborted));
         }
         self.reply(Requester::Client(client), outcome);
-    }
-}
-
-impl Failover {
-    pub(super) fn check_handovers(&mut self, now: u64) {
-        self.follow_epoch();
-        self.advance_request(now);
-        self.check_pause(now);
     }
 
     pub(super) fn on_handover_message(&mut self, from: NodeId, message: HandoverMessage, now: u64) {
@@ -532,8 +501,20 @@ impl Failover {
                 round,
                 epoch,
                 offer,
-            } => self.on_pause_request(from, (round, epoch, offer), now),
-            HandoverMessage::Declined { round } => self.on_declined(from, round),
+            } => self.pause.on_request(
+                from,
+                (round, epoch, offer),
+                now,
+                &mut self.local,
+                &self.shutdown,
+            ),
+            HandoverMessage::Declined { round } => {
+                if self.handovers.may_cancel(from, round)
+                    && let Some(request) = self.handovers.request.take()
+                {
+                    self.reply(request.requester, Err(Refusal::PrimaryDeclined));
+                }
+            }
             HandoverMessage::Paused { round, position } => {
                 if let Some(request) = &mut self.handovers.request
                     && (request.primary, request.round) == (from, round)
@@ -543,13 +524,17 @@ impl Failover {
             }
             HandoverMessage::Cancelled { round } => {
                 let is_current = |pause: &Pause| (pause.replica, pause.round) == (from, round);
-                if self.handovers.pause.as_ref().is_some_and(is_current) {
-                    self.resume_writes(Ok(()));
+                if self.pause.active.as_ref().is_some_and(is_current) {
+                    self.pause.resume_writes(Ok(()), &mut self.local);
                 }
             }
             HandoverMessage::Drain => self.on_drain_request(now),
             HandoverMessage::Offered { offer, epoch } => self.on_offer(from, offer, epoch, now),
-            HandoverMessage::AbortRequested { round } => self.on_abort_requested(from, round),
+            HandoverMessage::AbortRequested { round } => {
+                if self.handovers.may_cancel(from, round) {
+                    self.finish_request(Err(Refusal::PrimaryAborted));
+                }
+            }
         }
     }
 }

@@ -7,28 +7,30 @@ use crate::id::NodeId;
 impl Failover {
     /// Sends a round of pings.
     pub(super) fn ping(&mut self, round: Round, now: Now) {
-        if self.log_view.is_none() {
+        if self.local.log().is_none() {
             return;
         }
-        self.seq.number += 1;
+        self.local.start_round();
+        let seq = self.local.seq();
         self.pinged_at = now.ms;
-        let claim = self.claim();
+        let claim = self.lease.claim(&self.local, &self.history);
         let claimed = claim.as_ref().map(|claim| claim.shard);
-        self.grants.release(self.myself, claimed);
-        self.record_round(now.ms);
+        self.grants.release(self.local.id(), claimed);
+        self.lease.record_round(now.ms, &self.local);
         if let Some(claim) = claim.clone()
-            && self.grant_or_queue(self.myself, self.seq, claim, now.ms)
+            && self.grant_or_queue(self.local.id(), seq, claim, now.ms)
         {
-            self.record_grant(self.myself, self.seq.number);
+            self.lease.record_grant(self.local.id(), seq.number);
         }
         let ping = Ping {
             report: self.report(),
             claim,
         };
-        let backs_off =
-            round == Round::Periodic && self.spares_voters() && !self.is_voter(self.myself);
+        let backs_off = round == Round::Periodic
+            && self.detector.spares_voters(&self.local)
+            && !self.local.is_voter(self.local.id());
         for to in self.detector.ping_targets(round, now) {
-            if backs_off && !self.detector.try_ping(to, self.seq.number, now.ms) {
+            if backs_off && !self.detector.try_ping(to, seq.number, now.ms) {
                 continue;
             }
             self.send_heartbeat(to, Message::Ping(ping.clone()));
@@ -36,27 +38,27 @@ impl Failover {
     }
 
     pub(super) fn report(&self) -> Report {
-        let suspects = match self.is_voter(self.myself) {
+        let suspects = match self.local.is_voter(self.local.id()) {
             true => self.detector.suspects(),
             false => Vec::new(),
         };
         Report {
-            seq: self.seq,
-            data: self.advertised_data(),
+            seq: self.local.seq(),
+            data: self.lease.advertised_data(&self.local),
             suspects,
         }
     }
 
     pub(super) fn receive(&mut self, from: NodeId, message: Message, now: Now) {
-        if from == self.myself {
+        if from == self.local.id() {
             return;
         }
         match message {
             Message::Ping(ping) => self.on_ping(from, ping, now),
             Message::Pong(pong) => self.on_pong(from, pong, now),
-            Message::Fence(fence) => self.on_fence(from, fence, now.ms),
+            Message::Fence(fence) => self.fences.on_fence(from, fence, now.ms, &self.local),
             Message::Fenced(fenced) => self.on_fenced(from, fenced, now.ms),
-            Message::Unfence(fence) => self.on_unfence(from, fence),
+            Message::Unfence(fence) => self.fences.on_unfence(from, fence),
             Message::Status(status) => self.monitor.record_status(from, status, now.ms),
             Message::WriteQuorum(nodes) => self.planning.set_write_quorum(from, nodes),
             Message::StepDown(request) => self.accept_step_down(from, request, now.ms),
@@ -68,9 +70,10 @@ impl Failover {
         if let Some(claim) = &ping.claim
             && let Some(last_failover) = claim.last_failover.filter(|known| known.to == from)
         {
-            self.record_failover(claim.shard, last_failover);
+            self.history
+                .record(claim.shard, last_failover, &mut self.local);
         }
-        self.needs_failover_check |= self.has_active_failover();
+        self.needs_failover_check |= self.decisions.has_active_failover();
         let seq = ping.report.seq;
         let is_latest = self.detector.record_ping(from, ping.report, now.ms);
         let is_extended = is_latest && self.on_claim(from, seq, ping.claim, now.ms);
@@ -83,14 +86,15 @@ impl Failover {
     }
 
     fn on_pong(&mut self, from: NodeId, pong: Pong, now: Now) {
-        if pong.ping_seq.incarnation != self.seq.incarnation || pong.ping_seq > self.seq {
+        let seq = self.local.seq();
+        if pong.ping_seq.incarnation != seq.incarnation || pong.ping_seq > seq {
             return;
         }
-        self.needs_failover_check |= self.has_active_failover();
+        self.needs_failover_check |= self.decisions.has_active_failover();
         let round = pong.ping_seq.number;
         self.detector.record_pong(from, round, pong.report, now);
         if pong.is_lease_granted {
-            self.record_grant(from, round);
+            self.lease.record_grant(from, round);
         }
     }
 }

@@ -21,7 +21,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::{Effect, Failover};
+use super::{Detector, Effect, LocalView};
 use crate::id::{ClusterId, NodeId, ShardId};
 use crate::switches::{Rule, test_disables};
 use crate::topology::{AckMode, Change, InSync, Role, Shard, Topology};
@@ -125,15 +125,173 @@ impl InSyncTracker {
     pub(super) fn new(ack_mode: AckMode) -> InSyncTracker {
         InSyncTracker {
             wanted: (ack_mode == AckMode::Durable).then_some(ack_mode),
-            state: None,
-            has_been_current: false,
-            cluster: None,
+            ..InSyncTracker::default()
         }
     }
 
     /// Returns the mode that the shard should have.
     fn mode(&self, shard: &Shard) -> AckMode {
         self.wanted.unwrap_or(shard.ack_mode)
+    }
+
+    /// Handles a settings change that `local` does not show yet.
+    pub(super) fn configure(&mut self, mode: AckMode, local: &LocalView) {
+        if mode != local.settings().ack_mode {
+            let is_primary = local.primary_shard().is_some();
+            self.wanted = (mode == AckMode::Durable || is_primary).then_some(mode);
+        }
+    }
+
+    /// Whether this primary refuses writes because members of the in-sync set lag.
+    pub(super) fn lacks_min_insync(&self) -> bool {
+        self.state
+            .as_ref()
+            .is_some_and(|state| !state.lagging.is_empty())
+    }
+
+    /// Returns whether this primary has left its cluster without its slots since the last call. A node that is replaced
+    /// and forgotten during a partition never sees its demotion: it becomes the primary of an empty shard with the same ID.
+    fn detect_own_removal(&mut self, own: Option<&(ShardId, Arc<Topology>)>) -> bool {
+        let with_slots = own.filter(|(id, topology)| topology.holds_data(*id));
+        let before = std::mem::replace(
+            &mut self.cluster,
+            with_slots.map(|(_, topology)| topology.cluster),
+        );
+        with_slots.is_none()
+            && before
+                .zip(own)
+                .is_some_and(|(before, (_, topology))| before != topology.cluster)
+    }
+
+    /// Makes replies wait for the committed in-sync set. Must run before other reactions to a log change.
+    pub(super) fn update(&mut self, now: u64, local: &mut LocalView) {
+        let own = local.own_shard();
+        let id = own.as_ref().map(|(id, _)| *id);
+        if self.detect_own_removal(own.as_ref())
+            || id != self.state.as_ref().map(|state| state.shard)
+        {
+            if !test_disables(Rule::DemotionAbandonsWrites) {
+                local.emit(Effect::AbandonPendingWrites);
+            }
+            let before =
+                std::mem::replace(&mut self.state, id.map(|id| ShardSyncState::new(id, now)));
+            if before.is_some_and(|state| !state.lagging.is_empty()) {
+                local.emit(Effect::Lagging(BTreeSet::new()));
+            }
+            if id.is_none() {
+                local.emit(Effect::AwaitReplicas(BTreeSet::new()));
+            }
+        }
+        let is_starting = !self.has_been_current && !test_disables(Rule::RestartsAwaitAllReplicas);
+        self.has_been_current |= local.is_current();
+        let current = own
+            .as_ref()
+            .and_then(|(id, topology)| Some((topology, topology.shards().get(id)?)));
+        let (Some((topology, shard)), Some(state)) = (current, &mut self.state) else {
+            // A pending downgrade is void once this node is no longer primary.
+            self.wanted.take_if(|mode| *mode == AckMode::Async);
+            return;
+        };
+        // A completed downgrade is cleared. Durable stays wanted, so that it is proposed again after a promotion.
+        let is_async = shard.ack_mode == AckMode::Async;
+        self.wanted
+            .take_if(|mode| is_async && *mode == AckMode::Async);
+        if is_starting {
+            state.restart_revision = Some(shard.revision);
+        }
+        state.drop_stale_proposals(shard);
+        let in_sync = &shard.in_sync;
+        state
+            .joining
+            .take_if(|joining| in_sync.contains(&joining.replica));
+        let min_insync = local.settings().min_insync;
+        let healthy = in_sync.difference(&state.applied_lagging).count();
+        let before = std::mem::replace(&mut state.healthy, healthy);
+        if before + 1 >= min_insync && healthy + 1 < min_insync && !is_async {
+            // Pending writes can no longer reach `min-insync` nodes.
+            local.emit(Effect::AbandonPendingWrites);
+            state.awaited = None;
+        }
+        state.in_sync.clone_from(in_sync);
+        self.update_awaited(topology, shard, local);
+    }
+
+    fn update_awaited(&mut self, topology: &Topology, shard: &Shard, local: &mut LocalView) {
+        let mode = self.mode(shard);
+        let Some(state) = &mut self.state else {
+            return;
+        };
+        let replicas = topology.replicas(state.shard);
+        let awaited = state.replicas_to_await(mode, replicas.map(|(replica, _)| replica));
+        if state.awaited.as_ref() != Some(&awaited) {
+            state.awaited = Some(awaited.clone());
+            local.emit(Effect::AwaitReplicas(awaited));
+        }
+    }
+
+    /// Proposes in-sync set changes from offsets sampled after the last [`Effect::AwaitReplicas`] took effect.
+    ///
+    /// A primary that has lost data or may be stale must not remove replicas: they may have data that it lacks, and
+    /// they cannot sync from it. Call this only while the primary can claim its lease.
+    pub(super) fn on_progress(
+        &mut self,
+        progress: &ReplicationProgress,
+        now: u64,
+        local: &mut LocalView,
+        detector: &Detector,
+    ) {
+        let Some((id, topology)) = local.own_shard() else {
+            return;
+        };
+        let Some(shard) = topology.shards().get(&id) else {
+            return;
+        };
+        let is_reachable = |replica| !detector.suspects_node(replica);
+        let members = topology.replicas(id).map(|(replica, _)| replica);
+        let mut out_of_sync = members.filter(|replica| !shard.in_sync.contains(replica));
+        let next =
+            out_of_sync.find(|&replica| is_reachable(replica) && keeps_up(progress, replica));
+        let timeout_ms = local.settings().isr_timeout_ms;
+        let mode = self.mode(shard);
+        let Some(state) = &mut self.state else {
+            return;
+        };
+        let has_left = |node: &NodeId| topology.role(*node) != Some(Role::Replica(id));
+        state
+            .joining
+            .take_if(|it| has_left(&it.replica) || progress.excludes(it.replica));
+        // The log refuses a set that names a removed replica, and writes wait for that replica until another set is committed.
+        let is_refused =
+            (state.proposed.iter()).any(|proposal| proposal.replicas.iter().any(has_left));
+        state.record_progress(progress, is_reachable, now);
+        let next = next.filter(|_| shard.ack_mode == AckMode::Durable);
+        state.advance_joining(progress, next, timeout_ms, now);
+        let is_waiting = |proposal: &Proposed| now < proposal.at + PROPOSAL_MS;
+        let mut replicas = state.desired_set(mode, progress, timeout_ms, now);
+        let is_short = mode == AckMode::Durable && replicas.len() + 1 < local.settings().min_insync;
+        let lagging = shard.in_sync.difference(&replicas).filter(|_| is_short);
+        let lagging: BTreeSet<NodeId> = lagging.copied().collect();
+        replicas.extend(&lagging);
+        // `lagging` refuses new writes now; `applied_lagging` abandons pending ones a tick later. Otherwise a write
+        // could start after the abandonment and wait forever for the lagging replica.
+        state.applied_lagging = std::mem::replace(&mut state.lagging, lagging);
+        if state.lagging != state.applied_lagging {
+            local.emit(Effect::Lagging(state.lagging.clone()));
+        }
+        let differs = mode != shard.ack_mode || replicas != shard.in_sync;
+        let is_due = differs || is_refused || state.must_await_all(mode);
+        if is_due && !state.proposed.as_ref().is_some_and(is_waiting) {
+            let update = InSync {
+                shard: id,
+                expected_epoch: shard.epoch,
+                expected_revision: shard.revision,
+                ack_mode: mode,
+                replicas,
+            };
+            state.record_proposal(&update, now);
+            local.propose(Change::SetInSync(update));
+        }
+        self.update_awaited(&topology, shard, local);
     }
 }
 
@@ -211,10 +369,7 @@ impl ShardSyncState {
     ) {
         let elapsed = now.saturating_sub(self.sampled_at);
         self.sampled_at = now;
-        let stall_ms = match elapsed > STALL_MS {
-            true => elapsed,
-            false => 0,
-        };
+        let stall_ms = if elapsed > STALL_MS { elapsed } else { 0 };
         let in_sync = &self.in_sync;
         self.lag_samples
             .retain(|replica, _| in_sync.contains(replica));
@@ -290,185 +445,6 @@ impl ShardSyncState {
         replicas.extend(joined.map(|joining| joining.replica));
         replicas.retain(|replica| !progress.excludes(*replica));
         replicas
-    }
-}
-
-impl Failover {
-    /// Handles a settings change; `before` is the previous mode.
-    pub(super) fn on_ack_mode_changed(&mut self, before: AckMode) {
-        let mode = self.settings.ack_mode;
-        if mode == before {
-            return;
-        }
-        let is_primary = self.shard_of_primary(self.myself).is_some();
-        self.in_sync_tracker.wanted = (mode == AckMode::Durable || is_primary).then_some(mode);
-    }
-
-    /// Whether this primary refuses writes because members of the in-sync set lag.
-    pub(super) fn lacks_min_insync(&self) -> bool {
-        self.in_sync_tracker
-            .state
-            .as_ref()
-            .is_some_and(|state| !state.lagging.is_empty())
-    }
-
-    /// Returns this node's shard and the topology, if this node is a primary.
-    fn own_shard(&self) -> Option<(ShardId, Arc<Topology>)> {
-        let shard = self.shard_of_primary(self.myself)?;
-        Some((shard, self.log_view.as_ref()?.topology.clone()))
-    }
-
-    /// Returns whether this primary has left its cluster without its slots since the last call. A node that is replaced
-    /// and forgotten during a partition never sees its demotion: it becomes the primary of an empty shard with the same ID.
-    fn detect_own_removal(&mut self, own: Option<&(ShardId, Arc<Topology>)>) -> bool {
-        let with_slots = own.filter(|(id, topology)| topology.holds_data(*id));
-        let before = std::mem::replace(
-            &mut self.in_sync_tracker.cluster,
-            with_slots.map(|(_, topology)| topology.cluster),
-        );
-        with_slots.is_none()
-            && before
-                .zip(own)
-                .is_some_and(|(before, (_, topology))| before != topology.cluster)
-    }
-
-    /// Makes replies wait for the committed in-sync set. Must run before other reactions to a log change.
-    pub(super) fn update_in_sync(&mut self, now: u64) {
-        let own = self.own_shard();
-        let id = own.as_ref().map(|(id, _)| *id);
-        if self.detect_own_removal(own.as_ref())
-            || id != self.in_sync_tracker.state.as_ref().map(|state| state.shard)
-        {
-            if !test_disables(Rule::DemotionAbandonsWrites) {
-                self.effects.push(Effect::AbandonPendingWrites);
-            }
-            let before = std::mem::replace(
-                &mut self.in_sync_tracker.state,
-                id.map(|id| ShardSyncState::new(id, now)),
-            );
-            if before.is_some_and(|state| !state.lagging.is_empty()) {
-                self.effects.push(Effect::Lagging(BTreeSet::new()));
-            }
-            if id.is_none() {
-                self.effects.push(Effect::AwaitReplicas(BTreeSet::new()));
-            }
-        }
-        let is_starting = !self.in_sync_tracker.has_been_current
-            && !test_disables(Rule::RestartsAwaitAllReplicas);
-        let log_view = self.log_view.as_ref();
-        self.in_sync_tracker.has_been_current |=
-            log_view.is_some_and(|log_view| log_view.is_current);
-        let current = own
-            .as_ref()
-            .and_then(|(id, topology)| Some((topology, topology.shards().get(id)?)));
-        let (Some((topology, shard)), Some(state)) = (current, &mut self.in_sync_tracker.state)
-        else {
-            // A pending downgrade is void once this node is no longer primary.
-            self.in_sync_tracker
-                .wanted
-                .take_if(|mode| *mode == AckMode::Async);
-            return;
-        };
-        // A completed downgrade is cleared. Durable stays wanted, so that it is proposed again after a promotion.
-        let is_async = shard.ack_mode == AckMode::Async;
-        self.in_sync_tracker
-            .wanted
-            .take_if(|mode| is_async && *mode == AckMode::Async);
-        if is_starting {
-            state.restart_revision = Some(shard.revision);
-        }
-        state.drop_stale_proposals(shard);
-        let in_sync = &shard.in_sync;
-        state
-            .joining
-            .take_if(|joining| in_sync.contains(&joining.replica));
-        let min_insync = self.settings.min_insync;
-        let healthy = in_sync.difference(&state.applied_lagging).count();
-        let before = std::mem::replace(&mut state.healthy, healthy);
-        if before + 1 >= min_insync && healthy + 1 < min_insync && !is_async {
-            // Pending writes can no longer reach `min-insync` nodes.
-            self.effects.push(Effect::AbandonPendingWrites);
-            state.awaited = None;
-        }
-        state.in_sync.clone_from(in_sync);
-        self.update_awaited(topology, shard);
-    }
-
-    fn update_awaited(&mut self, topology: &Topology, shard: &Shard) {
-        let mode = self.in_sync_tracker.mode(shard);
-        let Some(state) = &mut self.in_sync_tracker.state else {
-            return;
-        };
-        let replicas = topology.replicas(state.shard);
-        let awaited = state.replicas_to_await(mode, replicas.map(|(replica, _)| replica));
-        if state.awaited.as_ref() != Some(&awaited) {
-            state.awaited = Some(awaited.clone());
-            self.effects.push(Effect::AwaitReplicas(awaited));
-        }
-    }
-
-    /// Proposes in-sync set changes from offsets sampled after the last [`Effect::AwaitReplicas`] took effect.
-    ///
-    /// A primary that has lost data or may be stale must not remove replicas: they may have data that it lacks, and
-    /// they cannot sync from it.
-    pub(super) fn on_replication_progress(&mut self, progress: &ReplicationProgress, now: u64) {
-        if !self.can_claim_lease() {
-            return;
-        }
-        let Some((id, topology)) = self.own_shard() else {
-            return;
-        };
-        let Some(shard) = topology.shards().get(&id) else {
-            return;
-        };
-        let detector = &self.detector;
-        let is_reachable = |replica| !detector.suspects_node(replica);
-        let members = topology.replicas(id).map(|(replica, _)| replica);
-        let mut out_of_sync = members.filter(|replica| !shard.in_sync.contains(replica));
-        let next =
-            out_of_sync.find(|&replica| is_reachable(replica) && keeps_up(progress, replica));
-        let timeout_ms = self.settings.isr_timeout_ms;
-        let mode = self.in_sync_tracker.mode(shard);
-        let Some(state) = &mut self.in_sync_tracker.state else {
-            return;
-        };
-        let has_left = |node: &NodeId| topology.role(*node) != Some(Role::Replica(id));
-        state
-            .joining
-            .take_if(|it| has_left(&it.replica) || progress.excludes(it.replica));
-        // The log refuses a set that names a removed replica, and writes wait for that replica until another set is committed.
-        let is_refused =
-            (state.proposed.iter()).any(|proposal| proposal.replicas.iter().any(has_left));
-        state.record_progress(progress, is_reachable, now);
-        let next = next.filter(|_| shard.ack_mode == AckMode::Durable);
-        state.advance_joining(progress, next, timeout_ms, now);
-        let is_waiting = |proposal: &Proposed| now < proposal.at + PROPOSAL_MS;
-        let mut replicas = state.desired_set(mode, progress, timeout_ms, now);
-        let is_short = mode == AckMode::Durable && replicas.len() + 1 < self.settings.min_insync;
-        let lagging = shard.in_sync.difference(&replicas).filter(|_| is_short);
-        let lagging: BTreeSet<NodeId> = lagging.copied().collect();
-        replicas.extend(&lagging);
-        // `lagging` refuses new writes now; `applied_lagging` abandons pending ones a tick later. Otherwise a write
-        // could start after the abandonment and wait forever for the lagging replica.
-        state.applied_lagging = std::mem::replace(&mut state.lagging, lagging);
-        if state.lagging != state.applied_lagging {
-            self.effects.push(Effect::Lagging(state.lagging.clone()));
-        }
-        let differs = mode != shard.ack_mode || replicas != shard.in_sync;
-        let is_due = differs || is_refused || state.must_await_all(mode);
-        if is_due && !state.proposed.as_ref().is_some_and(is_waiting) {
-            let update = InSync {
-                shard: id,
-                expected_epoch: shard.epoch,
-                expected_revision: shard.revision,
-                ack_mode: mode,
-                replicas,
-            };
-            state.record_proposal(&update, now);
-            self.effects
-                .push(Effect::Propose(Change::SetInSync(update)));
-        }
-        self.update_awaited(&topology, shard);
     }
 }
 

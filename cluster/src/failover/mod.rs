@@ -17,6 +17,7 @@
 //!                       ├─ slot_migration.rs  starts and times out atomic slot migrations
 //!                       ├─ step_down.rs     a primary that runs but cannot serve
 //!                       ├─ replacement.rs   Raft leader: replaces and removes dead members
+//!                       ├─ local.rs         the inputs that all of these read, and the outbox
 //!                       ├─ availability.rs  status for probes and logs
 //!                       └─ progress.rs      logs and records failovers
 //! ```
@@ -39,6 +40,7 @@ mod grants;
 mod handover;
 mod heartbeats;
 mod in_sync;
+mod local;
 mod message;
 mod orphans;
 mod planning;
@@ -55,25 +57,25 @@ mod voter_sets;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use self::authority::PrimaryState;
+use self::authority::Lease;
 use self::availability::Monitor;
 use self::decision::{Decisions, Fences};
 use self::detector::{Detector, Round};
 use self::grants::Grants;
-use self::handover::{Handovers, Requester};
+use self::handover::{Handovers, Requester, WritePause};
 use self::in_sync::InSyncTracker;
+use self::local::LocalView;
 use self::orphans::ReplicaMigrations;
 use self::planning::Planning;
-use self::progress::{Forced, PendingPromotion};
-use self::restart::Restart;
-use self::shutdown::ShutdownHandover;
+use self::progress::FailoverHistory;
+use self::shutdown::Shutdown;
 use self::slot_migration::SlotMigrations;
 use self::step_down::Health;
 use crate::dataset::Lineage;
 use crate::id::{NodeId, ShardId};
 use crate::refusal::Refusal;
 use crate::switches::{Rule, test_disables};
-use crate::topology::{Change, Role, Shard, Topology};
+use crate::topology::{Change, Topology};
 use crate::view::{Peer, Verdict};
 
 pub use authority::{Authority, Reason};
@@ -261,13 +263,7 @@ pub enum Effect {
 /// The failover state machine of one node.
 #[derive(Debug)]
 pub struct Failover {
-    myself: NodeId,
-    settings: Settings,
-    log_view: Option<LogView>,
-    /// `None` until the node has loaded its data.
-    data: Option<DataState>,
-    /// Sequence number of the last ping round.
-    seq: SeqNo,
+    local: LocalView,
     /// When the last ping round was sent.
     pinged_at: u64,
     ticked_at: u64,
@@ -281,39 +277,23 @@ pub struct Failover {
     slot_migrations: SlotMigrations,
     planning: Planning,
     handovers: Handovers,
-    shutdown: Option<ShutdownHandover>,
-    /// Number of shutdown handovers started; identifies offers.
-    shutdown_count: u64,
-    forced: Option<Forced>,
-    pending_promotion: Option<PendingPromotion>,
-    /// The epoch of a new primary that this replica has yet to connect to.
-    reconnect_epoch: Option<u64>,
-    /// The latest known failover of each shard.
-    last_failovers: BTreeMap<ShardId, FailoverRecord>,
+    pause: WritePause,
+    shutdown: Shutdown,
+    history: FailoverHistory,
     /// When the replication link was last up; initially the start time.
     linked_at: u64,
-    restart: Restart,
-    primary_state: Option<PrimaryState>,
-    authority: Authority,
-    in_sync_tracker: InSyncTracker,
+    lease: Lease,
+    in_sync: InSyncTracker,
     health: Health,
     monitor: Monitor,
     next_replacement_at: u64,
-    effects: Vec<Effect>,
 }
 
 impl Failover {
     /// Creates the state machine. `incarnation` increases with every restart of the node.
     pub fn new(myself: NodeId, incarnation: u64, settings: Settings, now: Now) -> Failover {
         Failover {
-            myself,
-            settings,
-            log_view: None,
-            data: None,
-            seq: SeqNo {
-                incarnation,
-                number: 0,
-            },
+            local: LocalView::new(myself, incarnation, settings),
             pinged_at: 0,
             ticked_at: now.ms,
             detector: Detector::default(),
@@ -325,21 +305,15 @@ impl Failover {
             slot_migrations: SlotMigrations::default(),
             planning: Planning::default(),
             handovers: Handovers::default(),
-            shutdown: None,
-            shutdown_count: 0,
-            forced: None,
-            pending_promotion: None,
-            reconnect_epoch: None,
-            last_failovers: BTreeMap::new(),
+            pause: WritePause::default(),
+            shutdown: Shutdown::default(),
+            history: FailoverHistory::default(),
             linked_at: now.ms,
-            restart: Restart::new(incarnation),
-            primary_state: None,
-            authority: Authority::Denied(Reason::NotPrimary),
-            in_sync_tracker: InSyncTracker::new(settings.ack_mode),
+            lease: Lease::new(incarnation),
+            in_sync: InSyncTracker::new(settings.ack_mode),
             health: Health::default(),
             monitor: Monitor::default(),
             next_replacement_at: 0,
-            effects: Vec::new(),
         }
     }
 
@@ -350,25 +324,22 @@ impl Failover {
 
     /// Returns the number of the last ping round.
     pub fn round(&self) -> u64 {
-        self.seq.number
+        self.local.seq().number
     }
 
     /// Returns whether, and until when, this node may serve as primary.
     pub fn authority(&self) -> Authority {
-        self.authority
+        self.lease.authority()
     }
 
     /// Returns the state of this node's handover, as in Redis's `master_failover_state`.
     pub fn handover_state(&self) -> HandoverState {
-        self.handovers.state()
+        self.handovers.state(&self.pause)
     }
 
     /// Handles an event and returns its effects.
     pub fn handle(&mut self, now: Now, event: Event) -> Vec<Effect> {
-        let members = self
-            .log_view
-            .as_ref()
-            .map_or(0, |view| view.topology.members().len());
+        let members = self.local.member_count().unwrap_or(0);
         // In a large cluster, messages are too frequent to visit every shard after each one, except during a single
         // node's failover.
         let checks_all_shards = members <= EAGER_MEMBERS_MAX
@@ -379,8 +350,7 @@ impl Failover {
             Event::LastTickOfRound => {
                 self.tick(now);
                 // Ping now if the next tick would be more than a tick too late for it.
-                let due_at = self.pinged_at + self.ping_interval_ms(now.ms);
-                if now.ms + PING_MS > due_at + crate::machine::TICK_MS {
+                if now.ms + PING_MS > self.next_ping_at(now.ms) + crate::machine::TICK_MS {
                     self.ping(Round::Periodic, now);
                 }
             }
@@ -389,7 +359,7 @@ impl Failover {
             Event::LinkUp { node } => self.detector.link_up(node),
             Event::LinkLost { node } => {
                 self.detector.link_lost(node, now.ms);
-                self.forget_pause_position(node);
+                self.handovers.forget_pause_position(node);
                 if test_disables(Rule::LostLinksProveNothing) {
                     self.on_process_exited(node);
                 }
@@ -397,12 +367,17 @@ impl Failover {
             Event::ProcessExited { node } => self.on_process_exited(node),
             Event::ProcessReplaced { node } => self.detector.forget_reports(node),
             Event::DataChanged(data) => self.on_data_changed(data, now),
-            Event::ReplicationProgress(progress) => self.on_replication_progress(&progress, now.ms),
+            Event::ReplicationProgress(progress) => {
+                if self.lease.can_claim() {
+                    self.in_sync
+                        .on_progress(&progress, now.ms, &mut self.local, &self.detector);
+                }
+            }
             Event::Observed(sample) => self.observe(sample, now.ms),
             Event::Configure(settings) => {
-                let before = std::mem::replace(&mut self.settings, settings);
-                self.on_ack_mode_changed(before.ack_mode);
-                self.update_peers(now);
+                self.in_sync.configure(settings.ack_mode, &self.local);
+                self.local.set_settings(settings);
+                self.detector.update_peers(now, &mut self.local);
             }
             Event::RequestHandover { client } => {
                 self.request_handover(Requester::Client(client), now.ms)
@@ -415,31 +390,41 @@ impl Failover {
                 is_takeover,
             } => self.force(client, is_takeover, now.ms),
             Event::Abort { client } => self.abort(client, now.ms),
-            Event::PrepareShutdown { timeout_ms } => self.prepare_shutdown(timeout_ms, now.ms),
+            Event::PrepareShutdown { timeout_ms } => {
+                self.shutdown.prepare(timeout_ms, now.ms, &mut self.local)
+            }
             Event::Zone(node, zone) => self.planning.set_zone(node, zone),
-            Event::CancelShutdown => self.cancel_shutdown(now.ms),
-            Event::Paused { round, position } => self.on_paused(round, position),
+            Event::CancelShutdown => self
+                .shutdown
+                .cancel(now.ms, &mut self.local, &mut self.pause),
+            Event::Paused { round, position } => {
+                self.pause.on_paused(round, position, &mut self.local)
+            }
         }
         self.reconcile(now, checks_all_shards);
-        std::mem::take(&mut self.effects)
+        self.local.take_effects()
+    }
+
+    fn next_ping_at(&self, now: u64) -> u64 {
+        self.pinged_at + self.lease.ping_interval(now, &self.local, &self.detector)
     }
 
     fn tick(&mut self, now: Now) {
         let elapsed = now.ms.saturating_sub(self.ticked_at);
         self.detector.discount_stall(elapsed, now.ms);
         self.ticked_at = now.ms;
-        if self.data.is_some_and(|data| data.is_linked) {
+        if self.local.is_linked() {
             self.linked_at = now.ms;
         }
-        self.detector.check_timeouts(now.ms, &self.settings);
+        self.detector.check_timeouts(now.ms, self.local.settings());
         self.needs_failover_check = true;
         self.replace_dead_members(now.ms);
         self.monitor_availability(now.ms);
         self.check_orphans(now.ms);
         self.check_slot_migrations(now);
         self.run_planner(now);
-        self.repeat_acceptance();
-        if now.ms >= self.pinged_at + self.ping_interval_ms(now.ms) {
+        self.lease.repeat_acceptance(&mut self.local);
+        if now.ms >= self.next_ping_at(now.ms) {
             self.ping(Round::Periodic, now);
         }
     }
@@ -447,20 +432,27 @@ impl Failover {
     /// Pings at once if the replication link went down, because the Raft leader waits for final offsets before it picks
     /// a replica.
     fn on_data_changed(&mut self, data: DataState, now: Now) {
-        let before = self.data.replace(data);
+        let was_linked = self.local.is_linked();
+        self.local.set_data(data);
         self.needs_failover_check = true;
-        if before.is_some_and(|before| before.is_linked) && !data.is_linked {
+        if was_linked && !data.is_linked {
             self.ping(Round::Urgent, now);
         }
     }
 
     fn on_log_changed(&mut self, log_view: LogView, now: Now) {
         self.grants.update_voters(&log_view.voter_sets, now.ms);
-        let before = self.shard_and_primary();
-        self.log_view = Some(log_view);
-        self.detect_primary_change(before, now.ms);
+        let before = self.local.shard_and_primary();
+        self.local.set_log(log_view);
+        self.history.detect_primary_change(
+            before,
+            now.ms,
+            &mut self.local,
+            &self.detector,
+            &self.handovers,
+        );
         self.needs_failover_check = true;
-        self.update_peers(now);
+        self.detector.update_peers(now, &mut self.local);
         self.check_slot_migrations(now);
     }
 
@@ -470,23 +462,30 @@ impl Failover {
         if checks_all_shards {
             self.retry_pending_claims(now.ms);
         }
-        self.update_in_sync(now.ms);
-        let claim_changed = self.update_primary_state(now.ms);
-        self.update_authority(now.ms);
+        self.in_sync.update(now.ms, &mut self.local);
+        let claim_changed = self.lease.update_role(
+            now.ms,
+            &mut self.local,
+            &self.detector,
+            &self.health,
+            &self.history,
+        );
+        self.lease
+            .update(now.ms, &mut self.local, &self.detector, &self.grants);
         // Peers should learn promptly of new suspicions, and of claimed or released leases.
-        if (has_changed && self.is_voter(self.myself)) || claim_changed {
+        if claim_changed || (has_changed && self.local.is_voter(self.local.id())) {
             // Suspicions are urgent only for voters, which every round reaches.
-            self.ping(
-                if claim_changed {
-                    Round::Urgent
-                } else {
-                    Round::Periodic
-                },
-                now,
-            );
-            self.update_authority(now.ms);
+            let round = if claim_changed {
+                Round::Urgent
+            } else {
+                Round::Periodic
+            };
+            self.ping(round, now);
+            self.lease
+                .update(now.ms, &mut self.local, &self.detector, &self.grants);
         }
-        self.check_failover_completion(now.ms, now.unix_ms);
+        self.history
+            .check_completion(now, &mut self.local, &self.lease);
         if checks_all_shards {
             self.needs_failover_check |= self.update_verdicts();
             self.check_fences(now.ms);
@@ -494,49 +493,21 @@ impl Failover {
                 self.check_failovers(now.ms);
             }
         }
-        self.check_handovers(now.ms);
-        self.report_drained_primary();
-        self.check_shutdown(now.ms);
-    }
-
-    fn send(&mut self, to: NodeId, message: Message) {
-        self.effects.push(Effect::Send { to, message });
+        self.follow_epoch();
+        self.advance_request(now.ms);
+        self.pause.check(now.ms, &mut self.local);
+        self.history
+            .report_drained_primary(&mut self.local, &self.detector);
+        self.shutdown
+            .check(now.ms, &mut self.local, &self.detector, &self.pause);
     }
 
     fn send_heartbeat(&mut self, to: NodeId, message: Message) {
-        let status = self.status_of(self.myself, self.ticked_at);
+        let status = self.status_of(self.local.id(), self.ticked_at);
         if status != Status::default() {
-            self.send(to, Message::Status(status));
+            self.local.send(to, Message::Status(status));
         }
-        self.send(to, message);
-    }
-
-    fn role(&self, node: NodeId) -> Option<Role> {
-        self.log_view.as_ref()?.topology.role(node)
-    }
-
-    fn is_voter(&self, node: NodeId) -> bool {
-        let log_view = self.log_view.as_ref();
-        log_view.is_some_and(|log_view| log_view.voter_sets.contains(node))
-    }
-
-    fn shard(&self, id: ShardId) -> Option<&Shard> {
-        self.log_view.as_ref()?.topology.shards().get(&id)
-    }
-
-    /// Whether the shard counts as holding keys, judged from the topology; see [`Topology::holds_data`].
-    fn holds_data(&self, id: ShardId) -> bool {
-        self.log_view
-            .as_ref()
-            .is_some_and(|view| view.topology.holds_data(id))
-    }
-
-    /// Returns the node's shard if the node is a primary.
-    fn shard_of_primary(&self, node: NodeId) -> Option<ShardId> {
-        match self.role(node) {
-            Some(Role::Primary(shard)) => Some(shard),
-            _ => None,
-        }
+        self.local.send(to, message);
     }
 }
 

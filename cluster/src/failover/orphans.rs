@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Effect, Failover, Stage};
+use super::{Failover, Stage};
 use crate::id::{NodeId, ShardId};
 use crate::topology::{Change, Shard};
 use crate::view::Verdict;
@@ -41,43 +41,44 @@ impl Failover {
         if let Some((node, primary)) = self.pick_migration(orphan) {
             self.migrations.proposed_at = Some(now);
             let reason = "the shard has no working replica";
-            self.log_step(Stage::ReplicaMigration, orphan, node, reason);
+            self.local
+                .log_step(Stage::ReplicaMigration, orphan, node, reason);
             let change = Change::Replicate { node, primary };
-            self.effects.push(Effect::Propose(change));
+            self.local.propose(change);
         }
     }
 
     /// Returns the shards with slots and a reachable primary whose replicas have all failed.
     fn orphans(&self) -> Vec<ShardId> {
-        let Some(log_view) = &self.log_view else {
+        let is_enabled =
+            self.local.is_leader() && self.local.settings().migration_barrier.is_some();
+        let Some(topology) = self.local.topology().filter(|_| is_enabled) else {
             return Vec::new();
         };
-        if log_view.leader != Some(self.myself) || self.settings.migration_barrier.is_none() {
-            return Vec::new();
-        }
         let is_orphaned = |&(&id, shard): &(&ShardId, &Shard)| {
-            let mut replicas = log_view.topology.replicas(id).map(|(node, _)| node);
+            let mut replicas = self.local.replicas(id);
             let has_failed = |node| self.detector.verdict(node) == Verdict::Failed;
-            let has_replicas = log_view.topology.replicas(id).next().is_some();
+            let has_replicas = topology.replicas(id).next().is_some();
             !shard.slots.is_empty()
                 && has_replicas
                 && self.is_stable(id, shard)
                 && replicas.all(has_failed)
         };
-        let shards = log_view.topology.shards().iter();
+        let shards = topology.shards().iter();
         shards.filter(is_orphaned).map(|(&id, _)| id).collect()
     }
 
     /// Returns whether the shard's primary is reachable and no failover is in progress.
     fn is_stable(&self, id: ShardId, shard: &Shard) -> bool {
-        self.detector.verdict(shard.primary) == Verdict::Reachable && !self.is_failing_over(id)
+        self.detector.verdict(shard.primary) == Verdict::Reachable
+            && !self.decisions.is_failing_over(id)
     }
 
     /// Returns the replica to move and its new primary.
     fn pick_migration(&self, orphan: ShardId) -> Option<(NodeId, NodeId)> {
-        let barrier = self.settings.migration_barrier?;
-        let topology = &self.log_view.as_ref()?.topology;
-        let primary = self.shard(orphan)?.primary;
+        let barrier = self.local.settings().migration_barrier?;
+        let topology = self.local.topology()?;
+        let primary = self.local.shard(orphan)?.primary;
         let working = |id: ShardId| -> Vec<NodeId> {
             let replicas = topology.replicas(id).map(|(node, _)| node);
             replicas

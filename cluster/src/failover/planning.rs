@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Effect, Failover, HandoverMessage, LogView, Message, Now};
+use super::{Effect, Failover, HandoverMessage, LocalView, Message, Now};
 use crate::id::NodeId;
 use crate::planner::{self, Health, NodeFacts};
 use crate::topology::{Change, Goal, GoalChange, PlanBasis, Role, Topology};
@@ -51,9 +51,8 @@ impl Planning {
     }
 
     /// Returns whether the planner should run now.
-    fn prepare(&mut self, view: &LogView, myself: NodeId, now: u64) -> bool {
-        let topology = &view.topology;
-        if view.leader != Some(myself) || !view.is_current {
+    fn prepare(&mut self, topology: &Topology, local: &LocalView, now: u64) -> bool {
+        if !local.is_leader() || !local.is_current() {
             self.stop();
             return false;
         }
@@ -80,11 +79,8 @@ impl Planning {
 
 impl Failover {
     pub(super) fn run_planner(&mut self, now: Now) {
-        let Some(view) = self
-            .log_view
-            .as_ref()
-            .filter(|_| now.ms >= self.planning.next_run_at)
-        else {
+        let is_due = now.ms >= self.planning.next_run_at;
+        let Some(view) = self.local.log().filter(|_| is_due) else {
             return;
         };
         let topology = view.topology.clone();
@@ -92,16 +88,13 @@ impl Failover {
             return self.planning.stop();
         };
         self.planning.next_run_at = now.ms + INTERVAL_MS;
-        if let Some(leader) = view.leader.filter(|&it| it != self.myself)
-            && self.misses_replica(&topology)
+        if let Some(leader) = view.leader.filter(|&it| it != self.local.id())
+            && self.misses_replica()
         {
-            let message = Message::WriteQuorum(self.settings.write_quorum());
-            self.effects.push(Effect::Send {
-                to: leader,
-                message,
-            });
+            let message = Message::WriteQuorum(self.local.settings().write_quorum());
+            self.local.send(leader, message);
         }
-        if !self.planning.prepare(view, self.myself, now.ms) {
+        if !self.planning.prepare(&topology, &self.local, now.ms) {
             return;
         }
         let mut plan = self.plan(&topology, goal, now);
@@ -119,99 +112,81 @@ impl Failover {
                 steps: plan.steps,
                 report: plan.report,
             };
-            self.effects.push(Effect::Propose(Change::Goal {
+            self.local.propose(Change::Goal {
                 change,
                 at_ms: now.unix_ms,
-            }));
+            });
         }
-        self.effects.extend(
-            plan.removals
-                .into_iter()
-                .take(REMOVALS_MAX)
-                .map(Effect::Remove),
-        );
+        for node in plan.removals.into_iter().take(REMOVALS_MAX) {
+            self.local.emit(Effect::Remove(node));
+        }
         for replica in plan.promotions {
-            match replica == self.myself {
+            match replica == self.local.id() {
                 true => self.on_drain_request(now.ms),
-                false => self.send(replica, Message::Handover(HandoverMessage::Drain)),
+                false => self
+                    .local
+                    .send(replica, Message::Handover(HandoverMessage::Drain)),
             }
         }
     }
 
     fn plan(&mut self, topology: &Topology, goal: &Goal, now: Now) -> planner::Plan {
         let failed: BTreeMap<NodeId, u64> = self.detector.failed(now.ms).collect();
-        let since = |node| {
-            self.planning
-                .starting_since
-                .get(&node)
-                .map_or(now.ms, |&it| it)
-        };
+        let known = &self.planning.starting_since;
+        let since = |node| known.get(&node).copied().unwrap_or(now.ms);
         let starting = topology
             .members()
             .keys()
             .filter(|&&it| self.health_of(it, now.ms) == Health::Starting);
         self.planning.starting_since = starting.map(|&node| (node, since(node))).collect();
+        let starting = &self.planning.starting_since;
+        let quorums = &self.planning.write_quorums;
+        let own_quorum = self.local.settings().write_quorum();
         planner::plan(topology, goal, now.unix_ms, |node| NodeFacts {
             health: failed.get(&node).map_or_else(
                 || self.health_of(node, now.ms),
                 |&for_ms| Health::Down { for_ms },
             ),
             zone: self.planning.zones.get(&node).map_or("", String::as_str),
-            is_voter: self.is_voter(node),
+            is_voter: self.local.is_voter(node),
             has_unowned_keys: topology.is_primary(node)
                 && self.status_of(node, now.ms).has_keys_at_risk,
-            starting_ms: self
-                .planning
-                .starting_since
-                .get(&node)
-                .map_or(0, |since| now.ms - since),
+            starting_ms: starting.get(&node).map_or(0, |since| now.ms - since),
             // Earlier releases do not report theirs.
-            write_quorum: self
-                .planning
-                .write_quorums
-                .get(&node)
-                .map_or(self.settings.write_quorum(), |&it| it),
+            write_quorum: quorums.get(&node).copied().unwrap_or(own_quorum),
             is_promotable: self.reported_data(node).is_some_and(|data| data.is_fit()),
         })
     }
 
-    fn misses_replica(&self, topology: &Topology) -> bool {
-        self.shard_of_primary(self.myself).is_some_and(|shard| {
-            topology
-                .replicas(shard)
-                .any(|(it, _)| self.detector.verdict(it) != Verdict::Reachable)
-        })
+    fn misses_replica(&self) -> bool {
+        let is_missing = |node| self.detector.verdict(node) != Verdict::Reachable;
+        let shard = self.local.primary_shard();
+        shard.is_some_and(|shard| self.local.replicas(shard).any(is_missing))
     }
 
     /// Whether this node has keys that the planner would destroy by giving it slots, or by removing the node that has
     /// them on disk.
     pub(super) fn has_keys_at_risk(&self) -> bool {
-        let is_at_risk = match self.shard_of_primary(self.myself) {
-            Some(shard) => self.health.holds_keys && !self.holds_data(shard),
+        let is_at_risk = match self.local.primary_shard() {
+            Some(shard) => self.health.holds_keys && !self.local.holds_data(shard),
             None => self.health.lacks_snapshot,
         };
-        is_at_risk
-            && self
-                .log_view
-                .as_ref()
-                .is_some_and(|view| view.topology.goal().is_some())
+        let goal = self.local.topology().and_then(|topology| topology.goal());
+        is_at_risk && goal.is_some()
     }
 
     fn health_of(&self, node: NodeId, now: u64) -> Health {
         if self.detector.verdict(node) != Verdict::Reachable {
             return Health::Down { for_ms: 0 };
         }
-        let settled = self
-            .planning
-            .roles
-            .get(&node)
-            .filter(|&&(_, since)| now >= since + SETTLE_MS);
-        let is_ready = match settled {
+        let role = self.planning.roles.get(&node);
+        let is_ready = match role.filter(|&&(_, since)| now >= since + SETTLE_MS) {
             Some(&(Role::Primary(shard), _)) => self.is_served(shard, now),
             Some(&(Role::Replica(shard), _)) => {
+                let shard = self.local.shard(shard);
                 self.is_healthy_replica(node)
                     && !self.status_of(node, now).has_keys_at_risk
-                    && self.shard(shard).is_some_and(|it| it.may_promote(node))
+                    && shard.is_some_and(|shard| shard.may_promote(node))
             }
             Some((Role::Witness, _)) | None => false,
         };

@@ -12,43 +12,26 @@
 //! writes that are later lost, though no more than a partitioned primary can lose anyway. `ack-mode durable` loses
 //! nothing, because replicas of the new primary acknowledge nothing to the old one.
 
-use super::{Effect, Failover};
+use super::Failover;
 use crate::id::{NodeId, ShardId};
-use crate::topology::Role;
 
 /// How long after the last contact with a primary its replicas may still receive buffered data.
 const DRAIN_MS: u64 = 300;
 
 impl Failover {
     pub(super) fn on_process_exited(&mut self, node: NodeId) {
-        if node != self.myself {
+        if node != self.local.id() {
             self.detector.mark_exited(node);
             self.grants.release(node, None);
-        }
-    }
-
-    /// Lets a forced failover proceed once this replica has all that its exited primary has sent.
-    pub(super) fn report_drained_primary(&mut self) {
-        if self.forced.is_some_and(|it| !it.is_drained)
-            && let Some(Role::Replica(shard)) = self.role(self.myself)
-            && let Some(primary) = self.shard(shard).map(|it| it.primary)
-            && self.detector.has_exited(primary)
-            && self.data.is_some_and(|data| !data.is_linked)
-        {
-            self.forced.iter_mut().for_each(|it| it.is_drained = true);
-            self.effects.push(Effect::PrimaryDrained(primary));
         }
     }
 
     /// Returns whether a replica may still be receiving the stream of a failed primary. The primary's kernel sends
     /// buffered data after the process exits, so an offset is final only once the link has closed.
     pub(super) fn is_stream_in_flight(&self, shard: ShardId, last_seen_at: u64, now: u64) -> bool {
-        let Some(log_view) = &self.log_view else {
-            return false;
-        };
         let is_linked = |node: NodeId| self.reported_data(node).is_some_and(|data| data.is_linked);
-        let mut replicas = log_view.topology.replicas(shard);
+        let mut replicas = self.local.replicas(shard);
         now < last_seen_at + DRAIN_MS
-            && replicas.any(|(node, _)| is_linked(node) && !self.detector.suspects_node(node))
+            && replicas.any(|node| is_linked(node) && !self.detector.suspects_node(node))
     }
 }

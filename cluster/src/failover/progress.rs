@@ -3,7 +3,9 @@
 //! Each step is logged once, by the node that performs it. A new primary includes the record of its promotion in its
 //! pings, so the voters and the shard's members learn it too.
 
-use super::{Effect, Failover};
+use std::collections::BTreeMap;
+
+use super::{Detector, Effect, Failover, Handovers, Lease, LocalView, Now};
 use crate::id::{NodeId, ShardId};
 use crate::view::Verdict;
 
@@ -99,7 +101,7 @@ pub struct Step {
 
 /// This node has been promoted but may not serve yet.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct PendingPromotion {
+struct PendingPromotion {
     shard: ShardId,
     epoch: u64,
     cause: Cause,
@@ -109,11 +111,11 @@ pub(super) struct PendingPromotion {
 
 /// The last FORCE or TAKEOVER that this node received.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Forced {
+struct Forced {
     /// Whether [`Effect::PrimaryDrained`] has been emitted.
-    pub(super) is_drained: bool,
-    pub(super) cause: Cause,
-    pub(super) at: u64,
+    is_drained: bool,
+    cause: Cause,
+    at: u64,
 }
 
 /// The stage of a planned failover that involves this node.
@@ -136,92 +138,32 @@ impl HandoverState {
     }
 }
 
-impl Failover {
-    /// CLUSTER FAILOVER FORCE or TAKEOVER.
-    pub(super) fn force(&mut self, client: u64, is_takeover: bool, now: u64) {
-        let cause = match is_takeover {
-            true => Cause::Takeover,
-            false => Cause::Forced,
-        };
-        self.forced = Some(Forced {
-            cause,
-            at: now,
-            is_drained: false,
-        });
-        let was_awaiting_replicas = is_takeover && self.accept_own_data();
-        let is_current = self.log_view.as_ref().is_some_and(|view| view.is_current);
-        self.effects.push(
-            match was_awaiting_replicas && is_current && self.reaches_quorum() {
-                true => Effect::Reply {
-                    client,
-                    outcome: Ok(()),
-                },
-                false => Effect::Force {
-                    client,
-                    is_takeover,
-                    is_in_sync: self.advertised_data().is_some_and(|data| data.is_complete),
-                },
-            },
-        );
-    }
+/// The progress of a failover of this node's shard, and the latest known failover of each shard.
+#[derive(Debug, Default)]
+pub(super) struct FailoverHistory {
+    forced: Option<Forced>,
+    pending_promotion: Option<PendingPromotion>,
+    /// The epoch of a new primary that this replica has yet to connect to.
+    reconnect_epoch: Option<u64>,
+    last_failovers: BTreeMap<ShardId, FailoverRecord>,
+}
 
+impl FailoverHistory {
     /// Whether an operator's TAKEOVER has just promoted this node.
     pub(super) fn has_taken_over(&self) -> bool {
         (self.pending_promotion).is_some_and(|promotion| promotion.cause == Cause::Takeover)
     }
 
-    pub(super) fn log_step(
+    /// Detects a change of primary. `before` is the previous result of [`LocalView::shard_and_primary`].
+    pub(super) fn detect_primary_change(
         &mut self,
-        stage: Stage,
-        shard: ShardId,
-        node: NodeId,
-        reason: &'static str,
+        before: Option<(ShardId, NodeId)>,
+        now: u64,
+        local: &mut LocalView,
+        detector: &Detector,
+        handovers: &Handovers,
     ) {
-        let epoch = self.shard(shard).map(|state| state.epoch);
-        self.effects.push(Effect::Step(Step {
-            stage,
-            shard,
-            epoch: epoch.unwrap_or_default(),
-            node,
-            reason,
-        }));
-    }
-
-    /// Logs changed verdicts of primaries that own slots.
-    pub(super) fn log_verdicts(&mut self, changed: &[(NodeId, Verdict)]) {
-        for &(node, verdict) in changed {
-            let Some(shard) = self
-                .shard_of_primary(node)
-                .filter(|&shard| self.holds_data(shard))
-            else {
-                continue;
-            };
-            match verdict {
-                Verdict::Reachable => {}
-                Verdict::Suspected => {
-                    let reason = match self.detector.has_exited(node) {
-                        true => "the primary's process has exited",
-                        false => "the primary missed heartbeats",
-                    };
-                    self.log_step(Stage::Suspected, shard, node, reason);
-                }
-                Verdict::Failed => {
-                    let reason = "a majority of the voters cannot reach the primary";
-                    self.log_step(Stage::Failed, shard, node, reason);
-                }
-            }
-        }
-    }
-
-    /// Returns this node's shard and that shard's primary.
-    pub(super) fn shard_and_primary(&self) -> Option<(ShardId, NodeId)> {
-        let shard = self.role(self.myself)?.shard()?;
-        Some((shard, self.shard(shard)?.primary))
-    }
-
-    /// Detects a change of primary. `before` is the previous result of [`Failover::shard_and_primary`].
-    pub(super) fn detect_primary_change(&mut self, before: Option<(ShardId, NodeId)>, now: u64) {
-        let after = self.shard_and_primary();
+        let after = local.shard_and_primary();
         if before == after {
             return;
         }
@@ -233,13 +175,20 @@ impl Failover {
         if before != shard {
             return;
         }
-        let epoch = self.shard(shard).map(|state| state.epoch);
+        let epoch = local.shard(shard).map(|state| state.epoch);
         let epoch = epoch.unwrap_or_default();
-        if to != self.myself {
+        if to != local.id() {
             self.reconnect_epoch = Some(epoch);
             return;
         }
-        let (cause, started_at) = self.cause(from, now);
+        let forced = self.forced.filter(|forced| now < forced.at + FORCED_MS);
+        let last_seen_at = detector.reported_at(from);
+        let (cause, started_at) = match (handovers.proposed(), forced) {
+            (Some(planned), _) => planned,
+            (None, Some(Forced { cause, at, .. })) => (cause, at),
+            (None, None) if last_seen_at > 0 => (Cause::Automatic, last_seen_at),
+            (None, None) => (Cause::Automatic, now),
+        };
         self.pending_promotion = Some(PendingPromotion {
             shard,
             epoch,
@@ -247,77 +196,114 @@ impl Failover {
             from,
             started_at,
         });
-        self.log_step(Stage::Promoted, shard, to, cause.name());
+        local.log_step(Stage::Promoted, shard, to, cause.name());
     }
 
-    /// Returns the cause and start time of the failover that promoted this node.
-    fn cause(&self, from: NodeId, now: u64) -> (Cause, u64) {
-        let forced = self.forced.filter(|forced| now < forced.at + FORCED_MS);
-        match (self.handovers.proposed(), forced) {
-            (Some(planned), _) => planned,
-            (None, Some(Forced { cause, at, .. })) => (cause, at),
-            (None, None) => {
-                let last_seen_at = self.detector.reported_at(from);
-                (
-                    Cause::Automatic,
-                    if last_seen_at > 0 { last_seen_at } else { now },
-                )
-            }
-        }
-    }
-
-    pub(super) fn check_failover_completion(&mut self, now: u64, unix_ms: u64) {
-        if let Some(promotion) = self.pending_promotion
-            && self.authority.is_valid(now)
+    pub(super) fn check_completion(&mut self, now: Now, local: &mut LocalView, lease: &Lease) {
+        if lease.is_valid(now.ms)
+            && let Some(promotion) = self.pending_promotion.take()
         {
-            let PendingPromotion {
-                shard,
-                epoch,
-                cause,
-                from,
-                started_at,
-            } = promotion;
-            (self.pending_promotion, self.forced) = (None, None);
+            let PendingPromotion { shard, cause, .. } = promotion;
+            self.forced = None;
             let last_failover = FailoverRecord {
-                epoch,
+                epoch: promotion.epoch,
                 cause,
-                from,
-                to: self.myself,
-                at_ms: unix_ms,
-                took_ms: now.saturating_sub(started_at),
+                from: promotion.from,
+                to: local.id(),
+                at_ms: now.unix_ms,
+                took_ms: now.ms.saturating_sub(promotion.started_at),
             };
-            self.log_step(Stage::Serving, shard, self.myself, cause.name());
-            self.record_failover(shard, last_failover);
+            local.log_step(Stage::Serving, shard, local.id(), cause.name());
+            self.record(shard, last_failover, local);
         }
-        let Some((shard, primary)) = self.shard_and_primary() else {
+        let Some((shard, primary)) = local.shard_and_primary() else {
             return;
         };
-        let known = self.last_failovers.get(&shard).copied();
-        let known = known.filter(|known| Some(known.epoch) == self.reconnect_epoch);
-        if let Some(known) = known
-            && self.data.is_some_and(|data| data.is_linked)
+        if let Some(known) = self.latest(shard)
+            && Some(known.epoch) == self.reconnect_epoch
+            && local.is_linked()
         {
             self.reconnect_epoch = None;
-            self.log_step(Stage::Replicating, shard, primary, known.cause.name());
+            local.log_step(Stage::Replicating, shard, primary, known.cause.name());
         }
     }
 
     /// Stores a failover record if it is newer than the known one.
-    pub(super) fn record_failover(&mut self, shard: ShardId, last_failover: FailoverRecord) {
-        let known = self.last_failovers.get(&shard);
-        if known.is_none_or(|known| known.epoch < last_failover.epoch) {
-            self.last_failovers.insert(shard, last_failover);
-            self.effects.push(Effect::FailoverCompleted {
+    pub(super) fn record(&mut self, shard: ShardId, new: FailoverRecord, local: &mut LocalView) {
+        if self.latest(shard).is_none_or(|old| old.epoch < new.epoch) {
+            self.last_failovers.insert(shard, new);
+            local.emit(Effect::FailoverCompleted {
                 shard,
-                last_failover,
+                last_failover: new,
             });
         }
     }
 
-    /// Returns the record of the failover that promoted this node, if any.
-    pub(super) fn own_promotion(&self, shard: ShardId) -> Option<FailoverRecord> {
-        let last_failover = self.last_failovers.get(&shard).copied();
-        last_failover.filter(|last_failover| last_failover.to == self.myself)
+    /// Returns the latest known failover of a shard.
+    pub(super) fn latest(&self, shard: ShardId) -> Option<FailoverRecord> {
+        self.last_failovers.get(&shard).copied()
+    }
+
+    /// Lets a forced failover proceed once this replica has all that its exited primary has sent.
+    pub(super) fn report_drained_primary(&mut self, local: &mut LocalView, detector: &Detector) {
+        if self.forced.is_some_and(|it| !it.is_drained)
+            && let Some((_, primary)) = local.shard_and_primary()
+            && primary != local.id()
+            && detector.has_exited(primary)
+            && local.data().is_some_and(|data| !data.is_linked)
+        {
+            self.forced.iter_mut().for_each(|it| it.is_drained = true);
+            local.emit(Effect::PrimaryDrained(primary));
+        }
+    }
+}
+
+impl Failover {
+    /// CLUSTER FAILOVER FORCE or TAKEOVER.
+    pub(super) fn force(&mut self, client: u64, is_takeover: bool, now: u64) {
+        let cause = match is_takeover {
+            true => Cause::Takeover,
+            false => Cause::Forced,
+        };
+        self.history.forced = Some(Forced {
+            cause,
+            at: now,
+            is_drained: false,
+        });
+        let was_awaiting_replicas = is_takeover && self.lease.accept_own_data(&mut self.local);
+        if was_awaiting_replicas && self.local.is_current() && self.reaches_quorum() {
+            let outcome = Ok(());
+            return self.local.emit(Effect::Reply { client, outcome });
+        }
+        let data = self.lease.advertised_data(&self.local);
+        self.local.emit(Effect::Force {
+            client,
+            is_takeover,
+            is_in_sync: data.is_some_and(|data| data.is_complete),
+        });
+    }
+
+    /// Logs changed verdicts of primaries that own slots.
+    pub(super) fn log_verdicts(&mut self, changed: &[(NodeId, Verdict)]) {
+        for &(node, verdict) in changed {
+            let Some(shard) = self.local.shard_with_data(node) else {
+                continue;
+            };
+            match verdict {
+                Verdict::Reachable => {}
+                Verdict::Suspected => {
+                    let reason = match self.detector.has_exited(node) {
+                        true => "the primary's process has exited",
+                        false => "the primary missed heartbeats",
+                    };
+                    self.local.log_step(Stage::Suspected, shard, node, reason);
+                }
+                Verdict::Failed => {
+                    let reason = "a majority of the voters cannot reach the primary";
+                    self.local.log_step(Stage::Failed, shard, node, reason);
+                }
+            }
+        }
     }
 }
 

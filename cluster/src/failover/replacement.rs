@@ -27,72 +27,38 @@ pub enum ShardSize {
 }
 
 impl Failover {
-    /// The size that this module maintains. CLUSTER LAYOUT overrides the parameters, and leaves that job to
-    /// `crate::planner`.
-    fn shard_size(&self) -> ShardSize {
-        match self.log_view.as_ref().and_then(|view| view.topology.goal()) {
-            Some(_) => ShardSize::Undeclared,
-            None => self.settings.shard_size,
-        }
-    }
-
-    /// Whether this node has no role yet and may be given one.
-    pub(super) fn is_spare(&self) -> bool {
-        matches!(self.shard_size(), ShardSize::Replicas(_))
-            && self.data.is_some()
-            && self.is_unassigned(self.myself)
-    }
-
-    fn is_unassigned(&self, node: NodeId) -> bool {
-        let (Some(id), Some(view)) = (self.shard_of_primary(node), &self.log_view) else {
-            return false;
-        };
-        self.shard(id)
-            .is_some_and(|shard| shard.slots.is_empty() && shard.importing.is_empty())
-            && !self.holds_data(id)
-            && view.topology.replicas(id).next().is_none()
-    }
-
     /// The shard of a failed member, if it has fewer live nodes than declared.
     pub(super) fn vacancy(&self, failed: NodeId) -> Option<ShardId> {
-        let ShardSize::Replicas(wanted) = self.shard_size() else {
+        let ShardSize::Replicas(wanted) = self.local.shard_size() else {
             return None;
         };
-        let shard = self.role(failed)?.shard()?;
-        let members = self.log_view.as_ref()?.topology.members().iter();
+        let shard = self.local.role(failed)?.shard()?;
+        let members = self.local.topology()?.members().iter();
         let live = members.filter(|(node, member)| {
             member.shard == shard && self.detector.verdict(**node) != Verdict::Failed
         });
-        (self.holds_data(shard) && live.count() <= wanted).then_some(shard)
+        (self.local.holds_data(shard) && live.count() <= wanted).then_some(shard)
     }
 
     pub(super) fn replace_dead_members(&mut self, now: u64) {
-        let leader_view = self
-            .log_view
-            .as_ref()
-            .filter(|view| view.leader == Some(self.myself) && view.is_current);
-        let Some(topology) = leader_view
-            .filter(|_| now >= self.next_replacement_at)
-            .map(|view| view.topology.clone())
-        else {
+        let is_due =
+            self.local.is_leader() && self.local.is_current() && now >= self.next_replacement_at;
+        let Some(topology) = self.local.topology().filter(|_| is_due).cloned() else {
             return;
         };
         let failed: Vec<(NodeId, u64)> = self.detector.failed(now).collect();
         for (node, failed_ms) in failed {
-            if let Some((spare, shard)) = self.spare_for(&topology, node, failed_ms, now) {
-                self.log_step(
-                    Stage::ReplicaMigration,
-                    shard,
-                    spare,
-                    "it replaces a dead member",
-                );
+            if let Some((spare, shard)) = self.spare_for(node, failed_ms, now) {
+                let reason = "it replaces a dead member";
+                self.local
+                    .log_step(Stage::ReplicaMigration, shard, spare, reason);
                 let primary = topology.shards()[&shard].primary;
-                self.effects.push(Effect::Propose(Change::Replicate {
+                self.local.propose(Change::Replicate {
                     node: spare,
                     primary,
-                }));
+                });
             } else if self.is_replaced(&topology, node, failed_ms, now) {
-                self.effects.push(Effect::Remove(node));
+                self.local.emit(Effect::Remove(node));
             } else {
                 continue;
             }
@@ -103,15 +69,10 @@ impl Failover {
 
     /// Returns the newly installed node at the address of `node`. A restarted node does not count, because it may only
     /// have swapped addresses.
-    fn replacement_at_address(
-        &self,
-        topology: &Topology,
-        node: NodeId,
-        now: u64,
-    ) -> Option<NodeId> {
-        topology.sharing_address(node).find(|&other| {
-            let seq = match other == self.myself {
-                true => Some(self.seq),
+    fn replacement_at_address(&self, node: NodeId, now: u64) -> Option<NodeId> {
+        self.local.topology()?.sharing_address(node).find(|&other| {
+            let seq = match other == self.local.id() {
+                true => Some(self.local.seq()),
                 false => self.detector.report(other).map(|report| report.seq),
             };
             // `incarnation` counts a node's starts.
@@ -119,27 +80,16 @@ impl Failover {
         })
     }
 
-    fn spare_for(
-        &self,
-        topology: &Topology,
-        failed: NodeId,
-        failed_ms: u64,
-        now: u64,
-    ) -> Option<(NodeId, ShardId)> {
+    fn spare_for(&self, failed: NodeId, failed_ms: u64, now: u64) -> Option<(NodeId, ShardId)> {
         let shard = self
             .vacancy(failed)
             .filter(|&shard| self.is_served(shard, now))?;
-        let anywhere = topology
-            .members()
-            .keys()
-            .copied()
-            .filter(|_| failed_ms >= VACANCY_MS);
-        let mut nodes = self
-            .replacement_at_address(topology, failed, now)
-            .into_iter()
-            .chain(anywhere);
-        let spare =
-            nodes.find(|&node| self.status_of(node, now).is_spare && self.is_unassigned(node))?;
+        let members = self.local.topology()?.members().keys();
+        let anywhere = members.copied().filter(|_| failed_ms >= VACANCY_MS);
+        let at_address = self.replacement_at_address(failed, now);
+        let mut nodes = at_address.into_iter().chain(anywhere);
+        let spare = nodes
+            .find(|&node| self.status_of(node, now).is_spare && self.local.is_unassigned(node))?;
         Some((spare, shard))
     }
 
@@ -148,33 +98,27 @@ impl Failover {
             Some(Role::Replica(id)) => {
                 self.is_served(id, now) && !topology.shards()[&id].in_sync.contains(&node)
             }
-            Some(Role::Primary(_)) => self.is_unassigned(node),
+            Some(Role::Primary(_)) => self.local.is_unassigned(node),
             Some(Role::Witness) => true,
             None => false,
         };
-        let is_overdue = self
-            .settings
-            .dead_member_timeout_ms
-            .is_some_and(|timeout| failed_ms >= timeout);
+        let timeout = self.local.settings().dead_member_timeout_ms;
+        let is_overdue = timeout.is_some_and(|timeout| failed_ms >= timeout);
         is_expendable
-            && (self.replacement_at_address(topology, node, now).is_some()
+            && (self.replacement_at_address(node, now).is_some()
                 || (is_overdue && self.is_full_size_without(topology, node)))
     }
 
     /// Whether the deployment has its intended size without `node`.
     fn is_full_size_without(&self, topology: &Topology, node: NodeId) -> bool {
-        let working = |shard| {
-            topology
-                .replicas(shard)
-                .filter(|&(replica, _)| self.is_healthy_replica(replica))
-                .count()
-        };
+        let is_healthy = |replica: &NodeId| self.is_healthy_replica(*replica);
+        let working = |shard| self.local.replicas(shard).filter(is_healthy).count();
         let reachable = topology
             .members()
             .keys()
             .filter(|&&it| self.detector.verdict(it) == Verdict::Reachable);
         reachable.count() >= GROUP_MIN
-            && match (self.shard_size(), topology.role(node)) {
+            && match (self.local.shard_size(), topology.role(node)) {
                 (ShardSize::Undeclared, _) => false,
                 (ShardSize::Replicas(wanted), Some(Role::Replica(shard))) => {
                     working(shard) >= wanted

@@ -9,9 +9,10 @@
 //!   demoted and replicating from the new primary ──▶ ShutdownReady
 //! ```
 
-use super::{DataState, Effect, Failover, HandoverMessage, Message, RETRY_MS, SeqNo};
+use std::collections::BTreeSet;
+
+use super::{Detector, Effect, HandoverMessage, LocalView, Message, RETRY_MS, SeqNo, WritePause};
 use crate::id::{NodeId, ShardId};
-use crate::topology::Role;
 
 /// How long a replica has to respond to an offer.
 const OFFER_MS: u64 = 2000;
@@ -23,7 +24,7 @@ const RECONNECT_MS: u64 = 2000;
 
 /// A handover that is in progress because this primary is shutting down.
 #[derive(Debug)]
-pub(super) struct ShutdownHandover {
+struct ShutdownHandover {
     shard: ShardId,
     /// Distinguishes this offer from withdrawn ones.
     offer: SeqNo,
@@ -48,169 +49,140 @@ pub enum ShutdownOutcome {
     Failed(&'static str),
 }
 
-impl Failover {
-    pub(super) fn prepare_shutdown(&mut self, timeout_ms: u64, now: u64) {
-        let own_shard = self.shard_of_primary(self.myself);
-        match own_shard.filter(|&shard| self.holds_data(shard)) {
-            Some(shard) => {
-                self.shutdown_count += 1;
-                let offer = SeqNo {
-                    incarnation: self.seq.incarnation,
-                    number: self.shutdown_count,
-                };
-                self.shutdown = Some(ShutdownHandover {
-                    shard,
-                    offer,
-                    started_at: now,
-                    deadline: now.saturating_add(timeout_ms),
-                    offered: Vec::new(),
-                    offered_at: 0,
-                    sent_at: 0,
-                    demoted_at: None,
-                });
-            }
-            None => self
-                .effects
-                .push(Effect::ShutdownReady(ShutdownOutcome::NotNeeded)),
-        }
+/// The handover in progress, if any.
+#[derive(Debug, Default)]
+pub(super) struct Shutdown {
+    handover: Option<ShutdownHandover>,
+    /// Number of handovers started; identifies offers.
+    count: u64,
+}
+
+impl Shutdown {
+    pub(super) fn prepare(&mut self, timeout_ms: u64, now: u64, local: &mut LocalView) {
+        let Some(shard) = local.shard_with_data(local.id()) else {
+            return local.emit(Effect::ShutdownReady(ShutdownOutcome::NotNeeded));
+        };
+        self.count += 1;
+        self.handover = Some(ShutdownHandover {
+            shard,
+            offer: local.seq_no(self.count),
+            started_at: now,
+            deadline: now.saturating_add(timeout_ms),
+            offered: Vec::new(),
+            offered_at: 0,
+            sent_at: 0,
+            demoted_at: None,
+        });
     }
 
     /// Cancels the handover. A committed promotion is not undone.
-    pub(super) fn cancel_shutdown(&mut self, now: u64) {
-        if self.shutdown.take().is_some() {
-            self.abort_pause(None, now);
+    pub(super) fn cancel(&mut self, now: u64, local: &mut LocalView, pause: &mut WritePause) {
+        if self.handover.take().is_some() {
+            pause.abort(None, now, local);
         }
     }
 
     pub(super) fn is_current_offer(&self, offer: SeqNo) -> bool {
-        let shutdown = self.shutdown.as_ref();
-        shutdown.is_some_and(|shutdown| shutdown.offer == offer)
+        self.handover.as_ref().map(|handover| handover.offer) == Some(offer)
     }
 
-    pub(super) fn check_shutdown(&mut self, now: u64) {
-        let Some(shutdown) = &self.shutdown else {
+    pub(super) fn check(
+        &mut self,
+        now: u64,
+        local: &mut LocalView,
+        detector: &Detector,
+        pause: &WritePause,
+    ) {
+        let Some(handover) = &mut self.handover else {
             return;
         };
-        let outcome = match self.role(self.myself) {
-            Some(Role::Primary(shard)) if shard == shutdown.shard => self.offer(now),
-            _ => self.finish_shutdown_handover(now),
+        let outcome = if local.primary_shard() != Some(handover.shard) {
+            handover.finish(now, local)
+        } else if now >= handover.deadline {
+            let reason = "no replica took over before the timeout";
+            Some(ShutdownOutcome::Failed(reason))
+        } else if pause.is_active() {
+            None
+        } else {
+            let failure = handover.offer(now, local, detector);
+            failure.map(ShutdownOutcome::Failed)
         };
         if let Some(outcome) = outcome {
-            self.shutdown = None;
-            self.effects.push(Effect::ShutdownReady(outcome));
+            self.handover = None;
+            local.emit(Effect::ShutdownReady(outcome));
         }
     }
+}
 
+impl ShutdownHandover {
     /// Completes the handover once this node has been demoted or its shard removed.
-    fn finish_shutdown_handover(&mut self, now: u64) -> Option<ShutdownOutcome> {
-        let shutdown = self.shutdown.as_mut()?;
-        let demoted_at = *shutdown.demoted_at.get_or_insert(now);
-        let has_timed_out = now >= shutdown.deadline || now >= demoted_at + RECONNECT_MS;
-        let shards = self.log_view.as_ref()?.topology.shards();
-        let Some(shard_state) = shards.get(&shutdown.shard) else {
+    fn finish(&mut self, now: u64, local: &LocalView) -> Option<ShutdownOutcome> {
+        let demoted_at = *self.demoted_at.get_or_insert(now);
+        let has_timed_out = now >= self.deadline || now >= demoted_at + RECONNECT_MS;
+        let Some(shard) = local.shard(self.shard) else {
             return Some(ShutdownOutcome::NotNeeded);
         };
-        let is_replicating = self.data.is_some_and(|data| data.is_linked);
-        (is_replicating || has_timed_out).then_some(ShutdownOutcome::Replaced(shard_state.primary))
+        (local.is_linked() || has_timed_out).then_some(ShutdownOutcome::Replaced(shard.primary))
     }
 
-    fn offer(&mut self, now: u64) -> Option<ShutdownOutcome> {
-        let shutdown = self.shutdown.as_ref()?;
-        if now >= shutdown.deadline {
-            return Some(ShutdownOutcome::Failed(
-                "no replica took over before the timeout",
-            ));
+    /// Offers the role to a replica. Returns the reason if the handover has failed.
+    fn offer(
+        &mut self,
+        now: u64,
+        local: &mut LocalView,
+        detector: &Detector,
+    ) -> Option<&'static str> {
+        if !detector.reaches_quorum(local) {
+            return Some("no quorum is reachable, so a promotion cannot be committed");
         }
-        if self.is_handing_over() {
-            return None;
+        let shard = local.shard(self.shard)?;
+        if self.offered.is_empty() || now >= self.offered_at + OFFER_MS {
+            let candidates = self.candidates(now, local, detector);
+            let Some(&successor) = candidates.iter().find(|&&node| shard.may_promote(node)) else {
+                // Any candidate only needs to be added to the in-sync set, as after its restart.
+                let is_waiting =
+                    !candidates.is_empty() || self.awaits_heartbeat(now, local, detector);
+                return (!is_waiting).then(|| self.no_successor_reason(local));
+            };
+            self.offered.push(successor);
+            (self.offered_at, self.sent_at) = (now, 0);
         }
-        if !self.reaches_quorum() {
-            return Some(ShutdownOutcome::Failed(
-                "no quorum is reachable, so a promotion cannot be committed",
-            ));
-        }
-        let is_expired = now >= shutdown.offered_at + OFFER_MS;
-        let successor = match shutdown.offered.last() {
-            Some(&last) if !is_expired => last,
-            _ => match self.successor(shutdown, now) {
-                Some(successor) => successor,
-                None if self.has_pending_candidate(shutdown, now)
-                    || self.awaits_heartbeat(shutdown, now) =>
-                {
-                    return None;
-                }
-                None => return Some(ShutdownOutcome::Failed(self.no_successor_reason(shutdown))),
-            },
-        };
-        let epoch = self.shard(shutdown.shard)?.epoch;
-        let shutdown = self.shutdown.as_mut()?;
-        if shutdown.offered.last() != Some(&successor) {
-            shutdown.offered.push(successor);
-            (shutdown.offered_at, shutdown.sent_at) = (now, 0);
-        }
-        if now >= shutdown.sent_at + RETRY_MS {
-            shutdown.sent_at = now;
-            let offer = shutdown.offer;
-            let offered = HandoverMessage::Offered { offer, epoch };
-            self.send(successor, Message::Handover(offered));
+        if now >= self.sent_at + RETRY_MS {
+            self.sent_at = now;
+            let offered = HandoverMessage::Offered {
+                offer: self.offer,
+                epoch: shard.epoch,
+            };
+            local.send(*self.offered.last()?, Message::Handover(offered));
         }
         None
     }
 
-    /// Picks the next replica to offer the role to. Priority ranks above offset, because the replica catches up first.
-    fn successor(&self, shutdown: &ShutdownHandover, now: u64) -> Option<NodeId> {
-        let shard_state = self.shard(shutdown.shard)?;
-        let candidates = self.candidates(shutdown, now).into_iter();
-        let candidates = candidates.filter(|(node, _)| shard_state.may_promote(*node));
-        candidates
-            .min_by_key(|(node, data)| (data.priority, std::cmp::Reverse(data.position), *node))
-            .map(|(node, _)| node)
-    }
-
-    /// Returns whether a candidate only needs to be added to the in-sync set, as after its restart.
-    fn has_pending_candidate(&self, shutdown: &ShutdownHandover, now: u64) -> bool {
-        let shard_state = self.shard(shutdown.shard);
-        let candidates = self.candidates(shutdown, now);
-        shard_state.is_some_and(|shard_state| {
-            candidates
-                .iter()
-                .any(|(node, _)| !shard_state.may_promote(*node))
-        })
-    }
-
     /// Returns whether a connected replica may have become a candidate since its last heartbeat.
-    fn awaits_heartbeat(&self, shutdown: &ShutdownHandover, now: u64) -> bool {
-        let mut replicas = self
-            .log_view
-            .iter()
-            .flat_map(|it| it.topology.replicas(shutdown.shard));
-        now < shutdown.started_at + HEARTBEAT_WAIT_MS
-            && replicas.any(|(node, _)| {
-                self.detector.has_link(node)
-                    && self.reported_data(node).is_none_or(|it| it.priority > 0)
+    fn awaits_heartbeat(&self, now: u64, local: &LocalView, detector: &Detector) -> bool {
+        now < self.started_at + HEARTBEAT_WAIT_MS
+            && local.replicas(self.shard).any(|node| {
+                let data = detector.report(node).and_then(|report| report.data);
+                detector.has_link(node) && data.is_none_or(|data| data.priority > 0)
             })
     }
 
-    /// Returns the untried replicas that could be promoted, ignoring the in-sync set.
-    fn candidates(&self, shutdown: &ShutdownHandover, now: u64) -> Vec<(NodeId, DataState)> {
-        let Some(log_view) = &self.log_view else {
-            return Vec::new();
-        };
-        let replicas = log_view.topology.replicas(shutdown.shard);
-        let candidates = replicas.filter_map(|(node, _)| {
-            let data = self.detector.report(node)?.data?;
+    /// Returns the untried replicas that could be promoted, ignoring the in-sync set, best first. Priority ranks above
+    /// offset, because the replica catches up first.
+    fn candidates(&self, now: u64, local: &LocalView, detector: &Detector) -> Vec<NodeId> {
+        let ranks = BTreeSet::from_iter(local.replicas(self.shard).filter_map(|node| {
+            let data = detector.report(node)?.data?;
             let is_eligible = data.is_complete && data.is_linked && data.priority > 0;
-            let is_new = !shutdown.offered.contains(&node);
-            (is_new && is_eligible && self.is_responsive(node, now)).then_some((node, data))
-        });
-        candidates.collect()
+            let is_new = !self.offered.contains(&node);
+            let rank = (data.priority, std::cmp::Reverse(data.position), node);
+            (is_new && is_eligible && detector.is_responsive(node, now)).then_some(rank)
+        }));
+        ranks.into_iter().map(|(_, _, node)| node).collect()
     }
 
-    fn no_successor_reason(&self, shutdown: &ShutdownHandover) -> &'static str {
-        let log_view = self.log_view.as_ref();
-        let has_replicas =
-            log_view.is_some_and(|view| view.topology.replicas(shutdown.shard).next().is_some());
-        match (has_replicas, shutdown.offered.is_empty()) {
+    fn no_successor_reason(&self, local: &LocalView) -> &'static str {
+        let has_replicas = local.replicas(self.shard).next().is_some();
+        match (has_replicas, self.offered.is_empty()) {
             (false, _) => "the shard has no replica",
             (true, true) => "no replica is in sync and eligible for promotion",
             (true, false) => "no replica completed the switchover",

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Effect, Failover, Now};
+use super::{Failover, Now};
 use crate::id::MigrationId;
 use crate::topology::{Attempt, Change, Migration, MigrationChange, MigrationPhase, Topology};
 use crate::view::Verdict;
@@ -25,13 +25,14 @@ pub(super) struct SlotMigrations {
 impl Failover {
     pub(super) fn check_slot_migrations(&mut self, now: Now) {
         let before = std::mem::take(&mut self.slot_migrations);
-        let Some(view) = self.log_view.as_ref().filter(|view| view.is_current) else {
+        let Some(view) = self.local.log().filter(|view| view.is_current) else {
             return;
         };
-        let (topology, is_leader) = (view.topology.clone(), view.leader == Some(self.myself));
+        let topology = view.topology.clone();
+        let is_leader = self.local.is_leader();
         for migration in topology.migrations().active() {
             let (id, phase) = (migration.id, migration.phase);
-            if migration.source.primary == self.myself {
+            if migration.source.primary == self.local.id() {
                 let mut due = match before.next_proposal.get(&id) {
                     Some(&(known, due)) if known == phase => due,
                     _ if phase == MigrationPhase::Pending => {
@@ -72,7 +73,7 @@ impl Failover {
         migration: &Migration,
         now: u64,
     ) -> Option<MigrationChange> {
-        let incarnation = self.seq.incarnation;
+        let incarnation = self.local.seq().incarnation;
         if let Some(attempt) = migration.running_attempt() {
             let has_restarted = migration.phase != MigrationPhase::Running { incarnation };
             return has_restarted.then(|| MigrationChange::Interrupt {
@@ -87,7 +88,7 @@ impl Failover {
             .iter()
             .find(|it| it.source == migration.source)?;
         let may_start = first.id == migration.id
-            && self.authority.is_valid(now)
+            && self.lease.is_valid(now)
             && self.detector.verdict(migration.target.primary) != Verdict::Failed;
         let attempt = Attempt {
             id: migration.id,
@@ -95,15 +96,15 @@ impl Failover {
         };
         may_start.then_some(MigrationChange::Start {
             attempt,
-            source: self.myself,
+            source: self.local.id(),
             incarnation,
         })
     }
 
     fn propose_migration_change(&mut self, change: MigrationChange, now: Now) {
-        self.effects.push(Effect::Propose(Change::Migration {
+        self.local.propose(Change::Migration {
             change,
             at_ms: now.unix_ms,
-        }));
+        });
     }
 }

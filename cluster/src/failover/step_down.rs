@@ -7,10 +7,10 @@
 use serde::{Deserialize, Serialize};
 
 use super::restart::has_synced;
-use super::{Effect, Failover, Message, RETRY_MS, Stage};
+use super::{DataState, Failover, Message, RETRY_MS, Stage};
 use crate::id::NodeId;
 use crate::switches::{Rule, test_disables};
-use crate::topology::{AckMode, Change};
+use crate::topology::{AckMode, Shard};
 
 /// A longer gap between two observations means that the whole process was paused, which is not an impairment.
 const GAP_MAX_MS: u64 = 200;
@@ -121,22 +121,18 @@ impl Failover {
     pub(super) fn observe(&mut self, sample: HealthSample, now: u64) {
         self.health.holds_keys = sample.holds_keys;
         self.health.lacks_snapshot = sample.lacks_snapshot;
-        if self.primary_state.is_none() {
+        if self.local.primary_shard().is_none() {
             (self.health.attempt, self.health.writes_at_contact) = (None, None);
         } else if sample.has_replica_contact {
             self.health.writes_at_contact = Some(sample.writes);
         }
         // A primary that still acknowledges writes is serving, and a failover would lose them.
         let is_idle =
-            self.health.writes_at_contact == Some(sample.writes) || self.lacks_min_insync();
+            self.health.writes_at_contact == Some(sample.writes) || self.in_sync.lacks_min_insync();
         let is_isolated =
             !sample.has_replica_contact && is_idle && self.healthy_successor(now).is_some();
-        self.health.record(
-            sample
-                .impairment
-                .or(is_isolated.then_some(Impairment::Isolated)),
-            now,
-        );
+        let isolation = is_isolated.then_some(Impairment::Isolated);
+        self.health.record(sample.impairment.or(isolation), now);
 
         self.health.attempt.take_if(|attempt| now >= attempt.until);
         if self.health.attempt.is_none() {
@@ -145,35 +141,32 @@ impl Failover {
         if let Some(attempt) = self.health.attempt.as_mut().filter(|it| now >= it.send_at) {
             attempt.send_at = now + RETRY_MS;
             let (to, request) = (attempt.successor, attempt.request);
-            self.send(to, Message::StepDown(request));
+            self.local.send(to, Message::StepDown(request));
         }
     }
 
     fn start_step_down(&mut self, now: u64) -> Option<Attempt> {
         let (impairment, step_downs) = (self.health.impairment?, self.health.step_downs(now));
-        let timeout = self
-            .settings
-            .stall_timeout_ms?
-            .max(self.settings.node_timeout_ms);
+        let settings = self.local.settings();
+        let timeout = settings.stall_timeout_ms?.max(settings.node_timeout_ms);
         let timeout = timeout.saturating_mul(BACKOFF.pow(step_downs));
         let is_due = self.health.impaired_ms >= timeout && now >= self.health.retry_at;
         if !is_due
-            || !self.can_claim_lease()
+            || !self.lease.can_claim()
             || !self.reaches_quorum()
             || test_disables(Rule::ImpairedPrimariesStepDown)
         {
             return None;
         }
-        let (shard, successor) = (
-            self.shard_of_primary(self.myself)?,
-            self.healthy_successor(now)?,
-        );
+        let shard = self.local.primary_shard()?;
+        let successor = self.healthy_successor(now)?;
         let request = StepDown {
-            epoch: self.shard(shard)?.epoch,
+            epoch: self.local.shard(shard)?.epoch,
             impairment,
             step_downs: step_downs + 1,
         };
-        self.log_step(Stage::SteppingDown, shard, successor, impairment.describe());
+        self.local
+            .log_step(Stage::SteppingDown, shard, successor, impairment.describe());
         let until = now + ATTEMPT_MS;
         self.health.retry_at = until.saturating_add(timeout);
         // Delay the request so that the lease is released first.
@@ -187,18 +180,13 @@ impl Failover {
 
     /// The best replica of this primary that is eligible and not impaired itself.
     fn healthy_successor(&self, now: u64) -> Option<NodeId> {
-        let id = self
-            .shard_of_primary(self.myself)
-            .filter(|&id| self.holds_data(id))?;
-        let (topology, shard) = (&self.log_view.as_ref()?.topology, self.shard(id)?);
-        let eligible = topology.replicas(id).filter_map(|(node, _)| {
+        let id = self.local.shard_with_data(self.local.id())?;
+        let shard = self.local.shard(id)?;
+        let eligible = self.local.replicas(id).filter_map(|node| {
             let data = self.fresh_report(node, now)?;
             let is_recent = shard.ack_mode == AckMode::Durable
                 || now <= self.detector.linked_at(node) + self.health.impaired_ms + STALE_MS;
-            let is_eligible = data.is_complete
-                && data.is_promotable()
-                && has_synced(shard, node, data)
-                && is_recent;
+            let is_eligible = may_succeed(shard, node, data) && is_recent;
             (is_eligible && self.status_of(node, now).impairment.is_none()).then_some((
                 std::cmp::Reverse(data.position.offset),
                 data.priority,
@@ -209,21 +197,15 @@ impl Failover {
     }
 
     pub(super) fn accept_step_down(&mut self, from: NodeId, request: StepDown, now: u64) {
-        let Some((id, _)) = self
-            .shard_and_primary()
-            .filter(|&(_, primary)| primary == from)
-        else {
+        let Some((id, primary)) = self.local.shard_and_primary() else {
             return;
         };
-        let is_eligible =
-            self.shard(id)
-                .zip(self.advertised_data())
-                .is_some_and(|(shard, data)| {
-                    shard.epoch == request.epoch
-                        && data.is_complete
-                        && data.is_promotable()
-                        && has_synced(shard, self.myself, data)
-                });
+        let data = self.lease.advertised_data(&self.local);
+        let is_eligible = self.local.shard(id).zip(data).is_some_and(|(shard, data)| {
+            primary == from
+                && shard.epoch == request.epoch
+                && may_succeed(shard, self.local.id(), data)
+        });
         let is_due = self
             .health
             .accepted
@@ -231,17 +213,13 @@ impl Failover {
         // A primary that claims its lease again has abandoned the attempt.
         if is_eligible && is_due && !self.detector.claims_lease(from) {
             self.health.accepted = Some((request, now));
-            self.log_step(
-                Stage::Proposed,
-                id,
-                self.myself,
-                request.impairment.describe(),
-            );
-            self.effects.push(Effect::Propose(Change::Promote {
-                shard: id,
-                expected_epoch: request.epoch,
-                candidate: self.myself,
-            }));
+            let reason = request.impairment.describe();
+            self.local
+                .promote(id, request.epoch, self.local.id(), reason);
         }
     }
+}
+
+fn may_succeed(shard: &Shard, replica: NodeId, data: DataState) -> bool {
+    data.is_complete && data.is_promotable() && has_synced(shard, replica, data)
 }

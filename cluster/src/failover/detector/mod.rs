@@ -548,20 +548,16 @@ impl Detector {
 impl Failover {
     /// Returns whether a quorum is reachable, counting this node if it is a voter.
     pub fn reaches_quorum(&self) -> bool {
-        let Some(log_view) = &self.log_view else {
-            return false;
-        };
-        let is_reachable = |node| node == self.myself || self.detector.is_reachable(node);
-        log_view.voter_sets.is_majority(is_reachable)
+        self.detector.reaches_quorum(&self.local)
     }
 
     /// Publishes changed verdicts. Returns whether there were any.
     pub(super) fn update_verdicts(&mut self) -> bool {
-        let changed = self.detector.verdicts(self.myself, self.ticked_at);
+        let changed = self.detector.verdicts(self.local.id(), self.ticked_at);
         let is_different = !changed.is_empty();
         if is_different {
             self.log_verdicts(&changed);
-            self.effects.push(super::Effect::Verdicts(changed));
+            self.local.emit(super::Effect::Verdicts(changed));
         }
         is_different
     }

@@ -3,19 +3,13 @@
 use std::collections::BTreeSet;
 
 use super::{Detector, HeartbeatIntervals, LARGE_FLOOR_MS, PeerState};
-use crate::failover::{Effect, Failover, Now};
+use crate::failover::{Effect, LocalView, Now, TwoNodePolicy};
 use crate::id::NodeId;
 
-impl Detector {
-    /// Whether peers get at least [`LARGE_FLOOR_MS`] to respond.
-    pub(in crate::failover) fn has_long_timeouts(&self) -> bool {
-        let mut monitored = self
-            .monitored
-            .iter()
-            .filter_map(|it| self.peer_states.get(it));
-        monitored.next().is_some_and(|it| it.is_in_large_cluster)
-    }
+/// Maximum age of a responsive node's last report.
+const FRESH_MS: u64 = 400;
 
+impl Detector {
     /// Sets the peers to track, which must be sorted. Returns whether an unreachable peer was removed.
     fn set_peers(&mut self, peers: &[NodeId], now: u64) -> bool {
         let (mut added, mut removed) = (Vec::new(), Vec::new());
@@ -78,25 +72,20 @@ impl Detector {
         }
         self.monitored = monitored;
     }
-}
 
-impl Failover {
     /// Selects the peers to ping: the voters, this node's shard and, on a voter, every primary that owns slots. A voter
     /// expects pings from all the rest.
-    pub(in crate::failover) fn update_peers(&mut self, now: Now) {
-        let Some(log_view) = &self.log_view else {
+    pub(in crate::failover) fn update_peers(&mut self, now: Now, local: &mut LocalView) {
+        let Some(log_view) = local.log() else {
             return;
         };
-        let (topology, voters) = (&log_view.topology, &log_view.voter_sets);
-        let is_voter = voters.contains(self.myself);
-        let own_shard = topology.member(self.myself).map(|member| member.shard);
+        let topology = &log_view.topology;
+        let voters = &log_view.voter_sets;
+        let is_voter = voters.contains(local.id());
+        let own_shard = topology.member(local.id()).map(|member| member.shard);
         let mut peers: Vec<NodeId> = topology.members().keys().copied().collect();
-        peers.retain(|&node| node != self.myself && own_shard.is_some());
-        if self.detector.set_peers(&peers, now.ms) {
-            // A removed member that joins again must not still count as failed. Even with an empty list, this effect
-            // makes the caller refresh its peer states.
-            self.effects.push(Effect::Verdicts(Vec::new()));
-        }
+        peers.retain(|&node| node != local.id() && own_shard.is_some());
+        let drops_verdict = self.set_peers(&peers, now.ms);
         let in_shard = topology
             .members()
             .iter()
@@ -115,18 +104,56 @@ impl Failover {
         } else {
             pinged.clone()
         };
-        let is_large = topology.is_large() && self.settings.node_timeout_ms >= LARGE_FLOOR_MS;
-        let needs_lease = self
-            .shard_of_primary(self.myself)
-            .is_some_and(|shard| self.holds_data(shard));
-        let detector = &mut self.detector;
-        detector.set_monitored(monitored, &pinged, is_large, now.ms);
+        let is_large = topology.is_large() && local.settings().node_timeout_ms >= LARGE_FLOOR_MS;
+        let needs_lease = local.shard_with_data(local.id()).is_some();
+        self.set_monitored(monitored, &pinged, is_large, now.ms);
         // Large clusters ping less often, except for pings to a voter from another voter or from a primary, whose pings
         // renew its lease (permission to serve).
         pinged.retain(|&node| is_large && !((needs_lease || is_voter) && voters.contains(node)));
-        detector.slow = pinged;
-        if detector.voters != *voters {
-            (detector.voters, detector.verdicts_dirty) = (voters.clone(), true);
+        self.slow = pinged;
+        if self.voters != *voters {
+            (self.voters, self.verdicts_dirty) = (voters.clone(), true);
         }
+        if drops_verdict {
+            // A removed member that joins again must not still count as failed. Even with an empty list, this effect
+            // makes the caller refresh its peer states.
+            local.emit(Effect::Verdicts(Vec::new()));
+        }
+    }
+
+    pub(in crate::failover) fn reaches_quorum(&self, local: &LocalView) -> bool {
+        let Some(log_view) = local.log() else {
+            return false;
+        };
+        let is_reachable = |node| node == local.id() || self.is_reachable(node);
+        log_view.voter_sets.is_majority(is_reachable)
+    }
+
+    pub(in crate::failover) fn spare_voters(&self, local: &LocalView) -> usize {
+        let is_reachable = |node| node == local.id() || self.is_reachable(node);
+        local
+            .log()
+            .map_or(0, |view| view.voter_sets.spare(is_reachable))
+    }
+
+    /// Whether leases are renewed half as often, and pings wait for their pongs. Peers must then get at least
+    /// [`LARGE_FLOOR_MS`] to respond.
+    pub(in crate::failover) fn spares_voters(&self, local: &LocalView) -> bool {
+        let state = |node| self.peer_states.get(node);
+        let peer = self.monitored.iter().find_map(state);
+        local.log().is_some_and(|log| log.topology.is_very_large())
+            && peer.is_some_and(|peer| peer.is_in_large_cluster)
+    }
+
+    /// Returns whether a node has reported recently and is not suspected.
+    pub(in crate::failover) fn is_responsive(&self, node: NodeId, now: u64) -> bool {
+        self.is_fresh(node, now, FRESH_MS) && !self.suspects_node(node)
+    }
+
+    /// Returns whether all other voters are suspected and the policy allows serving without them.
+    pub(in crate::failover) fn may_serve_alone(&self, local: &LocalView) -> bool {
+        let mut other_voters = local.voters().filter(|&voter| voter != local.id());
+        local.settings().two_node_policy == TwoNodePolicy::PrimarySurvives
+            && other_voters.all(|voter| self.suspects_node(voter))
     }
 }

@@ -130,12 +130,14 @@ fn pending_demotion_blocks_grant() {
         last_failover: None,
     };
     assert!(host.failover.try_grant(node(0), &claim, ms));
-    let log_view = host
+    let mut log_view = host
         .failover
-        .log_view
-        .as_mut()
+        .local
+        .log()
+        .cloned()
         .expect("the log has been published");
     log_view.pending_demotions = BTreeSet::from([node(0)]);
+    host.failover.local.set_log(log_view);
     assert!(!host.failover.try_grant(node(0), &claim, ms));
 }
 
@@ -237,8 +239,9 @@ fn grants_pending_claim_on_release() {
     let now = world.hosts[1].now(world.now);
     let failover = &mut world.hosts[1].failover;
     let mut log_view = failover
-        .log_view
-        .clone()
+        .local
+        .log()
+        .cloned()
         .expect("the log has been published");
     log_view.topology = Arc::new(topology);
     failover.handle(now, Event::LogChanged(log_view));

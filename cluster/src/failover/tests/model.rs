@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::super::*;
 use super::world::{SimEvent, World};
 use crate::topology::Kind;
+use crate::topology::Role;
 
 /// How long a voter must have reached a primary before the checks count it, to allow for message delays.
 const PROPAGATION_MS: u64 = 300;
@@ -280,7 +281,11 @@ impl World {
     pub(super) fn record_reachability(&mut self, number: usize) {
         let now = self.now;
         let host = &mut self.hosts[number];
-        host.claims_since = host.failover.claim().and(host.claims_since.or(Some(now)));
+        host.claims_since = host
+            .failover
+            .lease
+            .claim(&host.failover.local, &host.failover.history)
+            .and(host.claims_since.or(Some(now)));
         if !self.voter_sets.contains(host.node) {
             return;
         }

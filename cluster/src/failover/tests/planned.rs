@@ -163,8 +163,9 @@ fn voter_change_delays_pause() {
     let mut now = world.hosts[1].now(world.now);
     let mut failover = world.hosts.swap_remove(1).failover;
     let mut log_view = failover
-        .log_view
-        .clone()
+        .local
+        .log()
+        .cloned()
         .expect("the log has been published");
     log_view.voter_sets = VoterSets::settled((0..4).map(node));
     failover.handle(now, Event::LogChanged(log_view));

@@ -84,7 +84,7 @@ fn restarted_primary_waits_for_replicas_only_if_its_shard_has_keys() {
         let (host, now) = (&world.hosts[number], Now::default());
         let view = LogView {
             topology: world.topology(),
-            ..host.failover.log_view.clone().unwrap()
+            ..host.failover.local.log().cloned().unwrap()
         };
         let mut restarted = Failover::new(host.node, 2, world.settings(), now);
         restarted.handle(now, Event::LogChanged(view));
@@ -115,7 +115,7 @@ fn forgotten_primary_abandons_its_pending_writes() {
     let failover = &mut world.hosts[0].failover;
     let view = LogView {
         topology,
-        ..failover.log_view.clone().unwrap()
+        ..failover.local.log().cloned().unwrap()
     };
     assert!(
         failover

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::super::*;
 use super::plan::{ClusterShape, build_topology, node, shard};
 use crate::topology::Kind;
+use crate::topology::Role;
 use crate::topology::tests::random::Rng;
 
 #[derive(Debug)]

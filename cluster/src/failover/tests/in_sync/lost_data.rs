@@ -36,8 +36,8 @@ fn does_not_accept_data_loss_during_log_replay() {
     fixture.topology = latest;
     fixture.publish_as(false);
     fixture.publish();
-    assert!(!fixture.failover.is_data_accepted());
-    assert!(!fixture.failover.can_claim_lease());
+    assert!(!fixture.failover.lease.is_data_accepted());
+    assert!(!fixture.failover.lease.can_claim());
 }
 
 #[test]
@@ -48,7 +48,7 @@ fn accepts_data_loss_only_after_fresh_pongs() {
     fixture.publish();
     let report = Report {
         seq: seq(7),
-        data: fixture.failover.data,
+        data: fixture.failover.local.data(),
         suspects: Vec::new(),
     };
     let receive = |fixture: &mut Fixture, message: Message| {
@@ -56,7 +56,7 @@ fn accepts_data_loss_only_after_fresh_pongs() {
             let (from, message) = (node(replica), message.clone());
             fixture.handle(Event::Received { from, message });
         }
-        fixture.failover.is_data_accepted()
+        fixture.failover.lease.is_data_accepted()
     };
     // A delayed ping from before the restart.
     let late = Ping {
@@ -64,7 +64,7 @@ fn accepts_data_loss_only_after_fresh_pongs() {
         claim: None,
     };
     assert!(!receive(&mut fixture, Message::Ping(late)));
-    let ping_seq = fixture.failover.seq;
+    let ping_seq = fixture.failover.local.seq();
     let before = pong(
         SeqNo {
             number: 0,

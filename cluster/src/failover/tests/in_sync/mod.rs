@@ -158,7 +158,7 @@ impl Fixture {
                 data: Some(data_state(true)),
                 suspects: Vec::new(),
             };
-            let message = pong(self.failover.seq, report);
+            let message = pong(self.failover.local.seq(), report);
             if self.is_linked[number] {
                 let from = node(number);
                 self.handle(Event::Received { from, message });

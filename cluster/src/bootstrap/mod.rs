@@ -285,7 +285,7 @@ impl Bootstrap {
                 };
             }
             (Body::SlotsTaken { join_seq, slots }, Some(data))
-                if machine.awaits_admission(*join_seq) =>
+                if machine.local().awaits_admission(*join_seq) =>
             {
                 if !data.holds_keys && machine.topology().members().len() == 1 {
                     return self.collect(greeting, effects);
@@ -308,7 +308,9 @@ impl Bootstrap {
             _ => return,
         };
         let holds_keys = data.is_some_and(|data| data.holds_keys);
-        let obstacle = machine.join_obstacle(frame.cluster, hello, holds_keys);
+        let obstacle = machine
+            .local()
+            .join_obstacle(frame.cluster, hello, holds_keys);
         self.track_incompatible_peer(&greeting, hello, obstacle.clone());
         if frame.cluster == identity.cluster {
             return effects.push(forward(greeting));
@@ -333,7 +335,7 @@ impl Bootstrap {
         if is_empty && machine.is_unattached() {
             return self.collect(greeting, effects);
         }
-        if is_empty && machine.should_dissolve_for(frame.cluster, hello) {
+        if is_empty && machine.local().should_dissolve_for(frame.cluster, hello) {
             // Only a replica with a working link knows that its primary has no keys either.
             match data.is_linked {
                 true => return effects.push(Effect::Leave),

@@ -32,7 +32,7 @@ impl NodeView {
                 voter_sets: machine.voter_sets(),
                 leader: machine.leader(),
                 is_current: machine.is_current(),
-                pending_demotions: machine.pending_demotions(),
+                pending_demotions: machine.local().pending_demotions(),
             },
         }
     }

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use super::proposals::Proposer;
-use super::{Machine, Proposal};
+use super::{LocalNode, Machine, Proposal};
 use crate::id::NodeId;
 use crate::topology::{Address, Change, ClientAddress};
 
@@ -66,22 +66,87 @@ impl OwnAddress {
         let most = counts.into_iter().max_by_key(|&(_, count)| count);
         most.map(|(ip, _)| ip)
     }
+
+    pub(super) fn current(&self, local: &LocalNode) -> Address {
+        let known = local.member(local.id()).and_then(|own| own.address.ip);
+        Address {
+            ip: self.configured.ip.or(self.learned_ip).or(known),
+            ..self.configured.clone()
+        }
+    }
+
+    pub(super) fn configure(&mut self, address: Address) {
+        self.configured = address;
+    }
+
+    pub(super) fn set_client_address(&mut self, address: ClientAddress) {
+        self.for_clients = Some(address);
+    }
+
+    /// Records the source IP that a peer observes for this node.
+    pub(super) fn observe(&mut self, peer: NodeId, ip: Option<IpAddr>, local: &LocalNode) {
+        let Some(ip) = ip else { return };
+        if self.current(local).ip.is_none() {
+            self.learned_ip = Some(ip);
+        }
+        self.observed.insert(peer, ip);
+    }
+
+    /// Discards a peer's observation after the last link to it has closed.
+    pub(super) fn remove_observed_ip(&mut self, peer: NodeId) {
+        self.observed.remove(&peer);
+    }
+
+    pub(super) fn confirm(&mut self) {
+        self.confirmed_ticks = CONFIRMATION_TICKS;
+    }
+
+    fn tick(&mut self, local: &LocalNode) {
+        let known = self.current(local).ip;
+        self.confirmed_ticks = self.confirmed_ticks.saturating_sub(1);
+        let is_observed = self.observed.values().any(|&ip| Some(ip) == known);
+        let is_certain = self.configured.ip.is_some() || self.observed.is_empty();
+        self.unobserved_ticks += 1;
+        if is_certain || is_observed || self.confirmed_ticks > 0 {
+            self.unobserved_ticks = 0;
+        }
+        if self.unobserved_ticks > UNOBSERVED_TICKS {
+            self.learned_ip = self.most_observed();
+            self.unobserved_ticks = 0;
+        }
+    }
+
+    /// The `Hello` that names this node's IP may have been lost, and replicas cannot connect without one.
+    fn is_query_due(&mut self, local: &LocalNode) -> bool {
+        if self.current(local).ip.is_some() || local.topology().members().len() < 2 {
+            return false;
+        }
+        self.unknown_ticks = (self.unknown_ticks + 1) % ANNOUNCE_TICKS;
+        self.unknown_ticks == 0
+    }
+
+    /// Returns the change of the client address to propose. It is refused until every member supports it.
+    fn client_change(&mut self, is_idle: bool, local: &LocalNode) -> Option<Change> {
+        let node = local.id();
+        let address = self.for_clients?;
+        self.retry_ticks = self.retry_ticks.saturating_sub(1);
+        let mut shards = local.topology().shards().values();
+        // Raising the version of a cluster that is still forming would keep it from merging with its seeds.
+        let is_due = local.topology().client_address(node) != address
+            && shards.any(|shard| !shard.slots.is_empty())
+            && self.retry_ticks == 0;
+        if !is_due || !local.has_log() || !is_idle || local.is_joining() {
+            return None;
+        }
+        self.retry_ticks = ANNOUNCE_TICKS;
+        Some(Change::SetClientAddress { node, address })
+    }
 }
 
 impl Machine {
     /// Returns the address at which peers reach this node, as far as it knows.
     pub(crate) fn address(&self) -> Address {
-        let OwnAddress {
-            configured,
-            learned_ip,
-            ..
-        } = &self.own_address;
-        let member = self.topology().member(self.identity.node);
-        let known = member.and_then(|member| member.address.ip);
-        Address {
-            ip: configured.ip.or(*learned_ip).or(known),
-            ..configured.clone()
-        }
+        self.own_address.current(&self.local)
     }
 
     /// Returns the current address if no peer observes it. The caller can confirm it by connecting to it.
@@ -89,117 +154,40 @@ impl Machine {
         (self.own_address.unobserved_ticks > 0).then(|| self.address())
     }
 
-    pub(super) fn set_address(&mut self, address: Address) {
-        self.own_address.configured = address;
-    }
-
-    /// Records the source IP that a peer observes for this node.
-    pub(super) fn record_observed_ip(&mut self, peer: NodeId, ip: Option<IpAddr>) {
-        let Some(ip) = ip else { return };
-        if self.address().ip.is_none() {
-            self.own_address.learned_ip = Some(ip);
-        }
-        self.own_address.observed.insert(peer, ip);
-    }
-
-    /// Discards a peer's observation after the last link to it has closed.
-    pub(super) fn remove_observed_ip(&mut self, peer: NodeId) {
-        self.own_address.observed.remove(&peer);
-    }
-
-    pub(super) fn on_address_confirmed(&mut self) {
-        self.own_address.confirmed_ticks = CONFIRMATION_TICKS;
-    }
-
     pub(super) fn tick_address(&mut self) {
-        let known = self.address().ip;
-        let own_address = &mut self.own_address;
-        own_address.confirmed_ticks = own_address.confirmed_ticks.saturating_sub(1);
-        let is_observed = own_address.observed.values().any(|&ip| Some(ip) == known);
-        let is_certain = own_address.configured.ip.is_some() || own_address.observed.is_empty();
-        own_address.unobserved_ticks =
-            match is_certain || is_observed || own_address.confirmed_ticks > 0 {
-                true => 0,
-                false => own_address.unobserved_ticks + 1,
-            };
-        if own_address.unobserved_ticks > UNOBSERVED_TICKS {
-            own_address.learned_ip = own_address.most_observed();
-            own_address.unobserved_ticks = 0;
-        }
-        self.ask_for_ip();
-        self.announce_address();
-        self.propose_client_address();
-    }
-
-    /// The `Hello` that names this node's IP may have been lost, and replicas cannot connect without one.
-    fn ask_for_ip(&mut self) {
-        if self.address().ip.is_some() || self.topology().members().len() < 2 {
-            return;
-        }
-        self.own_address.unknown_ticks = (self.own_address.unknown_ticks + 1) % ANNOUNCE_TICKS;
-        if self.own_address.unknown_ticks == 0 {
-            let members = self.topology().members().keys().copied();
-            for peer in Vec::from_iter(members.filter(|&it| it != self.identity.node)) {
-                self.send(peer, self.hello_body(None, false));
+        self.own_address.tick(&self.local);
+        if self.own_address.is_query_due(&self.local) {
+            for peer in self.local.other_members() {
+                self.local.send(peer, self.hello_body(None, false));
             }
         }
-    }
-
-    pub(super) fn set_client_address(&mut self, address: ClientAddress) {
-        self.own_address.for_clients = Some(address);
-    }
-
-    /// The proposal is refused until every member supports it.
-    fn propose_client_address(&mut self) {
-        let (node, Some(address)) = (self.identity.node, self.own_address.for_clients) else {
-            return;
-        };
-        self.own_address.retry_ticks = self.own_address.retry_ticks.saturating_sub(1);
-        // Raising the version of a cluster that is still forming would keep it from merging with its seeds.
-        if self.topology().client_address(node) != address
-            && self
-                .topology()
-                .shards()
-                .values()
-                .any(|it| !it.slots.is_empty())
-            && self.own_address.retry_ticks == 0
-            && self.has_log()
-            && self.proposals.is_idle()
-            && self.identity.joining.is_none()
-        {
-            self.own_address.retry_ticks = ANNOUNCE_TICKS;
-            self.propose(
-                Proposer::Internal,
-                Proposal::Change(Change::SetClientAddress { node, address }),
-            );
+        self.announce_address();
+        let is_idle = self.proposals.is_idle();
+        if let Some(change) = self.own_address.client_change(is_idle, &self.local) {
+            self.propose(Proposer::Internal, Proposal::Change(change));
         }
     }
 
     /// Proposes the current address if the topology has another one. Also announces it to connected peers, which pass
     /// it on, because there may be no link to the Raft leader yet.
     fn announce_address(&mut self) {
-        let node = self.identity.node;
+        let node = self.local.id();
         let address = self.address();
-        let member = self.topology().member(node);
+        let member = self.local.member(node);
         if member.is_none_or(|member| member.address == address) {
             self.own_address.outdated_ticks = 0;
             return;
         }
-        if self
-            .own_address
-            .outdated_ticks
-            .is_multiple_of(ANNOUNCE_TICKS)
-        {
-            let linked: Vec<NodeId> = self.own_address.observed.keys().copied().collect();
-            for peer in linked {
+        let age = self.own_address.outdated_ticks;
+        if age.is_multiple_of(ANNOUNCE_TICKS) {
+            for &peer in self.own_address.observed.keys() {
                 // Marked as a reply (`true`), so that the peer sends no `Hello` back.
-                let hello = self.hello_body(None, true);
-                self.send(peer, hello);
+                self.local.send(peer, self.hello_body(None, true));
             }
         }
         self.own_address.outdated_ticks += 1;
         // A join request carries the address.
-        if self.has_log() && self.proposals.is_idle() && self.identity.joining.is_none() {
+        if self.local.has_log() && self.proposals.is_idle() && !self.local.is_joining() {
             let change = Change::SetAddress { node, address };
             self.propose(Proposer::Internal, Proposal::Change(change));
         }

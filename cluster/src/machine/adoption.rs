@@ -11,8 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::forced_failover::ForceRequest;
-use super::{Effect, Machine, NodeOptions};
+use super::{Effect, LocalNode, Machine, NodeOptions};
 use crate::adoption::{AdoptedConfig, AdoptedConfigs};
 use crate::frame::Body;
 use crate::id::{ClusterId, NodeId, ShardId};
@@ -20,7 +19,7 @@ use crate::nodes_conf::NodesConf;
 use crate::raft::Engine;
 use crate::raft::state::State;
 use crate::record::{Generation, Identity};
-use crate::refusal::Refusal;
+use crate::topology::Address;
 
 /// The cluster ID of nodes that have not joined the new cluster yet.
 const NO_CLUSTER: ClusterId = ClusterId::new([0; 20]);
@@ -53,7 +52,7 @@ impl Machine {
     /// The stored commit index lags behind the applied one, so after a restart [`Machine::topology`] can be older than the topology
     /// that the node showed before. The entries in between are in its log.
     pub fn logged_epoch(&self) -> u64 {
-        self.engine.logged_epoch()
+        self.local.raft().logged_epoch()
     }
 
     /// Starts adopting the cluster that `conf` describes. The node keeps its node ID. Fails if the file is
@@ -92,7 +91,7 @@ impl Machine {
         let ids = super::IdGenerator::new(options.seed);
         // The empty range means that no Raft entries are stored.
         let mut machine = Machine::from_parts(identity, engine, options.address, ids, 1..1);
-        machine.adoption = Some(Adoption {
+        let adoption = machine.adoption.insert(Adoption {
             local,
             configs,
             peer_ages: BTreeMap::new(),
@@ -100,8 +99,10 @@ impl Machine {
             needs_check: false,
             age: 0,
         });
-        machine.check_adoption();
-        let effects = machine.take_effects();
+        if adoption.check(&machine.local) {
+            machine.create_adopted_cluster(None);
+        }
+        let effects = machine.local.take_effects();
         Ok((machine, effects))
     }
 
@@ -115,37 +116,6 @@ impl Machine {
         self.adoption.is_some()
     }
 
-    pub(super) fn tick_adoption(&mut self) {
-        let address = self.address();
-        let Some(adoption) = &mut self.adoption else {
-            return;
-        };
-        adoption.local.address = address;
-        adoption.peer_ages.values_mut().for_each(|age| *age += 1);
-        adoption.age += 1;
-        if adoption.needs_check && adoption.age % CHECK_TICKS == 0 {
-            return self.check_adoption();
-        }
-        if adoption.age % RESEND_TICKS != 1 {
-            return;
-        }
-        let peers = adoption
-            .required
-            .iter()
-            .filter(|&&node| node != self.identity.node);
-        let recipients: Vec<NodeId> = peers.take(FANOUT).copied().collect();
-        for node in recipients {
-            self.send_adopted_config(node);
-        }
-    }
-
-    pub(super) fn send_adopted_config(&mut self, to: NodeId) {
-        if let Some(adoption) = &self.adoption {
-            let config = Box::new(adoption.local.clone());
-            self.send(to, Body::Adoption(config));
-        }
-    }
-
     /// Handles a peer's `nodes.conf`. A node that is already in the new cluster invites the sender.
     pub(super) fn on_adopted_config(&mut self, from: NodeId, config: AdoptedConfig) {
         if config.conf.myself != from {
@@ -153,16 +123,15 @@ impl Machine {
             return;
         }
         let Some(adoption) = &mut self.adoption else {
-            let member = self.topology().member(from);
-            if member.is_some_and(|member| !self.is_in_raft_config(member.raft_id)) {
+            let member = self.local.member(from);
+            if member.is_some_and(|member| !self.local.is_in_raft_config(member.raft_id)) {
                 // Marked as a reply (`true`), so that the peer sends no `Hello` back.
-                let hello = self.hello_body(None, true);
-                self.send(from, hello);
+                self.local.send(from, self.hello_body(None, true));
             }
             return;
         };
         let known = adoption.local.conf.nodes.contains_key(&from);
-        if !known && !config.conf.nodes.contains_key(&self.identity.node) {
+        if !known && !config.conf.nodes.contains_key(&self.local.id()) {
             self.dropped_frames += 1;
             return;
         }
@@ -171,38 +140,14 @@ impl Machine {
         adoption.needs_check |= adoption.configs.insert(config) || !was_present;
     }
 
-    /// Creates the cluster if all required nodes are present and this node has the lowest ID.
-    fn check_adoption(&mut self) {
-        let Some(adoption) = &mut self.adoption else {
-            return;
-        };
-        let Some(topology) = adoption.configs.topology(NO_CLUSTER) else {
-            return;
-        };
-        adoption.needs_check = false;
-        adoption.required = adoption.configs.required_nodes(&topology);
-        let is_first = adoption.required.first() == Some(&self.identity.node);
-        if is_first && adoption.missing().is_empty() && self.identity.joining.is_none() {
-            self.create_adopted_cluster(None);
-        }
-    }
-
-    /// Handles a forced failover during adoption. TAKEOVER creates the cluster without the missing nodes.
-    pub(super) fn force_adoption(&mut self, request: ForceRequest) {
-        if request.is_takeover {
-            return self.create_adopted_cluster(Some(request.client));
-        }
-        self.reply(request.client, Err(Refusal::AdoptionIncomplete));
-    }
-
-    fn create_adopted_cluster(&mut self, client: Option<u64>) {
+    pub(super) fn create_adopted_cluster(&mut self, client: Option<u64>) {
         let cluster = ClusterId::new(self.ids.id());
         let adoption = self.adoption.as_ref();
         let Some(topology) = adoption.and_then(|adoption| adoption.configs.topology(cluster))
         else {
             return;
         };
-        let node = self.identity.node;
+        let node = self.local.id();
         let Some(raft_id) = topology.member(node).map(|member| member.raft_id) else {
             return;
         };
@@ -214,7 +159,7 @@ impl Machine {
             },
             raft_id,
             joining: None,
-            ..self.identity.clone()
+            ..self.identity().clone()
         };
         let log = Engine::initial_log(raft_id, State::new(topology));
         self.replace_log(identity, log, Vec::new(), client);
@@ -222,6 +167,39 @@ impl Machine {
 }
 
 impl Adoption {
+    /// Returns whether this node must create the cluster now.
+    pub(super) fn tick(&mut self, address: Address, local: &mut LocalNode) -> bool {
+        self.local.address = address;
+        self.peer_ages.values_mut().for_each(|age| *age += 1);
+        self.age += 1;
+        if self.needs_check && self.age.is_multiple_of(CHECK_TICKS) {
+            return self.check(local);
+        }
+        if self.age % RESEND_TICKS == 1 {
+            let myself = local.id();
+            let peers = self.required.iter().filter(|&&node| node != myself);
+            for &node in peers.take(FANOUT) {
+                self.send_config(node, local);
+            }
+        }
+        false
+    }
+
+    pub(super) fn send_config(&self, to: NodeId, local: &mut LocalNode) {
+        local.send(to, Body::Adoption(Box::new(self.local.clone())));
+    }
+
+    /// Returns whether all required nodes are present and this node has the lowest ID.
+    fn check(&mut self, local: &LocalNode) -> bool {
+        let Some(topology) = self.configs.topology(NO_CLUSTER) else {
+            return false;
+        };
+        self.needs_check = false;
+        self.required = self.configs.required_nodes(&topology);
+        let is_first = self.required.first() == Some(&local.id());
+        is_first && self.missing().is_empty() && !local.is_joining()
+    }
+
     fn is_present(&self, node: &NodeId) -> bool {
         let age = self.peer_ages.get(node);
         *node == self.local.conf.myself || age.is_some_and(|&age| age < PEER_TIMEOUT_TICKS)

@@ -22,17 +22,17 @@ impl Machine {
     /// Returns the role that this node's view of the Raft log assigns to it.
     pub fn assignment(&self) -> Assignment {
         let topology = self.topology();
-        let role = topology.role(self.identity.node);
+        let role = topology.role(self.local.id());
         let shard = role.and_then(Role::shard);
         let Some(shard) = shard.and_then(|shard| topology.shards().get(&shard)) else {
             return Assignment::Standby;
         };
         let epoch = shard.epoch;
-        if shard.primary == self.identity.node {
+        if shard.primary == self.local.id() {
             // A node that is joining a group would lose new writes in its first sync. A node without slots was removed
             // from its group, and has only a stale copy of the group's data.
-            let is_joining = self.identity.joining.is_some() || self.is_newly_admitted();
-            return match self.identity.group.is_some() && (is_joining || shard.slots.is_empty()) {
+            let is_joining = self.local.is_joining() || self.local.is_newly_admitted();
+            return match self.identity().group.is_some() && (is_joining || shard.slots.is_empty()) {
                 true => Assignment::Standby,
                 false => Assignment::Primary {
                     epoch,
@@ -42,7 +42,8 @@ impl Machine {
         }
         // The node may be the primary by an entry that it has not applied yet, or by a CLUSTER FAILOVER TAKEOVER that
         // it is about to repeat. Syncing from the listed primary could then discard its writes.
-        let is_settled = self.is_current() && self.undone_takeover().is_none();
+        let is_settled =
+            self.is_current() && self.local_state.undone_takeover(&self.local).is_none();
         match topology.member(shard.primary).filter(|_| is_settled) {
             Some(primary) => Assignment::Replica {
                 epoch,

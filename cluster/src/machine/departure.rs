@@ -1,14 +1,14 @@
 //! Leaving a cluster after CLUSTER FORGET or CLUSTER RESET. The node becomes a single-node cluster again.
 
 use super::proposals::Proposer;
-use super::{Machine, REQUEST_TIMEOUT_TICKS, admission, group};
+use super::{LocalNode, Machine, REQUEST_TIMEOUT_TICKS, admission, group};
 use crate::frame::Body;
 use crate::id::{ClusterId, NodeId, ShardId};
 use crate::raft::Engine;
 use crate::raft::state::{Proposal, State};
 use crate::record::{Generation, Identity};
 use crate::refusal::Refusal;
-use crate::topology::{Address, RaftId, Role, Topology};
+use crate::topology::{Role, Topology};
 
 /// The state with which a node leaves its cluster.
 #[derive(Debug, Default)]
@@ -28,6 +28,46 @@ impl Departure {
     /// Cancels a pending CLUSTER RESET and returns its client.
     pub(super) fn cancel_reset(&mut self) -> Option<u64> {
         self.pending_reset.take().map(|reset| reset.client)
+    }
+
+    /// Returns whether the topology lists this node under its current Raft ID, and if so records whether it is a
+    /// replica.
+    pub(super) fn record_own_role(&mut self, local: &LocalNode) -> bool {
+        let member = local.member(local.id());
+        let is_member = member.is_some_and(|member| member.raft_id == local.raft().id());
+        if is_member {
+            let role = local.topology().role(local.id());
+            self.was_replica = matches!(role, Some(Role::Replica(_)));
+        }
+        is_member
+    }
+
+    /// Returns whether the applied log has removed this node and it must leave now.
+    pub(super) fn must_leave(&mut self, local: &LocalNode) -> bool {
+        if self.record_own_role(local) || !local.has_log() {
+            return false;
+        }
+        // A leader stays for a while: with two voters, the other one can only learn from it that the removal is
+        // committed.
+        if local.raft().is_leader() {
+            self.step_down_ticks.get_or_insert(STEP_DOWN_TICKS);
+        }
+        !local.raft().is_leader()
+    }
+
+    /// Returns whether a removed Raft leader must leave now.
+    pub(super) fn tick_step_down(&mut self) -> bool {
+        let remaining = self.step_down_ticks;
+        self.step_down_ticks = remaining.map(|ticks| ticks.saturating_sub(1));
+        remaining == Some(0)
+    }
+
+    /// Returns whether the node must leave without waiting for its removal to commit.
+    pub(super) fn tick_reset(&mut self) -> bool {
+        self.pending_reset.as_mut().is_some_and(|reset| {
+            reset.age += 1;
+            reset.age > REQUEST_TIMEOUT_TICKS
+        })
     }
 }
 
@@ -49,135 +89,60 @@ const STEP_DOWN_TICKS: u32 = 40;
 const FIRST_SNAPSHOT_TIMEOUT_TICKS: u32 = 400;
 
 impl Machine {
-    /// Sends `Removed` to `from` if its Raft ID has been removed, and returns whether it has.
-    pub(super) fn notify_if_removed(&mut self, from: NodeId, raft_id: RaftId) -> bool {
-        let topology = self.topology();
-        let is_member = topology.member_by_raft_id(raft_id).is_some();
-        let is_removed = self.has_log() && !is_member && raft_id < topology.next_raft_id();
-        if is_removed {
-            // Raft IDs are never reused, so this is safe even on a node that lags behind.
-            self.send(from, Body::Removed { raft_id });
-        }
-        is_removed
-    }
-
     /// Queries a peer when Raft messages stop. A learner sends nothing unprompted, so it would not otherwise learn that
     /// it was removed while it was down.
     pub(super) fn tick_membership_query(&mut self) {
         if self.is_adopting() {
             return;
         }
-        let silence = self.contact.tick_silence(&self.engine);
+        let silence = self.contact.tick_silence(self.local.raft());
         if silence == 0 || !silence.is_multiple_of(MEMBERSHIP_QUERY_TICKS) {
             return;
         }
-        if self.is_newly_admitted() && silence > FIRST_SNAPSHOT_TIMEOUT_TICKS {
+        if self.local.is_newly_admitted() && silence > FIRST_SNAPSHOT_TIMEOUT_TICKS {
             // The node has not taken part in Raft yet. If it is a member after all, the leader resends `Accepted` and
             // the node withdraws.
             return self.leave();
         }
-        let raft_id = self.engine.id();
+        let raft_id = self.local.raft().id();
         let mut attempt = silence / MEMBERSHIP_QUERY_TICKS;
-        if self.has_log() && self.topology().is_large() {
+        if self.local.has_log() && self.topology().is_large() {
             // A silent leader must not make every learner open a link to every other.
             let voters = self.voters().voters;
             if !attempt.is_multiple_of(VOTER_QUERIES) && !voters.is_empty() {
                 let voter = voters[attempt as usize % voters.len()];
-                if voter != self.identity.node {
-                    self.send(voter, Body::MembershipQuery { raft_id });
+                if voter != self.local.id() {
+                    self.local.send(voter, Body::MembershipQuery { raft_id });
                 }
                 return;
             }
             attempt /= VOTER_QUERIES;
         }
-        if let Some((node, address)) = self.pick_peer(attempt) {
-            self.send_to(node, address, Body::MembershipQuery { raft_id });
-        }
-    }
-
-    /// Whether the node has been admitted to another cluster but has no snapshot yet, and so knows only its sponsor,
-    /// the member that it joined through.
-    pub(super) fn is_newly_admitted(&self) -> bool {
-        !self.has_log() && self.topology().cluster != self.identity.cluster
-    }
-
-    /// Picks a peer that may have newer state, round-robin by `attempt`.
-    pub(super) fn pick_peer(&self, attempt: u32) -> Option<(NodeId, Option<Address>)> {
-        let mut candidates = Vec::new();
-        if !self.has_log() {
-            let sponsor = self.identity.sponsor.iter();
-            candidates.extend(sponsor.map(|sponsor| (sponsor.via, Some(sponsor.address.clone()))));
-        }
-        if !self.is_newly_admitted() {
-            let members = self.topology().members().iter();
-            let peers = members.filter(|&(&node, _)| node != self.identity.node);
-            candidates.extend(peers.map(|(&node, member)| (node, Some(member.address.clone()))));
-        }
-        let count = candidates.len().max(1);
-        candidates.into_iter().nth(attempt as usize % count)
-    }
-
-    /// Returns whether the topology lists this node under its current Raft ID, and if so records whether it is a
-    /// replica.
-    pub(super) fn record_own_role(&mut self) -> bool {
-        let member = self.topology().member(self.identity.node);
-        let is_member = member.is_some_and(|member| member.raft_id == self.engine.id());
-        if is_member {
-            let role = self.topology().role(self.identity.node);
-            self.departure.was_replica = matches!(role, Some(Role::Replica(_)));
-        }
-        is_member
-    }
-
-    /// Leaves the cluster if the applied log has removed this node.
-    pub(super) fn leave_if_removed(&mut self) {
-        if self.record_own_role() || !self.has_log() {
-            return;
-        }
-        // A leader stays for a while: with two voters, the other one can only learn from it that the removal is
-        // committed.
-        if self.engine.is_leader() {
-            self.departure
-                .step_down_ticks
-                .get_or_insert(STEP_DOWN_TICKS);
-        } else {
-            self.leave();
-        }
-    }
-
-    pub(super) fn tick_step_down(&mut self) {
-        let Some(remaining) = self.departure.step_down_ticks else {
-            return;
-        };
-        match remaining {
-            0 => self.leave(),
-            remaining => self.departure.step_down_ticks = Some(remaining - 1),
+        if let Some((node, address)) = self.local.pick_peer(attempt) {
+            self.local
+                .send_to(node, address, Body::MembershipQuery { raft_id });
         }
     }
 
     /// Leaves the cluster and completes a pending CLUSTER RESET.
     pub(super) fn leave(&mut self) {
-        let pending_reset = self.departure.pending_reset.take();
-        let is_hard = pending_reset
-            .as_ref()
-            .is_some_and(|pending_reset| pending_reset.is_hard);
-        self.become_single_node(
-            is_hard,
-            pending_reset.map(|pending_reset| pending_reset.client),
-        );
+        match self.departure.pending_reset.take() {
+            Some(reset) => self.become_single_node(reset.is_hard, Some(reset.client)),
+            None => self.become_single_node(false, None),
+        }
     }
 
     /// Starts a new single-node cluster, and replies to `client` once it is durable.
     fn become_single_node(&mut self, is_hard: bool, client: Option<u64>) {
         self.fail_proposals();
-        let shard = self.identity.shard;
+        let shard = self.identity().shard;
         let mut identity = Identity {
             cluster: ClusterId::new(self.ids.id()),
             raft_id: 1,
             joining: None,
             sponsor: None,
             newer_generation: None,
-            ..self.identity.clone()
+            ..self.identity().clone()
         };
         if is_hard {
             identity.node = NodeId::new(self.ids.id());
@@ -196,10 +161,10 @@ impl Machine {
                 // Unapplied entries count too: they may have been committed while the node was down. A group removes
                 // only replicas, so a node that it removed was one, whatever role it last knew of.
                 let was_removed =
-                    identity.group.is_some() && client.is_none() && !self.is_newly_admitted();
+                    identity.group.is_some() && client.is_none() && !self.local.is_newly_admitted();
                 let was_replica = self.departure.was_replica
                     || was_removed
-                    || self.engine.is_replica_at_log_end(self.identity.node);
+                    || self.local.raft().is_replica_at_log_end(self.local.id());
                 let topology = self.topology();
                 topology.after_soft_reset(identity.cluster, shard, admission, was_replica)
             }
@@ -216,7 +181,7 @@ impl Machine {
 
     pub(super) fn reset(&mut self, client: u64, is_hard: bool) {
         if self.departure.pending_reset.is_some() {
-            return self.reply(client, Err(Refusal::AlreadyResetting));
+            return self.local.reply(client, Err(Refusal::AlreadyResetting));
         }
         if self.topology().members().len() <= 1 || self.is_adopting() {
             return self.become_single_node(is_hard, Some(client));
@@ -227,16 +192,5 @@ impl Machine {
             age: 0,
         });
         self.propose(Proposer::Internal, Proposal::Leave);
-    }
-
-    pub(super) fn tick_reset(&mut self) {
-        let Some(pending_reset) = &mut self.departure.pending_reset else {
-            return;
-        };
-        pending_reset.age += 1;
-        if pending_reset.age > REQUEST_TIMEOUT_TICKS {
-            // Leave without waiting for the removal to commit.
-            self.leave();
-        }
     }
 }

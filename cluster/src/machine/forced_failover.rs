@@ -11,7 +11,6 @@ use super::{Machine, REQUEST_TIMEOUT_TICKS};
 use crate::failover::VoterSets;
 use crate::id::NodeId;
 use crate::raft::state::Proposal;
-use crate::raft::{LogGap, NewGeneration};
 use crate::record::{Generation, Identity, Takeover};
 use crate::refusal::Refusal;
 use crate::topology::{Applied, Change, Role};
@@ -47,20 +46,24 @@ enum Stage {
 
 impl Machine {
     pub(super) fn start_forced_failover(&mut self, request: ForceRequest) {
-        if self.is_adopting() {
-            return self.force_adoption(request);
+        if self.is_adopting() && request.is_takeover {
+            // Create the cluster without the missing nodes.
+            return self.create_adopted_cluster(Some(request.client));
         }
-        let outcome = match self.topology().role(self.identity.node) {
+        // A node that its own topology lists as primary accepts the request if that topology may be stale, and it
+        // accepts TAKEOVER to recover from a lost quorum.
+        let accepts_as_primary =
+            !self.is_current() || (request.is_takeover && self.contact.has_lost_quorum());
+        let outcome = match self.topology().role(self.local.id()) {
+            _ if self.is_adopting() => Err(Refusal::AdoptionIncomplete),
             _ if self.forced_failover.is_some() => Err(Refusal::AlreadyForcing),
-            Some(Role::Primary(_)) if !self.may_be_forced_as_primary(request) => {
-                Err(Refusal::NotReplica)
-            }
+            Some(Role::Primary(_)) if !accepts_as_primary => Err(Refusal::NotReplica),
             Some(Role::Primary(_) | Role::Replica(_)) => Ok(()),
             Some(Role::Witness) => Err(Refusal::Witness),
             None => Err(Refusal::NotMember),
         };
         if let Err(refusal) = outcome {
-            return self.reply(request.client, Err(refusal));
+            return self.local.reply(request.client, Err(refusal));
         }
         self.forced_failover = Some(ForcedFailover {
             request,
@@ -70,15 +73,9 @@ impl Machine {
         self.advance_forced_failover();
     }
 
-    /// Whether a node that its own topology lists as primary accepts the request. It does if that topology may be
-    /// stale, and it accepts TAKEOVER to recover from a lost quorum.
-    fn may_be_forced_as_primary(&self, request: ForceRequest) -> bool {
-        !self.is_current() || (request.is_takeover && self.contact.has_lost_quorum())
-    }
-
     /// Skips the wait for a Raft leader if the exited primary is the other of two voters, so that none can be elected.
     pub(super) fn on_primary_drained(&mut self, primary: NodeId) {
-        let voters = VoterSets::settled([self.identity.node, primary]);
+        let voters = VoterSets::settled([self.local.id(), primary]);
         if let Some(failover) = &self.forced_failover
             && failover.stage != Stage::GenerationStarted
             && self.voter_sets() == voters
@@ -88,7 +85,7 @@ impl Machine {
     }
 
     pub(super) fn tick_forced_failover(&mut self) {
-        self.contact.tick_leaderless(&self.engine);
+        self.contact.tick_leaderless(self.local.raft());
         if let Some(failover) = &mut self.forced_failover {
             failover.age += 1;
             self.advance_forced_failover();
@@ -99,15 +96,13 @@ impl Machine {
         let Some(ForcedFailover {
             request,
             age,
-            stage,
-        }) = &self.forced_failover
+            ref stage,
+        }) = self.forced_failover
         else {
             return;
         };
-        let (request, age) = (*request, *age);
         let is_waiting = matches!(stage, Stage::Waiting | Stage::OutcomeUnknown(_));
-        if matches!(stage, Stage::OutcomeUnknown(_))
-            && self.topology().is_primary(self.identity.node)
+        if matches!(stage, Stage::OutcomeUnknown(_)) && self.topology().is_primary(self.local.id())
         {
             return self.on_promotion_result(Ok(Applied::Done));
         }
@@ -115,7 +110,7 @@ impl Machine {
             return;
         }
         // A node that is joining a newer generation is about to have a leader.
-        let is_rejoining = self.is_superseded() || !self.has_log();
+        let is_rejoining = self.local.is_superseded() || !self.local.has_log();
         let lacks_quorum = match request.is_takeover {
             true => (self.contact.is_leaderless() && !is_rejoining) || age >= QUORUM_TIMEOUT_TICKS,
             false => self.contact.has_lost_quorum(),
@@ -130,29 +125,19 @@ impl Machine {
     }
 
     fn propose_promotion(&mut self) {
-        let node = self.identity.node;
-        match self.topology().role(node) {
-            Some(Role::Replica(shard)) => {
-                let expected_epoch = self.topology().shards()[&shard].epoch;
-                let takeover = self.pending_takeover();
-                let Some(failover) = &mut self.forced_failover else {
-                    return;
-                };
-                let ForceRequest {
-                    is_takeover,
-                    is_in_sync,
-                    ..
-                } = failover.request;
-                if !is_in_sync && !is_takeover {
-                    return self.finish_forced_failover(Err(Refusal::ForcedNotInSync));
-                }
-                failover.stage = Stage::Proposed(takeover.filter(|_| is_takeover));
-                let change = Change::forced(shard, expected_epoch, node, is_takeover);
-                self.propose(Proposer::Failover, Proposal::Change(change));
-            }
+        let (Some(takeover), Some(failover)) =
+            (self.local.pending_takeover(), &mut self.forced_failover)
+        else {
             // The current topology shows that the node is already primary.
-            _ => self.finish_forced_failover(Err(Refusal::NotReplica)),
+            return self.finish_forced_failover(Err(Refusal::NotReplica));
+        };
+        let is_takeover = failover.request.is_takeover;
+        if !failover.request.is_in_sync && !is_takeover {
+            return self.finish_forced_failover(Err(Refusal::ForcedNotInSync));
         }
+        failover.stage = Stage::Proposed(is_takeover.then_some(takeover));
+        let change = Change::forced(takeover.shard, takeover.epoch, self.local.id(), is_takeover);
+        self.propose(Proposer::Failover, Proposal::Change(change));
     }
 
     /// Handles the result of the promotion proposal.
@@ -174,79 +159,48 @@ impl Machine {
     pub(super) fn finish_forced_failover(&mut self, outcome: Result<Applied, Refusal>) {
         self.proposals.abandon_failover();
         if let Some(failover) = self.forced_failover.take() {
-            self.reply(failover.request.client, outcome);
+            self.local.reply(failover.request.client, outcome);
         }
     }
 
     fn start_generation(&mut self, request: ForceRequest) {
-        let generation = self.may_start_generation(request);
-        let generation = generation.and_then(|()| {
-            let Identity { node, join_seq, .. } = self.identity;
-            self.engine
-                .new_generation(node, join_seq, request.is_takeover)
-        });
-        let NewGeneration {
-            raft_id,
-            log,
-            results,
-        } = match generation {
+        let Identity { node, join_seq, .. } = *self.identity();
+        let raft = self.local.raft();
+        let create = |()| raft.new_generation(node, join_seq, request.is_takeover);
+        let generation = match self.local.may_start_generation(request).and_then(create) {
             Ok(generation) => generation,
             Err(refusal) => return self.finish_forced_failover(Err(refusal)),
         };
-        let highest_seen = self
-            .identity
-            .newer_generation
-            .map_or(0, |generation| generation.counter);
+        let newer = self.identity().newer_generation;
+        let highest_seen = newer.map_or(0, |newer| newer.counter);
         let identity = Identity {
             generation: Generation {
-                counter: self.identity.generation.counter.max(highest_seen) + 1,
-                creator: self.identity.node,
+                counter: self.identity().generation.counter.max(highest_seen) + 1,
+                creator: self.local.id(),
             },
-            raft_id,
+            raft_id: generation.raft_id,
             joining: None,
             sponsor: None,
             newer_generation: None,
-            ..self.identity.clone()
+            ..self.identity().clone()
         };
         self.proposals.abandon_failover();
         if let Some(failover) = &mut self.forced_failover {
             failover.stage = Stage::GenerationStarted;
         }
-        if let Some(takeover) = self.pending_takeover().filter(|_| request.is_takeover) {
+        if request.is_takeover
+            && let Some(takeover) = self.local.pending_takeover()
+        {
             self.local_state.takeover = Some(takeover);
         }
-        self.replace_log(identity, log, results, None);
-    }
-
-    fn may_start_generation(&self, request: ForceRequest) -> Result<(), Refusal> {
-        if self.is_newly_admitted() {
-            return Err(Refusal::JustJoined);
-        }
-        let topology = self.topology();
-        let shard = topology.role(self.identity.node).and_then(Role::shard);
-        let slots = shard.and_then(|shard| topology.shards().get(&shard));
-        if slots.is_none_or(|shard| shard.slots.is_empty()) {
-            return Err(Refusal::NoSlotsToTake);
-        }
-        if request.is_takeover {
-            return Ok(());
-        }
-        if self.is_superseded() {
-            return Err(Refusal::Superseded);
-        }
-        match self.engine.possible_gap()? {
-            Some(LogGap::Voters(count)) => Err(Refusal::NoQuorum(count)),
-            Some(LogGap::NotVoter) => Err(Refusal::NotVoter),
-            None if !request.is_in_sync => Err(Refusal::ForcedNotInSync),
-            None => Ok(()),
-        }
+        self.replace_log(identity, generation.log, generation.results, None);
     }
 
     /// Completes the failover once this node is the Raft leader of the generation that it started.
     pub(super) fn check_forced_failover(&mut self) {
         let has_started = |failover: &ForcedFailover| failover.stage == Stage::GenerationStarted;
         if self.forced_failover.as_ref().is_some_and(has_started)
-            && self.engine.is_established_sole_leader()
+            && self.local.raft().is_established_sole_leader()
         {
             self.finish_forced_failover(Ok(Applied::Done));
         }

@@ -3,11 +3,10 @@
 //! A cluster node keeps its slots and keys when it joins. A group node becomes a replica and its data would be
 //! replaced, so it joins only while it has no keys. [`crate::bootstrap`] prevents writes during the join.
 
-use super::{JoinDirection, Machine};
-use crate::frame::{ClusterSummary, Hello};
-use crate::id::{ClusterId, NodeId, ShardId};
+use super::meet::JoinDirection;
+use crate::frame::ClusterSummary;
+use crate::id::{NodeId, ShardId};
 use crate::id_generator::IdGenerator;
-use crate::refusal::Obstacle;
 
 /// Derives the shard ID from the group name. It is the same on every node, so an admitted node becomes a replica.
 pub(super) fn shard(group: &str) -> ShardId {
@@ -29,37 +28,6 @@ pub(super) fn join_direction(
         (true, false) if theirs.members > 1 => JoinDirection::Neither,
         (false, true) if ours.members > 1 => JoinDirection::Neither,
         _ => super::meet::join_direction(us, them),
-    }
-}
-
-impl Machine {
-    /// Returns why neither this node nor the sender of `hello` can join the other. Returns `None` if one can, possibly
-    /// after [`Machine::should_dissolve_for`].
-    pub(crate) fn join_obstacle(
-        &self,
-        cluster: ClusterId,
-        hello: &Hello,
-        holds_keys: bool,
-    ) -> Option<Obstacle> {
-        if hello.group != self.identity.group {
-            let theirs = hello.group.clone();
-            return Some(Obstacle::GroupMismatch { theirs });
-        }
-        if cluster == self.identity.cluster || hello.group.is_none() {
-            return None;
-        }
-        let have_keys = self.summary_with(holds_keys).holds_data && hello.summary.holds_data;
-        have_keys.then_some(Obstacle::Keys)
-    }
-
-    /// Whether this node's group, if it has no keys, should dissolve and join the sender's. This reunites groups that
-    /// formed separately. If neither has keys, the one with the lower cluster ID remains.
-    pub(crate) fn should_dissolve_for(&self, cluster: ClusterId, hello: &Hello) -> bool {
-        let is_same_group = hello.group.is_some() && hello.group == self.identity.group;
-        let theirs = hello.summary;
-        let is_outranked =
-            theirs.holds_data || (theirs.members > 1 && cluster < self.identity.cluster);
-        is_same_group && cluster != self.identity.cluster && self.has_log() && is_outranked
     }
 }
 

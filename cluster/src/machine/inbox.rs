@@ -2,7 +2,8 @@
 
 use std::collections::VecDeque;
 
-use super::{Event, Machine};
+use super::store::StoreState;
+use super::{Event, LocalNode};
 use crate::refusal::Refusal;
 
 /// Further events are dropped, as if the network had lost them.
@@ -21,58 +22,41 @@ impl Inbox {
         self.ticks
     }
 
-    /// Queues `event`, or returns it if the inbox is full.
-    fn push(&mut self, event: Event) -> Option<Event> {
+    /// Queues `event`. A full inbox refuses a client's request; it drops any other event and returns false.
+    pub(super) fn defer(&mut self, event: Event, local: &mut LocalNode) -> bool {
         match event {
             Event::Tick => self.ticks += 1,
             event if self.events.len() < INBOX_MAX => self.events.push_back(event),
-            event => return Some(event),
+            Event::Propose { client, .. }
+            | Event::Meet { client, .. }
+            | Event::Reset { client, .. }
+            | Event::Force { client, .. } => local.reply(client, Err(Refusal::DiskBehind)),
+            _ => return false,
         }
-        None
+        true
     }
 
-    fn pop(&mut self) -> Option<Event> {
-        match self.ticks.checked_sub(1) {
-            Some(rest) => {
-                self.ticks = rest;
-                Some(Event::Tick)
-            }
-            None => self.events.pop_front(),
-        }
-    }
-}
-
-impl Machine {
     /// Returns the next deferred event, unless a write is in flight.
-    pub(super) fn next_event(&mut self) -> Option<Event> {
-        if self.store.is_writing() {
+    pub(super) fn pop(&mut self, store: &StoreState) -> Option<Event> {
+        if store.is_writing() {
             return None;
         }
-        self.inbox.pop()
+        if self.ticks == 0 {
+            return self.events.pop_front();
+        }
+        self.ticks -= 1;
+        Some(Event::Tick)
     }
 
     /// Refuses the deferred changes. They were meant for the cluster that this node has just left.
-    pub(super) fn refuse_deferred_changes(&mut self) {
-        for event in std::mem::take(&mut self.inbox.events) {
+    pub(super) fn refuse_changes(&mut self, local: &mut LocalNode) {
+        for event in std::mem::take(&mut self.events) {
             match event {
                 Event::Propose { client, .. } | Event::Force { client, .. } => {
-                    self.reply(client, Err(Refusal::NotProposed))
+                    local.reply(client, Err(Refusal::NotProposed))
                 }
-                event => self.inbox.events.push_back(event),
+                event => self.events.push_back(event),
             }
-        }
-    }
-
-    pub(super) fn defer(&mut self, event: Event) {
-        match self.inbox.push(event) {
-            None => {}
-            Some(
-                Event::Propose { client, .. }
-                | Event::Meet { client, .. }
-                | Event::Reset { client, .. }
-                | Event::Force { client, .. },
-            ) => self.reply(client, Err(Refusal::DiskBehind)),
-            Some(_) => self.dropped_frames += 1,
         }
     }
 }

@@ -2,21 +2,19 @@
 
 use std::collections::BTreeMap;
 
-use super::placement::{Candidate, Liveness, Placement, RaftRole};
+use super::peers::Peers;
 use super::proposals::Proposer;
-use super::{Machine, TICK_MS};
+use super::{LocalNode, Machine};
 use crate::frame::Body;
 use crate::id::NodeId;
 use crate::raft::state::{JoinRequest, Membership, Proposal, Request};
+use crate::raft::{Engine, Message};
 use crate::switches::{Rule, test_disables};
-use crate::topology::{Change, Layout, Member, RaftId};
-use crate::version::ClusterVersion;
+use crate::topology::{Admission, Change, Layout, RaftId};
 
 /// Interval between notifications to members that do not replicate the log yet (1 s).
 const ANNOUNCE_TICKS: u32 = 40;
 
-/// How long a voter must be unreachable before it is replaced (5 s).
-const DEAD_VOTER_TICKS: u32 = 200;
 /// Interval between attempts to move Raft leadership off a node that the operator may soon stop (5 s). No entry is
 /// appended during an attempt.
 const TRANSFER_TICKS: u32 = 200;
@@ -50,100 +48,130 @@ impl MembershipQueue {
     pub(super) fn announce_soon(&mut self) {
         self.announcement_age = ANNOUNCE_TICKS;
     }
-}
 
-impl Machine {
     pub(super) fn request_admission(&mut self, request: JoinRequest) {
-        self.membership
-            .admissions
-            .insert(request.admission.node, request);
-        self.advance_membership();
+        self.admissions.insert(request.admission.node, request);
     }
 
-    /// Whether a member can do without new entries until the queued nodes are admitted. Otherwise every node of a forming
-    /// cluster would fsync each admission separately, which is quadratic.
-    pub(super) fn defers_entries_to(&self, id: RaftId) -> bool {
-        let topology = self.topology();
-        self.membership.admissions.len() > 1
-            && topology
-                .member_by_raft_id(id)
-                .is_some_and(|(_, it)| !topology.holds_data(it.shard))
+    /// Returns whether the request is new.
+    pub(super) fn request_removal(&mut self, request: Request) -> bool {
+        let is_new = !self.removals.contains(&request);
+        self.removals.extend(is_new.then_some(request));
+        is_new
     }
 
-    pub(super) fn request_removal(&mut self, request: Request) {
-        if !self.membership.removals.contains(&request) {
-            self.membership.removals.push(request);
-            self.advance_membership();
+    pub(super) fn send_raft(&self, messages: Vec<Message>, local: &mut LocalNode) {
+        for message in messages {
+            // A member without data can do without new entries until the queued nodes are admitted. Otherwise every
+            // node of a forming cluster would fsync each admission separately, which is quadratic.
+            let member = local.topology().member_by_raft_id(message.to);
+            let is_deferred = self.admissions.len() > 1
+                && member.is_some_and(|(_, member)| !local.topology().holds_data(member.shard));
+            if local.raft_mut().should_skip(&message, is_deferred) {
+                continue;
+            }
+            if let Some(node) = local.node_of(message.to) {
+                local.send(node, Body::Raft(Engine::to_bytes(&message)));
+            }
         }
-    }
-
-    pub(super) fn advance_membership(&mut self) {
-        if !self.has_log() || !self.engine.may_change_members() || self.is_merging() {
-            return;
-        }
-        // A leader becomes a learner if an earlier leader's proposal to demote it commits after its election. It must
-        // then give up leadership, because voters ignore the failover requests of a learner.
-        if !self.engine.is_voter() {
-            self.transfer_leadership();
-            return;
-        }
-        if !self.remove_next() && !self.admit_next() && !self.remove_orphaned_id() {
-            self.balance_voters();
-        }
-    }
-
-    /// Removes a Raft ID that belongs to no member. One is left behind if a node is removed while it is being
-    /// readmitted.
-    fn remove_orphaned_id(&mut self) -> bool {
-        let conf = self.engine.log().conf();
-        let mut ids = conf.voters.iter().chain(&conf.learners);
-        let is_orphaned = |&&id: &&RaftId| self.topology().member_by_raft_id(id).is_none();
-        let Some(&orphan) = ids.find(is_orphaned).filter(|&&id| id != self.engine.id()) else {
-            return false;
-        };
-        self.engine
-            .propose_membership(orphan, &Membership::Supersede(orphan))
     }
 
     /// Handles the next queued removal. Returns whether it started a change.
-    fn remove_next(&mut self) -> bool {
-        let Some(request) = self.membership.removals.first().cloned() else {
+    fn remove_next(&mut self, local: &mut LocalNode, peers: &Peers) -> bool {
+        let Some(request) = self.removals.first().cloned() else {
             return false;
         };
         let node = match request.proposal {
             Proposal::Forget(node) => node,
             _ => request.origin,
         };
-        let Some(raft_id) = self.topology().member(node).map(|member| member.raft_id) else {
-            self.membership.removals.remove(0);
+        let Some(raft_id) = local.member(node).map(|member| member.raft_id) else {
+            self.removals.remove(0);
             // Already removed. A normal entry delivers that result to the proposer.
-            return self.engine.propose(&request);
+            return local.raft_mut().propose(&request);
         };
-        if raft_id == self.engine.id() {
-            return self.transfer_leadership();
+        if raft_id == local.raft().id() {
+            return local.transfer_leadership(peers);
         }
-        if self.engine.log().conf().voters == [raft_id] {
+        if local.raft().log().conf().voters == [raft_id] {
             return false;
         }
-        self.membership.removals.remove(0);
-        self.engine
+        self.removals.remove(0);
+        local
+            .raft_mut()
             .propose_membership(raft_id, &Membership::Remove(request))
     }
 
-    /// Transfers Raft leadership so that another leader can remove this node. Returns whether it took a step toward
-    /// that.
-    fn transfer_leadership(&mut self) -> bool {
-        let voters = self.engine.log().conf().voters.clone();
-        let other_voters = voters.iter().filter(|&&voter| voter != self.engine.id());
-        let matched = |voter: RaftId| self.engine.progress_of(voter).map(|(matched, _)| matched);
-        let successor = other_voters.copied().max_by_key(|&voter| matched(voter));
-        match successor {
-            Some(successor) => {
-                self.engine.transfer_leader(successor);
-                true
-            }
-            // There is no other voter yet.
-            None => self.promote_learner(),
+    /// Sends `Accepted` to the nodes whose admission has been applied.
+    pub(super) fn notify_admitted(&mut self, local: &mut LocalNode) {
+        if local.raft().is_leader() {
+            self.admissions
+                .retain(|&node, request| !local.send_accepted(node, request.admission.join_seq));
+        }
+    }
+
+    /// Periodically resends `Accepted` to learners that have not responded, and invites members outside the Raft
+    /// configuration to rejoin.
+    pub(super) fn tick_announcements(&mut self, local: &mut LocalNode) {
+        self.announcement_age += 1;
+        if self.announcement_age < ANNOUNCE_TICKS || !local.raft().is_leader() {
+            return;
+        }
+        self.announcement_age = 0;
+        let conf = local.raft().log().conf();
+        let is_silent = |id: RaftId| matches!(local.raft().progress_of(id), Some((0, _)));
+        let silent = conf.learners.iter().filter(|&&id| is_silent(id));
+        let members = silent.filter_map(|&id| local.topology().member_by_raft_id(id));
+        let joins: Vec<_> = members
+            .map(|(node, member)| (node, member.join_seq))
+            .collect();
+        for (node, join_seq) in joins {
+            local.send_accepted(node, join_seq);
+        }
+        let members = local.topology().members().iter();
+        let absent = members.filter(|(_, member)| !local.is_in_raft_config(member.raft_id));
+        let absent: Vec<NodeId> = absent.map(|(&node, _)| node).collect();
+        for node in absent {
+            local.send(node, Body::Rejoin);
+        }
+    }
+
+    fn balance_voters(&mut self, local: &mut LocalNode, peers: &Peers) {
+        let placement = peers.placement(local);
+        let commit = local.raft().log().commit();
+        let is_caught_up = |&id: &RaftId| {
+            let progress = local.raft().progress_of(id);
+            progress.is_some_and(|(matched, is_active)| is_active && matched >= commit)
+        };
+        let successor = placement.better_leaders().find(is_caught_up);
+        if let Some(successor) = successor.filter(|_| self.transfer_delay == 0) {
+            self.transfer_delay = TRANSFER_TICKS;
+            local.raft_mut().transfer_leader(successor);
+        } else if let Some((id, change)) = placement.next_change() {
+            local.raft_mut().propose_membership(id, &change);
+        }
+    }
+}
+
+impl Machine {
+    pub(super) fn advance_membership(&mut self) {
+        if !self.local.has_log()
+            || !self.local.raft().may_change_members()
+            || self.local.is_merging()
+        {
+            return;
+        }
+        // A leader becomes a learner if an earlier leader's proposal to demote it commits after its election. It must
+        // then give up leadership, because voters ignore the failover requests of a learner.
+        if !self.local.raft().is_voter() {
+            self.local.transfer_leadership(&self.peers);
+            return;
+        }
+        if !self.membership.remove_next(&mut self.local, &self.peers)
+            && !self.admit_next()
+            && !self.local.remove_orphaned_id()
+        {
+            self.membership.balance_voters(&mut self.local, &self.peers);
         }
     }
 
@@ -151,45 +179,34 @@ impl Machine {
         let Some(request) = self.membership.admissions.values().next().cloned() else {
             return false;
         };
-        let member = self.topology().member(request.admission.node);
+        let Admission { node, join_seq, .. } = request.admission;
+        let member = self.local.member(node);
         let known = member.map(|member| (member.join_seq, member.raft_id));
+        let is_configured =
+            member.is_some_and(|member| self.local.is_in_raft_config(member.raft_id));
         match known {
-            Some((join_seq, raft_id))
-                if join_seq > request.admission.join_seq
-                    || (join_seq == request.admission.join_seq
-                        && self.is_in_raft_config(raft_id)) =>
-            {
-                self.membership.admissions.remove(&request.admission.node);
-                self.send_accepted(request.admission.node, request.admission.join_seq);
-                false
+            Some((seq, _)) if seq > join_seq || (seq == join_seq && is_configured) => {
+                self.local.send_accepted(node, join_seq);
             }
-            Some((_, raft_id)) if self.is_in_raft_config(raft_id) => self
-                .engine
-                .propose_membership(raft_id, &Membership::Supersede(raft_id)),
-            None if self
-                .engine
-                .state()
-                .has_joined(request.admission.node, request.admission.join_seq) =>
-            {
-                // The node was admitted and has left since.
-                self.membership.admissions.remove(&request.admission.node);
-                false
+            Some((_, id)) if is_configured => {
+                let change = Membership::Supersede(id);
+                return self.local.raft_mut().propose_membership(id, &change);
             }
-            None if !self.taken_slots(&request).is_empty() => {
-                self.membership.admissions.remove(&request.admission.node);
-                self.refuse_slots(&request);
-                false
-            }
-            None if self.pairs_by_zone(&request) => true,
+            // The node was admitted and has left since.
+            None if self.local.raft().state().has_joined(node, join_seq) => {}
+            None if !self.local.taken_slots(&request).is_empty() => self.refuse_slots(&request),
+            None if self.pairs_by_zone(&request) => return true,
             _ => {
                 let raft_id = match known.filter(|_| test_disables(Rule::RaftIdsAreFresh)) {
                     Some((_, old)) => old,
                     None => self.topology().next_raft_id(),
                 };
-                self.engine
-                    .propose_membership(raft_id, &Membership::Admit(request))
+                let change = Membership::Admit(request);
+                return self.local.raft_mut().propose_membership(raft_id, &change);
             }
         }
+        self.membership.admissions.remove(&node);
+        false
     }
 
     /// Assigns the replicas of a new cluster with zones before its last node is admitted. Returns whether the admission
@@ -198,25 +215,24 @@ impl Machine {
         let joiner = &request.admission;
         if !self.topology().is_completed_by(joiner)
             || !request.slots.is_empty()
-            || !self.has_zones()
+            || !self.peers.has_zones(&self.local)
         {
             return false;
         }
-        if self.awaits_zone(joiner.node) {
+        if self.peers.awaits_zone(joiner.node, &self.local) {
             // A node that joins through another member has no link to the leader. The greeting opens one, on which
             // the node announces its zone. It repeats its request, so a node that has died holds up no admission.
             self.membership.admissions.remove(&joiner.node);
             let hello = self.hello_body(None, true);
-            self.send_to(joiner.node, Some(joiner.address.clone()), hello);
+            self.local
+                .send_to(joiner.node, Some(joiner.address.clone()), hello);
             return true;
         }
-        if self.awaits_zones() || !self.proposals.is_idle() {
+        if self.peers.awaits_zones(&self.local) || !self.proposals.is_idle() {
             return true;
         }
-        let Some(change) = self
-            .topology()
-            .next_pairing(joiner, |node| self.peers.zone(node))
-        else {
+        let zone = |node| self.peers.zone(node);
+        let Some(change) = self.topology().next_pairing(joiner, zone) else {
             return false;
         };
         self.propose(Proposer::Internal, Proposal::Change(change));
@@ -225,200 +241,26 @@ impl Machine {
 
     /// Returns the next assignment of a replica in a restored cluster.
     pub(crate) fn next_restored_replica(&self, layout: Layout) -> Option<Change> {
-        if !self.has_zones() {
+        if !self.peers.has_zones(&self.local) {
             return self.topology().next_replica();
         }
-        if self.awaits_zones() {
+        if self.peers.awaits_zones(&self.local) {
             return None;
         }
         self.topology()
             .next_restored_pairing(layout, |node| self.peers.zone(node))
     }
 
-    fn has_zones(&self) -> bool {
-        let mut members = self.topology().members().keys();
-        members.any(|&node| self.peers.zone(node).is_some_and(|zone| !zone.is_empty()))
-    }
-
-    fn awaits_zones(&self) -> bool {
-        self.topology()
-            .members()
-            .keys()
-            .any(|&node| self.awaits_zone(node))
-    }
-
-    /// Whether `node` has yet to announce its zone, as it does on each new link and then every two seconds.
-    fn awaits_zone(&self, node: NodeId) -> bool {
-        let will_announce = match self.peers.version(node) {
-            Some(version) => version >= ClusterVersion::MANAGED,
-            // In a large cluster, only the voters have links to all members.
-            None => {
-                self.peers.silence(node).is_none()
-                    && (self.engine.is_voter() || !self.topology().is_large())
-            }
-        };
-        will_announce && self.peers.zone(node).is_none()
-    }
-
-    /// Whether `raft_id` is a voter or a learner. A member may be neither: a new generation starts with only its
-    /// creator in the Raft configuration.
-    pub(super) fn is_in_raft_config(&self, raft_id: RaftId) -> bool {
-        let conf = self.engine.log().conf();
-        conf.voters.contains(&raft_id) || conf.learners.contains(&raft_id)
-    }
-
-    /// Sends `Accepted` to the nodes whose admission has been applied.
-    pub(super) fn notify_admitted(&mut self) {
-        if !self.engine.is_leader() {
-            return;
-        }
-        let joins: Vec<_> = self
-            .membership
-            .admissions
-            .values()
-            .map(|request| (request.admission.node, request.admission.join_seq))
-            .collect();
-        for (node, join_seq) in joins {
-            if self.send_accepted(node, join_seq) {
-                self.membership.admissions.remove(&node);
-            }
-        }
-    }
-
-    pub(super) fn send_accepted(&mut self, node: NodeId, join_seq: u64) -> bool {
-        let member = self.topology().member(node);
-        let Some(raft_id) = member
-            .filter(|member| member.join_seq == join_seq && self.is_in_raft_config(member.raft_id))
-            .map(|member| member.raft_id)
-        else {
-            return false;
-        };
-        self.send(node, Body::Accepted { raft_id, join_seq });
-        true
-    }
-
-    /// Periodically resends `Accepted` to learners that have not responded, and invites members outside the Raft
-    /// configuration to rejoin.
-    pub(super) fn tick_announcements(&mut self) {
-        self.membership.announcement_age += 1;
-        if self.membership.announcement_age < ANNOUNCE_TICKS || !self.engine.is_leader() {
-            return;
-        }
-        self.membership.announcement_age = 0;
-        let conf = self.engine.log().conf();
-        let is_silent = |id: RaftId| matches!(self.engine.progress_of(id), Some((0, _)));
-        let silent = conf.learners.iter().filter(|&&id| is_silent(id));
-        let members = silent.filter_map(|&id| self.topology().member_by_raft_id(id));
-        let joins: Vec<_> = members
-            .map(|(node, member)| (node, member.join_seq))
-            .collect();
-        for (node, join_seq) in joins {
-            self.send_accepted(node, join_seq);
-        }
-        let members = self.topology().members().iter();
-        let absent = members.filter(|(_, member)| !self.is_in_raft_config(member.raft_id));
-        let absent: Vec<NodeId> = absent.map(|(&node, _)| node).collect();
-        for node in absent {
-            self.send(node, Body::Rejoin);
-        }
-    }
-
     /// Removes a member that reports being in another cluster, unless it was admitted with a join number higher than
     /// `join_seq`.
     pub(super) fn on_join_withdrawn(&mut self, node: NodeId, join_seq: u64) {
-        let member = self.topology().member(node);
+        let member = self.local.member(node);
         let is_withdrawn = member.is_some_and(|member| member.join_seq <= join_seq);
-        if is_withdrawn && self.engine.is_leader() && self.proposals.is_idle() && !self.is_merging()
+        if is_withdrawn && self.is_leader() && self.proposals.is_idle() && !self.local.is_merging()
         {
-            self.propose(
-                Proposer::Internal,
-                Proposal::Change(Change::FlushSlots { node }),
-            );
+            let flush = Change::FlushSlots { node };
+            self.propose(Proposer::Internal, Proposal::Change(flush));
             self.propose(Proposer::Internal, Proposal::Forget(node));
         }
-    }
-
-    fn balance_voters(&mut self) {
-        let placement = self.placement();
-        let commit = self.engine.log().commit();
-        let is_caught_up = |&id: &RaftId| {
-            self.engine
-                .progress_of(id)
-                .is_some_and(|(matched, is_active)| is_active && matched >= commit)
-        };
-        let successor = placement.better_leaders().find(is_caught_up);
-        if let Some(successor) = successor.filter(|_| self.membership.transfer_delay == 0) {
-            self.membership.transfer_delay = TRANSFER_TICKS;
-            self.engine.transfer_leader(successor);
-        } else if let Some((id, change)) = placement.next_change() {
-            self.engine.propose_membership(id, &change);
-        }
-    }
-
-    fn placement(&self) -> Placement<'_> {
-        let members = self.topology().members().iter();
-
-        Placement::new(members.filter_map(|(&node, member)| {
-            Some(Candidate {
-                member,
-                zone: self.peers.zone(node).unwrap_or_default(),
-                liveness: match self.liveness(node) {
-                    Liveness::Reachable if self.topology().is_draining(node) => Liveness::Draining,
-                    Liveness::Reachable if self.topology().is_dispensable(node) => {
-                        Liveness::Dispensable
-                    }
-                    liveness => liveness,
-                },
-                role: self.raft_role(member)?,
-            })
-        }))
-    }
-
-    fn liveness(&self, node: NodeId) -> Liveness {
-        let Some(silence) = self
-            .peers
-            .silence(node)
-            .filter(|_| node != self.identity.node)
-        else {
-            return Liveness::Reachable;
-        };
-        let is_address_reused = self
-            .topology()
-            .sharing_address(node)
-            .any(|other| self.peers.silence(other).is_none());
-        match (silence >= self.dead_voter_ticks() || is_address_reused)
-            && !test_disables(Rule::DeadVotersAreReplaced)
-        {
-            true => Liveness::Dead,
-            false => Liveness::Suspected,
-        }
-    }
-
-    /// A node loses its vote before the planner replaces it. Otherwise its shard would look repaired while the next
-    /// failure could still cost the quorum.
-    fn dead_voter_ticks(&self) -> u32 {
-        let half_grace = self.topology().goal().map(|it| it.grace_ms / 2 / TICK_MS);
-        let half_grace = half_grace.and_then(|ticks| u32::try_from(ticks).ok());
-        half_grace.map_or(DEAD_VOTER_TICKS, |it| {
-            it.clamp(DEAD_VOTER_TICKS / 10, DEAD_VOTER_TICKS)
-        })
-    }
-
-    /// Returns the member's Raft role, or `None` if it has not joined this generation.
-    fn raft_role(&self, member: &Member) -> Option<RaftRole> {
-        let log = self.engine.log();
-        let (matched, is_active) = self.engine.progress_of(member.raft_id)?;
-        Some(match member.raft_id {
-            id if id == self.engine.id() => RaftRole::Leader,
-            id if log.conf().voters.contains(&id) => RaftRole::Follower,
-            _ if is_active && matched > 0 && matched >= log.commit() => RaftRole::Eligible,
-            _ => RaftRole::Lagging,
-        })
-    }
-
-    fn promote_learner(&mut self) -> bool {
-        self.placement()
-            .best_learner()
-            .is_some_and(|id| self.engine.propose_membership(id, &Membership::Promote(id)))
     }
 }

@@ -10,10 +10,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{AfterWrite, Machine};
+use super::ready::AfterWrite;
+use super::store::StoreState;
+use super::{LocalNode, Machine};
 use crate::frame::{Body, Merge};
 use crate::id::{ClusterId, NodeId};
-use crate::record::{self, Joining};
+use crate::record::Joining;
 use crate::refusal::Refusal;
 use crate::slot::SLOTS;
 use crate::switches::{Rule, test_disables};
@@ -29,23 +31,59 @@ pub(super) struct MergeProgress {
     durable: u64,
 }
 
+impl MergeProgress {
+    /// Reports this node's progress to its peers. Returns the sponsor (the member of the other cluster to join
+    /// through), once it is this node's turn.
+    pub(super) fn advance(
+        &mut self,
+        via: &Joining,
+        local: &mut LocalNode,
+        store: &mut StoreState,
+    ) -> Option<Joining> {
+        let (myself, applied) = (local.id(), local.raft().log().applied());
+        if self.durable != applied {
+            // Persist the commit index now. It is normally written lazily, but after a restart the old cluster would
+            // have no leader to send it again.
+            self.durable = applied;
+            store.persist_commit(AfterWrite::Nothing, local);
+            return None;
+        }
+        let peers = local.other_members();
+        for &peer in &peers {
+            let via = via.clone();
+            local.send(peer, Body::Merge(Merge::Frozen { via, applied }));
+        }
+        let topology = local.topology();
+        if let Some(Role::Replica(shard)) = topology.role(myself)
+            && !test_disables(Rule::PrimariesMoveFirst)
+        {
+            // The first member of a shard to arrive becomes its primary.
+            let primary = *self.arrived.get(&topology.shards().get(&shard)?.primary)?;
+            let address = topology.member(primary)?.address.clone();
+            return Some(Joining {
+                via: primary,
+                address,
+            });
+        }
+        let are_frozen = peers
+            .iter()
+            .all(|peer| self.frozen.get(peer) == Some(&applied));
+        let own_shard = local.primary_shard();
+        // A member without slots could complete the other cluster's layout, which would give all slots to empty nodes.
+        let may_be_first = topology.owned().is_empty()
+            || own_shard.is_some_and(|shard| !shard.slots.is_empty())
+            || test_disables(Rule::SlotOwnersMoveFirst)
+            || test_disables(Rule::PrimariesMoveFirst);
+        ((are_frozen && may_be_first) || !self.arrived.is_empty()).then(|| via.clone())
+    }
+}
+
 impl Machine {
-    /// Whether this node's cluster is moving into another one.
-    pub(super) fn is_merging(&self) -> bool {
-        self.identity.joining.is_some() && self.may_merge()
-    }
-
-    fn may_merge(&self) -> bool {
-        self.identity.group.is_none()
-            && self.has_log()
-            && !self.is_superseded()
-            && self.topology().members().len() > 1
-    }
-
     pub(super) fn offer_merge(&mut self, to: NodeId, is_reply: bool) {
-        if self.may_merge() && !self.is_merging() && self.is_current() {
+        if self.local.may_merge() && !self.local.is_merging() && self.is_current() {
             let topology = Box::new(self.topology().clone());
-            self.send(to, Body::Merge(Merge::Offer { topology, is_reply }));
+            self.local
+                .send(to, Body::Merge(Merge::Offer { topology, is_reply }));
         }
     }
 
@@ -58,11 +96,11 @@ impl Machine {
         is_ours: bool,
         message: Merge,
     ) {
-        if !self.may_merge() {
+        if !self.local.may_merge() {
             return;
         }
-        let is_foreign = cluster != self.identity.cluster;
-        let is_member = self.topology().member(from).is_some();
+        let is_foreign = cluster != self.identity().cluster;
+        let is_member = self.local.member(from).is_some();
         match message {
             Merge::Offer { topology, is_reply } if is_foreign => {
                 if !is_reply {
@@ -76,9 +114,9 @@ impl Machine {
                 self.freeze(via);
             }
             Merge::Frozen { .. } if is_foreign => {
-                self.send(from, Body::Merge(Merge::Left(cluster)))
+                self.local.send(from, Body::Merge(Merge::Left(cluster)))
             }
-            Merge::Left(left) if left == self.identity.cluster && is_member => {
+            Merge::Left(left) if left == self.identity().cluster && is_member => {
                 self.merge.arrived.insert(from);
             }
             _ => self.dropped_frames += 1,
@@ -88,32 +126,26 @@ impl Machine {
     fn consider_offer(&mut self, from: NodeId, theirs: &Topology) {
         let ours = self.topology();
         // The two are in the middle of a merge already.
-        if self.is_merging()
-            || ours
-                .members()
-                .keys()
-                .any(|&node| theirs.member(node).is_some())
-        {
+        let mut members = ours.members().keys();
+        if self.local.is_merging() || members.any(|&node| theirs.member(node).is_some()) {
             return;
         }
         if conflicts(ours, theirs) {
-            return self.fail_meets(from, &Refusal::MergeConflict);
+            let refusal = Refusal::MergeConflict;
+            return self.meets.fail(from, &refusal, &mut self.local);
         }
         // The cluster with more than half of all slots stays, or else the one with the higher ID. The rule is coarse so
         // that both sides reach the same result, even if members or a few slots are added meanwhile.
         let weight = |topology: &Topology| (topology.owned().len() > SLOTS / 2, topology.cluster);
-        let (moving, staying) = match weight(ours) < weight(theirs) {
-            true => (ours, theirs),
-            false => (theirs, ours),
-        };
+        let is_moving = weight(ours) < weight(theirs);
+        let moving = if is_moving { ours } else { theirs };
+        let staying = if is_moving { theirs } else { ours };
         let lost = moving.settings().missing_from(staying.settings()).next();
         if let Some(setting) = lost.map(ToString::to_string) {
-            return self.fail_meets(from, &Refusal::MergeLosesSetting(setting));
+            let refusal = Refusal::MergeLosesSetting(setting);
+            return self.meets.fail(from, &refusal, &mut self.local);
         }
-        let Some(member) = theirs
-            .member(from)
-            .filter(|_| weight(ours) < weight(theirs))
-        else {
+        let Some(member) = theirs.member(from).filter(|_| is_moving) else {
             return;
         };
         let via = Joining {
@@ -121,7 +153,9 @@ impl Machine {
             address: member.address.clone(),
         };
         match self.leader() {
-            Some(leader) if !self.is_leader() => self.send(leader, Body::Merge(Merge::Start(via))),
+            Some(leader) if !self.is_leader() => {
+                self.local.send(leader, Body::Merge(Merge::Start(via)))
+            }
             _ => self.start_merge(via),
         }
     }
@@ -132,69 +166,15 @@ impl Machine {
         let mut members = self.topology().members().keys();
         let are_ready = members
             .all(|&node| self.peers.zone(node).is_some() && self.peers.silence(node).is_none());
-        if are_ready && self.engine.may_change_members() {
+        if are_ready && self.local.raft().may_change_members() {
             self.freeze(via);
         }
     }
 
     fn freeze(&mut self, via: Joining) {
-        if self.identity.joining.is_none() && self.may_start_join() {
+        if !self.local.is_joining() && self.may_start_join() {
             self.persist_joining(via);
         }
-    }
-
-    /// Reports this node's progress to its peers. Returns the sponsor (the member of the other cluster to join
-    /// through), once it is this node's turn.
-    pub(super) fn advance_merge(&mut self, via: &Joining) -> Option<Joining> {
-        let (myself, applied) = (self.identity.node, self.applied());
-        if self.merge.durable != applied {
-            // Persist the commit index now. It is normally written lazily, but after a restart the old cluster would
-            // have no leader to send it again.
-            self.merge.durable = applied;
-            self.persist(
-                vec![record::hard_state_write(self.engine.log().hard())],
-                AfterWrite::Nothing,
-            );
-            return None;
-        }
-        let peers = self
-            .topology()
-            .members()
-            .keys()
-            .copied()
-            .filter(|&node| node != myself);
-        let peers: Vec<NodeId> = peers.collect();
-        for &peer in &peers {
-            let via = via.clone();
-            self.send(peer, Body::Merge(Merge::Frozen { via, applied }));
-        }
-        let (
-            MergeProgress {
-                frozen, arrived, ..
-            },
-            topology,
-        ) = (&self.merge, self.topology());
-        if let Some(Role::Replica(shard)) = topology.role(myself)
-            && !test_disables(Rule::PrimariesMoveFirst)
-        {
-            // The first member of a shard to arrive becomes its primary.
-            let primary = *arrived.get(&topology.shards().get(&shard)?.primary)?;
-            let address = topology.member(primary)?.address.clone();
-            return Some(Joining {
-                via: primary,
-                address,
-            });
-        }
-        let are_frozen = peers.iter().all(|peer| frozen.get(peer) == Some(&applied));
-        // A member without slots could complete the other cluster's layout, which would give all slots to empty nodes.
-        let may_be_first = topology.owned().is_empty()
-            || topology
-                .shards()
-                .values()
-                .any(|shard| shard.primary == myself && !shard.slots.is_empty())
-            || test_disables(Rule::SlotOwnersMoveFirst)
-            || test_disables(Rule::PrimariesMoveFirst);
-        ((are_frozen && may_be_first) || !arrived.is_empty()).then(|| via.clone())
     }
 }
 

@@ -19,11 +19,12 @@
 //! | `group` | join rules for replication groups |
 //! | `inbox` | events deferred during a write |
 //! | `leader_contact` | time since the last contact with a Raft leader |
+//! | `local` | this node's identity, Raft log and outbox |
 //! | `meet` | CLUSTER MEET and the join protocol |
 //! | `membership` | admissions, removals and voter changes on the Raft leader |
 //! | `merge` | merging two clusters of several nodes |
 //! | `no_ops` | confirming changes that are already in effect |
-//! | `peers` | reachability, zones and Raft IDs of peers |
+//! | `peers` | reachability, zones and versions of peers |
 //! | `placement` | choosing the voters |
 //! | `proposals` | queueing and retrying this node's proposals |
 //! | `read_index` | whether the local topology is current |
@@ -45,6 +46,7 @@ mod generation;
 mod group;
 mod inbox;
 mod leader_contact;
+mod local;
 mod meet;
 mod membership;
 mod merge;
@@ -61,7 +63,6 @@ mod takeover;
 mod tick_rate;
 mod version_gate;
 
-use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use self::address::OwnAddress;
@@ -72,20 +73,20 @@ pub use self::event::{Effect, Event};
 use self::forced_failover::{ForceRequest, ForcedFailover};
 use self::inbox::Inbox;
 use self::leader_contact::LeaderContact;
-use self::meet::{JoinAttempt, JoinDirection, PendingMeet};
+use self::local::LocalNode;
+use self::meet::{JoinAttempt, Meets};
 use self::membership::MembershipQueue;
 use self::merge::MergeProgress;
-use self::no_ops::PendingNoOp;
+use self::no_ops::NoOps;
 use self::peers::Peers;
 pub(crate) use self::placement::SMALL_VOTER_SET;
 use self::proposals::{Proposals, Proposer};
 use self::read_index::ReadIndexState;
-use self::ready::AfterWrite;
 pub use self::status::Voters;
 use self::store::StoreState;
 use self::tick_rate::TickRate;
 use crate::dataset::Provenance;
-use crate::frame::{Body, Frame, VERSION};
+use crate::frame::{Body, Frame};
 use crate::id::{ClusterId, NodeId, ShardId};
 use crate::id_generator::IdGenerator;
 use crate::raft::state::State;
@@ -94,7 +95,7 @@ use crate::raft::{Engine, InvalidMessage};
 use crate::record::{self, Damaged, Generation, Identity, LocalState, Records};
 use crate::refusal::Refusal;
 use crate::switches::{Rule, test_disables};
-use crate::topology::{Address, Admission, Applied, Kind, Layout, Topology};
+use crate::topology::{Address, Admission, Kind, Layout, Topology};
 
 /// Duration of one [`Event::Tick`] in milliseconds.
 pub const TICK_MS: u64 = 25;
@@ -123,16 +124,14 @@ pub struct NodeOptions {
 #[derive(Debug)]
 pub struct Machine {
     // Persisted state.
-    identity: Identity,
+    local: LocalNode,
     local_state: LocalState,
-    engine: Engine,
 
     // Input and output.
     inbox: Inbox,
     store: StoreState,
     tick_rate: TickRate,
     ids: IdGenerator,
-    effects: Vec<Effect>,
     /// Number of dropped frames.
     dropped_frames: u64,
 
@@ -142,14 +141,12 @@ pub struct Machine {
     peers: Peers,
     contact: LeaderContact,
     read_index: ReadIndexState,
-    /// The last reported value of [`Machine::pending_demotions`].
-    reported_demotions: BTreeSet<NodeId>,
 
     // Operations in progress.
     proposals: Proposals,
-    no_ops: Vec<PendingNoOp>,
+    no_ops: NoOps,
     membership: MembershipQueue,
-    meets: Vec<PendingMeet>,
+    meets: Meets,
     join_attempt: JoinAttempt,
     merge: MergeProgress,
     adoption: Option<Adoption>,
@@ -193,8 +190,11 @@ impl Machine {
         let log = Engine::initial_log(1, state);
         let engine = Engine::new(1, log).expect("the initial log is valid");
         let mut machine = Machine::from_parts(identity, engine, options.address, ids, 2..2);
-        machine.persist_initial_state();
-        let effects = machine.take_effects();
+        let local = &mut machine.local;
+        let mut writes = ready::base_writes(local.identity(), local.raft().log());
+        writes.push(machine.store.local_state_write(machine.local_state));
+        machine.store.write(writes, local);
+        let effects = machine.local.take_effects();
         (machine, effects)
     }
 
@@ -204,21 +204,15 @@ impl Machine {
         address: Address,
         seed: u64,
     ) -> Result<(Machine, Vec<Effect>), Damaged> {
-        let (mut identity, log, stored_entries) = record::read(records)?;
+        let (mut identity, log, entries) = record::read(records)?;
         identity.incarnation += 1;
         let engine = Engine::new(identity.raft_id, log).map_err(Damaged)?;
-        let write = record::identity_write(&identity);
-        let mut machine = Machine::from_parts(
-            identity,
-            engine,
-            address,
-            IdGenerator::new(seed),
-            stored_entries.clone(),
-        );
+        let ids = IdGenerator::new(seed);
+        let mut machine = Machine::from_parts(identity, engine, address, ids, entries.clone());
         machine.local_state = record::read_local_state(records)?;
-        machine.store = StoreState::new(stored_entries, machine.local_state);
-        machine.persist(vec![write], AfterWrite::Nothing);
-        let effects = machine.take_effects();
+        machine.store = StoreState::new(entries, machine.local_state);
+        machine.store.persist_identity(&mut machine.local);
+        let effects = machine.local.take_effects();
         Ok((machine, effects))
     }
 
@@ -227,49 +221,50 @@ impl Machine {
         engine: Engine,
         address: Address,
         ids: IdGenerator,
-        stored_entries: std::ops::Range<u64>,
+        entries: std::ops::Range<u64>,
     ) -> Machine {
         let local_state = LocalState {
             provenance: Provenance::Unsynced,
             takeover: None,
         };
         let mut machine = Machine {
-            identity,
+            local: LocalNode::new(identity, engine),
             local_state,
-            engine,
             inbox: Inbox::default(),
-            store: StoreState::new(stored_entries, local_state),
+            store: StoreState::new(entries, local_state),
             tick_rate: TickRate::default(),
             ids,
-            effects: Vec::new(),
             dropped_frames: 0,
             own_address: OwnAddress::new(address),
             holds_keys: false,
             peers: Peers::default(),
             contact: LeaderContact::default(),
             read_index: ReadIndexState::default(),
-            reported_demotions: BTreeSet::new(),
             proposals: Proposals::default(),
-            no_ops: Vec::new(),
+            no_ops: NoOps::default(),
             membership: MembershipQueue::default(),
-            meets: Vec::new(),
+            meets: Meets::default(),
             join_attempt: JoinAttempt::default(),
             merge: MergeProgress::default(),
             adoption: None,
             forced_failover: None,
             departure: Departure::default(),
         };
-        machine.record_own_role();
+        machine.departure.record_own_role(&machine.local);
         machine
     }
 
     pub fn identity(&self) -> &Identity {
-        &self.identity
+        self.local.identity()
+    }
+
+    pub(crate) fn local(&self) -> &LocalNode {
+        &self.local
     }
 
     /// Returns the topology as of the last applied entry.
     pub fn topology(&self) -> &Topology {
-        &self.engine.state().topology
+        self.local.topology()
     }
 
     /// Returns where this node's data comes from.
@@ -290,7 +285,10 @@ impl Machine {
                 self.on_persisted();
             }
             Event::Persisted { .. } => {}
-            event if self.store.is_writing() => self.defer(event),
+            event if self.store.is_writing() => {
+                let is_dropped = !self.inbox.defer(event, &mut self.local);
+                self.dropped_frames += u64::from(is_dropped);
+            }
             event => {
                 self.dispatch(event);
                 self.process_ready();
@@ -298,14 +296,14 @@ impl Machine {
         }
         // Process deferred events as a batch with a single write. With one write each, they could arrive faster than
         // they are drained.
-        while let Some(event) = self.next_event() {
+        while let Some(event) = self.inbox.pop(&self.store) {
             self.dispatch(event);
-            while let Some(event) = self.next_event() {
+            while let Some(event) = self.inbox.pop(&self.store) {
                 self.dispatch(event);
             }
             self.process_ready();
         }
-        self.take_effects()
+        self.local.take_effects()
     }
 
     fn dispatch(&mut self, event: Event) {
@@ -318,7 +316,11 @@ impl Machine {
                 client,
                 ip,
                 bus_port,
-            } => self.meet(client, ip, bus_port),
+            } => {
+                if self.meets.add(client, ip, bus_port, &mut self.local) {
+                    self.dial(ip, bus_port);
+                }
+            }
             Event::Reset { client, is_hard } => self.reset(client, is_hard),
             Event::Force {
                 client,
@@ -333,27 +335,29 @@ impl Machine {
             Event::Reachability { node, is_silent } => self.peers.set_silent(node, is_silent),
             Event::LinkUp { node, source_ip } => self.on_link_up(node, source_ip),
             Event::LinkLost { node } => {
-                self.remove_observed_ip(node);
+                self.own_address.remove_observed_ip(node);
                 self.peers.remove_version(node);
-                if let Some(member) = self.topology().member(node) {
+                if let Some(member) = self.local.member(node) {
                     let raft_id = member.raft_id;
-                    self.engine.report_unreachable(raft_id);
+                    self.local.raft_mut().report_unreachable(raft_id);
                 } else {
                     self.peers.remove_zone(node);
                 }
             }
             Event::ProcessExited { node } => {
-                if let Some(member) = self.topology().member(node) {
+                if let Some(member) = self.local.member(node) {
                     let raft_id = member.raft_id;
-                    self.engine.on_process_exited(raft_id);
+                    self.local.raft_mut().on_process_exited(raft_id);
                 }
             }
-            Event::AddressChanged(address) => self.set_address(address),
-            Event::ClientAddressChanged(address) => self.set_client_address(address),
+            Event::AddressChanged(address) => self.own_address.configure(address),
+            Event::ClientAddressChanged(address) => self.own_address.set_client_address(address),
             Event::Zone { node, zone } => self.peers.set_zone(node, zone),
             Event::Version { node, version } => self.peers.set_version(node, version),
-            Event::AddressConfirmed => self.on_address_confirmed(),
-            Event::ReachedSelf { ip, bus_port } => self.complete_meets_with_self(ip, bus_port),
+            Event::AddressConfirmed => self.own_address.confirm(),
+            Event::ReachedSelf { ip, bus_port } => {
+                self.meets.reached_self(ip, bus_port, &mut self.local)
+            }
             Event::ClaimAllSlots => self.claim_all_slots(),
             Event::HoldsKeys(holds_keys) => self.holds_keys = holds_keys,
             Event::Join {
@@ -361,7 +365,7 @@ impl Machine {
                 cluster,
                 address,
                 source_ip,
-            } => self.start_join(via, cluster, &address, source_ip),
+            } => self.start_join(meet::sponsor(via, &address, source_ip), cluster),
             Event::Synced(lineage) => self.local_state.provenance = Provenance::Synced(lineage),
         }
     }
@@ -369,52 +373,57 @@ impl Machine {
     fn tick(&mut self) {
         self.peers.tick();
         self.membership.tick();
-        if !self.is_superseded() {
+        if !self.local.is_superseded() {
             if self.tick_rate.tick() {
-                self.engine.tick();
+                self.local.raft_mut().tick();
             }
-            self.engine.campaign_if_sole_voter();
+            self.local.raft_mut().campaign_if_sole_voter();
             self.advance_membership();
-            self.tick_announcements();
-            self.tick_read_index();
+            self.membership.tick_announcements(&mut self.local);
+            self.read_index.tick(&mut self.local);
             self.tick_address();
             self.repeat_takeover();
         }
         self.tick_proposals();
-        self.tick_no_ops();
-        self.tick_meets();
-        // Each of these can start replacing the log, after which the rest must not run.
-        let steps = [
-            Self::tick_adoption,
-            Self::tick_reset,
-            Self::tick_membership_query,
-            Self::tick_step_down,
-            Self::tick_forced_failover,
-        ];
-        for tick in steps {
-            if !self.store.is_writing() {
-                tick(self);
-            }
+        self.no_ops.tick(&mut self.local, &mut self.read_index);
+        self.tick_join();
+        for (ip, bus_port) in self.meets.tick(&self.local) {
+            self.dial(ip, bus_port);
         }
-    }
-
-    /// Whether the node has applied any of its log. False between admission and the first snapshot.
-    fn has_log(&self) -> bool {
-        self.engine.log().applied() > 0
+        self.meets.expire(&mut self.local);
+        // Each of these can start replacing the log, after which the rest must not run.
+        if !self.store.is_writing()
+            && let Some(adoption) = &mut self.adoption
+            && adoption.tick(self.own_address.current(&self.local), &mut self.local)
+        {
+            self.create_adopted_cluster(None);
+        }
+        if !self.store.is_writing() && self.departure.tick_reset() {
+            self.leave();
+        }
+        if !self.store.is_writing() {
+            self.tick_membership_query();
+        }
+        if !self.store.is_writing() && self.departure.tick_step_down() {
+            self.leave();
+        }
+        if !self.store.is_writing() {
+            self.tick_forced_failover();
+        }
     }
 
     fn receive(&mut self, frame: Frame, source_ip: Option<IpAddr>) {
-        if frame.from == self.identity.node {
+        if frame.from == self.local.id() {
             self.dropped_frames += 1;
             return;
         }
-        let is_same_cluster = frame.cluster == self.identity.cluster;
+        let is_same_cluster = frame.cluster == self.identity().cluster;
         if is_same_cluster {
             self.compare_generations(frame.from, frame.generation, &frame.body);
         }
-        let is_same_generation = frame.generation == self.identity.generation
+        let is_same_generation = frame.generation == self.identity().generation
             || test_disables(Rule::GenerationsAreIsolated);
-        let is_ours = is_same_cluster && is_same_generation && !self.is_superseded();
+        let is_ours = is_same_cluster && is_same_generation && !self.local.is_superseded();
         match frame.body {
             Body::Hello(hello) => self.on_hello(frame.from, frame.cluster, hello, source_ip),
             Body::Join {
@@ -426,21 +435,31 @@ impl Machine {
                 self.on_accepted(frame.from, frame.cluster, generation, raft_id, join_seq);
             }
             Body::SlotsTaken { join_seq, slots } => self.on_slots_taken(join_seq, slots),
-            Body::SlotsKept(_) => self.fail_meets(frame.from, &Refusal::JoinLosesSlots),
+            Body::SlotsKept(_) => {
+                self.meets
+                    .fail(frame.from, &Refusal::JoinLosesSlots, &mut self.local)
+            }
             Body::Merge(message) => self.receive_merge(frame.from, frame.cluster, is_ours, message),
             Body::JoinWithdrawn { join_seq } if !is_same_cluster => {
                 self.on_join_withdrawn(frame.from, join_seq)
             }
-            Body::Removed { raft_id } if is_ours && raft_id == self.engine.id() => self.leave(),
+            Body::Removed { raft_id } if is_ours && raft_id == self.local.raft().id() => {
+                self.leave()
+            }
             Body::MembershipQuery { raft_id } if is_ours => {
-                self.notify_if_removed(frame.from, raft_id);
+                self.local.notify_if_removed(frame.from, raft_id);
             }
             Body::Propose(request) if is_ours => self.on_proposal(request),
             Body::Raft(bytes) if is_ours => self.step(frame.from, &bytes),
-            Body::RejoinRejected { join_seq } if frame.cluster == self.identity.cluster => {
-                self.on_rejoin_rejected(frame.generation, join_seq);
+            Body::RejoinRejected { join_seq } if is_same_cluster => {
+                // The generation that this node tried to join has removed it.
+                if self.local.is_rejoining(frame.generation, join_seq) {
+                    self.leave();
+                }
             }
-            Body::Unsupported { seq, node } if is_ours => self.on_unsupported(seq, node),
+            Body::Unsupported { seq, node } if is_ours => {
+                self.proposals.on_unsupported(seq, node, &mut self.local)
+            }
             Body::Rejoin => self.on_rejoin(frame.from, frame.cluster),
             Body::Adoption(config) => self.on_adopted_config(frame.from, *config),
             Body::MembershipQuery { .. }
@@ -459,9 +478,7 @@ impl Machine {
             | Body::Zone(_)
             | Body::SettingsDigest(_)
             | Body::JoinWithdrawn { .. }
-            | Body::Publish(_) => {
-                self.dropped_frames += 1;
-            }
+            | Body::Publish(_) => self.dropped_frames += 1,
         }
     }
 
@@ -470,51 +487,26 @@ impl Machine {
             self.dropped_frames += 1;
             return;
         };
-        if self.notify_if_removed(from, sender) {
+        if self.local.notify_if_removed(from, sender) {
             return;
         }
-        match self.engine.step(bytes) {
+        match self.local.raft_mut().step(bytes) {
             Ok(()) => {
                 self.contact.message_received();
-                self.peers.add_route(sender, from);
+                self.local.add_route(sender, from);
             }
             Err(InvalidMessage::Malformed(_)) => self.dropped_frames += 1,
             Err(InvalidMessage::LostLog) => {
                 let reason =
                     "this node has lost Raft log entries that it had acknowledged".to_owned();
-                self.effects.push(Effect::Halt { reason });
+                self.local.emit(Effect::Halt { reason });
             }
         }
     }
 
-    fn reply(&mut self, client: u64, outcome: Result<Applied, Refusal>) {
-        self.effects.push(Effect::Reply { client, outcome });
-    }
-
     /// Wraps `body` in a frame with this node's ID, cluster and generation.
     pub fn frame(&self, body: Body) -> Frame {
-        Frame {
-            version: VERSION,
-            cluster: self.identity.cluster,
-            generation: self.identity.generation,
-            from: self.identity.node,
-            body,
-        }
-    }
-
-    fn send(&mut self, to: NodeId, body: Body) {
-        let member = self.topology().member(to);
-        let address = member.map(|member| member.address.clone());
-        self.send_to(to, address, body);
-    }
-
-    fn send_to(&mut self, to: NodeId, address: Option<Address>, body: Body) {
-        let frame = self.frame(body);
-        self.effects.push(Effect::Send { to, address, frame });
-    }
-
-    fn take_effects(&mut self) -> Vec<Effect> {
-        std::mem::take(&mut self.effects)
+        self.local.frame(body)
     }
 }
 

@@ -2,11 +2,17 @@
 
 use std::collections::BTreeMap;
 
+use super::placement::{Candidate, Liveness, Placement};
+use super::{LocalNode, TICK_MS};
 use crate::id::NodeId;
-use crate::topology::RaftId;
+use crate::switches::{Rule, test_disables};
+use crate::topology::Topology;
 use crate::version::ClusterVersion;
 
-/// Reachability, availability zones and Raft IDs of peers. None of it is persisted.
+/// How long a voter must be unreachable before it is replaced (5 s).
+const DEAD_VOTER_TICKS: u32 = 200;
+
+/// Reachability, availability zones and versions of peers. None of it is persisted.
 #[derive(Debug, Default)]
 pub(super) struct Peers {
     /// For how many ticks the failure detector has reported each unreachable node.
@@ -15,8 +21,6 @@ pub(super) struct Peers {
     zones: BTreeMap<NodeId, String>,
     /// The highest version of log entries and bus messages that each connected peer supports.
     versions: BTreeMap<NodeId, ClusterVersion>,
-    /// Senders of Raft messages, for replies to nodes that the topology does not list yet.
-    routes: BTreeMap<RaftId, NodeId>,
 }
 
 impl Peers {
@@ -62,16 +66,76 @@ impl Peers {
         self.versions.remove(&node);
     }
 
-    pub(super) fn route(&self, id: RaftId) -> Option<NodeId> {
-        self.routes.get(&id).copied()
+    /// Whether `node` is connected and does not support `version`.
+    pub(super) fn is_older_than(&self, node: NodeId, version: ClusterVersion) -> bool {
+        self.version(node).is_some_and(|theirs| theirs < version)
     }
 
-    pub(super) fn add_route(&mut self, id: RaftId, node: NodeId) {
-        self.routes.insert(id, node);
+    pub(super) fn has_zones(&self, local: &LocalNode) -> bool {
+        let mut members = local.topology().members().keys();
+        members.any(|&node| self.zone(node).is_some_and(|zone| !zone.is_empty()))
     }
 
-    /// Raft IDs are valid for one log only.
-    pub(super) fn clear_routes(&mut self) {
-        self.routes.clear();
+    pub(super) fn awaits_zones(&self, local: &LocalNode) -> bool {
+        let mut members = local.topology().members().keys();
+        members.any(|&node| self.awaits_zone(node, local))
     }
+
+    /// Whether `node` has yet to announce its zone, as it does on each new link and then every two seconds.
+    pub(super) fn awaits_zone(&self, node: NodeId, local: &LocalNode) -> bool {
+        let will_announce = match self.version(node) {
+            Some(version) => version >= ClusterVersion::MANAGED,
+            // In a large cluster, only the voters have links to all members.
+            None => {
+                self.silence(node).is_none()
+                    && (local.raft().is_voter() || !local.topology().is_large())
+            }
+        };
+        will_announce && self.zone(node).is_none()
+    }
+
+    pub(super) fn placement<'a>(&'a self, local: &'a LocalNode) -> Placement<'a> {
+        let members = local.topology().members().iter();
+
+        Placement::new(members.filter_map(|(&node, member)| {
+            Some(Candidate {
+                member,
+                zone: self.zone(node).unwrap_or_default(),
+                liveness: match self.liveness(node, local) {
+                    Liveness::Reachable if local.topology().is_draining(node) => Liveness::Draining,
+                    Liveness::Reachable if local.topology().is_dispensable(node) => {
+                        Liveness::Dispensable
+                    }
+                    liveness => liveness,
+                },
+                role: local.raft_role(member)?,
+            })
+        }))
+    }
+
+    fn liveness(&self, node: NodeId, local: &LocalNode) -> Liveness {
+        let Some(silence) = self.silence(node).filter(|_| node != local.id()) else {
+            return Liveness::Reachable;
+        };
+        let is_address_reused = local
+            .topology()
+            .sharing_address(node)
+            .any(|other| self.silence(other).is_none());
+        match (silence >= dead_voter_ticks(local.topology()) || is_address_reused)
+            && !test_disables(Rule::DeadVotersAreReplaced)
+        {
+            true => Liveness::Dead,
+            false => Liveness::Suspected,
+        }
+    }
+}
+
+/// A node loses its vote before the planner replaces it. Otherwise its shard would look repaired while the next
+/// failure could still cost the quorum.
+fn dead_voter_ticks(topology: &Topology) -> u32 {
+    let half_grace = topology.goal().map(|it| it.grace_ms / 2 / TICK_MS);
+    let half_grace = half_grace.and_then(|ticks| u32::try_from(ticks).ok());
+    half_grace.map_or(DEAD_VOTER_TICKS, |it| {
+        it.clamp(DEAD_VOTER_TICKS / 10, DEAD_VOTER_TICKS)
+    })
 }

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use super::{Machine, REQUEST_TIMEOUT_TICKS, RETRY_TICKS};
+use super::{LocalNode, Machine, REQUEST_TIMEOUT_TICKS, RETRY_TICKS};
 use crate::frame::Body;
 use crate::id::NodeId;
 use crate::raft::state::{Proposal, Request, RequestSeq};
@@ -57,16 +57,6 @@ impl Proposals {
         self.current.is_some()
     }
 
-    /// Whether no abandoned proposal can still take effect.
-    pub(super) fn is_settled(&self) -> bool {
-        self.is_settled
-    }
-
-    /// Abandons the proposal in flight.
-    fn abandon_current(&mut self) {
-        self.is_settled &= self.current.take().is_none();
-    }
-
     /// Abandons the proposals of a forced failover.
     pub(super) fn abandon_failover(&mut self) {
         self.queue
@@ -75,27 +65,39 @@ impl Proposals {
         self.is_settled &= self.current.take_if(is_match).is_none();
     }
 
-    /// Ages the queue by one tick, removes client proposals that have timed out, and returns their clients.
-    fn timed_out(&mut self) -> Vec<u64> {
-        let mut timed_out = Vec::new();
+    /// Ages the queue by one tick, and refuses client proposals that have timed out.
+    fn expire(&mut self, local: &mut LocalNode) {
         self.queue.retain_mut(|queued| {
             queued.age += 1;
             match queued.proposer {
                 Proposer::Client(client) if queued.age > REQUEST_TIMEOUT_TICKS => {
-                    timed_out.push(client);
+                    local.reply(client, Err(Refusal::NotProposed));
                     false
                 }
                 _ => true,
             }
         });
-        timed_out
+    }
+
+    /// Fails a proposal that `node` may not support. The next tick sends the next one.
+    pub(super) fn on_unsupported(&mut self, seq: RequestSeq, node: NodeId, local: &mut LocalNode) {
+        let Some(pending) = self.current.take_if(|it| it.request.seq == seq) else {
+            return;
+        };
+        self.is_settled = false;
+        if let Proposer::Client(client) = pending.proposer {
+            local.reply(client, Err(Refusal::NeedsUpgrade(node)));
+        }
     }
 }
 
 impl Machine {
     pub(super) fn propose(&mut self, proposer: Proposer, proposal: Proposal) {
         if let (Proposer::Client(client), Proposal::Change(change)) = (proposer, &proposal)
-            && self.try_confirm_no_op(client, change)
+            && self.proposals.is_settled
+            && self
+                .no_ops
+                .try_confirm(client, change, &mut self.local, &mut self.read_index)
         {
             return;
         }
@@ -105,7 +107,7 @@ impl Machine {
     pub(super) fn enqueue_proposal(&mut self, proposer: Proposer, proposal: Proposal) {
         if self.proposals.queue.len() >= QUEUE_MAX {
             if let Proposer::Client(client) = proposer {
-                self.reply(client, Err(Refusal::TooManyChanges));
+                self.local.reply(client, Err(Refusal::TooManyChanges));
             }
             return;
         }
@@ -120,31 +122,26 @@ impl Machine {
     /// Sends the next queued proposal. A node that is joining another cluster proposes nothing, because the change
     /// would not carry over.
     fn propose_next(&mut self) {
-        let is_joining = self.identity.joining.is_some();
-        if self.proposals.current.is_some() || is_joining || !self.has_log() {
+        let is_joining = self.local.is_joining();
+        if self.proposals.current.is_some() || is_joining || !self.local.has_log() {
             return;
         }
-        let Some(QueuedProposal {
-            proposal,
-            proposer,
-            age,
-        }) = self.proposals.queue.pop_front()
-        else {
+        let Some(queued) = self.proposals.queue.pop_front() else {
             return;
         };
         self.proposals.last_number += 1;
         let request = Request {
-            origin: self.identity.node,
+            origin: self.local.id(),
             seq: RequestSeq {
-                incarnation: self.identity.incarnation,
+                incarnation: self.identity().incarnation,
                 number: self.proposals.last_number,
             },
-            proposal,
+            proposal: queued.proposal,
         };
         self.proposals.current = Some(PendingProposal {
             request: request.clone(),
-            proposer,
-            age,
+            proposer: queued.proposer,
+            age: queued.age,
         });
         self.forward_to_leader(request);
     }
@@ -152,7 +149,7 @@ impl Machine {
     pub(super) fn drop_queued_proposals(&mut self) {
         for queued in std::mem::take(&mut self.proposals.queue) {
             match queued.proposer {
-                Proposer::Client(client) => self.reply(client, Err(Refusal::NotProposed)),
+                Proposer::Client(client) => self.local.reply(client, Err(Refusal::NotProposed)),
                 Proposer::Failover => self.on_promotion_result(Err(Refusal::NotProposed)),
                 Proposer::Internal => {}
             }
@@ -162,31 +159,33 @@ impl Machine {
     /// Fails all changes that this node has proposed. Called when it leaves its cluster: it no longer receives their
     /// results, and must not apply them to the new cluster that it forms alone.
     pub(super) fn fail_proposals(&mut self) {
-        self.fail_pending_no_ops();
+        self.no_ops.fail_all(&mut self.local);
         self.drop_queued_proposals();
-        let proposer = self.proposals.current.as_ref().map(|it| it.proposer);
-        self.proposals.abandon_current();
+        let proposer = self.proposals.current.take().map(|lost| lost.proposer);
+        self.proposals.is_settled &= proposer.is_none();
         if let Some(Proposer::Client(client)) = proposer {
-            self.reply(client, Err(Refusal::Uncommitted));
+            self.local.reply(client, Err(Refusal::Uncommitted));
         }
         self.finish_forced_failover(Err(Refusal::ForceUncommitted));
     }
 
     /// Passes a request to the Raft leader, if one is known.
     fn forward_to_leader(&mut self, request: Request) {
-        if self.engine.is_leader() {
+        if self.is_leader() {
             self.on_proposal(request);
-        } else if let Some(leader) = self.node_of(self.engine.leader()) {
-            match self.is_older_than(leader, request.proposal.version()) {
-                true => self.on_unsupported(request.seq, leader),
-                false => self.send(leader, Body::Propose(request)),
+        } else if let Some(leader) = self.leader() {
+            match self.peers.is_older_than(leader, request.proposal.version()) {
+                true => self
+                    .proposals
+                    .on_unsupported(request.seq, leader, &mut self.local),
+                false => self.local.send(leader, Body::Propose(request)),
             }
         }
     }
 
     /// Handles a proposal on the Raft leader.
     pub(super) fn on_proposal(&mut self, request: Request) {
-        if !self.engine.is_leader() || !self.check_version(&request) {
+        if !self.is_leader() || !self.check_version(&request) {
             return;
         }
         let to_remove = match request.proposal {
@@ -197,13 +196,17 @@ impl Machine {
             Proposal::Leave => Some(request.origin),
             Proposal::Change(_) => None,
         };
-        match to_remove.filter(|&node| self.topology().member(node).is_some()) {
-            Some(_) => self.request_removal(request),
+        match to_remove.filter(|&node| self.local.member(node).is_some()) {
+            Some(_) => {
+                if self.membership.request_removal(request) {
+                    self.advance_membership();
+                }
+            }
             // Every entry goes to every member, so appending retries would slow a busy leader further.
-            None if self.engine.has_logged(&request) => {}
+            None if self.local.raft().has_logged(&request) => {}
             // If Raft drops the proposal, its sender retries.
             None => {
-                self.engine.propose(&request);
+                self.local.raft_mut().propose(&request);
             }
         }
     }
@@ -216,35 +219,22 @@ impl Machine {
         };
         self.proposals.is_settled = true;
         match pending.proposer {
-            Proposer::Client(client) => self.reply(client, outcome),
+            Proposer::Client(client) => self.local.reply(client, outcome),
             Proposer::Failover => self.on_promotion_result(outcome),
             Proposer::Internal => {
                 if pending.request.proposal == Proposal::Leave
                     && let Err(refusal) = outcome
                     && let Some(client) = self.departure.cancel_reset()
                 {
-                    self.reply(client, Err(refusal));
+                    self.local.reply(client, Err(refusal));
                 }
             }
         }
         self.propose_next();
     }
 
-    /// Fails a proposal that `node` may not support. The next tick sends the next one.
-    pub(super) fn on_unsupported(&mut self, seq: RequestSeq, node: NodeId) {
-        let Some(pending) = self.proposals.current.take_if(|it| it.request.seq == seq) else {
-            return;
-        };
-        self.proposals.is_settled = false;
-        if let Proposer::Client(client) = pending.proposer {
-            self.reply(client, Err(Refusal::NeedsUpgrade(node)));
-        }
-    }
-
     pub(super) fn tick_proposals(&mut self) {
-        for client in self.proposals.timed_out() {
-            self.reply(client, Err(Refusal::NotProposed));
-        }
+        self.proposals.expire(&mut self.local);
         let Some(pending) = &mut self.proposals.current else {
             return self.propose_next();
         };
@@ -252,7 +242,7 @@ impl Machine {
         let Request { origin, seq, .. } = pending.request;
         let is_timed_out =
             pending.age > REQUEST_TIMEOUT_TICKS && matches!(pending.proposer, Proposer::Client(_));
-        if self.engine.state().has_processed(origin, seq) {
+        if self.local.raft().state().has_processed(origin, seq) {
             return self.complete_proposal(seq, Err(Refusal::OutcomeUnknown));
         }
         if is_timed_out {
@@ -260,7 +250,7 @@ impl Machine {
             self.proposals.is_settled = false;
             return;
         }
-        if pending.age % RETRY_TICKS == 0 && self.identity.joining.is_none() {
+        if pending.age % RETRY_TICKS == 0 && !self.local.is_joining() {
             let request = pending.request.clone();
             self.forward_to_leader(request);
         }

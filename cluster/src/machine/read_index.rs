@@ -2,7 +2,7 @@
 //! have been promoted in the meantime. The node therefore sends a ReadIndex request to the Raft leader and applies the
 //! log up to the returned index. It retries until it succeeds, because requests and responses can be lost.
 
-use super::Machine;
+use super::{LocalNode, Machine};
 use crate::raft::state::{decode, encode};
 use crate::switches::{Rule, test_disables};
 use crate::topology::RaftId;
@@ -38,6 +38,56 @@ impl ReadIndexState {
     pub(super) fn retry_now(&mut self) {
         self.age = None;
     }
+
+    pub(super) fn tick(&mut self, local: &mut LocalNode) {
+        // Each request makes the leader send heartbeats, so a node that is only catching up sends no more.
+        if self.is_current || self.commit_index.is_some() || !local.has_log() {
+            return;
+        }
+        let is_very_large = local.topology().is_very_large();
+        let interval = READ_INDEX_RETRY_TICKS * if is_very_large { 4 } else { 1 };
+        let age = self.age.map_or(interval, |age| age + 1);
+        self.age = Some(age % interval);
+        if age >= interval {
+            self.request(local);
+        }
+    }
+
+    /// Sends a ReadIndex request and returns its number.
+    pub(super) fn request(&mut self, local: &mut LocalNode) -> u64 {
+        self.last_request += 1;
+        let incarnation = local.identity().incarnation;
+        let context = (local.raft().id(), incarnation, self.last_request);
+        local.raft_mut().read_index(encode(&context));
+        self.last_request
+    }
+
+    /// Handles a ReadIndex response. Returns the number of its request, unless that is obsolete.
+    pub(super) fn on_response(
+        &mut self,
+        context: &[u8],
+        index: u64,
+        local: &LocalNode,
+    ) -> Option<u64> {
+        let (id, incarnation, number) = decode::<(RaftId, u64, u64)>(context).ok()?;
+        let is_own = id == local.raft().id() && incarnation == local.identity().incarnation;
+        (is_own && number > self.stale_up_to).then(|| {
+            self.commit_index.get_or_insert(index);
+            number
+        })
+    }
+
+    /// Marks the topology as current once the read index is applied, or if this node is the leader and the only voter.
+    pub(super) fn check(&mut self, local: &mut LocalNode) {
+        let applied = local.raft().log().applied();
+        let commit_index = self.commit_index;
+        let is_reached = commit_index.is_some_and(|commit_index| applied >= commit_index)
+            || (test_disables(Rule::FreshnessNeedsReadIndex) && local.has_log());
+        if !self.is_current && (is_reached || local.raft().is_established_sole_leader()) {
+            self.is_current = true;
+            local.emit(super::Effect::Changed);
+        }
+    }
 }
 
 impl Machine {
@@ -45,59 +95,5 @@ impl Machine {
     /// replacement.
     pub fn is_current(&self) -> bool {
         self.read_index.is_current
-    }
-
-    pub(super) fn tick_read_index(&mut self) {
-        // Each request makes the leader send heartbeats, so a node that is only catching up sends no more.
-        if self.read_index.is_current || self.read_index.commit_index.is_some() || !self.has_log() {
-            return;
-        }
-        let interval = READ_INDEX_RETRY_TICKS
-            * if self.topology().is_very_large() {
-                4
-            } else {
-                1
-            };
-        let age = self.read_index.age.map_or(interval, |age| age + 1);
-        self.read_index.age = Some(age % interval);
-        if age >= interval {
-            self.request_read_index();
-        }
-    }
-
-    /// Sends a ReadIndex request and returns its number.
-    pub(super) fn request_read_index(&mut self) -> u64 {
-        self.read_index.last_request += 1;
-        let context = (
-            self.engine.id(),
-            self.identity.incarnation,
-            self.read_index.last_request,
-        );
-        self.engine.read_index(encode(&context));
-        self.read_index.last_request
-    }
-
-    /// Handles a ReadIndex response.
-    pub(super) fn on_read_index(&mut self, context: &[u8], index: u64) {
-        let Ok((id, incarnation, number)) = decode::<(RaftId, u64, u64)>(context) else {
-            return;
-        };
-        let is_own = id == self.engine.id() && incarnation == self.identity.incarnation;
-        if is_own && number > self.read_index.stale_up_to {
-            self.read_index.commit_index.get_or_insert(index);
-            self.set_no_op_read_index(number, index);
-        }
-    }
-
-    /// Marks the topology as current once the read index is applied, or if this node is the leader and the only voter.
-    pub(super) fn check_read_index(&mut self) {
-        let applied = self.engine.log().applied();
-        let commit_index = self.read_index.commit_index;
-        let is_reached = commit_index.is_some_and(|commit_index| applied >= commit_index)
-            || (test_disables(Rule::FreshnessNeedsReadIndex) && self.has_log());
-        if !self.read_index.is_current && (is_reached || self.engine.is_established_sole_leader()) {
-            self.read_index.is_current = true;
-            self.effects.push(super::Effect::Changed);
-        }
     }
 }

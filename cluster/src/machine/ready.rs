@@ -2,8 +2,7 @@
 //! log, as when the node joins or leaves a cluster.
 
 use super::{Effect, Machine};
-use crate::frame::Body;
-use crate::raft::{Engine, Log, Message, Progress, ReadyBatch, RequestResult};
+use crate::raft::{Engine, Log, Progress, ReadyBatch, RequestResult};
 use crate::record::{self, Identity, Write};
 use crate::switches::{Rule, test_disables};
 use crate::topology::Applied;
@@ -40,70 +39,46 @@ impl Machine {
     /// Processes `Ready` batches, compaction and local state changes until none is left or a write is in flight.
     pub(super) fn process_ready(&mut self) {
         while !self.store.is_writing() {
-            if let Some(mut batch) = self.engine.ready() {
+            if let Some(mut batch) = self.local.raft_mut().ready() {
                 let early = std::mem::take(&mut batch.early_messages);
                 if !early.is_empty() {
-                    self.report_pending_changes(&batch);
-                    self.send_raft_messages(early);
+                    self.local.report_pending_changes(&batch);
+                    self.membership.send_raft(early, &mut self.local);
                 }
-                let (writes, are_independent) = self.store.ready_writes(&batch, self.engine.log());
-                match writes.is_empty() {
-                    true => self.finish_ready(batch),
-                    false if test_disables(Rule::PersistThenSend) => {
-                        self.persist(writes, AfterWrite::Nothing);
-                        self.store.finish_write();
-                        self.finish_ready(batch);
-                    }
-                    false => self.request_writes(
-                        writes,
-                        are_independent,
-                        AfterWrite::FinishReady(Box::new(batch)),
-                    ),
+                let (writes, are_independent) =
+                    self.store.ready_writes(&batch, self.local.raft().log());
+                if writes.is_empty() {
+                    self.finish_ready(batch);
+                } else if test_disables(Rule::PersistThenSend) {
+                    self.store.write(writes, &mut self.local);
+                    self.store.finish_write();
+                    self.finish_ready(batch);
+                } else {
+                    let then = AfterWrite::FinishReady(Box::new(batch));
+                    let write = self.store.start_write(writes, are_independent, then);
+                    self.local.emit(write);
                 }
-            } else if let Some(compacted) = self.engine.compact() {
-                let writes = self.store.compaction_writes(self.engine.log(), compacted);
-                self.persist(writes, AfterWrite::Nothing);
+            } else if let Some(compacted) = self.local.raft_mut().compact() {
+                let log = self.local.raft().log();
+                let writes = self.store.compaction_writes(log, compacted);
+                self.store.write(writes, &mut self.local);
             } else if !self.store.has_local_state(&self.local_state) {
                 let write = self.store.local_state_write(self.local_state);
-                self.persist(vec![write], AfterWrite::Nothing);
+                self.store.write(vec![write], &mut self.local);
             } else {
                 break;
             }
         }
-        if self.contact.update_leader(self.engine.leader()) {
-            if !self.engine.is_leader() {
+        if self.contact.update_leader(self.local.raft().leader()) {
+            if !self.is_leader() {
                 self.membership.clear();
             }
             self.read_index.retry_now();
-            self.effects.push(Effect::Changed);
+            self.local.emit(Effect::Changed);
         }
-        self.report_pending_demotions();
-        self.check_read_index();
+        self.local.report_pending_demotions();
+        self.read_index.check(&mut self.local);
         self.check_forced_failover();
-    }
-
-    fn report_pending_demotions(&mut self) {
-        let demotions = self.pending_demotions();
-        if self.reported_demotions != demotions {
-            self.reported_demotions = demotions;
-            self.effects.push(Effect::Changed);
-        }
-    }
-
-    pub(super) fn persist(&mut self, writes: Vec<Write>, then: AfterWrite) {
-        self.request_writes(writes, false, then);
-    }
-
-    fn request_writes(&mut self, writes: Vec<Write>, are_independent: bool, then: AfterWrite) {
-        self.effects
-            .push(self.store.start_write(writes, are_independent, then));
-    }
-
-    /// Writes the initial records of a new node.
-    pub(super) fn persist_initial_state(&mut self) {
-        let mut writes = base_writes(&self.identity, self.engine.log());
-        writes.push(self.store.local_state_write(self.local_state));
-        self.persist(writes, AfterWrite::Nothing);
     }
 
     pub(super) fn on_persisted(&mut self) {
@@ -111,56 +86,28 @@ impl Machine {
             Some(AfterWrite::FinishReady(batch)) => self.finish_ready(*batch),
             Some(AfterWrite::PublishMembership(progress)) => self.publish_progress(*progress),
             Some(AfterWrite::InstallLog(new_log)) => self.install_log(*new_log),
-            Some(AfterWrite::Nothing) if !self.is_superseded() => {
-                self.engine.campaign_if_sole_voter()
+            Some(AfterWrite::Nothing) if !self.local.is_superseded() => {
+                self.local.raft_mut().campaign_if_sole_voter()
             }
-            Some(AfterWrite::Nothing) => {}
-            None => {}
+            Some(AfterWrite::Nothing) | None => {}
         }
         self.process_ready();
     }
 
-    /// Reports the possible consequences of new entries locally, before any peer can act on them.
-    fn report_pending_changes(&mut self, batch: &ReadyBatch) {
-        if batch.changes.changes_members() {
-            // This node must stop relying on the old voters alone before a peer relies on the new ones.
-            self.effects.push(Effect::Changed);
-        }
-        // A primary must learn that it may be demoted before a replica is promoted.
-        self.report_pending_demotions();
-    }
-
-    fn send_raft_messages(&mut self, messages: Vec<Message>) {
-        for message in messages {
-            let is_deferred = self.defers_entries_to(message.to);
-            if self.engine.should_skip(&message, is_deferred) {
-                continue;
-            }
-            let to = message.to;
-            let body = Body::Raft(Engine::to_bytes(&message));
-            if let Some(node) = self.node_of(to) {
-                self.send(node, body);
-            }
-        }
-    }
-
     fn finish_ready(&mut self, batch: ReadyBatch) {
-        self.report_pending_changes(&batch);
-        let progress = self.engine.finish(batch);
+        self.local.report_pending_changes(&batch);
+        let progress = self.local.raft_mut().finish(batch);
         if progress.has_unreadable_entry {
             let reason = "the Raft log has a committed entry that this version cannot decode";
-            self.effects.push(Effect::Halt {
+            self.local.emit(Effect::Halt {
                 reason: reason.to_owned(),
             });
         } else if progress.has_new_members || progress.has_new_settings {
             // Persist the commit index first. A removed node leaves permanently, so with two voters the remaining one
             // could not commit the removal again after a crash. Cluster-wide settings need it too, to be in effect
             // right after a restart.
-            let commit = record::hard_state_write(self.engine.log().hard());
-            self.persist(
-                vec![commit],
-                AfterWrite::PublishMembership(Box::new(progress)),
-            );
+            let then = AfterWrite::PublishMembership(Box::new(progress));
+            self.store.persist_commit(then, &mut self.local);
         } else {
             self.publish_progress(progress);
         }
@@ -168,24 +115,29 @@ impl Machine {
 
     fn publish_progress(&mut self, progress: Progress) {
         for (context, index) in progress.read_indexes {
-            self.on_read_index(&context, index);
+            if let Some(number) = self.read_index.on_response(&context, index, &self.local) {
+                self.no_ops.set_read_index(number, index);
+            }
         }
-        self.send_raft_messages(progress.messages);
+        self.membership
+            .send_raft(progress.messages, &mut self.local);
         if progress.has_changed {
-            self.effects.push(Effect::Changed);
+            self.local.emit(Effect::Changed);
         }
         self.deliver_results(progress.results);
         self.check_no_ops();
         if progress.has_changed {
-            self.notify_admitted();
-            self.check_meets();
-            self.leave_if_removed();
+            self.membership.notify_admitted(&mut self.local);
+            self.meets.check(&mut self.local);
+            if self.departure.must_leave(&self.local) {
+                self.leave();
+            }
         }
     }
 
     fn deliver_results(&mut self, results: Vec<RequestResult>) {
         for result in results {
-            if result.origin == self.identity.node {
+            if result.origin == self.local.id() {
                 self.complete_proposal(result.seq, result.outcome);
             }
         }
@@ -212,43 +164,43 @@ impl Machine {
                 };
                 if test_disables(Rule::LogsAreDurable) {
                     self.install_log(new_log);
-                    return self.persist(writes, AfterWrite::Nothing);
+                    return self.store.write(writes, &mut self.local);
                 }
-                self.persist(writes, AfterWrite::InstallLog(Box::new(new_log)));
+                let then = AfterWrite::InstallLog(Box::new(new_log));
+                self.store.persist(writes, then, &mut self.local);
             }
-            Err(reason) => self.effects.push(Effect::Halt { reason }),
+            Err(reason) => self.local.emit(Effect::Halt { reason }),
         }
     }
 
     fn install_log(&mut self, new_log: NewLog) {
-        let (old_cluster, had_peers) = (self.identity.cluster, self.topology().members().len() > 1);
-        self.identity = new_log.identity;
-        self.engine = new_log.engine;
-        if had_peers && self.identity.cluster != old_cluster && self.is_alone() {
-            self.refuse_deferred_changes();
+        let old_cluster = self.identity().cluster;
+        let had_peers = self.topology().members().len() > 1;
+        self.local.install(new_log.identity, new_log.engine);
+        if had_peers && self.identity().cluster != old_cluster && self.local.is_alone() {
+            self.inbox.refuse_changes(&mut self.local);
         }
-        self.store.reset_entries(self.engine.log());
+        self.store.reset_entries(self.local.raft().log());
         self.adoption = None;
         self.merge = super::MergeProgress::default();
         self.departure.cancel_step_down();
         self.contact.log_replaced();
         self.membership.announce_soon();
         self.membership.clear();
-        self.peers.clear_routes();
         self.read_index.reset();
         self.propose_pending_no_ops();
-        self.record_own_role();
-        self.effects.push(Effect::Changed);
+        self.departure.record_own_role(&self.local);
+        self.local.emit(Effect::Changed);
         self.deliver_results(new_log.results);
         if let Some(client) = new_log.client {
-            self.reply(client, Ok(Applied::Done));
+            self.local.reply(client, Ok(Applied::Done));
         }
-        self.engine.campaign_if_sole_voter();
+        self.local.raft_mut().campaign_if_sole_voter();
     }
 }
 
 /// Returns the writes for the identity, the snapshot and the hard state.
-fn base_writes(identity: &Identity, log: &Log) -> Vec<Write> {
+pub(super) fn base_writes(identity: &Identity, log: &Log) -> Vec<Write> {
     vec![
         record::identity_write(identity),
         record::snapshot_write(log),

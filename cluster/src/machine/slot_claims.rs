@@ -7,61 +7,46 @@
 use super::proposals::Proposer;
 use super::{JoinRequest, Machine, Proposal};
 use crate::frame::Body;
+use crate::record::Joining;
 use crate::refusal::Refusal;
 use crate::slot::SlotSet;
-use crate::switches::{Rule, test_disables};
 use crate::topology::Change;
 use crate::version::ClusterVersion;
 
 impl Machine {
-    /// Returns the slots that the applicant would lose. In a group it becomes a replica, and `group.rs` decides.
-    pub(super) fn taken_slots(&self, request: &JoinRequest) -> SlotSet {
-        if request.slots.is_empty()
-            || self.identity.group.is_some()
-            || test_disables(Rule::KeysKeepTheirSlots)
-        {
-            return SlotSet::default();
-        }
-        let owned = self.topology().owned();
-        request
-            .slots
-            .iter()
-            .filter(|&slot| owned.contains(slot))
-            .collect()
-    }
-
     pub(super) fn refuse_slots(&mut self, request: &JoinRequest) {
         let applicant = &request.admission;
-        if self.is_older_than(applicant.node, ClusterVersion::SLOT_CLAIMS) {
-            return self.fail_meets(applicant.node, &Refusal::NeedsUpgrade(applicant.node));
+        let node = applicant.node;
+        if self.peers.is_older_than(node, ClusterVersion::SLOT_CLAIMS) {
+            let refusal = Refusal::NeedsUpgrade(node);
+            return self.meets.fail(node, &refusal, &mut self.local);
         }
         let body = Body::SlotsTaken {
             join_seq: applicant.join_seq,
-            slots: self.taken_slots(request),
+            slots: self.local.taken_slots(request),
         };
-        self.send_to(applicant.node, Some(applicant.address.clone()), body);
-    }
-
-    /// Whether this node waits for the reply to its join request `join_seq`.
-    pub(crate) fn awaits_admission(&self, join_seq: u64) -> bool {
-        self.identity.joining.is_some() && self.identity.join_seq == join_seq
+        self.local
+            .send_to(applicant.node, Some(applicant.address.clone()), body);
     }
 
     pub(super) fn on_slots_taken(&mut self, join_seq: u64, slots: SlotSet) {
         // A member of a merging cluster cannot turn back, so it retries until the slots are free.
-        let may_cancel = self.awaits_admission(join_seq) && self.is_alone();
-        let Some(sponsor) = self.identity.joining.clone().filter(|_| may_cancel) else {
+        let may_cancel = self.local.awaits_admission(join_seq) && self.local.is_alone();
+        let sponsor = self.identity().joining.clone();
+        let Some(Joining { via, address }) = sponsor.filter(|_| may_cancel) else {
             return;
         };
         let had_keys = self.join_attempt.had_keys;
-        self.cancel_join();
+        self.join_attempt.cancel(&mut self.local, &mut self.store);
         if !self.holds_keys {
             self.propose_while_alone(Change::DelSlots { slots });
         } else if had_keys {
             // With keys that are newer than the attempt, MEET continues: the other node may now be the one to join.
-            self.fail_meets(sponsor.via, &Refusal::JoinLosesSlots);
-            if !self.is_older_than(sponsor.via, ClusterVersion::SLOT_CLAIMS) {
-                self.send_to(sponsor.via, Some(sponsor.address), Body::SlotsKept(slots));
+            let refusal = Refusal::JoinLosesSlots;
+            self.meets.fail(via, &refusal, &mut self.local);
+            if !self.peers.is_older_than(via, ClusterVersion::SLOT_CLAIMS) {
+                self.local
+                    .send_to(via, Some(address), Body::SlotsKept(slots));
             }
         }
     }
@@ -69,7 +54,7 @@ impl Machine {
     pub(super) fn claim_all_slots(&mut self) {
         if self.topology().layout().is_some() {
             self.propose_while_alone(Change::AdoptSlots {
-                node: self.identity.node,
+                node: self.local.id(),
                 slots: SlotSet::full(),
                 epoch: 1,
             });

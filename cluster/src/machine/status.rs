@@ -1,14 +1,10 @@
 //! Read-only views of the Raft and membership state.
 
-use std::collections::BTreeSet;
-
 use super::Machine;
 use crate::failover::VoterSets;
-use crate::frame::ClusterSummary;
-use crate::id::{NodeId, ShardId};
+use crate::id::NodeId;
 use crate::record::Generation;
-use crate::switches::{Rule, test_disables};
-use crate::topology::{RaftId, Role};
+use crate::topology::RaftId;
 
 /// The Raft status that CLUSTER VOTERS reports.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,15 +22,17 @@ pub struct Voters {
 impl Machine {
     /// Returns the Raft status, with nodes in order of admission.
     pub fn voters(&self) -> Voters {
-        let log = self.engine.log();
+        let log = self.local.raft().log();
         let nodes = |ids: &[RaftId]| {
             let mut ids = ids.to_vec();
             ids.sort_unstable();
-            ids.iter().filter_map(|&id| self.node_of(id)).collect()
+            ids.iter()
+                .filter_map(|&id| self.local.node_of(id))
+                .collect()
         };
         Voters {
-            generation: self.identity.generation,
-            term: self.engine.term(),
+            generation: self.identity().generation,
+            term: self.local.raft().term(),
             leader: self.leader(),
             voters: nodes(&log.conf().voters),
             learners: nodes(&log.conf().learners),
@@ -45,22 +43,22 @@ impl Machine {
 
     /// Returns the size of the state in a Raft snapshot, which must fit in one bus frame.
     pub fn snapshot_bytes(&self) -> usize {
-        self.engine.state().to_bytes().len()
+        self.local.raft().state().to_bytes().len()
     }
 
     /// Returns the current Raft term.
     pub fn term(&self) -> u64 {
-        self.engine.term()
+        self.local.raft().term()
     }
 
     /// Returns the index of the last applied entry.
     pub fn applied(&self) -> u64 {
-        self.engine.log().applied()
+        self.local.raft().log().applied()
     }
 
     /// Returns the Raft leader, if known.
     pub fn leader(&self) -> Option<NodeId> {
-        self.node_of(self.engine.leader())
+        self.local.node_of(self.local.raft().leader())
     }
 
     /// Returns the voters that count for leases and failovers, or none if this [generation](crate::record::Generation)
@@ -69,44 +67,25 @@ impl Machine {
     /// A voter that is no longer a member is included under a placeholder ID; omitting it would make the quorum too
     /// small.
     pub fn voter_sets(&self) -> VoterSets {
-        if self.is_superseded() {
+        if self.local.is_superseded() {
             return VoterSets::default();
         }
-        let node_of = |&id: &RaftId| self.node_of(id).unwrap_or_else(|| placeholder_id(id));
+        let node_of = |&id: &RaftId| self.local.node_of(id).unwrap_or_else(|| placeholder_id(id));
         let nodes = |ids: &[RaftId]| ids.iter().map(node_of).collect();
         VoterSets {
-            voters: nodes(&self.engine.log().conf().voters),
-            pending: nodes(&self.engine.pending_voters()),
+            voters: nodes(&self.local.raft().log().conf().voters),
+            pending: nodes(&self.local.raft().pending_voters()),
         }
-    }
-
-    /// Returns the primaries that an unapplied, possibly committed failover entry would demote.
-    pub fn pending_demotions(&self) -> BTreeSet<NodeId> {
-        let demoted = |(shard, candidate): (ShardId, NodeId)| {
-            let primary = self.topology().shards().get(&shard)?.primary;
-            (primary != candidate).then_some(primary)
-        };
-        let promotions = self.engine.pending_promotions();
-        promotions.into_iter().filter_map(demoted).collect()
     }
 
     /// Whether this node is the Raft leader.
     pub fn is_leader(&self) -> bool {
-        self.engine.is_leader()
-    }
-
-    /// Maps a Raft ID to its node. A node that joins another cluster discards its log, but keeps its old topology until
-    /// the leader's snapshot arrives. The Raft IDs in that topology are obsolete, so it is ignored meanwhile.
-    pub(super) fn node_of(&self, id: RaftId) -> Option<NodeId> {
-        let member = self.topology().member_by_raft_id(id);
-        let node = member.map(|(node, _)| node);
-        let node = node.filter(|_| self.has_log());
-        node.or_else(|| self.peers.route(id))
+        self.local.raft().is_leader()
     }
 
     /// Whether the node has no peers and is not joining any.
     pub fn is_unattached(&self) -> bool {
-        self.topology().members().len() == 1 && self.identity.joining.is_none()
+        self.topology().members().len() == 1 && !self.local.is_joining()
     }
 
     /// Whether [`Event::HoldsKeys`](super::Event::HoldsKeys) with this value would change nothing.
@@ -117,39 +96,6 @@ impl Machine {
     /// Whether events are queued behind a disk write.
     pub(crate) fn is_persisting(&self) -> bool {
         self.store.is_writing()
-    }
-
-    pub(super) fn summary(&self) -> ClusterSummary {
-        self.summary_with(self.holds_keys)
-    }
-
-    pub(super) fn summary_with(&self, holds_keys: bool) -> ClusterSummary {
-        let topology = self.topology();
-        let shard = match topology.role(self.identity.node) {
-            Some(Role::Primary(shard)) => topology.shards().get(&shard),
-            _ => None,
-        };
-        // In a group only keys count as data, because every group owns all slots. A replica's keys count too, since
-        // they show that its group has data.
-        let is_group = self.identity.group.is_some();
-        let has_slots = !is_group && shard.is_some_and(|shard| !shard.slots.is_empty());
-        let owns_keys =
-            topology.owns_keys(self.identity.node) || (is_group && topology.members().len() > 1);
-        let has_keys = holds_keys && owns_keys;
-        // A node that starts from a Redis `nodes.conf` counts as a single node, so that it can join the new cluster.
-        let members = match self.is_adopting() {
-            true => 1,
-            false => topology.members().len(),
-        };
-        ClusterSummary {
-            members: u32::try_from(members).unwrap_or(u32::MAX),
-            holds_data: has_slots || has_keys,
-            precedence: if has_slots && has_keys && !test_disables(Rule::KeysKeepTheirSlots) {
-                u64::MAX
-            } else {
-                shard.map_or(0, |shard| shard.epoch)
-            },
-        }
     }
 }
 

@@ -3,8 +3,8 @@
 
 use std::ops::Range;
 
-use super::Effect;
 use super::ready::AfterWrite;
+use super::{Effect, LocalNode};
 use crate::raft::{Log, ReadyBatch};
 use crate::record::{self, LocalState, Write};
 
@@ -100,5 +100,24 @@ impl StoreState {
     pub(super) fn local_state_write(&mut self, local_state: LocalState) -> Write {
         self.local_state = local_state;
         record::local_state_write(&local_state)
+    }
+
+    pub(super) fn persist(&mut self, writes: Vec<Write>, then: AfterWrite, local: &mut LocalNode) {
+        local.emit(self.start_write(writes, false, then));
+    }
+
+    /// Starts a write that has no continuation.
+    pub(super) fn write(&mut self, writes: Vec<Write>, local: &mut LocalNode) {
+        self.persist(writes, AfterWrite::Nothing, local);
+    }
+
+    pub(super) fn persist_identity(&mut self, local: &mut LocalNode) {
+        let write = record::identity_write(local.identity());
+        self.write(vec![write], local);
+    }
+
+    pub(super) fn persist_commit(&mut self, then: AfterWrite, local: &mut LocalNode) {
+        let write = record::hard_state_write(local.raft().log().hard());
+        self.persist(vec![write], then, local);
     }
 }

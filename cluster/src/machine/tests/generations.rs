@@ -347,7 +347,7 @@ fn newly_admitted_node_rejects_takeover() {
     };
     net.event(node(2), meet);
     net.tick(80);
-    let newcomer = (1..=2).find(|&number| net.machine(number).is_newly_admitted());
+    let newcomer = (1..=2).find(|&number| net.machine(number).local.is_newly_admitted());
     let newcomer = newcomer.expect("one node has been admitted");
     assert!(net.force(newcomer, true).is_err());
     net.drops_raft = false;

@@ -91,7 +91,11 @@ fn empty_group_dissolves_for_node_with_keys() {
     };
     let cluster = net.machine(3).identity().cluster;
     let replica = if primary(&net, 1) == node(1) { 2 } else { 1 };
-    assert!(net.machine(replica).should_dissolve_for(cluster, &hello));
+    assert!(
+        net.machine(replica)
+            .local()
+            .should_dissolve_for(cluster, &hello)
+    );
     let client = net.client();
     let is_hard = true;
     net.event(node(replica), Event::Reset { client, is_hard });

@@ -16,6 +16,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use super::*;
 use crate::slot::SlotSet;
+use crate::topology::Applied;
 use crate::topology::Change;
 
 const LOCALHOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);

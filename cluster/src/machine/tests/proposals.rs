@@ -197,7 +197,7 @@ fn changes_that_arrive_while_a_node_records_its_departure_are_refused() {
     let (client, proposal) = (net.client(), Proposal::Forget(node(forgotten)));
     net.event(node(leader), Event::Propose { client, proposal });
     for slot in 0..400 {
-        if net.machine(forgotten).is_alone() {
+        if net.machine(forgotten).local.is_alone() {
             break;
         }
         let (client, proposal) = (net.client(), add_slots(forgotten, slot..slot + 1));

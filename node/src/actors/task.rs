@@ -23,6 +23,15 @@ impl Drop for Supervised {
     }
 }
 
+/// A task that is cancelled when dropped.
+pub(super) struct AbortOnDrop<T = ()>(pub(super) JoinHandle<T>);
+
+impl<T> Drop for AbortOnDrop<T> {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
 /// Runs `task` on this thread. If it panics, the process exits.
 #[track_caller]
 pub(crate) fn spawn<T: 'static>(task: impl Future<Output = T> + 'static) -> JoinHandle<T> {

@@ -199,7 +199,7 @@ const DEPENDENCIES: &[Dependency] = &[
     // Returns the answers of other nodes to a query, which is a future.
     dependency(
         "futures_channel",
-        &["node/engine/src/", "node/src/actors/search/"],
+        &["node/engine/src/", "node/src/actors/bus/"],
     ),
     dependency("hashbrown", &["storage/search/src/index/dictionary.rs"]),
     dependency("roaring", &["storage/search/src/"]),

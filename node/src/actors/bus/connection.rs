@@ -1,7 +1,6 @@
 //! Sets up an authenticated connection to another node, and reads and writes its frames.
 //!
-//! Each side first sends a greeting with its node ID and a nonce. A `Relay` connection carries pub/sub messages, a
-//! `Slots` connection a slot migration, and a `Watch` connection stays idle to detect the exit of the peer's process.
+//! Each side first sends a greeting with its node ID and a nonce. The dialler's also gives the `Purpose`.
 
 use std::io;
 use std::net::SocketAddr;
@@ -15,6 +14,7 @@ use tokio_util::codec::{Decoder, Encoder};
 
 use super::Shared;
 use super::access::{Access, PeerAuth};
+use super::channel::Service;
 use super::codec::{Frame, FrameDecoder, FrameEncoder, Kind, LinkError, NodeId};
 use super::greeting::{
     GREETING_LEN, Purpose, Side, derive_keys, greeting, parse_cluster_version, parse_greeting,
@@ -71,6 +71,14 @@ impl FrameReader {
 }
 
 impl FrameWriter {
+    pub(super) fn new(socket: WriteHalf<Stream>, encoder: FrameEncoder) -> Self {
+        FrameWriter {
+            socket,
+            encoder,
+            unsent: BytesMut::new(),
+        }
+    }
+
     pub(super) fn enqueue(&mut self, frame: Frame, shared: &Shared) -> Result<(), LinkError> {
         let before = self.unsent.len();
         self.encoder.encode(frame, &mut self.unsent)?;
@@ -105,11 +113,11 @@ impl Shared {
     async fn connect(&self, origin: Origin) -> Result<Connected, LinkError> {
         let settings = &self.settings;
         let purpose = match origin {
-            Origin::Dedicated(_, purpose) => purpose,
+            Origin::Channel(_, service) => Purpose::Channel(service),
             _ => Purpose::Control,
         };
         Ok(match origin {
-            Origin::Dial(target) | Origin::Dedicated(target, _) => {
+            Origin::Dial(target) | Origin::Channel(target, _) => {
                 let (host, port) = target.host_and_port()?;
                 Connected {
                     stream: connect_from((host, port), |to| settings.source_for(to)).await?,
@@ -174,12 +182,13 @@ impl Shared {
             .read_exact(&mut theirs)
             .await
             .map_err(greeting_error)?;
+        let version = parse_cluster_version(&theirs);
         let is_supported = match purpose {
-            // A greeting without a process ID comes from an earlier release, which has no `Relay` connections.
-            Purpose::Relay => parse_process_id(&theirs).is_some(),
-            Purpose::Console => parse_cluster_version(&theirs) >= ClusterVersion::CONSOLE,
-            Purpose::Search => parse_cluster_version(&theirs) >= ClusterVersion::SEARCH,
-            Purpose::Control | Purpose::Watch | Purpose::Slots => true,
+            // A greeting without a process ID comes from an earlier release, which has no channels.
+            Purpose::Channel(Service::PubSub) => parse_process_id(&theirs).is_some(),
+            Purpose::Channel(Service::Console) => version >= ClusterVersion::CONSOLE,
+            Purpose::Channel(Service::Search) => version >= ClusterVersion::SEARCH,
+            Purpose::Control | Purpose::Watch | Purpose::Channel(Service::Slots) => true,
         };
         if !is_supported && parse_greeting(&theirs).is_ok() {
             return Err(LinkError::Rejected(DropReason::Version));
@@ -217,11 +226,7 @@ impl Shared {
         let receive = access.secrets().map(receive_key).collect();
         let uses_tls = stream.is_secure();
         let (read_half, write_half) = split(stream);
-        let mut frame_writer = FrameWriter {
-            socket: write_half,
-            encoder: FrameEncoder::new(send),
-            unsent: BytesMut::new(),
-        };
+        let mut frame_writer = FrameWriter::new(write_half, FrameEncoder::new(send));
         let mut frame_reader = FrameReader {
             endpoints,
             socket: read_half,

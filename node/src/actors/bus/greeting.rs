@@ -16,16 +16,19 @@ use almandine_cluster::version::ClusterVersion;
 use almandine_engine::cluster::bus_counters::DropReason;
 use hmac::Mac;
 
+use super::channel::Service;
 use super::codec::{Key, LinkError, NodeId, VERSION};
 
-pub(super) const GREETING_LEN: usize = MAGIC.len() + 1 + 20 + NONCE_LEN;
-const MAGIC: [u8; 4] = *b"ALMB";
-/// Identifies a connection that only detects a process exit; see `watch.rs`.
-const WATCH_MAGIC: [u8; 4] = *b"ALMW";
-const RELAY_MAGIC: [u8; 4] = *b"ALMP";
-const SLOTS_MAGIC: [u8; 4] = *b"ALMS";
-const CONSOLE_MAGIC: [u8; 4] = *b"ALMC";
-const SEARCH_MAGIC: [u8; 4] = *b"ALMQ";
+pub(super) const GREETING_LEN: usize = MAGIC_LEN + 1 + 20 + NONCE_LEN;
+const MAGIC_LEN: usize = 4;
+const MAGICS: [(Purpose, &[u8; MAGIC_LEN]); 6] = [
+    (Purpose::Control, b"ALMB"),
+    (Purpose::Watch, b"ALMW"),
+    (Purpose::Channel(Service::PubSub), b"ALMP"),
+    (Purpose::Channel(Service::Slots), b"ALMS"),
+    (Purpose::Channel(Service::Console), b"ALMC"),
+    (Purpose::Channel(Service::Search), b"ALMQ"),
+];
 const NONCE_LEN: usize = 32;
 /// The prefix of a nonce that contains a process ID.
 const PROCESS_MARKER: [u8; 8] = *b"process:";
@@ -46,16 +49,10 @@ pub(super) enum Side {
 pub(super) enum Purpose {
     /// Carries cluster control messages.
     Control,
-    /// Detects the exit of the peer's process.
+    /// Detects the exit of the peer's process; see `watch.rs`.
     Watch,
-    /// Carries pub/sub messages from the dialler.
-    Relay,
-    /// Carries the keys of a slot migration from the dialler.
-    Slots,
-    /// Carries the listener's metrics to the dialler's console.
-    Console,
-    /// Carries the dialler's search requests and their answers.
-    Search,
+    /// Belongs to a service on another thread.
+    Channel(Service),
 }
 
 /// Builds a greeting with a fresh nonce.
@@ -66,15 +63,9 @@ pub(super) fn greeting(
 ) -> Result<[u8; GREETING_LEN], LinkError> {
     let mut greeting = [0; GREETING_LEN];
     let (head, nonce) = greeting.split_at_mut(GREETING_LEN - NONCE_LEN);
-    let (magic, rest) = head.split_at_mut(MAGIC.len());
-    magic.copy_from_slice(match purpose {
-        Purpose::Control => &MAGIC,
-        Purpose::Watch => &WATCH_MAGIC,
-        Purpose::Relay => &RELAY_MAGIC,
-        Purpose::Slots => &SLOTS_MAGIC,
-        Purpose::Console => &CONSOLE_MAGIC,
-        Purpose::Search => &SEARCH_MAGIC,
-    });
+    let (magic, rest) = head.split_at_mut(MAGIC_LEN);
+    let entry = MAGICS.iter().find(|(known, _)| *known == purpose);
+    magic.copy_from_slice(entry.expect("every purpose has a magic number").1);
     rest[0] = VERSION;
     rest[1..].copy_from_slice(&node);
     let fields = [
@@ -109,17 +100,10 @@ pub(super) fn parse_cluster_version(greeting: &[u8; GREETING_LEN]) -> ClusterVer
 pub(super) fn parse_greeting(
     greeting: &[u8; GREETING_LEN],
 ) -> Result<(NodeId, Purpose), LinkError> {
-    let (magic, rest) = greeting.split_at(MAGIC.len());
+    let (magic, rest) = greeting.split_at(MAGIC_LEN);
     let (version, rest) = rest.split_at(1);
-    let purpose = match magic {
-        magic if magic == MAGIC => Purpose::Control,
-        magic if magic == WATCH_MAGIC => Purpose::Watch,
-        magic if magic == RELAY_MAGIC => Purpose::Relay,
-        magic if magic == SLOTS_MAGIC => Purpose::Slots,
-        magic if magic == CONSOLE_MAGIC => Purpose::Console,
-        magic if magic == SEARCH_MAGIC => Purpose::Search,
-        _ => return Err(LinkError::Rejected(DropReason::Greeting)),
-    };
+    let entry = MAGICS.into_iter().find(|(_, known)| *known == magic);
+    let (purpose, _) = entry.ok_or(LinkError::Rejected(DropReason::Greeting))?;
     if version != [VERSION] {
         return Err(LinkError::Rejected(DropReason::Version));
     }
@@ -185,7 +169,7 @@ mod tests {
 
     #[test]
     fn parses_and_validates_greetings() {
-        for purpose in [Purpose::Watch, Purpose::Control, Purpose::Console] {
+        for (purpose, _) in MAGICS {
             let bytes = greeting([3; 20], ProcessId([7; 8]), purpose).unwrap();
             assert_eq!(parse_process_id(&bytes), Some(ProcessId([7; 8])));
             assert_eq!(parse_greeting(&bytes).unwrap(), ([3; 20], purpose));

@@ -4,6 +4,7 @@
 //! send queue, accepts `SendFrame` and `Close`, and delivers received frames directly to the owner of the bus. When it
 //! stops, `BusActor` is notified and redials if it still needs a link to the peer.
 
+use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
@@ -20,11 +21,11 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::time::timeout;
 
 use super::access::PeerAuth;
+use super::channel::{Incoming, Service};
 use super::codec::{ClusterId, Frame, Kind, LinkError, NodeId};
 use super::connection::{AuthenticatedStream, FrameReader, FrameWriter, IO_CHUNK_SIZE};
 use super::greeting::{Purpose, Side};
 use super::messages::BusReport;
-use super::relay::Incoming;
 use super::watch::{DirectPeer, ENDPOINTS_CLUSTER_ID, Endpoints, InboundWatch, Watched};
 use super::{BusActor, Shared, Target};
 use crate::actors::exit_guard::ExitGuard;
@@ -70,20 +71,17 @@ pub(super) enum Origin {
     /// An outbound connection that detects the exit of the peer's process.
     Watch { peer: NodeId, process: Watched },
     /// An outbound connection that belongs to another thread.
-    Dedicated(Target, Purpose),
+    Channel(Target, Service),
     /// An inbound connection.
     Accepted(TcpStream),
 }
 
 /// Runs one connection to a peer.
 pub(super) struct BusLinkActor {
-    link_id: u64,
+    task: LinkTask,
     /// Moved to the I/O task when the actor starts.
     startup: Option<(Origin, Receiver<Frame>)>,
     outbox: Sender<Frame>,
-    shared: Arc<Shared>,
-    bus: Addr<BusActor>,
-    owner: Recipient<BusReport>,
     _exit_guard: ExitGuard,
 }
 
@@ -98,24 +96,24 @@ impl BusLinkActor {
     ) -> Self {
         let (outbox, queue) = channel(shared.settings.queue_capacity);
         BusLinkActor {
-            link_id,
+            task: LinkTask {
+                link_id,
+                shared,
+                bus,
+                owner,
+            },
             startup: Some((origin, queue)),
             outbox,
-            shared,
-            bus,
-            owner,
             _exit_guard: exit_guard,
         }
     }
 
     fn close(&mut self, reason: LinkError, ctx: &mut Context<Self>) {
         if let Some(drop_reason) = reason.drop_reason() {
-            self.shared.counters.record_drop(drop_reason);
+            self.task.shared.counters.record_drop(drop_reason);
         }
-        self.bus.do_send(LinkClosed {
-            link: self.link_id,
-            reason,
-        });
+        let link = self.task.link_id;
+        self.task.bus.do_send(LinkClosed { link, reason });
         ctx.stop();
     }
 }
@@ -127,13 +125,7 @@ impl Actor for BusLinkActor {
         let Some((origin, queue)) = self.startup.take() else {
             return;
         };
-        let task = LinkTask {
-            link_id: self.link_id,
-            shared: self.shared.clone(),
-            bus: self.bus.clone(),
-            owner: self.owner.clone(),
-        };
-        let future = task.run(origin, queue).into_actor(self);
+        let future = self.task.clone().run(origin, queue).into_actor(self);
         ctx.spawn(future.map(|reason, me, ctx| me.close(reason, ctx)));
     }
 }
@@ -142,10 +134,11 @@ impl Handler<SendFrame> for BusLinkActor {
     type Result = ();
 
     fn handle(&mut self, SendFrame(frame): SendFrame, _: &mut Context<Self>) {
+        let counters = &self.task.shared.counters;
         match self.outbox.try_send(frame) {
             Ok(()) => {}
-            Err(TrySendError::Full(_)) => self.shared.counters.record_drop(DropReason::Queue),
-            Err(TrySendError::Closed(_)) => self.shared.counters.record_drop(DropReason::NoLink),
+            Err(TrySendError::Full(_)) => counters.record_drop(DropReason::Queue),
+            Err(TrySendError::Closed(_)) => counters.record_drop(DropReason::NoLink),
         }
     }
 }
@@ -159,6 +152,7 @@ impl Handler<Close> for BusLinkActor {
 }
 
 /// The task that performs a link's I/O.
+#[derive(Clone)]
 struct LinkTask {
     link_id: u64,
     shared: Arc<Shared>,
@@ -177,11 +171,8 @@ impl LinkTask {
             Ok(Err(error)) => return error,
             Err(_) => return LinkError::Rejected(DropReason::IdleTimeout),
         };
-        if matches!(
-            stream.purpose,
-            Purpose::Relay | Purpose::Slots | Purpose::Console | Purpose::Search
-        ) {
-            return match Incoming::new(stream, self.shared) {
+        if let Purpose::Channel(service) = stream.purpose {
+            return match Incoming::new(service, stream, self.shared) {
                 Ok(incoming) => {
                     self.bus.do_send(incoming);
                     LinkError::Closed
@@ -192,38 +183,26 @@ impl LinkTask {
         if stream.purpose == Purpose::Watch {
             return self.watch(stream).await;
         }
-        let AuthenticatedStream {
-            identity,
-            frame_reader,
-            frame_writer,
-            ..
-        } = stream;
-        let peer = identity.peer;
-        if !self.bus.send(identity).await.unwrap_or(false) {
+        let peer = stream.identity.peer;
+        if !self.bus.send(stream.identity).await.unwrap_or(false) {
             return LinkError::Closed;
         }
         tokio::select! {
-            error = self.read_loop(peer, frame_reader) => error,
-            error = self.write_loop(queue, frame_writer) => error,
+            error = self.read_loop(peer, stream.frame_reader) => error,
+            Err(error) = self.write_loop(queue, stream.frame_writer) => error,
         }
     }
 
     /// Keeps the connection idle until the peer closes it.
-    async fn watch(&self, stream: AuthenticatedStream) -> LinkError {
-        let AuthenticatedStream {
-            identity,
-            side,
-            mut frame_reader,
-            frame_writer,
-            ..
-        } = stream;
-        let (link, peer) = (identity.link, identity.peer);
-        if side == Side::Listener && self.bus.send(InboundWatch { link, peer }).await.is_err() {
+    async fn watch(&self, mut stream: AuthenticatedStream) -> LinkError {
+        let Authenticated { link, peer, .. } = stream.identity;
+        let is_inbound = stream.side == Side::Listener;
+        if is_inbound && self.bus.send(InboundWatch { link, peer }).await.is_err() {
             return LinkError::Closed;
         }
-        let result = frame_reader.next().await;
+        let result = stream.frame_reader.next().await;
         // Dropping the writer earlier would close this end.
-        drop(frame_writer);
+        drop(stream.frame_writer);
         match result {
             Ok(_) => LinkError::Rejected(DropReason::Kind),
             Err(error) => error,
@@ -276,29 +255,23 @@ impl LinkTask {
         &self,
         mut queue: Receiver<Frame>,
         mut frame_writer: FrameWriter,
-    ) -> LinkError {
-        if let Err(error) = frame_writer.flush().await {
-            return error;
-        }
+    ) -> Result<Infallible, LinkError> {
+        frame_writer.flush().await?;
         loop {
             let first = match timeout(self.shared.settings.idle_timeout / 4, queue.recv()).await {
                 Ok(Some(frame)) => frame,
-                Ok(None) => return LinkError::Closed,
+                Ok(None) => return Err(LinkError::Closed),
                 Err(_) => self.shared.keepalive(),
             };
             let mut next = Some(first);
             while let Some(frame) = next {
-                if let Err(error) = frame_writer.enqueue(frame, &self.shared) {
-                    return error;
-                }
+                frame_writer.enqueue(frame, &self.shared)?;
                 next = match frame_writer.unsent.len() < IO_CHUNK_SIZE {
                     true => queue.try_recv().ok(),
                     false => None,
                 };
             }
-            if let Err(error) = frame_writer.flush().await {
-                return error;
-            }
+            frame_writer.flush().await?;
         }
     }
 }

@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use actix::Message;
 use almandine_cluster::duplicates::ProcessId;
+use almandine_cluster::topology::Topology;
 use almandine_cluster::version::ClusterVersion;
 use bytes::Bytes;
 
@@ -43,13 +44,24 @@ pub struct Meet {
 }
 
 /// Dials a peer once at a possible new address, unless it has a link. Sent by `ConfigActor`.
-#[derive(Debug, Clone, PartialEq, Eq, Message)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Message)]
 #[rtype(result = "()")]
 pub struct DialOnce {
     /// The node expected at the address.
     pub peer: NodeId,
     /// `host:port`.
     pub address: String,
+}
+
+impl DialOnce {
+    /// Addresses `node`, if it is a member and its IP address is known.
+    pub fn member(topology: &Topology, node: almandine_cluster::id::NodeId) -> Option<DialOnce> {
+        let address = &topology.member(node)?.address;
+        Some(DialOnce {
+            peer: node.bytes(),
+            address: SocketAddr::new(address.ip?, address.bus_port).to_string(),
+        })
+    }
 }
 
 /// Sends a frame to a peer. Delivery is best effort: the frame is dropped and counted if there is no link or its queue

@@ -1,7 +1,7 @@
 //! The cluster bus: authenticated links between nodes. Frame bodies are opaque to it.
 //!
 //! `ConfigActor` starts `BusActor` and receives its `BusReport`s. The actor owns the listening sockets and a
-//! `BusLinkActor` for each connection, and accepts the messages in `messages.rs` and `relay.rs`. If it stops, the
+//! `BusLinkActor` for each connection, and accepts the messages in `messages.rs` and `channel.rs`. If it stops, the
 //! process exits.
 //!
 //! ```text
@@ -13,7 +13,8 @@
 //!     ├── access.rs         access control
 //!     ├── admission.rs      rejects duplicate node IDs
 //!     ├── auth_failures.rs  logs failed authentication
-//!     ├── relay.rs          connections for pub/sub, slot migration and the console
+//!     ├── channel.rs        connections for pub/sub, slot migration, search and the console
+//!     ├── requests/         concurrent requests over a channel
 //!     └── watch.rs          distinguishes a process exit from a lost link
 //! ```
 //!
@@ -25,12 +26,13 @@
 pub mod access;
 mod admission;
 mod auth_failures;
+pub mod channel;
 pub mod codec;
 mod connection;
 mod greeting;
 mod link;
 pub mod messages;
-pub mod relay;
+pub mod requests;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -140,13 +142,8 @@ pub struct BusActor {
     exited: BTreeSet<NodeId>,
     duplicate_guard: DuplicateGuard,
     auth_failures: AuthFailureLog,
-    /// Takes the connections that carry pub/sub messages.
-    relays: Option<Recipient<relay::Incoming>>,
-    /// Takes the connections of slot migrations.
-    migrations: Option<Recipient<relay::Incoming>>,
-    /// Takes the connections of other nodes' consoles.
-    consoles: Option<Recipient<relay::Incoming>>,
-    searches: Option<Recipient<relay::Incoming>>,
+    /// The actors that take inbound channels.
+    services: BTreeMap<channel::Service, Recipient<channel::Incoming>>,
     next_link: u64,
     _exit_guard: ExitGuard,
 }
@@ -213,10 +210,7 @@ impl BusActor {
             exited: BTreeSet::new(),
             duplicate_guard: DuplicateGuard::default(),
             auth_failures: AuthFailureLog::default(),
-            relays: None,
-            migrations: None,
-            consoles: None,
-            searches: None,
+            services: BTreeMap::new(),
             next_link: 0,
             _exit_guard: exit_guard,
         }
@@ -250,12 +244,12 @@ impl BusActor {
         let link_id = self.next_link;
         self.next_link += 1;
         let remote = match &origin {
-            Origin::Dial(target) | Origin::Dedicated(target, _) => target.address.parse().ok(),
+            Origin::Dial(target) | Origin::Channel(target, _) => target.address.parse().ok(),
             Origin::Watch { process, .. } => Some(process.addr),
             Origin::Accepted(stream) => stream.peer_addr().ok(),
         };
         let (target, watch) = match &origin {
-            Origin::Dial(target) | Origin::Dedicated(target, _) => (Some(target.clone()), None),
+            Origin::Dial(target) | Origin::Channel(target, _) => (Some(target.clone()), None),
             &Origin::Watch { peer, process } => {
                 let process = Some(process);
                 (None, Some(Watch { peer, process }))

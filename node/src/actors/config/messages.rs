@@ -8,7 +8,7 @@ use actix::{Addr, Message};
 use almandine_cluster::slot::SlotSet;
 use almandine_engine::node::effects::{ClusterRequest, SwitchoverRequest};
 
-use crate::actors::bus::BusActor;
+use crate::actors::bus::channel::Bus;
 use crate::actors::shard::ShardActor;
 
 /// CONFIG SET has published new values of these parameters. Sent by the command thread that ran it.
@@ -67,5 +67,5 @@ pub(super) struct SeedsResolved {
 
 /// Queries the address of the bus, which a standalone node lacks. Sent by `HttpActor` when it starts.
 #[derive(Debug, Message)]
-#[rtype(result = "Option<Addr<BusActor>>")]
+#[rtype(result = "Option<Bus>")]
 pub struct GetBus;

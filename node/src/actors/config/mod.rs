@@ -54,8 +54,8 @@ use self::messages::{
     ChangeCluster, GetBus, KeyspaceLoaded, ParametersChanged, SeedsResolved, SwitchPrimary,
 };
 use super::bus::access::{Access, is_local};
+use super::bus::channel::{Accept, Bus, Service};
 use super::bus::messages::BusReport;
-use super::bus::relay::{AcceptMigrations, AcceptRelays, AcceptSearches, Dialer};
 use super::bus::{BusActor, BusSettings};
 use super::exit_guard::{Child, ChildExited, ExitGuard};
 use super::failure_detector::messages::PrepareShutdown;
@@ -88,10 +88,10 @@ pub struct ConfigActor {
     /// Taken when the actor starts.
     membership: Option<Membership>,
     driver: Option<ClusterDriver>,
-    bus: Option<Addr<BusActor>>,
+    bus: Option<Bus>,
     meta_store_arbiter: Option<Arbiter>,
     /// In cluster mode, what `MigrationActor` needs once the data is loaded: its thread and the bus.
-    migration_setup: Option<(Arbiter, Dialer, Addr<BusActor>)>,
+    migration_setup: Option<(Arbiter, Bus)>,
     /// Whether the cluster had members on other hosts at startup.
     has_remote_peers: bool,
     /// Seeds whose last DNS lookup failed.
@@ -182,14 +182,15 @@ impl ConfigActor {
             me.clone().recipient(),
             exit_guard,
         );
-        let (dialer, bus) = (bus.dialer(), bus.start());
+        let bus = Bus::start(bus);
         self.bus = Some(bus.clone());
         if self.node.mode().is_cluster() {
             let arbiter = Arbiter::new();
-            self.start_pubsub(&arbiter, dialer.clone(), &bus);
-            self.migration_setup = Some((arbiter, dialer, bus.clone()));
+            self.start_pubsub(&arbiter, &bus);
+            self.migration_setup = Some((arbiter, bus.clone()));
         }
         let detector = self.detector.get_or_init(|| detector.start()).clone();
+        let bus = bus.actor;
         let mut driver =
             ClusterDriver::new(self.node.clone(), me, machine, meta_store, bus, detector);
         driver.start(effects);
@@ -210,41 +211,42 @@ impl ConfigActor {
     }
 
     /// Starts pub/sub on a dedicated thread, so that client traffic cannot delay the control plane.
-    fn start_pubsub(&self, arbiter: &Arbiter, dialer: Dialer, bus: &Addr<BusActor>) {
+    fn start_pubsub(&self, arbiter: &Arbiter, bus: &Bus) {
         let (node, control) = (self.node.clone(), bus.clone());
         let exit_guard = ExitGuard::new(Child::PubSub, self.parent.clone());
         let pubsub = self.relays.pubsub.get_or_init(|| {
             PubSubActor::start_in_arbiter(&arbiter.handle(), move |_| {
-                PubSubActor::new(node, dialer, control, exit_guard)
+                PubSubActor::new(node, control, exit_guard)
             })
         });
-        bus.do_send(AcceptRelays(pubsub.clone().recipient()));
+        bus.actor
+            .do_send(Accept(Service::PubSub, pubsub.clone().recipient()));
     }
 
     fn start_migrations_and_search(&mut self, shard: Addr<ShardActor>) {
         let views = self.driver.as_mut().and_then(ClusterDriver::watch_views);
-        let Some(((arbiter, dialer, bus), views)) = self.migration_setup.take().zip(views) else {
+        let Some(((arbiter, bus), views)) = self.migration_setup.take().zip(views) else {
             return;
         };
         let search = SearchActor::new(
             self.node.clone(),
             shard.clone(),
-            dialer.clone(),
+            bus.clone(),
             ExitGuard::new(Child::Search, self.parent.clone()),
         );
         let search = self
             .relays
             .search
             .get_or_init(|| SearchActor::start_in_arbiter(&arbiter.handle(), |_| search));
-        bus.do_send(AcceptSearches(search.clone().recipient()));
-        let (node, exit_guard) = (
-            self.node.clone(),
-            ExitGuard::new(Child::Migration, self.parent.clone()),
-        );
+        bus.actor
+            .do_send(Accept(Service::Search, search.clone().recipient()));
+        let node = self.node.clone();
+        let dialer = bus.clone();
+        let exit_guard = ExitGuard::new(Child::Migration, self.parent.clone());
         let actor = MigrationActor::start_in_arbiter(&arbiter.handle(), move |_| {
             MigrationActor::new(node, shard, dialer, views, exit_guard)
         });
-        bus.do_send(AcceptMigrations(actor.recipient()));
+        bus.actor.do_send(Accept(Service::Slots, actor.recipient()));
     }
 
     fn bus_settings(&self, machine: &Machine) -> BusSettings {
@@ -458,7 +460,7 @@ impl Handler<PrepareShutdown> for ConfigActor {
 }
 
 impl Handler<GetBus> for ConfigActor {
-    type Result = Option<Addr<BusActor>>;
+    type Result = Option<Bus>;
 
     fn handle(&mut self, _: GetBus, _: &mut Context<Self>) -> Self::Result {
         self.bus.clone()

@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use actix::{ActorFutureExt, Addr, AsyncContext, Context, Handler, WrapFuture};
+use actix::{ActorFutureExt, AsyncContext, Context, Handler, WrapFuture};
 use almandine_cluster::id::NodeId;
 use almandine_cluster::version::ClusterVersion;
 use almandine_cluster::view::Verdict;
@@ -21,17 +21,15 @@ use almandine_engine::monitoring::history::History;
 use almandine_engine::report::members::Members;
 use almandine_engine::report::{Detail, NodeReport};
 use tokio::sync::mpsc::Receiver;
-use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout, timeout_at};
 use tracing::debug;
 
 use super::diagnosis::Inquiry;
 use super::{HttpActor, HttpContext};
-use crate::actors::bus::BusActor;
+use crate::actors::bus::channel::{Accept, Bus, Channel, Incoming, PeerVersion, Service};
 use crate::actors::bus::messages::DialOnce;
-use crate::actors::bus::relay::{AcceptConsoles, Dialer, Incoming, PeerVersion, Reader, Writer};
 use crate::actors::config::messages::GetBus;
-use crate::actors::task;
+use crate::actors::task::{self, AbortOnDrop};
 
 /// A connection is closed if a read or write takes longer.
 const IO_TIMEOUT: Duration = Duration::from_secs(10);
@@ -43,22 +41,7 @@ const UPGRADE_RETRY: Duration = Duration::from_secs(60);
 /// The tasks that poll peers, by node and bus address.
 pub(super) struct Pollers {
     bus: Bus,
-    tasks: BTreeMap<(NodeId, SocketAddr), Task>,
-}
-
-#[derive(Clone)]
-struct Bus {
-    actor: Addr<BusActor>,
-    dialer: Dialer,
-}
-
-/// A task that is cancelled when dropped.
-struct Task(JoinHandle<()>);
-
-impl Drop for Task {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
+    tasks: BTreeMap<(NodeId, SocketAddr), AbortOnDrop>,
 }
 
 impl Pollers {
@@ -76,7 +59,7 @@ impl Pollers {
                     peer,
                     address,
                 };
-                Task(task::spawn(poller.run()))
+                AbortOnDrop(task::spawn(poller.run()))
             });
         }
     }
@@ -126,19 +109,19 @@ impl Poller {
             return Err(io::ErrorKind::Unsupported.into());
         }
         let address = self.address.to_string();
-        let halves = self.bus.dialer.dial_for_console(DialOnce { peer, address });
-        let mut link = halves.await?.ok_or(io::ErrorKind::Unsupported)?;
+        let to = DialOnce { peer, address };
+        let mut channel = self.bus.dial(Service::Console, to).await?;
         let (sources, mut inquiries) = (&self.context.diagnosis, None);
         loop {
             let request = console.borrow().request(Instant::now(), self.peer);
-            let mut reply = Reply::decode(&exchange(&mut link, request).await?)?;
+            let mut reply = Reply::decode(&channel.exchange(request.encode()?, IO_TIMEOUT).await?)?;
             let challenge = reply.challenge.take();
             console
                 .borrow_mut()
                 .record_reply(Instant::now(), self.peer, reply);
             if let Some(challenge) = challenge {
                 let inquiries = inquiries.get_or_insert_with(|| sources.attach(self.peer));
-                forward(inquiries, &challenge, &mut link).await?;
+                forward(inquiries, &challenge, &mut channel).await?;
             } else {
                 sources.record_older_release(self.peer);
                 sleep(History::INTERVAL).await;
@@ -147,21 +130,11 @@ impl Poller {
     }
 }
 
-async fn exchange(
-    (reader, writer): &mut (Reader, Writer),
-    request: Request,
-) -> io::Result<Vec<u8>> {
-    timeout(IO_TIMEOUT, writer.write(request.encode()?)).await??;
-    let mut body = Vec::new();
-    timeout(IO_TIMEOUT, reader.read(&mut body)).await??;
-    Ok(body)
-}
-
 /// Forwards inquiries to the peer until the next summary is due.
 async fn forward(
     inquiries: &mut Receiver<Inquiry>,
     challenge: &Challenge,
-    link: &mut (Reader, Writer),
+    channel: &mut Channel,
 ) -> io::Result<()> {
     let due = Instant::now() + History::INTERVAL;
     while Instant::now() < due
@@ -170,8 +143,9 @@ async fn forward(
         let Inquiry { viewer, reply } = inquiry.ok_or(io::ErrorKind::ConnectionAborted)?;
         if !reply.is_closed() {
             let request = Request::for_viewer(viewer.credentials(challenge));
+            let findings = channel.exchange(request.encode()?, IO_TIMEOUT).await?;
             // The HTTP request may have timed out meanwhile.
-            let _ = reply.send(Findings::decode(&exchange(link, request).await?)?);
+            let _ = reply.send(Findings::decode(&findings)?);
         }
     }
     Ok(())
@@ -179,16 +153,14 @@ async fn forward(
 
 /// Replies to the requests of another node's console.
 async fn serve(context: &HttpContext, incoming: Incoming) -> io::Result<Infallible> {
-    let (mut reader, mut writer) = incoming.open()?;
+    let mut channel = incoming.open()?;
     let (node, challenge) = (&context.node, Challenge::random()?);
     loop {
-        let mut body = Vec::new();
-        timeout(IO_TIMEOUT, reader.read(&mut body)).await??;
-        let request = Request::decode(&body)?;
+        let request = Request::decode(&timeout(IO_TIMEOUT, channel.reader.read()).await??)?;
         if let Some(viewer) = &request.viewer {
             let user = viewer.authorize(&challenge, &node.params(), &node.accounts.acl());
             let findings = context.diagnosis.own(user).await;
-            timeout(IO_TIMEOUT, writer.write(findings.encode()?)).await??;
+            timeout(IO_TIMEOUT, channel.writer.write(findings.encode()?)).await??;
             continue;
         }
         let latest = context.reports.latest(Detail::Latencies).await;
@@ -202,7 +174,7 @@ async fn serve(context: &HttpContext, incoming: Incoming) -> io::Result<Infallib
             &context.console.borrow().history,
         );
         reply.challenge = Some(challenge.clone());
-        timeout(IO_TIMEOUT, writer.write(reply.encode()?)).await??;
+        timeout(IO_TIMEOUT, channel.writer.write(reply.encode()?)).await??;
     }
 }
 
@@ -212,10 +184,10 @@ impl HttpActor {
         let (config, me) = (self.config.clone(), ctx.address().recipient());
         // These sends can only fail during shutdown.
         let attach = async move {
-            let actor = config.send(GetBus).await.ok()??;
-            let dialer = actor.send(AcceptConsoles(me)).await.ok()?;
+            let bus = config.send(GetBus).await.ok()??;
+            bus.actor.do_send(Accept(Service::Console, me));
             Some(Pollers {
-                bus: Bus { actor, dialer },
+                bus,
                 tasks: BTreeMap::new(),
             })
         };

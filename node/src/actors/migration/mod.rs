@@ -8,13 +8,16 @@
 
 mod saves;
 mod source;
+mod source_machine;
 mod strays;
 mod target;
+mod target_machine;
+#[cfg(test)]
+mod tests;
 mod wire;
 
 use std::collections::BTreeSet;
 use std::io;
-use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,9 +36,8 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
-use self::wire::Connection;
+use super::bus::channel::{Bus, Channel, Incoming, Service};
 use super::bus::messages::DialOnce;
-use super::bus::relay::{Dialer, Incoming};
 use super::exit_guard::ExitGuard;
 use super::shard::ShardActor;
 use super::shard::slot_transfer::AbandonExport;
@@ -58,7 +60,7 @@ pub struct MigrationActor {
 struct Transfers {
     node: Arc<Node>,
     shard: Addr<ShardActor>,
-    dialer: Dialer,
+    bus: Bus,
     views: watch::Receiver<Arc<ClusterView>>,
 }
 
@@ -67,7 +69,7 @@ impl MigrationActor {
     pub fn new(
         node: Arc<Node>,
         shard: Addr<ShardActor>,
-        dialer: Dialer,
+        bus: Bus,
         views: watch::Receiver<Arc<ClusterView>>,
         exit_guard: ExitGuard,
     ) -> Self {
@@ -75,7 +77,7 @@ impl MigrationActor {
             transfers: Rc::new(Transfers {
                 node,
                 shard,
-                dialer,
+                bus,
                 views,
             }),
             _exit_guard: exit_guard,
@@ -153,15 +155,10 @@ impl Transfers {
     }
 
     /// Connects to a member at its address in the topology.
-    async fn dial(&self, node: NodeId) -> io::Result<Connection> {
-        let topology = self.views.borrow().topology.clone();
-        let address = topology.member(node).map(|it| &it.address);
-        let address = address.and_then(|it| Some(SocketAddr::new(it.ip?, it.bus_port)));
-        let to = DialOnce {
-            peer: node.bytes(),
-            address: address.ok_or(io::ErrorKind::AddrNotAvailable)?.to_string(),
-        };
-        self.dialer.dial_for_slots(to).await.map(Connection)
+    async fn dial(&self, node: NodeId) -> io::Result<Channel> {
+        let to = DialOnce::member(&self.views.borrow().topology, node);
+        let to = to.ok_or(io::ErrorKind::AddrNotAvailable)?;
+        self.bus.dial(Service::Slots, to).await
     }
 
     async fn ended(&self, attempt: Attempt) {

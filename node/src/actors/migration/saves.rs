@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use almandine_cluster::id::NodeId;
 use almandine_cluster::topology::Attempt;
+use almandine_cluster::version::ClusterVersion;
 use almandine_cluster::view::Verdict;
 use almandine_engine::cluster::ClusterView;
 use almandine_engine::execution::slot_transfer::TransferError;
@@ -18,8 +19,9 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
-use super::wire::{Connection, Message, unexpected};
+use super::wire::{Message, unexpected};
 use super::{KEEPALIVE_INTERVAL, Transfers};
+use crate::actors::bus::channel::Channel;
 
 /// The interval at which the progress of a snapshot or an fsync is checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(2);
@@ -140,8 +142,8 @@ async fn request_save(
     replica: NodeId,
     request: Message,
 ) -> io::Result<Result<(), SaveFailed>> {
-    let mut connection = transfers.dial(replica).await?;
-    if !connection.supports_saves() {
+    let mut channel = transfers.dial(replica).await?;
+    if channel.peer_version < ClusterVersion::SAVED_IMPORTS {
         let replica = transfers.views.borrow().topology.label(replica).to_string();
         warn!(
             replica,
@@ -149,9 +151,9 @@ async fn request_save(
         );
         return Ok(Ok(()));
     }
-    connection.send(request).await?;
+    request.send(&mut channel).await?;
     loop {
-        match timeout(SILENCE_MAX, connection.receive()).await?? {
+        match timeout(SILENCE_MAX, Message::receive(&mut channel)).await?? {
             Message::NotYet => {}
             Message::Ready => return Ok(Ok(())),
             Message::SaveFailed => return Ok(Err(SaveFailed)),
@@ -163,7 +165,7 @@ async fn request_save(
 /// The replica's side: saves once it has applied its primary's stream up to `offset`.
 pub(super) async fn serve_primary(
     transfers: &Transfers,
-    mut connection: Connection,
+    mut channel: Channel,
     offset: u64,
 ) -> io::Result<()> {
     let node = &transfers.node;
@@ -176,9 +178,9 @@ pub(super) async fn serve_primary(
     });
     loop {
         match timeout(KEEPALIVE_INTERVAL, &mut saving).await {
-            Err(_) => connection.send(Message::NotYet).await?,
-            Ok(Ok(())) => return connection.send(Message::Ready).await,
-            Ok(Err(SaveFailed)) => return connection.send(Message::SaveFailed).await,
+            Err(_) => Message::NotYet.send(&mut channel).await?,
+            Ok(Ok(())) => return Message::Ready.send(&mut channel).await,
+            Ok(Err(SaveFailed)) => return Message::SaveFailed.send(&mut channel).await,
         }
     }
 }

@@ -21,10 +21,9 @@ use std::io;
 
 use almandine_cluster::id::MigrationId;
 use almandine_cluster::topology::{Attempt, Confirmed};
-use almandine_cluster::version::ClusterVersion;
 use almandine_engine::execution::slot_transfer::Checkpoint;
 
-use crate::actors::bus::relay::{Reader, Writer};
+use crate::actors::bus::channel::Channel;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Message {
@@ -53,6 +52,14 @@ fn decode_attempt(bytes: &[u8]) -> Option<Attempt> {
 }
 
 impl Message {
+    pub(super) async fn send(self, channel: &mut Channel) -> io::Result<()> {
+        channel.writer.write(self.encode()).await
+    }
+
+    pub(super) async fn receive(channel: &mut Channel) -> io::Result<Message> {
+        Message::decode(channel.reader.read().await?.to_vec()).ok_or_else(unexpected)
+    }
+
     fn encode(self) -> Vec<u8> {
         let (mut body, tag) = match self {
             Message::Begin(attempt) => (encode_attempt(attempt), b'B'),
@@ -98,28 +105,6 @@ impl Message {
 /// The error for a message that is malformed or out of order.
 pub(super) fn unexpected() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "unexpected message")
-}
-
-/// An authenticated connection between two nodes of a migration.
-pub(super) struct Connection(pub(super) (Reader, Writer));
-
-impl Connection {
-    /// Whether the peer knows [`Message::Save`] and [`Message::SaveAgain`].
-    pub(super) fn supports_saves(&self) -> bool {
-        let Connection((reader, _)) = self;
-        reader.peer_version() >= ClusterVersion::SAVED_IMPORTS
-    }
-
-    pub(super) async fn send(&mut self, message: Message) -> io::Result<()> {
-        let Connection((_, writer)) = self;
-        writer.write(message.encode()).await
-    }
-
-    pub(super) async fn receive(&mut self) -> io::Result<Message> {
-        let (Connection((reader, _)), mut body) = (self, Vec::new());
-        reader.read(&mut body).await?;
-        Message::decode(body).ok_or_else(unexpected)
-    }
 }
 
 #[cfg(test)]

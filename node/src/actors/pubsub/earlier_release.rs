@@ -9,9 +9,9 @@ use tokio::time::sleep;
 
 use super::queue::Queue;
 use super::records;
+use crate::actors::bus::channel::PostToEarlierRelease;
 use crate::actors::bus::codec::{BODY_MAX, Kind};
 use crate::actors::bus::messages::{DialOnce, Payload};
-use crate::actors::bus::relay::PostToEarlierRelease;
 
 /// Each message adds a delay of `PER_MESSAGE` plus `PER_BYTE` for each byte, and the sender sleeps once the sum reaches
 /// [`BURST`]. That allows at most 5,000 messages or 10 MB a second.
@@ -65,10 +65,7 @@ pub(super) async fn send(queue: &Queue, target: &DialOnce) -> io::Result<()> {
 /// Sends `frame`, if any. Returns whether the node is connected and still runs the earlier release.
 async fn post(queue: &Queue, target: &DialOnce, frame: Option<Payload>) -> io::Result<bool> {
     let to = target.clone();
-    queue
-        .links
-        .bus
-        .send(PostToEarlierRelease { to, frame })
-        .await
-        .map_err(io::Error::other)
+    let bus = &queue.links.bus.actor;
+    let posted = bus.send(PostToEarlierRelease { to, frame }).await;
+    posted.map_err(io::Error::other)
 }

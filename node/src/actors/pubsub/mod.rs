@@ -19,39 +19,42 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use actix::{Actor, Addr, Context, Handler, Recipient};
+use actix::{Actor, Context, Handler, Recipient};
 use almandine_cluster::id::NodeId;
 use almandine_cluster::topology::Kind;
+use almandine_cluster::view::Direction;
 use almandine_engine::cluster::Cluster;
 use almandine_engine::node::Node;
-use tokio::task::JoinHandle;
 use tracing::debug;
 
 use self::messages::{Broadcast, DeliverTo, Published};
 use self::queue::Queue;
-use super::bus::BusActor;
-use super::bus::relay::{Dialer, Incoming};
+use super::bus::channel::{Bus, Incoming};
 use super::exit_guard::ExitGuard;
-use crate::actors::task;
+use crate::actors::task::{self, AbortOnDrop};
 
 /// Relays pub/sub messages between nodes.
 pub struct PubSubActor {
     links: Rc<Links>,
     /// A queue lives as long as its sender task.
     senders: BTreeMap<NodeId, std::rc::Weak<Queue>>,
-    receivers: BTreeMap<NodeId, JoinHandle<()>>,
+    receivers: BTreeMap<NodeId, AbortOnDrop>,
     _exit_guard: ExitGuard,
 }
 
 /// State shared by all connection tasks.
 struct Links {
     node: Arc<Node>,
-    dialer: Dialer,
-    bus: Addr<BusActor>,
+    bus: Bus,
     command_thread: OnceCell<Recipient<Published>>,
 }
 
 impl Links {
+    fn count_traffic(&self, direction: Direction, messages: u64) {
+        let traffic = &mut self.cluster().observations().traffic;
+        traffic.add(direction, "publish", messages);
+    }
+
     fn cluster(&self) -> &Cluster {
         self.node
             .cluster
@@ -61,17 +64,11 @@ impl Links {
 }
 
 impl PubSubActor {
-    /// Creates the actor. `bus` carries the messages for nodes that run an earlier release.
-    pub fn new(
-        node: Arc<Node>,
-        dialer: Dialer,
-        bus: Addr<BusActor>,
-        exit_guard: ExitGuard,
-    ) -> Self {
+    /// Creates the actor. The control links of `bus` carry the messages for nodes that run an earlier release.
+    pub fn new(node: Arc<Node>, bus: Bus, exit_guard: ExitGuard) -> Self {
         PubSubActor {
             links: Rc::new(Links {
                 node,
-                dialer,
                 bus,
                 command_thread: OnceCell::new(),
             }),
@@ -135,11 +132,9 @@ impl Handler<Incoming> for PubSubActor {
             let Err(error) = receiver::run(incoming, &links).await;
             debug!(peer = %peer.short(), %error, "Pub/sub connection closed");
         });
-        self.receivers.retain(|_, task| !task.is_finished());
+        self.receivers.retain(|_, task| !task.0.is_finished());
         // Stop reading the peer's previous connection. Its remaining messages would be delivered out of order, and the
         // peer has already counted them as dropped.
-        if let Some(previous) = self.receivers.insert(peer, task) {
-            previous.abort();
-        }
+        self.receivers.insert(peer, AbortOnDrop(task));
     }
 }

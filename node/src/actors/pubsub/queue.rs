@@ -3,7 +3,6 @@
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::fmt::Display;
-use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -59,11 +58,7 @@ impl Queue {
     /// Returns the node's current bus address, if it is still a member.
     pub(super) fn target(&self) -> Option<DialOnce> {
         let view = self.links.cluster().cluster_view();
-        let address = &view.topology.member(self.peer)?.address;
-        Some(DialOnce {
-            peer: self.peer.bytes(),
-            address: SocketAddr::new(address.ip?, address.bus_port).to_string(),
-        })
+        DialOnce::member(&view.topology, self.peer)
     }
 
     pub(super) fn push(&self, records: Rc<Vec<u8>>, count: u64, reservation: &Rc<Reservation>) {
@@ -86,11 +81,7 @@ impl Queue {
         let mut state = self.state.borrow_mut();
         let Batch { records, count, .. } = state.batches.pop_front()?;
         state.bytes -= records.len();
-        self.links
-            .cluster()
-            .observations()
-            .traffic
-            .add(Direction::To, "publish", count);
+        self.links.count_traffic(Direction::To, count);
         Some((records, count))
     }
 

@@ -9,7 +9,7 @@ use almandine_cluster::view::Direction;
 
 use super::messages::Published;
 use super::{Links, records};
-use crate::actors::bus::relay::{Incoming, Reader, Writer};
+use crate::actors::bus::channel::{Channel, Incoming, Reader, Writer};
 
 /// The interval between acknowledgements, which double as keepalives.
 const ACK_INTERVAL: Duration = Duration::from_millis(500);
@@ -20,7 +20,8 @@ const LENGTH_LIMIT_FLOOR: u64 = 512 << 20;
 const BUFFER_MAX: usize = 1 << 20;
 
 pub(super) async fn run(incoming: Incoming, links: &Links) -> io::Result<Infallible> {
-    let ((reader, writer), delivered) = (incoming.open()?, Cell::new(0));
+    let Channel { reader, writer, .. } = incoming.open()?;
+    let delivered = Cell::new(0);
     tokio::select! {
         result = deliver(reader, links, &delivered) => result,
         result = acknowledge(writer, &delivered) => result,
@@ -34,7 +35,7 @@ async fn deliver(
 ) -> io::Result<Infallible> {
     let mut unread = Vec::new();
     loop {
-        reader.read(&mut unread).await?;
+        unread.extend_from_slice(&reader.read().await?);
         let length_max = LENGTH_LIMIT_FLOOR.max(links.node.params().proto_max_bulk_len);
         let (messages, used) = records::decode(&unread, length_max)?;
         if messages.is_empty() {
@@ -43,11 +44,7 @@ async fn deliver(
         unread.drain(..used);
         unread.shrink_to(BUFFER_MAX);
         let count = messages.len() as u64;
-        links
-            .cluster()
-            .observations()
-            .traffic
-            .add(Direction::From, "publish", count);
+        links.count_traffic(Direction::From, count);
         if let Some(command_thread) = links.command_thread.get() {
             command_thread
                 .send(Published(messages))

@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 
 use super::earlier_release;
 use super::queue::Queue;
-use crate::actors::bus::relay::{Reader, Writer};
+use crate::actors::bus::channel::{Reader, Service, Writer};
 
 /// The maximum frame size in bytes.
 const FRAME_MAX: usize = 256 << 10;
@@ -48,12 +48,15 @@ fn stall_timeout(queue: &Queue) -> Duration {
 
 async fn connect_and_send(queue: &Queue, counts: &Counts) -> io::Result<()> {
     let target = queue.target().ok_or(io::ErrorKind::AddrNotAvailable)?;
-    let Some((reader, writer)) = queue.links.dialer.dial(target.clone()).await? else {
-        return earlier_release::send(queue, &target).await;
+    let channel = match queue.links.bus.dial(Service::PubSub, target.clone()).await {
+        Err(error) if error.kind() == io::ErrorKind::Unsupported => {
+            return earlier_release::send(queue, &target).await;
+        }
+        dialled => dialled?,
     };
     tokio::select! {
-        result = read_acknowledgements(reader, queue, counts) => result,
-        result = send(writer, queue, counts) => result,
+        result = read_acknowledgements(channel.reader, queue, counts) => result,
+        result = send(channel.writer, queue, counts) => result,
     }
 }
 
@@ -63,9 +66,8 @@ async fn read_acknowledgements(
     counts: &Counts,
 ) -> io::Result<()> {
     loop {
-        let mut body = Vec::new();
-        timeout(stall_timeout(queue), reader.read(&mut body)).await??;
-        let count = body.try_into().map_err(|_| io::ErrorKind::InvalidData)?;
+        let body = timeout(stall_timeout(queue), reader.read()).await??;
+        let count = (*body).try_into().map_err(|_| io::ErrorKind::InvalidData)?;
         counts.acknowledged.set(u64::from_be_bytes(count));
     }
 }

@@ -17,6 +17,7 @@ use almandine_cluster::duplicates::ProcessId;
 
 mod golden;
 mod process_exit;
+mod requests;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 const A: NodeId = [0xa; 20];
@@ -52,6 +53,7 @@ impl Handler<ChildExited> for Collector {
 /// A running bus and its reports.
 struct Node {
     bus: Addr<BusActor>,
+    channels: channel::Bus,
     reports: UnboundedReceiver<BusReport>,
     counters: Arc<BusCounters>,
     address: String,
@@ -75,8 +77,10 @@ impl Node {
             collector.clone().recipient(),
             ExitGuard::new(Child::Bus, collector.recipient()),
         );
+        let channels = channel::Bus::start(bus);
         Node {
-            bus: bus.start(),
+            bus: channels.actor.clone(),
+            channels,
             reports,
             counters,
             address,

@@ -1,4 +1,4 @@
-//! The messages of a search connection. Each is a ticket and a series of chunks, in one or more bus frames.
+//! The messages of a request channel. Each is a ticket and a series of chunks, in one or more bus frames.
 //!
 //! ```text
 //!   frame:  [ticket u64] piece...
@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use crate::actors::bus::relay::{Reader, Writer};
+use super::Chunks;
+use crate::actors::bus::channel::{Reader, Writer};
 
 /// The ticket that no request has.
 pub(super) const KEEPALIVE: u64 = 0;
@@ -20,8 +21,6 @@ const PIECE_MAX: usize = 512 << 10;
 const MESSAGE_MAX: usize = u32::MAX as usize;
 /// A connection is closed after this long without a frame.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
-
-pub(super) type Chunks = Vec<Vec<u8>>;
 
 fn frames(ticket: u64, chunks: &Chunks) -> impl Iterator<Item = Vec<u8>> {
     let marks = || [b'N'].into_iter().chain(std::iter::repeat(b'C'));
@@ -69,8 +68,7 @@ pub(super) async fn write(writer: &mut Writer, ticket: u64, chunks: Chunks) -> i
 pub(super) async fn read(reader: &mut Reader) -> io::Result<(u64, Chunks)> {
     let (mut chunks, mut size) = (Vec::new(), 0);
     loop {
-        let mut frame = Vec::new();
-        timeout(SILENCE_MAX, reader.read(&mut frame)).await??;
+        let frame = timeout(SILENCE_MAX, reader.read()).await??;
         size += frame.len();
         if let (ticket, true) = parse(&frame, &mut chunks)
             .filter(|_| size < MESSAGE_MAX)

@@ -60,7 +60,7 @@ fn requests() -> Vec<Vec<u8>> {
 
 /// Returns a part of each line of the JSONPath tests.
 fn path_cases(part: fn(&str) -> Option<&str>) -> Vec<Vec<u8>> {
-    include_str!("../../node/engine/src/commands/json/paths.txt")
+    include_str!("../../node/datatypes/src/json/paths.txt")
         .lines()
         .filter_map(part)
         .map(Vec::from)

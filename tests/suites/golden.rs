@@ -5,7 +5,7 @@ use std::time::Duration;
 use std::{fs, thread};
 
 use almandine_cluster::frame::Frame;
-use almandine_engine::monitoring::console::summary;
+use almandine_monitoring::console::summary;
 use almandine_probe::free_port;
 use almandine_tests::golden::{Expected, ExpectedNode, copy_tree, entries, flatten, read_expected};
 use almandine_tests::process::{

@@ -2,12 +2,9 @@
 //!
 //! Entries are generic over the handler type `H`, which the engine supplies.
 
-use std::borrow::Cow;
-
 use crate::ValueUse;
 use crate::databases::DatabaseSpec;
 use crate::keys::KeyParser;
-use crate::{CommandError, Module};
 
 /// One command or subcommand. COMMAND, ACL, routing, arity errors, docs and statistics all read this entry.
 #[derive(Debug)]
@@ -138,20 +135,6 @@ impl<H: Handlers> Command<H> {
             true => Acl::FAST,
             false => Acl::SLOW,
         }
-    }
-
-    /// Returns the name used in replies. Redis reports vector set commands in uppercase.
-    pub fn display_name(&self) -> Cow<'static, str> {
-        match self.module() {
-            Some(Module::VectorSet) => self.name.to_ascii_uppercase().into(),
-            _ => self.name.into(),
-        }
-    }
-
-    /// Returns the "wrong number of arguments" error for this command.
-    #[cold]
-    pub fn wrong_arity(&self) -> CommandError {
-        CommandError::arity(&self.display_name())
     }
 
     /// Returns the legacy `(first key, last key, step)` triple, or zeros if no such range applies. A negative last key
@@ -425,6 +408,13 @@ bitflags::bitflags! {
         const INCOMPLETE = 1 << 9;
         const VARIABLE_FLAGS = 1 << 10;
     }
+}
+
+/// Common combinations. They are outside `bitflags!`, so that replies never name them.
+impl KeyFlags {
+    pub const RO_ACCESS: Self = Self::RO.union(Self::ACCESS);
+    pub const RW_ACCESS_DELETE: Self = Self::RW.union(Self::ACCESS).union(Self::DELETE);
+    pub const RW_ACCESS_UPDATE: Self = Self::RW.union(Self::ACCESS).union(Self::UPDATE);
 }
 
 /// A Redis key specification, which locates a group of keys in a request.

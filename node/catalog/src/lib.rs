@@ -18,6 +18,7 @@ pub mod channels;
 mod command;
 pub mod conditions;
 pub mod conflict;
+mod conversion;
 pub mod databases;
 pub mod docs;
 mod error;
@@ -34,6 +35,7 @@ pub use command::{
     Acl, ArgNote, BeginSearch, Channels, Command, Deprecated, Description, FindKeys, Flags, Group,
     Handlers, KeyFlags, KeySpec, Run, Secrets, Traits,
 };
+pub use conversion::CommandHeader;
 pub use error::CommandError;
 pub use index::{CommandId, CommandIndex};
 pub use module::Module;

@@ -24,6 +24,17 @@ impl Module {
         Module::Search,
     ];
 
+    pub(crate) fn of(group: Group, acl: Acl) -> Option<Module> {
+        let probabilistic = Acl::BLOOM | Acl::CUCKOO | Acl::CMS | Acl::TOPK | Acl::TDIGEST;
+        match group {
+            Group::Module if acl.contains(Acl::JSON) => Some(Module::Json),
+            Group::Module if acl.intersects(probabilistic) => Some(Module::Probabilistic),
+            Group::Module if acl.contains(Acl::SEARCH) => Some(Module::Search),
+            Group::Module => Some(Module::VectorSet),
+            _ => None,
+        }
+    }
+
     /// Returns the name that the module has in Redis.
     pub fn name(self) -> &'static str {
         match self {
@@ -58,13 +69,6 @@ impl Module {
 impl<H: Handlers> Command<H> {
     /// Returns the module that provides the command in Redis.
     pub fn module(&self) -> Option<Module> {
-        let probabilistic = Acl::BLOOM | Acl::CUCKOO | Acl::CMS | Acl::TOPK | Acl::TDIGEST;
-        match self.group {
-            Group::Module if self.acl.contains(Acl::JSON) => Some(Module::Json),
-            Group::Module if self.acl.intersects(probabilistic) => Some(Module::Probabilistic),
-            Group::Module if self.acl.contains(Acl::SEARCH) => Some(Module::Search),
-            Group::Module => Some(Module::VectorSet),
-            _ => None,
-        }
+        Module::of(self.group, self.acl)
     }
 }

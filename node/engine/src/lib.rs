@@ -6,26 +6,22 @@
 //!                  │ changes
 //!                  └──▶ journal/ ──▶ AOF and replicas
 //!
-//!   sentinel/     Sentinel protocol for primary discovery         monitoring/   console and Prometheus metrics
 //!   report/       node state for INFO and monitoring              node/         shared state; effects for the actors
 //!   registries/   blocking, WATCH, tracking, subscriptions        cluster/      the node's view of the cluster
 //!   scripting/    scripts and functions                           stats/        counters and histograms
 //!   clients/      connections and their sessions                  quarantine/   a demoted primary's unreplicated writes
-//!   replication/  state of primary and replica links              acl/          users and permissions
-//!   process/      time, memory, file descriptors
+//!   replication/  state of primary and replica links              process/      file descriptors, background time slices
 //! ```
 //!
 //! Architecture invariant: the engine has no socket, no thread and no actor (background task). Its callers drive it,
 //! and it returns replies, messages for other connections, and [effects](node::effects::Effect), which are requests for
 //! the actors to do I/O.
 
-pub mod acl;
 pub mod clients;
 pub mod cluster;
 pub mod commands;
 pub mod execution;
 pub mod journal;
-pub mod monitoring;
 pub mod node;
 pub mod process;
 pub mod quarantine;
@@ -33,5 +29,6 @@ pub mod registries;
 pub mod replication;
 pub mod report;
 pub mod scripting;
-pub mod sentinel;
 pub mod stats;
+
+pub use almandine_acl as acl;

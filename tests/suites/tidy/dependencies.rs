@@ -33,7 +33,7 @@ const DEPENDENCIES: &[Dependency] = &[
         ],
     ),
     // HTTP basic authentication and the status page's content hashes.
-    dependency("base64", &["node/engine/src/monitoring/"]),
+    dependency("base64", &["node/monitoring/src/"]),
     dependency(
         "bitflags",
         &["node/catalog/src/", "node/engine/src/scripting/flags.rs"],
@@ -104,21 +104,18 @@ const DEPENDENCIES: &[Dependency] = &[
             "node/src/actors/config/",
             "node/engine/src/commands/acl/",
             "node/engine/src/commands/client/member.rs",
-            "node/engine/src/monitoring/diagnosis/viewer.rs",
+            "node/monitoring/src/console/diagnosis/viewer.rs",
         ],
     ),
-    dependency(
-        "hmac",
-        &["node/src/actors/bus/", "node/engine/src/acl/member.rs"],
-    ),
+    dependency("hmac", &["node/src/actors/bus/", "node/acl/src/member.rs"]),
     dependency(
         "sha2",
         &[
             "bin/admin/src/",
             "node/src/actors/bus/",
             "node/catalog/src/params/password.rs",
-            "node/engine/src/acl/member.rs",
-            "node/engine/src/monitoring/page.rs",
+            "node/acl/src/member.rs",
+            "node/monitoring/src/page.rs",
         ],
     ),
     dependency("httparse", &["node/src/actors/http/"]),
@@ -139,6 +136,7 @@ const DEPENDENCIES: &[Dependency] = &[
         &[
             "protocol/src/number/",
             "storage/src/",
+            "node/datatypes/src/",
             "node/engine/src/commands/",
             "node/lua/src/",
         ],
@@ -153,8 +151,8 @@ const DEPENDENCIES: &[Dependency] = &[
         &[
             "protocol/src/",
             "cluster/src/slot.rs",
-            "node/engine/src/commands/array/search.rs",
-            "node/engine/src/commands/vector/filter/value.rs",
+            "node/datatypes/src/array/search.rs",
+            "node/datatypes/src/vector/filter/value.rs",
             "node/lua/src/library/strings.rs",
             "storage/search/src/",
         ],
@@ -218,14 +216,14 @@ const DEPENDENCIES: &[Dependency] = &[
             "cluster/src/",
             "node/engine/src/cluster/search.rs",
             "storage/search/src/",
-            "node/engine/src/monitoring/",
+            "node/monitoring/src/",
         ],
     ),
     dependency(
         "serde_json",
         &[
             "bin/admin/src/",
-            "node/engine/src/monitoring/",
+            "node/monitoring/src/",
             "node/engine/src/node/incidents.rs",
         ],
     ),
@@ -234,7 +232,7 @@ const DEPENDENCIES: &[Dependency] = &[
         &[
             "node/engine/src/commands/cluster/scan.rs",
             "node/engine/src/commands/server/debug/",
-            "node/engine/src/commands/stream/add.rs",
+            "node/datatypes/src/stream/add.rs",
             "node/engine/src/scripting/scripts.rs",
             "node/lua/src/api.rs",
         ],
@@ -265,6 +263,8 @@ const DEPENDENCIES: &[Dependency] = &[
         &[
             "node/src/",
             "node/engine/src/",
+            "node/datatypes/src/stream/add.rs",
+            "node/sentinel/src/",
             "bin/src/",
             "bin/allocator/",
         ],
@@ -277,7 +277,7 @@ const DEPENDENCIES: &[Dependency] = &[
     dependency(
         "xxhash_rust",
         &[
-            "node/engine/src/commands/string/condition.rs",
+            "node/datatypes/src/string/condition.rs",
             "node/engine/src/execution/loader/fingerprint.rs",
             "storage/src/digest/mod.rs",
             "storage/src/tier/cold.rs",

@@ -127,7 +127,7 @@ fn modules_depend_only_on_lower_layers() {
 #[test]
 fn detects_violations_in_any_import_style() {
     let layers =
-        Layers::parse_row("| `node/engine/src` | `shard` → `stats` → `acl` |").expect("a row");
+        Layers::parse_row("| `node/engine/src` | `shard` → `stats` → `clients` |").expect("a row");
     let count = |text: &str| {
         let source = Source {
             package: "node/engine",
@@ -137,12 +137,12 @@ fn detects_violations_in_any_import_style() {
         layers.violations(&source).len()
     };
     assert_eq!(
-        count("use crate::acl::User;\nuse super::Stats;\n// crate::shard"),
+        count("use crate::clients::User;\nuse super::Stats;\n// crate::shard"),
         0
     );
     assert_eq!(count("use crate::shard::Shard;"), 1);
     assert_eq!(
-        count("use crate::{\n    acl::{self, User as U},\n    shard,\n};"),
+        count("use crate::{\n    clients::{self, User as U},\n    shard,\n};"),
         1
     );
     assert_eq!(count("fn f(_: &super::super::shard::Shard) {}"), 1);

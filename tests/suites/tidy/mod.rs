@@ -43,6 +43,11 @@ const FORBIDDEN_APIS: &[(&str, &[&str])] = &[
     ("storage/search/src/", ACTOR_APIS),
     ("node/catalog/src/", ACTOR_APIS),
     ("node/engine/src/", ACTOR_APIS),
+    ("node/acl/src/", ACTOR_APIS),
+    ("node/datatypes/src/", ACTOR_APIS),
+    ("node/monitoring/src/", ACTOR_APIS),
+    ("node/resources/src/", ACTOR_APIS),
+    ("node/sentinel/src/", ACTOR_APIS),
     ("node/tls/src/", ACTOR_APIS),
 ];
 
@@ -126,6 +131,11 @@ const PACKAGES: &[&str] = &[
     "bin/allocator",
     "node/catalog",
     "node/engine",
+    "node/acl",
+    "node/datatypes",
+    "node/monitoring",
+    "node/resources",
+    "node/sentinel",
     "node/lua",
     "node/platform",
     "bin/probe",

@@ -95,7 +95,7 @@ fn sources_use_standard_terms() {
 #[test]
 fn manual_and_status_page_use_standard_terms() {
     let mut found = Vec::new();
-    for dir in ["", "docs", "tests", "node/engine/src/monitoring"] {
+    for dir in ["", "docs", "tests", "node/monitoring/src"] {
         for entry in fs::read_dir(root().join(dir)).expect("a directory") {
             let entry = entry.expect("a directory entry");
             let name = format!("{dir}/{}", entry.file_name().display());

@@ -3,7 +3,6 @@
 //! Names are compared as lowercase 64-bit words, so most lookups take one comparison. Commands and subcommands share
 //! one [`CommandId`] space, which lets statistics and permissions use plain arrays.
 
-mod describe;
 mod errors;
 mod names;
 
@@ -52,7 +51,7 @@ impl CommandIndex {
         renames: &Renames,
     ) -> (CommandIndex, Vec<&'static Command<H>>) {
         let mut by_id: Vec<_> = commands.collect();
-        let described = by_id.iter().map(|command| command.description());
+        let described = by_id.iter().map(|command| command.map_handlers(drop, drop));
         let (mut entries, mut top) = (Vec::new(), Vec::new());
         for command in &*Vec::from_iter(described).leak() {
             let is_callable = renames.name_of(command.name) != Some(b"");

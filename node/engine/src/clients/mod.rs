@@ -15,13 +15,13 @@ use std::sync::atomic::{
 };
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use almandine_acl::DEFAULT_USER;
 use almandine_catalog::CommandId;
 use almandine_catalog::params::PasswordHash;
 use almandine_cluster::topology::IpFamily;
 use almandine_protocol::Version;
 
 pub use self::payload::Payload;
-use crate::acl::DEFAULT_USER;
 use crate::journal::WriteBarrier;
 use crate::process::moment::now_ms;
 

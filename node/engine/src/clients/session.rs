@@ -6,12 +6,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use almandine_acl::{Accounts, Login};
 use almandine_catalog::{CommandId, OwnedRequest};
+pub use almandine_datatypes::{LargeRequest, SplicedValues};
 use almandine_protocol::Version;
-use almandine_storage::SharedBytes;
 use almandine_storage::tier::{PartReads, Reads};
 
-use crate::acl::{Accounts, Login};
 use crate::clients::Client;
 use crate::clients::restore::RestoreGuard;
 use crate::replication::{ReplconfOptions, SyncRequest};
@@ -79,21 +79,6 @@ pub struct Session {
     /// Set by PSYNC, together with `closing`: the connection becomes a replica link.
     pub sync_request: Option<Box<SyncRequest>>,
 }
-
-/// A request in a dedicated buffer, rearranged so that its largest argument comes first: `argument \r\n | bytes before
-/// it | bytes after it`.
-#[derive(Debug, Clone)]
-pub struct LargeRequest {
-    pub block: Arc<Vec<u8>>,
-    /// Length of the large argument.
-    pub length: usize,
-    /// Number of request bytes that originally preceded the argument.
-    pub before: usize,
-}
-
-/// Large values that are spliced into replies without copying, with their positions in the reply buffer.
-#[derive(Debug, Clone, Default)]
-pub struct SplicedValues(Vec<(usize, SharedBytes)>);
 
 /// CLIENT REPLY ON, OFF, SKIP.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -206,66 +191,6 @@ impl Session {
     #[inline]
     pub fn is_subscriber(&self) -> bool {
         self.subscriptions > 0 && self.version == Version::Resp2
-    }
-}
-
-impl LargeRequest {
-    /// Returns a zero-copy handle to `argument` if it is the large argument.
-    pub fn share(&self, argument: &[u8]) -> Option<SharedBytes> {
-        let is_first = std::ptr::eq(argument.as_ptr(), self.block.as_ptr());
-        (is_first && argument.len() == self.length)
-            .then(|| SharedBytes::from_prefix(&self.block, self.length))?
-    }
-
-    /// Returns the first `end` bytes in their original order.
-    pub fn to_wire_order(&self, end: usize) -> Vec<u8> {
-        let (argument, rest) = self.block[..end].split_at(self.length + 2);
-        let (before, after) = rest.split_at(self.before);
-        [before, argument, after].concat()
-    }
-}
-
-impl SplicedValues {
-    /// Splices `bytes` in at `position` in the reply buffer.
-    pub fn push(&mut self, position: usize, bytes: SharedBytes) {
-        self.0.push((position, bytes));
-    }
-
-    #[inline]
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    /// Returns the number of bytes spliced in at or after `position`.
-    #[inline]
-    pub fn len_from(&self, position: usize) -> usize {
-        let following = self.0.iter().filter(|(at, _)| *at >= position);
-        following.map(|(_, bytes)| bytes.len()).sum()
-    }
-
-    /// Drops the values at or after `position`.
-    pub fn truncate(&mut self, position: usize) {
-        self.0.retain(|(at, _)| *at < position);
-    }
-
-    /// Splits `out` at `start` and returns the tail with its spliced values copied in.
-    pub fn split_off(&mut self, out: &mut Vec<u8>, start: usize) -> Vec<u8> {
-        let (mut tail, mut from) = (Vec::new(), start);
-        for (at, bytes) in self.0.iter().filter(|(at, _)| *at >= start) {
-            tail.extend_from_slice(&out[from..*at]);
-            tail.extend_from_slice(bytes);
-            from = *at;
-        }
-        tail.extend_from_slice(&out[from..]);
-        self.truncate(start);
-        out.truncate(start);
-        tail
-    }
-
-    /// Removes and returns all values in order.
-    #[inline]
-    pub fn take(&mut self) -> Vec<(usize, SharedBytes)> {
-        std::mem::take(&mut self.0)
     }
 }
 

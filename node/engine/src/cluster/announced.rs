@@ -27,7 +27,7 @@ pub fn address(params: &Params) -> Address {
 }
 
 /// Formats a node address for display. The host part is empty until the node has learned its IP.
-pub(crate) fn display(address: &Address) -> String {
+pub fn display(address: &Address) -> String {
     let host = match (&address.hostname, address.ip) {
         (name, _) if !name.is_empty() => name.clone(),
         (_, Some(ip)) if ip.is_ipv6() => format!("[{ip}]"),

@@ -1,14 +1,13 @@
-//! What a command handler gets. The fields are separate borrows, so a handler may hold a value while it writes its reply.
+//! What the handler of a node command gets.
 
 use almandine_catalog::params::Params;
 use almandine_catalog::{Args, CommandError};
 use almandine_protocol::Reply;
-use almandine_storage::tier::PartReads;
-use almandine_storage::{Databases, Db, Rng, Thresholds};
+use almandine_storage::{Databases, Rng, Thresholds};
 
-use crate::clients::session::{LargeRequest, Session, SplicedValues};
+use crate::clients::session::Session;
 use crate::cluster::ClusterState;
-use crate::commands::{Command, Memory, Services};
+use crate::commands::{Call, Command, CommandResult, Services};
 use crate::journal::Changes;
 use crate::journal::Origin;
 use crate::node::role_state::RoleState;
@@ -17,11 +16,7 @@ use crate::registries::{ClientRegistries, KeyChange};
 use crate::scripting::{Compound, Scripting};
 use crate::stats::Stats;
 
-/// The result of a handler. `Ok` means that the reply was written or the client is blocked (see [`NodeCall::wait`]).
-/// `Err` discards any partial reply.
-pub type CommandResult = Result<(), CommandError>;
-
-/// A key command being executed, on the command thread or in a partition of a round.
+/// A node command being executed, always on the command thread. [`Call`] describes the fields that both have.
 ///
 /// ```
 /// # use almandine_engine::commands::Run;
@@ -29,41 +24,12 @@ pub type CommandResult = Result<(), CommandError>;
 /// Run::Node(|call| Ok(call.reply.length(call.session.watched)));
 /// ```
 ///
-/// It cannot reach node-wide state:
+/// A key command cannot reach node-wide state:
 ///
 /// ```compile_fail,E0609
 /// # use almandine_engine::commands::Run;
 /// Run::Keyspace(|call| Ok(call.reply.length(call.session.watched)));
 /// ```
-pub struct Call<'a> {
-    /// The table entry of the command or subcommand.
-    pub command: &'static Command,
-    /// The arguments, starting with the command name.
-    pub args: Args<'a>,
-    /// The buffer of an argument that can be stored without a copy.
-    pub large_request: Option<&'a LargeRequest>,
-    pub reply: Reply<'a>,
-    /// Large values that the reply references instead of copying.
-    pub spliced: &'a mut SplicedValues,
-    /// A handler loads the parts of a list or stream that it needs before it changes anything.
-    pub parts: &'a mut PartReads,
-    /// The selected database.
-    pub keys: &'a mut Db,
-    /// Its index, for `changes`.
-    pub db: usize,
-    pub changes: &'a mut Changes,
-    /// Size limits of the compact collection encodings.
-    pub thresholds: &'a Thresholds,
-    /// Unix time in milliseconds, the same for the whole batch. It is 0 during a replay, so that nothing expires.
-    pub now_ms: i64,
-    pub origin: Origin,
-    pub rng: &'a mut Rng,
-    /// The configuration at the start of the batch.
-    pub params: &'a Params,
-    pub memory: Memory<'a>,
-}
-
-/// A node command being executed, always on the command thread. [`Call`] describes the fields that both have.
 pub struct NodeCall<'a> {
     pub command: &'static Command,
     pub args: Args<'a>,
@@ -93,49 +59,11 @@ pub struct NodeCall<'a> {
     pub stats: &'a mut Stats,
 }
 
-impl<'a> Call<'a> {
-    /// Returns the length up to which a string may grow. A replayed command has passed the limit of another node, or an
-    /// earlier one of this node, so it is held only to the longest string that a request can carry.
-    pub(crate) fn string_len_max(&self) -> u64 {
-        let limit = self.params.proto_max_bulk_len;
-        if self.origin.is_replay() {
-            limit.max(u32::MAX.into())
-        } else {
-            limit
-        }
-    }
-
-    /// Calls `each` for the keys at arguments `first`, `first + step`, and so on. Keys are prefetched in groups so that
-    /// their cache misses overlap.
-    pub fn for_keys(
-        &mut self,
-        first: usize,
-        step: usize,
-        mut each: impl FnMut(&mut Self, &'a [u8], usize),
-    ) {
-        let args = self.args;
-        if args.len() <= first + step {
-            return each(self, args.at(first), first);
-        }
-        let mut hashes = [0; Db::PREFETCH_BATCH];
-        for (nth, i) in (first..args.len()).step_by(step).enumerate() {
-            let at = nth % Db::PREFETCH_BATCH;
-            if at == 0 {
-                hashes = self.keys.prefetch(args.from(i).step_by(step));
-            }
-            let key = args.at(i);
-            self.keys.cache_hash(key, hashes[at]);
-            each(self, key, i);
-        }
-        self.keys.clear_cached_hash();
-    }
-}
-
 impl NodeCall<'_> {
     /// Narrows the call to the selected database, for code that key commands share.
     pub(crate) fn keys(&mut self) -> Call<'_> {
         Call {
-            command: self.command,
+            command: self.command.header(),
             args: self.args,
             large_request: self.session.large_request.as_ref(),
             reply: self.reply.reborrow(self.reply.version()),
@@ -149,7 +77,7 @@ impl NodeCall<'_> {
             origin: self.origin,
             rng: self.rng,
             params: self.params,
-            memory: Memory::new(self.services, self.stats),
+            memory: self.services.memory(self.stats),
         }
     }
 

@@ -2,14 +2,14 @@
 
 use std::sync::mpsc;
 
+use almandine_acl::file;
 use almandine_catalog::params::{Change, Param, Params, TABLE, rewrite as conf};
 use almandine_catalog::{Args, CommandError};
+use almandine_datatypes::work;
 use almandine_storage::glob::Glob;
 
 use super::{CommandResult, NodeCall, settings};
-use crate::acl::file;
 use crate::commands::table;
-use crate::commands::work;
 use crate::node::effects::{Effect, Rebind};
 use crate::process::open_files;
 

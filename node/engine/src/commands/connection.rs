@@ -1,12 +1,12 @@
 //! Connection commands: authentication, protocol negotiation, database selection, PING, RESET and QUIT.
 
+use almandine_acl::{Context, DEFAULT_USER, Event, Login};
 use almandine_catalog::databases::DatabaseSpec;
 use almandine_catalog::params::PasswordHash;
 use almandine_catalog::{Acl, ArgNote, CommandError, Deprecated, Flags, Group, Secrets, Traits};
 use almandine_protocol::{Version, number};
 
 use super::{Command, CommandResult, NodeCall, Run, client, table};
-use crate::acl::{Context, DEFAULT_USER, Event, Login};
 use crate::clients::Profile;
 use crate::clients::session::{ReplyMode, TrackingMode};
 
@@ -251,6 +251,8 @@ fn select(call: &mut NodeCall<'_>) -> CommandResult {
 const FAMILY: Command = Command {
     acl: Acl::CONNECTION,
     group: Group::Connection,
+    since: "1.0.0",
+    complexity: "O(1)",
     ..Command::DEFAULTS
 };
 
@@ -264,7 +266,6 @@ pub static COMMANDS: &[Command] = &[
             .union(Flags::NO_AUTH)
             .union(Flags::NOSCRIPT)
             .union(Flags::STALE),
-        since: "1.0.0",
         summary: "Authenticates the connection.",
         complexity: "O(N) where N is the length of the password",
         args: "[username] password",
@@ -278,9 +279,7 @@ pub static COMMANDS: &[Command] = &[
         name: "echo",
         arity: 2,
         flags: Flags::FAST.union(Flags::LOADING).union(Flags::STALE),
-        since: "1.0.0",
         summary: "Returns its argument.",
-        complexity: "O(1)",
         args: "message",
         run: Run::Node(echo),
         ..FAMILY
@@ -296,7 +295,6 @@ pub static COMMANDS: &[Command] = &[
             .union(Flags::STALE),
         since: "6.0.0",
         summary: "Selects the protocol version and optionally authenticates and names the connection.",
-        complexity: "O(1)",
         args: "[arguments=(protover:integer [AUTH auth=(username password)] [SETNAME clientname])]",
         secrets: Secrets::AfterAuth,
         run: Run::Node(hello),
@@ -306,9 +304,7 @@ pub static COMMANDS: &[Command] = &[
         name: "ping",
         arity: -1,
         flags: Flags::FAST,
-        since: "1.0.0",
         summary: "Checks that the server is responding.",
-        complexity: "O(1)",
         args: "[message]",
         traits: Traits::FOR_SUBSCRIBERS.union(Traits::HEALTH_CHECK),
         tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
@@ -324,9 +320,7 @@ pub static COMMANDS: &[Command] = &[
             .union(Flags::NO_AUTH)
             .union(Flags::NOSCRIPT)
             .union(Flags::STALE),
-        since: "1.0.0",
         summary: "Closes the connection.",
-        complexity: "O(1)",
         traits: Traits::NEVER_QUEUED.union(Traits::FOR_SUBSCRIBERS),
         deprecated: Deprecated::since("7.2.0", "just closing the connection"),
         run: Run::Node(quit),
@@ -343,7 +337,6 @@ pub static COMMANDS: &[Command] = &[
             .union(Flags::STALE),
         since: "6.2.0",
         summary: "Resets the connection to its initial state.",
-        complexity: "O(1)",
         traits: Traits::NEVER_QUEUED.union(Traits::FOR_SUBSCRIBERS),
         run: Run::Node(reset),
         ..FAMILY
@@ -353,9 +346,7 @@ pub static COMMANDS: &[Command] = &[
         arity: 2,
         flags: Flags::FAST.union(Flags::LOADING).union(Flags::STALE),
         databases: DatabaseSpec::Selects,
-        since: "1.0.0",
         summary: "Selects the database for the connection.",
-        complexity: "O(1)",
         args: "index:integer",
         run: Run::Node(select),
         ..FAMILY

@@ -1,20 +1,15 @@
 //! Command handlers and their table entries, grouped by command family.
 //!
 //! ```text
-//!   string/ list/ ...  one family each; table entries follow the handlers or are in entries.rs
+//!   server/ acl/ ...   one family each; table entries follow the handlers or are in entries.rs
+//!   blocking/          data type commands that can block, and their non-blocking variants
 //!   table/             the combined command table and its index
 //!   call.rs            the context passed to a handler
 //!   services.rs        node-wide services available to handlers
-//!   scan.rs            code shared by the SCAN commands
-//!   random.rs          code shared by the random-member commands
-//!   element.rs         encoding of stored elements as replies
-//!   help.rs            formatting of HELP replies
-//!   field_ttl/         TTLs of hash fields and set members
-//!   expiry.rs          parsing of expiry options
-//!   work.rs            limits on what a short request may cost
 //! ```
 //!
-//! The types that describe a table entry are defined in `almandine_catalog`.
+//! The types that describe a table entry are defined in `almandine_catalog`. The data type commands that need only
+//! their keys are in `almandine_datatypes`.
 
 use almandine_catalog::CommandError;
 use almandine_storage::tier::{PartError, Unreadable};
@@ -24,53 +19,35 @@ pub mod call;
 pub(crate) mod client;
 pub mod cluster;
 pub mod config;
-pub mod element;
 #[cfg(test)]
 pub(crate) mod fuzz;
 pub mod help;
 mod services;
 pub mod settings;
 pub mod table;
-#[cfg(test)]
-pub(crate) mod testing;
+pub mod testing;
 #[cfg(test)]
 mod tests;
 
-pub mod array;
-pub mod bitmap;
+mod blocking;
+mod collect;
 pub mod connection;
-mod expiry;
-mod field_ttl;
 pub mod generic;
-pub mod geo;
-pub mod hash;
-pub mod hyperloglog;
-pub mod json;
-pub mod list;
-pub mod path_hash;
-pub mod probabilistic;
+mod hash_import;
 pub mod pubsub;
-pub mod random;
 pub mod replication;
-pub mod scan;
 pub mod scripting;
 pub mod search;
 pub mod server;
-pub mod set;
-pub mod sorted_set;
-pub mod stream;
-pub mod string;
 pub mod suggestions;
 pub mod transactions;
-pub mod vector;
-mod wait;
-mod work;
+mod vector_search;
 
-pub use call::{Call, CommandResult, NodeCall};
-pub use services::{Memory, Services};
+pub use almandine_datatypes::{Call, CommandResult, KeyHandler, Memory};
 
-/// The handler of a key command. Like every handler, it writes to `call.reply` or returns an error.
-pub type KeyHandler = fn(&mut Call<'_>) -> CommandResult;
+pub use call::NodeCall;
+pub use services::Services;
+
 /// The handler of a command that needs more than the selected database.
 pub type NodeHandler = fn(&mut NodeCall<'_>) -> CommandResult;
 /// One command or subcommand.

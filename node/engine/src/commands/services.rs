@@ -5,11 +5,13 @@
 
 use std::sync::Arc;
 
+use almandine_acl::Accounts;
 use almandine_catalog::params::Params;
+use almandine_datatypes::{Heap, Memory};
+use almandine_storage::Value;
 use almandine_tls::{Credentials, TlsConfigError};
 
 use super::NodeCall;
-use crate::acl::Accounts;
 use crate::clients::Clients;
 use crate::clients::pause::Pause;
 use crate::cluster::Cluster;
@@ -26,29 +28,14 @@ use crate::replication::Replication;
 use crate::report::{Shared, Source};
 use crate::stats::{Baseline, Stats};
 
-/// What a key command may know about the process's memory. Any thread can use it.
-#[derive(Clone, Copy)]
-pub struct Memory<'a> {
-    node: &'a Node,
-    /// The bytes in use before any key was stored.
-    pub(crate) at_startup: usize,
-}
-
-impl<'a> Memory<'a> {
-    #[inline]
-    pub(crate) fn new(Services(node): Services<'a>, stats: &Stats) -> Self {
-        let at_startup = stats.startup_memory;
-        Memory { node, at_startup }
-    }
-
-    /// Returns the bytes in use, without replication buffers.
-    pub(crate) fn used(self) -> usize {
-        let (used, exempt) = self.node.journal.used_and_exempt();
+impl Heap for Node {
+    fn used(&self) -> usize {
+        let (used, exempt) = self.journal.used_and_exempt();
         used.saturating_sub(exempt)
     }
 
-    pub(crate) fn lazyfree(self) -> &'a Lazyfree {
-        &self.node.lazyfree
+    fn free_lazily(&self, value: Value) {
+        self.lazyfree.discard(value, 1);
     }
 }
 
@@ -60,6 +47,14 @@ impl<'a> Services<'a> {
     #[inline]
     pub(crate) fn new(node: &'a Node) -> Self {
         Services(node)
+    }
+
+    #[inline]
+    pub(crate) fn memory(self, stats: &Stats) -> Memory<'a> {
+        Memory {
+            heap: self.0,
+            at_startup: stats.startup_memory,
+        }
     }
 
     /// The sink for effects: work that needs a socket, file or thread and is done by actors.

@@ -2,12 +2,13 @@
 
 use almandine_catalog::{Acl, Args, CommandError, Flags, Group, KeyFlags, KeySpec};
 use almandine_cluster::version::ClusterVersion;
+use almandine_datatypes::work;
 use almandine_protocol::number;
 use almandine_storage::Suggestions;
 use almandine_storage::suggestions::{Completion, Matching, Suggestion, Update};
 
 use super::search::require_version;
-use super::{Call, Command, CommandResult, Run, work};
+use super::{Call, Command, CommandResult, Run};
 
 const ADD_ARGS_MAX: usize = 7;
 const GET_ARGS_MAX: usize = 10;
@@ -177,7 +178,7 @@ fn get(call: &mut Call<'_>) -> CommandResult {
 const READ: Command = Command {
     flags: Flags::MODULE.union(Flags::READONLY),
     acl: Acl::SEARCH,
-    keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
+    keys: &[KeySpec::key(1, KeyFlags::RO_ACCESS)],
     group: Group::Module,
     since: "8.0.0",
     ..Command::DEFAULTS
@@ -185,10 +186,7 @@ const READ: Command = Command {
 
 const WRITE: Command = Command {
     flags: Flags::MODULE.union(Flags::WRITE),
-    keys: &[KeySpec::key(
-        1,
-        KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::UPDATE),
-    )],
+    keys: &[KeySpec::key(1, KeyFlags::RW_ACCESS_UPDATE)],
     complexity: "O(log(N)) with N entries",
     ..READ
 };

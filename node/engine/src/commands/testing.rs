@@ -1,7 +1,10 @@
 //! A test fixture for handlers. It owns everything that a [`NodeCall`] borrows, without sockets or actors.
+//!
+//! The tests of neighbouring crates use it too. It is not behind a feature, which would build the server twice.
 
 use std::sync::Arc;
 
+use almandine_acl::Login;
 use almandine_catalog::events::Class;
 use almandine_catalog::params::Params;
 use almandine_catalog::{Args, Flags, index};
@@ -12,13 +15,11 @@ use almandine_storage::{Access, Databases, Rng, SLOTS, Thresholds};
 
 use super::call::NodeCall;
 use super::table;
-use crate::acl::Login;
 use crate::clients::session::Session;
 use crate::clients::{Client, Identity};
 use crate::cluster::{ClusterState, ClusterView};
 use crate::commands::{Run, Services};
-use crate::journal::Changes;
-use crate::journal::Origin;
+use crate::journal::{Changes, Origin};
 use crate::node::Node;
 use crate::node::role_state::RoleState;
 use crate::registries::ClientRegistries;
@@ -27,7 +28,7 @@ use crate::scripting::{Compound, Scripting};
 use crate::stats::Stats;
 
 /// Runs commands sequentially against private databases.
-pub(crate) struct Fixture {
+pub struct Fixture {
     pub dbs: Databases,
     /// The changes made by the last command.
     pub changes: Changes,
@@ -56,21 +57,27 @@ pub(crate) struct Fixture {
 }
 
 /// Maps a key to a slot. This is not the cluster's hash function; the keyspace works with any.
-pub(crate) fn test_slot(key: &[u8]) -> u16 {
+pub fn test_slot(key: &[u8]) -> u16 {
     let sum = key.iter().fold(1, |sum: usize, &byte| {
         sum.wrapping_mul(257).wrapping_add(byte.into())
     });
     (sum % SLOTS) as u16
 }
 
+impl Default for Fixture {
+    fn default() -> Self {
+        Fixture::new()
+    }
+}
+
 impl Fixture {
     /// Creates 16 empty databases, with the clock fixed in 2001.
-    pub(crate) fn new() -> Self {
+    pub fn new() -> Self {
         Fixture::with_peer("127.0.0.1:50000")
     }
 
     /// Creates a fixture with one database that is partitioned by slot.
-    pub(crate) fn by_slot() -> Self {
+    pub fn by_slot() -> Self {
         let mut fixture = Fixture::new();
         fixture.node = fixture.node.by_slot(test_slot);
         fixture.dbs = fixture.node.empty_databases(1);
@@ -78,7 +85,7 @@ impl Fixture {
     }
 
     /// Creates a fixture for a cluster node.
-    pub(crate) fn in_cluster(cluster_view: ClusterView) -> Self {
+    pub fn in_cluster(cluster_view: ClusterView) -> Self {
         let mut fixture = Fixture::new();
         // `true`: this is the node's first start.
         fixture.node = fixture.node.in_cluster(cluster_view, true);
@@ -91,7 +98,7 @@ impl Fixture {
     }
 
     /// Creates a fixture whose client has the given address.
-    pub(crate) fn with_peer(peer: &str) -> Self {
+    pub fn with_peer(peer: &str) -> Self {
         let (peer, local) = (peer.to_owned(), "127.0.0.1:6379".to_owned());
         let identity = Identity {
             id: 1,
@@ -123,13 +130,13 @@ impl Fixture {
 
     /// Runs a command line and returns the raw RESP reply, which is empty if the command blocks. Double-quoted
     /// arguments may contain spaces and escapes such as `\"`, `\n` and `\xff`.
-    pub(crate) fn run(&mut self, line: &str) -> String {
+    pub fn run(&mut self, line: &str) -> String {
         String::from_utf8_lossy(&self.request(&words(line))).into_owned()
     }
 
     /// Runs a command line and returns `dirty count | events | propagated commands`. The last part appears only if the
     /// request was rewritten for the AOF and replicas.
-    pub(crate) fn side_effects(&mut self, line: &str) -> String {
+    pub fn side_effects(&mut self, line: &str) -> String {
         // Exclude the overwrite events, which accompany many commands and are tested separately.
         let excluded = Class::OVERWRITTEN.union(Class::TYPE_CHANGED);
         self.changes.classes = Class::all().difference(excluded);
@@ -147,7 +154,7 @@ impl Fixture {
     }
 
     /// Returns the commands that were propagated in place of the last request.
-    pub(crate) fn journalled(&self) -> Vec<Vec<Vec<u8>>> {
+    pub fn journalled(&self) -> Vec<Vec<Vec<u8>>> {
         let (mut rest, mut commands) = (&self.changes.rewritten[..], Vec::new());
         while let Some((command, length)) =
             almandine_protocol::decode(rest).expect("journal should contain valid RESP")
@@ -171,7 +178,7 @@ impl Fixture {
     }
 
     /// Runs a request and returns the bytes of the reply.
-    pub(crate) fn request(&mut self, words: &[Vec<u8>]) -> Vec<u8> {
+    pub fn request(&mut self, words: &[Vec<u8>]) -> Vec<u8> {
         let (mut buffer, mut spans) = (Vec::new(), Vec::new());
         for word in words {
             let start = buffer.len() as u32;
@@ -236,7 +243,7 @@ impl Fixture {
 }
 
 /// Splits a command line into arguments; see [`Fixture::run`].
-pub(crate) fn words(line: &str) -> Vec<Vec<u8>> {
+pub fn words(line: &str) -> Vec<Vec<u8>> {
     let mut words = Vec::new();
     let mut rest = line.trim_start();
     while let Some(first) = rest.chars().next() {

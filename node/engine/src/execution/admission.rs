@@ -3,6 +3,7 @@
 //! ACL rules are checked again for each command that EXEC or a script runs, and when a blocked command resumes. Commands
 //! from a primary, the AOF or the node itself are not checked: they were admitted where they first ran.
 
+use almandine_acl::{Access, Context};
 use almandine_catalog::{Args, CommandError, CommandId, Flags, Traits, index};
 
 use super::busy_keys::{
@@ -13,7 +14,6 @@ use super::consistency::{ReadBarrier, check_read_barrier};
 use super::eviction::EvictionProgress;
 use super::routing::admit_slots;
 use super::{Core, Engine};
-use crate::acl::{Access, Context};
 use crate::clients::restore::RestoreLock;
 use crate::clients::session::{ReplyMode, Session, TrackingMode};
 use crate::commands::server::guard_debug;

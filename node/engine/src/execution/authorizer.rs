@@ -1,10 +1,10 @@
 //! Checks requests against the ACL rules of their user, and records denials in the ACL log.
 
+use almandine_acl::{Access, Accounts, Context, Denial, Event, Reason, Request};
 use almandine_catalog::params::Params;
 use almandine_catalog::{Args, CommandId};
 
 use super::Core;
-use crate::acl::{Access, Accounts, Context, Denial, Event, Reason, Request};
 use crate::clients::session::Session;
 use crate::commands::client::describe;
 use crate::commands::table;

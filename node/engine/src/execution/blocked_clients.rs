@@ -1,18 +1,17 @@
 //! Blocks clients, and serves them when their keys are ready or their timeout expires.
 
+use almandine_acl::Context;
 use almandine_catalog::CommandError;
 use almandine_protocol::Reply;
 use almandine_storage::Kind;
 use almandine_storage::tier::Reads;
 
-use super::Caller;
-use super::Core;
 use super::busy_keys::must_wait_for_keys;
 use super::consistency::accesses_data;
 use super::requests::Requests;
 use super::slot_transfer::SlotTransfers;
 use super::snapshot::postpone;
-use crate::acl::Context;
+use super::{Caller, Core};
 use crate::clients::restore::RestoreLock;
 use crate::clients::session::{ReplyMode, Session};
 use crate::commands::{Services, table};

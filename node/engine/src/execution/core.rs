@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use almandine_catalog::CommandError;
+use almandine_catalog::channels;
 use almandine_catalog::channels::Kind;
 use almandine_catalog::events::Class;
 use almandine_catalog::params::Params;
@@ -23,7 +25,7 @@ use super::keyspace::{KeyRequest, replace_reply};
 use super::snapshot::Snapshot;
 use crate::clients::session::{Session, TrackingMode};
 use crate::cluster::ClusterState;
-use crate::commands::{Command, CommandResult, Memory, NodeCall, Run, Services, table, unreadable};
+use crate::commands::{Command, CommandResult, NodeCall, Run, Services, table, unreadable};
 use crate::journal::Origin;
 use crate::node::Node;
 use crate::node::role_state::RoleState;
@@ -192,7 +194,7 @@ impl Core {
                 spliced: &mut session.spliced,
                 parts: &mut session.parts,
             };
-            let memory = Memory::new(Services::new(&self.node), &self.stats);
+            let memory = Services::new(&self.node).memory(&self.stats);
             self.keyspace
                 .execute(handler, request, &self.params, memory)
         } else {
@@ -210,6 +212,36 @@ impl Core {
             command_feeds::report(&mut NodeCall { in_exec, ..call }, caller);
         }
         result.map_or(Outcome::Failed, |()| Outcome::Succeeded)
+    }
+
+    /// Runs a command that is not in the command table and changes no key. An error is written as the reply.
+    pub fn run_unlisted(
+        &mut self,
+        command: &'static Command,
+        args: Args<'_>,
+        session: &mut Session,
+        out: &mut Vec<u8>,
+        handler: impl FnOnce(&mut NodeCall<'_>) -> CommandResult,
+    ) {
+        let start = out.len();
+        let mut call = self.call(command, args, session, out);
+        if let Err(error) = handler(&mut call) {
+            call.reply.rewind(start);
+            call.reply.error(error.text_bytes());
+            self.count_error(&error);
+        }
+        self.stats.commands.count_other();
+    }
+
+    /// Counts an error reply for INFO errorstats.
+    pub fn count_error(&mut self, error: &CommandError) {
+        self.stats.errors.count(error.code());
+    }
+
+    /// Queues a message for this node's subscribers of `channel`.
+    pub fn publish_locally(&mut self, channel: &[u8], message: &[u8]) {
+        self.registries
+            .publish(channels::Kind::Channel, channel, message);
     }
 
     pub fn start_slice(&mut self, work: Work, priority: Priority) -> TimeSlice {

@@ -440,7 +440,7 @@ fn abort_transaction(
 
 /// Discards the reply that starts at `start` if CLIENT REPLY OFF or SKIP is in effect.
 #[inline]
-pub(crate) fn apply_reply_mode(session: &mut Session, out: &mut Vec<u8>, start: usize) {
+pub fn apply_reply_mode(session: &mut Session, out: &mut Vec<u8>, start: usize) {
     let next = match session.replies {
         ReplyMode::On => return,
         ReplyMode::Off => ReplyMode::Off,

@@ -9,11 +9,11 @@
 //! that it has not saved. Eviction then pauses, and commands that would add to the excess wait for a limited time.
 
 use almandine_catalog::params::{Params, Policy};
+use almandine_datatypes::changes::WriteBuffer;
 
 use super::Core;
 use super::client_eviction::client_excess;
 use super::tier::spilling;
-use crate::journal::changes::WriteBuffer;
 use crate::process::memory;
 use crate::process::scheduler::{Priority, Work};
 use crate::stats::latency;

@@ -1,6 +1,7 @@
 //! Appends the writes of a batch to the journal, and tracks the offset that its replies must wait for.
 
-use crate::journal::changes::WriteBuffer;
+use almandine_datatypes::changes::WriteBuffer;
+
 use crate::journal::{Changes, Journal};
 
 /// Writes that have been appended to the journal.

@@ -80,7 +80,7 @@ impl Keyspace {
         self.dbs
             .set_writing(request.command.flags.contains(Flags::WRITE));
         let mut call = Call {
-            command: request.command,
+            command: request.command.header(),
             args: request.args,
             large_request: request.large_request,
             reply: request.reply,

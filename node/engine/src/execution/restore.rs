@@ -1,5 +1,6 @@
 //! Runs a client's BACKUP REPLAY: one command of a recorded replication stream, applied as a replica would.
 
+use almandine_acl::Context;
 use almandine_catalog::{Args, CommandError, Flags, Traits, index};
 use almandine_protocol::Reply;
 
@@ -7,7 +8,6 @@ use super::core::Outcome;
 use super::routing::admit_slots;
 use super::slot_transfer::SlotTransfers;
 use super::{Caller, Core};
-use crate::acl::Context;
 use crate::clients::session::Session;
 use crate::commands::{Command, table};
 use crate::journal::Origin;

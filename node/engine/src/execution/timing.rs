@@ -157,7 +157,6 @@ mod tests {
     use almandine_protocol::{Batch, Limits, Parser};
 
     use super::*;
-    use crate::acl::Login;
     use crate::clients::testing::client;
     use crate::execution::Progress;
     use crate::node::Node;
@@ -165,6 +164,7 @@ mod tests {
     use crate::stats::Stats;
     use crate::stats::commandlog::Kind;
     use crate::stats::commands::Row;
+    use almandine_acl::Login;
 
     thread_local! {
         static CLOCK_READS: Cell<u32> = const { Cell::new(0) };

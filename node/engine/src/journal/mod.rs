@@ -16,31 +16,28 @@
 
 mod acks;
 mod backlog;
-pub mod changes;
 mod checkpoints;
 mod files;
 pub mod import;
-mod origin;
 mod readers;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 
-pub use acks::{ReplyStatus, WriteBarrier};
 use almandine_catalog::params::{AofDurability, JournalLimits};
 pub use almandine_cluster::history::{History, Id};
+pub use almandine_datatypes::{Changes, Origin};
 use almandine_storage::aof::StartPosition;
+
+use crate::process::buffers::Account;
+pub use acks::{ReplyStatus, WriteBarrier};
 pub use backlog::Backlog;
 pub use checkpoints::Checkpoint;
 use checkpoints::Checkpoints;
 pub use files::{AofSegment, FileCursor};
 pub use readers::OffsetUnavailable;
 use readers::Readers;
-
-pub use self::changes::Changes;
-pub use self::origin::Origin;
-use crate::process::buffers::Account;
 
 /// The stream of writes that feeds the AOF and the replicas.
 #[derive(Debug)]

@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use almandine_acl::{Accounts, AclSnapshot};
 use almandine_catalog::CommandIndex;
 use almandine_catalog::params::{LogLevel, Params};
 use almandine_cluster::frame::Publish;
@@ -34,7 +35,6 @@ use self::lazyfree::Lazyfree;
 use self::persistence::PersistenceStatus;
 use self::progress::Progress;
 use self::rehearsals::Rehearsals;
-use crate::acl::{Accounts, AclSnapshot};
 use crate::clients::Clients;
 use crate::clients::pause::Pause;
 use crate::cluster::{Cluster, ClusterView};
@@ -254,7 +254,7 @@ impl Node {
     }
 
     /// Creates the keyless `Node` that serves the Sentinel port of this process.
-    pub(crate) fn for_sentinel_port(
+    pub fn for_sentinel_port(
         params: Params,
         commands: &'static CommandIndex,
         seed: u64,

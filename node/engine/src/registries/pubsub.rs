@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use almandine_acl::User;
 use almandine_catalog::channels::Kind;
 use almandine_protocol::{Reply, Version};
 use almandine_storage::glob::Glob;
 
 use super::ENTRY_MEMORY;
-use crate::acl::User;
 use crate::clients::{Client, Payload};
 
 type Name = Arc<[u8]>;

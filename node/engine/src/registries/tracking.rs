@@ -13,10 +13,10 @@ use std::mem;
 use std::ops::Bound;
 use std::sync::Arc;
 
+use almandine_acl::Accounts;
 use almandine_protocol::{Reply, Version};
 
 use super::{ENTRY_MEMORY, Outgoing};
-use crate::acl::Accounts;
 use crate::clients::{Client, Clients};
 
 /// The invalidation channel for RESP2 clients.

@@ -46,7 +46,7 @@ pub struct Replication {
     is_connected: AtomicBool,
     is_flushed_for_resync: AtomicBool,
     /// Whether the search indexes of a loaded dataset are still being built.
-    pub(crate) awaits_indexes: AtomicBool,
+    pub awaits_indexes: AtomicBool,
     /// Whether any search index is being built, also a new one.
     pub(crate) builds_indexes: AtomicBool,
     /// Incremented on every role change.

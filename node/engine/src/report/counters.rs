@@ -2,12 +2,12 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use almandine_acl::{Accounts, Reason};
 use almandine_catalog::channels::Kind;
 use almandine_storage::Db;
 
 use super::Source;
 use super::fields::{Fields, Value};
-use crate::acl::{Accounts, Reason};
 use crate::process::moment::now_ms;
 use crate::replication;
 use crate::stats::meter::Batches;

@@ -9,9 +9,9 @@ use std::time::Duration;
 use actix::{Addr, MailboxError};
 use almandine_cluster::id::NodeId;
 use almandine_engine::acl::User;
-use almandine_engine::monitoring::diagnosis::{self, Findings, Outcome, Viewer};
 use almandine_engine::report::NodeReport;
 use almandine_engine::report::diagnosis::Diagnosis;
+use almandine_monitoring::console::diagnosis::{self, Findings, Outcome, Viewer};
 use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
 

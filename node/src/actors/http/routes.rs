@@ -4,12 +4,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use almandine_engine::monitoring::access::{self, Access};
-use almandine_engine::monitoring::diagnosis::Viewer;
-use almandine_engine::monitoring::health::{HealthCheck, HealthResult, Phase};
-use almandine_engine::monitoring::metrics::{self, Style};
-use almandine_engine::monitoring::{page, status};
 use almandine_engine::report::{CommandThreadReport, Detail, NodeReport};
+use almandine_monitoring::access::{self, Access};
+use almandine_monitoring::console::diagnosis::Viewer;
+use almandine_monitoring::console::status;
+use almandine_monitoring::health::{HealthCheck, HealthResult, Phase};
+use almandine_monitoring::metrics::{self, Style};
+use almandine_monitoring::page;
 
 use super::reports::MAX_AGE;
 use super::request::{BadRequest, Method, Request};

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use almandine_engine::clients::Identity;
 use almandine_engine::node::Node;
-use almandine_engine::sentinel::Port;
+use almandine_sentinel::Port;
 use almandine_storage::disk::spare;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};

@@ -1,7 +1,7 @@
 //! The port for Redis Sentinel clients.
 //!
 //! `NodeActor` starts `SentinelActor` on a dedicated thread if `sentinel-port` is set. It owns the listening sockets
-//! and the [`Port`](almandine_engine::sentinel::Port), which its connections borrow, and accepts `GroupViewChanged`. If
+//! and the [`Port`](almandine_sentinel::Port), which its connections borrow, and accepts `GroupViewChanged`. If
 //! it stops, the process exits.
 //!
 //! While the node cannot reach a quorum, the port and its connections are closed, so that clients try another node.

@@ -1,4 +1,4 @@
-//! The ACL command. The rules themselves are implemented in `crate::acl`.
+//! The ACL command. The rules themselves are implemented in `almandine_acl`.
 
 mod entries;
 mod query;
@@ -6,14 +6,14 @@ mod roles;
 mod store;
 mod users;
 
+use almandine_acl::member::MEMBER_USER;
+use almandine_acl::{AclSnapshot, ChangeError, User};
 use almandine_catalog::CommandError;
 
 pub use self::entries::COMMANDS;
 pub(super) use self::roles::remove_roles;
 pub(super) use self::users::remove_users;
 use super::{NodeCall, client};
-use crate::acl::member::MEMBER_USER;
-use crate::acl::{AclSnapshot, ChangeError, User};
 use crate::clients::Peer;
 
 /// Builds the error reply for a failed ACL SETUSER or ACL SETROLE.

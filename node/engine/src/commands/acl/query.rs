@@ -1,9 +1,9 @@
 //! ACL CAT, DRYRUN, GENPASS and HELP.
 
+use almandine_acl::{Reason, Request};
 use almandine_catalog::index::wrong_subcommand_syntax;
 use almandine_catalog::{Acl, CommandError, index};
 
-use crate::acl::{Reason, Request};
 use crate::commands::{CommandResult, NodeCall, table};
 
 /// Default length of a generated password, in bits.

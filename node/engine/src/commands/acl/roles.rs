@@ -1,10 +1,10 @@
 //! ACL subcommands for roles, which are sets of rules shared by several users.
 
+use almandine_acl::{AclSnapshot, Defaults};
 use almandine_catalog::{Args, CommandError};
 
 use super::users::{write_fields, write_selectors};
 use super::{change_error, disconnect_unauthorized};
-use crate::acl::{AclSnapshot, Defaults};
 use crate::commands::{CommandResult, NodeCall, settings, table};
 
 pub(super) fn setrole(call: &mut NodeCall<'_>) -> CommandResult {

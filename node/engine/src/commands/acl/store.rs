@@ -1,10 +1,10 @@
 //! ACL LOAD, ACL SAVE and ACL LOG.
 
+use almandine_acl::file;
 use almandine_catalog::CommandError;
 use almandine_catalog::index::wrong_subcommand_syntax;
 
 use super::disconnect_unauthorized;
-use crate::acl::file;
 use crate::commands::{CommandResult, NodeCall, settings, table};
 
 /// Default number of entries that ACL LOG returns.

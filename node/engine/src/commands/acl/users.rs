@@ -1,10 +1,10 @@
 //! ACL subcommands that create, modify, list and delete users.
 
+use almandine_acl::{AclSnapshot, DEFAULT_USER, Defaults, RuleFormat, Selector};
 use almandine_catalog::{Args, CommandError};
 use almandine_protocol::Reply;
 
 use super::{change_error, disconnect_unauthorized};
-use crate::acl::{AclSnapshot, DEFAULT_USER, Defaults, RuleFormat, Selector};
 use crate::commands::{CommandResult, NodeCall, settings, table};
 
 pub(super) fn setuser(call: &mut NodeCall<'_>) -> CommandResult {

@@ -13,6 +13,14 @@ const FAMILY: Command = Command {
     ..Command::DEFAULTS
 };
 
+const SUBCOMMAND: Command = Command {
+    flags: Flags::LOADING.union(Flags::NOSCRIPT).union(Flags::STALE),
+    acl: Acl::CONNECTION,
+    traits: Traits::KEEPS_CLIENT_CACHING,
+    complexity: "O(1)",
+    ..FAMILY
+};
+
 /// The flags of the commands that open a connection, in any state of the node.
 const OPENING: Flags = Flags::ALLOW_BUSY
     .union(Flags::LOADING)
@@ -32,15 +40,11 @@ pub(in crate::commands) const CLIENT: Command = Command {
         Command {
             name: "client|caching",
             arity: 3,
-            flags: Flags::LOADING.union(Flags::NOSCRIPT).union(Flags::STALE),
-            acl: Acl::CONNECTION,
             since: "6.0.0",
             summary: "Sets whether the keys of the next command are tracked.",
-            complexity: "O(1)",
             args: "mode=<YES|NO>",
-            traits: Traits::KEEPS_CLIENT_CACHING,
             run: Run::Node(tracking::caching),
-            ..FAMILY
+            ..SUBCOMMAND
         },
         Command {
             name: "client|capa",
@@ -61,26 +65,18 @@ pub(in crate::commands) const CLIENT: Command = Command {
         Command {
             name: "client|getname",
             arity: 2,
-            flags: Flags::LOADING.union(Flags::NOSCRIPT).union(Flags::STALE),
-            acl: Acl::CONNECTION,
             since: "2.6.9",
             summary: "Returns the name set with CLIENT SETNAME.",
-            complexity: "O(1)",
-            traits: Traits::KEEPS_CLIENT_CACHING,
             run: Run::Node(super::getname),
-            ..FAMILY
+            ..SUBCOMMAND
         },
         Command {
             name: "client|getredir",
             arity: 2,
-            flags: Flags::LOADING.union(Flags::NOSCRIPT).union(Flags::STALE),
-            acl: Acl::CONNECTION,
             since: "6.0.0",
             summary: "Returns the ID of the client that receives this connection's invalidation messages.",
-            complexity: "O(1)",
-            traits: Traits::KEEPS_CLIENT_CACHING,
             run: Run::Node(tracking::getredir),
-            ..FAMILY
+            ..SUBCOMMAND
         },
         Command {
             name: "client|help",
@@ -97,40 +93,28 @@ pub(in crate::commands) const CLIENT: Command = Command {
         Command {
             name: "client|id",
             arity: 2,
-            flags: Flags::LOADING.union(Flags::NOSCRIPT).union(Flags::STALE),
-            acl: Acl::CONNECTION,
             since: "5.0.0",
             summary: "Returns the ID of the connection.",
-            complexity: "O(1)",
-            traits: Traits::KEEPS_CLIENT_CACHING,
             run: Run::Node(super::id),
-            ..FAMILY
+            ..SUBCOMMAND
         },
         Command {
             name: "client|import-source",
             arity: 3,
-            flags: Flags::LOADING.union(Flags::NOSCRIPT).union(Flags::STALE),
-            acl: Acl::CONNECTION,
             since: "8.1.0",
             summary: "Sets whether the connection is an import source. Only OFF is supported.",
-            complexity: "O(1)",
             args: "enabled=<ON|OFF>",
-            traits: Traits::KEEPS_CLIENT_CACHING,
             run: Run::Node(super::import_source),
-            ..FAMILY
+            ..SUBCOMMAND
         },
         Command {
             name: "client|info",
             arity: 2,
-            flags: Flags::LOADING.union(Flags::NOSCRIPT).union(Flags::STALE),
-            acl: Acl::CONNECTION,
             since: "6.2.0",
             summary: "Returns the state and statistics of the connection.",
-            complexity: "O(1)",
-            traits: Traits::KEEPS_CLIENT_CACHING,
             tips: &["nondeterministic_output"],
             run: Run::Node(list::info),
-            ..FAMILY
+            ..SUBCOMMAND
         },
         Command {
             name: "client|kill",
@@ -215,15 +199,11 @@ pub(in crate::commands) const CLIENT: Command = Command {
         Command {
             name: "client|no-touch",
             arity: 3,
-            flags: Flags::LOADING.union(Flags::NOSCRIPT).union(Flags::STALE),
-            acl: Acl::CONNECTION,
             since: "7.2.0",
             summary: "Sets whether the connection's commands leave LRU and LFU data unchanged.",
-            complexity: "O(1)",
             args: "enabled=<ON|OFF>",
-            traits: Traits::KEEPS_CLIENT_CACHING,
             run: Run::Node(super::no_touch),
-            ..FAMILY
+            ..SUBCOMMAND
         },
         Command {
             name: "client|pause",
@@ -245,15 +225,11 @@ pub(in crate::commands) const CLIENT: Command = Command {
         Command {
             name: "client|reply",
             arity: 3,
-            flags: Flags::LOADING.union(Flags::NOSCRIPT).union(Flags::STALE),
-            acl: Acl::CONNECTION,
             since: "3.2.0",
             summary: "Turns replies on or off, or skips the next reply.",
-            complexity: "O(1)",
             args: "action=<ON|OFF|SKIP>",
-            traits: Traits::KEEPS_CLIENT_CACHING,
             run: Run::Node(super::reply),
-            ..FAMILY
+            ..SUBCOMMAND
         },
         Command {
             name: "client|reserve",
@@ -269,55 +245,40 @@ pub(in crate::commands) const CLIENT: Command = Command {
         Command {
             name: "client|setinfo",
             arity: 4,
-            flags: Flags::LOADING.union(Flags::NOSCRIPT).union(Flags::STALE),
-            acl: Acl::CONNECTION,
             since: "7.2.0",
             summary: "Sets the client library name or version of the connection.",
-            complexity: "O(1)",
             args: "attr=<LIB-NAME libname|LIB-VER libver>",
-            traits: Traits::KEEPS_CLIENT_CACHING,
             tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
             run: Run::Node(super::setinfo),
-            ..FAMILY
+            ..SUBCOMMAND
         },
         Command {
             name: "client|setname",
             arity: 3,
-            flags: Flags::LOADING.union(Flags::NOSCRIPT).union(Flags::STALE),
-            acl: Acl::CONNECTION,
             since: "2.6.9",
             summary: "Sets the name of the connection.",
-            complexity: "O(1)",
             args: "connection-name",
-            traits: Traits::KEEPS_CLIENT_CACHING,
             tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
             run: Run::Node(super::setname),
-            ..FAMILY
+            ..SUBCOMMAND
         },
         Command {
             name: "client|tracking",
             arity: -3,
-            flags: Flags::LOADING.union(Flags::NOSCRIPT).union(Flags::STALE),
-            acl: Acl::CONNECTION,
             since: "6.0.0",
             summary: "Enables or disables key tracking for client-side caching.",
             complexity: "O(1), or O(N) for N prefixes",
             args: "status=<ON|OFF> [REDIRECT client-id:integer] [{PREFIX prefix}...] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]",
-            traits: Traits::KEEPS_CLIENT_CACHING,
             run: Run::Node(tracking::tracking),
-            ..FAMILY
+            ..SUBCOMMAND
         },
         Command {
             name: "client|trackinginfo",
             arity: 2,
-            flags: Flags::LOADING.union(Flags::NOSCRIPT).union(Flags::STALE),
-            acl: Acl::CONNECTION,
             since: "6.2.0",
             summary: "Returns the key tracking settings of the connection.",
-            complexity: "O(1)",
-            traits: Traits::KEEPS_CLIENT_CACHING,
             run: Run::Node(tracking::trackinginfo),
-            ..FAMILY
+            ..SUBCOMMAND
         },
         Command {
             name: "client|unblock",

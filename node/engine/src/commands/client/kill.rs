@@ -1,11 +1,11 @@
 //! CLIENT KILL.
 
+use almandine_acl::AclSnapshot;
 use almandine_catalog::{Args, CommandError};
 use almandine_protocol::number;
 use almandine_storage::Databases;
 
 use super::filter::{Filter, parse_kind};
-use crate::acl::AclSnapshot;
 use crate::clients::{Client, Clients};
 use crate::commands::{CommandResult, NodeCall};
 use crate::registries::ClientRegistries;

@@ -1,8 +1,8 @@
 //! CLIENT RESERVE and CLIENT MEMBER, with which members and operator tools open their connections.
 
+use almandine_acl::member::{self, MEMBER_USER};
 use almandine_catalog::CommandError;
 
-use crate::acl::member::{self, MEMBER_USER};
 use crate::commands::connection::record_auth_failure;
 use crate::commands::{CommandResult, NodeCall, table};
 

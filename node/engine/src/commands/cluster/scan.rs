@@ -8,12 +8,12 @@ use std::sync::LazyLock;
 
 use almandine_catalog::{Acl, Args, CommandError, Flags, Group, KeyFlags, KeySpec, Traits};
 use almandine_cluster::slot::{SLOTS, Slot};
+use almandine_datatypes::scan::{Options, ScanKind};
 use almandine_protocol::{Reply, number};
 use almandine_storage::Db;
 use sha1_smol::Sha1;
 
 use super::DISABLED;
-use crate::commands::scan::{Options, ScanKind};
 use crate::commands::{Command, CommandResult, NodeCall, Run};
 
 const INVALID_CURSOR: CommandError = CommandError::new("ERR Invalid cursor");

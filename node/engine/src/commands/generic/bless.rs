@@ -2,8 +2,8 @@
 
 use almandine_catalog::events::Class;
 use almandine_catalog::{Acl, CommandError, Flags, Group, KeyFlags, KeySpec, ValueUse};
+use almandine_datatypes::scan::{self, Options};
 
-use crate::commands::scan::{self, Options};
 use crate::commands::{Call, Command, CommandResult, Run};
 
 /// Default COUNT of BLESS SCAN.

@@ -5,14 +5,44 @@ use almandine_catalog::keys::KeyParser;
 use almandine_catalog::{
     Acl, ArgNote, BeginSearch, FindKeys, Flags, Group, KeyFlags, KeySpec, ValueUse,
 };
+use almandine_datatypes::help;
 
 use super::{bless, dump, expire, migrate, sort};
-use crate::commands::help;
 use crate::commands::{Command, Run};
 
 const FAMILY: Command = Command {
     group: Group::Generic,
     ..Command::DEFAULTS
+};
+
+const READ_TTL: Command = Command {
+    arity: 2,
+    flags: Flags::FAST.union(Flags::READONLY),
+    acl: Acl::KEYSPACE,
+    keys: &[KeySpec::key(1, KeyFlags::RO_ACCESS)],
+    value_use: ValueUse::Ignores,
+    complexity: "O(1)",
+    args: "key:key",
+    ..FAMILY
+};
+
+const SET_TTL: Command = Command {
+    flags: Flags::FAST.union(Flags::WRITE),
+    acl: Acl::KEYSPACE,
+    keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::UPDATE))],
+    value_use: ValueUse::Ignores,
+    complexity: "O(1)",
+    ..FAMILY
+};
+
+const DELETE: Command = Command {
+    arity: -2,
+    acl: Acl::KEYSPACE,
+    keys: &[KeySpec::keys(1, -1, KeyFlags::RM.union(KeyFlags::DELETE))],
+    value_use: ValueUse::Ignores,
+    args: "key:key...",
+    tips: &["request_policy:multi_shard", "response_policy:agg_sum"],
+    ..FAMILY
 };
 
 pub static COMMANDS: &[Command] = &[
@@ -23,7 +53,7 @@ pub static COMMANDS: &[Command] = &[
         flags: Flags::DENYOOM.union(Flags::WRITE),
         acl: Acl::KEYSPACE,
         keys: &[
-            KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS)),
+            KeySpec::key(1, KeyFlags::RO_ACCESS),
             KeySpec::key(2, KeyFlags::OW.union(KeyFlags::UPDATE)),
         ],
         databases: DatabaseSpec::TargetOption,
@@ -36,25 +66,19 @@ pub static COMMANDS: &[Command] = &[
     },
     Command {
         name: "del",
-        arity: -2,
         flags: Flags::WRITE,
-        acl: Acl::KEYSPACE,
-        keys: &[KeySpec::keys(1, -1, KeyFlags::RM.union(KeyFlags::DELETE))],
         since: "1.0.0",
-        value_use: ValueUse::Ignores,
         summary: "Deletes keys.",
         complexity: "O(N) for N keys and their members",
-        args: "key:key...",
-        tips: &["request_policy:multi_shard", "response_policy:agg_sum"],
         run: Run::Keyspace(super::del),
-        ..FAMILY
+        ..DELETE
     },
     Command {
         name: "dump",
         arity: 2,
         flags: Flags::READONLY,
         acl: Acl::KEYSPACE,
-        keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
+        keys: &[KeySpec::key(1, KeyFlags::RO_ACCESS)],
         since: "2.6.0",
         summary: "Serializes a value for RESTORE.",
         complexity: "O(N) where N is the size of the value",
@@ -81,46 +105,29 @@ pub static COMMANDS: &[Command] = &[
     Command {
         name: "expire",
         arity: -3,
-        flags: Flags::FAST.union(Flags::WRITE),
-        acl: Acl::KEYSPACE,
-        keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::UPDATE))],
         since: "1.0.0",
-        value_use: ValueUse::Ignores,
         summary: "Sets a key's TTL in seconds.",
-        complexity: "O(1)",
         args: "key:key seconds:integer [condition=<NX|XX|GT|LT>]",
         notes: &[ArgNote::on("condition").since("7.0.0")],
         run: Run::Keyspace(expire::expire),
-        ..FAMILY
+        ..SET_TTL
     },
     Command {
         name: "expireat",
         arity: -3,
-        flags: Flags::FAST.union(Flags::WRITE),
-        acl: Acl::KEYSPACE,
-        keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::UPDATE))],
         since: "1.2.0",
-        value_use: ValueUse::Ignores,
         summary: "Sets a key to expire at a Unix time in seconds.",
-        complexity: "O(1)",
         args: "key:key unix-time-seconds:unix-time [condition=<NX|XX|GT|LT>]",
         notes: &[ArgNote::on("condition").since("7.0.0")],
         run: Run::Keyspace(expire::expireat),
-        ..FAMILY
+        ..SET_TTL
     },
     Command {
         name: "expiretime",
-        arity: 2,
-        flags: Flags::FAST.union(Flags::READONLY),
-        acl: Acl::KEYSPACE,
-        keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
         since: "7.0.0",
-        value_use: ValueUse::Ignores,
         summary: "Returns the Unix time, in seconds, at which a key expires.",
-        complexity: "O(1)",
-        args: "key:key",
         run: Run::Keyspace(expire::expiretime),
-        ..FAMILY
+        ..READ_TTL
     },
     Command {
         name: "keys",
@@ -141,10 +148,7 @@ pub static COMMANDS: &[Command] = &[
         arity: -3,
         flags: Flags::FAST.union(Flags::WRITE),
         acl: Acl::KEYSPACE,
-        keys: &[KeySpec::key(
-            1,
-            KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::UPDATE),
-        )],
+        keys: &[KeySpec::key(1, KeyFlags::RW_ACCESS_UPDATE)],
         databases: DatabaseSpec::TargetArgument,
         since: "1.0.0",
         summary: "Transfers a key to the given database.",
@@ -198,7 +202,7 @@ pub static COMMANDS: &[Command] = &[
                 since: "6.2.0",
                 summary: "Describes the subcommands.",
                 complexity: "O(1)",
-                run: Run::Keyspace(help::reply_in_keyspace),
+                run: Run::Keyspace(|call| help::reply(call, COMMANDS)),
                 ..FAMILY
             },
             Command {
@@ -236,75 +240,46 @@ pub static COMMANDS: &[Command] = &[
     Command {
         name: "persist",
         arity: 2,
-        flags: Flags::FAST.union(Flags::WRITE),
-        acl: Acl::KEYSPACE,
-        keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::UPDATE))],
         since: "2.2.0",
-        value_use: ValueUse::Ignores,
         summary: "Removes a key's TTL.",
-        complexity: "O(1)",
         args: "key:key",
         run: Run::Keyspace(expire::persist),
-        ..FAMILY
+        ..SET_TTL
     },
     Command {
         name: "pexpire",
         arity: -3,
-        flags: Flags::FAST.union(Flags::WRITE),
-        acl: Acl::KEYSPACE,
-        keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::UPDATE))],
         since: "2.6.0",
-        value_use: ValueUse::Ignores,
         summary: "Sets a key's TTL in milliseconds.",
-        complexity: "O(1)",
         args: "key:key milliseconds:integer [condition=<NX|XX|GT|LT>]",
         notes: &[ArgNote::on("condition").since("7.0.0")],
         run: Run::Keyspace(expire::pexpire),
-        ..FAMILY
+        ..SET_TTL
     },
     Command {
         name: "pexpireat",
         arity: -3,
-        flags: Flags::FAST.union(Flags::WRITE),
-        acl: Acl::KEYSPACE,
-        keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::UPDATE))],
         since: "2.6.0",
-        value_use: ValueUse::Ignores,
         summary: "Sets a key to expire at a Unix time in milliseconds.",
-        complexity: "O(1)",
         args: "key:key unix-time-milliseconds:unix-time [condition=<NX|XX|GT|LT>]",
         notes: &[ArgNote::on("condition").since("7.0.0")],
         run: Run::Keyspace(expire::pexpireat),
-        ..FAMILY
+        ..SET_TTL
     },
     Command {
         name: "pexpiretime",
-        arity: 2,
-        flags: Flags::FAST.union(Flags::READONLY),
-        acl: Acl::KEYSPACE,
-        keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
         since: "7.0.0",
-        value_use: ValueUse::Ignores,
         summary: "Returns the Unix time, in milliseconds, at which a key expires.",
-        complexity: "O(1)",
-        args: "key:key",
         run: Run::Keyspace(expire::pexpiretime),
-        ..FAMILY
+        ..READ_TTL
     },
     Command {
         name: "pttl",
-        arity: 2,
-        flags: Flags::FAST.union(Flags::READONLY),
-        acl: Acl::KEYSPACE,
-        keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
         since: "2.6.0",
-        value_use: ValueUse::Ignores,
         summary: "Returns a key's remaining TTL in milliseconds.",
-        complexity: "O(1)",
-        args: "key:key",
         tips: &["nondeterministic_output"],
         run: Run::Keyspace(expire::pttl),
-        ..FAMILY
+        ..READ_TTL
     },
     Command {
         name: "randomkey",
@@ -328,10 +303,7 @@ pub static COMMANDS: &[Command] = &[
         flags: Flags::WRITE,
         acl: Acl::KEYSPACE,
         keys: &[
-            KeySpec::key(
-                1,
-                KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE),
-            ),
+            KeySpec::key(1, KeyFlags::RW_ACCESS_DELETE),
             KeySpec::key(2, KeyFlags::OW.union(KeyFlags::UPDATE)),
         ],
         since: "1.0.0",
@@ -347,10 +319,7 @@ pub static COMMANDS: &[Command] = &[
         flags: Flags::FAST.union(Flags::WRITE),
         acl: Acl::KEYSPACE,
         keys: &[
-            KeySpec::key(
-                1,
-                KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE),
-            ),
+            KeySpec::key(1, KeyFlags::RW_ACCESS_DELETE),
             KeySpec::key(2, KeyFlags::OW.union(KeyFlags::INSERT)),
         ],
         since: "1.0.0",
@@ -389,9 +358,9 @@ pub static COMMANDS: &[Command] = &[
             .union(Acl::SET)
             .union(Acl::SORTEDSET),
         keys: &[
-            KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS)),
+            KeySpec::key(1, KeyFlags::RO_ACCESS),
             KeySpec {
-                flags: KeyFlags::RO.union(KeyFlags::ACCESS),
+                flags: KeyFlags::RO_ACCESS,
                 begin: BeginSearch::Unknown,
                 find: FindKeys::Unknown,
             },
@@ -423,9 +392,9 @@ pub static COMMANDS: &[Command] = &[
             .union(Acl::SET)
             .union(Acl::SORTEDSET),
         keys: &[
-            KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS)),
+            KeySpec::key(1, KeyFlags::RO_ACCESS),
             KeySpec {
-                flags: KeyFlags::RO.union(KeyFlags::ACCESS),
+                flags: KeyFlags::RO_ACCESS,
                 begin: BeginSearch::Unknown,
                 find: FindKeys::Unknown,
             },
@@ -460,18 +429,11 @@ pub static COMMANDS: &[Command] = &[
     },
     Command {
         name: "ttl",
-        arity: 2,
-        flags: Flags::FAST.union(Flags::READONLY),
-        acl: Acl::KEYSPACE,
-        keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
         since: "1.0.0",
-        value_use: ValueUse::Ignores,
         summary: "Returns a key's remaining TTL in seconds.",
-        complexity: "O(1)",
-        args: "key:key",
         tips: &["nondeterministic_output"],
         run: Run::Keyspace(expire::ttl),
-        ..FAMILY
+        ..READ_TTL
     },
     Command {
         name: "type",
@@ -489,17 +451,11 @@ pub static COMMANDS: &[Command] = &[
     },
     Command {
         name: "unlink",
-        arity: -2,
         flags: Flags::FAST.union(Flags::WRITE),
-        acl: Acl::KEYSPACE,
-        keys: &[KeySpec::keys(1, -1, KeyFlags::RM.union(KeyFlags::DELETE))],
         since: "4.0.0",
-        value_use: ValueUse::Ignores,
         summary: "Deletes keys and frees large values in the background.",
         complexity: "O(1) for each key",
-        args: "key:key...",
-        tips: &["request_policy:multi_shard", "response_policy:agg_sum"],
         run: Run::Keyspace(super::unlink),
-        ..FAMILY
+        ..DELETE
     },
 ];

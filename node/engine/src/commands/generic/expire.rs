@@ -2,8 +2,8 @@
 
 use almandine_catalog::events::Class;
 use almandine_catalog::{Args, CommandError};
+use almandine_datatypes::expiry::ExpiryUnit;
 
-use crate::commands::expiry::ExpiryUnit;
 use crate::commands::{Call, CommandResult};
 
 /// NX, XX, GT, LT.

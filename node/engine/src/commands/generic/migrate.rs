@@ -169,15 +169,9 @@ pub(super) const MIGRATE: Command = Command {
     flags: Flags::MOVABLEKEYS.union(Flags::WRITE),
     acl: Acl::DANGEROUS.union(Acl::KEYSPACE),
     keys: &[
-        KeySpec::key(
-            3,
-            KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE),
-        ),
+        KeySpec::key(3, KeyFlags::RW_ACCESS_DELETE),
         KeySpec {
-            flags: KeyFlags::RW
-                .union(KeyFlags::ACCESS)
-                .union(KeyFlags::DELETE)
-                .union(KeyFlags::INCOMPLETE),
+            flags: KeyFlags::RW_ACCESS_DELETE.union(KeyFlags::INCOMPLETE),
             begin: BeginSearch::Keyword("KEYS", -2),
             find: FindKeys::Range {
                 last: -1,

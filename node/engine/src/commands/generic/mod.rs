@@ -11,12 +11,12 @@ mod tests;
 
 use almandine_catalog::CommandError;
 use almandine_catalog::events::Class;
+use almandine_datatypes::scan::{Options, ScanKind};
 use almandine_storage::glob::NameFilter;
 use almandine_storage::tier::{Cold, Reads};
 use almandine_storage::{Db, Kind, StringEncoding, ValueRef};
 
 pub use self::entries::COMMANDS;
-use super::scan::{Options, ScanKind};
 use super::{Call, CommandResult, NodeCall};
 
 fn copy(call: &mut NodeCall<'_>) -> CommandResult {
@@ -135,7 +135,7 @@ fn unlink(call: &mut Call<'_>) -> CommandResult {
         };
         count += 1;
         if value.len() > LAZYFREE_THRESHOLD {
-            call.memory.lazyfree().discard(value, 1);
+            call.memory.heap.free_lazily(value);
         }
         call.changes.modified(call.db, key, Class::GENERIC, "del");
     });
@@ -237,7 +237,7 @@ fn rename_key(call: &mut Call<'_>, replaces: bool) -> Result<bool, CommandError>
 }
 
 fn scan(call: &mut Call<'_>) -> CommandResult {
-    let cursor = super::scan::cursor(call.args.at(1))?;
+    let cursor = almandine_datatypes::scan::cursor(call.args.at(1))?;
     let options = Options::parse(call.args, 2, ScanKind::Keys)?;
     let db = &mut *call.keys;
     options.page(&mut call.reply, cursor, |cursor, page| {

@@ -2,18 +2,17 @@
 
 use std::ops::Range;
 
+use almandine_acl::{Access, Request};
 use almandine_catalog::CommandError;
 use almandine_catalog::events::Class;
 use almandine_cluster::slot::Slot;
+use almandine_datatypes::work::{self, Repeats};
 use almandine_protocol::number;
 use almandine_storage::tier::Reads;
 use almandine_storage::work::{Budget, ELEMENT};
 use almandine_storage::{Db, Kind, List, Set, StrRef, Value, ValueRef};
 
-use crate::acl::{Access, Request};
-use crate::commands::unreadable;
-use crate::commands::work::{self, Repeats};
-use crate::commands::{CommandResult, NodeCall, table};
+use crate::commands::{CommandResult, NodeCall, table, unreadable};
 
 const BAD_SCORE: CommandError =
     CommandError::new("ERR One or more scores can't be converted into double");

@@ -4,7 +4,7 @@
 use almandine_catalog::{Args, CommandError};
 use almandine_protocol::Reply;
 
-use crate::commands::wait::deadline_after;
+use crate::commands::blocking::deadline_after;
 use crate::commands::{CommandResult, NodeCall, Services};
 use crate::node::effects::{Effect, PersistenceRequest};
 use crate::registries::wait::{Acknowledgements, Deadline, Fsync, Wait};

@@ -3,9 +3,9 @@
 
 use std::sync::atomic::Ordering;
 
+use almandine_acl::{User, member};
 use almandine_catalog::CommandError;
 
-use crate::acl::{User, member};
 use crate::commands::{CommandResult, NodeCall};
 use crate::replication::demands::Demands;
 

@@ -141,15 +141,15 @@ const FLAGS: Flags = Flags::NOSCRIPT
     .union(Flags::NO_MANDATORY_KEYS)
     .union(Flags::STALE)
     .union(Flags::MOVABLEKEYS);
-const KEYS: &[KeySpec] = &[keys(
-    KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::UPDATE),
-)];
-const READ_KEYS: &[KeySpec] = &[keys(KeyFlags::RO.union(KeyFlags::ACCESS))];
+const KEYS: &[KeySpec] = &[keys(KeyFlags::RW_ACCESS_UPDATE)];
+const READ_KEYS: &[KeySpec] = &[keys(KeyFlags::RO_ACCESS)];
 const COMPLEXITY: &str = "Depends on the script or function.";
 
 const FAMILY: Command = Command {
     acl: Acl::SCRIPTING,
     group: Group::Scripting,
+    since: "7.0.0",
+    complexity: COMPLEXITY,
     ..Command::DEFAULTS
 };
 
@@ -161,7 +161,6 @@ pub static COMMANDS: &[Command] = &[
         keys: KEYS,
         since: "2.6.0",
         summary: "Runs a Lua script.",
-        complexity: COMPLEXITY,
         args: "script numkeys:integer [key:key...] [arg...]",
         run: Run::Node(eval),
         ..FAMILY
@@ -171,9 +170,7 @@ pub static COMMANDS: &[Command] = &[
         arity: -3,
         flags: FLAGS.union(Flags::READONLY),
         keys: READ_KEYS,
-        since: "7.0.0",
         summary: "Runs a read-only Lua script.",
-        complexity: COMPLEXITY,
         args: "script numkeys:integer [key:key...] [arg...]",
         run: Run::Node(eval_ro),
         ..FAMILY
@@ -185,7 +182,6 @@ pub static COMMANDS: &[Command] = &[
         keys: KEYS,
         since: "2.6.0",
         summary: "Runs a cached script by its SHA1 digest.",
-        complexity: COMPLEXITY,
         args: "sha1 numkeys:integer [key:key...] [arg...]",
         run: Run::Node(evalsha),
         ..FAMILY
@@ -195,9 +191,7 @@ pub static COMMANDS: &[Command] = &[
         arity: -3,
         flags: FLAGS.union(Flags::READONLY),
         keys: READ_KEYS,
-        since: "7.0.0",
         summary: "Runs a cached read-only script by its SHA1 digest.",
-        complexity: COMPLEXITY,
         args: "sha1 numkeys:integer [key:key...] [arg...]",
         run: Run::Node(evalsha_ro),
         ..FAMILY
@@ -207,9 +201,7 @@ pub static COMMANDS: &[Command] = &[
         arity: -3,
         flags: FLAGS.union(Flags::MAY_REPLICATE),
         keys: KEYS,
-        since: "7.0.0",
         summary: "Calls a function.",
-        complexity: COMPLEXITY,
         args: "function numkeys:integer [key:key...] [arg...]",
         run: Run::Node(fcall),
         ..FAMILY
@@ -219,9 +211,7 @@ pub static COMMANDS: &[Command] = &[
         arity: -3,
         flags: FLAGS.union(Flags::READONLY),
         keys: READ_KEYS,
-        since: "7.0.0",
         summary: "Calls a read-only function.",
-        complexity: COMPLEXITY,
         args: "function numkeys:integer [key:key...] [arg...]",
         run: Run::Node(fcall_ro),
         ..FAMILY

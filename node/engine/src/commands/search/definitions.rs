@@ -1,12 +1,12 @@
 //! The commands that list and change indexes and aliases.
 
+use almandine_acl::Permissions;
 use almandine_catalog::CommandError;
 use almandine_cluster::topology::{Change, SettingValue, SettingsUpdate};
 use almandine_cluster::version::ClusterVersion;
 use almandine_search::{Catalog, Command, Entry, Source};
 
 use super::{authorize, failure, queries, require_top_level, require_version, words};
-use crate::acl::Permissions;
 use crate::cluster::errors::refusal_error;
 use crate::commands::settings::rights;
 use crate::commands::{CommandResult, NodeCall};

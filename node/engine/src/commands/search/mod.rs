@@ -7,6 +7,7 @@ pub(crate) mod peers;
 mod queries;
 mod vocabulary;
 
+use almandine_acl::Permissions;
 use almandine_catalog::{Args, CommandError};
 use almandine_cluster::version::ClusterVersion;
 use almandine_search::{Definition, Error};
@@ -15,7 +16,6 @@ pub use self::entries::COMMANDS;
 pub(crate) use self::entries::DROPINDEX;
 use super::settings::rights;
 use super::{CommandResult, NodeCall};
-use crate::acl::Permissions;
 
 const WORDS_MAX: usize = 1 << 16;
 const BYTES_MAX: usize = 2 << 20;

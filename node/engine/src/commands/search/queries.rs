@@ -4,6 +4,7 @@ use std::rc::Rc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
+use almandine_acl::Permissions;
 use almandine_catalog::CommandError;
 use almandine_catalog::events::Class;
 use almandine_cluster::version::ClusterVersion;
@@ -11,7 +12,6 @@ use almandine_search::{Chunks, Operation, Request, Shards, Task, Turn};
 
 use super::peers::Peers;
 use super::{authorize, failure, older_member, require_top_level, words};
-use crate::acl::Permissions;
 use crate::commands::{CommandResult, NodeCall};
 use crate::process::scheduler;
 use crate::registries::search::{Owner, query_memory};

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use almandine_acl::Permissions;
 use almandine_cluster::version::ClusterVersion;
 use almandine_search::{Catalog, Operation};
 
 use super::{authorize, definitions, failure, require_version};
-use crate::acl::Permissions;
 use crate::commands::{CommandResult, NodeCall};
 
 pub(super) fn update_synonyms(call: &mut NodeCall<'_>) -> CommandResult {

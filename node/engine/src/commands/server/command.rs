@@ -6,11 +6,11 @@ use almandine_catalog::{
     Acl, Args, BeginSearch, CommandError, CommandId, FindKeys, Flags, Group, Handlers, KeyFlags,
     KeySpec, Module, docs, index, keys,
 };
+use almandine_datatypes::work::Repeats;
 use almandine_protocol::{Reply, Version};
 use almandine_storage::glob::Glob;
 use almandine_storage::work::Budget;
 
-use crate::commands::work::Repeats;
 use crate::commands::{Command, CommandResult, NodeCall, Run, help, table};
 
 /// Returns the top-level commands that clients can call.
@@ -58,7 +58,7 @@ fn command_docs(call: &mut NodeCall<'_>) -> CommandResult {
     let (mut pairs, mut budget) = (0, Budget::default());
     let mut document = |command: &Command| {
         let start = call.reply.position();
-        call.reply.bulk(command.display_name().as_bytes());
+        call.reply.bulk(command.header().display_name().as_bytes());
         docs::write(&mut call.reply, command);
         pairs += 1;
         budget.spend(DOCS_STEPS * (call.reply.position() - start))
@@ -110,7 +110,7 @@ fn command_list(call: &mut NodeCall<'_>) -> CommandResult {
     let mut count = 0;
     for command in table::index().callable().map(table::entry) {
         if filter.passes(command) {
-            call.reply.bulk(command.display_name().as_bytes());
+            call.reply.bulk(command.header().display_name().as_bytes());
             count += 1;
         }
     }
@@ -119,7 +119,7 @@ fn command_list(call: &mut NodeCall<'_>) -> CommandResult {
 }
 
 /// The FILTERBY option of COMMAND LIST.
-pub(crate) enum Filter {
+pub enum Filter {
     All,
     Nothing,
     Module(Module),
@@ -129,7 +129,7 @@ pub(crate) enum Filter {
 }
 
 impl Filter {
-    pub(crate) fn parse(args: Args<'_>) -> Result<Filter, CommandError> {
+    pub fn parse(args: Args<'_>) -> Result<Filter, CommandError> {
         if args.len() == 2 {
             return Ok(Filter::All);
         }
@@ -149,7 +149,7 @@ impl Filter {
         }
     }
 
-    pub(crate) fn passes<H: Handlers>(&self, command: &almandine_catalog::Command<H>) -> bool {
+    pub fn passes<H: Handlers>(&self, command: &almandine_catalog::Command<H>) -> bool {
         match self {
             Filter::All => true,
             Filter::Nothing => false,
@@ -189,12 +189,9 @@ fn reply_keys(
 }
 
 /// Writes the entry of `command` as COMMAND INFO does.
-pub(crate) fn describe<H: Handlers>(
-    reply: &mut Reply<'_>,
-    command: &almandine_catalog::Command<H>,
-) {
+pub fn describe<H: Handlers>(reply: &mut Reply<'_>, command: &almandine_catalog::Command<H>) {
     reply.array(10);
-    reply.bulk(command.display_name().as_bytes());
+    reply.bulk(command.header().display_name().as_bytes());
     reply.integer(i64::from(command.arity));
     write_names(
         reply,

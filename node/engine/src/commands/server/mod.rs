@@ -23,9 +23,9 @@ mod process;
 mod slowlog;
 mod usage;
 
-pub(crate) use command::{Filter as CommandFilter, describe};
+pub use command::{Filter as CommandFilter, describe};
 pub(crate) use debug::guard as guard_debug;
-pub(crate) use info::sections as info_sections;
+pub use info::sections as info_sections;
 pub(crate) use module::reply_modules;
 
 pub static COMMANDS: &[Command] = &[

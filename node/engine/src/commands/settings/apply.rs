@@ -3,12 +3,12 @@
 
 use std::convert::Infallible;
 
+use almandine_acl::file::apply_password_file;
+use almandine_acl::{AclSnapshot, Defaults};
 use almandine_catalog::CommandError;
 use almandine_catalog::params::Params;
 use almandine_cluster::topology::{SettingKey, SettingKind, SettingValue, Settings};
 
-use crate::acl::file::apply_password_file;
-use crate::acl::{AclSnapshot, Defaults};
 use crate::commands::acl::disconnect_unauthorized;
 use crate::commands::config::{self, Assignment};
 use crate::commands::{CommandResult, NodeCall, table};

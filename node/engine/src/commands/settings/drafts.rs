@@ -1,6 +1,7 @@
 //! Turns the commands nested in CLUSTER SETTINGS into updates of the cluster-wide settings, which are stored through
 //! Raft. Each runs on a copy of the node's state, writes its reply, and returns a draft: an update yet to be proposed.
 
+use almandine_acl::{AclSnapshot, Defaults};
 use almandine_catalog::params::Params;
 use almandine_catalog::{Args, CommandError};
 use almandine_cluster::topology::{
@@ -8,7 +9,6 @@ use almandine_cluster::topology::{
 };
 
 use super::rights;
-use crate::acl::{AclSnapshot, Defaults};
 use crate::commands::acl::{change_error, remove_roles, remove_users};
 use crate::commands::scripting::function::parse_load;
 use crate::commands::{NodeCall, config, table};

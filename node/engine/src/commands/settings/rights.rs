@@ -1,10 +1,10 @@
 //! ACL checks for a command that does the work of another, as CLUSTER SETTINGS does for CONFIG SET. The client must
 //! also be allowed to run that command directly.
 
+use almandine_acl::{Access, Context, Denial, Event, Permissions, Reason, Request};
 use almandine_catalog::{Args, CommandError, CommandId, OwnedRequest, index};
 
 use super::UNSUPPORTED;
-use crate::acl::{Access, Context, Denial, Event, Permissions, Reason, Request};
 use crate::commands::client::describe;
 use crate::commands::{Command, CommandResult, NodeCall, table};
 

@@ -6,7 +6,7 @@ use almandine_protocol::Span;
 
 use crate::commands::{Command, Run, table};
 
-const ACCESS: KeyFlags = KeyFlags::RO.union(KeyFlags::ACCESS);
+const ACCESS: KeyFlags = KeyFlags::RO_ACCESS;
 
 /// The keys of `line` as `name:flags name:flags`, or `unclear` if they cannot be extracted.
 fn keys_as(command: &Command, line: &str) -> String {

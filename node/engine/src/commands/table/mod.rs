@@ -3,69 +3,93 @@
 #[cfg(test)]
 mod keys;
 
-use std::sync::OnceLock;
+use std::sync::{LazyLock, OnceLock};
 
 use almandine_catalog::{Args, CommandError, CommandId, CommandIndex, Renames};
+use almandine_datatypes as datatypes;
 
-use crate::commands::Command;
+use crate::commands::{Command, DataPort};
+
+/// The entries of one module.
+enum List {
+    Engine(&'static [Command]),
+    DataType(&'static [datatypes::Command]),
+}
+
+impl List {
+    /// Returns the entries in the table's type, so that dispatch treats all alike. Leaks the converted ones.
+    fn entries(&self) -> &'static [Command] {
+        let convert = |entry: &datatypes::Command| {
+            entry.map_handlers::<DataPort>(|handler| handler, |never| match never {})
+        };
+        match self {
+            List::Engine(entries) => entries,
+            List::DataType(entries) => Vec::from_iter(entries.iter().map(convert)).leak(),
+        }
+    }
+}
 
 /// The commands of each module, in the order in which COMMAND lists them.
-pub static COMMAND_LISTS: &[&[Command]] = &[
-    super::acl::COMMANDS,
-    super::array::COMMANDS,
-    super::bitmap::COMMANDS,
-    super::cluster::COMMANDS,
-    super::connection::COMMANDS,
-    super::generic::COMMANDS,
-    super::geo::COMMANDS,
-    super::hash::COMMANDS,
-    super::hash::import::COMMANDS,
-    super::hash::ttl::COMMANDS,
-    super::hyperloglog::COMMANDS,
-    super::list::blocking::COMMANDS,
-    super::list::ends::COMMANDS,
-    super::list::access::COMMANDS,
-    super::list::search::COMMANDS,
-    super::list::multi_move::COMMANDS,
-    super::path_hash::COMMANDS,
-    super::probabilistic::bloom::COMMANDS,
-    super::probabilistic::count_min::COMMANDS,
-    super::probabilistic::cuckoo::COMMANDS,
-    super::probabilistic::t_digest::COMMANDS,
-    super::probabilistic::top_k::COMMANDS,
-    super::suggestions::COMMANDS,
-    super::pubsub::COMMANDS,
-    super::replication::COMMANDS,
-    super::scripting::eval::COMMANDS,
-    super::scripting::function::COMMANDS,
-    super::scripting::script::COMMANDS,
-    super::server::COMMANDS,
-    super::set::COMMANDS,
-    super::set::ttl::COMMANDS,
-    super::string::etag::COMMANDS,
-    super::sorted_set::ttl::COMMANDS,
-    super::sorted_set::add::COMMANDS,
-    super::sorted_set::range_ops::COMMANDS,
-    super::sorted_set::combine::COMMANDS,
-    super::sorted_set::members::COMMANDS,
-    super::sorted_set::moves::COMMANDS,
-    super::sorted_set::pop::COMMANDS,
-    super::sorted_set::random::COMMANDS,
-    super::sorted_set::range::COMMANDS,
-    super::stream::add::COMMANDS,
-    super::stream::claim::COMMANDS,
-    super::stream::delete::COMMANDS,
-    super::stream::group::COMMANDS,
-    super::stream::info::COMMANDS,
-    super::stream::pending::COMMANDS,
-    super::stream::range::COMMANDS,
-    super::stream::read::COMMANDS,
-    super::stream::trim::COMMANDS,
-    super::string::COMMANDS,
-    super::transactions::COMMANDS,
-    super::json::COMMANDS,
-    super::vector::COMMANDS,
-    super::search::COMMANDS,
+static COMMAND_LISTS: &[List] = &[
+    List::Engine(super::acl::COMMANDS),
+    List::DataType(datatypes::array::COMMANDS),
+    List::DataType(datatypes::bitmap::COMMANDS),
+    List::Engine(super::cluster::COMMANDS),
+    List::Engine(super::connection::COMMANDS),
+    List::Engine(super::generic::COMMANDS),
+    List::DataType(datatypes::geo::COMMANDS),
+    List::DataType(datatypes::hash::COMMANDS),
+    List::Engine(super::hash_import::COMMANDS),
+    List::Engine(&[super::collect::HCOLLECT]),
+    List::DataType(datatypes::hash::ttl::COMMANDS),
+    List::DataType(datatypes::hyperloglog::COMMANDS),
+    List::Engine(super::blocking::list_pop::COMMANDS),
+    List::DataType(datatypes::list::ends::COMMANDS),
+    List::DataType(datatypes::list::access::COMMANDS),
+    List::DataType(datatypes::list::search::COMMANDS),
+    List::Engine(super::blocking::list_move::COMMANDS),
+    List::DataType(datatypes::path_hash::COMMANDS),
+    List::DataType(datatypes::probabilistic::bloom::COMMANDS),
+    List::DataType(datatypes::probabilistic::count_min::COMMANDS),
+    List::DataType(datatypes::probabilistic::cuckoo::COMMANDS),
+    List::DataType(datatypes::probabilistic::t_digest::COMMANDS),
+    List::DataType(datatypes::probabilistic::top_k::COMMANDS),
+    List::Engine(super::suggestions::COMMANDS),
+    List::Engine(super::pubsub::COMMANDS),
+    List::Engine(super::replication::COMMANDS),
+    List::Engine(super::scripting::eval::COMMANDS),
+    List::Engine(super::scripting::function::COMMANDS),
+    List::Engine(super::scripting::script::COMMANDS),
+    List::Engine(super::server::COMMANDS),
+    List::DataType(datatypes::set::COMMANDS),
+    List::DataType(datatypes::set::ttl::SADDEX),
+    List::DataType(datatypes::set::ttl::COMMANDS),
+    List::DataType(datatypes::string::etag::COMMANDS),
+    List::Engine(&[super::collect::ZCOLLECT]),
+    List::DataType(datatypes::sorted_set::ttl::COMMANDS),
+    List::DataType(datatypes::sorted_set::add::COMMANDS),
+    List::DataType(datatypes::sorted_set::range_ops::COMMANDS),
+    List::DataType(datatypes::sorted_set::combine::COMMANDS),
+    List::DataType(datatypes::sorted_set::members::COMMANDS),
+    List::Engine(super::blocking::sorted_set_move::COMMANDS),
+    List::Engine(super::blocking::sorted_set_pop::COMMANDS),
+    List::DataType(datatypes::sorted_set::random::COMMANDS),
+    List::DataType(datatypes::sorted_set::range::COMMANDS),
+    List::DataType(datatypes::stream::add::COMMANDS),
+    List::DataType(datatypes::stream::claim::COMMANDS),
+    List::DataType(datatypes::stream::delete::COMMANDS),
+    List::DataType(datatypes::stream::group::COMMANDS),
+    List::DataType(datatypes::stream::info::COMMANDS),
+    List::DataType(datatypes::stream::pending::COMMANDS),
+    List::DataType(datatypes::stream::range::COMMANDS),
+    List::Engine(super::blocking::stream_read::COMMANDS),
+    List::DataType(datatypes::stream::trim::COMMANDS),
+    List::DataType(datatypes::string::COMMANDS),
+    List::Engine(super::transactions::COMMANDS),
+    List::DataType(datatypes::json::COMMANDS),
+    List::DataType(datatypes::vector::COMMANDS),
+    List::Engine(&[super::vector_search::VSIM]),
+    List::Engine(super::search::COMMANDS),
 ];
 
 /// Finds a command by its original lowercase name. Bypasses the index, which is built from the renamed commands.
@@ -76,7 +100,9 @@ pub fn named(name: &[u8]) -> Option<&'static str> {
 
 /// All commands, without subcommands.
 pub fn all() -> impl Iterator<Item = &'static Command> {
-    COMMAND_LISTS.iter().flat_map(|list| list.iter())
+    static LISTS: LazyLock<Vec<&[Command]>> =
+        LazyLock::new(|| COMMAND_LISTS.iter().map(List::entries).collect());
+    LISTS.iter().copied().flatten()
 }
 
 /// Applies the `rename-command` directives for the life of the process. Returns `false` and has no effect if the index

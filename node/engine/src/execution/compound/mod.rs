@@ -10,21 +10,19 @@ mod tests;
 
 use std::time::{Duration, Instant};
 
+use almandine_acl::{Context, Denial, Reason};
 use almandine_catalog::{Args, CommandError};
 use almandine_lua::{LogLevel, LuaVm, Step};
 use almandine_protocol::{Reply, Version};
 use tracing::{debug, info, warn};
 
-use super::Caller;
 use super::blocked_clients::BlockedClients;
 use super::client_eviction::client_memory_limit;
 use super::compound::script_calls::{acl_check_cmd, admit_script};
 use super::dispatch::REPLY_FLUSH_BYTES;
 use super::eviction::{Eviction, EvictionProgress};
-use super::restore;
 use super::slot_transfer::SlotTransfers;
-use super::{Core, Engine};
-use crate::acl::{Context, Denial, Reason};
+use super::{Caller, Core, Engine, restore};
 use crate::clients::session::{Queued, Session};
 use crate::commands::table;
 use crate::process::moment::Moment;

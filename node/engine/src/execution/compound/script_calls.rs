@@ -1,19 +1,16 @@
 //! Checks and runs the commands that a script calls.
 
+use almandine_acl::{Access, Context, Request};
 use almandine_catalog::{Args, CommandError, CommandId, Flags, index};
 use almandine_lua::LuaVm;
 use almandine_protocol::Reply;
 
-use super::Compounds;
-use super::ScriptRun;
-use crate::acl::{Access, Context, Request};
+use super::{Compounds, ScriptRun};
 use crate::clients::session::Session;
 use crate::commands::{Command, table};
-use crate::execution::Caller;
-use crate::execution::Core;
 use crate::execution::admission::{check_stale_data, check_writable};
-use crate::execution::routing::admit_slots;
-use crate::execution::routing::first_slot;
+use crate::execution::routing::{admit_slots, first_slot};
+use crate::execution::{Caller, Core};
 use crate::scripting::Script;
 use crate::scripting::flags::ScriptFlags;
 

@@ -5,12 +5,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use almandine_acl::Login;
 use almandine_catalog::OwnedRequest;
 use almandine_catalog::params::Params;
 use almandine_protocol::{Batch, Limits, Parser};
 
 use super::*;
-use crate::acl::Login;
 use crate::clients::testing::client;
 use crate::commands::table;
 use crate::execution::{Requests, Stop};

@@ -7,20 +7,18 @@
 use std::mem;
 
 use almandine_catalog::{Args, CommandId, OwnedRequest};
+use almandine_datatypes::changes::WriteBuffer;
 use almandine_storage::Databases;
 use almandine_storage::tier::Reads;
 
 use super::command_feeds::{self, Source};
-use super::replay::ReplayError;
-use super::replay::check_replayable;
+use super::replay::{ReplayError, check_replayable};
 use super::requests::Requests;
 use super::{Core, Engine, Phase};
 use crate::clients::session::Session;
 use crate::commands::table;
 use crate::execution::prefetch::likely_hash;
-use crate::journal::Origin;
-use crate::journal::changes::WriteBuffer;
-use crate::journal::{History, Id};
+use crate::journal::{History, Id, Origin};
 use crate::process::moment::Moment;
 use crate::replication::Incompatibility;
 

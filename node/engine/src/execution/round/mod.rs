@@ -22,6 +22,7 @@ mod rules;
 #[cfg(test)]
 mod tests;
 
+use almandine_datatypes::changes::WriteBuffer;
 use almandine_storage::GROUPS;
 
 use self::fork::Fork;
@@ -32,7 +33,6 @@ use self::route::Router;
 use super::{Core, Engine, Requests};
 use crate::clients::session::Session;
 use crate::execution::eviction::excess;
-use crate::journal::changes::WriteBuffer;
 use crate::stats::ExecutedCommand;
 
 /// Capacity in bytes that a buffer keeps for the next round.

@@ -4,10 +4,10 @@ use std::ops::Range;
 use std::time::Duration;
 
 use almandine_catalog::{CommandError, CommandId};
+use almandine_datatypes::changes::{Notification, WriteBuffer};
 use almandine_storage::SharedBytes;
 
 use super::RETAINED_BYTES;
-use crate::journal::changes::{Notification, WriteBuffer};
 
 /// The replies and writes of a partition's jobs, in order.
 #[derive(Debug, Default)]

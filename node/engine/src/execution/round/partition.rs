@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 
 use almandine_catalog::params::Params;
 use almandine_catalog::{Args, CommandId, Flags};
+use almandine_datatypes::changes::{Notification, WriteBuffer};
+use almandine_datatypes::string::mget_element;
 use almandine_protocol::Reply;
 use almandine_storage::prefetch::{read_ahead, write_ahead};
 use almandine_storage::tier::{PartReads, Waiting};
@@ -16,13 +18,12 @@ use super::output::{Event, Output};
 use super::reply_budget::{ReplyBudget, SharedBudget};
 use super::route::{Job, JobKind, Position, Router, Timing};
 use crate::clients::session::SplicedValues;
-use crate::commands::string::mget_element;
 use crate::commands::{Memory, Run, Services, table};
 use crate::execution::client_eviction::client_memory_limit;
 use crate::execution::keyspace::KeyRequest;
 use crate::execution::prefetch::Prefetcher;
 use crate::execution::{Core, Keyspace};
-use crate::journal::changes::{Notification, WriteBuffer};
+use crate::node::lazyfree::Lazyfree;
 use crate::registries::KeyFilter;
 use crate::stats::Stats;
 
@@ -40,6 +41,7 @@ const END_OF_ROUND: Position = Position {
 pub(super) struct Context<'a> {
     params: &'a Params,
     memory: Memory<'a>,
+    lazyfree: &'a Lazyfree,
     stats: &'a Stats,
     observers: Vec<&'a dyn KeyFilter>,
     awaited: AwaitedKeys<'a>,
@@ -53,7 +55,8 @@ impl<'a> Context<'a> {
         let used = AtomicUsize::new(0);
         Context {
             params: &core.params,
-            memory: Memory::new(Services::new(&core.node), &core.stats),
+            memory: Services::new(&core.node).memory(&core.stats),
+            lazyfree: &core.node.lazyfree,
             stats: &core.stats,
             observers: core.registries.key_filters().collect(),
             awaited: core.keyspace.dbs[db].awaited_keys(),
@@ -301,7 +304,7 @@ impl Partition {
     /// the same share of their keys, wherever the writes went.
     pub(super) fn evict(&mut self, context: &Context<'_>, bytes_per_candidate: f64) {
         let (groups, dbs) = (self.loan.groups(), &mut self.keyspace.dbs);
-        let (params, lazyfree) = (context.params, context.memory.lazyfree());
+        let (params, lazyfree) = (context.params, context.lazyfree);
         let bytes = (bytes_per_candidate * super::rules::evictable_keys(&dbs[0], params) as f64)
             .ceil() as isize;
         self.keyspace

@@ -4,6 +4,7 @@
 //! of hundreds of clients.
 
 use almandine_catalog::{Args, CommandId, index, keys};
+use almandine_datatypes::changes::WriteBuffer;
 use almandine_protocol::{Span, Version};
 use almandine_storage::KeyHasher;
 use almandine_storage::prefetch::{read_ahead, read_start, write_ahead};
@@ -15,7 +16,6 @@ use crate::commands::{Command, table};
 use crate::execution::Requests;
 use crate::execution::admission::Rounds;
 use crate::execution::eviction::growth_estimate;
-use crate::journal::changes::WriteBuffer;
 use crate::stats::bump;
 use crate::stats::meter::Meter;
 

@@ -4,13 +4,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
 
+use almandine_acl::Login;
 use almandine_catalog::params::Params;
 use almandine_catalog::{Flags, keys};
 use almandine_protocol::{Batch, Limits, Parser, write_request};
 use almandine_storage::Rng;
 
 use super::*;
-use crate::acl::Login;
 use crate::clients::testing::client;
 use crate::cluster::testing::cluster_view;
 use crate::commands::testing::words;

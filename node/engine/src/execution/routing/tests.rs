@@ -3,6 +3,7 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
+use almandine_acl::Login;
 use almandine_catalog::params::Params;
 use almandine_cluster::refusal::Refusal;
 use almandine_cluster::slot::SlotSet;
@@ -10,7 +11,6 @@ use almandine_cluster::topology::{Applied, Change, EmptyShardPolicy, Topology};
 use almandine_cluster::view::State;
 use almandine_protocol::{Batch, Limits, Parser};
 
-use crate::acl::Login;
 use crate::clients::AfterDelivery;
 use crate::clients::session::Session;
 use crate::clients::testing::client;

@@ -4,11 +4,11 @@
 
 use std::sync::Arc;
 
+use almandine_acl::RuleFormat;
 use almandine_catalog::params::{Params, Support, TABLE, sha256_hex};
 use almandine_cluster::topology::SettingsDigest;
 
 use super::AppliedSettings;
-use crate::acl::RuleFormat;
 use crate::execution::Core;
 
 /// Each hash with the version that it was computed from.

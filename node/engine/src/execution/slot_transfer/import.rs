@@ -6,24 +6,20 @@ use almandine_cluster::id::NodeId;
 use almandine_cluster::slot::SlotSet;
 use almandine_cluster::topology::{Attempt, Confirmed};
 use almandine_cluster::view::Verdict;
+use almandine_datatypes::changes::WriteBuffer;
 use almandine_storage::tier::{Reads, Spill};
-
 use tracing::{info, warn};
 
-use super::SlotTransfers;
 use super::trim::Trim;
-use super::{TransferError, TransferStep};
+use super::{SlotTransfers, TransferError, TransferStep};
 use crate::clients::session::Session;
-use crate::execution::eviction::EvictionProgress;
-use crate::execution::eviction::excess_with;
+use crate::execution::eviction::{EvictionProgress, excess_with};
 use crate::execution::prefetch::likely_hash;
 use crate::execution::replay::ReplayError;
 use crate::execution::slot_transfer::trim::trim_unowned;
 use crate::execution::slot_transfer::{may_write_migrated_keys, slots_of};
 use crate::execution::{Core, Engine, Requests};
-use crate::journal::Origin;
-use crate::journal::changes::WriteBuffer;
-use crate::journal::{ReplyStatus, WriteBarrier};
+use crate::journal::{Origin, ReplyStatus, WriteBarrier};
 use crate::node::effects::{Effect, PersistenceRequest};
 use crate::process::moment::Moment;
 use crate::replication::ReplicaState;

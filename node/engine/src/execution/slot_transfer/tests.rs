@@ -4,6 +4,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
 
+use almandine_acl::Login;
 use almandine_catalog::params::Params;
 use almandine_cluster::id::MigrationId;
 use almandine_cluster::slot::Slot;
@@ -14,9 +15,7 @@ use almandine_cluster::view::State;
 use almandine_protocol::{Batch, Limits, Parser};
 use almandine_storage::Rng;
 
-use super::{Checkpoint, ExportStage};
-use super::{Core, SlotTransfers};
-use crate::acl::Login;
+use super::{Checkpoint, Core, ExportStage, SlotTransfers};
 use crate::clients::session::Session;
 use crate::clients::testing::client;
 use crate::cluster::testing::{cluster_view, cluster_view_of, node, topology};

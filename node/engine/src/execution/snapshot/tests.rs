@@ -3,12 +3,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
 
+use almandine_acl::Login;
 use almandine_protocol::{Batch, Limits, Parser};
 use almandine_storage::rdb::{Item, Reader, Verify};
 use almandine_storage::{Rng, Thresholds};
 
 use super::*;
-use crate::acl::Login;
 use crate::clients::session::Session;
 use crate::clients::{Client, Identity};
 use crate::commands::table;

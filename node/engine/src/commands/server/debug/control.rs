@@ -4,6 +4,7 @@ use std::alloc::Layout;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use almandine_acl::file;
 use almandine_catalog::CommandError;
 use almandine_catalog::params::kind::memory;
 use almandine_catalog::params::rewrite::RewriteScope;
@@ -11,7 +12,6 @@ use almandine_protocol::number;
 use almandine_storage::Ttl;
 use tracing::{error, info, warn};
 
-use crate::acl::file;
 use crate::commands::{CommandResult, NodeCall, table};
 use crate::journal::Id;
 

@@ -10,10 +10,10 @@ use std::ops::RangeInclusive;
 
 use almandine_catalog::params::Params;
 use almandine_catalog::{CommandError, Flags, Group, Traits};
+use almandine_datatypes::help;
 
 use super::persistence;
 use crate::clients::session::Session;
-use crate::commands::help;
 use crate::commands::{Command, CommandResult, NodeCall, NodeHandler, Run};
 
 /// A DEBUG subcommand. As in Redis, these are not in the command table, so COMMAND does not list them.

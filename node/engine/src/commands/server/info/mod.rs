@@ -162,7 +162,7 @@ fn info(call: &mut NodeCall<'_>) -> CommandResult {
 
 /// Renders INFO for the Sentinel port, which exposes only the sections in `names` and one named `extra`. Returns the
 /// text and whether the caller must append `extra`, which a plain INFO includes.
-pub(crate) fn sections(call: &mut NodeCall<'_>, names: &[&str], extra: &str) -> (Text, bool) {
+pub fn sections(call: &mut NodeCall<'_>, names: &[&str], extra: &str) -> (Text, bool) {
     let named = SECTIONS.iter();
     let text = write(call, named.filter(|section| names.contains(&section.name)));
     (text, is_requested(call.args, extra, true))

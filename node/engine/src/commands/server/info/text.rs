@@ -9,7 +9,7 @@ const INITIAL_BYTES: usize = 8192;
 
 /// Builds the text of an INFO reply.
 #[derive(Debug)]
-pub(crate) struct Text(String);
+pub struct Text(String);
 
 impl Default for Text {
     fn default() -> Self {
@@ -18,7 +18,7 @@ impl Default for Text {
 }
 
 impl Text {
-    pub(crate) fn start_section(&mut self, title: &str) {
+    pub fn start_section(&mut self, title: &str) {
         if !self.0.is_empty() {
             self.0.push_str("\r\n");
         }
@@ -26,7 +26,7 @@ impl Text {
         self.0.extend(["# ", title, "\r\n"]);
     }
 
-    pub(crate) fn as_bytes(&self) -> &[u8] {
+    pub fn as_bytes(&self) -> &[u8] {
         self.0.as_bytes()
     }
 }

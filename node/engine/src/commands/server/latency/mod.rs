@@ -111,6 +111,8 @@ fn latency_reset(call: &mut NodeCall<'_>) -> CommandResult {
 
 const FAMILY: Command = Command {
     group: Group::Server,
+    since: "2.8.13",
+    complexity: "O(1)",
     ..Command::DEFAULTS
 };
 
@@ -118,7 +120,6 @@ pub(super) const LATENCY: Command = Command {
     name: "latency",
     arity: -2,
     flags: Flags::empty(),
-    since: "2.8.13",
     summary: "Groups the subcommands of the latency monitor.",
     complexity: "Depends on the subcommand.",
     run: Run::Container(&[
@@ -129,9 +130,7 @@ pub(super) const LATENCY: Command = Command {
                 .union(Flags::LOADING)
                 .union(Flags::NOSCRIPT)
                 .union(Flags::STALE),
-            since: "2.8.13",
             summary: "Returns a readable analysis of latency spikes, with advice.",
-            complexity: "O(1)",
             tips: &[
                 "nondeterministic_output",
                 "request_policy:all_nodes",
@@ -147,9 +146,7 @@ pub(super) const LATENCY: Command = Command {
                 .union(Flags::LOADING)
                 .union(Flags::NOSCRIPT)
                 .union(Flags::STALE),
-            since: "2.8.13",
             summary: "Draws the latency of an event over time.",
-            complexity: "O(1)",
             args: "event",
             tips: &[
                 "nondeterministic_output",
@@ -163,9 +160,7 @@ pub(super) const LATENCY: Command = Command {
             name: "latency|help",
             arity: 2,
             flags: Flags::LOADING.union(Flags::STALE),
-            since: "2.8.13",
             summary: "Describes the subcommands.",
-            complexity: "O(1)",
             run: Run::Node(help::reply),
             ..FAMILY
         },
@@ -195,9 +190,7 @@ pub(super) const LATENCY: Command = Command {
                 .union(Flags::LOADING)
                 .union(Flags::NOSCRIPT)
                 .union(Flags::STALE),
-            since: "2.8.13",
             summary: "Returns the latest samples of an event.",
-            complexity: "O(1)",
             args: "event",
             tips: &[
                 "nondeterministic_output",
@@ -214,9 +207,7 @@ pub(super) const LATENCY: Command = Command {
                 .union(Flags::LOADING)
                 .union(Flags::NOSCRIPT)
                 .union(Flags::STALE),
-            since: "2.8.13",
             summary: "Returns the latest sample of every event.",
-            complexity: "O(1)",
             tips: &[
                 "nondeterministic_output",
                 "request_policy:all_nodes",
@@ -232,9 +223,7 @@ pub(super) const LATENCY: Command = Command {
                 .union(Flags::LOADING)
                 .union(Flags::NOSCRIPT)
                 .union(Flags::STALE),
-            since: "2.8.13",
             summary: "Discards the latency samples of the given events, or of all events.",
-            complexity: "O(1)",
             args: "[event...]",
             tips: &["request_policy:all_nodes", "response_policy:agg_sum"],
             run: Run::Node(latency_reset),

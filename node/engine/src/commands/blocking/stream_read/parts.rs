@@ -1,0 +1,85 @@
+//! Loads the entries that XREAD and XREADGROUP will deliver from a stream that is partly in the tier.
+
+use almandine_datatypes::stream::propagation::GroupConsumer;
+use almandine_datatypes::stream::seen_ms;
+use almandine_storage::list::End;
+use almandine_storage::stream::Id;
+use almandine_storage::tier::{PartError, PartReads};
+use almandine_storage::{Stream, ValueRef};
+
+use super::ReadPosition;
+use super::query::Query;
+use crate::commands::{Call, CommandResult};
+
+/// No entry takes fewer bytes of a reply.
+const ENTRY_BYTES_MIN: usize = 24;
+
+/// Returns the most entries that `reads` reads of one stream can touch. Each touches one more than it has space for.
+fn entries_max(query: Query<'_>, reads: usize) -> usize {
+    let fitting = query.max_count.min(query.max_bytes / ENTRY_BYTES_MIN + 1);
+    query.count.min(fitting + 1).saturating_mul(reads)
+}
+
+pub(super) fn load_new(
+    stream: &Stream,
+    first: Id,
+    query: Query<'_>,
+    reads: usize,
+    request: &mut PartReads,
+) -> Result<(), PartError> {
+    stream.load_range(
+        first..=Id::MAX,
+        End::Right,
+        entries_max(query, reads),
+        request,
+    )
+}
+
+pub(super) fn load_for_consumer(
+    call: &mut Call<'_>,
+    reader: GroupConsumer<'_>,
+    position: ReadPosition,
+    query: Query<'_>,
+) -> CommandResult {
+    if !call.keys.view(reader.key).is_some_and(ValueRef::has_parts) {
+        return Ok(());
+    }
+    let now_ms = seen_ms(call);
+    let reads = query
+        .keys_and_ids(call.args)
+        .filter(|(key, _)| *key == reader.key)
+        .count();
+    let count = entries_max(query, reads);
+    let Some(stream) = call.keys.stream_mut(reader.key)? else {
+        return Ok(());
+    };
+    if query.claim_ms.is_some()
+        && let Some(group) = stream.group_mut(reader.group)
+    {
+        group.index_by_age();
+    }
+    let Some(group) = stream.group(reader.group) else {
+        return Ok(());
+    };
+    if let ReadPosition::History(after) = position {
+        let own = group.find(reader.consumer).zip(after.next()).into_iter();
+        let own = own.flat_map(|(owner, first)| group.pending_in(first..=Id::MAX, Some(owner)));
+        return Ok(stream.load_ids(own.take(count).map(|(id, _)| id), call.parts)?);
+    }
+    if let Some(first) = group.last_id.next() {
+        load_new(stream, first, query, reads, call.parts)?;
+    }
+    let mut found = 0;
+    for id in query
+        .claim_ms
+        .into_iter()
+        .flat_map(|idle_ms| group.idle(now_ms.saturating_sub(idle_ms)))
+    {
+        stream.load_ids([id], call.parts)?;
+        found += usize::from(stream.get(id).is_some());
+        if found > count {
+            break;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,218 @@
+//! HTTP access control. Health checks are public. Metrics and the console require permission to run INFO and
+//! SLOWLOG GET, whose data they expose.
+
+use std::net::IpAddr;
+
+use almandine_acl::{AclSnapshot, DEFAULT_USER, User};
+use almandine_catalog::params::Params;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+
+/// The result of authorizing a request for metrics or status.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Access {
+    Granted,
+    /// The password is missing, or is wrong.
+    NeedsPassword,
+    /// Protected mode: the request is from another host and no password is set.
+    Protected,
+}
+
+/// Commands that a user must be allowed to run to get access.
+const REQUIRED_COMMANDS: [&[&[u8]]; 2] = [&[b"info"], &[b"slowlog", b"get"]];
+
+/// Authorizes a request. `credentials` is the Authorization header; an empty username means the default user.
+pub fn access(
+    params: &Params,
+    acl: &AclSnapshot,
+    peer: IpAddr,
+    credentials: Option<&[u8]>,
+) -> Access {
+    if acl.allows_anonymous() {
+        let is_allowed = peer.to_canonical().is_loopback() || !params.protected_mode;
+        return if is_allowed {
+            Access::Granted
+        } else {
+            Access::Protected
+        };
+    }
+    let user = credentials
+        .and_then(parse_basic_auth)
+        .and_then(|(name, password)| {
+            let name = match name.as_slice() {
+                [] => DEFAULT_USER,
+                name => name,
+            };
+            acl.authenticate(name, &password)
+        });
+    match user.is_some_and(|user| may_monitor(user)) {
+        true => Access::Granted,
+        false => Access::NeedsPassword,
+    }
+}
+
+/// Returns whether `user` may run the commands whose data the console shows.
+pub(super) fn may_monitor(user: &User) -> bool {
+    REQUIRED_COMMANDS.iter().all(|call| user.may_call(call))
+}
+
+/// Parses `Basic` credentials into a username and password.
+pub(super) fn parse_basic_auth(credentials: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
+    let at = credentials.iter().position(|byte| *byte == b' ')?;
+    let (scheme, rest) = credentials.split_at(at);
+    let decoded = STANDARD.decode(rest.trim_ascii()).ok()?;
+    let colon = decoded.iter().position(|byte| *byte == b':')?;
+    let (user, password) = decoded.split_at(colon);
+    scheme
+        .eq_ignore_ascii_case(b"basic")
+        .then(|| (user.to_vec(), password[1..].to_vec()))
+}
+
+/// Returns whether the Host header is an IP address or one of this node's names. This prevents DNS rebinding, in which
+/// a third-party page points its hostname at the node.
+pub fn is_allowed_host(host: &str, params: &Params) -> bool {
+    let Some(name) = without_port(host) else {
+        return false;
+    };
+    if name.parse::<IpAddr>().is_ok() {
+        return true;
+    }
+    let name = name.trim_end_matches('.').to_ascii_lowercase();
+    let announced = [
+        &params.cluster_announce_hostname,
+        &params.cluster_announce_ip,
+        &params.replica_announce_ip,
+    ];
+    let is_announced = announced
+        .iter()
+        .any(|configured| !configured.is_empty() && configured.eq_ignore_ascii_case(&name));
+    name == "localhost"
+        || is_announced
+        || params
+            .http_hosts
+            .iter()
+            .any(|configured| matches_host(configured, &name))
+}
+
+/// Matches a hostname. `*` matches any name and `*.example.com` any subdomain.
+fn matches_host(pattern: &str, name: &str) -> bool {
+    let pattern = pattern.to_ascii_lowercase();
+    match pattern.strip_prefix('*') {
+        Some(suffix) => name.ends_with(suffix) && name.len() > suffix.len(),
+        None => pattern == name,
+    }
+}
+
+/// Returns the host part of `name:port`, `name` or `[address]:port`, or `None` if it is malformed.
+fn without_port(host: &str) -> Option<&str> {
+    let is_port = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
+    if let Some(rest) = host.strip_prefix('[') {
+        let (address, port) = rest.split_once(']')?;
+        let is_valid = port.is_empty() || port.strip_prefix(':').is_some_and(is_port);
+        return is_valid.then_some(address);
+    }
+    match host.split_once(':') {
+        Some((name, port)) => is_port(port).then_some(name),
+        None => Some(host),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use super::*;
+    use almandine_acl::Defaults;
+    use almandine_engine::commands::table;
+
+    const REMOTE: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 7));
+    const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+
+    #[test]
+    fn protected_mode_rejects_remote_requests() {
+        let mut params = Params::default();
+        let acl = AclSnapshot::new(&params, table::index());
+        assert_eq!(access(&params, &acl, LOOPBACK, None), Access::Granted);
+        assert_eq!(access(&params, &acl, REMOTE, None), Access::Protected);
+        params.protected_mode = false;
+        assert_eq!(access(&params, &acl, REMOTE, None), Access::Granted);
+    }
+
+    #[test]
+    fn accepts_password_with_or_without_username() {
+        let mut params = Params::default();
+        params
+            .set("requirepass", &[b"se:cret"])
+            .expect("password is valid");
+        let mut acl = AclSnapshot::new(&params, table::index());
+        for (name, rules) in [
+            (
+                &b"monitor"[..],
+                [&b"on"[..], b">p", b"+info", b"+slowlog|get"],
+            ),
+            (b"app", [b"on", b">p", b"~*", b"+@read"]),
+        ] {
+            let defaults = Defaults {
+                commands: table::index(),
+                all_channels: false,
+                implicit_access: false,
+            };
+            let created = acl.set_user(name, rules.into_iter(), defaults);
+            created.expect("rules are valid");
+        }
+        let with_header = |text: &str| access(&params, &acl, REMOTE, Some(text.as_bytes()));
+        let with_basic = |text: &str| with_header(&format!("Basic {}", STANDARD.encode(text)));
+        assert_eq!(access(&params, &acl, LOOPBACK, None), Access::NeedsPassword);
+        assert_eq!(with_basic("monitor:p"), Access::Granted);
+        assert_eq!(with_basic("app:p"), Access::NeedsPassword);
+        assert_eq!(with_basic("default:se:cret"), Access::Granted);
+        assert_eq!(with_basic(":se:cret"), Access::Granted);
+        for wrong in ["default:secret", "other:se:cret", "se:cret", "", ":"] {
+            assert_eq!(with_basic(wrong), Access::NeedsPassword, "{wrong}");
+        }
+        for wrong in ["", "Basic", "Basic !", "Bearer c2U6Y3JldA==", "Basic  "] {
+            assert_eq!(with_header(wrong), Access::NeedsPassword, "{wrong}");
+        }
+    }
+
+    #[test]
+    fn allows_only_addresses_and_configured_hosts() {
+        let params = Params {
+            cluster_announce_hostname: "Node-1.example.com".into(),
+            http_hosts: vec!["db.internal".into(), "*.svc.cluster.local".into()],
+            ..Params::default()
+        };
+        for allowed in [
+            "127.0.0.1",
+            "10.0.0.5:9121",
+            "[::1]:9121",
+            "[fe80::1]",
+            "localhost:1",
+            "LOCALHOST.",
+            "node-1.example.com:9121",
+            "db.internal",
+            "almandine-0.almandine.prod.svc.cluster.local:9121",
+        ] {
+            assert!(is_allowed_host(allowed, &params), "{allowed}");
+        }
+        for other in [
+            "",
+            "evil.example",
+            "localhost.evil.example",
+            "127.0.0.1.evil.example:9121",
+            "svc.cluster.local",
+            ".svc.cluster.local",
+            "[::1",
+            "[::1]x",
+            "localhost:x",
+            "xdb.internal",
+        ] {
+            assert!(!is_allowed_host(other, &params), "{other}");
+        }
+        let all = Params {
+            http_hosts: vec!["*".into()],
+            ..Params::default()
+        };
+        assert!(is_allowed_host("evil.example", &all) && !is_allowed_host("", &all));
+    }
+}

@@ -1,0 +1,222 @@
+//! The messages of a console connection. They are JSON objects in which unknown fields are ignored and missing fields
+//! have defaults, so a later release can add metrics.
+
+use std::io;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use almandine_catalog::VERSION;
+use almandine_catalog::params::Policy;
+use almandine_cluster::health::{TierVitals, Vitals};
+use almandine_engine::replication::verification::Cause;
+use almandine_engine::replication::{LinkState, Upstream};
+use almandine_engine::report::members::Members;
+use almandine_engine::report::{CommandThreadReport, NodeReport};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::latency::Histogram;
+use super::millis;
+use crate::console::diagnosis::{Challenge, Credentials};
+use crate::console::usage::{self, Keys, Load, Memory};
+use crate::health::{self, Phase};
+use crate::history::History;
+
+/// Maximum size of a message. A reply with the complete history takes about 10 KB.
+const MESSAGE_MAX: usize = 64 << 10;
+/// Text of unbounded length is truncated to this many characters.
+const TEXT_MAX: usize = 255;
+
+/// Requests a [`Reply`], or the findings for a viewer.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Request {
+    /// The age of the oldest sample to send, or `None` for all samples.
+    pub(super) history_ms: Option<u64>,
+    /// Requests [`Findings`](crate::console::diagnosis::Findings) instead. Sent only to a node whose reply had a
+    /// challenge.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub viewer: Option<Credentials>,
+}
+
+/// A node's metrics.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Reply {
+    pub(super) summary: Summary,
+    pub(super) latency: Option<Histogram>,
+    /// Age in milliseconds, commands per second and bytes in use, oldest first. Ages need no synchronized clocks.
+    pub(super) samples: Vec<(u32, u64, u64)>,
+    /// The challenge for viewers on this connection. `None` from a release that reports no findings.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub challenge: Option<Challenge>,
+}
+
+/// The current state of one node. It contains no keys or command arguments, because the console's user may have no
+/// account on that node.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Summary {
+    version: String,
+    pub(super) zone: String,
+    uptime_s: u64,
+    http_port: Option<u16>,
+    /// Whether the HTTP port listens only on loopback addresses.
+    is_http_local: bool,
+    /// Why the node cannot do the work of its role.
+    pub(super) problem: Option<String>,
+    /// A replica's lag in bytes.
+    pub(super) lag: Option<u64>,
+    pub(super) resync: Option<Resync>,
+    /// The ID of the migration that the node is sending, and how many of its slots are sent.
+    pub(super) export: Option<(String, usize)>,
+    /// Age of `load`, `memory` and `keys`.
+    age_ms: Option<u64>,
+    load: Option<Load>,
+    memory: Option<Memory>,
+    keys: Option<Keys>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) vitals: Option<Vitals>,
+}
+
+/// A replica's progress in a full resync.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Resync {
+    bytes: u64,
+    /// From 0 to 1, or `None` while the size is unknown.
+    progress: Option<f64>,
+}
+
+impl Summary {
+    /// `thread` is the command thread's latest report and its age, if there is one.
+    pub fn new(
+        phase: Phase,
+        node: &NodeReport,
+        thread: Option<(&CommandThreadReport, Duration)>,
+    ) -> Summary {
+        let (params, report) = (&node.params, thread.map(|(report, _)| report));
+        let truncated = |text: &str| text.chars().take(TEXT_MAX).collect();
+        let export = report.and_then(|report| report.export);
+        Summary {
+            version: VERSION.to_owned(),
+            zone: truncated(&params.availability_zone),
+            uptime_s: node.server.uptime.as_secs(),
+            http_port: Some(params.http_port).filter(|port| *port != 0),
+            is_http_local: params.http_bind.iter().all(|it| is_loopback(it)),
+            problem: health::problem(phase, node).as_deref().map(truncated),
+            lag: node.members.as_ref().and_then(own_lag),
+            resync: node.replication.upstream.as_ref().and_then(resync),
+            export: export.map(|(id, sent)| (id.to_hex(), sent)),
+            age_ms: thread.map(|(_, age)| millis(age)),
+            load: report.map(usage::load),
+            memory: report.map(usage::memory),
+            keys: report.map(usage::keys),
+            vitals: report.map(|it| vitals(node, it)),
+        }
+    }
+}
+
+fn vitals(node: &NodeReport, thread: &CommandThreadReport) -> Vitals {
+    let (saves, mismatch) = (&node.persistence.state, node.replication.mismatch.as_ref());
+    Vitals {
+        memory: (thread.memory.used, node.params.maxmemory),
+        clients: (thread.clients.connected, thread.clients.limit),
+        tier: node.tier.as_ref().map(|it| TierVitals {
+            usage: it.usage,
+            is_exhausted: it.is_exhausted,
+            has_damage: it.has_damage,
+        }),
+        refuses_when_full: node.params.maxmemory_policy == Policy::NoEviction,
+        has_failed_save: saves.snapshot.has_failed || saves.rewrite.has_failed,
+        has_unapplied_settings: node.settings.as_ref().is_some_and(|it| it.unapplied > 0),
+        has_failed_verification: mismatch.is_some_and(|it| it.cause == Cause::Contents),
+        has_healed_mismatch: node.replication.healed.is_some(),
+        refuses_source: node
+            .replication
+            .upstream
+            .as_ref()
+            .is_some_and(|upstream| upstream.is_refused),
+        defects: node.health.defects.clone(),
+    }
+}
+
+fn is_loopback(bind: &str) -> bool {
+    let host = bind.trim_start_matches('-');
+    host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+}
+
+fn own_lag(members: &Members) -> Option<u64> {
+    let shard = members.own_shard()?;
+    let mut replicas = shard.members.iter().skip(1);
+    shard.lag(replicas.find(|it| it.id == members.myself)?)
+}
+
+fn resync(upstream: &Upstream) -> Option<Resync> {
+    let (size, bytes) = upstream.transfer;
+    let keys = upstream.keys.as_ref().map(|keys| (keys.done, keys.total));
+    let mut measures = keys.into_iter().chain(size.map(|size| (bytes, size)));
+    let known = measures.find(|(_, total)| *total > 0);
+    (upstream.state == LinkState::Sync).then(|| Resync {
+        bytes,
+        progress: known.map(|(done, total)| done.min(total) as f64 / total as f64),
+    })
+}
+
+impl Request {
+    pub fn for_viewer(credentials: Credentials) -> Request {
+        Request {
+            history_ms: None,
+            viewer: Some(credentials),
+        }
+    }
+
+    pub fn encode(self) -> io::Result<Vec<u8>> {
+        Ok(serde_json::to_vec(&self)?)
+    }
+
+    /// # Errors
+    /// Fails if the message is malformed or too long.
+    pub fn decode(bytes: &[u8]) -> io::Result<Request> {
+        decode(bytes)
+    }
+}
+
+impl Reply {
+    pub fn new(
+        now: Instant,
+        request: Request,
+        summary: Summary,
+        thread: Option<&CommandThreadReport>,
+        history: &History,
+    ) -> Reply {
+        let samples = history.samples().filter_map(|sample| {
+            let age = millis(now - sample.at);
+            let is_wanted = request.history_ms.is_none_or(|max| age <= max);
+            is_wanted.then_some((u32::try_from(age).ok()?, sample.commands, sample.memory))
+        });
+        Reply {
+            summary,
+            latency: thread.and_then(Histogram::of),
+            samples: samples.collect(),
+            challenge: None,
+        }
+    }
+
+    pub fn encode(&self) -> io::Result<Vec<u8>> {
+        Ok(serde_json::to_vec(self)?)
+    }
+
+    /// # Errors
+    /// Fails if the message is malformed or too long.
+    pub fn decode(bytes: &[u8]) -> io::Result<Reply> {
+        decode(bytes)
+    }
+}
+
+pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
+    if bytes.len() > MESSAGE_MAX {
+        return Err(io::Error::other("the console message is too long"));
+    }
+    Ok(serde_json::from_slice(bytes)?)
+}

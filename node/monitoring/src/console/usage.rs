@@ -1,0 +1,72 @@
+//! The load, memory and keys of one node, as the console shows them.
+
+use almandine_engine::report::CommandThreadReport;
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Load {
+    pub(super) clients: u64,
+    pub(super) clients_max: u64,
+    pub(super) blocked: u64,
+    pub(super) bytes_in: u64,
+    pub(super) bytes_out: u64,
+    /// Keyspace hit ratio since startup, or `None` if there were no lookups.
+    pub(super) hits: Option<f64>,
+    pub(super) errors: u64,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Memory {
+    pub(super) used: u64,
+    pub(super) peak: u64,
+    /// `maxmemory`, or `None` if unlimited.
+    pub(super) limit: Option<u64>,
+    pub(super) resident: u64,
+    /// Physical memory of the host.
+    pub(super) machine: u64,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Keys {
+    pub(super) all: u64,
+    pub(super) expiring: u64,
+    pub(super) evicted: u64,
+}
+
+pub(super) fn load(shard: &CommandThreadReport) -> Load {
+    let (clients, counters) = (&shard.clients, &shard.counters);
+    let (hits, misses) = (counters.keyspace.hits, counters.keyspace.misses);
+    let bytes = |kilobytes: f64| (kilobytes * 1024.0).round() as u64;
+    Load {
+        clients: clients.connected,
+        clients_max: clients.limit,
+        blocked: clients.blocked,
+        bytes_in: bytes(counters.rates.kilobytes_in()),
+        bytes_out: bytes(counters.rates.kilobytes_out()),
+        hits: (hits + misses > 0).then(|| hits as f64 / (hits + misses) as f64),
+        errors: counters.errors,
+    }
+}
+
+pub(super) fn memory(shard: &CommandThreadReport) -> Memory {
+    let memory = &shard.memory;
+    Memory {
+        used: memory.used,
+        peak: memory.peak,
+        limit: Some(memory.limit).filter(|limit| *limit > 0),
+        resident: memory.resident,
+        machine: memory.system_total,
+    }
+}
+
+pub(super) fn keys(shard: &CommandThreadReport) -> Keys {
+    let databases = &shard.keyspace.0;
+    Keys {
+        all: databases.iter().map(|db| db.keys).sum(),
+        expiring: databases.iter().map(|db| db.expires).sum(),
+        evicted: shard.counters.keyspace.evicted,
+    }
+}

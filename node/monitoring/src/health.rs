@@ -1,0 +1,405 @@
+//! Health checks for HAProxy, Kubernetes and similar tools.
+
+use almandine_catalog::params::kind::memory;
+use almandine_cluster::failover::Impairment;
+use almandine_engine::replication::verification::{Cause, Mismatch};
+use almandine_engine::replication::{LinkState, Upstream};
+use almandine_engine::report::NodeReport;
+use almandine_engine::report::members::Members;
+use serde::Serialize;
+
+const LOADING: &str = "the node is loading its dataset";
+const OUT_OF_SYNC: &str = "this replica is not in the in-sync set";
+
+/// A health check endpoint.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum HealthCheck {
+    /// Passes if the node accepts writes.
+    Primary,
+    /// Passes if the node is a connected replica within the lag limit.
+    Replica {
+        /// Maximum lag in bytes, or `None` for no limit.
+        lag_max: Option<u64>,
+    },
+    /// Liveness: passes unless the process is stalled.
+    Alive,
+    /// Readiness: passes if the node can serve in its current role.
+    Ready,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct HealthResult {
+    pub ok: bool,
+    /// A one-line explanation.
+    pub reason: String,
+}
+
+/// The lifecycle phase of the node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Phase {
+    Loading,
+    Serving,
+    ShuttingDown,
+}
+
+/// The node's role as seen by health checks.
+enum EffectiveRole<'a> {
+    /// A primary that may accept writes.
+    Primary,
+    /// A cluster primary that owns no slots.
+    WithoutSlots,
+    /// A primary that may not accept writes, because it lacks the Raft voters' permission (a lease).
+    Fenced { has_quorum: bool },
+    /// A replica, with its lag in bytes if known.
+    Replica {
+        upstream: &'a Upstream,
+        lag: Option<u64>,
+    },
+    /// A node that votes but holds no data.
+    Witness,
+    /// A new cluster node with no peers and no slots.
+    Alone,
+}
+
+impl HealthCheck {
+    /// Parses a path and query. Returns `None` for an unknown path and an error for an invalid query.
+    pub fn parse(path: &str, query: &str) -> Option<Result<HealthCheck, &'static str>> {
+        Some(match path {
+            "/primary" => Ok(HealthCheck::Primary),
+            "/replica" => parse_lag(query).map(|lag_max| HealthCheck::Replica { lag_max }),
+            "/healthz" => Ok(HealthCheck::Alive),
+            "/readyz" => Ok(HealthCheck::Ready),
+            _ => return None,
+        })
+    }
+
+    /// Evaluates the check against `report`.
+    pub fn evaluate(self, phase: Phase, report: &NodeReport) -> HealthResult {
+        if self == HealthCheck::Alive {
+            return match report.is_stuck && phase == Phase::Serving {
+                true => fail(Impairment::Stalled.describe()),
+                false => pass("the process is running"),
+            };
+        }
+        if phase == Phase::Loading {
+            return fail(LOADING);
+        }
+        if phase == Phase::ShuttingDown && self == HealthCheck::Ready {
+            return fail("the node is shutting down");
+        }
+        // An impaired node is running but unable to serve.
+        if let Some(impairment) = report.impairment {
+            return fail(impairment.describe());
+        }
+        let result = self.evaluate_role(report);
+        match report
+            .members
+            .as_ref()
+            .filter(|_| result.ok && self == HealthCheck::Ready)
+        {
+            // The in-sync set is the replicas that have every acknowledged write.
+            Some(members) if members.is_out_of_sync => fail(OUT_OF_SYNC),
+            // A rolling restart may promote this replica next.
+            Some(_) if report.awaits_indexes && report.replication.upstream.is_some() => {
+                fail("this replica is rebuilding its search indexes")
+            }
+            // A rolling restart stops the next node once this one is ready. So after startup, readiness fails until the
+            // cluster can first tolerate losing another node.
+            Some(members) if !members.availability.has_been_redundant => {
+                fail("stopping another node would not be safe yet; see CLUSTER VOTERS")
+            }
+            _ => result,
+        }
+    }
+
+    fn evaluate_role(self, report: &NodeReport) -> HealthResult {
+        let mismatch = report.replication.mismatch.as_ref();
+        if let Some(mismatch) = mismatch.filter(|it| it.cause == Cause::KeyCounts) {
+            return fail(describe_mismatch(mismatch));
+        }
+        match (self, effective_role(report)) {
+            (HealthCheck::Primary | HealthCheck::Ready, EffectiveRole::Primary) => pass("primary"),
+            (HealthCheck::Ready, EffectiveRole::WithoutSlots) => pass("primary without slots"),
+            (HealthCheck::Primary, EffectiveRole::WithoutSlots) => {
+                fail("this is a primary without slots")
+            }
+            (_, EffectiveRole::Primary | EffectiveRole::WithoutSlots) => fail("this is a primary"),
+            (_, EffectiveRole::Fenced { has_quorum }) => fail(match has_quorum {
+                true => "this primary cannot accept writes yet",
+                false => "this primary is fenced: it cannot reach a quorum of voters",
+            }),
+            (HealthCheck::Ready, EffectiveRole::Witness) => pass("witness"),
+            (_, EffectiveRole::Witness) => fail("this is a witness, which has no data"),
+            (HealthCheck::Primary, EffectiveRole::Replica { upstream, .. }) => fail(format!(
+                "this is a replica of {}",
+                primary_address(upstream)
+            )),
+            (HealthCheck::Replica { lag_max }, EffectiveRole::Replica { upstream, lag }) => {
+                check_replica(upstream, lag, lag_max)
+            }
+            (_, EffectiveRole::Replica { upstream, lag }) => check_replica(upstream, lag, None),
+            (_, EffectiveRole::Alone) => fail("this cluster node has no peers and no slots"),
+        }
+    }
+}
+
+/// Returns why the node cannot do the work of its role. Unlike readiness, this ignores whether a peer may be stopped.
+pub(super) fn problem(phase: Phase, report: &NodeReport) -> Option<String> {
+    let members = report.members.as_ref();
+    let role = HealthCheck::Ready.evaluate_role(report);
+    let reason = match report.impairment {
+        _ if phase == Phase::Loading => LOADING,
+        Some(impairment) => impairment.describe(),
+        None if !role.ok => &role.reason,
+        None if report.progress.refuses_writes => {
+            "writes are refused because files cannot be written"
+        }
+        None if members.is_some_and(|it| it.lacks_replicas) => {
+            "writes are refused because fewer than min-insync nodes are in sync"
+        }
+        None if members.is_some_and(|it| it.is_out_of_sync) => OUT_OF_SYNC,
+        None => return report.replication.mismatch.as_ref().map(describe_mismatch),
+    };
+    Some(reason.to_owned())
+}
+
+fn describe_mismatch(mismatch: &Mismatch) -> String {
+    format!("this replica differs from its primary: {}", mismatch.reason)
+}
+
+impl HealthResult {
+    pub fn json(&self) -> String {
+        serde_json::to_string(self).expect("a health result serializes to JSON")
+    }
+}
+
+fn pass(reason: impl Into<String>) -> HealthResult {
+    HealthResult {
+        ok: true,
+        reason: reason.into(),
+    }
+}
+
+fn fail(reason: impl Into<String>) -> HealthResult {
+    HealthResult {
+        ok: false,
+        reason: reason.into(),
+    }
+}
+
+/// Parses `lag=10MB` from a query string, ignoring other parameters.
+fn parse_lag(query: &str) -> Result<Option<u64>, &'static str> {
+    let mut pairs = query.split('&').filter_map(|pair| pair.split_once('='));
+    let Some((_, value)) = pairs.find(|(name, _)| *name == "lag") else {
+        return Ok(None);
+    };
+    let is_size = value.starts_with(|first: char| first.is_ascii_digit());
+    let bytes = memory(value.as_bytes()).filter(|_| is_size);
+    bytes
+        .map(Some)
+        .ok_or("lag must be a number of bytes with an optional unit, such as 1048576 or 1MB")
+}
+
+fn effective_role(report: &NodeReport) -> EffectiveRole<'_> {
+    let upstream = report.replication.upstream.as_ref();
+    let Some(members) = &report.members else {
+        return match upstream {
+            None => EffectiveRole::Primary,
+            // The offset of a primary outside the cluster is unknown.
+            Some(upstream) => EffectiveRole::Replica {
+                upstream,
+                lag: None,
+            },
+        };
+    };
+    let Some(shard) = members.own_shard() else {
+        return EffectiveRole::Witness;
+    };
+    if let Some(upstream) = upstream {
+        let me = shard
+            .members
+            .iter()
+            .find(|member| member.id == members.myself);
+        let lag = me.and_then(|me| shard.lag(me));
+        return EffectiveRole::Replica { upstream, lag };
+    }
+    match members.may_act_as_primary {
+        _ if is_alone(members) => EffectiveRole::Alone,
+        true if shard.slots == 0 => EffectiveRole::WithoutSlots,
+        true => EffectiveRole::Primary,
+        false => EffectiveRole::Fenced {
+            has_quorum: members.has_quorum,
+        },
+    }
+}
+
+fn is_alone(members: &Members) -> bool {
+    let has_slots = members.shards.iter().any(|shard| shard.slots > 0);
+    let count = members.shards.iter().map(|shard| shard.members.len());
+    !has_slots && members.witnesses.is_empty() && count.sum::<usize>() == 1
+}
+
+fn check_replica(upstream: &Upstream, lag: Option<u64>, lag_max: Option<u64>) -> HealthResult {
+    let primary = primary_address(upstream);
+    match upstream.state {
+        LinkState::Connected => {}
+        LinkState::Sync => return fail(format!("full resync from {primary} in progress")),
+        _ => {
+            let cause = upstream.failure.as_ref();
+            let cause = cause.map_or(String::new(), |(cause, _)| format!(": {}", one_line(cause)));
+            return fail(format!("there is no link to {primary}{cause}"));
+        }
+    }
+    match (lag, lag_max) {
+        (Some(lag), Some(max)) if lag > max => {
+            fail(format!("{lag} bytes behind {primary}, more than {max}"))
+        }
+        (Some(lag), _) => pass(format!("replica of {primary}, {lag} bytes behind")),
+        (None, _) => pass(format!("replica of {primary}")),
+    }
+}
+
+fn primary_address(upstream: &Upstream) -> String {
+    match upstream.host.as_str() {
+        Upstream::UNKNOWN => "a primary that is not known yet".into(),
+        host => format!("{}:{}", one_line(host), upstream.port),
+    }
+}
+
+fn one_line(text: &str) -> String {
+    text.replace(char::is_control, " ")
+}
+
+#[cfg(test)]
+mod tests {
+    use almandine_catalog::params::Params;
+
+    use super::*;
+    use almandine_engine::cluster::testing::{cluster_view, node as id};
+    use almandine_engine::commands::table;
+    use almandine_engine::node::Node;
+
+    fn node() -> Node {
+        Node::new(Params::default(), table::index(), 1)
+    }
+
+    /// Creates a node of the fixture cluster: nodes 1 to 3 are primaries and node 4 is a replica of node 1.
+    fn member(number: u8) -> Node {
+        // `true`: this is the node's first start.
+        node().in_cluster(cluster_view(number), true)
+    }
+
+    fn check(node: &Node, endpoint: &str) -> (bool, String) {
+        check_in_phase(Phase::Serving, node, endpoint)
+    }
+
+    fn check_in_phase(phase: Phase, node: &Node, endpoint: &str) -> (bool, String) {
+        let (path, query) = endpoint.split_once('?').unwrap_or((endpoint, ""));
+        let endpoint = HealthCheck::parse(path, query).expect("path is a health check");
+        let endpoint = endpoint.expect("query is valid");
+        let HealthResult { ok, reason } = endpoint.evaluate(phase, &NodeReport::collect(node));
+        (ok, reason)
+    }
+
+    #[test]
+    fn standalone_node_is_primary_after_loading() {
+        let node = node();
+        assert_eq!(check(&node, "/primary"), (true, "primary".into()));
+        assert_eq!(
+            check(&node, "/replica"),
+            (false, "this is a primary".into())
+        );
+        assert!(!check_in_phase(Phase::Loading, &node, "/primary").0);
+        assert!(check_in_phase(Phase::Loading, &node, "/healthz").0);
+        assert!(!check_in_phase(Phase::ShuttingDown, &node, "/readyz").0);
+        assert!(check_in_phase(Phase::ShuttingDown, &node, "/primary").0);
+    }
+
+    #[test]
+    fn replica_is_ready_once_connected() {
+        let node = node();
+        node.replication.become_replica("h\nx", 7, 0);
+        let role_epoch = node.replication.role_epoch();
+        assert_eq!(
+            check(&node, "/readyz"),
+            (false, "there is no link to h x:7".into())
+        );
+        node.replication
+            .set_link_state(role_epoch, LinkState::Sync, 1);
+        assert!(!check(&node, "/replica").0);
+        node.replication
+            .set_link_state(role_epoch, LinkState::Connected, 1);
+        assert_eq!(
+            check(&node, "/replica?lag=0"),
+            (true, "replica of h x:7".into())
+        );
+        assert!(!check(&node, "/primary").0);
+    }
+
+    #[test]
+    fn cluster_primary_needs_lease() {
+        let node = member(1);
+        assert!(!check(&node, "/primary").0);
+        assert!(!check(&node, "/readyz").0);
+        let cluster = node.cluster.as_ref().expect("node is in a cluster");
+        cluster.set_lease(u64::MAX);
+        assert_eq!(check(&node, "/primary"), (true, "primary".into()));
+    }
+
+    #[test]
+    fn cluster_replica_reports_lag() {
+        let node = member(4);
+        node.replication.become_replica("127.0.0.1", 7000, 0);
+        let role_epoch = node.replication.role_epoch();
+        node.replication
+            .set_link_state(role_epoch, LinkState::Connected, 1);
+        let cluster = node.cluster.as_ref().expect("node is in a cluster");
+        cluster
+            .observations()
+            .peers
+            .entry(id(1))
+            .or_default()
+            .offset = 1500;
+        assert!(check(&node, "/replica").0);
+        assert!(check(&node, "/replica?lag=1500").0);
+        assert_eq!(
+            check(&node, "/replica?x&lag=1k"),
+            (
+                false,
+                "1500 bytes behind 127.0.0.1:7000, more than 1000".into()
+            )
+        );
+    }
+
+    #[test]
+    fn cluster_replica_is_not_ready_while_it_rebuilds_indexes() {
+        let node = member(4);
+        let replication = &node.replication;
+        replication.become_replica("127.0.0.1", 7000, 0);
+        replication.set_link_state(replication.role_epoch(), LinkState::Connected, 1);
+        replication
+            .awaits_indexes
+            .store(true, std::sync::atomic::Ordering::Relaxed);
+        assert_eq!(
+            check(&node, "/readyz"),
+            (
+                false,
+                "this replica is rebuilding its search indexes".into()
+            )
+        );
+    }
+
+    #[test]
+    fn parses_lag_as_size() {
+        let lag = |query: &str| match HealthCheck::parse("/replica", query) {
+            Some(Ok(HealthCheck::Replica { lag_max })) => Ok(lag_max),
+            _ => Err(()),
+        };
+        assert_eq!(lag("lag=10MB"), Ok(Some(10 << 20)));
+        assert_eq!(lag("a=b"), Ok(None));
+        for wrong in ["lag=", "lag=MB", "lag=-1", "lag=1%20MB"] {
+            assert_eq!(lag(wrong), Err(()), "{wrong}");
+        }
+        assert_eq!(HealthCheck::parse("/primary/", ""), None);
+    }
+}

@@ -1,0 +1,21 @@
+//! HTTP responses for load balancers, Prometheus and browsers, built only from [reports](almandine_engine::report).
+//!
+//! ```text
+//!   access.rs   Host header validation and authentication
+//!   health.rs   /primary  /replica  /healthz  /readyz      health checks, with a reason
+//!   metrics/    /metrics                                   compatible with redis_exporter
+//!   console/                                               health, events and the metrics of all nodes
+//!     status.rs   /status.json                             data for the console; history.rs holds recent samples
+//!     shards.rs, usage.rs                                  its parts: the nodes by shard; load, memory and keys
+//!     diagnosis/  /diagnosis.json                          the causes of slowness, filtered for each viewer
+//!   page.rs     /                                          the console: page.html, page.css and the scripts
+//! ```
+//!
+//! Architecture invariant: this crate has no socket or thread. The HTTP actor owns those.
+
+pub mod access;
+pub mod console;
+pub mod health;
+pub mod history;
+pub mod metrics;
+pub mod page;

@@ -1,0 +1,53 @@
+//! Prometheus metrics. Names, types and labels match redis_exporter, so that its dashboards and alerts work. Metrics
+//! specific to Almandine have the prefix `almandine_`.
+//!
+//! ```text
+//!   exposition.rs   text encoding                        fields.rs   INFO fields exported unchanged
+//!   labelled.rs     redis_exporter metrics with labels   native.rs   failovers, acknowledgements, members
+//! ```
+
+mod exposition;
+mod fields;
+mod labelled;
+mod native;
+
+use std::time::Duration;
+
+use almandine_engine::report::server::cpu_fields;
+use almandine_engine::report::{CommandThreadReport, NodeReport};
+
+use self::exposition::{Exposition, Kind};
+pub use exposition::Style;
+
+/// Renders all metrics. The second argument is the command thread's latest report and its age, if there is one
+/// yet.
+pub fn render(
+    node: &NodeReport,
+    thread_report: Option<(&CommandThreadReport, Duration)>,
+    style: Style,
+) -> String {
+    let mut out = Exposition::new(style);
+    out.single("redis_up", Kind::Gauge, "Whether the node is up.", 1.0);
+    node.server.fields(&mut out);
+    node.persistence.fields(&mut out);
+    node.replication.fields(&mut out);
+    labelled::write_node(node, &mut out);
+    let thread = thread_report.and_then(|(thread_report, _)| thread_report.thread);
+    cpu_fields(node.cpu, thread, &mut out);
+    if let Some((thread_report, _)) = thread_report {
+        thread_report.clients.fields(&mut out);
+        thread_report.memory.fields(&mut out);
+        thread_report.counters.fields(&mut out);
+        for it in &thread_report.search.gauges {
+            out.single(
+                &format!("almandine_{}", it.name),
+                Kind::Gauge,
+                it.help,
+                it.value as f64,
+            );
+        }
+        labelled::write_command_thread(thread_report, node, &mut out);
+    }
+    native::write(node, thread_report.map(|(_, age)| age), &mut out);
+    out.finish()
+}

@@ -1,0 +1,13 @@
+//! Process-wide measurements of time and memory, cheap enough for the request path.
+//!
+//! ```text
+//!   moment.rs   wall-clock and monotonic time
+//!   memory.rs   allocated bytes
+//!   buffers.rs  the part of them that is held by buffers rather than keys
+//! ```
+//!
+//! Architecture invariant: this crate has no socket, thread or lock.
+
+pub mod buffers;
+pub mod memory;
+pub mod moment;

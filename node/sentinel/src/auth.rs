@@ -1,0 +1,127 @@
+//! Authentication on the Sentinel port. Client libraries send no password, the Sentinel password or the data port's
+//! password, and most offer no choice, so both passwords are accepted. Without `sentinel-password`, queries are open to
+//! all clients and admin commands require the data port's password.
+
+use std::sync::Arc;
+
+use almandine_acl::{DEFAULT_USER, User};
+use almandine_catalog::Args;
+use almandine_catalog::params::Params;
+use almandine_engine::execution::Requests;
+use almandine_protocol::{Batch, Limits, Parser, write_request};
+
+use super::{Port, PortClient};
+
+/// Derives the port's parameters from those of the data node.
+pub(super) fn port_params(data: &Params) -> Params {
+    Params {
+        port: data.sentinel_port,
+        requirepass: data.sentinel_password.clone(),
+        bind: data.bind.clone(),
+        timeout: data.timeout,
+        hz: data.hz,
+        redis_version: data.redis_version,
+        maxclients: data.maxclients,
+        protected_mode: data.protected_mode,
+        client_output_buffer_limit: data.client_output_buffer_limit,
+        latency_tracking: false,
+        databases: 1,
+        threads: 1,
+        ..Params::default()
+    }
+}
+
+/// Returns the argument range of the AUTH command, or of the AUTH option of HELLO.
+fn credentials(args: Args<'_>) -> Option<(usize, usize)> {
+    if args.is(0, "auth") {
+        return Some((0, args.len()));
+    }
+    let mut i = 2;
+    while args.is(0, "hello") && i < args.len() {
+        match () {
+            () if args.is(i, "auth") && i + 2 < args.len() => return Some((i, i + 3)),
+            () if args.is(i, "setname") => i += 2,
+            () => i += 1,
+        }
+    }
+    None
+}
+
+pub(super) fn has_credentials(args: Args<'_>) -> bool {
+    credentials(args).is_some()
+}
+
+impl Port {
+    /// Picks up changes to the data node's parameters.
+    pub(super) fn refresh_params(&mut self) {
+        if self.data_node.params_changed(&self.params) {
+            self.params = self.data_node.params();
+            let params = port_params(&self.params);
+            self.node.accounts.set_default_password(&params);
+            self.node.publish(params);
+        }
+    }
+
+    /// Runs AUTH, or HELLO with AUTH. Tries the Sentinel password first and keeps its error if the data credentials do
+    /// not match either.
+    pub(super) fn authenticate(
+        &mut self,
+        requests: Requests<'_>,
+        client: &mut PortClient,
+        out: &mut Vec<u8>,
+    ) {
+        let (args, start) = (requests.args(0), out.len());
+        let data_user = self.data_user(args);
+        self.run_shared(requests, &mut client.session, out);
+        let is_refused = out.get(start) == Some(&b'-');
+        let port_acl = self.node.accounts.acl();
+        let may_fail_over = |user: &Arc<User>| user.may_call(&[b"failover"]);
+        // A trusted client may run admin commands.
+        client.is_trusted |= data_user.as_ref().is_some_and(may_fail_over)
+            || (!is_refused && !port_acl.allows_anonymous());
+        if !is_refused || data_user.is_none() {
+            return;
+        }
+        if let Some(user) = port_acl.user(DEFAULT_USER) {
+            client.session.login.set_user(user.clone());
+        }
+        out.truncate(start);
+        match credentials(args) {
+            // Run HELLO again without its AUTH option.
+            Some((first, end)) if first > 0 => {
+                let rest = args.from(0).take(first).chain(args.from(end));
+                self.run_again(rest.collect(), client, out);
+            }
+            _ => out.extend_from_slice(b"+OK\r\n"),
+        }
+    }
+
+    /// Returns the data node's user that matches the credentials, or `None` if that node requires no password.
+    fn data_user(&self, args: Args<'_>) -> Option<Arc<User>> {
+        let (first, end) = credentials(args)?;
+        let acl = self.data_node.accounts.acl();
+        if acl.allows_anonymous() {
+            return None;
+        }
+        let mut words = args.from(first + 1).take(end - first - 1);
+        let (name, password) = match (words.next()?, words.next()) {
+            (password, None) => (DEFAULT_USER, password),
+            (name, Some(password)) => (name, password),
+        };
+        acl.authenticate(name, password).cloned()
+    }
+
+    fn run_again(&mut self, words: Vec<&[u8]>, client: &mut PortClient, out: &mut Vec<u8>) {
+        let (mut buffer, mut batch) = (Vec::new(), Batch::default());
+        write_request(words.into_iter(), &mut buffer);
+        // Parsing should succeed: the words come from a request that was just parsed.
+        let parsed = Parser::default().parse(&buffer, &Limits::default(), &mut batch);
+        if parsed.is_ok() && !batch.requests.is_empty() {
+            let requests = Requests {
+                buffer: &buffer,
+                batch: &batch,
+            };
+            self.run_shared(requests, &mut client.session, out);
+        }
+    }
+}

@@ -154,8 +154,11 @@ impl MetaStore {
             result => result,
         };
         let result = result.and_then(|()| self.compact());
-        if result.is_err() {
-            self.store = None;
+        match result {
+            Ok(()) => {}
+            Err(MetaStoreError::Full { .. }) => self.store = None,
+            // Closing would fsync again, and sled panics if that fails. The node is about to exit.
+            Err(_) => std::mem::forget(self.store.take()),
         }
         result
     }

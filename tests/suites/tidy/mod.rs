@@ -76,14 +76,10 @@ const LONG_FILES: &[(&str, usize)] = &[
 
 /// Where tests and benches may sleep, and why.
 const ALLOWED_SLEEPS: &[(&str, &str)] = &[
-    ("tests/src/crash_points/keys.rs", "paces the writer"),
+    
     (
         "tests/examples/background_latency.rs",
         "paces the probes of a benchmark",
-    ),
-    (
-        "tests/src/crash_points/trial.rs",
-        "polls less often than `wait_until`, because each poll queries every node",
     ),
     (
         "tests/suites/threads.rs",
@@ -556,6 +552,8 @@ fn tests_wait_for_conditions() {
     let sleeps = |source: &Source| source.tests().any(|(_, line)| line.contains("sleep("));
     let mut errors: Vec<String> = sources
         .iter()
+        // The simulator's sleeps take no real time.
+        .filter(|source| !source.path.starts_with("tests/simulator/"))
         .filter(|source| !ALLOWED_SLEEPS.iter().any(|(path, _)| *path == source.path))
         .filter(|source| sleeps(source))
         .map(|source| format!("{} sleeps", source.path))

@@ -47,6 +47,7 @@ pub(super) struct Version {
     pub(super) entries: BTreeMap<String, InodeId>,
 }
 
+#[derive(Clone)]
 pub(super) struct Inode {
     pub(super) kind: Kind,
     pub(super) live: Version,
@@ -56,6 +57,7 @@ pub(super) struct Inode {
 }
 
 /// Paths are relative to the root, without `.` or `..`.
+#[derive(Clone)]
 pub(super) struct Disk {
     inodes: Vec<Inode>,
     pub(super) condition: Condition,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use almandine_storage::Rng;
 
 use super::descriptors::{Descriptors, Fd, Object};
-use super::disk::{Disk, InodeId};
+use super::disk::{Condition, Disk, InodeId};
 use super::network::Network;
 use super::threads::{Signal, Threads};
 use super::{HostId, Observer, Process, Step, fiber};
@@ -78,15 +78,44 @@ impl Kernel {
         }
     }
 
+    /// Ends a process as far as any other can tell. sled has a global lock, which a vanished thread would hold for ever. So
+    /// the threads finish their current work as a ghost, with a copy of the disk and without a network.
     pub(super) fn end_process(&mut self, host: HostId, end: Process) {
-        self.threads.kill(host);
-        for fd in self.descriptors.of_host(host) {
-            self.close(fd);
+        if !matches!(
+            std::mem::replace(&mut self.hosts[host].process, end),
+            Process::Running { .. }
+        ) {
+            return;
         }
-        self.hosts[host].process = end;
+        let ghost = self.hosts.len();
+        let mut disk = self.hosts[host].disk.clone();
+        disk.condition = Condition::Healthy;
+        self.hosts.push(Host {
+            disk,
+            process: Process::Ghost,
+        });
+        self.threads.transfer(host, ghost);
+        self.threads.freeze(ghost);
+        self.files
+            .iter_mut()
+            .filter(|file| file.host == host)
+            .for_each(|file| file.host = ghost);
+        for fd in self.descriptors.of_host(host) {
+            if let Ok(Object::Socket(_)) = self.descriptors.get(fd) {
+                self.close(fd);
+            }
+        }
+    }
+
+    /// Returns the current host if it is a ghost.
+    pub(super) fn ghost(&self) -> Option<HostId> {
+        Some(self.threads.host()).filter(|host| self.hosts[*host].process == Process::Ghost)
     }
 
     pub(super) fn print(&mut self, host: HostId, text: &str) {
+        if self.hosts[host].process == Process::Ghost {
+            return;
+        }
         if self.log.is_empty() || self.log.ends_with('\n') {
             self.log += &format!("{:10.6} host {host}: ", self.threads.now.as_secs_f64());
         }
@@ -148,24 +177,25 @@ pub(super) fn wait(signal: Signal, deadline: Duration) -> bool {
     now() < deadline
 }
 
-pub(super) fn sleep(duration: Duration) {
-    wait(Signal::None, deadline(Some(duration)));
+/// Lets other threads run while a call takes its time.
+pub(super) fn take_time(duration: Duration) {
+    wait(Signal::Latency, deadline(Some(duration)));
 }
 
-/// Sometimes lets other threads run. Only I/O calls this, so no thread is killed inside a lock that hosts share.
+/// Sometimes lets other threads run.
 pub(super) fn preempt() {
     match with(|kernel| kernel.rng.below(200)) {
-        0 => sleep(Duration::from_millis(2)),
-        1..30 => sleep(Duration::ZERO),
+        0 => take_time(Duration::from_millis(2)),
+        1..30 => take_time(Duration::ZERO),
         _ => {}
     }
 }
 
-/// Shows a step to the observer. Does not return if the observer kills the caller.
+/// Shows a step to the observer. The caller may be a ghost afterwards.
 pub(super) fn announce(host: HostId, step: Step<'_>) {
+    let process = super::process(host);
     preempt();
-    super::outside(|| with(|kernel| kernel.observer)(host, step));
-    if !with(|kernel| kernel.threads.is_alive(kernel.threads.current())) {
-        fiber::suspend();
+    if super::process(host) == process {
+        super::outside(|| with(|kernel| kernel.observer)(host, step));
     }
 }

@@ -41,6 +41,8 @@ const MOUNTS: &str = "hosts";
 pub(crate) enum Process {
     /// It has not been started, or was killed.
     None,
+    /// The remains of a process; see `Kernel::end_process`.
+    Ghost,
     Running {
         pid: i32,
     },
@@ -107,8 +109,9 @@ pub(crate) fn add_host() -> HostId {
 }
 
 /// Returns the hosts other than the test's.
-pub(crate) fn hosts() -> std::ops::Range<HostId> {
-    TEST_HOST + 1..with(|kernel| kernel.hosts.len())
+pub(crate) fn hosts() -> impl Iterator<Item = HostId> {
+    (TEST_HOST + 1..with(|kernel| kernel.hosts.len()))
+        .filter(|host| process(*host) != Process::Ghost)
 }
 
 pub(crate) fn directory(host: HostId) -> PathBuf {
@@ -127,9 +130,17 @@ pub(crate) fn start(host: HostId, main: impl FnOnce() -> i32 + 'static) {
 }
 
 fn exit_process(code: i32) -> ! {
+    halt_if_ghost();
     with(|kernel| kernel.end_process(kernel.threads.host(), Process::Exited { code }));
     fiber::suspend();
     unreachable!("a thread has outlived its process")
+}
+
+/// Does not return if the caller's process has ended.
+pub(crate) fn halt_if_ghost() {
+    if IS_INSIDE.load(Ordering::Relaxed) && with(|kernel| kernel.ghost().is_some()) {
+        fiber::suspend();
+    }
 }
 
 pub(crate) fn process(host: HostId) -> Process {

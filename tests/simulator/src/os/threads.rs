@@ -1,7 +1,6 @@
 //! The clock, and the threads of all hosts with what they wait for.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::mem;
 use std::time::Duration;
 
 use almandine_storage::Rng;
@@ -18,7 +17,10 @@ pub(super) enum Signal {
     Futex(usize),
     Ready(Object),
     Exit(ThreadId),
-    None,
+    /// Nothing ends a sleep.
+    Sleep,
+    /// Nor the duration of a call.
+    Latency,
 }
 
 struct Thread {
@@ -26,6 +28,8 @@ struct Thread {
     /// Absent while the thread runs.
     fiber: Option<Fiber>,
     waits_for: Option<(Signal, Duration)>,
+    /// Whether its last wait was between two pieces of work, where it holds no lock that hosts share.
+    is_idle: bool,
 }
 
 #[derive(Default)]
@@ -50,6 +54,7 @@ impl Threads {
                 host,
                 fiber: Some(fiber),
                 waits_for: None,
+                is_idle: true,
             },
         );
         self.runnable.push(self.last_id);
@@ -73,6 +78,7 @@ impl Threads {
         let id = self.current();
         if let Some(thread) = self.all.get_mut(&id) {
             thread.waits_for = Some((signal, deadline));
+            thread.is_idle = matches!(signal, Signal::Ready(_) | Signal::Sleep);
             self.waiting.insert((signal, id));
             self.deadlines.insert((deadline, id));
         }
@@ -123,7 +129,9 @@ impl Threads {
             let Some(thread) = self.all.get_mut(&id) else {
                 continue;
             };
-            if let Some(held) = self.frozen.get_mut(&thread.host) {
+            if let Some(held) = self.frozen.get_mut(&thread.host)
+                && thread.is_idle
+            {
                 held.push(id);
             } else {
                 self.current = (id, thread.host);
@@ -135,10 +143,10 @@ impl Threads {
 
     /// Takes back the fiber of the current thread, which has suspended.
     pub(super) fn put_back(&mut self, fiber: Fiber) {
-        match self.all.get_mut(&self.current.0) {
-            Some(thread) => thread.fiber = Some(fiber),
-            None => mem::forget(fiber),
-        }
+        self.all
+            .get_mut(&self.current.0)
+            .expect("the thread has not finished")
+            .fiber = Some(fiber);
     }
 
     pub(super) fn finish_current(&mut self) {
@@ -146,6 +154,7 @@ impl Threads {
         self.wake(Signal::Exit(self.current()), usize::MAX);
     }
 
+    /// Stops each thread of a host when it is next idle.
     pub(super) fn freeze(&mut self, host: HostId) {
         self.frozen.entry(host).or_default();
     }
@@ -155,18 +164,17 @@ impl Threads {
             .extend(self.frozen.remove(&host).unwrap_or_default());
     }
 
-    pub(super) fn kill(&mut self, host: HostId) {
-        self.frozen.remove(&host);
-        let ids = Vec::from_iter(
-            self.all
-                .iter()
-                .filter(|(_, thread)| thread.host == host)
-                .map(|(id, _)| *id),
-        );
-        for id in ids {
-            self.make_runnable(id);
-            // Dropping a fiber would run its destructors, which a killed process does not.
-            mem::forget(self.all.remove(&id));
+    pub(super) fn transfer(&mut self, from: HostId, to: HostId) {
+        self.thaw(from);
+        for host in self
+            .all
+            .values_mut()
+            .map(|thread| &mut thread.host)
+            .chain([&mut self.current.1])
+        {
+            if *host == from {
+                *host = to;
+            }
         }
     }
 }

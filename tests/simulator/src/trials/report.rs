@@ -17,6 +17,7 @@ pub(super) fn start(name: String, verbosity: u8) {
     rename(name);
     VERBOSITY.store(verbosity, Ordering::Relaxed);
     panic::set_hook(Box::new(|panic| {
+        os::halt_if_ghost();
         os::outside(|| finish(Err(panic.to_string())))
     }));
 }

@@ -23,7 +23,7 @@ pub(super) fn with_file<T>(fd: Fd, work: impl FnOnce(&mut OpenFile, &mut Disk) -
     })
 }
 
-/// The step belongs to the file's host, because all hosts share sled's threads. Those get EBADF after a crash.
+/// The step belongs to the file's host, because all hosts share sled's threads.
 pub(super) fn change<T>(
     fd: Fd,
     action: FileAction,
@@ -58,7 +58,7 @@ fn sync(fd: Fd) -> Outcome<c_int> {
     } else {
         2000
     };
-    kernel::sleep(Duration::from_micros(
+    kernel::take_time(Duration::from_micros(
         100 + with(|kernel| kernel.rng.below(spread_us)) as u64,
     ));
     change(fd, FileAction::Fsync, |file, disk| {

@@ -10,7 +10,7 @@ use super::{files, sockets};
 use crate::os::descriptors::{Fd, Object};
 use crate::os::kernel::{self, Kernel, with};
 use crate::os::threads::Signal;
-use crate::os::{FileAction, Outcome};
+use crate::os::{FileAction, Outcome, halt_if_ghost};
 
 fn object(fd: Fd) -> Outcome<Object> {
     with(|kernel| kernel.descriptors.get(fd))
@@ -114,6 +114,7 @@ replace! {
     fn epoll_create1(_flags: c_int) -> Fd { Ok(with(|kernel| kernel.add_descriptor(Object::Epoll))) }
 
     fn epoll_ctl(epoll: Fd, operation: c_int, fd: Fd, interest: *const epoll_event) -> c_int {
+        halt_if_ghost();
         let interest = (operation != libc::EPOLL_CTL_DEL).then(|| *interest);
         let epoll = object(epoll)?;
         let watched = object(fd)?;
@@ -129,6 +130,7 @@ replace! {
     }
 
     fn epoll_wait(epoll: Fd, into: *mut epoll_event, capacity: c_int, timeout_ms: c_int) -> c_int {
+        halt_if_ghost();
         let into = slice::from_raw_parts_mut(into, capacity as usize);
         let epoll = object(epoll)?;
         let deadline = deadline(timeout_ms);

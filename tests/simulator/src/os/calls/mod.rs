@@ -3,6 +3,8 @@
 //! Each has the contract of the original, which is what makes its pointers valid. Variadic ones are declared with their
 //! longest list of arguments, which on x86-64 is passed in the same registers.
 
+#![expect(unused_unsafe, reason = "only some bodies use pointers")]
+
 use std::ffi::{c_int, c_void};
 
 use super::Outcome;
@@ -11,7 +13,6 @@ use super::Outcome;
 macro_rules! replace {
     ($(fn $name:ident($($arg:ident: $kind:ty),* $(,)?) -> $result:ty $body:block)*) => {$(
         #[unsafe(no_mangle)]
-        #[allow(unused_unsafe, reason = "only some bodies use pointers")]
         unsafe extern "C" fn $name($($arg: $kind),*) -> $result {
             unsafe fn simulate($($arg: $kind),*) -> crate::os::Outcome<$result> {
                 // SAFETY: the caller follows the contract of the original.

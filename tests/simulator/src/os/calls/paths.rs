@@ -46,13 +46,18 @@ impl Location {
             return Err(ENOENT);
         };
         Ok(Location {
-            host: host.parse().or(Err(ENOENT))?,
+            host: with(|kernel| kernel.ghost())
+                .or(host.parse().ok())
+                .ok_or(ENOENT)?,
             path: path.join("/"),
         })
     }
 
     fn on_disk<T>(&self, work: impl FnOnce(&mut Disk, &str) -> T) -> T {
-        with(|kernel| work(&mut kernel.hosts[self.host].disk, &self.path))
+        with(|kernel| {
+            let host = kernel.ghost().unwrap_or(self.host);
+            work(&mut kernel.hosts[host].disk, &self.path)
+        })
     }
 
     fn find(&self) -> Outcome<InodeId> {
@@ -89,7 +94,7 @@ impl Location {
         Ok(with(|kernel| {
             let index = kernel.files.len();
             kernel.files.push(OpenFile {
-                host: self.host,
+                host: kernel.ghost().unwrap_or(self.host),
                 inode,
                 position: 0,
                 appends: has(libc::O_APPEND),

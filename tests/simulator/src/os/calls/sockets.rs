@@ -12,9 +12,10 @@ use crate::os::descriptors::{Fd, Object};
 use crate::os::kernel::{self, Kernel, with};
 use crate::os::network::{Network, Socket, SocketId};
 use crate::os::threads::Signal;
-use crate::os::{Outcome, Step, TEST_HOST};
+use crate::os::{Outcome, Step, TEST_HOST, halt_if_ghost};
 
 pub(super) fn id(fd: Fd) -> Outcome<SocketId> {
+    halt_if_ghost();
     match with(|kernel| kernel.descriptors.get(fd))? {
         Object::Socket(id) => Ok(id),
         _ => Err(libc::ENOTSOCK),
@@ -91,6 +92,7 @@ fn address(port: u16) -> (sockaddr_in, u32) {
 
 replace! {
     fn socket(family: c_int, flags: c_int, _protocol: c_int) -> Fd {
+        halt_if_ghost();
         if family != libc::AF_INET {
             return Err(libc::EAFNOSUPPORT);
         }

@@ -91,7 +91,7 @@ replace! {
     fn sigaction(_signal: c_int, _action: Address, _previous: Address) -> c_int { Ok(0) }
 
     fn sched_yield() -> c_int {
-        kernel::sleep(Duration::from_micros(20));
+        kernel::take_time(Duration::from_micros(20));
         Ok(0)
     }
 
@@ -133,7 +133,7 @@ replace! {
     }
 
     fn nanosleep(time: *const timespec, _remaining: Address) -> c_int {
-        kernel::sleep(duration(&*time));
+        kernel::wait(Signal::Sleep, kernel::deadline(Some(duration(&*time))));
         Ok(0)
     }
 
@@ -142,7 +142,7 @@ replace! {
         Ok(nanosleep(time, remaining))
     }
 
-    fn getrusage(_who: c_int, into: *mut libc::rusage) -> c_int {
+    fn getrusage(_scope: c_int, into: *mut libc::rusage) -> c_int {
         into.write_bytes(0, 1);
         Ok(0)
     }

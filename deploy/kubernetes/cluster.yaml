@@ -98,7 +98,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: almandine-cluster}
       containers:
         - name: almandine
-          image: "almandine:0.7.0"
+          image: "almandine:0.8.0"
           imagePullPolicy: IfNotPresent
           args:
             - --ack-mode

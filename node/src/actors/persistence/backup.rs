@@ -21,8 +21,8 @@ use almandine_storage::aof::{LogError, Manifest, StartPosition};
 use almandine_storage::disk::{Disk, DiskDir, DiskFile, RealDisk};
 use tracing::{error, info, warn};
 
+use super::machine::{Machine, Reason, rewrite_reason};
 use super::replace::publish_files;
-use super::saves::Reason;
 use super::{Persistence, fatal, source_text};
 use crate::actors::shard::messages::{RotateAof, UnblockClient};
 
@@ -38,10 +38,7 @@ impl Persistence {
         if !self.has_temporary_aof() {
             self.remove_temporary_aof();
         }
-        self.start_snapshot(Reason::Rewrite(self.base_format()));
-        if let Some(running) = &mut self.saves.running {
-            running.is_for_backup = true;
-        }
+        self.start_snapshot(rewrite_reason(&self.node.params()), true);
         true
     }
 
@@ -179,7 +176,7 @@ impl Persistence {
 
     /// Returns the file name prefix for a new AOF.
     pub(super) fn aof_name(&self, params: &Params) -> String {
-        let running = self.saves.running.as_ref();
+        let running = self.machine.running();
         match !params.appendonly && running.is_some_and(|running| running.is_for_backup) {
             true => BACKUP_AOF_NAME.to_owned(),
             false => params.appendfilename.clone(),
@@ -198,8 +195,8 @@ impl Persistence {
         self.remove_backup_files();
         // Here `Failed` means that BACKUP ABORT has run, so the backup's snapshot and AOF are no longer needed.
         if self.stage() == Stage::Failed && !self.node.params().appendonly {
-            match &self.saves.running {
-                Some(running) if running.is_for_backup => self.cancel_snapshot(),
+            match self.machine.running() {
+                Some(running) if running.is_for_backup => self.step(Machine::cancel),
                 // A rewrite started by BGREWRITEAOF continues.
                 Some(running) if matches!(running.reason, Reason::Rewrite(_)) => {}
                 _ => self.release_aof(),

@@ -48,11 +48,11 @@ impl Persistence {
     /// Returns whether an append would be a single `write(2)` with no competing disk I/O from this node.
     fn is_idle(&self) -> bool {
         let is_busy = self.is_syncing
-            || self.is_suspended
+            || self.machine.is_suspended()
             || self.disk_full_since.is_some()
             || self.is_short_of_space
             || self.is_space_check_due()
-            || self.saves.running.is_some()
+            || self.machine.running().is_some()
             || self.sealing_client.is_some();
         self.aof.is_some()
             && !is_busy

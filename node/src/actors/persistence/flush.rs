@@ -10,17 +10,17 @@ use actix::{AsyncContext, Context, Handler};
 use almandine_engine::process::moment::now_ms;
 use tracing::{error, info};
 
+use super::machine::{Machine, Reason};
 use super::messages::{EmptySnapshotWritten, SaveFlushed};
-use super::saves::Reason;
 use super::snapshot_file::WriteEmptySnapshot;
 use super::{Persistence, PersistenceActor};
 
 impl Persistence {
     /// Cancels the snapshot of BGSAVE or of a save point, if one is running.
     pub(super) fn cancel_background_save(&mut self) {
-        let running = self.saves.running.as_ref();
+        let running = self.machine.running();
         if running.is_some_and(|running| running.reason == Reason::Background) {
-            self.cancel_snapshot();
+            self.step(Machine::cancel);
         }
     }
 }
@@ -30,12 +30,7 @@ impl Handler<SaveFlushed> for PersistenceActor {
 
     fn handle(&mut self, SaveFlushed(snapshot): SaveFlushed, ctx: &mut Context<Self>) {
         let me = &mut *self.state();
-        if let Some(running) = &mut me.saves.running
-            && !matches!(running.reason, Reason::Rewrite(_))
-        {
-            running.is_superseded = true;
-            me.interrupt_snapshot();
-        }
+        me.step(Machine::flushed);
         me.flush_snapshot = me.node.next_snapshot_id();
         if let Some(files) = &me.snapshot_files {
             let reply_to = ctx.address().recipient();

@@ -25,6 +25,7 @@ mod direct;
 mod flush;
 mod lapse;
 mod leftovers;
+mod machine;
 pub mod messages;
 mod open;
 mod reclaim;
@@ -40,7 +41,7 @@ mod write_behind;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use actix::{Actor, Addr, Arbiter, AsyncContext, Context, Handler};
+use actix::{Actor, Addr, Arbiter, AsyncContext, Context, Handler, Recipient};
 use almandine_catalog::params::{AofDurability, Fsync};
 use almandine_cluster::bootstrap::BackupSlots;
 use almandine_engine::execution::loader::Recovered;
@@ -49,14 +50,14 @@ use almandine_engine::node::persistence::AofState;
 use almandine_engine::node::{Node, PersistenceFailure};
 use almandine_platform::process;
 use almandine_storage::aof::{Log, LogError, Rewrite};
-use almandine_storage::disk::RealDisk;
+use almandine_storage::disk::{Disk, RealDisk};
 use tracing::{error, info, warn};
 
 pub(super) use self::backup::restored_slots;
 pub use self::direct::DirectWriter;
 use self::lapse::Lapse;
-use self::messages::{Finish, Replace, Synced, WritePending};
-use self::saves::Saves;
+use self::machine::{Aof, Effect, Machine};
+use self::messages::{FinalSaveDone, Finish, Synced, WritePending};
 use self::snapshot_file::SnapshotFileActor;
 use self::space::Space;
 use self::sync::SyncActor;
@@ -105,7 +106,9 @@ struct Persistence {
     /// When writes started to fail for lack of disk space.
     disk_full_since: Option<Instant>,
     is_syncing: bool,
-    saves: Saves,
+    machine: Machine,
+    /// The actor that is waiting for the final snapshot at shutdown.
+    final_save: Option<Recipient<FinalSaveDone>>,
     /// A rewrite whose new incremental file has been opened.
     rewrite: Option<Rewrite>,
     /// The client that is waiting for BACKUP SEAL.
@@ -114,12 +117,6 @@ struct Persistence {
     sealing_slots: BackupSlots,
     shard: Addr<ShardActor>,
     snapshot_files: Option<Addr<SnapshotFileActor>>,
-    /// Whether all files are about to be replaced.
-    is_suspended: bool,
-    /// A replacement that is waiting for disk space.
-    pending_replace: Option<Replace>,
-    /// Incremented when the files are replaced or truncated, so that stale fsync results are ignored.
-    file_epoch: u64,
     /// The journal's count of replication ID changes when the manifest was last updated.
     saved_id_changes: Option<u64>,
     sync_thread: Arbiter,
@@ -154,7 +151,9 @@ impl PersistenceActor {
         let (params, empty_memory) = (node.params(), loaded.empty_memory);
         leftovers::remove(&params);
         let mut lapse = None;
+        let mut machine = Machine::default();
         let mut aof = if loaded.appendonly && params.appendonly {
+            machine.aof_changed(Aof::Open);
             Some(open::open(&node, loaded, is_complete)?)
         } else {
             let lapse = lapse.insert(Lapse::new(0));
@@ -169,14 +168,11 @@ impl PersistenceActor {
             Some(aof) => replace::save_initial_replication_ids(&node, aof)?,
             None => None,
         };
-        if let Some(aof) = &aof
-            && let Err(error) = replace::restore_backlog(&node, aof)
-        {
-            warn!(%error, "Cannot restore the replication backlog from the AOF");
-        }
-        if aof.is_none()
-            && let Err(error) = backlog::restore(&node)
-        {
+        if let Some(aof) = &aof {
+            if let Err(error) = replace::restore_backlog(&node, aof) {
+                warn!(%error, "Cannot restore the replication backlog from the AOF");
+            }
+        } else if let Err(error) = backlog::restore(&node) {
             warn!(%error, "Cannot restore the replication backlog");
         }
         node.journal.set_aof_enabled(aof.is_some());
@@ -195,15 +191,13 @@ impl PersistenceActor {
             buffer_end: 0,
             disk_full_since: None,
             is_syncing: false,
-            saves: Saves::default(),
+            machine,
+            final_save: None,
             rewrite: None,
             sealing_client: None,
             sealing_slots: BackupSlots::default(),
             shard,
             snapshot_files: None,
-            is_suspended: false,
-            pending_replace: None,
-            file_epoch: 0,
             saved_id_changes,
             sync_thread: Arbiter::new(),
             snapshot_thread: Arbiter::new(),
@@ -236,6 +230,32 @@ impl PersistenceActor {
 }
 
 impl Persistence {
+    /// Passes an event to the state machine and carries out its effects.
+    fn step<E: IntoIterator<Item = Effect>>(&mut self, event: impl FnOnce(&mut Machine) -> E) {
+        for effect in event(&mut self.machine) {
+            match effect {
+                Effect::Start(reason) => self.start_snapshot(reason, false),
+                Effect::LogSavePoint => info!("Save point reached. Saving..."),
+                Effect::Interrupt => self.interrupt_snapshot(),
+                Effect::FinishSave(reason, result) => self.on_snapshot_done(reason, result),
+                Effect::ForgetSave => self.node.persistence.lock().snapshot.started = None,
+                Effect::FinishRewrite(base, result) => self.on_base_written(result.outcome, &base),
+                Effect::ForgetRewrite(base) => {
+                    // The file exists only if it was completed before the cancellation arrived.
+                    let _ = RealDisk.remove(&base);
+                    self.node.persistence.lock().rewrite.started = None;
+                    self.abandon_rewrite();
+                }
+                Effect::RunDueJobs => self.run_due_jobs(),
+                Effect::ApplyAppendonly => self.apply_appendonly(),
+                Effect::TruncateAof(offset) => self.truncate(offset),
+                Effect::ReplaceAof => self.replace(),
+                Effect::DetachAof => self.detach_aof(),
+                Effect::WritePending => self.write_pending(),
+            }
+        }
+    }
+
     /// Writes everything that the journal has, unless the disk is full.
     fn write_pending(&mut self) {
         self.write_pending_at(Pace::Immediate);
@@ -243,10 +263,7 @@ impl Persistence {
 
     fn write_pending_at(&mut self, pace: Pace) {
         self.node.journal.clear_writer_wakeup();
-        if self.is_suspended {
-            return;
-        }
-        if !self.save_replication_ids() {
+        if self.machine.is_suspended() || !self.save_replication_ids() {
             return;
         }
         while self.write_next(pace) {
@@ -367,7 +384,7 @@ impl Persistence {
 
     fn fsync_periodically(&mut self) {
         let params = self.node.params();
-        let is_deferred = params.no_appendfsync_on_rewrite && self.saves.running.is_some();
+        let is_deferred = params.no_appendfsync_on_rewrite && self.machine.running().is_some();
         if params.appendfsync == Fsync::EverySecond && !is_deferred {
             self.start_fsync();
         }
@@ -406,17 +423,13 @@ impl PersistenceActor {
             me.replace();
             me.write_pending_at(Pace::Budgeted);
         }
-        let is_full = me.disk_full_since.is_some();
+        let delay = match me.disk_full_since {
+            Some(_) => RETRY_INTERVAL,
+            None => saves::CHECK_INTERVAL,
+        };
         drop(me);
         self.retry_held_appends(ctx);
-        ctx.run_later(
-            if is_full {
-                RETRY_INTERVAL
-            } else {
-                saves::CHECK_INTERVAL
-            },
-            Self::tick,
-        );
+        ctx.run_later(delay, Self::tick);
     }
 
     fn append(&mut self, ctx: &mut Context<Self>) {
@@ -480,9 +493,7 @@ impl Persistence {
         if params.durability() == AofDurability::Synced
             && let Some(aof) = &mut self.aof
         {
-            if let Err(error) = aof.sync() {
-                fatal(&error);
-            }
+            aof.sync().unwrap_or_else(|error| fatal(&error));
             let (written, _) = self.node.journal.aof_written_and_synced();
             self.node.journal.advance(written, true);
         }
@@ -499,13 +510,8 @@ impl Handler<Finish> for PersistenceActor {
         me.write_pending();
         if let Some(aof) = &mut me.aof {
             info!("Calling fsync() on the AOF file.");
-            if let Err(error) = aof.sync() {
-                fatal(&error);
-            }
-        }
-        if me.aof.is_none()
-            && let Err(error) = backlog::save(&me.node)
-        {
+            aof.sync().unwrap_or_else(|error| fatal(&error));
+        } else if let Err(error) = backlog::save(&me.node) {
             warn!(%error, "Cannot save the replication backlog");
         }
         if me.backup_needs_aof() {
@@ -524,7 +530,7 @@ impl Handler<Synced> for PersistenceActor {
         me.is_syncing = false;
         match synced.outcome {
             // The fsync was for files that have since been replaced.
-            _ if synced.file_epoch != me.file_epoch => {}
+            _ if synced.file_epoch != me.machine.file_epoch() => {}
             Ok(()) => me.advance(synced.offset, true),
             Err(error) => fatal(&error),
         }

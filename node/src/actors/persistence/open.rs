@@ -79,7 +79,7 @@ impl Persistence {
         }
         self.write_pending();
         if let Some(aof) = &mut self.aof
-            && !self.is_suspended
+            && !self.machine.is_suspended()
             && self.disk_full_since.is_none()
         {
             aof.sync().unwrap_or_else(|error| fatal(&error));

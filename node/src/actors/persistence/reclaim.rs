@@ -2,7 +2,7 @@
 //! a rewrite.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use actix::{Context, Handler};
 use almandine_engine::node::PersistenceFailure;
@@ -11,13 +11,10 @@ use almandine_storage::aof::Log;
 use almandine_storage::disk::{Disk, RealDisk};
 use tracing::{error, warn};
 
+use super::machine::may_rewrite;
 use super::messages::DiscardAof;
-use super::saves::Reason;
 use super::space::{Usage, free_space};
 use super::{DISK_FULL_GRACE, Persistence, PersistenceActor, source_text};
-
-/// How long a volume must stay full before the AOF is discarded.
-const DISCARD_AFTER: Duration = Duration::from_secs(2);
 
 impl Persistence {
     /// Returns the memory that the dataset takes, approximately.
@@ -37,23 +34,19 @@ impl Persistence {
         })
     }
 
-    /// Returns the temporary file of the running rewrite.
-    fn new_base(&self) -> Option<&Path> {
-        let running = self.saves.running.as_ref()?;
-        matches!(running.reason, Reason::Rewrite(_)).then_some(&running.temporary)
-    }
-
     /// Compares the free space with what a rewrite needs. [`Persistence::run_due_jobs`] starts one that is due.
     pub(super) fn check_space(&mut self) {
         let Some(usage) = self.usage() else {
             self.is_short_of_space = false;
             return self.space.reset();
         };
-        self.is_short_of_space = self.may_rewrite() && self.space.needs_rewrite(usage);
+        let params = self.node.params();
+        let is_allowed = may_rewrite(&params, &self.node.persistence.lock(), Instant::now());
+        self.is_short_of_space = is_allowed && self.space.needs_rewrite(usage);
         if self.is_short_of_space {
             self.node.journal.close_retired_files();
         }
-        let is_pending = self.is_short_of_space || self.new_base().is_some();
+        let is_pending = self.is_short_of_space || self.machine.new_base().is_some();
         self.space.check(usage, is_pending);
     }
 
@@ -73,11 +66,8 @@ impl Persistence {
         if allowed(0) == wanted {
             return wanted;
         }
-        allowed(
-            self.new_base()
-                .and_then(|it| RealDisk.length(it).ok())
-                .unwrap_or(0),
-        )
+        let base = self.machine.new_base();
+        allowed(base.map_or(0, |path| RealDisk.length(path).unwrap_or(0)))
     }
 
     /// Records that appends wait for the rewrite. Clients get errors if none has been possible for a while.
@@ -95,20 +85,13 @@ impl Persistence {
     }
 
     fn may_discard(&self, request: DiscardAof) -> bool {
-        let is_stuck = self
-            .disk_full_since
-            .is_some_and(|it| it.elapsed() > DISCARD_AFTER);
-        let is_idle =
-            self.saves.running.is_none() && !self.is_suspended && !self.node.lacks_dataset();
+        let params = self.node.params();
         let (written, _) = self.node.journal.aof_written_and_synced();
-        is_stuck
-            && is_idle
-            && written <= request.stored_on_primary
-            && self.node.params().auto_aof_rewrite_percentage > 0
-            // A backup has links to the files, which keep their space in use.
-            && self.node.persistence.lock().backup.files.is_empty()
-            && !self.backup_needs_aof()
-            && self.usage().is_some_and(|usage| self.space.needs_discard(usage))
+        self.machine
+            .may_discard(&self.facts(&params), written, request.stored_on_primary)
+            && self
+                .usage()
+                .is_some_and(|usage| self.space.needs_discard(usage))
     }
 }
 

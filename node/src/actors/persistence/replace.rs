@@ -11,6 +11,7 @@ use almandine_storage::disk::spare::is_out_of_files;
 use almandine_storage::disk::{Disk, RealDisk};
 use tracing::warn;
 
+use super::machine::Machine;
 use super::messages::{HasOutdatedFiles, Replace, Resume, Suspend};
 use super::rewrite::remove_obsolete_files;
 use super::{Persistence, PersistenceActor, fatal};
@@ -107,7 +108,7 @@ impl Handler<Suspend> for PersistenceActor {
     fn handle(&mut self, _: Suspend, _: &mut Context<Self>) {
         let me = &mut *self.state();
         me.write_pending();
-        me.is_suspended = true;
+        me.machine.suspend();
     }
 }
 
@@ -115,10 +116,7 @@ impl Handler<Resume> for PersistenceActor {
     type Result = ();
 
     fn handle(&mut self, _: Resume, _: &mut Context<Self>) {
-        let me = &mut *self.state();
-        // An earlier replacement may still be waiting for disk space.
-        me.is_suspended = me.pending_replace.is_some();
-        me.write_pending();
+        self.state().step(Machine::resume);
     }
 }
 
@@ -129,7 +127,7 @@ impl Handler<HasOutdatedFiles> for PersistenceActor {
         let me = self.state();
         let params = me.node.params();
         let lacks_snapshot = me.node.persistence.lock().lacks_required_snapshot(&params);
-        me.is_suspended || lacks_snapshot || (params.appendonly && !me.has_base())
+        me.machine.is_suspended() || lacks_snapshot || (params.appendonly && !me.machine.has_base())
     }
 }
 
@@ -139,7 +137,8 @@ impl Handler<Replace> for PersistenceActor {
     fn handle(&mut self, Replace { base, start }: Replace, _: &mut Context<Self>) {
         let me = &mut *self.state();
         me.buffer.clear();
-        me.file_epoch += 1;
+        me.machine
+            .journal_restarted(start.offset, me.node.journal.offset());
         me.space.reset();
         if me.backup_needs_aof() {
             me.fail_backup("a full resync replaced the dataset");
@@ -147,12 +146,12 @@ impl Handler<Replace> for PersistenceActor {
         }
         if me.rewrite.take().is_some() {
             // The rewrite's incremental file is about to be removed.
-            me.cancel_snapshot();
+            me.step(Machine::cancel);
         }
         let params = me.node.params();
         // `appendonly` can change during a full resync, and a diskless load that started without it has stored no snapshot.
-        if !me.has_base() || !params.appendonly || !RealDisk.exists(&base) {
-            return me.detach_aof();
+        if !me.machine.has_base() || !params.appendonly || !RealDisk.exists(&base) {
+            return me.step(|machine| machine.replace(None));
         }
         // Rename the file, because `PrimaryLinkActor` deletes the original path once this handler returns, even if the
         // replacement is still waiting for disk space.
@@ -162,15 +161,13 @@ impl Handler<Replace> for PersistenceActor {
             Ok(()) => renamed,
             Err(_) => base,
         };
-        me.pending_replace = Some(Replace { base, start });
-        me.replace();
+        me.step(|machine| machine.replace(Some(Replace { base, start })));
     }
 }
 
 impl Persistence {
     /// Stops appending to files that hold the previous dataset. With `appendonly yes` a rewrite replaces them next.
-    fn detach_aof(&mut self) {
-        self.pending_replace = None;
+    pub(super) fn detach_aof(&mut self) {
         if self.aof.is_some() {
             self.close_aof();
         }
@@ -180,18 +177,17 @@ impl Persistence {
         if self.node.cluster.is_some() || !params.save.is_empty() {
             self.node.persistence.lock().require_snapshot(&params);
         }
-        self.is_suspended = false;
-        self.write_pending();
+        self.step(Machine::files_updated);
     }
 
     /// Attempts the pending replacement of the AOF. The dataset in memory is already replaced, so this is retried while
     /// the disk is full.
     pub(super) fn replace(&mut self) {
-        let Some(Replace { base, start }) = self.pending_replace.take() else {
+        let Some(Replace { base, start }) = self.machine.pending_replacement() else {
             return;
         };
         if let Some(aof) = &mut self.aof {
-            match aof.replace(&base, start, id_spans(&self.node.journal.history())) {
+            match aof.replace(base, *start, id_spans(&self.node.journal.history())) {
                 Ok(()) => {
                     remove_obsolete_files(aof);
                     // The new base must not count as growth that triggers a rewrite.
@@ -200,7 +196,6 @@ impl Persistence {
                     }
                 }
                 Err(LogError::Io(_, _, cause)) if is_transient(&cause) => {
-                    self.pending_replace = Some(Replace { base, start });
                     return self.on_disk_full(&cause);
                 }
                 // The dataset in memory is not in any AOF.
@@ -208,8 +203,7 @@ impl Persistence {
             }
         }
         publish_files(&self.node, self.aof.as_ref());
-        self.is_suspended = false;
-        self.write_pending();
+        self.step(Machine::files_updated);
     }
 }
 

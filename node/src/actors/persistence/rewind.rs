@@ -3,24 +3,36 @@
 use actix::{Context, Handler};
 use almandine_platform::fs::link_count;
 
+use super::machine::Machine;
 use super::messages::{SuspendForRewind, Truncate};
 use super::rewrite::remove_obsolete_files;
 use super::{Persistence, PersistenceActor, fatal, replace};
 use crate::actors::shard::messages::Undone;
 
 impl Persistence {
+    pub(super) fn truncate(&mut self, offset: u64) {
+        if let Some(aof) = &mut self.aof {
+            aof.truncate(offset).unwrap_or_else(|error| fatal(&error));
+            remove_obsolete_files(aof);
+        }
+        replace::publish_files(&self.node, self.aof.as_ref());
+        self.publish_aof_status();
+        self.step(Machine::files_updated);
+    }
+
     /// Returns whether the replication stream after `offset`, whose contents `undone` describes, can be undone. Writes
     /// are undone by truncating and reloading the AOF, so without one only heartbeats can be.
     fn can_rewind(&self, offset: u64, undone: Undone) -> bool {
         let Some(aof) = &self.aof else {
             return undone == Undone::Heartbeats;
         };
-        let is_ready =
-            self.has_base() && self.node.params().appendonly && self.disk_full_since.is_none();
+        let is_ready = self.machine.has_base()
+            && self.node.params().appendonly
+            && self.disk_full_since.is_none();
         let path = aof.increment_at(offset).map(|it| aof.path_of(it));
         // A sealed backup hard-links its incremental files, which must not be truncated.
         let is_unshared = path.is_some_and(|path| link_count(&path).is_ok_and(|count| count == 1));
-        is_ready && is_unshared && !self.backup_needs_aof() && !self.is_suspended
+        is_ready && is_unshared && !self.backup_needs_aof() && !self.machine.is_suspended()
     }
 }
 
@@ -35,9 +47,9 @@ impl Handler<SuspendForRewind> for PersistenceActor {
         }
         if me.rewrite.take().is_some() {
             // The rewrite's base would contain writes after the offset.
-            me.cancel_snapshot();
+            me.step(Machine::cancel);
         }
-        me.is_suspended = true;
+        me.machine.suspend();
         true
     }
 }
@@ -47,16 +59,7 @@ impl Handler<Truncate> for PersistenceActor {
 
     fn handle(&mut self, Truncate { offset }: Truncate, _: &mut Context<Self>) {
         let me = &mut *self.state();
-        me.file_epoch += 1;
-        if let Some(aof) = &mut me.aof {
-            if let Err(error) = aof.truncate(offset) {
-                fatal(&error);
-            }
-            remove_obsolete_files(aof);
-        }
-        replace::publish_files(&me.node, me.aof.as_ref());
-        me.publish_aof_status();
-        me.is_suspended = false;
-        me.write_pending();
+        let journal_end = me.node.journal.offset();
+        me.step(|machine| machine.truncate(offset, journal_end));
     }
 }

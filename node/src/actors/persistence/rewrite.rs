@@ -8,28 +8,20 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
 use almandine_engine::execution::snapshot::Purpose;
 use almandine_engine::node::PersistenceFailure;
 use almandine_engine::node::file_locks::{BACKUP_AOF_NAME, DataFile};
-use almandine_engine::node::persistence::{AofState, Job};
+use almandine_engine::node::persistence::AofState;
 use almandine_storage::aof::{BaseFormat, Log, LogError, Rewrite, StartPosition, temporary_base};
 use almandine_storage::disk::{Disk, RealDisk};
 use tracing::{error, info, warn};
 
 use super::lapse::Lapse;
+use super::machine::{Aof, Machine, Reason};
 use super::replace::publish_files;
-use super::saves::Reason;
 use super::snapshot_file::WriteSnapshot;
 use super::{Persistence, fatal, source_text};
-
-/// Consecutive failures after which automatic rewrites back off, starting at one minute.
-const FAILURES_MAX: u64 = 3;
-/// The delay before retrying a failed attempt to create the AOF.
-const RETRY: Duration = Duration::from_secs(5);
-/// The longest backoff between automatic rewrites.
-const BACKOFF_MAX: Duration = Duration::from_secs(3600);
 
 impl Persistence {
     /// Builds the snapshot request for a new base.
@@ -46,46 +38,12 @@ impl Persistence {
         })
     }
 
-    pub(super) fn base_format(&self) -> BaseFormat {
-        match self.node.params().aof_use_rdb_preamble {
-            true => BaseFormat::Rdb,
-            false => BaseFormat::Requests,
-        }
-    }
-
-    /// Returns whether an automatic rewrite may start.
-    pub(super) fn may_rewrite(&self) -> bool {
-        let state = self.node.persistence.lock();
-        self.node.params().auto_aof_rewrite_percentage > 0
-            && !is_backing_off(&state.rewrite)
-            && !state.backup.needs_aof()
-    }
-
-    /// Returns whether the AOF has grown enough for an automatic rewrite.
-    pub(super) fn has_grown(&self) -> bool {
-        let params = self.node.params();
-        let Some(aof) = self.aof.as_ref().filter(|_| self.may_rewrite()) else {
-            return false;
-        };
-        if self.is_short_of_space {
-            return true;
-        }
-        let (size, percentage) = (aof.size(), u64::from(params.auto_aof_rewrite_percentage));
-        if self.disk_full_since.is_some() || size < params.auto_aof_rewrite_min_size.max(1) {
-            return false;
-        }
-        let state = self.node.persistence.lock();
-        let base = state.aof.map_or(0, |aof| aof.base_size).max(1);
-        let growth = u128::from(size) * 100 / u128::from(base);
-        growth >= u128::from(percentage) + 100
-    }
-
     /// Switches to a new incremental file when the writer reaches a rotation point in the journal.
     pub(super) fn rotate(&mut self, start: StartPosition) {
         if let Some(client) = self.sealing_client.take() {
             return self.seal(start, client);
         }
-        let running = self.saves.running.as_ref();
+        let running = self.machine.running();
         let running = running.filter(|running| !running.is_cancelled);
         let running = running.map(|running| (running.reason, running.temporary.clone()));
         let Some((Reason::Rewrite(format), temporary)) = running else {
@@ -94,9 +52,7 @@ impl Persistence {
         };
         let started = match &mut self.aof {
             Some(aof) => {
-                if let Err(error) = aof.sync() {
-                    fatal(&error);
-                }
+                aof.sync().unwrap_or_else(|error| fatal(&error));
                 aof.begin_rewrite(start, format)
             }
             None => self.create_aof(start, format),
@@ -139,6 +95,7 @@ impl Persistence {
         }
         let (mut aof, rewrite) = Log::start_fresh(&RealDisk, &dir, &name, start, format)?;
         aof.set_coverage(self.coverage())?;
+        self.machine.aof_changed(Aof::Creating);
         self.aof = Some(aof);
         // The new manifest has no replication IDs yet.
         self.saved_id_changes = None;
@@ -182,6 +139,7 @@ impl Persistence {
             self.clear_rebuild_error();
             self.gates.notify();
         }
+        self.machine.aof_changed(Aof::Open);
         info!(bytes = size, "Background AOF rewrite finished successfully");
         let mut state = self.node.persistence.lock();
         state.rewrite.finish(true);
@@ -208,9 +166,10 @@ impl Persistence {
         self.fail_backup("the snapshot was cancelled");
         self.rewrite = None;
         self.release_space();
-        if !self.has_base() {
+        if !self.machine.has_base() {
             // This rewrite was to create the AOF. Its incremental file is useless without a base, so drop the AOF.
             self.aof = None;
+            self.machine.aof_changed(Aof::Absent);
             self.remove_temporary_aof();
         }
         publish_files(&self.node, self.aof.as_ref());
@@ -243,20 +202,6 @@ impl Persistence {
         }
     }
 
-    /// Returns whether the AOF is complete. One that is enabled at run time is complete only after its first rewrite.
-    pub(super) fn has_base(&self) -> bool {
-        self.node.persistence.lock().aof.is_some()
-    }
-
-    /// Returns whether the AOF is enabled but missing, and an attempt to create it is due.
-    pub(super) fn needs_aof(&self) -> bool {
-        let state = self.node.persistence.lock();
-        let may_try = |ended: Instant| ended.elapsed() > RETRY;
-        let is_missing = state.aof.is_none() && self.node.params().appendonly;
-        is_missing
-            && (state.rewrite.consecutive_failures == 0 || state.rewrite.ended.is_none_or(may_try))
-    }
-
     /// Closes the AOF if `appendonly` has been turned off. Called before any snapshot starts, because the notice of a
     /// CONFIG SET goes through `ConfigActor` and may arrive after the client's next command, such as BGREWRITEAOF.
     pub(super) fn apply_appendonly(&mut self) {
@@ -265,7 +210,7 @@ impl Persistence {
                 self.fail_backup("appendonly was enabled during the backup");
                 self.release_aof();
             }
-        } else if self.has_base() && !self.backup_needs_aof() {
+        } else if self.machine.has_base() && !self.backup_needs_aof() {
             self.release_aof();
         } else if self.aof.is_none() {
             self.clear_rebuild_error();
@@ -275,10 +220,8 @@ impl Persistence {
     /// Flushes and closes the AOF, leaving its files on disk.
     pub(super) fn close_aof(&mut self) {
         self.write_pending();
-        if let Some(aof) = &mut self.aof
-            && let Err(error) = aof.sync()
-        {
-            fatal(&error);
+        if let Some(aof) = &mut self.aof {
+            aof.sync().unwrap_or_else(|error| fatal(&error));
         }
         if self.disk_full_since.take().is_some() {
             warn!("Closing the AOF without the writes that did not fit on the disk");
@@ -286,13 +229,13 @@ impl Persistence {
             self.node.journal.set_disk_full(false);
             self.node.set_write_error(PersistenceFailure::Aof, None);
         }
-        let running = self.saves.running.as_ref();
-        if running.is_some_and(|running| matches!(running.reason, Reason::Rewrite(_))) {
-            self.cancel_snapshot();
+        if self.machine.new_base().is_some() {
+            self.step(Machine::cancel);
         }
         info!("AOF closed");
         self.rewrite = None;
         self.aof = None;
+        self.machine.aof_changed(Aof::Absent);
         self.held_since = None;
         self.release_space();
         if self.lapse.is_none() {
@@ -315,14 +258,4 @@ pub(super) fn remove_obsolete_files(aof: &mut Log<RealDisk>) {
         let cause = source_text(&error);
         warn!(%error, cause, "Cannot remove obsolete AOF files");
     }
-}
-
-/// Returns whether rewrites are backing off after repeated failures: 1, 2, 4, ... minutes, as in Redis.
-fn is_backing_off(rewrite: &Job) -> bool {
-    let Some(beyond) = rewrite.consecutive_failures.checked_sub(FAILURES_MAX) else {
-        return false;
-    };
-    let minutes = 1_u64 << beyond.min(6);
-    let delay = Duration::from_secs(60 * minutes).min(BACKOFF_MAX);
-    rewrite.ended.is_some_and(|ended| ended.elapsed() < delay)
 }

@@ -1,20 +1,20 @@
 //! Schedules snapshots and handles their results.
 
-use std::collections::VecDeque;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use actix::{Context, Handler, Recipient};
+use actix::{Context, Handler};
 use almandine_catalog::params::Params;
 use almandine_engine::execution::snapshot::Purpose;
 use almandine_engine::node::PersistenceFailure;
 use almandine_engine::node::effects::PersistenceRequest;
 use almandine_engine::node::persistence::State;
 use almandine_engine::process::moment::now_ms;
-use almandine_storage::aof::BaseFormat;
+use almandine_storage::aof::Log;
 use almandine_storage::disk::{Disk, RealDisk};
 use tracing::{error, info};
 
+use super::machine::{Facts, Reason, Running};
 use super::messages::{Execute, FinalSave, FinalSaveDone, SnapshotWritten};
 use super::snapshot_file::{CancelSnapshotFile, WriteSnapshot};
 use super::{Persistence, PersistenceActor};
@@ -28,37 +28,6 @@ const MISCONF: &str = "MISCONF Redis is configured to save RDB snapshots, but it
      Commands that may modify the data set are disabled, because this instance is configured to report errors during writes \
      if RDB snapshotting fails (stop-writes-on-bgsave-error option). Please check the Redis logs for details about the RDB \
      error.";
-
-/// The running snapshot and the queued requests.
-#[derive(Default)]
-pub(super) struct Saves {
-    pub(super) running: Option<Running>,
-    /// Clients that wait for a snapshot while another is being taken.
-    waiting: VecDeque<u64>,
-    /// The actor that is waiting for the final snapshot at shutdown.
-    final_save: Option<Recipient<FinalSaveDone>>,
-}
-
-/// A snapshot that is being taken.
-pub(super) struct Running {
-    pub(super) id: u64,
-    pub(super) reason: Reason,
-    pub(super) temporary: PathBuf,
-    pub(super) is_cancelled: bool,
-    /// Whether FLUSHALL has written the snapshot file since this one was requested.
-    pub(super) is_superseded: bool,
-    /// Whether the snapshot was started for a backup, even one that has since been aborted.
-    pub(super) is_for_backup: bool,
-}
-
-/// The reason for taking a snapshot.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Reason {
-    Background,
-    Client(u64),
-    Shutdown,
-    Rewrite(BaseFormat),
-}
 
 /// Returns the name under which a snapshot is written until it is complete. It contains `dbfilename`, because processes in different
 /// containers can share a directory and a process ID.
@@ -74,53 +43,33 @@ impl Persistence {
         if !self.has_absent_replica() {
             self.node.journal.close_retired_files();
         }
-        if self.is_snapshot_awaited() {
+        let params = self.node.params();
+        if self.machine.is_snapshot_awaited(&self.facts(&params)) {
             self.node.persistence.lock().may_postpone = false;
         }
-        if self.saves.running.is_some() || self.start_backup() {
+        if self.machine.running().is_some() || self.start_backup() {
             return;
         }
-        let (is_rewrite_scheduled, is_save_scheduled, backup_needs_aof) = {
-            let state = self.node.persistence.lock();
-            let backup_needs_aof = state.backup.needs_aof();
-            (
-                state.rewrite.is_scheduled,
-                state.snapshot.is_scheduled,
-                backup_needs_aof,
-            )
-        };
         let params = self.node.params();
-        let is_save_required = (self.node.persistence.lock()).is_required_snapshot_due(&params);
-        // Automatic snapshots wait for the dataset, because the command thread would refuse them.
-        let has_data = !self.node.lacks_dataset();
-        let is_rewrite_due = has_data && (self.needs_aof() || self.has_grown());
-        let may_postpone = !self.is_snapshot_awaited();
-        if !backup_needs_aof && (is_rewrite_scheduled || is_rewrite_due) {
-            // BACKUP ABORT may have run since the first check. The rewrite must not go into the backup's temporary AOF.
-            self.apply_appendonly();
-            self.start_snapshot(Reason::Rewrite(self.base_format()));
-        } else if has_data && (is_save_scheduled || is_save_required) {
-            self.start_snapshot(Reason::Background);
-        } else if has_data && self.node.persistence.is_due(&params.save, now_ms()) {
-            info!("Save point reached. Saving...");
-            self.start_snapshot(Reason::Background);
-        }
+        let facts = self.facts(&params);
+        let may_postpone = !self.machine.is_snapshot_awaited(&facts);
+        self.step(|machine| machine.start_due(&facts));
         self.node.persistence.lock().may_postpone = may_postpone;
     }
 
-    /// Returns whether a save or rewrite is due for another reason than a save point or the growth of the AOF.
-    fn is_snapshot_awaited(&self) -> bool {
-        let params = self.node.params();
-        let state = self.node.persistence.lock();
-        self.is_short_of_space
-            || self.disk_full_since.is_some()
-            || !self.saves.waiting.is_empty()
-            || state.snapshot.is_scheduled
-            || state.rewrite.is_scheduled
-            || state.snapshot.has_failed
-            || state.backup.is_in_progress()
-            || state.lacks_required_snapshot(&params)
-            || (params.appendonly && state.aof.is_none())
+    pub(super) fn facts<'a>(&self, params: &'a Params) -> Facts<'a> {
+        let status = self.node.persistence.lock().clone();
+        Facts {
+            now: Instant::now(),
+            params,
+            aof_size: self.aof.as_ref().map(Log::size),
+            disk_full_since: self.disk_full_since,
+            is_short_of_space: self.is_short_of_space,
+            has_data: !self.node.lacks_dataset(),
+            is_save_required: status.is_required_snapshot_due(params),
+            is_at_save_point: self.node.persistence.is_due(&params.save, now_ms()),
+            status,
+        }
     }
 
     /// Returns whether a disconnected replica may return and need, for a partial resync, the incremental AOF files that
@@ -138,7 +87,7 @@ impl Persistence {
         replication.expects_reconnect() && !is_complete
     }
 
-    pub(super) fn start_snapshot(&mut self, reason: Reason) {
+    pub(super) fn start_snapshot(&mut self, reason: Reason, is_for_backup: bool) {
         let Some(files) = self.snapshot_files.clone() else {
             return;
         };
@@ -169,49 +118,39 @@ impl Persistence {
             Reason::Shutdown => info!("Saving the final RDB snapshot before exiting."),
             Reason::Client(_) => {}
         }
-        self.saves.running = Some(Running {
+        self.machine.started(Running {
             id,
             reason,
             temporary: request.temporary.clone(),
             is_cancelled: false,
             is_superseded: false,
-            is_for_backup: false,
+            is_for_backup,
         });
         files.do_send(request);
     }
 
-    /// Cancels the running snapshot without counting it as a failure.
-    pub(super) fn cancel_snapshot(&mut self) {
-        if let Some(running) = &mut self.saves.running {
-            running.is_cancelled = true;
-        }
-        self.interrupt_snapshot();
-    }
-
     /// Makes `SnapshotFileActor` stop writing the running snapshot.
     pub(super) fn interrupt_snapshot(&self) {
-        if let (Some(running), Some(files)) = (&self.saves.running, &self.snapshot_files) {
+        if let (Some(running), Some(files)) = (self.machine.running(), &self.snapshot_files) {
             files.do_send(CancelSnapshotFile(running.id));
         }
     }
 
     /// Removes the running snapshot's temporary file at shutdown, even if it is still being written.
     pub(super) fn remove_temporary(&mut self) {
-        if let Some(running) = self.saves.running.take() {
+        if let Some(temporary) = self.machine.shut_down() {
             info!("Discarding the snapshot in progress");
             // The file may not exist yet, or may have been renamed.
-            let _ = RealDisk.remove(&running.temporary);
+            let _ = RealDisk.remove(&temporary);
         }
     }
 
-    fn on_snapshot_done(
-        &mut self,
-        reason: Reason,
-        outcome: Result<u64, std::io::Error>,
-        changes: u64,
-    ) {
-        let succeeded = outcome.is_ok();
-        match (outcome, reason) {
+    pub(super) fn on_snapshot_done(&mut self, reason: Reason, result: SnapshotWritten) {
+        let succeeded = result.outcome.is_ok();
+        if succeeded {
+            self.record_snapshot(result.id);
+        }
+        match (result.outcome, reason) {
             (Ok(bytes), Reason::Background) => {
                 info!(bytes, "Background saving terminated with success")
             }
@@ -226,7 +165,7 @@ impl Persistence {
             self.update_write_refusal(&state);
             if succeeded {
                 state.saved_until = started;
-                (state.saved_ms, state.saved_changes) = (now_ms(), changes);
+                (state.saved_ms, state.saved_changes) = (now_ms(), result.changes);
             }
         }
         match reason {
@@ -235,7 +174,7 @@ impl Persistence {
                 reply: if succeeded { b"+OK\r\n" } else { b"-ERR\r\n" },
             }),
             Reason::Shutdown => {
-                if let Some(final_save) = self.saves.final_save.take() {
+                if let Some(final_save) = self.final_save.take() {
                     final_save.do_send(FinalSaveDone(succeeded));
                 }
             }
@@ -270,10 +209,7 @@ impl Handler<Execute> for PersistenceActor {
             }
             PersistenceRequest::SealBackup { client } => me.start_sealing(client),
             PersistenceRequest::RemoveBackup { client } => me.remove_backup(client),
-            PersistenceRequest::Save { client } if me.saves.running.is_some() => {
-                me.saves.waiting.push_back(client);
-            }
-            PersistenceRequest::Save { client } => me.start_snapshot(Reason::Client(client)),
+            PersistenceRequest::Save { client } => me.step(|machine| machine.save(client)),
             // Scheduled work starts once no other snapshot is running.
             PersistenceRequest::SaveInBackground => {
                 me.node.persistence.lock().snapshot.is_scheduled = true;
@@ -292,11 +228,8 @@ impl Handler<FinalSave> for PersistenceActor {
 
     fn handle(&mut self, FinalSave(reply_to): FinalSave, _: &mut Context<Self>) {
         let me = &mut *self.state();
-        me.saves.final_save = Some(reply_to);
-        match me.saves.running {
-            Some(_) => me.cancel_snapshot(),
-            None => me.start_snapshot(Reason::Shutdown),
-        }
+        me.final_save = Some(reply_to);
+        me.step(|machine| machine.cancel().or_else(|| machine.start_next(true)));
     }
 }
 
@@ -305,52 +238,15 @@ impl Handler<SnapshotWritten> for PersistenceActor {
 
     fn handle(&mut self, message: SnapshotWritten, _: &mut Context<Self>) {
         let me = &mut *self.state();
-        let SnapshotWritten {
-            id,
-            outcome,
-            changes,
-        } = message;
-        if outcome.is_ok() && me.node.journal.has_pending_rotation() {
+        if message.outcome.is_ok() && me.node.journal.has_pending_rotation() {
             // `write_pending` opens a rewrite's new incremental file. It may not have run yet if no client has written
             // since the rewrite started.
             me.write_pending();
         }
-        let Some(running) = me.saves.running.take_if(|running| running.id == id) else {
-            return;
-        };
-        match running.reason {
-            // After FLUSHALL, the snapshot for SAVE or SHUTDOWN is started again at the end of this handler.
-            Reason::Client(client) if running.is_superseded => me.saves.waiting.push_front(client),
-            Reason::Background | Reason::Shutdown if running.is_superseded => {
-                me.node.persistence.lock().snapshot.started = None;
-            }
-            // Cancelled by a shutdown or FLUSHALL, which is not a failure.
-            Reason::Background if running.is_cancelled && outcome.is_err() => {
-                me.node.persistence.lock().snapshot.started = None;
-            }
-            Reason::Rewrite(_) if running.is_cancelled => {
-                // The file exists only if it was completed before the cancellation arrived.
-                let _ = RealDisk.remove(&running.temporary);
-                me.node.persistence.lock().rewrite.started = None;
-                me.abandon_rewrite();
-            }
-            Reason::Rewrite(_) => me.on_base_written(outcome, &running.temporary),
-            reason => {
-                if outcome.is_ok() {
-                    me.record_snapshot(id);
-                }
-                me.on_snapshot_done(reason, outcome, changes);
-            }
-        }
-        if me.saves.running.is_some() {
-            return;
-        }
-        if me.saves.final_save.is_some() {
-            me.start_snapshot(Reason::Shutdown);
-        } else if let Some(client) = me.saves.waiting.pop_front() {
-            me.start_snapshot(Reason::Client(client));
-        } else {
-            me.run_due_jobs();
+        if me.machine.running().is_some_and(|job| job.id == message.id) {
+            me.step(|machine| machine.written(message));
+            let needs_final_save = me.final_save.is_some();
+            me.step(|machine| machine.start_next(needs_final_save));
         }
     }
 }

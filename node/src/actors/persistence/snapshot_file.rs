@@ -226,11 +226,8 @@ impl Handler<SnapshotPart> for SnapshotFileActor {
             return;
         };
         let outcome = match piece {
-            SnapshotPiece::Started {
-                change_count: changes,
-                ..
-            } => {
-                current.changes = changes;
+            SnapshotPiece::Started { change_count, .. } => {
+                current.changes = change_count;
                 Ok(())
             }
             SnapshotPiece::Bytes(bytes) => {

@@ -35,7 +35,7 @@ impl Persistence {
             actor.do_send(Sync {
                 syncer: aof.syncer(),
                 offset: written,
-                file_epoch: self.file_epoch,
+                file_epoch: self.machine.file_epoch(),
             });
         }
     }
@@ -55,16 +55,10 @@ impl Handler<Sync> for SyncActor {
     type Result = ();
 
     fn handle(&mut self, sync: Sync, _: &mut Context<Self>) {
-        let Sync {
-            syncer,
-            offset,
-            file_epoch,
-        } = sync;
-        let outcome = syncer.sync();
         self.reply_to.do_send(Synced {
-            offset,
-            file_epoch,
-            outcome,
+            offset: sync.offset,
+            file_epoch: sync.file_epoch,
+            outcome: sync.syncer.sync(),
         });
     }
 }

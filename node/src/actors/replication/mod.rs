@@ -129,17 +129,7 @@ impl ReplicationActor {
             port = upstream.port,
             "Connecting to MASTER"
         );
-        let exit_guard = ExitGuard::new(Child::PrimaryLink, ctx.address().recipient());
-        let link = PrimaryLinkActor::new(
-            self.node.clone(),
-            self.detector.clone(),
-            self.shard.clone(),
-            self.persistence.clone(),
-            ctx.address(),
-            self.handshakes.clone(),
-            exit_guard,
-        );
-        self.primary = Some(link.start());
+        self.primary = Some(PrimaryLinkActor::new(self, ctx.address()).start());
     }
 
     fn append(&self, request: &[u8]) {
@@ -317,14 +307,7 @@ impl Handler<Attach> for ReplicationActor {
     fn handle(&mut self, attach: Attach, ctx: &mut Context<Self>) {
         let id = attach.identity.id;
         let exit_guard = ExitGuard::new(Child::ReplicaLink(id), ctx.address().recipient());
-        let link = ReplicaLinkActor::open(
-            attach,
-            self.node.clone(),
-            self.gates.clone(),
-            self.shard.clone(),
-            exit_guard,
-        );
-        match link {
+        match ReplicaLinkActor::open(attach, self, exit_guard) {
             Ok(link) => {
                 self.replicas.insert(id, link);
             }

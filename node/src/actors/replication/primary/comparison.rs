@@ -19,7 +19,8 @@ pub(super) struct Comparison {
     /// The journal's count of replication ID changes.
     pub(super) id_changes: u64,
     /// `None` if the primary does not compare histories.
-    reported: Option<Divergence>,
+    pub(super) reported: Option<Divergence>,
+    pub(super) primary_history: Option<History>,
 }
 
 impl Comparison {
@@ -47,10 +48,9 @@ impl Comparison {
             // Other servers see only the requests that a Redis replica sends.
             None
         } else {
-            connection
-                .request(&[b"REPLCONF", b"history", history.encode(end).as_bytes()])
+            let reply = connection
+                .call(&[b"REPLCONF", b"history", history.encode(end).as_bytes()])
                 .await?;
-            let reply = connection.line().await?;
             match reply.strip_prefix('+') {
                 Some(common) => Some(Divergence::of(end, common.parse().ok())),
                 None if node == SyncingNode::Member => {
@@ -65,6 +65,7 @@ impl Comparison {
             end,
             id_changes,
             reported,
+            primary_history: primary.position.clone().map(|(history, _)| history),
         })
     }
 
@@ -84,9 +85,12 @@ impl Comparison {
         })
     }
 
-    /// Returns the history after a full resync from a primary that does not send its own. The part that both
+    /// Returns the history after a full resync. Unless the primary has sent its own, the part that both
     /// streams share stays, so that this node's replicas quarantine only what the primary lacks.
     pub(super) fn history_after(&self, id: Id, offset: u64) -> History {
+        if let Some(history) = self.primary_history.as_ref().filter(|sent| sent.id() == id) {
+            return history.clone();
+        }
         let common = match self.at_full_resync(id, offset) {
             Divergence::None => self.end,
             Divergence::Suffix { from } => from,

@@ -16,13 +16,12 @@
 //! `Preserved` proves that the data to be replaced is on the primary or has been saved to a file.
 
 use std::fs::File;
-use std::future::Future;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use actix::Addr;
 use almandine_engine::execution::replica_stream::FullResync;
 use almandine_engine::journal::History;
 use almandine_engine::node::Node;
@@ -33,12 +32,11 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::connection::Connection;
 use super::load::{ChunkReader, Loaded, Work};
+use super::machine::{LocalStep, Replacement, Step};
 use super::{Link, LinkError};
-use crate::actors::persistence::PersistenceActor;
 use crate::actors::persistence::messages::{Replace, Resume, Suspend};
 use crate::actors::planted::Bug;
 use crate::actors::replication::disk::close_in_background;
-use crate::actors::shard::ShardActor;
 use crate::actors::shard::messages::{
     CancelFullResync, DiscardDataset, DiscardMode, HasData, InstallDataset, Preserved,
 };
@@ -51,15 +49,15 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Receives and installs a snapshot, after which the stream of `history` continues at `offset`.
 pub(super) async fn receive(
-    link: &Link,
+    link: &Rc<Link>,
     connection: &mut Connection,
     (history, offset): (History, u64),
-    mut preserved: Option<Preserved>,
+    mut preserved: Preserved,
 ) -> Result<(), LinkError> {
     link.set_state(LinkState::Sync);
     if Bug::EarlyPosition.is_planted() {
         link.node.journal.restart(history.clone(), offset);
-        preserved = Some(Preserved { offset });
+        preserved = Preserved { offset };
     }
     let line = connection.line().await?;
     let framing = RdbFraming::parse(&line)
@@ -69,162 +67,133 @@ pub(super) async fn receive(
             .replication
             .update_upstream(|it| it.transfer = (Some(*length), 0));
     }
-    let replacement = Replacement {
-        node: link.node.clone(),
-        shard: link.shard.clone(),
-        persistence: link.persistence.clone(),
-        role_epoch: link.role_epoch,
+    let mut resync = Resync {
+        link: link.clone(),
         preserved,
         history,
-        offset,
+        start: StartPosition { offset, db: 0 },
         file: TempFile::new(&link.node),
+        loaded: None,
     };
-    let is_healing = link.node.replication.verification.key_counts_differ()
-        && link.node.params().quarantine_max_bytes > 0;
-    // Without data to protect, the snapshot need not be checked before it is loaded.
-    let mode = match link.node.params().repl_diskless_load {
-        "disabled" if !link.shard.send(HasData).await? => "swapdb",
-        // The tier is sized for one dataset.
-        "swapdb" if link.node.tier.as_ref().is_some_and(|it| it.store.is_used()) => "disabled",
-        // All replicas may be healing at once, and must not be left empty if the primary dies.
-        "flush-before-load" if is_healing => "disabled",
-        mode => mode,
-    };
-    let is_discarded = match mode {
-        "swapdb" => {
-            let loaded = load_from_socket(link, connection, framing, &replacement.file).await?;
-            return finish(link, connection, replacement.install(loaded)).await;
-        }
-        "flush-before-load" => replacement.discard_dataset(DiscardMode::Always).await?,
-        "on-empty-db" => replacement.discard_dataset(DiscardMode::IfEmpty).await?,
-        _ => false,
-    };
-    if is_discarded {
-        let loaded = load_from_socket(link, connection, framing, &replacement.file).await;
-        return finish(link, connection, replacement.install_or_cancel(loaded)).await;
-    }
-    let validator = LoaderThread::spawn(Work::Validate(replacement.file.create()?), &link.node)?;
-    transfer(link, connection, framing, validator).await?;
-    finish(link, connection, replacement.replace()).await
-}
-
-/// The state needed to replace the dataset with the snapshot.
-struct Replacement {
-    node: Arc<Node>,
-    shard: Addr<ShardActor>,
-    persistence: Addr<PersistenceActor>,
-    /// The node's count of role changes when the link was created.
-    role_epoch: u64,
-    preserved: Option<Preserved>,
-    history: History,
-    offset: u64,
-    file: TempFile,
-}
-
-impl Replacement {
-    /// Discards the old dataset and loads the complete, validated snapshot file.
-    async fn replace(self) -> Result<(), LinkError> {
-        self.discard_dataset(DiscardMode::Always).await?;
-        let work = Work::Load(self.file.path.clone());
-        let loaded = match LoaderThread::spawn(work, &self.node) {
-            Ok(thread) => thread.loaded().await,
-            Err(error) => Err(error),
+    let node = &link.node;
+    let is_healing =
+        node.replication.verification.key_counts_differ() && node.params().quarantine_max_bytes > 0;
+    let mode = node.params().repl_diskless_load;
+    let is_empty = mode == "disabled" && !link.shard.send(HasData).await?;
+    let uses_tier = node.tier.as_ref().is_some_and(|tier| tier.store.is_used());
+    let mut machine = Replacement::default();
+    let mut next = Some(Step::first(mode, is_empty, uses_tier, is_healing));
+    while let Some(step) = next {
+        let result = match step {
+            Step::DiscardEarly(mode) => resync.discard_dataset(mode).await,
+            Step::LoadFromSocket | Step::Validate => resync.read(step, connection, &framing).await,
+            Step::Local(_) => break,
         };
-        self.install_or_cancel(loaded).await
+        next = machine.after(step, result)?;
+    }
+    // A separate task: the local steps must finish even if the link stops.
+    let steps = task::spawn(async move {
+        while let Some(step @ Step::Local(local)) = next {
+            next = machine.after(step, resync.perform(local).await)?;
+        }
+        Ok(())
+    });
+    let done = async { steps.await.map_err(|_| LinkError::ShuttingDown)? };
+    wait(link, connection, done).await
+}
+
+/// Carries out the steps of a [`Replacement`].
+struct Resync {
+    link: Rc<Link>,
+    preserved: Preserved,
+    history: History,
+    /// The position after the snapshot. Its database is known once the snapshot is loaded.
+    start: StartPosition,
+    file: TempFile,
+    loaded: Option<Loaded>,
+}
+
+impl Resync {
+    /// Validates or loads the snapshot as it arrives.
+    async fn read(
+        &mut self,
+        step: Step,
+        connection: &mut Connection,
+        framing: &RdbFraming,
+    ) -> Result<bool, LinkError> {
+        let work = if step == Step::Validate {
+            Work::Validate(self.file.create()?)
+        } else {
+            let needs_file = self.link.node.params().appendonly;
+            Work::Stream(needs_file.then(|| self.file.create()).transpose()?)
+        };
+        let thread = LoaderThread::spawn(work, &self.link.node)?;
+        self.loaded = transfer(&self.link, connection, framing, thread).await?;
+        Ok(true)
+    }
+
+    async fn perform(&mut self, step: LocalStep) -> Result<bool, LinkError> {
+        let link = &self.link;
+        let role_epoch = link.role_epoch;
+        match step {
+            LocalStep::Discard => return self.discard_dataset(DiscardMode::Always).await,
+            LocalStep::LoadFile => {
+                let work = Work::Load(self.file.path.clone());
+                self.loaded = LoaderThread::spawn(work, &link.node)?.join().await?;
+            }
+            // With `appendonly no` too: a backup or BGREWRITEAOF may have an append-only file open.
+            LocalStep::Suspend => link.persistence.send(Suspend).await?,
+            LocalStep::Install => self.install().await?,
+            LocalStep::ReplaceFiles => {
+                let base = self.file.path.clone();
+                let start = self.start;
+                link.persistence.send(Replace { base, start }).await?;
+            }
+            LocalStep::Resume => link.persistence.send(Resume).await?,
+            LocalStep::Cancel => link.shard.send(CancelFullResync { role_epoch }).await??,
+        }
+        Ok(true)
     }
 
     /// Discards the dataset. Returns `false` if `mode` does not allow it.
     async fn discard_dataset(&self, mode: DiscardMode) -> Result<bool, LinkError> {
-        let (role_epoch, preserved) = (self.role_epoch, self.preserved);
-        Ok(self
-            .shard
-            .send(DiscardDataset {
-                role_epoch,
-                preserved,
-                mode,
-            })
-            .await??)
-    }
-
-    /// Installs the loaded data after the old dataset was discarded, or cancels the resync on error.
-    async fn install_or_cancel(self, loaded: Result<Loaded, LinkError>) -> Result<(), LinkError> {
-        let (shard, role_epoch) = (self.shard.clone(), self.role_epoch);
-        let installed = match loaded {
-            Ok(loaded) => self.install(loaded).await,
-            Err(error) => Err(error),
+        let request = DiscardDataset {
+            role_epoch: self.link.role_epoch,
+            preserved: Some(self.preserved),
+            mode,
         };
-        if installed.is_err() {
-            shard.send(CancelFullResync { role_epoch }).await??;
-        }
-        installed
+        Ok(self.link.shard.send(request).await??)
     }
 
-    /// Replaces the dataset, in memory and on disk.
-    async fn install(self, loaded: Loaded) -> Result<(), LinkError> {
-        let (role_epoch, preserved, offset) = (self.role_epoch, self.preserved, self.offset);
-        let db = loaded.stream_db.min(loaded.dbs.count() - 1);
+    /// Replaces the dataset in memory.
+    async fn install(&mut self) -> Result<(), LinkError> {
+        let loaded = self.loaded.take().expect("the snapshot is loaded");
+        self.start.db = loaded.stream_db.min(loaded.dbs.count() - 1);
         let dataset = Box::new(FullResync {
             dbs: loaded.dbs,
-            history: self.history,
-            offset,
-            db,
+            history: self.history.clone(),
+            offset: self.start.offset,
+            db: self.start.db,
             functions: loaded.functions,
             indexes: loaded.indexes,
             scripts: loaded.scripts,
         });
-        // With `appendonly no` too: a backup or BGREWRITEAOF may have an append-only file open.
-        self.persistence.send(Suspend).await?;
-        let installed = self
-            .shard
-            .send(InstallDataset {
-                role_epoch,
-                preserved,
-                dataset,
-            })
-            .await?;
-        if installed.is_ok() {
-            self.node.replication.consent.clear();
-            let base = self.file.path.clone();
-            let start = StartPosition { offset, db };
-            self.persistence.send(Replace { base, start }).await?;
-        } else {
-            self.persistence.send(Resume).await?;
-        }
-        Ok(installed?)
+        let request = InstallDataset {
+            role_epoch: self.link.role_epoch,
+            preserved: Some(self.preserved),
+            dataset,
+        };
+        self.link.shard.send(request).await??;
+        self.link.node.replication.consent.clear();
+        Ok(())
     }
-}
-
-/// Runs `work` to completion even if the link stops. Suspended persistence must be resumed, the files must match the
-/// dataset, and a discarded dataset must be replaced.
-async fn finish(
-    link: &Link,
-    connection: &mut Connection,
-    work: impl Future<Output = Result<(), LinkError>> + 'static,
-) -> Result<(), LinkError> {
-    let work = task::spawn(work);
-    let done = async { work.await.map_err(|_| LinkError::ShuttingDown)? };
-    wait(link, connection, done).await
-}
-
-/// Loads the snapshot directly from the socket.
-async fn load_from_socket(
-    link: &Link,
-    connection: &mut Connection,
-    framing: RdbFraming,
-    file: &TempFile,
-) -> Result<Loaded, LinkError> {
-    let needs_file = link.node.params().appendonly;
-    let tee = needs_file.then(|| file.create()).transpose()?;
-    let load = LoaderThread::spawn(Work::Stream(tee), &link.node)?;
-    let loaded = transfer(link, connection, framing, load).await?;
-    loaded.ok_or(LinkError::ShuttingDown)
 }
 
 /// Streams the snapshot to the loader thread and waits for its result.
 async fn transfer(
     link: &Link,
     connection: &mut Connection,
-    framing: RdbFraming,
+    framing: &RdbFraming,
     mut thread: LoaderThread,
 ) -> Result<Option<Loaded>, LinkError> {
     let (mut received, mut last_read) = (0, Instant::now());
@@ -304,10 +273,6 @@ impl LoaderThread {
     async fn join(self) -> Result<Option<Loaded>, LinkError> {
         drop(self.chunks);
         self.outcome.await.map_err(|_| LinkError::ShuttingDown)?
-    }
-
-    async fn loaded(self) -> Result<Loaded, LinkError> {
-        self.join().await?.ok_or(LinkError::ShuttingDown)
     }
 }
 

@@ -44,10 +44,7 @@ async fn stored_on_primary(link: &Link) -> Result<Option<u64>, LinkError> {
         return Ok(None);
     };
     process::confirm(&mut connection, &link.node).await?;
-    connection
-        .request(&[b"REPLCONF", b"aof-offset", b"*"])
-        .await?;
-    let reply = connection.line().await?;
+    let reply = connection.call(&[b"REPLCONF", b"aof-offset", b"*"]).await?;
     let stored = reply
         .strip_prefix('+')
         .and_then(|offset| offset.parse().ok());

@@ -86,10 +86,10 @@ pub(super) async fn perform(
 }
 
 async fn lists_hot_keys(connection: &mut Connection) -> Result<bool, LinkError> {
-    connection
-        .request(&[b"REPLCONF", b"capa", b"hot-keys"])
-        .await?;
-    Ok(connection.line().await? == "+HOT-KEYS")
+    Ok(connection
+        .call(&[b"REPLCONF", b"capa", b"hot-keys"])
+        .await?
+        == "+HOT-KEYS")
 }
 
 /// Exchanges node IDs. A member replicates from a node, not from whichever server has that node's address.
@@ -98,10 +98,9 @@ async fn identify(
     view: &ClusterView,
 ) -> Result<Option<(History, u64)>, LinkError> {
     let myself = view.myself.to_hex();
-    connection
-        .request(&[b"REPLCONF", b"node-id", myself.as_bytes()])
+    let reply = connection
+        .call(&[b"REPLCONF", b"node-id", myself.as_bytes()])
         .await?;
-    let reply = connection.line().await?;
     let Some(primary) = view.primary() else {
         // A group's primary replicates from a server outside the group, which the operator has named.
         return Ok(None);
@@ -110,10 +109,9 @@ async fn identify(
         return Err(LinkError::WrongNode("it is a standalone server".to_owned()));
     }
     let expected = format!("{}:{primary}", view.topology.cluster);
-    connection
-        .request(&[b"REPLCONF", b"primary-id", expected.as_bytes()])
+    let reply = connection
+        .call(&[b"REPLCONF", b"primary-id", expected.as_bytes()])
         .await?;
-    let reply = connection.line().await?;
     if let Some(Ok(position)) = reply.strip_prefix('+').map(History::parse) {
         Ok(Some(position))
     } else if reply.starts_with(UNKNOWN_OPTION) {

@@ -11,7 +11,7 @@
 //! ```
 //!
 //! Before a resync, writes that the primary lacks are saved to a file (quarantined) and, if possible, undone by
-//! truncating and reloading the AOF (a rewind).
+//! truncating and reloading the AOF (a rewind). `machine.rs` orders these steps, and `retry.rs` the attempts.
 
 mod comparison;
 mod connection;
@@ -21,6 +21,7 @@ mod handshake;
 mod healing;
 mod load;
 mod login;
+mod machine;
 mod probes;
 mod process;
 mod quarantine;
@@ -44,7 +45,7 @@ use almandine_cluster::dataset::Divergence;
 use almandine_cluster::driver::DetectorInput;
 use almandine_engine::journal::{History, Id};
 use almandine_engine::node::Node;
-use almandine_engine::node::effects::Effect;
+use almandine_engine::node::effects::Effect as NodeEffect;
 use almandine_engine::process::moment::now_ms;
 use almandine_engine::replication::verification::Malformed;
 use almandine_engine::replication::{Failover, Incompatibility, LinkState};
@@ -54,10 +55,10 @@ use tracing::{error, info, warn};
 use self::comparison::Comparison;
 use self::connection::Connection;
 use self::handshake::PsyncReply;
+use self::machine::{Attempt, Effect, Event};
 use self::probes::{Checks, Prober};
-use self::retry::SlowBackoff;
-use crate::actors::backoff::Backoff;
-use crate::actors::exit_guard::ExitGuard;
+use self::retry::{Report, Retry};
+use crate::actors::exit_guard::{Child, ExitGuard};
 use crate::actors::failure_detector::DetectorAddress;
 use crate::actors::failure_detector::messages::Detect;
 use crate::actors::handshake::Handshakes;
@@ -73,8 +74,6 @@ use crate::actors::shard::messages::{ContinueStream, EndFailover, ReplicaError};
 /// Part of the error that a primary returns for PSYNC FAILOVER.
 const ALREADY_PRIMARY: &str = "can't be sent to a master";
 
-/// How often a link checks whether a rewind has finished.
-const RELOAD_POLL: Duration = Duration::from_millis(10);
 /// How often a link that refuses its primary checks for an operator's consent.
 const CONSENT_POLL: Duration = Duration::from_millis(50);
 
@@ -85,8 +84,7 @@ pub(super) struct Stop;
 
 /// Replicates from one primary.
 pub(super) struct PrimaryLinkActor {
-    link: Option<Link>,
-    ack_requested: Rc<Notify>,
+    link: Rc<Link>,
     _exit_guard: ExitGuard,
 }
 
@@ -98,7 +96,7 @@ pub(super) struct Link {
     /// Direct access to the same keyspace, to apply the stream without a message.
     local: LocalEngine,
     /// Wakes the link to send an acknowledgement, and to act on an operator's request.
-    ack_requested: Rc<Notify>,
+    ack_requested: Notify,
     persistence: Addr<PersistenceActor>,
     handshakes: Handshakes,
     /// The owner of the links to this node's replicas.
@@ -240,83 +238,53 @@ impl From<ReplicaError> for LinkError {
 
 impl PrimaryLinkActor {
     /// Creates a link that connects once it is started.
-    pub(super) fn new(
-        node: Arc<Node>,
-        detector: DetectorAddress,
-        shard: Addr<ShardActor>,
-        persistence: Addr<PersistenceActor>,
-        supervisor: Addr<ReplicationActor>,
-        handshakes: Handshakes,
-        exit_guard: ExitGuard,
-    ) -> Self {
-        let ack_requested = Rc::<Notify>::default();
+    pub(super) fn new(parent: &ReplicationActor, supervisor: Addr<ReplicationActor>) -> Self {
         PrimaryLinkActor {
-            ack_requested: ack_requested.clone(),
-            link: Some(Link {
+            _exit_guard: ExitGuard::new(Child::PrimaryLink, supervisor.clone().recipient()),
+            link: Rc::new(Link {
                 local: LocalEngine::current().expect("replication runs on the shard's thread"),
-                ack_requested,
-                role_epoch: node.replication.role_epoch(),
-                node,
-                detector,
-                shard,
-                persistence,
-                handshakes,
+                ack_requested: Notify::new(),
+                role_epoch: parent.node.replication.role_epoch(),
+                node: parent.node.clone(),
+                detector: parent.detector.clone(),
+                shard: parent.shard.clone(),
+                persistence: parent.persistence.clone(),
+                handshakes: parent.handshakes.clone(),
                 supervisor,
                 up_since: Cell::new(None),
                 handover: Cell::new(Handover::NotSent),
                 healing_space: healing::Space::default(),
                 interrupted_history: RefCell::default(),
             }),
-            _exit_guard: exit_guard,
         }
     }
 }
 
 impl Link {
-    async fn run(&self) {
-        let (mut backoff, mut slow_backoff) = (Backoff::default(), SlowBackoff::default());
-        let mut logged = None;
+    async fn run(self: &Rc<Self>) {
+        let mut retry = Retry::default();
         loop {
-            let reason = match self.attempt().await {
-                Ok(never) => match never {},
-                Err(reason) => reason,
-            };
+            let Err(reason) = self.attempt().await;
             let uptime = self.up_since.take().map(|since| since.elapsed());
             self.set_state(LinkState::Connect);
             if uptime.is_some() {
                 self.notify_detector();
             }
-            let is_new = logged.replace(reason.to_string()) != logged || uptime.is_some();
-            let delay = match &reason {
-                LinkError::RoleChanged | LinkError::ShuttingDown => return,
-                LinkError::Incompatible(Incompatibility { reason: cause, .. }) => {
-                    self.report_failure(&reason, slow_backoff.record(cause, uptime))
-                }
-                LinkError::Disk(_) | LinkError::Quarantine(_) => {
-                    self.report_failure(&reason, slow_backoff.record(&reason.to_string(), uptime))
-                }
-                LinkError::LacksData(_) => {
-                    let delay = self
-                        .report_failure(&reason, slow_backoff.record(&reason.to_string(), uptime));
-                    self.wait_for_consent(delay).await;
-                    continue;
-                }
-                // These can be corrected at any moment, so attempts stay frequent.
-                LinkError::WrongNode(_) | LinkError::Unauthorized(_) => {
-                    self.report_failure(&reason, (backoff.next(None), is_new))
-                }
-                LinkError::Rewinding => RELOAD_POLL,
-                _ if !is_new => backoff.next(None),
-                LinkError::NotReady(_) => {
-                    info!(%reason, "Waiting to sync with the primary");
-                    backoff.next(None)
-                }
-                _ => {
-                    warn!(primary = self.address(), %reason, "Connection with master lost");
-                    backoff.next(uptime)
-                }
+            let Some((delay, report)) = retry.after(&reason, uptime) else {
+                return;
             };
-            tokio::time::sleep(delay).await;
+            match report {
+                Report::Nothing => {}
+                Report::Waiting => info!(%reason, "Waiting to sync with the primary"),
+                Report::Lost => {
+                    warn!(primary = self.address(), %reason, "Connection with master lost")
+                }
+                Report::Failure { is_new } => self.report_failure(&reason, delay, is_new),
+            }
+            match reason {
+                LinkError::LacksData(_) => self.wait_for_consent(delay).await,
+                _ => tokio::time::sleep(delay).await,
+            }
         }
     }
 
@@ -336,13 +304,11 @@ impl Link {
 
     fn address(&self) -> Option<String> {
         let upstream = self.node.replication.upstream();
-        upstream
-            .as_ref()
-            .map(|it| format!("{}:{}", it.host, it.port))
+        upstream.map(|primary| format!("{}:{}", primary.host, primary.port))
     }
 
-    /// Reports a failure in INFO, and in the log if it is new. Returns the retry delay.
-    fn report_failure(&self, reason: &LinkError, (delay, is_new): (Duration, bool)) -> Duration {
+    /// Reports a failure in INFO, and in the log if it is new.
+    fn report_failure(&self, reason: &LinkError, delay: Duration, is_new: bool) {
         let next_attempt_s = delay.as_secs();
         if is_new {
             error!(primary = self.address(), %reason, next_attempt_s, "Cannot replicate from the primary");
@@ -355,11 +321,10 @@ impl Link {
                 upstream.is_refused = matches!(reason, LinkError::LacksData(_));
             }
         });
-        delay
     }
 
     /// Connects, syncs and replicates until an error occurs.
-    async fn attempt(&self) -> Result<std::convert::Infallible, LinkError> {
+    async fn attempt(self: &Rc<Self>) -> Result<std::convert::Infallible, LinkError> {
         if self.node.persistence.is_loading() && self.node.replication.is_flushed_for_resync() {
             return Err(LinkError::Rewinding);
         }
@@ -369,51 +334,10 @@ impl Link {
         let primary = handshake::perform(&mut connection, &self.node).await?;
         process::confirm(&mut connection, &self.node).await?;
         let comparison = Comparison::request(self, &mut connection, &primary).await?;
-        let compared = quarantine::preserve_before_psync(self, &comparison).await?;
-        let verification = &self.node.replication.verification;
-        // A rewind would replace the data in memory too.
-        if compared.is_some_and(|(_, divergence)| divergence != Divergence::None) {
-            verification.request_resync();
-        }
-        let is_quarantined = healing::prepare(self).await?;
-        if !is_quarantined
-            && let Some((preserved, Divergence::Suffix { from })) = compared
-            && rewind::rewind(self, preserved, from).await?
-        {
-            return Err(LinkError::Rewinding);
-        }
-        let (history, primary_offset) = primary.position.unzip();
-        let (target_offset, is_proven) = match self.psync(&mut connection, history.as_ref()).await?
-        {
-            PsyncReply::Continue(id) => {
-                self.resume(id, history).await?;
-                self.set_state(LinkState::Sync);
-                (primary_offset.unwrap_or(0), false)
-            }
-            PsyncReply::FullResync(..) if !is_quarantined && verification.request_resync() => {
-                return Err(LinkError::Differs);
-            }
-            PsyncReply::FullResync(id, offset) => {
-                let preserved = match compared {
-                    Some((preserved, _)) => preserved,
-                    None => {
-                        let divergence = comparison.at_full_resync(id, offset);
-                        quarantine::preserve(self, &comparison, divergence).await?
-                    }
-                };
-                info!(%id, offset, "Full resync from master");
-                let history = history.filter(|history| history.id() == id);
-                let history = history.unwrap_or_else(|| comparison.history_after(id, offset));
-                let received =
-                    full_resync::receive(self, &mut connection, (history, offset), Some(preserved));
-                if let Err(error) = received.await {
-                    return Err(healing::abandon(self, error).await);
-                }
-                info!("MASTER <-> REPLICA sync: Finished with success");
-                self.node.effects.emit(Effect::VerificationChanged);
-                (offset, true)
-            }
-        };
+        let snapshot_offset = self.sync(&mut connection, &comparison).await?;
+        let primary_offset = primary.position.map(|(_, offset)| offset);
+        let target_offset = snapshot_offset.or(primary_offset).unwrap_or(0);
+        let is_proven = snapshot_offset.is_some();
         let checks = match (primary.answers_probes, primary_offset) {
             (false, _) => Checks::Unsupported,
             (true, None) => Checks::OnRequest,
@@ -425,6 +349,53 @@ impl Link {
         self.interrupted_history
             .replace(matches!(error, LinkError::Incompatible(_)).then_some(history));
         Err(error)
+    }
+
+    /// Carries out the effects of an [`Attempt`]. Returns the snapshot's offset after a full resync.
+    async fn sync(
+        self: &Rc<Self>,
+        connection: &mut Connection,
+        comparison: &Comparison,
+    ) -> Result<Option<u64>, LinkError> {
+        let verification = &self.node.replication.verification;
+        let primary = comparison.primary_history.as_ref();
+        let mut attempt = Attempt::default();
+        let mut event = Event::Compared;
+        loop {
+            event = match attempt.step(event, comparison)? {
+                Effect::Preserve(divergence) => {
+                    Event::Preserved(quarantine::preserve(self, comparison, divergence).await?)
+                }
+                Effect::PrepareHealing { is_divergent } => {
+                    // A rewind would replace the data in memory too.
+                    if is_divergent {
+                        verification.request_resync();
+                    }
+                    Event::HealingPrepared(healing::prepare(self).await?)
+                }
+                Effect::Rewind(preserved, offset) => {
+                    Event::Rewound(rewind::rewind(self, preserved, offset).await?)
+                }
+                Effect::Psync => Event::Replied(self.psync(connection, primary).await?),
+                Effect::CheckMismatch => Event::MismatchChecked(verification.request_resync()),
+                Effect::PartialResync(id) => {
+                    self.resume(id, primary.cloned()).await?;
+                    self.set_state(LinkState::Sync);
+                    return Ok(None);
+                }
+                Effect::FullResync(preserved, history, offset) => {
+                    info!(id = %history.id(), offset, "Full resync from master");
+                    let received =
+                        full_resync::receive(self, connection, (history, offset), preserved);
+                    if let Err(error) = received.await {
+                        return Err(healing::abandon(self, error).await);
+                    }
+                    info!("MASTER <-> REPLICA sync: Finished with success");
+                    self.node.effects.emit(NodeEffect::VerificationChanged);
+                    return Ok(Some(offset));
+                }
+            };
+        }
     }
 
     /// Starts a partial resync.
@@ -538,15 +509,14 @@ impl Actor for PrimaryLinkActor {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Context<Self>) {
-        if let Some(link) = self.link.take() {
-            let task = async move {
-                tokio::select! {
-                    () = link.run() => {}
-                    never = full_volume::watch(&link) => match never {},
-                }
-            };
-            ctx.spawn(task.into_actor(self).map(|(), _, ctx| ctx.stop()));
-        }
+        let link = self.link.clone();
+        let task = async move {
+            tokio::select! {
+                () = link.run() => {}
+                never = full_volume::watch(&link) => match never {},
+            }
+        };
+        ctx.spawn(task.into_actor(self).map(|(), _, ctx| ctx.stop()));
     }
 }
 
@@ -554,7 +524,7 @@ impl Handler<RequestAcks> for PrimaryLinkActor {
     type Result = ();
 
     fn handle(&mut self, _: RequestAcks, _: &mut Context<Self>) {
-        self.ack_requested.notify_one();
+        self.link.ack_requested.notify_one();
     }
 }
 
@@ -562,7 +532,7 @@ impl Handler<VerificationChanged> for PrimaryLinkActor {
     type Result = ();
 
     fn handle(&mut self, _: VerificationChanged, _: &mut Context<Self>) {
-        self.ack_requested.notify_one();
+        self.link.ack_requested.notify_one();
     }
 }
 

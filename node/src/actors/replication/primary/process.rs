@@ -18,10 +18,9 @@ pub(super) async fn confirm(connection: &mut Connection, node: &Node) -> Result<
         return Ok(());
     };
     let process = u64::from_be_bytes(process.0).to_string();
-    connection
-        .request(&[b"REPLCONF", b"process-id", process.as_bytes()])
+    let reply = connection
+        .call(&[b"REPLCONF", b"process-id", process.as_bytes()])
         .await?;
-    let reply = connection.line().await?;
     if reply.starts_with('+') || reply.starts_with(handshake::UNKNOWN_OPTION) {
         Ok(())
     } else {

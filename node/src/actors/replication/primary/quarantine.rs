@@ -28,18 +28,6 @@ use crate::actors::shard::messages::{
 /// Bytes read from the journal at a time.
 const READ_SIZE: usize = 256 << 10;
 
-/// Calls [`preserve`] if that need not wait for the reply to PSYNC.
-pub(super) async fn preserve_before_psync(
-    link: &Link,
-    comparison: &Comparison,
-) -> Result<Option<(Preserved, Divergence)>, LinkError> {
-    let Some(divergence) = comparison.before_psync() else {
-        return Ok(None);
-    };
-    let preserved = preserve(link, comparison, divergence).await?;
-    Ok(Some((preserved, divergence)))
-}
-
 /// Applies the node's [`Safeguard`] to the data that the primary lacks.
 pub(super) async fn preserve(
     link: &Link,

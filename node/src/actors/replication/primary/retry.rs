@@ -1,14 +1,62 @@
-//! Backoff for persistent replication failures, such as an unsupported key or command or a full disk. Each attempt
-//! costs the primary a full resync, so the delays are long. REPLICAOF resets them.
+//! Decides when a link connects again, and what it reports.
 
 use std::time::Duration;
 
-/// The first and the longest delay.
+use super::LinkError;
+use crate::actors::backoff::Backoff;
+
+/// How often a link checks whether a rewind has finished.
+const RELOAD_POLL: Duration = Duration::from_millis(10);
+/// The first and the longest delay of [`SlowBackoff`].
 const DELAYS: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(600)];
 
-/// The backoff state for persistent failures.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Report {
+    Nothing,
+    Waiting,
+    Lost,
+    Failure { is_new: bool },
+}
+
+#[derive(Default)]
+pub(super) struct Retry {
+    backoff: Backoff,
+    slow_backoff: SlowBackoff,
+    last_reason: Option<String>,
+}
+
+impl Retry {
+    /// Returns the delay before the next attempt, or `None` if the link must stop.
+    pub(super) fn after(
+        &mut self,
+        reason: &LinkError,
+        uptime: Option<Duration>,
+    ) -> Option<(Duration, Report)> {
+        let text = reason.to_string();
+        let is_new = self.last_reason.replace(text.clone()) != self.last_reason || uptime.is_some();
+        let (delay, is_new) = match reason {
+            LinkError::RoleChanged | LinkError::ShuttingDown => return None,
+            LinkError::Incompatible(cause) => self.slow_backoff.record(&cause.reason, uptime),
+            LinkError::Disk(_) | LinkError::Quarantine(_) | LinkError::LacksData(_) => {
+                self.slow_backoff.record(&text, uptime)
+            }
+            // These can be corrected at any moment, so attempts stay frequent.
+            LinkError::WrongNode(_) | LinkError::Unauthorized(_) => {
+                (self.backoff.next(None), is_new)
+            }
+            LinkError::Rewinding => return Some((RELOAD_POLL, Report::Nothing)),
+            _ if !is_new => return Some((self.backoff.next(None), Report::Nothing)),
+            LinkError::NotReady(_) => return Some((self.backoff.next(None), Report::Waiting)),
+            _ => return Some((self.backoff.next(uptime), Report::Lost)),
+        };
+        Some((delay, Report::Failure { is_new }))
+    }
+}
+
+/// Backoff for persistent failures, such as an unsupported key or command or a full disk. Each attempt costs the
+/// primary a full resync, so the delays are long. REPLICAOF resets them.
 #[derive(Debug, Default)]
-pub(super) struct SlowBackoff {
+struct SlowBackoff {
     delay: Duration,
     /// The last reason that was logged.
     logged: Option<String>,
@@ -17,7 +65,7 @@ pub(super) struct SlowBackoff {
 impl SlowBackoff {
     /// Records a failure. `uptime` is how long the link was up, if it came up. Returns the delay before the next
     /// attempt, and whether `reason` still needs to be logged.
-    pub(super) fn record(&mut self, reason: &str, uptime: Option<Duration>) -> (Duration, bool) {
+    fn record(&mut self, reason: &str, uptime: Option<Duration>) -> (Duration, bool) {
         let [first, longest] = DELAYS;
         // A link that stayed up for longer than the last delay resets the backoff.
         if uptime.is_some_and(|uptime| uptime > self.delay) {
@@ -35,6 +83,15 @@ impl SlowBackoff {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn reports_a_lost_link_once_and_stops_after_a_role_change() {
+        let mut retry = Retry::default();
+        let mut report = |reason| retry.after(&reason, None).map(|(_, report)| report);
+        assert_eq!(report(LinkError::Timeout), Some(Report::Lost));
+        assert_eq!(report(LinkError::Timeout), Some(Report::Nothing));
+        assert_eq!(report(LinkError::RoleChanged), None);
+    }
 
     #[test]
     fn backs_off_and_logs_each_reason_once() {

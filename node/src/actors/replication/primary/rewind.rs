@@ -5,6 +5,8 @@
 //! the common offset and the command thread loads it again. A crash at any step leaves a prefix of the old stream on
 //! disk.
 
+use std::rc::Rc;
+
 use almandine_engine::journal::Journal;
 use tracing::info;
 
@@ -19,7 +21,7 @@ const HEARTBEATS_MAX: usize = 1 << 20;
 
 /// Rewinds the node to `offset`. Returns false, with nothing changed, if its files do not allow that.
 pub(super) async fn rewind(
-    link: &Link,
+    link: &Rc<Link>,
     preserved: Preserved,
     offset: u64,
 ) -> Result<bool, LinkError> {
@@ -33,17 +35,11 @@ pub(super) async fn rewind(
         return Ok(false);
     }
     let undone = undone(&node.journal, offset);
-    let (shard, persistence, role_epoch) = (
-        link.shard.clone(),
-        link.persistence.clone(),
-        link.role_epoch,
-    );
+    let link = link.clone();
     // A separate task: the steps must finish even if the link is closed.
     let steps = task::spawn(async move {
-        if !persistence
-            .send(SuspendForRewind { offset, undone })
-            .await?
-        {
+        let suspend = SuspendForRewind { offset, undone };
+        if !link.persistence.send(suspend).await? {
             info!(
                 offset,
                 "Cannot rewind: no AOF reaches back to the common offset"
@@ -51,13 +47,13 @@ pub(super) async fn rewind(
             return Ok(false);
         }
         let rewind = Rewind {
-            role_epoch,
+            role_epoch: link.role_epoch,
             preserved,
             offset,
             undone,
         };
-        if let Err(error) = shard.send(rewind).await? {
-            persistence.do_send(Resume);
+        if let Err(error) = link.shard.send(rewind).await? {
+            link.persistence.do_send(Resume);
             return Err(error.into());
         }
         info!(
@@ -66,9 +62,9 @@ pub(super) async fn rewind(
             undoes_writes = matches!(undone, Undone::Writes),
             "Rewinding"
         );
-        persistence.send(Truncate { offset }).await?;
+        link.persistence.send(Truncate { offset }).await?;
         if undone == Undone::Writes {
-            shard.do_send(Load);
+            link.shard.do_send(Load);
         }
         Ok(true)
     });

@@ -11,7 +11,6 @@ use almandine_engine::execution::snapshot::Purpose;
 use almandine_engine::journal::Id;
 use almandine_engine::replication::{ReplicaState, SyncKind};
 use almandine_protocol::Parser;
-use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
 use super::lag::StreamSource;
@@ -23,15 +22,6 @@ use crate::actors::shard::messages::{AbortSnapshot, SnapshotPart, SnapshotPiece,
 
 /// How often a waiting replica is sent a newline.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
-
-/// Passes snapshot parts from the actor to its task. The command thread bounds the bytes in flight.
-pub(super) type Sender = UnboundedSender<SnapshotPart>;
-/// The receiving half of [`Sender`].
-pub(super) type Receiver = UnboundedReceiver<SnapshotPart>;
-
-pub(super) fn channel() -> (Sender, Receiver) {
-    unbounded_channel()
-}
 
 impl Handler<SnapshotPart> for ReplicaLinkActor {
     type Result = ();

@@ -30,12 +30,15 @@ use actix::{
 use almandine_engine::clients::{Client, Peer};
 use almandine_engine::journal::{FileCursor, Id, OffsetUnavailable};
 use almandine_engine::node::Node;
+use almandine_engine::process::moment::now_ms;
 use almandine_engine::replication::{Replica, ReplicaState, Standing, SyncKind, SyncRequest};
 use almandine_engine::stats::bump;
+use tokio::sync::mpsc;
 use tracing::{info, warn};
 
 use self::lag::StreamSource;
 use self::probes::PendingProbe;
+use super::ReplicationActor;
 use crate::actors::connection::ActorMailbox;
 use crate::actors::connection::messages::{Attach, Deliver, Kill};
 use crate::actors::connection::workers::ConnectionPermit;
@@ -53,7 +56,8 @@ pub(super) struct Disconnect;
 /// Serves one replica.
 pub(super) struct ReplicaLinkActor {
     link: Option<Link>,
-    parts: full_resync::Sender,
+    /// Passes snapshot parts to the task. The command thread bounds the bytes in flight.
+    parts: mpsc::UnboundedSender<SnapshotPart>,
     _exit_guard: ExitGuard,
 }
 
@@ -73,7 +77,7 @@ pub(super) struct Link {
     /// The replication ID that the replica was given.
     stream_id: Id,
     probe: PendingProbe,
-    parts: full_resync::Receiver,
+    parts: mpsc::UnboundedReceiver<SnapshotPart>,
     /// Where the command thread sends a snapshot.
     snapshots: Recipient<SnapshotPart>,
     _permit: ConnectionPermit,
@@ -131,11 +135,10 @@ impl ReplicaLinkActor {
     /// Starts a link on the connection in `attach`.
     pub(super) fn open(
         attach: Attach,
-        node: Arc<Node>,
-        gates: Arc<ReplyGates>,
-        shard: Addr<ShardActor>,
+        parent: &ReplicationActor,
         exit_guard: ExitGuard,
     ) -> io::Result<Addr<Self>> {
+        let node = parent.node.clone();
         let mut identity = attach.identity;
         let socket = Stream::open(attach.socket, attach.session)?;
         identity.fd = socket.id();
@@ -147,12 +150,12 @@ impl ReplicaLinkActor {
         replica.is_recorder = announced.is_recorder;
         replica.is_tool = announced.rdb_only || attach.sync_request.kind == SyncKind::Legacy;
         let replica = Arc::new(replica);
-        replica.record_io(almandine_engine::process::moment::now_ms());
+        replica.record_io(now_ms());
         if announced.capa_probes {
             replica.set_standing(Standing::Unproven);
         }
         node.replication.add(replica.clone());
-        let (sender, parts) = full_resync::channel();
+        let (sender, parts) = mpsc::unbounded_channel();
         Ok(ReplicaLinkActor::create(|ctx| {
             let mailbox = ActorMailbox::for_link(&ctx.address());
             let client = Arc::new(Client::new(identity, Some(mailbox)));
@@ -164,8 +167,8 @@ impl ReplicaLinkActor {
                     stream_id: node.journal.history().id(),
                     probe: PendingProbe::default(),
                     node,
-                    gates,
-                    shard,
+                    gates: parent.gates.clone(),
+                    shard: parent.shard.clone(),
                     replica,
                     client,
                     socket,
@@ -186,29 +189,23 @@ impl ReplicaLinkActor {
 impl Link {
     async fn run(mut self) {
         let replica = self.replica.label();
-        match self.serve().await {
-            Ok(never) => match never {},
-            Err(
-                reason @ (LinkError::HistoryChanged
-                | LinkError::SnapshotSent
-                | LinkError::NoSnapshot),
-            ) => {
+        let Err(reason) = self.serve().await;
+        match reason {
+            LinkError::HistoryChanged | LinkError::SnapshotSent | LinkError::NoSnapshot => {
                 info!(%replica, %reason, "Connection with replica closed");
             }
-            Err(reason) => warn!(%replica, %reason, "Connection with replica lost"),
+            _ => warn!(%replica, %reason, "Connection with replica lost"),
         }
     }
 
     async fn serve(&mut self) -> Result<std::convert::Infallible, LinkError> {
+        let node = self.node.clone();
+        let counters = &node.replication.counters;
         if let SyncKind::Partial(id, offset) = self.sync_request.kind {
             match self.resume(id, offset) {
                 Ok((id, cursor)) => {
                     self.stream_id = id;
-                    self.node
-                        .replication
-                        .counters
-                        .partial
-                        .fetch_add(1, Ordering::Relaxed);
+                    counters.partial.fetch_add(1, Ordering::Relaxed);
                     info!(
                         replica = %self.replica.label(),
                         offset,
@@ -220,20 +217,12 @@ impl Link {
                         false => "+CONTINUE\r\n".to_owned(),
                     };
                     self.unsent.extend_from_slice(reply.as_bytes());
-                    self.replica.acknowledge(
-                        offset,
-                        None,
-                        almandine_engine::process::moment::now_ms(),
-                    );
+                    self.replica.acknowledge(offset, None, now_ms());
                     self.replica.set_state(ReplicaState::Online);
                     return stream::send(self, offset, StreamSource::new(cursor)).await;
                 }
                 Err(reason) => {
-                    self.node
-                        .replication
-                        .counters
-                        .partial_errors
-                        .fetch_add(1, Ordering::Relaxed);
+                    counters.partial_errors.fetch_add(1, Ordering::Relaxed);
                     let reason = match reason {
                         OffsetUnavailable::Diverged => "the replication history does not match",
                         OffsetUnavailable::Trimmed => {
@@ -253,11 +242,7 @@ impl Link {
             )?;
             return Err(LinkError::HistoryChanged);
         }
-        self.node
-            .replication
-            .counters
-            .full
-            .fetch_add(1, Ordering::Relaxed);
+        counters.full.fetch_add(1, Ordering::Relaxed);
         let (offset, lag) = full_resync::send(self).await?;
         self.replica.set_state(ReplicaState::Online);
         info!(
@@ -281,9 +266,7 @@ impl Link {
             Err(reason) => Err(reason),
         }
     }
-}
 
-impl Link {
     fn count_sent(&self, bytes: usize) {
         bump(&self.client.bytes_out, bytes as u64);
         let counters = &self.node.replication.counters;

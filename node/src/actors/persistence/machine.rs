@@ -51,17 +51,6 @@ pub(super) enum Aof {
     Open,
 }
 
-/// Independent of [`Aof`], because a link also suspends a node without an AOF.
-#[derive(Default)]
-enum Writer {
-    #[default]
-    Appending,
-    /// The files are about to be replaced or truncated.
-    Suspended,
-    /// The dataset is replaced; the files follow once there is disk space.
-    AwaitingReplacement(Replace),
-}
-
 #[derive(Debug)]
 pub(super) enum Effect {
     Start(Reason),
@@ -78,6 +67,7 @@ pub(super) enum Effect {
     TruncateAof(u64),
     ReplaceAof,
     DetachAof,
+    Resume,
     WritePending,
 }
 
@@ -97,10 +87,11 @@ pub(super) struct Facts<'a> {
 #[derive(Default)]
 pub(super) struct Machine {
     aof: Aof,
-    writer: Writer,
+    /// The snapshot that has replaced the dataset, until there is disk space to replace the AOF too.
+    replacement: Option<Replace>,
     /// Suspensions that their links have not ended. Two links can overlap after a role change.
     suspensions: usize,
-    /// Incremented when the files are replaced or truncated, so that stale fsync results are ignored.
+    /// Incremented at each suspension. An fsync from before it may report an offset of another stream.
     file_epoch: u64,
     running: Option<Running>,
     /// Clients that wait for a snapshot while another is being taken.
@@ -231,7 +222,7 @@ impl Machine {
     }
 
     pub(super) fn is_suspended(&self) -> bool {
-        !matches!(self.writer, Writer::Appending)
+        self.suspensions > 0 || self.replacement.is_some()
     }
 
     pub(super) fn file_epoch(&self) -> u64 {
@@ -240,58 +231,46 @@ impl Machine {
 
     pub(super) fn suspend(&mut self) {
         self.suspensions += 1;
-        if !self.is_suspended() {
-            self.writer = Writer::Suspended;
-        }
+        self.file_epoch += 1;
     }
 
-    /// Ends a suspension that changed nothing. An earlier replacement may still be waiting for disk space.
+    /// Ends a suspension. An earlier replacement may still be waiting for disk space.
     pub(super) fn resume(&mut self) -> [Effect; 1] {
-        self.end_suspension();
-        if matches!(self.writer, Writer::Suspended) {
-            self.writer = Writer::Appending;
-        }
-        [Effect::WritePending]
-    }
-
-    fn end_suspension(&mut self) {
-        assert!(self.suspensions > 0, "no link has suspended the writer");
         self.suspensions -= 1;
+
+        [Effect::WritePending]
     }
 
     /// Precedes each truncation or replacement. The journal has restarted at `offset`, and a promotion may since have
     /// extended it to `journal_end`.
-    pub(super) fn journal_restarted(&mut self, offset: u64, journal_end: u64) {
+    pub(super) fn journal_restarted(&self, offset: u64, journal_end: u64) {
         assert!(offset <= journal_end, "the journal ends before {offset}");
-        self.end_suspension();
-        self.file_epoch += 1;
+        assert!(self.suspensions > 0, "no link has suspended the writer");
     }
 
-    pub(super) fn truncate(&mut self, offset: u64, journal_end: u64) -> [Effect; 1] {
+    pub(super) fn truncate(&mut self, offset: u64, journal_end: u64) -> [Effect; 2] {
         self.journal_restarted(offset, journal_end);
-        [Effect::TruncateAof(offset)]
+        [Effect::TruncateAof(offset), Effect::Resume]
     }
 
     /// A full resync has replaced the dataset. `snapshot` is its file, if that can become the AOF's base.
-    pub(super) fn replace(&mut self, snapshot: Option<Replace>) -> [Effect; 1] {
+    pub(super) fn replace(&mut self, snapshot: Option<Replace>) -> [Effect; 2] {
         let Some(snapshot) = snapshot else {
-            return [Effect::DetachAof];
+            return [Effect::DetachAof, Effect::Resume];
         };
         assert!(self.has_base(), "only a complete AOF can be replaced");
-        self.writer = Writer::AwaitingReplacement(snapshot);
-        [Effect::ReplaceAof]
+        self.replacement = Some(snapshot);
+        [Effect::Resume, Effect::ReplaceAof]
     }
 
+    /// It waits for other suspensions, during which the journal may already have the next history.
     pub(super) fn pending_replacement(&self) -> Option<&Replace> {
-        match &self.writer {
-            Writer::AwaitingReplacement(snapshot) => Some(snapshot),
-            Writer::Appending | Writer::Suspended => None,
-        }
+        self.replacement.as_ref().filter(|_| self.suspensions == 0)
     }
 
     /// The AOF has been truncated, replaced or detached.
     pub(super) fn files_updated(&mut self) -> [Effect; 1] {
-        self.writer = Writer::Appending;
+        self.replacement = None;
         [Effect::WritePending]
     }
 
@@ -450,7 +429,9 @@ mod tests {
             base: PathBuf::new(),
             start: StartPosition::default(),
         }));
+        machine.resume();
         machine.suspend();
+        assert!(machine.pending_replacement().is_none());
         machine.resume();
         assert!(machine.is_suspended() && machine.pending_replacement().is_some());
         machine.files_updated();
@@ -463,8 +444,12 @@ mod tests {
         machine.suspend();
         machine.suspend();
         machine.resume();
-        assert!(matches!(machine.truncate(5, 9), [Effect::TruncateAof(5)]));
-        assert_eq!(machine.file_epoch(), 1);
+        assert!(machine.is_suspended());
+        assert_ne!(machine.file_epoch(), 0, "earlier fsyncs no longer count");
+        assert!(matches!(
+            machine.truncate(5, 9),
+            [Effect::TruncateAof(5), Effect::Resume]
+        ));
     }
 
     #[test]

@@ -250,6 +250,7 @@ impl Persistence {
                 Effect::ApplyAppendonly => self.apply_appendonly(),
                 Effect::TruncateAof(offset) => self.truncate(offset),
                 Effect::ReplaceAof => self.replace(),
+                Effect::Resume => self.step(Machine::resume),
                 Effect::DetachAof => self.detach_aof(),
                 Effect::WritePending => self.write_pending(),
             }
@@ -419,8 +420,8 @@ impl PersistenceActor {
         me.update_coverage();
         me.check_space();
         me.run_due_jobs();
+        me.replace();
         if me.disk_full_since.is_some() {
-            me.replace();
             me.write_pending_at(Pace::Budgeted);
         }
         let delay = match me.disk_full_since {
@@ -491,6 +492,7 @@ impl Persistence {
     fn reconfigure(&mut self) {
         let params = self.node.params();
         if params.durability() == AofDurability::Synced
+            && !self.machine.is_suspended()
             && let Some(aof) = &mut self.aof
         {
             aof.sync().unwrap_or_else(|error| fatal(&error));
@@ -529,8 +531,8 @@ impl Handler<Synced> for PersistenceActor {
         let me = &mut *self.state();
         me.is_syncing = false;
         match synced.outcome {
-            // The fsync was for files that have since been replaced.
-            _ if synced.file_epoch != me.machine.file_epoch() => {}
+            // The fsync was for files that may since have been replaced.
+            Ok(()) if synced.file_epoch != me.machine.file_epoch() => {}
             Ok(()) => me.advance(synced.offset, true),
             Err(error) => fatal(&error),
         }

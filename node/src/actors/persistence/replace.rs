@@ -186,21 +186,24 @@ impl Persistence {
         let Some(Replace { base, start }) = self.machine.pending_replacement() else {
             return;
         };
-        if let Some(aof) = &mut self.aof {
-            match aof.replace(base, *start, id_spans(&self.node.journal.history())) {
-                Ok(()) => {
-                    remove_obsolete_files(aof);
-                    // The new base must not count as growth that triggers a rewrite.
-                    if let Some(status) = &mut self.node.persistence.lock().aof {
-                        (status.size, status.base_size) = (aof.size(), aof.size());
-                    }
+        let Some(aof) = &mut self.aof else {
+            // `appendonly` was turned off meanwhile. If the file stays, it only takes space.
+            let _ = RealDisk.remove(base);
+            return self.detach_aof();
+        };
+        match aof.replace(base, *start, id_spans(&self.node.journal.history())) {
+            Ok(()) => {
+                remove_obsolete_files(aof);
+                // The new base must not count as growth that triggers a rewrite.
+                if let Some(status) = &mut self.node.persistence.lock().aof {
+                    (status.size, status.base_size) = (aof.size(), aof.size());
                 }
-                Err(LogError::Io(_, _, cause)) if is_transient(&cause) => {
-                    return self.on_disk_full(&cause);
-                }
-                // The dataset in memory is not in any AOF.
-                Err(error) => fatal(&error),
             }
+            Err(LogError::Io(_, _, cause)) if is_transient(&cause) => {
+                return self.on_disk_full(&cause);
+            }
+            // The dataset in memory is not in any AOF.
+            Err(error) => fatal(&error),
         }
         publish_files(&self.node, self.aof.as_ref());
         self.step(Machine::files_updated);

@@ -29,6 +29,7 @@ impl Persistence {
         let (written, synced) = self.node.journal.aof_written_and_synced();
         if let (Some(aof), Some(actor)) = (&self.aof, &self.syncer)
             && !self.is_syncing
+            && !self.machine.is_suspended()
             && written != synced
         {
             self.is_syncing = true;

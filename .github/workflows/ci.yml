@@ -47,8 +47,6 @@ jobs:
         run: .ci/nightly
         env:
           LINUX_ONLY: ${{ inputs.release && '1' || '' }}
-          # All crash points would exceed the time limit of a job. Each run has a fresh seed, and so another sample.
-          CRASH_SAMPLE: 100
 
   ports:
     if: ${{ !inputs.release }}

@@ -13,3 +13,71 @@ fn simulate(line: &str) -> (bool, String) {
         String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),
     )
 }
+
+#[track_caller]
+fn pass(line: &str) -> String {
+    let (has_passed, output) = simulate(&format!("{line} --seed {}", almandine_tests::seed()));
+    assert!(has_passed, "{output}");
+    output
+}
+
+macro_rules! simulations {
+    ($(fn $name:ident() $body:block)*) => {$(
+        #[test]
+        #[cfg_attr(not(all(target_os = "linux", target_arch = "x86_64", target_env = "gnu")), ignore = "needs x86-64 Linux with glibc")]
+        fn $name() $body
+    )*};
+}
+
+simulations! {
+    fn the_aof_and_snapshots_survive_every_crash_point() {
+        pass("crash-points --only enable-aof,rewrite-aof,load,import-snapshot,snapshot,flushall,sealed-backup");
+    }
+
+    fn resyncs_survive_every_crash_point() {
+        pass("crash-points --only full-resync,partial-resync,quarantine,healing");
+    }
+
+    fn promotions_survive_every_crash_point() {
+        pass("crash-points --only promotion,switchover");
+    }
+
+    fn migrations_survive_every_crash_point() {
+        pass("crash-points --only migration,key-migration");
+    }
+
+    // `.ci/nightly` runs their other settings.
+    fn the_other_operations_survive_every_crash_point_in_one_setting() {
+        let cases = "backup/aof/async,restore/snapshots/durable,upgrade/aof/async,drop-index/aof/durable,empty-spare/snapshots/async";
+        pass(&format!("crash-points --only {cases},scale-out/aof/async,scale-in/snapshots/async,drain/aof/durable,relocation/none/durable"));
+    }
+
+    fn random_schedules_keep_their_promises_and_converge() {
+        pass("schedules --count 400");
+        pass("schedules --count 40 --tier");
+    }
+
+    fn a_seed_reproduces_a_run_exactly() {
+        let (_, batch) = simulate("schedules --seed 10 --count 20 -v");
+        let trials = Vec::from_iter(batch.lines().filter_map(|line| line.strip_prefix("ok ")));
+        assert_eq!(trials.len(), 20, "{batch}");
+        for trial in trials.into_iter().step_by(3) {
+            let (arguments, _trace) = trial.split_once(':').expect("a trace");
+            let (_, alone) = simulate(&format!("{arguments} -vv"));
+            assert!(alone.contains(trial), "expected {trial} in\n{alone}");
+        }
+    }
+
+    fn each_planted_bug_is_found() {
+        for (bug, line, symptom) in [
+            ("MissingFsync", "crash-points --only snapshot/snapshots/standalone", "has exited"),
+            ("EarlyPosition", "crash-points --only full-resync/none/durable", "differs from its primary"),
+            ("SkippedQuarantine", "crash-points --only quarantine/aof/async --points last", "in no quarantine file"),
+            ("EarlyDeletion", "crash-points --only migration/snapshots/async --points power", "must be Present"),
+            ("EarlyAcknowledgement", "schedules --count 100", "must be Present"),
+        ] {
+            let (has_passed, output) = simulate(&format!("{line} --plant {bug}"));
+            assert!(!has_passed && output.contains(symptom), "{bug}: {output}");
+        }
+    }
+}

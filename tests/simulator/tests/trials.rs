@@ -71,10 +71,10 @@ simulations! {
     fn each_planted_bug_is_found() {
         for (bug, line, symptom) in [
             ("MissingFsync", "crash-points --only snapshot/snapshots/standalone", "has exited"),
-            ("EarlyPosition", "crash-points --only full-resync/none/durable", "differs from its primary"),
+            ("EarlyPosition", "crash-points --only full-resync/aof/durable --points send", "differs from its primary"),
             ("SkippedQuarantine", "crash-points --only quarantine/aof/async --points last", "in no quarantine file"),
             ("EarlyDeletion", "crash-points --only migration/snapshots/async --points power", "must be Present"),
-            ("EarlyAcknowledgement", "schedules --count 100", "must be Present"),
+            ("EarlyAcknowledgement", "crash-points --only quarantine/aof/durable --points last", "must be Present"),
         ] {
             let (has_passed, output) = simulate(&format!("{line} --plant {bug}"));
             assert!(!has_passed && output.contains(symptom), "{bug}: {output}");

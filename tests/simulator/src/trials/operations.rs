@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::Path;
+use std::time::Duration;
 
 use super::host::Host;
 use super::keys::{self, Key, Promise};
@@ -315,7 +316,17 @@ fn diverge(trial: &mut Trial) -> Done {
     trial.wait("a failover", |it| {
         (1..3).any(|node| it.nodes[node].info("replication", "connected_slaves") == "1")
     })?;
-    trial.promise(vec![diverged_key()], Promise::Absent);
+    client.timeout(Duration::from_millis(1));
+    let is_acknowledged = client.receive().is_ok_and(|reply| !reply.is_error());
+    let must_survive = is_acknowledged && trial.setting.mode == Mode::Durable;
+    trial.promise(
+        vec![diverged_key()],
+        if must_survive {
+            Promise::Present
+        } else {
+            Promise::Absent
+        },
+    );
     trial.start_writer();
     Ok(())
 }

@@ -74,11 +74,17 @@ fn run(trial: &mut Trial, rng: &mut Rng) -> Done {
 
 fn run_round(trial: &mut Trial, rng: &mut Rng) -> Done {
     let log_start = os::log().len();
+    // A second draw favours the primaries.
+    let first = rng.below(trial.nodes.len());
+    let victim = if trial.is_primary(first) {
+        first
+    } else {
+        rng.below(trial.nodes.len())
+    };
     for _ in 0..rng.below(4) {
         operate(trial, rng);
     }
     thread::sleep(Duration::from_micros(rng.below(20_000) as u64));
-    let victim = rng.below(trial.nodes.len());
     let trouble = choose_trouble(trial, rng);
     strike(trial, victim, trouble, rng);
     for _ in 0..2 {

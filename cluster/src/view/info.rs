@@ -1,6 +1,6 @@
 //! CLUSTER INFO, and whether the cluster is up.
 
-use super::{Direction, Verdict, View};
+use super::{Verdict, View};
 use crate::slot::SLOTS;
 
 /// `cluster_state`.
@@ -33,20 +33,6 @@ pub struct Traffic {
     pub received: Vec<(&'static str, u64)>,
     /// Links that were dropped because they could not keep up.
     pub links_dropped: u64,
-}
-
-impl Traffic {
-    /// Counts messages of one kind.
-    pub fn add(&mut self, direction: Direction, kind: &'static str, count: u64) {
-        let counts = match direction {
-            Direction::To => &mut self.sent,
-            Direction::From => &mut self.received,
-        };
-        match counts.iter_mut().find(|(known, _)| *known == kind) {
-            Some((_, total)) => *total += count,
-            None => counts.push((kind, count)),
-        }
-    }
 }
 
 /// Slot counts by whether their owners are reachable, suspected (PFAIL) or failed (FAIL).

@@ -354,12 +354,10 @@ mod tests {
         node.replication
             .set_link_state(role_epoch, LinkState::Connected, 1);
         let cluster = node.cluster.as_ref().expect("node is in a cluster");
-        cluster
-            .observations()
-            .peers
-            .entry(id(1))
-            .or_default()
-            .offset = 1500;
+        cluster.detector.update(|status| {
+            let peers = std::sync::Arc::make_mut(&mut status.peers);
+            peers.entry(id(1)).or_default().offset = 1500;
+        });
         assert!(check(&node, "/replica").0);
         assert!(check(&node, "/replica?lag=1500").0);
         assert_eq!(

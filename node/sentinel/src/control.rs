@@ -19,9 +19,7 @@ pub(super) fn failover(context: &PortContext<'_>, call: &mut NodeCall<'_>) -> Co
     context.expect_name(call.args, 2)?;
     let cluster = context.data_node.cluster.as_ref();
     let is_in_progress = cluster.is_some_and(|cluster| {
-        let observations = cluster.observations();
-        cluster.has_switchover(&observations)
-            || observations.switchover_state != HandoverState::Idle
+        cluster.has_switchover() || cluster.detector.get().switchover_state != HandoverState::Idle
     });
     if context.records.group_view.is_failing_over() || is_in_progress {
         return Err(CommandError::new("INPROG Failover already in progress"));

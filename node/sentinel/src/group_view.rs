@@ -102,7 +102,7 @@ impl GroupView {
                 .collect(),
             sentinels: peers
                 .filter_map(|(&node, member)| {
-                    let port = *observations.sentinel_ports.get(&node)?;
+                    let port = *observations.config.sentinel_ports.get(&node)?;
                     Some(observer.instance(node, member, port))
                 })
                 .collect(),
@@ -190,6 +190,7 @@ impl Observer<'_> {
         if node != self.cluster_view.myself {
             return self
                 .observations
+                .detector
                 .peers
                 .get(&node)
                 .copied()

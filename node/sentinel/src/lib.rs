@@ -178,7 +178,7 @@ impl Port {
             return false;
         };
         let has_quorum = cluster_view.voters.voters.len() < QUORUM_MIN_VOTERS
-            || cluster.observations().has_quorum;
+            || cluster.detector.get().has_quorum;
         let uptime_ms = self.data_node.uptime_ms();
         let is_alone = cluster_view.topology.members().len() == 1;
         let awaits_seeds =

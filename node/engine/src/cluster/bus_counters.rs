@@ -1,7 +1,10 @@
 //! Cluster bus counters: traffic, and drops by reason.
 
 use std::fmt;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
+
+use almandine_cluster::view::{Direction, Traffic};
 
 /// The reason that a frame or connection was dropped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -94,9 +97,49 @@ pub struct BusCounters {
     sent_bytes: AtomicU64,
     received_bytes: AtomicU64,
     drops: [AtomicU64; DropReason::ALL.len()],
+    sent_by_kind: KindCounts,
+    received_by_kind: KindCounts,
+}
+
+/// A linked list of counters in order of first use, which several threads can extend.
+#[derive(Debug, Default)]
+struct KindCounts(OnceLock<(&'static str, AtomicU64, Box<KindCounts>)>);
+
+impl KindCounts {
+    fn counter(&self, kind: &'static str) -> &AtomicU64 {
+        let (first, count, rest) = self.0.get_or_init(|| (kind, 0.into(), Box::default()));
+        if *first == kind {
+            count
+        } else {
+            rest.counter(kind)
+        }
+    }
+
+    fn read(&self) -> Vec<(&'static str, u64)> {
+        std::iter::successors(self.0.get(), |(_, _, rest)| rest.0.get())
+            .map(|(kind, count, _)| (*kind, count.load(Ordering::Relaxed)))
+            .collect()
+    }
 }
 
 impl BusCounters {
+    /// Counts messages by type, for CLUSTER INFO.
+    pub fn count_messages(&self, direction: Direction, kind: &'static str, count: u64) {
+        let counts = match direction {
+            Direction::To => &self.sent_by_kind,
+            Direction::From => &self.received_by_kind,
+        };
+        counts.counter(kind).fetch_add(count, Ordering::Relaxed);
+    }
+
+    pub(crate) fn traffic(&self) -> Traffic {
+        Traffic {
+            sent: self.sent_by_kind.read(),
+            received: self.received_by_kind.read(),
+            links_dropped: 0,
+        }
+    }
+
     /// Returns the number of drops for `reason`.
     pub fn dropped(&self, reason: DropReason) -> u64 {
         self.drops[reason as usize].load(Ordering::Relaxed)
@@ -127,5 +170,20 @@ impl BusCounters {
         self.received.fetch_add(1, Ordering::Relaxed);
         self.received_bytes
             .fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_are_listed_in_order_of_first_use() {
+        let counters = BusCounters::default();
+        for kind in ["raft", "ping", "raft"] {
+            counters.count_messages(Direction::To, kind, 2);
+        }
+        assert_eq!(counters.traffic().sent, [("raft", 4), ("ping", 2)]);
+        assert_eq!(counters.traffic().received, []);
     }
 }

@@ -20,23 +20,24 @@ mod state;
 pub mod testing;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use almandine_cluster::dataset::Contents;
 use almandine_cluster::duplicates::ProcessId;
 use almandine_cluster::failover::{Availability, FailoverRecord, HandoverState};
 use almandine_cluster::id::{NodeId, ShardId};
 use almandine_cluster::machine::Voters;
-use almandine_cluster::topology::{Shard, Topology};
+use almandine_cluster::topology::{SettingsDigest, Shard, Topology};
 use almandine_cluster::version::ClusterVersion;
-use almandine_cluster::view::{EndpointType, Link, Peer, Routing, Traffic, View};
+use almandine_cluster::view::{EndpointType, Link, Peer, Routing, View};
 use arc_swap::ArcSwap;
 
 use self::bus_counters::BusCounters;
 use self::relay::Relay;
 use self::settings::SettingsStatus;
 pub use self::state::ClusterState;
+use crate::node::published::Published;
 use crate::replication::Replication;
 
 /// Values of `Cluster::completeness`.
@@ -50,7 +51,9 @@ pub struct Cluster {
     /// Replaced by `ConfigActor`. Every batch routes by it.
     cluster_view: ArcSwap<ClusterView>,
     /// Shared, so that client queries stay out of the config thread's mailboxes.
-    observations: Mutex<Observations>,
+    pub detector: Published<DetectorStatus>,
+    pub config: Published<ConfigStatus>,
+    pub settings: Published<SettingsStatus>,
     /// Set by the engine. Bootstrap decisions cannot wait for a busy command thread.
     holds_keys: AtomicBool,
     /// How many FAILOVER commands the command thread has sent to `ConfigActor`.
@@ -97,8 +100,28 @@ pub struct ClusterView {
 /// This node's local, unreplicated knowledge of its peers.
 #[derive(Debug, Clone, Default)]
 pub struct Observations {
+    pub config: Arc<ConfigStatus>,
+    pub detector: Arc<DetectorStatus>,
+}
+
+/// The observations of `FailureDetectorActor`. Every ping round publishes them, so snapshots share the large parts.
+#[derive(Debug, Clone, Default)]
+pub struct DetectorStatus {
     /// Contains only the peers that this node has received information about.
-    pub peers: BTreeMap<NodeId, Peer>,
+    pub peers: Arc<BTreeMap<NodeId, Peer>>,
+    /// Lagging members of this primary's in-sync set. They are not removed if that would leave fewer than `min-insync`.
+    pub lagging: BTreeSet<NodeId>,
+    /// Whether a majority of the voters is reachable.
+    pub has_quorum: bool,
+    /// The failure detector's status, for health checks and INFO.
+    pub availability: Availability,
+    pub switchover_state: HandoverState,
+    pub failovers: Arc<Failovers>,
+}
+
+/// The observations of `ConfigActor`.
+#[derive(Debug, Clone, Default)]
+pub struct ConfigStatus {
     /// Cluster bus connections.
     pub links: Vec<Link>,
     /// The ID by which this process is known on the bus.
@@ -107,32 +130,21 @@ pub struct Observations {
     pub peer_processes: BTreeMap<NodeId, ProcessId>,
     /// The cluster version that each of those processes supports.
     pub peer_versions: BTreeMap<NodeId, ClusterVersion>,
-    /// Cluster bus traffic.
-    pub traffic: Traffic,
-    /// Lagging members of this primary's in-sync set. They are not removed if that would leave fewer than `min-insync`.
-    pub lagging: BTreeSet<NodeId>,
-    /// Whether a majority of the voters is reachable.
-    pub has_quorum: bool,
-    /// The failure detector's status, for health checks and INFO.
-    pub availability: Availability,
     /// The availability zones that nodes have announced.
     pub zones: BTreeMap<NodeId, String>,
-    pub switchover_state: HandoverState,
     /// This primary of a replication group has received FAILOVER, and no replica has been promoted yet.
     pub is_switching: bool,
     /// How many FAILOVER commands `ConfigActor` has received.
     pub switchovers_received: u64,
-    /// The last known failover of each shard.
-    pub last_failovers: BTreeMap<ShardId, FailoverRecord>,
-    /// The last change of each shard's primary in the Raft log. `last_failovers` covers only shards with a link to this
+    /// The last change of each shard's primary in the Raft log. [`Failovers`] covers only shards with a link to this
     /// node.
     pub demotions: BTreeMap<ShardId, Demotion>,
     /// The Sentinel port of each peer.
     pub sentinel_ports: BTreeMap<NodeId, u16>,
-    pub failovers: Failovers,
-    pub settings: SettingsStatus,
     /// The seeds that a new group waits for, each with the reason if that is known.
     pub missing_seeds: Vec<String>,
+    /// The digests of the connected members' settings.
+    pub digests: BTreeMap<NodeId, SettingsDigest>,
 }
 
 /// A former primary.
@@ -146,6 +158,8 @@ pub struct Demotion {
 /// Failovers observed since this node started.
 #[derive(Debug, Clone, Default)]
 pub struct Failovers {
+    /// The last known failover of each shard.
+    pub last: BTreeMap<ShardId, FailoverRecord>,
     /// Recent failovers and their shards, newest first.
     pub recent: VecDeque<(ShardId, FailoverRecord)>,
     /// Number of failovers since startup, by cause.
@@ -155,16 +169,16 @@ pub struct Failovers {
 /// Maximum length of the failover history.
 const FAILOVERS_MAX: usize = 32;
 
-impl Observations {
+impl Failovers {
     /// Records a change of primary. Failovers before this process started (`started_ms`, Unix time) are listed but not
     /// counted, so that a restart does not count them again.
-    pub fn record_failover(&mut self, shard: ShardId, failover: FailoverRecord, started_ms: i64) {
-        self.last_failovers.insert(shard, failover);
-        self.failovers.recent.push_front((shard, failover));
-        self.failovers.recent.truncate(FAILOVERS_MAX);
+    pub fn record(&mut self, shard: ShardId, failover: FailoverRecord, started_ms: i64) {
+        self.last.insert(shard, failover);
+        self.recent.push_front((shard, failover));
+        self.recent.truncate(FAILOVERS_MAX);
         if i64::try_from(failover.at_ms).is_ok_and(|at_ms| at_ms >= started_ms) {
             let cause = failover.cause.name();
-            *self.failovers.counts.entry(cause).or_default() += 1;
+            *self.counts.entry(cause).or_default() += 1;
         }
     }
 }
@@ -206,7 +220,7 @@ impl ClusterView {
         View {
             topology: &self.topology,
             myself: self.myself,
-            peers: &observations.peers,
+            peers: &observations.detector.peers,
             endpoint_type: self.endpoint_type,
             over_tls: false,
         }
@@ -218,7 +232,9 @@ impl Cluster {
     pub fn new(cluster_view: ClusterView, is_new: bool) -> Self {
         Cluster {
             cluster_view: ArcSwap::from_pointee(cluster_view),
-            observations: Mutex::default(),
+            detector: Published::default(),
+            config: Published::default(),
+            settings: Published::default(),
             holds_keys: AtomicBool::new(false),
             lease_until_ms: AtomicU64::new(0),
             switchovers_requested: AtomicU64::new(0),
@@ -246,11 +262,11 @@ impl Cluster {
         self.cluster_view.store(Arc::new(cluster_view));
     }
 
-    /// Locks and returns the local observations.
-    pub fn observations(&self) -> MutexGuard<'_, Observations> {
-        self.observations
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+    /// Returns both snapshots. `ConfigActor` acts on the detector's reports, so its snapshot must not be the newer one.
+    pub fn observations(&self) -> Observations {
+        let config = self.config.get().clone();
+        let detector = self.detector.get().clone();
+        Observations { config, detector }
     }
 
     /// Returns whether this node may act as primary at `now_ms` on the
@@ -279,12 +295,11 @@ impl Cluster {
         self.switchovers_requested.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Returns whether a switchover is requested or in progress. The caller holds the lock from
-    /// [`Cluster::observations`].
-    pub fn has_switchover(&self, observations: &Observations) -> bool {
-        observations.is_switching
-            || self.switchovers_requested.load(Ordering::Relaxed)
-                > observations.switchovers_received
+    /// Returns whether a switchover is requested or in progress.
+    pub fn has_switchover(&self) -> bool {
+        let config = self.config.get();
+        config.is_switching
+            || self.switchovers_requested.load(Ordering::Relaxed) > config.switchovers_received
     }
 
     /// Sets the lease expiry; 0 revokes the lease.
@@ -339,7 +354,7 @@ mod tests {
 
     #[test]
     fn failovers_before_startup_are_listed_but_not_counted() {
-        let mut observations = Observations::default();
+        let mut failovers = Failovers::default();
         for at_ms in [900, 1000, 1100] {
             let failover = FailoverRecord {
                 epoch: at_ms,
@@ -349,14 +364,10 @@ mod tests {
                 at_ms,
                 took_ms: 5,
             };
-            observations.record_failover(ShardId::new([1; 20]), failover, 1000);
+            failovers.record(ShardId::new([1; 20]), failover, 1000);
         }
-        let times = observations
-            .failovers
-            .recent
-            .iter()
-            .map(|(_, last)| last.at_ms);
+        let times = failovers.recent.iter().map(|(_, last)| last.at_ms);
         assert_eq!(times.collect::<Vec<_>>(), [1100, 1000, 900]);
-        assert_eq!(observations.failovers.counts["forced"], 2);
+        assert_eq!(failovers.counts["forced"], 2);
     }
 }

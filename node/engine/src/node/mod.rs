@@ -6,6 +6,7 @@ pub mod incidents;
 pub mod lazyfree;
 pub mod persistence;
 mod progress;
+pub mod published;
 pub mod rehearsals;
 pub mod role;
 pub(crate) mod role_state;

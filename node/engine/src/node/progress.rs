@@ -122,7 +122,7 @@ impl Node {
         let is_isolated = self
             .cluster
             .as_ref()
-            .is_some_and(|cluster| cluster.observations().availability.is_isolated);
+            .is_some_and(|cluster| cluster.detector.get().availability.is_isolated);
         self.impairment(REPORT_MS)
             .or(is_isolated.then_some(Impairment::Isolated))
     }

@@ -114,9 +114,9 @@ fn successor(node: &Node, view: &ClusterView) -> Option<Defect> {
     if !topology.is_primary(view.myself) || !view.serves_keys() || topology.members().len() < 3 {
         return None;
     }
-    let observations = node.cluster.as_ref()?.observations();
+    let detector = node.cluster.as_ref()?.detector.get();
     let declines = |node| {
-        let peer = observations.peers.get(&node);
+        let peer = detector.peers.get(&node);
         peer.is_some_and(|it| it.declines_promotion && it.verdict == Verdict::Reachable)
     };
     let all_decline = topology

@@ -89,8 +89,9 @@ impl Members {
         let (node, cluster_view) = (shared.node, shared.cluster_view?);
         let cluster = node.cluster.as_ref()?;
         let may_act_as_primary = cluster.may_act_as_primary(node.uptime_ms());
-        let mut observations = cluster.observations().clone();
-        let own = observations.peers.entry(cluster_view.myself).or_default();
+        let mut observations = cluster.observations();
+        let peers = &mut Arc::make_mut(&mut observations.detector).peers;
+        let own = Arc::make_mut(peers).entry(cluster_view.myself).or_default();
         own.offset = node.journal.offset();
         let is_primary = cluster_view.topology.is_primary(cluster_view.myself);
         let members = cluster_view.topology.members().iter();
@@ -101,8 +102,8 @@ impl Members {
         Some(Members {
             myself: cluster_view.myself,
             may_act_as_primary,
-            has_quorum: observations.has_quorum,
-            availability: observations.availability,
+            has_quorum: observations.detector.has_quorum,
+            availability: observations.detector.availability,
             is_out_of_sync: !is_primary
                 && cluster_view
                     .own_shard()
@@ -110,13 +111,13 @@ impl Members {
             is_up: cluster_view.routing.state() == State::Ok && (may_act_as_primary || !is_primary),
             info_fields: cluster_view
                 .view(&observations)
-                .info_fields(&observations.traffic),
+                .info_fields(&cluster.bus.traffic()),
             shards: shards
                 .map(|(id, shard)| ShardMembers::new(*id, shard, cluster_view, &observations))
                 .collect(),
             witnesses: witnesses.collect(),
-            failovers: observations.failovers,
-            zones: observations.zones,
+            failovers: Failovers::clone(&observations.detector.failovers),
+            zones: observations.config.zones.clone(),
             lacks_replicas: is_primary
                 && cluster_view.serves_keys()
                 && cluster_view
@@ -186,7 +187,7 @@ impl Member {
         cluster_view: &ClusterView,
         observations: &Observations,
     ) -> Member {
-        let peer = observations.peers.get(&id);
+        let peer = observations.detector.peers.get(&id);
         // A node never suspects itself.
         let verdict = peer.filter(|_| id != cluster_view.myself);
         Member {

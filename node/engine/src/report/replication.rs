@@ -283,8 +283,8 @@ impl Replication {
 fn member_state(node: &Node, cluster_view: &ClusterView) -> Option<&'static str> {
     let cluster = node.cluster.as_ref()?;
     let voters = &cluster_view.voters;
-    let lacks_majority = voters.voters.len() > 2 && !cluster.observations().has_quorum;
-    let availability = cluster.observations().availability;
+    let lacks_majority = voters.voters.len() > 2 && !cluster.detector.get().has_quorum;
+    let availability = cluster.detector.get().availability;
     let lacks_replicas = cluster_view
         .in_sync_count
         .is_some_and(|count| count < node.params().min_insync as usize);
@@ -311,8 +311,8 @@ fn member_state(node: &Node, cluster_view: &ClusterView) -> Option<&'static str>
 
 impl Group {
     fn new(node: &Node, cluster_view: &ClusterView) -> Option<Group> {
-        let availability = node.cluster.as_ref()?.observations().availability;
-        let missing_seeds = node.cluster.as_ref()?.observations().missing_seeds.clone();
+        let availability = node.cluster.as_ref()?.detector.get().availability;
+        let missing_seeds = node.cluster.as_ref()?.config.get().missing_seeds.clone();
         let (voters, shard) = (&cluster_view.voters, cluster_view.own_shard());
         Some(Group {
             name: node.params().replication_group.clone(),
@@ -404,17 +404,18 @@ fn failovers(
     cluster: &Cluster,
     cluster_view: Option<&ClusterView>,
 ) -> (&'static str, Option<FailoverRecord>) {
-    let observations = cluster.observations();
-    let state = match observations.switchover_state {
+    let has_switchover = cluster.has_switchover();
+    let detector = cluster.detector.get();
+    let state = match detector.switchover_state {
         // A FAILOVER to a server outside the group.
         _ if node.replication.is_failing_over() => node.replication.failover().name(),
-        HandoverState::Idle if cluster.has_switchover(&observations) => "waiting-for-sync",
+        HandoverState::Idle if has_switchover => "waiting-for-sync",
         state => state.name(),
     };
     let shard_of = |topology: &Topology, node| topology.role(node)?.shard();
     let shard =
         cluster_view.and_then(|cluster_view| shard_of(&cluster_view.topology, cluster_view.myself));
-    let last = shard.and_then(|shard| observations.last_failovers.get(&shard).copied());
+    let last = shard.and_then(|shard| detector.failovers.last.get(&shard).copied());
     (state, last)
 }
 

@@ -17,12 +17,12 @@ impl SharedSettings {
     /// Collects the section, or returns `None` on a standalone node.
     pub fn collect(shared: Shared<'_>) -> Option<SharedSettings> {
         let view = shared.cluster_view?;
-        let status = &shared.node.cluster.as_ref()?.observations().settings;
+        let cluster = shared.node.cluster.as_ref()?;
         let members = view.topology.members().keys();
-        let differences = members.filter_map(|&node| status.differences(view.myself, node));
+        let differences = members.filter_map(|&node| cluster.differences(view.myself, node));
         Some(SharedSettings {
             revision: view.topology.settings().revision,
-            unapplied: status.unapplied.len() as u64,
+            unapplied: cluster.settings.get().unapplied.len() as u64,
             differing_nodes: differences.filter(|names| !names.is_empty()).count() as u64,
         })
     }

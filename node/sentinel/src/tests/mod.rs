@@ -9,8 +9,8 @@ use almandine_cluster::id::{ClusterId, ShardId};
 use almandine_cluster::slot::Slot;
 use almandine_cluster::topology::{Address, Admission, Change, Kind, Topology};
 use almandine_cluster::view::{Peer, State, Verdict};
-use almandine_engine::cluster::Observations;
 use almandine_engine::cluster::testing::{cluster_view_of, name, node};
+use almandine_engine::cluster::{Cluster, ConfigStatus, DetectorStatus, Observations};
 use almandine_protocol::{Batch, Limits, Parser, write_request};
 
 use super::*;
@@ -90,15 +90,24 @@ fn observations(verdicts: &[(u8, Verdict)]) -> Observations {
         };
         (node(number), peer)
     };
-    Observations {
-        peers: [1, 2, 3].map(peer).into_iter().collect(),
-        sentinel_ports: [1, 2, 3]
-            .map(|number| (node(number), 26379))
-            .into_iter()
-            .collect(),
+    let detector = Arc::new(DetectorStatus {
+        peers: Arc::new([1, 2, 3].map(peer).into()),
         has_quorum: true,
-        ..Observations::default()
-    }
+        ..DetectorStatus::default()
+    });
+    let config = Arc::new(ConfigStatus {
+        sentinel_ports: [1, 2, 3].map(|number| (node(number), 26379)).into(),
+        ..ConfigStatus::default()
+    });
+    Observations { config, detector }
+}
+
+fn publish_verdicts(cluster: &Cluster, verdicts: &[(u8, Verdict)]) {
+    let Observations { config, detector } = observations(verdicts);
+    cluster.config.update(|status| status.clone_from(&config));
+    cluster
+        .detector
+        .update(|status| status.clone_from(&detector));
 }
 
 /// Returns the group as seen by node 3.
@@ -123,7 +132,7 @@ fn port(mut params: Params) -> Port {
     let data_node = Node::new(params, commands::table::index(), 1)
         .in_group(cluster_view_of(3, group(), State::Ok), true);
     let cluster = data_node.cluster.as_ref().expect("node is in a group");
-    *cluster.observations() = observations(&[]);
+    publish_verdicts(cluster, &[]);
     let mut port = Port::new(Arc::new(data_node), 1);
     assert!(port.refresh());
     port

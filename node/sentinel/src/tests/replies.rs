@@ -200,10 +200,12 @@ fn subscribers_receive_group_events() {
 fn port_closes_without_quorum_or_group() {
     let mut port = port(Params::default());
     let cluster = || port.data_node.cluster.as_ref().expect("node is in a group");
-    cluster().observations().has_quorum = false;
+    cluster()
+        .detector
+        .update(|status| status.has_quorum = false);
     assert!(!port.refresh());
     let cluster = port.data_node.cluster.as_ref().expect("node is in a group");
-    cluster.observations().has_quorum = true;
+    cluster.detector.update(|status| status.has_quorum = true);
     let mut topology = group();
     let slots = Slot::all().collect();
     apply(&mut topology, vec![Change::DelSlots { slots }]);
@@ -228,7 +230,7 @@ fn lone_node_waits_for_seeds_before_serving() {
         let cluster_view = cluster_view_of(3, alone, State::Ok);
         let data = Node::new(params, commands::table::index(), 1).in_group(cluster_view, true);
         let cluster = data.cluster.as_ref().expect("node is in a group");
-        cluster.observations().has_quorum = true;
+        cluster.detector.update(|status| status.has_quorum = true);
         assert_eq!(Port::new(Arc::new(data), 1).refresh(), is_served, "{seeds}");
     }
 }
@@ -301,7 +303,9 @@ fn rejects_failover_in_progress_or_without_candidate() {
         "+OK\r\n"
     );
     let cluster = port.data_node.cluster.as_ref().expect("node is in a group");
-    cluster.observations().switchover_state = HandoverState::WaitingForSync;
+    cluster
+        .detector
+        .update(|status| status.switchover_state = HandoverState::WaitingForSync);
     let again = send(
         &mut port,
         &mut client,
@@ -309,7 +313,7 @@ fn rejects_failover_in_progress_or_without_candidate() {
     );
     assert_eq!(again, "-INPROG Failover already in progress\r\n");
     let cluster = port.data_node.cluster.as_ref().expect("node is in a group");
-    *cluster.observations() = observations(&[(2, Verdict::Suspected)]);
+    publish_verdicts(cluster, &[(2, Verdict::Suspected)]);
     port.refresh();
     // Node 3 is not a candidate either: its replication link is down.
     let no_candidate = send(&mut port, &mut client, "SENTINEL FAILOVER mymaster");

@@ -23,7 +23,7 @@ pub(super) fn build(
     let voters = machine.voters();
     // A cluster imported from Redis is down until its other nodes have joined.
     let awaits_import = machine.nodes_missing_from_import().is_some();
-    let has_quorum = voters.voters.len() < QUORUM_MIN_VOTERS || observations.has_quorum;
+    let has_quorum = voters.voters.len() < QUORUM_MIN_VOTERS || observations.detector.has_quorum;
     let quorum_side = match has_quorum && !awaits_import {
         true => QuorumSide::Majority,
         false => QuorumSide::Minority,
@@ -35,7 +35,7 @@ pub(super) fn build(
     let view = View {
         topology: &topology,
         myself,
-        peers: &observations.peers,
+        peers: &observations.detector.peers,
         endpoint_type: preferred,
         over_tls: false,
     };
@@ -48,7 +48,7 @@ pub(super) fn build(
     let own_shard = own_shard.and_then(|shard| topology.shards().get(&shard));
     let is_durable = |shard: &&Shard| shard.ack_mode == AckMode::Durable;
     let in_sync = own_shard
-        .map(|shard| &shard.in_sync - &observations.lagging)
+        .map(|shard| &shard.in_sync - &observations.detector.lagging)
         .unwrap_or_default();
     // The count includes the primary.
     let in_sync_count = own_shard.filter(is_durable).map(|_| in_sync.len() + 1);

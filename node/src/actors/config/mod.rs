@@ -162,7 +162,8 @@ impl ConfigActor {
         self.meta_store_arbiter = Some(arbiter);
         let settings = self.bus_settings(&machine);
         if let Some(cluster) = &self.node.cluster {
-            cluster.observations().process = Some(settings.process);
+            let process = Some(settings.process);
+            cluster.config.update(|status| status.process = process);
         }
         let bus = BusActor::new(
             settings,
@@ -224,7 +225,7 @@ impl ConfigActor {
     }
 
     fn start_migrations_and_search(&mut self, shard: Addr<ShardActor>) {
-        let views = self.driver.as_mut().and_then(ClusterDriver::watch_views);
+        let views = self.driver.as_mut().map(ClusterDriver::watch_views);
         let Some(((arbiter, bus), views)) = self.migration_setup.take().zip(views) else {
             return;
         };

@@ -30,6 +30,7 @@ use almandine_cluster::failover::{
 };
 use almandine_cluster::id::NodeId;
 
+use almandine_engine::cluster::DetectorStatus;
 use almandine_engine::node::Node;
 use tracing::{debug, info};
 
@@ -111,9 +112,7 @@ impl FailureDetectorActor {
             }
             Effect::AwaitReplicas(replicas) => self.await_replicas(replicas),
             Effect::Lagging(ref replicas) => {
-                if let Some(cluster) = &self.node.cluster {
-                    cluster.observations().lagging.clone_from(replicas);
-                }
+                self.observe(|status| status.lagging.clone_from(replicas));
                 self.config.do_send(DetectorReport(effect));
             }
             Effect::Step(step) => {
@@ -128,11 +127,10 @@ impl FailureDetectorActor {
                     .reasons
                     .take(shard, last_failover, self.node.uptime_ms());
                 self.node.record_failover(last_failover, reason);
-                if let Some(cluster) = &self.node.cluster {
-                    let started_ms = self.node.started_ms;
-                    let mut observations = cluster.observations();
-                    observations.record_failover(shard, last_failover, started_ms);
-                }
+                self.observe(|status| {
+                    let failovers = Arc::make_mut(&mut status.failovers);
+                    failovers.record(shard, last_failover, self.node.started_ms);
+                });
             }
             Effect::ShutdownReady(outcome) => self.notify_shutdown_ready(outcome),
             _ => self.config.do_send(DetectorReport(effect)),
@@ -213,9 +211,16 @@ impl FailureDetectorActor {
         }
     }
 
+    /// Publishes a change of this actor's observations.
+    fn observe(&self, change: impl FnOnce(&mut DetectorStatus)) {
+        if let Some(cluster) = &self.node.cluster {
+            cluster.detector.update(change);
+        }
+    }
+
     fn publish_peers(&self) {
-        if let (Some(failover), Some(cluster)) = (self.driver.failover(), &self.node.cluster) {
-            cluster.observations().peers = failover.peers();
+        if let Some(failover) = self.driver.failover() {
+            self.observe(|status| status.peers = Arc::new(failover.peers()));
         }
     }
 
@@ -224,11 +229,16 @@ impl FailureDetectorActor {
             return;
         };
         let has_quorum = failover.reaches_quorum();
-        let mut observations = cluster.observations();
-
-        observations.availability = failover.availability();
-        observations.switchover_state = failover.handover_state();
-        if std::mem::replace(&mut observations.has_quorum, has_quorum) != has_quorum {
+        let current = (
+            has_quorum,
+            failover.availability(),
+            failover.handover_state(),
+        );
+        let old = cluster.detector.get();
+        if current != (old.has_quorum, old.availability, old.switchover_state) {
+            self.observe(|new| (new.has_quorum, new.availability, new.switchover_state) = current);
+        }
+        if old.has_quorum != has_quorum {
             self.config
                 .do_send(DetectorReport(Effect::Verdicts(Vec::new())));
         }

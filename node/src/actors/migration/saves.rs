@@ -122,7 +122,7 @@ async fn save_on_replica(
 ) -> Result<(), SaveFailed> {
     let is_awaited = || {
         let is_down = transfers.node.cluster.as_ref().is_some_and(|cluster| {
-            let peers = &cluster.observations().peers;
+            let peers = &cluster.detector.get().peers;
             (peers.get(&replica)).is_some_and(|it| it.verdict != Verdict::Reachable)
         });
         !is_down && members(&transfers.views.borrow()).contains(&replica)

@@ -51,8 +51,8 @@ struct Links {
 
 impl Links {
     fn count_traffic(&self, direction: Direction, messages: u64) {
-        let traffic = &mut self.cluster().observations().traffic;
-        traffic.add(direction, "publish", messages);
+        let counters = &self.cluster().bus;
+        counters.count_messages(direction, "publish", messages);
     }
 
     fn cluster(&self) -> &Cluster {

@@ -65,9 +65,9 @@ fn shard_peers(view: &ClusterView) -> impl Iterator<Item = NodeId> {
 
 /// Returns the running members that this node replicates from, or may have to.
 fn possible_primaries(cluster: &Cluster, view: &ClusterView) -> Vec<NodeId> {
-    let observations = cluster.observations();
+    let detector = cluster.detector.get();
     Vec::from_iter(shard_peers(view).filter(|id| {
-        observations.peers.get(id).is_some_and(|peer| {
+        detector.peers.get(id).is_some_and(|peer| {
             peer.verdict == Verdict::Reachable
                 && (!peer.declines_promotion || view.primary() == Some(*id))
         })
@@ -89,12 +89,11 @@ async fn check_link(
     };
     // A node that is never promoted need not match its primary.
     let is_successor = view.primary() == Some(peer) && announced::priority(&params) > 0;
-    let logins =
-        (is_successor && !cluster.observations().settings.has_same_users(peer)).then(|| {
-            node.accounts
-                .acl()
-                .login_digests(params.cluster_secret.as_bytes())
-        });
+    let logins = (is_successor && !cluster.has_same_users(peer)).then(|| {
+        node.accounts
+            .acl()
+            .login_digests(params.cluster_secret.as_bytes())
+    });
     let link = rehearse_link((&node, &handshakes), &view, (peer, address), logins);
     let outcome = timeout(TIMEOUT, link).await;
     match outcome.unwrap_or_else(|_| Err(NO_REPLY.to_owned())) {
@@ -149,9 +148,9 @@ async fn silent_peers(cluster: &Cluster, view: &ClusterView) -> Vec<NodeId> {
     loop {
         let mut is_undecided = false;
         {
-            let observations = cluster.observations();
+            let detector = cluster.detector.get();
             peers.retain(|id| {
-                observations
+                detector
                     .peers
                     .get(id)
                     .is_some_and(|peer| match peer.verdict {

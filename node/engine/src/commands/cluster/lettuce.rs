@@ -30,19 +30,28 @@ pub(super) fn hidden_nodes(
     observations: &Observations,
     now_ms: i64,
 ) -> Vec<NodeId> {
-    let hidden = observations.demotions.iter().filter(|(shard, demotion)| {
-        let node = demotion.node;
-        let was_planned = observations.last_failovers.get(shard).is_some_and(|it| {
-            it.from == node && matches!(it.cause, Cause::Planned | Cause::Shutdown)
+    let hidden = observations
+        .config
+        .demotions
+        .iter()
+        .filter(|(shard, demotion)| {
+            let node = demotion.node;
+            let was_planned = observations
+                .detector
+                .failovers
+                .last
+                .get(shard)
+                .is_some_and(|it| {
+                    it.from == node && matches!(it.cause, Cause::Planned | Cause::Shutdown)
+                });
+            let is_down = view
+                .peers
+                .get(&node)
+                .is_some_and(|it| it.verdict != Verdict::Reachable);
+            is_down
+                && !was_planned
+                && !view.topology.is_primary(node)
+                && now_ms < demotion.at_ms + HIDDEN_MS
         });
-        let is_down = view
-            .peers
-            .get(&node)
-            .is_some_and(|it| it.verdict != Verdict::Reachable);
-        is_down
-            && !was_planned
-            && !view.topology.is_primary(node)
-            && now_ms < demotion.at_ms + HIDDEN_MS
-    });
     hidden.map(|(_, demotion)| demotion.node).collect()
 }

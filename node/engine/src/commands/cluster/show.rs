@@ -24,7 +24,7 @@ pub(super) fn with_view<T>(
     let (cluster, cluster_view) = (call.services.cluster(), call.cluster.cluster_mode_view());
     let (cluster, cluster_view) = cluster.zip(cluster_view).ok_or(DISABLED)?;
     let observations = cluster.observations();
-    let mut peers = observations.peers.clone();
+    let mut peers = (*observations.detector.peers).clone();
     // This node's replication progress comes from local state.
     let own = peers.entry(cluster_view.myself).or_default();
     own.offset = call.services.journal().offset();
@@ -93,7 +93,7 @@ pub(super) fn shards(call: &mut NodeCall<'_>) -> CommandResult {
 
 pub(super) fn links(call: &mut NodeCall<'_>) -> CommandResult {
     let value = with_view(call, |view, observations| {
-        view.links(observations.links.iter().copied())
+        view.links(observations.config.links.iter().copied())
     })?;
     write(&mut call.reply, &value);
     Ok(())
@@ -108,9 +108,8 @@ pub(super) fn info(call: &mut NodeCall<'_>) -> CommandResult {
         true => State::Fail,
         false => cluster_view.routing.state(),
     };
-    let text = with_view(call, |view, observations| {
-        view.info(state, &observations.traffic)
-    })?;
+    let traffic = call.services.cluster().ok_or(DISABLED)?.bus.traffic();
+    let text = with_view(call, |view, _| view.info(state, &traffic))?;
     call.reply.verbatim(b"txt", text.as_bytes());
     Ok(())
 }
@@ -174,7 +173,11 @@ pub(super) fn count_failure_reports(call: &mut NodeCall<'_>) -> CommandResult {
     let node = parse_node_id(call.args, 2).ok_or_else(|| unknown_node(call.args, 2))?;
     let count = with_view(call, |view, observations| {
         view.topology.member(node)?;
-        let verdict = observations.peers.get(&node).map(|peer| peer.verdict);
+        let verdict = observations
+            .detector
+            .peers
+            .get(&node)
+            .map(|peer| peer.verdict);
         Some(verdict.unwrap_or_default() != Verdict::Reachable)
     })?;
     let count = count.ok_or_else(|| unknown_node(call.args, 2))?;
@@ -185,12 +188,7 @@ pub(super) fn count_failure_reports(call: &mut NodeCall<'_>) -> CommandResult {
 /// Reports Raft membership and log progress, unreachable nodes, and the latest failover of each shard.
 pub(super) fn voters(call: &mut NodeCall<'_>) -> CommandResult {
     let cluster_view = call.cluster.cluster_view().ok_or(DISABLED)?;
-    let observations = call
-        .services
-        .cluster()
-        .ok_or(DISABLED)?
-        .observations()
-        .clone();
+    let observations = call.services.cluster().ok_or(DISABLED)?.observations();
     let Voters {
         generation,
         term,
@@ -205,11 +203,11 @@ pub(super) fn voters(call: &mut NodeCall<'_>) -> CommandResult {
     };
 
     let nodes_with = |verdict: Verdict| {
-        let peers = observations.peers.iter();
+        let peers = observations.detector.peers.iter();
         let peers = peers.filter(|(_, peer)| peer.verdict == verdict);
         peers.map(|(&node, _)| node).collect::<Vec<NodeId>>()
     };
-    let failovers = observations.last_failovers.iter();
+    let failovers = observations.detector.failovers.last.iter();
     let failovers = failovers.map(|(shard, last)| failover(*shard, last));
 
     let value = ReplyValue::Map(vec![
@@ -231,7 +229,7 @@ pub(super) fn voters(call: &mut NodeCall<'_>) -> CommandResult {
         (
             // How many more voters can fail before the quorum is lost.
             "spare-voters",
-            (observations.availability.spare_voters as u64).into(),
+            (observations.detector.availability.spare_voters as u64).into(),
         ),
         (
             "members",
@@ -284,17 +282,14 @@ fn members(view: &ClusterView, observations: &Observations, over_tls: bool) -> R
         } else {
             "learner"
         };
-        let state = match observations
-            .peers
-            .get(node)
-            .map(|peer| peer.verdict)
-            .unwrap_or_default()
-        {
+        let peer = observations.detector.peers.get(node);
+        let state = match peer.map(|peer| peer.verdict).unwrap_or_default() {
             Verdict::Reachable => "up",
             Verdict::Suspected => "suspected",
             Verdict::Failed => "failed",
         };
         let zone = observations
+            .config
             .zones
             .get(node)
             .map_or("", String::as_str)

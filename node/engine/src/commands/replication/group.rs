@@ -16,6 +16,7 @@ use almandine_cluster::failover::HandoverState;
 use almandine_cluster::id::NodeId;
 use almandine_cluster::topology::{Change, ExternalPrimary, Topology};
 
+use crate::cluster::Cluster;
 use crate::cluster::change::{ClusterChange, Force};
 use crate::cluster::errors::refusal_error;
 use crate::commands::{CommandResult, NodeCall};
@@ -35,7 +36,7 @@ pub(super) fn replicaof(call: &mut NodeCall<'_>, target: Option<ExternalPrimary>
     let in_switchover = call
         .services
         .cluster()
-        .is_some_and(|it| it.observations().switchover_state != HandoverState::Idle);
+        .is_some_and(|it| it.detector.get().switchover_state != HandoverState::Idle);
     match (topology.is_primary(node), target) {
         // After promoting a node, failover tools send `REPLICAOF <new primary>` to all other nodes. Accept it as a
         // no-op, even during the switchover, when this node may not know the new primary yet.
@@ -103,8 +104,7 @@ fn member_at(topology: &Topology, endpoint: &ExternalPrimary) -> Option<NodeId> 
 
 /// Returns whether a switchover within the group is in progress.
 pub(super) fn has_switchover(call: &NodeCall<'_>) -> bool {
-    let cluster = call.services.cluster();
-    cluster.is_some_and(|cluster| cluster.has_switchover(&cluster.observations()))
+    call.services.cluster().is_some_and(Cluster::has_switchover)
 }
 
 /// Aborts the group's switchover.

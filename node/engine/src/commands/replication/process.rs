@@ -21,7 +21,7 @@ pub(super) fn confirm_replica(call: &mut NodeCall<'_>) -> CommandResult {
     else {
         return Err(CommandError::SYNTAX);
     };
-    let admitted = cluster.observations().peer_processes.get(&node).copied();
+    let admitted = cluster.config.get().peer_processes.get(&node).copied();
     if admitted.is_none_or(|process| process.0 != claimed.to_be_bytes()) {
         return Err(NOT_ADMITTED);
     }

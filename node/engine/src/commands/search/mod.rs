@@ -63,9 +63,9 @@ fn older_member(call: &NodeCall<'_>, version: ClusterVersion) -> Option<String> 
         .cluster
         .topology()
         .filter(|topology| topology.version() < version)?;
-    let observations = call.services.cluster()?.observations();
+    let config = call.services.cluster()?.config.get();
     let is_older = |node: &&_| {
-        observations
+        config
             .peer_versions
             .get(*node)
             .is_some_and(|own| *own < version)

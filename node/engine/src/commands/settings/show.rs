@@ -11,7 +11,7 @@ use crate::commands::{CommandResult, NodeCall};
 pub(super) fn list(call: &mut NodeCall<'_>, stored: &Settings) -> CommandResult {
     rights::require(call, &["config|get", "acl|list", "function|list"])?;
     let cluster = call.services.cluster().ok_or(DISABLED)?;
-    let unapplied = cluster.observations().settings.unapplied.clone();
+    let unapplied = &cluster.settings.get().unapplied;
     call.reply.array(stored.entries.len());
     for (key, value) in stored.iter() {
         let fields = [
@@ -35,13 +35,12 @@ pub(super) fn list(call: &mut NodeCall<'_>, stored: &Settings) -> CommandResult 
 pub(super) fn diff(call: &mut NodeCall<'_>) -> CommandResult {
     let view = call.cluster.cluster_view().ok_or(DISABLED)?;
     let cluster = call.services.cluster().ok_or(DISABLED)?;
-    let status = cluster.observations().settings.clone();
     let lines = view
         .topology
         .members()
         .iter()
         .filter_map(|(&node, member)| {
-            let names = status
+            let names = cluster
                 .differences(view.myself, node)
                 .unwrap_or_else(|| vec!["unknown"]);
             let ip = member

@@ -96,9 +96,10 @@ impl AppliedSettings {
         );
         let digest = self.settings_digest(core);
         if let Some(cluster) = &core.node.cluster {
-            let status = &mut cluster.observations().settings;
-            status.own = Some(digest);
-            status.unapplied.clone_from(&self.failures);
+            cluster.settings.update(|status| {
+                status.own = Some(digest);
+                status.unapplied.clone_from(&self.failures);
+            });
         }
     }
 

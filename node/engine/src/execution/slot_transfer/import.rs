@@ -348,7 +348,7 @@ fn are_replicas_or_aof_lagging(core: &Core) -> bool {
 /// `ack-mode async`: the source's shard is about to delete the keys, so a failover here would lose them.
 fn replicas_at(core: &Core, offset: u64) -> Option<Confirmed> {
     let (view, reached) = (core.cluster.cluster_mode_view()?, replica_offsets(core));
-    let observations = core.node.cluster.as_ref()?.observations();
+    let detector = core.node.cluster.as_ref()?.detector.get();
     let mut confirmed = Confirmed::AllReplicas;
     for (node, _) in view
         .topology
@@ -357,7 +357,7 @@ fn replicas_at(core: &Core, offset: u64) -> Option<Confirmed> {
         if reached.iter().any(|&(it, at)| it == node && at >= offset) {
             continue;
         }
-        observations
+        detector
             .peers
             .get(&node)
             .filter(|peer| peer.verdict != Verdict::Reachable)?;

@@ -34,14 +34,11 @@ impl ClusterDriver {
     }
 
     pub(super) fn record_zone(&mut self, node: NodeId, zone: String) {
-        if let Some(cluster) = self.shared() {
-            let zones = &mut cluster.observations().zones;
-            if zones.insert(node, zone.clone()).is_none() {
-                zones.retain(|&node, _| {
-                    self.topology.member(node).is_some() || self.links.address_of(node).is_some()
-                });
+        self.observe(|status| {
+            if status.zones.insert(node, zone.clone()).is_none() {
+                status.zones.retain(|&node, _| self.is_known(node));
             }
-        }
+        });
         self.detect(failover::Event::Zone(node, zone.clone()));
         self.handle(Event::Zone { node, zone });
     }

@@ -35,12 +35,10 @@ impl ClusterDriver {
             let missing = self.driver.bootstrap.seeds.missing(self.machine.topology());
             missing.collect::<Vec<_>>().join(" ")
         });
-        if (missing.is_some() || self.missing_seeds.is_some())
-            && let Some(cluster) = self.shared()
-        {
+        if missing.is_some() || self.missing_seeds.is_some() {
             let seeds = missing.iter().flat_map(|it| it.split_whitespace());
-            cluster.observations().missing_seeds =
-                seeds.map(|it| self.seed_failures.describe(it)).collect();
+            let seeds = seeds.map(|seed| self.seed_failures.describe(seed));
+            self.observe(|status| status.missing_seeds = seeds.collect());
         }
         if missing == self.missing_seeds {
             return;

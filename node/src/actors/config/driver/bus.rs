@@ -103,13 +103,10 @@ impl ClusterDriver {
         self.publish_link(node, Some(is_outbound));
         self.detect(failover::Event::LinkUp { node });
         let version = connection.release.version();
-        if let Some(cluster) = self.shared() {
-            let versions = &mut cluster.observations().peer_versions;
-            versions.retain(|&it, _| {
-                self.topology.member(it).is_some() || self.links.address_of(it).is_some()
-            });
-            versions.insert(node, version);
-        }
+        self.observe(|status| {
+            status.peer_versions.retain(|&peer, _| self.is_known(peer));
+            status.peer_versions.insert(node, version);
+        });
         self.handle(Event::Version { node, version });
         let source_ip = connection.remote;
         self.handle(Event::LinkUp { node, source_ip });
@@ -118,46 +115,38 @@ impl ClusterDriver {
 
     /// Publishes the process that the bus has admitted as `peer`. No other may replicate from this node under that ID.
     fn publish_process(&self, peer: NodeId, process: Option<ProcessId>) {
-        let Some(cluster) = self.shared() else {
-            return;
-        };
-        let processes = &mut cluster.observations().peer_processes;
-        processes.retain(|&node, _| {
-            let is_known =
-                self.topology.member(node).is_some() || self.links.address_of(node).is_some();
-            is_known && node != peer
+        self.observe(|status| {
+            let processes = &mut status.peer_processes;
+            processes.retain(|&node, _| self.is_known(node) && node != peer);
+            processes.extend(process.map(|process| (peer, process)));
         });
-        processes.extend(process.map(|process| (peer, process)));
     }
 
     /// Publishes a link's state for the CLUSTER commands. `is_outbound` is `None` if the link has closed.
     fn publish_link(&self, peer: NodeId, is_outbound: Option<bool>) {
-        let Some(cluster) = self.shared() else {
-            return;
-        };
-        let mut observations = cluster.observations();
-
-        observations.links.retain(|link| link.node != peer);
-        observations
-            .links
-            .extend(is_outbound.map(|is_outbound| Link {
-                direction: match is_outbound {
-                    true => Direction::To,
-                    false => Direction::From,
-                },
-                node: peer,
-                created_ms: u64::try_from(now_ms()).unwrap_or(0),
-                is_writing: false,
-                buffer_bytes: 0,
-                waiting_bytes: 0,
-            }));
+        let link = is_outbound.map(|is_outbound| Link {
+            direction: if is_outbound {
+                Direction::To
+            } else {
+                Direction::From
+            },
+            node: peer,
+            created_ms: u64::try_from(now_ms()).unwrap_or(0),
+            is_writing: false,
+            buffer_bytes: 0,
+            waiting_bytes: 0,
+        });
+        self.observe(|status| {
+            status.links.retain(|link| link.node != peer);
+            status.links.extend(link);
+        });
     }
 
     fn receive(&mut self, peer: NodeId, bytes: &[u8]) {
         match Frame::from_bytes(bytes) {
             Ok(mut frame) if frame.from == peer => {
                 let observed_ip = self.links.address_of(peer);
-                self.count_message(&frame.body, false);
+                self.count_message(&frame.body, Direction::From);
                 let identity = self.machine.identity();
                 let same_cluster =
                     (frame.cluster, frame.generation) == (identity.cluster, identity.generation);
@@ -183,10 +172,10 @@ impl ClusterDriver {
                     Body::Publish(publish) if same_cluster => {
                         // Only earlier releases publish over this link, which must not wait for a stalled command
                         // thread.
-                        if let (Some(shard), Some(cluster)) = (&self.shard, self.shared())
+                        if let Some(shard) = &self.shard
                             && shard.try_send(Published(vec![publish])).is_err()
                         {
-                            cluster.relay.dropped.fetch_add(1, Ordering::Relaxed);
+                            self.shared().relay.dropped.fetch_add(1, Ordering::Relaxed);
                         }
                     }
                     _ => self.drive(Input::Received(frame, observed_ip)),

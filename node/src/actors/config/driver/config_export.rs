@@ -59,9 +59,7 @@ impl ClusterDriver {
         if self.config_export.delay > 0 || self.machine.nodes_missing_from_import().is_some() {
             return;
         }
-        let Some(cluster) = self.shared() else {
-            return;
-        };
+        let cluster = self.shared();
         let cluster_view = cluster.cluster_view();
         let exported = Some(cluster_view.topology.clone());
         if self.config_export.exported == exported {

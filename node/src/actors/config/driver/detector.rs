@@ -90,11 +90,8 @@ impl ClusterDriver {
     }
 
     pub(super) fn record_sentinel_port(&self, node: NodeId, port: u16) {
-        if let Some(cluster) = self.shared() {
-            let before = cluster.observations().sentinel_ports.insert(node, port);
-            if before != Some(port) {
-                self.node.effects.emit(EngineEffect::GroupViewChanged);
-            }
+        if self.observe(|status| status.sentinel_ports.insert(node, port)) != Some(port) {
+            self.node.effects.emit(EngineEffect::GroupViewChanged);
         }
     }
 

@@ -13,6 +13,7 @@ use almandine_cluster::id::{ClusterId, NodeId};
 use almandine_cluster::machine::Event;
 use almandine_cluster::topology::{Address, ClientAddress};
 use almandine_cluster::version::ClusterVersion;
+use almandine_cluster::view::Direction;
 use almandine_engine::cluster::announced;
 
 use super::{ClusterDriver, encode_frame};
@@ -165,7 +166,7 @@ impl ClusterDriver {
         let frame = self.machine.frame(Body::Moved(moved));
         let payload = encode_frame(&frame);
         for node in self.links.linked() {
-            self.count_message(&frame.body, true);
+            self.count_message(&frame.body, Direction::To);
             self.links.send(node, None, payload.clone());
         }
     }

@@ -34,10 +34,9 @@ impl ClusterDriver {
             );
         }
         self.drive(Input::Switchover(request_switchover));
-        if let (SwitchoverRequest::Start { .. }, Some(cluster)) =
-            (request_switchover, self.shared())
-        {
-            cluster.observations().switchovers_received += 1;
+        // Counted after `is_switching` is published, so that INFO sees no gap between the two.
+        if let SwitchoverRequest::Start { .. } = request_switchover {
+            self.observe(|status| status.switchovers_received += 1);
         }
     }
 
@@ -87,10 +86,11 @@ impl ClusterDriver {
         let shard = self.topology.role(self.myself).and_then(Role::shard);
         let shard_state =
             shard.and_then(|shard| Some((shard, self.topology.shards().get(&shard)?)));
-        let (Some((shard, shard_state)), Some(cluster)) = (shard_state, self.shared()) else {
+        let Some((shard, shard_state)) = shard_state else {
             return false;
         };
-        let last = cluster.observations().last_failovers.get(&shard).copied();
+        let detector = self.shared().detector.get();
+        let last = detector.failovers.last.get(&shard);
         let is_linked = || {
             let upstream = self.node.replication.upstream();
             let state = upstream.as_ref().map(|upstream| upstream.state);

@@ -62,16 +62,12 @@ impl Host for NodeHost<'_> {
     }
 
     fn online_replicas(&self) -> Vec<(NodeId, u64)> {
-        let Some(observations) = self
-            .node
-            .cluster
-            .as_ref()
-            .map(|cluster| cluster.observations())
-        else {
+        let Some(cluster) = &self.node.cluster else {
             return Vec::new();
         };
+        let detector = cluster.detector.get();
         let is_reachable = |node: &NodeId| {
-            let peer = observations.peers.get(node);
+            let peer = detector.peers.get(node);
             peer.is_some_and(|peer| peer.verdict == Verdict::Reachable)
                 && self.topology.member(*node).is_some()
         };
@@ -103,9 +99,7 @@ impl ClusterDriver {
                 Output::Machine(event) => self.handle(event),
                 Output::Detector(input) => self.detect(input),
                 Output::Send(to, body) => self.send_to(to, body),
-                Output::AwaitSeeds(awaits) => {
-                    self.shared().inspect(|it| it.set_awaits_bootstrap(awaits));
-                }
+                Output::AwaitSeeds(awaits) => self.shared().set_awaits_bootstrap(awaits),
                 Output::Role { before, role } => self.change_role(before, role),
                 Output::EndStartup => self.tell_shard(EndStartup),
                 Output::PauseWrites => self.tell_shard(PauseWrites {
@@ -119,8 +113,8 @@ impl ClusterDriver {
             }
         }
         let is_switching = self.driver.is_switching();
-        if let Some(cluster) = self.shared().filter(|_| was_switching || is_switching) {
-            cluster.observations().is_switching = is_switching;
+        if was_switching || is_switching {
+            self.observe(|status| status.is_switching = is_switching);
             self.clock.wake();
         }
     }

@@ -39,7 +39,7 @@ use almandine_cluster::topology::{PlanState, SettingsDigest, Topology};
 use almandine_cluster::view::Direction;
 use almandine_engine::clients::pause::{PauseScope, Purpose};
 use almandine_engine::cluster::change::ClusterChange;
-use almandine_engine::cluster::{Cluster, ClusterView};
+use almandine_engine::cluster::{Cluster, ClusterView, ConfigStatus};
 use almandine_engine::node::Node;
 use almandine_engine::node::effects::{ClusterRequest, Effect as EngineEffect};
 use almandine_engine::process::moment::now_ms;
@@ -162,8 +162,8 @@ impl ClusterDriver {
     }
 
     /// Returns the cluster state shared with other threads, which exists whenever a driver does.
-    fn shared(&self) -> Option<&Cluster> {
-        self.node.cluster.as_ref()
+    fn shared(&self) -> &Cluster {
+        self.node.cluster.as_ref().expect("the node is a member")
     }
 
     /// Starts assigning roles to a command thread that has loaded its data.
@@ -249,18 +249,18 @@ impl ClusterDriver {
     }
 
     /// Counts a sent or received message by type, for CLUSTER INFO.
-    fn count_message(&self, body: &Body, is_sent: bool) {
-        if let Some(cluster) = self.shared() {
-            let direction = if is_sent {
-                Direction::To
-            } else {
-                Direction::From
-            };
-            cluster
-                .observations()
-                .traffic
-                .add(direction, body.name(), 1);
-        }
+    fn count_message(&self, body: &Body, direction: Direction) {
+        self.shared().bus.count_messages(direction, body.name(), 1);
+    }
+
+    /// Whether `node` is a member or has a link. Observations of other nodes are dropped.
+    fn is_known(&self, node: NodeId) -> bool {
+        self.topology.member(node).is_some() || self.links.address_of(node).is_some()
+    }
+
+    /// Publishes a change of this actor's observations.
+    fn observe<R>(&self, change: impl FnOnce(&mut ConfigStatus) -> R) -> R {
+        self.shared().config.update(change)
     }
 
     /// Steps the state machine and carries out the resulting effects.
@@ -286,7 +286,7 @@ impl ClusterDriver {
                 Effect::Send { to, frame, .. }
                     if frame.body.needs_current_release() && self.links.is_earlier_release(to) => {}
                 Effect::Send { to, address, frame } => {
-                    self.count_message(&frame.body, true);
+                    self.count_message(&frame.body, Direction::To);
                     self.links.send(to, address.as_ref(), encode_frame(&frame));
                 }
                 Effect::Dial {
@@ -294,7 +294,7 @@ impl ClusterDriver {
                     bus_port,
                     frame,
                 } => {
-                    self.count_message(&frame.body, true);
+                    self.count_message(&frame.body, Direction::To);
                     self.links.dial(ip, bus_port, encode_frame(&frame));
                 }
                 Effect::Changed => has_changed = true,
@@ -463,19 +463,14 @@ impl ClusterDriver {
         }
     }
 
-    pub(super) fn watch_views(&mut self) -> Option<watch::Receiver<Arc<ClusterView>>> {
-        let view = self.shared()?.cluster_view();
-        Some(
-            self.views
-                .get_or_insert_with(|| watch::Sender::new(view))
-                .subscribe(),
-        )
+    pub(super) fn watch_views(&mut self) -> watch::Receiver<Arc<ClusterView>> {
+        let view = self.shared().cluster_view();
+        let views = self.views.get_or_insert_with(|| watch::Sender::new(view));
+        views.subscribe()
     }
 
     fn publish(&self) {
-        let Some(cluster) = self.shared() else {
-            return;
-        };
+        let cluster = self.shared();
         let (topology, params) = (self.topology.clone(), self.node.params());
         let cluster_view =
             cluster_view::build(&self.machine, topology, &params, &cluster.observations());

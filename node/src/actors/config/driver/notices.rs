@@ -35,17 +35,14 @@ impl ClusterDriver {
                 continue;
             }
             self.notices.primary_changed_due = Some((Instant::now() + FIRST_DELAY, REPEAT_COUNT));
-            if let Some(cluster) = self.shared() {
-                let demotions = &mut cluster.observations().demotions;
-                demotions.retain(|id, _| shards.contains_key(id));
-                demotions.insert(
-                    *id,
-                    Demotion {
-                        node: old.primary,
-                        at_ms: now_ms(),
-                    },
-                );
-            }
+            let demotion = Demotion {
+                node: old.primary,
+                at_ms: now_ms(),
+            };
+            self.observe(|status| {
+                status.demotions.retain(|id, _| shards.contains_key(id));
+                status.demotions.insert(*id, demotion);
+            });
         }
     }
 
@@ -72,9 +69,7 @@ impl ClusterDriver {
                 (left > 1).then_some((now + REPEAT_INTERVAL, left - 1));
             self.notify(RoleNotice::PrimaryChanged);
         }
-        let has_lease = self
-            .shared()
-            .is_some_and(|cluster| cluster.may_act_as_primary(self.node.uptime_ms()));
+        let has_lease = self.shared().may_act_as_primary(self.node.uptime_ms());
         if has_lease || !matches!(self.driver.role(), Some(DataRole::Primary { .. })) {
             self.notices.lease_lost_due = None;
         } else if let Some(due) = self.notices.lease_lost_due {

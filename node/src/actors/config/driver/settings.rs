@@ -12,9 +12,7 @@ use super::ClusterDriver;
 impl ClusterDriver {
     /// Announces this node's digest if it has changed.
     pub(super) fn tick_digest(&mut self) {
-        let digest = self
-            .shared()
-            .and_then(|cluster| cluster.observations().settings.own);
+        let digest = self.shared().settings.get().own;
         if std::mem::replace(&mut self.digest, digest) != digest {
             for peer in self.links.linked() {
                 self.announce_digest(peer);
@@ -34,13 +32,10 @@ impl ClusterDriver {
 
     /// Stores a peer's digest. `None` forgets it.
     pub(super) fn record_digest(&self, peer: NodeId, digest: Option<SettingsDigest>) {
-        if let Some(cluster) = self.shared() {
-            let peers = &mut cluster.observations().settings.peers;
-            match digest {
-                Some(digest) => peers.insert(peer, digest),
-                None => peers.remove(&peer),
-            };
-        }
+        self.observe(|status| match digest {
+            Some(digest) => status.digests.insert(peer, digest),
+            None => status.digests.remove(&peer),
+        });
     }
 
     /// Logs the settings that stopped being cluster-wide because this node joined another cluster or group.

@@ -13,7 +13,7 @@ pub(super) async fn confirm(connection: &mut Connection, node: &Node) -> Result<
     let cluster = node.cluster.as_ref();
     let process = cluster
         .filter(|it| it.cluster_view().primary().is_some())
-        .and_then(|it| it.observations().process);
+        .and_then(|it| it.config.get().process);
     let Some(process) = process else {
         return Ok(());
     };

@@ -375,8 +375,8 @@ mod tests {
         let replication = &node.replication;
         replication.become_replica("127.0.0.1", 7000, 0);
         replication.set_link_state(replication.role_epoch(), LinkState::Connected, 1);
-        replication
-            .awaits_indexes
+        node.indexes
+            .is_rebuilding
             .store(true, std::sync::atomic::Ordering::Relaxed);
         assert_eq!(
             check(&node, "/readyz"),

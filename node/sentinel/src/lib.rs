@@ -36,7 +36,6 @@ use almandine_engine::execution::{Engine, Requests, Stop};
 use almandine_engine::node::Node;
 use almandine_engine::process::moment::{Moment, now_ms};
 use almandine_engine::registries::Delivery;
-use almandine_engine::replication::LinkState;
 use almandine_protocol::Reply;
 
 use self::group::{PortContext, ip_of};
@@ -150,11 +149,7 @@ impl Port {
         let cluster_view = cluster.cluster_view();
         let local = LocalState {
             offset: self.data_node.journal.offset(),
-            is_primary_link_up: {
-                let upstream = self.data_node.replication.upstream();
-                let state = upstream.as_ref().map(|upstream| upstream.state);
-                state == Some(LinkState::Connected)
-            },
+            is_primary_link_up: self.data_node.replication.is_linked(),
             priority: self.params.replica_priority,
             over_tls: self.over_tls,
         };

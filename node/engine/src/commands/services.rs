@@ -23,7 +23,7 @@ use crate::node::lazyfree::Lazyfree;
 use crate::node::persistence::PersistenceStatus;
 use crate::node::rehearsals::Rehearsals;
 use crate::node::role::RoleChange;
-use crate::node::{DebugFlags, Mode, Node, ProcessContext};
+use crate::node::{DebugFlags, IndexStatus, Mode, Node, ProcessContext};
 use crate::replication::Replication;
 use crate::report::{Shared, Source};
 use crate::stats::{Baseline, Stats};
@@ -96,6 +96,10 @@ impl<'a> Services<'a> {
     /// The CLIENT PAUSE state.
     pub(crate) fn pause(self) -> &'a Pause {
         &self.0.pause
+    }
+
+    pub(crate) fn indexes(self) -> &'a IndexStatus {
+        &self.0.indexes
     }
 
     /// The primary and the replicas of this node.

@@ -321,8 +321,8 @@ impl Core {
         let (dbs, clients) = (&self.keyspace.dbs, &self.node.clients);
         self.registries.observe(&KeyChange::Replaced, dbs, clients);
         self.node
-            .replication
-            .awaits_indexes
+            .indexes
+            .is_rebuilding
             .store(self.has_indexes(), Ordering::Relaxed);
     }
 

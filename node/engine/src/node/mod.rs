@@ -79,6 +79,8 @@ pub struct Node {
     pub run_id: String,
     /// The engine sets the role, and the links report their state. Admission checks both synchronously.
     pub replication: Replication,
+    /// Set by the engine. Heartbeats and probes cannot wait for a message.
+    pub indexes: IndexStatus,
     /// Start time of the process.
     pub started: Instant,
     /// Unix time of the start in milliseconds.
@@ -142,6 +144,15 @@ impl Mode {
     pub fn has_role(self) -> bool {
         self != Mode::Sentinel
     }
+}
+
+/// The state of the search indexes.
+#[derive(Debug, Default)]
+pub struct IndexStatus {
+    /// Whether those of a loaded dataset are still being built.
+    pub is_rebuilding: AtomicBool,
+    /// Whether any is being built, also a new one.
+    pub(crate) is_building: AtomicBool,
 }
 
 /// The errors with which writes are currently rejected.
@@ -224,6 +235,7 @@ impl Node {
         Node {
             run_id: new_id(&mut rng),
             replication: Replication::default(),
+            indexes: IndexStatus::default(),
             traffic: Traffic::new(params.worker_threads()),
             accounts: Accounts::new(&params, commands),
             params: ArcSwap::from_pointee(params),

@@ -45,7 +45,7 @@ impl Node {
     /// Whether this node would serve as a primary at its normal speed, as far as it knows.
     pub fn is_fit(&self) -> bool {
         let latest = self.rehearsals.latest.load();
-        !self.replication.awaits_indexes.load(Ordering::Relaxed)
+        !self.indexes.is_rebuilding.load(Ordering::Relaxed)
             && !latest.defects.iter().any(|it| it.kind.impairs_reporter())
     }
 }

@@ -123,7 +123,7 @@ impl RoleChange<'_> {
         info!(host, port, "Failover target is synced, failing over");
         let in_progress = Failover::InProgress(host.clone(), port);
         self.node.replication.set_failover(in_progress);
-        self.node.replication.consent.give(&host, port);
+        self.node.replication.give_consent(&host, port);
         self.apply(&RoleMessage::FollowPrimary {
             host: host.clone(),
             port,

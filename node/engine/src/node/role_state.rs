@@ -28,7 +28,7 @@ impl RoleState {
             && params.min_replicas_max_lag > 0
             && is_primary
             && replication.good_replicas() < required
-            && replication.count_good(params.min_replicas_max_lag, now.ms) < required;
+            && replication.refresh_good(params.min_replicas_max_lag, now.ms) < required;
         let (Some(cluster), Some(view)) = (&node.cluster, state.cluster_view()) else {
             return RoleState {
                 status,

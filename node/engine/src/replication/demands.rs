@@ -7,7 +7,7 @@ use almandine_catalog::params::{Params, Policy};
 use almandine_cluster::defect::{Defect, DefectKind};
 use almandine_cluster::health::is_nearly_full;
 
-use super::Replication;
+use crate::node::IndexStatus;
 
 /// A node's reply to `REPLCONF rehearse`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,9 +64,9 @@ impl Demands {
 
     /// Returns a defect if a replica is still building a new index that its primary has finished. A rebuild after
     /// loading is reported without a rehearsal.
-    pub fn unmet_by_indexes(self, replica: &Replication) -> Option<Defect> {
-        let is_behind = replica.builds_indexes.load(Ordering::Relaxed)
-            && !replica.awaits_indexes.load(Ordering::Relaxed)
+    pub fn unmet_by_indexes(self, replica: &IndexStatus) -> Option<Defect> {
+        let is_behind = replica.is_building.load(Ordering::Relaxed)
+            && !replica.is_rebuilding.load(Ordering::Relaxed)
             && !self.builds_indexes;
         is_behind.then(|| Defect::new(DefectKind::Indexes, "is still building a search index"))
     }
@@ -159,9 +159,9 @@ mod tests {
 
     #[test]
     fn a_new_index_is_a_defect_only_once_the_primary_has_built_it() {
-        let (mut demands, replica) = (Demands::of(&Params::default()), Replication::default());
+        let (mut demands, replica) = (Demands::of(&Params::default()), IndexStatus::default());
         assert_eq!(demands.unmet_by_indexes(&replica), None);
-        replica.builds_indexes.store(true, Ordering::Relaxed);
+        replica.is_building.store(true, Ordering::Relaxed);
         assert!(demands.unmet_by_indexes(&replica).is_some());
         demands.builds_indexes = true;
         assert_eq!(demands.unmet_by_indexes(&replica), None);

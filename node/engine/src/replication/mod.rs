@@ -1,5 +1,5 @@
-//! Replication state shared by all threads: the node's role, its primary and its replicas. The links themselves are
-//! actors.
+//! The node's role, its primary and its replicas. The command thread, which runs the engine and all links, owns this
+//! state and publishes it to the other threads.
 //!
 //! ```text
 //!   REPLICAOF ──▶ Replication ──role_changed──▶ ReplicationActor ── links
@@ -10,7 +10,6 @@
 //! Architecture invariant: no socket here. The role changes only on the command thread, so a batch never sees half a
 //! change. Each change increments the role epoch, which invalidates links started for an earlier role.
 
-mod consent;
 pub mod demands;
 mod failover;
 mod grace;
@@ -21,13 +20,16 @@ mod upstream;
 pub mod verification;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use almandine_cluster::id::NodeId;
+use arc_swap::ArcSwapOption;
 
-pub use consent::Consent;
+use crate::node::published::Published;
+use crate::process::progress::Progress;
+
 pub use failover::{Failover, Plan, Step};
 pub use grace::{AckGracePeriod, Tick};
 pub use rdb_framing::RdbFraming;
@@ -42,37 +44,58 @@ const RECONNECT_WINDOW: Duration = Duration::from_secs(600);
 /// The node's role, its primary and its replicas.
 #[derive(Debug, Default)]
 pub struct Replication {
+    state: Published<State>,
+    // Copies of the parts of `state` that every batch reads.
     is_replica: AtomicBool,
     is_connected: AtomicBool,
-    is_flushed_for_resync: AtomicBool,
-    /// Whether the search indexes of a loaded dataset are still being built.
-    pub awaits_indexes: AtomicBool,
-    /// Whether any search index is being built, also a new one.
-    pub(crate) builds_indexes: AtomicBool,
+    count: AtomicUsize,
     /// Incremented on every role change.
     role_epoch: AtomicU64,
-    upstream: Mutex<Option<Upstream>>,
-    replicas: Mutex<BTreeMap<u64, Arc<Replica>>>,
-    count: AtomicUsize,
     /// Whether a replica is attached, or was recently.
     has_recent_replicas: AtomicBool,
     good_replicas: AtomicUsize,
-    /// The replicas that replies wait for.
-    awaited: Mutex<BTreeSet<NodeId>>,
     /// Number of clients in WAIT or WAITAOF.
     ack_waiters: AtomicUsize,
-    failover: Mutex<Failover>,
-    is_failing_over: AtomicBool,
-    /// When a replica last disconnected, or this node was promoted.
-    last_disconnect: Mutex<Option<Instant>>,
-    /// Whether the next sync may replace data that the primary lacks.
-    pub consent: Consent,
+    /// The replicas that replies wait for. The failure detector sets them, and cannot wait for a busy command thread.
+    /// The lock keeps an acknowledgement from being confirmed against a set that has been replaced.
+    awaited: Mutex<BTreeSet<NodeId>>,
+    pub progress: LinkProgress,
     /// Extra time for replicas after a slow write.
     pub grace: AckGracePeriod,
     /// How this replica compares with its primary.
     pub verification: verification::Verification,
     /// INFO stats.
     pub counters: Counters,
+}
+
+#[derive(Debug, Clone, Default)]
+struct State {
+    upstream: Option<Upstream>,
+    replicas: BTreeMap<u64, Arc<Replica>>,
+    failover: Failover,
+    is_flushed_for_resync: bool,
+    /// When a replica last disconnected, or this node was promoted.
+    last_disconnect: Option<Instant>,
+    /// The address that REPLICAOF or FAILOVER has named, until the node has synced or takes another role. It is
+    /// deliberately neither persisted nor replicated: after a restart or a failover, the server at that address may no
+    /// longer have the data that the operator meant.
+    consent: Option<(String, u16)>,
+}
+
+/// The fields of [`Upstream`] that change too often to publish a snapshot each time.
+#[derive(Debug, Default)]
+pub struct LinkProgress {
+    pub last_io_ms: AtomicI64,
+    pub snapshot_bytes: AtomicU64,
+    /// Set by the thread that loads a full resync.
+    pub keys: ArcSwapOption<Progress>,
+}
+
+impl LinkProgress {
+    fn reset_transfer(&self) {
+        self.snapshot_bytes.store(0, Ordering::Relaxed);
+        self.keys.store(None);
+    }
 }
 
 /// Resync and traffic counters.
@@ -111,31 +134,57 @@ impl Replication {
         let is_replica = self.is_replica();
         RoleStatus {
             is_replica,
-            is_link_down: is_replica && !self.is_connected.load(Ordering::Acquire),
+            is_link_down: is_replica && !self.is_linked(),
         }
+    }
+
+    /// Whether this node is a replica that receives the live stream.
+    #[inline]
+    pub fn is_linked(&self) -> bool {
+        self.is_connected.load(Ordering::Acquire)
     }
 
     /// Makes the node a replica of `host:port`.
     pub fn become_replica(&self, host: &str, port: u16, now_ms: i64) {
-        let new = Upstream::new(host, port, now_ms);
-        if !self.consent.covers(&new) {
-            self.consent.clear();
-        }
-        let mut upstream = lock(&self.upstream);
-        *upstream = Some(new);
-        self.set_role(true);
+        self.progress.reset_transfer();
+        self.progress.last_io_ms.store(now_ms, Ordering::Relaxed);
+        self.state.update(|state| {
+            let new = state.upstream.insert(Upstream::new(host, port, now_ms));
+            state
+                .consent
+                .take_if(|(host, port)| !new.is_at(host, *port));
+            self.set_role(true);
+        });
     }
 
     /// Makes the node a primary. Returns `false` if it already was one.
     pub fn promote(&self) -> bool {
-        self.consent.clear();
-        let mut upstream = lock(&self.upstream);
-        let was_replica = upstream.take().is_some();
-        if was_replica {
-            self.set_role(false);
-            *lock(&self.last_disconnect) = Some(Instant::now());
-        }
-        was_replica
+        self.state.update(|state| {
+            state.consent = None;
+            let was_replica = state.upstream.take().is_some();
+            if was_replica {
+                self.set_role(false);
+                state.last_disconnect = Some(Instant::now());
+            }
+            was_replica
+        })
+    }
+
+    /// Records an operator's permission to replace this node's data with that of one server, once.
+    pub(crate) fn give_consent(&self, host: &str, port: u16) {
+        self.state
+            .update(|state| state.consent = Some((host.to_owned(), port)));
+    }
+
+    /// Whether the next sync may replace data that the primary lacks.
+    pub fn has_consent(&self) -> bool {
+        let state = self.state.get();
+        let both = state.upstream.as_ref().zip(state.consent.as_ref());
+        both.is_some_and(|(upstream, (host, port))| upstream.is_at(host, *port))
+    }
+
+    pub fn clear_consent(&self) {
+        self.state.update(|state| state.consent = None);
     }
 
     fn set_role(&self, is_replica: bool) {
@@ -147,13 +196,13 @@ impl Replication {
     /// Returns whether the keys were flushed for a full resync that has not completed. This node's RDB and AOF files
     /// and its sub-replicas still have the old keys.
     pub fn is_flushed_for_resync(&self) -> bool {
-        self.is_flushed_for_resync.load(Ordering::Acquire)
+        self.state.get().is_flushed_for_resync
     }
 
-    /// Sets [`Replication::is_flushed_for_resync`] and returns the old value. Call only on the command thread.
-    pub fn set_flushed_for_resync(&self, is_flushed_for_resync: bool) -> bool {
-        self.is_flushed_for_resync
-            .swap(is_flushed_for_resync, Ordering::AcqRel)
+    /// Sets [`Replication::is_flushed_for_resync`] and returns the old value.
+    pub fn set_flushed_for_resync(&self, is_flushed: bool) -> bool {
+        self.state
+            .update(|state| std::mem::replace(&mut state.is_flushed_for_resync, is_flushed))
     }
 
     /// Returns the number of role changes so far.
@@ -161,53 +210,67 @@ impl Replication {
         self.role_epoch.load(Ordering::Acquire)
     }
 
-    /// Returns the state of the link to the primary, which is `None` on a primary. It is a copy, so that no caller can
-    /// take another lock while it holds this one.
+    /// Returns the state of the link to the primary with its current progress, or `None` on a primary.
     pub fn upstream(&self) -> Option<Upstream> {
-        lock(&self.upstream).clone()
+        let mut upstream = self.state.get().upstream.clone()?;
+        upstream.last_io_ms = self.progress.last_io_ms.load(Ordering::Relaxed);
+        upstream.transfer.1 = self.progress.snapshot_bytes.load(Ordering::Relaxed);
+        upstream.keys = self.progress.keys.load().as_deref().copied();
+        Some(upstream)
     }
 
-    /// Changes the state of the link, on a replica. `change` must not take a lock.
-    pub fn update_upstream(&self, change: impl FnOnce(&mut Upstream)) {
-        if let Some(upstream) = lock(&self.upstream).as_mut() {
-            change(upstream);
-        }
+    /// Changes the state of the link, on a replica.
+    pub fn update_upstream<R>(&self, change: impl FnOnce(&mut Upstream) -> R) -> Option<R> {
+        self.state
+            .update(|state| state.upstream.as_mut().map(change))
+    }
+
+    /// Takes [`Upstream::switchover_client`]. Usually there is none, and nothing is published.
+    pub fn take_switchover_client(&self) -> Option<Vec<u8>> {
+        let state = self.state.get();
+        state.upstream.as_ref()?.switchover_client.as_ref()?;
+        self.update_upstream(|upstream| upstream.switchover_client.take())?
     }
 
     /// Updates the link state, unless the link belongs to an outdated `role_epoch`.
     pub fn set_link_state(&self, role_epoch: u64, state: LinkState, now_ms: i64) {
-        let mut upstream = lock(&self.upstream);
-        let Some(upstream) = upstream
-            .as_mut()
-            .filter(|_| self.role_epoch() == role_epoch)
-        else {
+        if self.role_epoch() != role_epoch {
             return;
-        };
-        upstream.set_state(state, now_ms);
-        let is_connected = state == LinkState::Connected;
-        self.is_connected.store(is_connected, Ordering::Release);
+        }
+        self.update_upstream(|upstream| {
+            if state == LinkState::Sync && upstream.state != state {
+                self.progress.reset_transfer();
+            }
+            self.progress.last_io_ms.store(now_ms, Ordering::Relaxed);
+            upstream.set_state(state, now_ms);
+            let is_connected = state == LinkState::Connected;
+            self.is_connected.store(is_connected, Ordering::Release);
+        });
     }
 
     /// Registers an attached replica.
     pub fn add(&self, replica: Arc<Replica>) {
-        let mut replicas = lock(&self.replicas);
-        replicas.insert(replica.id, replica);
-        self.count.store(replicas.len(), Ordering::Release);
+        self.state.update(|state| {
+            state.replicas.insert(replica.id, replica);
+            self.count.store(state.replicas.len(), Ordering::Release);
+        });
         self.has_recent_replicas.store(true, Ordering::Release);
     }
 
     /// Unregisters a replica.
     pub fn remove(&self, id: u64) {
-        let mut replicas = lock(&self.replicas);
-        replicas.remove(&id);
+        self.state.update(|state| {
+            state.replicas.remove(&id);
+            state.last_disconnect = Some(Instant::now());
+            self.count.store(state.replicas.len(), Ordering::Release);
+        });
         self.good_replicas.store(0, Ordering::Release);
-        self.count.store(replicas.len(), Ordering::Release);
-        *lock(&self.last_disconnect) = Some(Instant::now());
     }
 
     /// Returns whether a replica or former primary may soon request a partial resync.
     pub fn expects_reconnect(&self) -> bool {
-        lock(&self.last_disconnect).is_some_and(|at| at.elapsed() < RECONNECT_WINDOW)
+        let last_disconnect = self.state.get().last_disconnect;
+        last_disconnect.is_some_and(|at| at.elapsed() < RECONNECT_WINDOW)
     }
 
     /// Returns whether any replica is attached.
@@ -241,14 +304,13 @@ impl Replication {
 
     /// Returns [`Replica::is_download`] for the link with this client ID.
     pub fn is_download(&self, id: u64) -> bool {
-        lock(&self.replicas)
-            .get(&id)
-            .is_some_and(|link| link.is_download())
+        let links = &self.state.get().replicas;
+        links.get(&id).is_some_and(|link| link.is_download())
     }
 
     /// The links that INFO lists, oldest first.
     pub fn replicas_and_downloads(&self) -> Vec<Arc<Replica>> {
-        let links = lock(&self.replicas);
+        let links = &self.state.get().replicas;
         links
             .values()
             .filter(|it| !it.is_recorder)
@@ -258,26 +320,36 @@ impl Replication {
 
     /// Stops sending new writes on every link.
     pub(crate) fn detach_all(&self) {
-        lock(&self.replicas).values().for_each(|it| it.detach());
+        let links = &self.state.get().replicas;
+        links.values().for_each(|link| link.detach());
     }
 
     /// Counts the replicas that have acknowledged `offset`, or have fsynced it to their AOF if `on_disk`.
     pub fn count_acknowledged(&self, offset: u64, on_disk: bool) -> usize {
-        let replicas = lock(&self.replicas);
+        let replicas = &self.state.get().replicas;
         let has_reached = |replica: &&Arc<Replica>| replica.has_reached(offset, on_disk);
         replicas.values().filter(has_reached).count()
     }
 
-    /// Counts the replicas whose lag is at most `max_lag_s` and caches the result.
+    /// Counts the replicas whose lag is at most `max_lag_s`. It only lowers the cached count, because another
+    /// thread's snapshot may include a replica that has just disconnected.
     pub fn count_good(&self, max_lag_s: u32, now_ms: i64) -> usize {
-        let replicas = lock(&self.replicas);
+        let replicas = &self.state.get().replicas;
         let is_good = |replica: &&Arc<Replica>| replica.is_good(max_lag_s, now_ms);
         let good_replicas = replicas.values().filter(is_good).count();
+        self.good_replicas
+            .fetch_min(good_replicas, Ordering::AcqRel);
+        good_replicas
+    }
+
+    /// Caches the result of [`Replication::count_good`]. Call only on the command thread.
+    pub fn refresh_good(&self, max_lag_s: u32, now_ms: i64) -> usize {
+        let good_replicas = self.count_good(max_lag_s, now_ms);
         self.good_replicas.store(good_replicas, Ordering::Release);
         good_replicas
     }
 
-    /// Returns the last result of [`Replication::count_good`], or 0 if a replica has disconnected since.
+    /// Returns the last result of [`Replication::refresh_good`], or 0 if a replica has disconnected since.
     #[inline]
     pub fn good_replicas(&self) -> usize {
         self.good_replicas.load(Ordering::Acquire)
@@ -300,19 +372,18 @@ impl Replication {
 
     /// Returns the state of FAILOVER.
     pub fn failover(&self) -> Failover {
-        lock(&self.failover).clone()
+        self.state.get().failover.clone()
     }
 
-    /// Sets the FAILOVER state and returns the old one. Call only on the command thread.
+    /// Sets the FAILOVER state and returns the old one.
     pub fn set_failover(&self, failover: Failover) -> Failover {
-        let is_active = failover != Failover::None;
-        self.is_failing_over.store(is_active, Ordering::Release);
-        std::mem::replace(&mut lock(&self.failover), failover)
+        self.state
+            .update(|state| std::mem::replace(&mut state.failover, failover))
     }
 
     /// Returns whether a FAILOVER is in progress, during which the stream must not grow and no replica may attach.
     pub fn is_failing_over(&self) -> bool {
-        self.is_failing_over.load(Ordering::Acquire)
+        self.state.get().failover != Failover::None
     }
 }
 

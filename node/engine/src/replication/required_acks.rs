@@ -28,8 +28,11 @@ impl Replication {
     }
 
     fn confirm_for(&self, awaited: &BTreeSet<NodeId>, journal: &Journal) -> bool {
-        let confirmed = self.confirmed();
-        let offset_of = |replica: &NodeId| confirmed.get(replica).copied();
+        let links = &self.state.get().replicas;
+        let offset_of = |node: &NodeId| {
+            let latest = links.values().rfind(|link| link.node == Some(*node))?;
+            latest.confirmed()
+        };
         let least = awaited.iter().map(offset_of).min();
         // A disconnected replica has confirmed nothing.
         least
@@ -41,7 +44,7 @@ impl Replication {
     /// lost data since an earlier one.
     pub fn confirmed(&self) -> BTreeMap<NodeId, u64> {
         let mut confirmed = BTreeMap::new();
-        for replica in lock(&self.replicas).values() {
+        for replica in self.state.get().replicas.values() {
             match (replica.node, replica.confirmed()) {
                 (Some(node), Some(offset)) => drop(confirmed.insert(node, offset)),
                 (Some(node), None) => drop(confirmed.remove(&node)),

@@ -113,11 +113,10 @@ impl Upstream {
             self.attempts.1 += 1;
         }
         if state == LinkState::Sync && self.state != LinkState::Sync {
-            (self.transfer, self.keys) = ((None, 0), None);
+            self.transfer.0 = None;
             self.is_refused = false;
         }
         self.state = state;
-        self.last_io_ms = now_ms;
     }
 }
 

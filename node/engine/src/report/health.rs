@@ -29,7 +29,7 @@ impl Health {
     pub fn collect(shared: Shared<'_>, now_ms: i64) -> Health {
         let (node, latest) = (shared.node, shared.node.rehearsals.latest());
         let mut defects = Vec::from_iter(certificate(node, now_ms));
-        if node.replication.awaits_indexes.load(Ordering::Relaxed) {
+        if node.indexes.is_rebuilding.load(Ordering::Relaxed) {
             let text = "is rebuilding its search indexes";
             defects.push(Defect::new(DefectKind::Indexes, text));
         }

@@ -191,7 +191,7 @@ impl NodeReport {
             settings: SharedSettings::collect(shared),
             impairment: node.reported_impairment(),
             is_stuck: node.is_stuck(),
-            awaits_indexes: node.replication.awaits_indexes.load(Ordering::Relaxed),
+            awaits_indexes: node.indexes.is_rebuilding.load(Ordering::Relaxed),
             health: health::Health::collect(shared, now_ms),
             incidents: node.incidents.all(),
             progress: Progress::collect(shared),

@@ -447,7 +447,7 @@ fn sync_fields(upstream: &Upstream, last_io: Value<'_>, out: &mut dyn Fields) {
     let percent = percent.map_or(0.0, |total| read as f64 / total as f64 * 100.0);
     out.number("master_sync_total_bytes", total.unwrap_or(0));
     out.number("master_sync_read_bytes", read);
-    let left = total.map_or(-1, |total| (total - read) as i64);
+    let left = total.map_or(-1, |total| total.saturating_sub(read) as i64);
     out.field("master_sync_left_bytes", Value::Integer(left));
     out.field("master_sync_perc", Value::Ratio(percent));
     out.field("master_sync_last_io_seconds_ago", last_io);

@@ -100,7 +100,7 @@ async fn check_link(
         Ok(Some(demands)) if is_successor => {
             let siblings = shard_peers(&view).count() - 1;
             let mut defects = demands.unmet(&params, memory::used() as u64, siblings);
-            defects.extend(demands.unmet_by_indexes(&node.replication));
+            defects.extend(demands.unmet_by_indexes(&node.indexes));
             defects
         }
         Ok(_) => Vec::new(),

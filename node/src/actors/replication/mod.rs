@@ -172,7 +172,7 @@ impl ReplicationActor {
         let (params, now_ms) = (self.node.params(), now_ms());
         self.node
             .replication
-            .count_good(params.min_replicas_max_lag, now_ms);
+            .refresh_good(params.min_replicas_max_lag, now_ms);
         let has_replicas = self.node.replication.has_replicas();
         if has_replicas || !self.node.journal.is_enabled() {
             self.no_replicas_since_ms = now_ms;

@@ -14,7 +14,6 @@ use almandine_protocol::Reply;
 use super::{DISABLED, lettuce, parse_node_id, refusal_error, require_cluster_mode, unknown_node};
 use crate::cluster::{ClusterView, Observations, announced};
 use crate::commands::{CommandResult, NodeCall};
-use crate::replication::LinkState;
 
 /// Calls `show` with the node's current view, including the current transaction's uncommitted changes.
 pub(super) fn with_view<T>(
@@ -28,12 +27,7 @@ pub(super) fn with_view<T>(
     // This node's replication progress comes from local state.
     let own = peers.entry(cluster_view.myself).or_default();
     own.offset = call.services.journal().offset();
-    own.is_linked = call
-        .services
-        .replication()
-        .upstream()
-        .as_ref()
-        .is_some_and(|it| it.state == LinkState::Connected);
+    own.is_linked = call.services.replication().is_linked();
     // CONFIG SET shows at once on this node, although a new address is committed only later.
     let params = call.services.latest_params();
     own.declines_promotion = announced::priority(&params) == 0;

@@ -59,7 +59,7 @@ pub(super) fn replicaof(call: &mut NodeCall<'_>, target: Option<ExternalPrimary>
             if let Some(target) = &target
                 && (is_refused || current != Some(target))
             {
-                replication.consent.give(&target.host, target.port);
+                replication.give_consent(&target.host, target.port);
             }
             let change = Change::SetExternalPrimary {
                 node,

@@ -21,11 +21,7 @@ pub(super) fn answer(call: &mut NodeCall<'_>) -> CommandResult {
     }
     let mut demands = Demands::of(call.params);
     demands.clients = call.services.clients().count();
-    demands.builds_indexes = call
-        .services
-        .replication()
-        .builds_indexes
-        .load(Ordering::Relaxed);
+    demands.builds_indexes = call.services.indexes().is_building.load(Ordering::Relaxed);
     if call.args.is(3, "logins") {
         let acl = call.services.accounts().acl();
         let clients = call.services.clients().all();

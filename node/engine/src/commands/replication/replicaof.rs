@@ -59,7 +59,7 @@ pub(super) fn replicaof(call: &mut NodeCall<'_>) -> CommandResult {
         .upstream()
         .is_some_and(|upstream| upstream.is_at(&host, port))
     {
-        replication.consent.give(&host, port);
+        replication.give_consent(&host, port);
     }
     call.role_change()
         .apply(&RoleMessage::FollowPrimary { host, port });

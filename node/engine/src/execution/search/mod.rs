@@ -86,10 +86,10 @@ impl Engine {
         let builds = search.indexes.builds();
         self.search.log_changes(builds, lacks_memory);
         core.node
-            .replication
-            .awaits_indexes
+            .indexes
+            .is_rebuilding
             .fetch_and(builds.building > 0, Ordering::Relaxed);
-        let builds_indexes = &core.node.replication.builds_indexes;
+        let builds_indexes = &core.node.indexes.is_building;
         builds_indexes.store(builds.building + builds.failed > 0, Ordering::Relaxed);
         search.settle(|it| core.node.lazyfree.discard(it, 0));
         if !search.jobs.is_empty() {

@@ -8,7 +8,6 @@ use almandine_cluster::switchover::SwitchoverRequest;
 use almandine_cluster::topology::Role;
 use almandine_engine::clients::Peer;
 use almandine_engine::process::moment::now_ms;
-use almandine_engine::replication::LinkState;
 use tracing::info;
 
 use super::ClusterDriver;
@@ -91,12 +90,8 @@ impl ClusterDriver {
         };
         let detector = self.shared().detector.get();
         let last = detector.failovers.last.get(&shard);
-        let is_linked = || {
-            let upstream = self.node.replication.upstream();
-            let state = upstream.as_ref().map(|upstream| upstream.state);
-            state == Some(LinkState::Connected)
-        };
+        let is_linked = self.node.replication.is_linked();
         shard_state.primary != self.myself
-            && (last.is_some_and(|last| last.epoch == shard_state.epoch) || is_linked())
+            && (last.is_some_and(|last| last.epoch == shard_state.epoch) || is_linked)
     }
 }

@@ -9,7 +9,7 @@ use almandine_cluster::view::Verdict;
 use almandine_engine::node::Node;
 use almandine_engine::node::role::RoleMessage;
 use almandine_engine::process::moment::now_ms;
-use almandine_engine::replication::{LinkState, ReplicaState};
+use almandine_engine::replication::ReplicaState;
 use tracing::{info, warn};
 
 use super::{ClusterDriver, PendingRequests};
@@ -29,10 +29,10 @@ struct NodeHost<'a> {
 }
 
 pub(super) fn local_data(node: &Node) -> Option<LocalData> {
-    let (journal, upstream) = (&node.journal, node.replication.upstream());
+    let journal = &node.journal;
     Some(LocalData {
         holds_keys: node.cluster.as_ref()?.holds_keys(),
-        is_linked: upstream.is_some_and(|upstream| upstream.state == LinkState::Connected),
+        is_linked: node.replication.is_linked(),
         position: journal
             .is_enabled()
             .then(|| (journal.history(), journal.offset())),

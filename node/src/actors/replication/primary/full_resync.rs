@@ -20,6 +20,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use almandine_engine::execution::replica_stream::FullResync;
@@ -65,7 +66,7 @@ pub(super) async fn receive(
     if let RdbFraming::Length(length) = &framing {
         link.node
             .replication
-            .update_upstream(|it| it.transfer = (Some(*length), 0));
+            .update_upstream(|upstream| upstream.transfer.0 = Some(*length));
     }
     let mut resync = Resync {
         link: link.clone(),
@@ -184,7 +185,7 @@ impl Resync {
             dataset,
         };
         self.link.shard.send(request).await??;
-        self.link.node.replication.consent.clear();
+        self.link.node.replication.clear_consent();
         Ok(())
     }
 }
@@ -206,9 +207,8 @@ async fn transfer(
             // The thread has stopped early; return its error.
             return thread.join().await;
         }
-        link.node
-            .replication
-            .update_upstream(|it| it.transfer.1 = received);
+        let progress = &link.node.replication.progress;
+        progress.snapshot_bytes.store(received, Ordering::Relaxed);
         if is_last {
             return wait(link, connection, thread.join()).await;
         }

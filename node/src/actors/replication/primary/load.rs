@@ -165,8 +165,7 @@ fn load(source: impl Read, node: &Arc<Node>, is_validated: bool) -> Result<Loade
             import.declared_keys,
             "Loading the primary's snapshot",
         );
-        node.replication
-            .update_upstream(|it| it.keys = Some(progress));
+        node.replication.progress.keys.store(Some(progress.into()));
     }
     check_end(reader)?;
     Ok(Loaded {

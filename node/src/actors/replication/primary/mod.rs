@@ -34,6 +34,7 @@ mod tier;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use std::{fmt, io};
 
@@ -288,16 +289,9 @@ impl Link {
         }
     }
 
-    fn has_consent(&self) -> bool {
-        let replication = &self.node.replication;
-        replication
-            .upstream()
-            .is_some_and(|upstream| replication.consent.covers(&upstream))
-    }
-
     async fn wait_for_consent(&self, timeout: Duration) {
         let started = Instant::now();
-        while started.elapsed() < timeout && !self.has_consent() {
+        while started.elapsed() < timeout && !self.node.replication.has_consent() {
             tokio::time::sleep(CONSENT_POLL).await;
         }
     }
@@ -418,7 +412,7 @@ impl Link {
                 history,
             })
             .await??;
-        self.node.replication.consent.clear();
+        self.node.replication.clear_consent();
         if journal.history().id() != before {
             self.supervisor.do_send(ReplicationIdChanged);
         }
@@ -495,9 +489,8 @@ impl Link {
 
     /// Records that data was received from the primary.
     fn record_activity(&self) {
-        self.node
-            .replication
-            .update_upstream(|it| it.last_io_ms = now_ms());
+        let progress = &self.node.replication.progress;
+        progress.last_io_ms.store(now_ms(), Ordering::Relaxed);
     }
 
     fn timeout(&self) -> Duration {

@@ -37,7 +37,10 @@ pub(super) async fn preserve(
     let preserved = Preserved {
         offset: comparison.end,
     };
-    match comparison.node.safeguard(link.has_consent()) {
+    match comparison
+        .node
+        .safeguard(link.node.replication.has_consent())
+    {
         _ if Bug::SkippedQuarantine.is_planted() => return Ok(preserved),
         Safeguard::Discard => return Ok(preserved),
         Safeguard::Refuse if loses_data(link, divergence).await? => {

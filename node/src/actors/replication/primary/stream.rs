@@ -207,11 +207,7 @@ async fn announce_switchover_client(
     link: &Link,
     connection: &mut Connection,
 ) -> Result<(), LinkError> {
-    let mut name = None;
-    link.node
-        .replication
-        .update_upstream(|upstream| name = upstream.switchover_client.take());
-    match name {
+    match link.node.replication.take_switchover_client() {
         Some(name) => {
             connection
                 .request(&[b"REPLCONF", b"switchover-client", &name])

@@ -1,4 +1,4 @@
-//! Decides whether a client's request runs now, waits or fails.
+//! Decides whether a client's request runs now, waits or fails, and whether the node may write on its own.
 //!
 //! ACL rules are checked again for each command that EXEC or a script runs, and when a blocked command resumes. Commands
 //! from a primary, the AOF or the node itself are not checked: they were admitted where they first ran.
@@ -6,6 +6,7 @@
 use almandine_acl::{Access, Context};
 use almandine_catalog::{Args, CommandError, CommandId, Flags, Traits, index};
 
+use self::Writer::{ActiveExpiry, DropIndex, Indexes, LazyExpiry, Libraries, Migration, Scripts};
 use super::busy_keys::{
     may_have_busy_keys, must_wait_for_expiry, must_wait_for_keys, writes_indexed_key,
 };
@@ -54,9 +55,56 @@ pub(super) enum Rounds {
     All,
 }
 
+/// A source of writes that no admitted request covers.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Writer {
+    /// Removes the expired keys that a read finds.
+    LazyExpiry,
+    ActiveExpiry,
+    Eviction,
+    /// Journals the kept scripts.
+    Scripts,
+    /// Applies cluster-wide function libraries.
+    Libraries,
+    /// Journals a member's index definitions.
+    Indexes,
+    /// Imports and deletes the keys of migrating slots.
+    Migration,
+    /// Deletes documents for FT.DROPINDEX DD. It has a client, so the role and disk errors fail it instead.
+    DropIndex,
+}
+
+impl Writer {
+    /// Whether no restriction stops this writer. Only the conditions of its own rows are evaluated.
+    #[inline(always)]
+    pub(super) fn may_write(self, core: &Core) -> bool {
+        let stopping = select(
+            #[inline(always)]
+            |row| row.stops & (1 << self as u8) != 0 && row.own.unwrap_or(row.node)(core),
+        );
+        stopping.0 == 0
+    }
+}
+
+/// A pause stops them all, because a planned failover or a shutdown needs the replication offset to stay fixed.
+const ALL_WRITERS: u8 = u8::MAX;
+
+const fn writers(list: &[Writer]) -> u8 {
+    match list {
+        [] => 0,
+        [first, rest @ ..] => (1 << *first as u8) | writers(rest),
+    }
+}
+
 /// A condition of the node and the session under which requests need more than their handler.
 struct Restriction {
-    node: fn(&Engine) -> bool,
+    node: fn(&Core) -> bool,
+    /// A condition on a component outside the core. Only requests check it.
+    engine: fn(&Engine) -> bool,
+    /// Replaces `node` in a row that restricts no request.
+    own: Option<fn(&Core) -> bool>,
+    /// A bit for each [`Writer`] that must wait.
+    stops: u8,
     session: fn(&Session) -> bool,
     check: fn(&mut Request<'_>) -> Verdict,
     rounds: Rounds,
@@ -65,7 +113,15 @@ struct Restriction {
 /// Defines [`TABLE`], and evaluates its conditions without a loop or an indirect call.
 macro_rules! restrictions {
     ($({ $($field:ident: $value:expr),+ $(,)? })+) => {
-        const DEFAULT: Restriction = Restriction { node: |_| true, session: |_| true, check: |_| Ok(()), rounds: Rounds::Off };
+        const DEFAULT: Restriction = Restriction {
+            node: |_| true,
+            engine: |_| true,
+            own: None,
+            stops: 0,
+            session: |_| true,
+            check: |_| Ok(()),
+            rounds: Rounds::Off,
+        };
         const TABLE: &[Restriction] = &[$(Restriction { $($field: $value),+, ..DEFAULT }),+];
 
         #[inline(always)]
@@ -73,7 +129,7 @@ macro_rules! restrictions {
             let (mut bits, mut at) = (0, 0);
             $(
                 let _ = stringify!($($field)+);
-                bits |= u32::from(applies(&TABLE[at])) << at;
+                bits |= u64::from(applies(&TABLE[at])) << at;
                 at += 1;
             )+
             debug_assert_eq!(at, TABLE.len());
@@ -87,77 +143,114 @@ restrictions! {
     { session: |it| it.login.access() == Access::None, check: check_authentication }
     { session: |it| it.transaction.is_some(), check: check_queueable }
     { session: |it| it.login.access() == Access::Limited, check: check_acl, rounds: Rounds::All }
-    { node: |it| it.core.cluster.is_cluster(), check: check_slots, rounds: Rounds::All }
-    { node: |it| it.core.params.maxmemory > 0, check: check_memory, rounds: Rounds::All }
-    { node: |it| it.core.node.write_error().is_some(), check: check_disk, rounds: Rounds::Reads }
+    { node: |core| core.cluster.is_cluster(), check: check_slots, rounds: Rounds::All }
+    { node: |core| core.params.maxmemory > 0, check: check_memory, rounds: Rounds::All }
     {
-        node: |it| it.core.role.is_replica(),
+        node: |core| core.node.write_error().is_some(),
+        check: check_disk,
+        rounds: Rounds::Reads,
+        stops: writers(&[Scripts]),
+    }
+    {
+        node: |core| core.role.is_replica(),
         session: |it| it.follows_redirects && !it.is_readonly,
         check: |it| redirect(it, Flags::READONLY),
     }
-    { node: |it| it.core.role.limits_writes(), check: check_role, rounds: Rounds::Reads }
+    { node: |core| core.role.limits_writes(), check: check_role, rounds: Rounds::Reads }
     { session: |it| it.subscriptions > 0, check: check_subscriber }
     {
-        node: |it| it.core.role.is_link_down(),
+        node: |core| core.role.is_link_down(),
         check: |it| Ok(check_stale_data(&it.engine.core, it.command, it.args, it.session)?),
     }
-    { node: |it| it.core.scripting.running.is_some() || it.core.has_suspended_script(), check: check_busy }
-    { node: |it| !it.core.is_serving(), check: check_loading }
-    { node: |it| it.core.registries.restore.is_held(), check: check_restore }
-    { node: |it| it.core.consistency.barrier.is_some_and(|it| it != ReadBarrier::GroupReplica), check: check_barrier }
+    { node: |core| core.scripting.running.is_some() || core.has_suspended_script(), check: check_busy }
     {
-        node: |it| it.core.consistency.barrier == Some(ReadBarrier::GroupReplica),
+        node: |core| !core.is_serving(),
+        check: check_loading,
+        stops: writers(&[ActiveExpiry, Scripts, Libraries, Indexes, Migration]),
+    }
+    {
+        node: |core| core.registries.restore.is_held(),
+        check: check_restore,
+        stops: writers(&[LazyExpiry, ActiveExpiry, DropIndex]),
+    }
+    { node: |core| core.consistency.barrier.is_some_and(|it| it != ReadBarrier::GroupReplica), check: check_barrier }
+    {
+        node: |core| core.consistency.barrier == Some(ReadBarrier::GroupReplica),
         session: |it| !it.is_readonly && (it.follows_redirects || it.has_seen_primary),
         check: check_barrier,
     }
 
     // A request waits only if it would otherwise succeed.
-    { node: |it| it.core.node.pause.suspends_expiry(it.core.keyspace.now_ms), check: await_pause }
+    { node: |core| core.node.pause.suspends_expiry(core.keyspace.now_ms), check: await_pause, stops: ALL_WRITERS }
     {
-        node: |it| it.core.params.maxmemory > 0,
+        node: |core| core.params.maxmemory > 0,
         check: |it| wait_if(std::mem::take(&mut it.engine.eviction.delays_request)),
         rounds: Rounds::All,
     }
-    { node: |it| it.slot_transfers.is_running(), check: await_migration }
+    { engine: |engine| engine.slot_transfers.is_running(), check: await_migration }
     {
-        node: |it| may_have_busy_keys(&it.core),
+        node: |core| may_have_busy_keys(core),
         check: |it| wait_if(must_wait_for_keys(&mut it.engine.core, it.command, it.args, it.session)),
     }
     {
-        node: |it| it.expiry.may_delay_requests(&it.core),
+        engine: |engine| engine.expiry.may_delay_requests(&engine.core),
         check: |it| wait_if(must_wait_for_expiry(&mut it.engine.core, it.command, it.args, it.session)),
     }
     {
-        node: |it| it.core.registries.search.indexes.queued().should_delay_writes(),
+        node: |core| core.registries.search.indexes.queued().should_delay_writes(),
         check: |it| wait_if(writes_indexed_key(&mut it.engine.core, it.command, it.args, it.session)),
         rounds: Rounds::Reads,
     }
-    { node: |it| is_relay_full(&it.core), check: await_relay, rounds: Rounds::Reads }
+    { node: |core| is_relay_full(core), check: await_relay, rounds: Rounds::Reads }
 
     // Only the command thread implements these.
-    { node: |it| it.core.role.is_fenced() || it.core.has_monitors() || !it.core.registries.local_ttls.is_empty() }
+    { node: |core| core.role.is_fenced() || core.has_monitors() || !core.registries.local_ttls.is_empty() }
     { session: |it| it.tracking != TrackingMode::Off || it.replies != ReplyMode::On || it.large_request.is_some() }
     { session: |it| it.is_asking || it.no_touch || it.shows_multi || it.closing }
-    { node: |it| it.core.params.tier_spill_all }
+    { node: |core| core.params.tier_spill_all }
     { session: |it| !it.cold_reads.is_empty() || it.parts.is_used() }
     // A round cannot stop a batch to send its replies.
-    { node: |it| it.core.params.client_output_buffer_limit.normal.hard > 0 }
-    { node: |it| client_memory_limit(&it.core.params).is_some(), session: |it| it.no_evict || it.client.is_evicted() }
+    { node: |core| core.params.client_output_buffer_limit.normal.hard > 0 }
+    { node: |core| client_memory_limit(&core.params).is_some(), session: |it| it.no_evict || it.client.is_evicted() }
+
+    // These apply only to the node's own writes.
+    { own: Some(|core| core.role.is_replica()), stops: writers(&[LazyExpiry, Scripts, Libraries, Indexes, Migration]) }
+    // A replica waits for its primary to delete the keys that came from there.
+    {
+        own: Some(|core| core.role.is_replica() && core.registries.local_ttls.is_empty()),
+        stops: writers(&[ActiveExpiry]),
+    }
+    { own: Some(|core| core.role.lacks_replicas()), stops: writers(&[Scripts]) }
+    { own: Some(|core| core.role.lacks_lease()), stops: writers(&[Scripts, Libraries, Indexes]) }
+    {
+        own: Some(|core| core.cluster.cluster_view().is_some_and(|view| !view.serves_keys())),
+        stops: writers(&[Scripts]),
+    }
+    {
+        own: Some(|core| core.cluster.cluster_view().is_none_or(|view| !view.serves_keys())),
+        stops: writers(&[Libraries, Indexes]),
+    }
+    { own: Some(|core| core.has_suspended_script()), stops: writers(&[ActiveExpiry, Scripts, Indexes, Migration]) }
+    { own: Some(|core| core.consistency.suspends_expiry()), stops: writers(&[LazyExpiry, ActiveExpiry]) }
+    { own: Some(|core| !core.node.debug_flags.allows_active_expiry()), stops: writers(&[ActiveExpiry]) }
+    { own: Some(|core| core.node.replication.is_flushed_for_resync()), stops: writers(&[Migration]) }
+    { own: Some(|core| !core.registries.migrating_keys.is_empty()), stops: writers(&[DropIndex]) }
+    { own: Some(|core| core.keyspace.dbs[0].snapshot_is_overdue()), stops: writers(&[DropIndex]) }
 }
 
-const _: () = assert!(TABLE.len() <= u32::BITS as usize);
+const _: () = assert!(TABLE.len() <= u64::BITS as usize);
 
 /// A set of entries of the table. It is computed per batch and after each node command, so a pause or a disk error
 /// from another thread applies from then on.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Restrictions(u32);
+pub(super) struct Restrictions(u64);
 
 impl Restrictions {
     /// Returns those that may apply to some session.
     pub(super) fn of_node(engine: &Engine) -> Self {
         select(
             #[inline(always)]
-            |it| (it.node)(engine),
+            |row| row.own.is_none() && (row.node)(&engine.core) && (row.engine)(engine),
         )
     }
 

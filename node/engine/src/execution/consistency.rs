@@ -204,9 +204,6 @@ fn refresh_durable_state(core: &mut Core) {
         // Writes on a new primary would never invalidate what clients have cached from this node.
         core.invalidate_client_caches();
     }
-    if core.consistency.suspends_expiry() {
-        core.keyspace.dbs.set_keeps_expired(true);
-    }
 }
 
 /// Refuses a request that would reveal data while `barrier` forbids reads.

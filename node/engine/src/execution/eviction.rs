@@ -12,6 +12,7 @@ use almandine_catalog::params::{Params, Policy};
 use almandine_datatypes::changes::WriteBuffer;
 
 use super::Core;
+use super::admission::Writer;
 use super::client_eviction::client_excess;
 use super::tier::spilling;
 use crate::process::memory;
@@ -177,7 +178,7 @@ impl Eviction {
         if excess_with(core, bytes) == 0 {
             return EvictionProgress::WithinLimit;
         }
-        if core.node.pause.suspends_expiry(core.keyspace.now_ms) {
+        if !Writer::Eviction.may_write(core) {
             return EvictionProgress::Waiting;
         }
         let is_freeing = core.node.lazyfree.counts().0 > 0

@@ -6,6 +6,7 @@
 use almandine_storage::Databases;
 
 use super::Core;
+use super::admission::Writer;
 use crate::process::scheduler::{Priority, Work};
 use crate::stats::{Stats, latency};
 
@@ -81,9 +82,7 @@ impl Expiry {
             if core.role.is_replica() {
                 core.keyspace.now_ms - since_ms < PRIMARY_DELAY_MAX_MS
             } else {
-                !core.consistency.suspends_expiry()
-                    && !core.node.pause.suspends_expiry(core.keyspace.now_ms)
-                    && !core.registries.restore.is_held()
+                Writer::LazyExpiry.may_write(core)
             }
         })
     }
@@ -95,7 +94,7 @@ impl Expiry {
 
     /// Continues the cycle for one time slice.
     pub fn expire_slice(&mut self, core: &mut Core) {
-        if !may_expire(core) {
+        if !Writer::ActiveExpiry.may_write(core) {
             self.dbs_left = 0;
             return;
         }
@@ -141,15 +140,4 @@ impl Expiry {
         core.keyspace.dbs.set_keeps_expired(true);
         true
     }
-}
-
-/// Whether active expiry may run. A replica waits for its primary to delete the keys that came from there.
-fn may_expire(core: &Core) -> bool {
-    core.is_serving()
-        && !core.has_suspended_script()
-        && !core.registries.restore.is_held()
-        && !core.consistency.suspends_expiry()
-        && (!core.role.is_replica() || !core.registries.local_ttls.is_empty())
-        && core.node.debug_flags.allows_active_expiry()
-        && !core.node.pause.suspends_expiry(core.keyspace.now_ms)
 }

@@ -166,17 +166,17 @@ impl Engine {
         keyspace
             .dbs
             .set_tracks_created(classes.contains(Class::NEW));
-        keyspace.dbs.set_keeps_expired(
-            is_replica || core.registries.restore.is_held() || node.pause.suspends_expiry(now.ms),
-        );
         if !is_replica && node.journal.is_enabled() {
             core.writer
                 .start_batch(&node.journal, &mut keyspace.changes);
         }
-        if std::mem::replace(&mut core.role, role).rejects_writes() != rejects_writes {
+        let previous = std::mem::replace(&mut core.role, role);
+        refresh_consistency(core);
+        let may_expire = admission::Writer::LazyExpiry.may_write(core);
+        core.keyspace.dbs.set_keeps_expired(!may_expire);
+        if previous.rejects_writes() != rejects_writes {
             routing::set_promotion_pause(core, rejects_writes);
         }
-        refresh_consistency(core);
         if has_new_params {
             self.eviction.check_maxmemory(core);
         }

@@ -7,7 +7,7 @@ use tracing::warn;
 
 use crate::cluster::change::ClusterChange;
 use crate::execution::Core;
-use crate::execution::settings::may_write_libraries;
+use crate::execution::admission::Writer;
 use crate::node::effects::{ClusterRequest, Effect, NO_TICKET};
 
 const PROPOSAL_INTERVAL_MS: u64 = 1000;
@@ -15,7 +15,7 @@ const WARNING_INTERVAL_MS: u64 = 60_000;
 
 /// Journals changed definitions for continuous backups. Members take theirs from the Raft log.
 pub(super) fn journal_changes(core: &mut Core) {
-    if may_write_libraries(core) && !core.has_suspended_script() {
+    if Writer::Indexes.may_write(core) {
         for command in core.registries.search.take_unjournalled() {
             core.keyspace
                 .changes
@@ -31,7 +31,7 @@ pub(super) fn propose_loaded(core: &Core, next_ms: &mut u64) {
         && !search.follows_raft()
         && let Some(view) = core.cluster.cluster_mode_view()
         && view.routing.state() == State::Ok
-        && may_write_libraries(core)
+        && Writer::Libraries.may_write(core)
         && core.node.uptime_ms() >= *next_ms
     {
         *next_ms = core.node.uptime_ms() + PROPOSAL_INTERVAL_MS;

@@ -15,6 +15,7 @@ use almandine_storage::tier::Spill;
 use futures_channel::oneshot;
 use tracing::{info, warn};
 
+use super::admission::Writer;
 use super::blocked_clients::fail_blocked;
 use super::core::Caller;
 use super::eviction::counted_memory;
@@ -217,10 +218,7 @@ impl Engine {
         core.node
             .write_error()
             .map_or(Ok(()), |reason| Err(CommandError::text(reason)))?;
-        let waits = core.node.pause.suspends_expiry(core.keyspace.now_ms)
-            || core.registries.restore.is_held()
-            || !core.registries.migrating_keys.is_empty()
-            || core.keyspace.dbs[0].snapshot_is_overdue()
+        let waits = !Writer::DropIndex.may_write(core)
             || self
                 .slot_transfers
                 .waits_for_migration(core, &DROPINDEX, request.args(), &session);

@@ -16,6 +16,7 @@ use tracing::warn;
 
 use self::digest::Digests;
 use super::Core;
+use super::admission::Writer;
 use crate::clients::session::Session;
 use crate::commands::{CommandResult, settings};
 
@@ -65,7 +66,7 @@ impl AppliedSettings {
         let manages_libraries = manages_libraries(core);
         if !manages_libraries {
             self.recheck_libraries();
-        } else if may_write_libraries(core) {
+        } else if Writer::Libraries.may_write(core) {
             let applied = self.libraries.replace(current.clone());
             let written = written_since(&current, applied.as_ref()).into_iter();
             due.extend(written.filter(|(key, _)| key.kind == SettingKind::Library));
@@ -87,8 +88,8 @@ impl AppliedSettings {
         }
         self.checked_ms = core.keyspace.now_ms;
         let failed = self.failures.keys();
-        let failed =
-            failed.filter(|key| key.kind != SettingKind::Library || may_write_libraries(core));
+        let failed = failed
+            .filter(|key| key.kind != SettingKind::Library || Writer::Libraries.may_write(core));
         let failed = failed.filter_map(|key| current.entries.get_key_value(key));
         self.apply_entries(
             core,
@@ -190,12 +191,6 @@ fn manages_libraries(core: &Core) -> bool {
             .cluster
             .cluster_view()
             .is_some_and(|view| view.serves_keys())
-}
-
-pub(super) fn may_write_libraries(core: &Core) -> bool {
-    manages_libraries(core)
-        && !core.role.lacks_lease()
-        && !core.node.pause.suspends_expiry(core.keyspace.now_ms)
 }
 
 fn apply_library(core: &mut Core, name: &[u8], code: Option<&[u8]>) -> CommandResult {

@@ -13,11 +13,12 @@ use tracing::{info, warn};
 use super::trim::Trim;
 use super::{SlotTransfers, TransferError, TransferStep};
 use crate::clients::session::Session;
+use crate::execution::admission::Writer;
 use crate::execution::eviction::{EvictionProgress, excess_with};
 use crate::execution::prefetch::likely_hash;
 use crate::execution::replay::ReplayError;
+use crate::execution::slot_transfer::slots_of;
 use crate::execution::slot_transfer::trim::trim_unowned;
-use crate::execution::slot_transfer::{may_write_migrated_keys, slots_of};
 use crate::execution::{Core, Engine, Requests};
 use crate::journal::{Origin, ReplyStatus, WriteBarrier};
 use crate::node::effects::{Effect, PersistenceRequest};
@@ -70,7 +71,7 @@ impl SlotTransfers {
     pub fn prepare_import(&mut self, core: &mut Core, attempt: Attempt) -> TransferStep<()> {
         let slots = slots_of(core, attempt)?;
         let has_strays = !self.strays.slots().is_disjoint(&slots);
-        if has_strays || !may_write_migrated_keys(core) || core.role.lacks_lease() {
+        if has_strays || !Writer::Migration.may_write(core) || core.role.lacks_lease() {
             return Ok(None);
         }
         let mut import = self.imports.remove(&attempt).unwrap_or_else(|| Import {
@@ -173,7 +174,7 @@ impl SlotTransfers {
                 .effects
                 .emit(Effect::Persistence(PersistenceRequest::Fsync));
         }
-        let is_safe = status == ReplyStatus::Safe && is_synced && may_write_migrated_keys(core);
+        let is_safe = status == ReplyStatus::Safe && is_synced && Writer::Migration.may_write(core);
         let confirmed = replicas_at(core, offset).filter(|_| is_safe);
         self.import(core, attempt)?.is_fully_confirmed |=
             checkpoint == Checkpoint::Final && confirmed.is_some();
@@ -193,7 +194,7 @@ impl Engine {
         requests: Requests<'_>,
     ) -> TransferStep<()> {
         let imported = self.slot_transfers.import(&mut self.core, attempt)?.bytes;
-        if !may_write_migrated_keys(&self.core)
+        if !Writer::Migration.may_write(&self.core)
             || are_replicas_or_aof_lagging(&self.core)
             || !self.evict_for_import(requests.buffer.len(), imported)?
         {

@@ -167,9 +167,3 @@ fn slots_of(core: &Core, attempt: Attempt) -> Result<SlotSet, TransferError> {
 fn may_transfer(core: &Core) -> bool {
     core.has_valid_dataset() && !core.role.is_replica() && !core.has_suspended_script()
 }
-
-/// Like [`may_transfer`], for steps that write. They wait while writes are paused, because a planned
-/// failover or a shutdown needs the replication offset to stay fixed.
-fn may_write_migrated_keys(core: &Core) -> bool {
-    may_transfer(core) && !core.node.pause.suspends_expiry(core.keyspace.now_ms)
-}

@@ -11,7 +11,8 @@ use super::SlotTransfers;
 use super::{Chunk, TransferError, TransferStep};
 use crate::cluster::ClusterView;
 use crate::execution::Core;
-use crate::execution::slot_transfer::{may_transfer, may_write_migrated_keys};
+use crate::execution::admission::Writer;
+use crate::execution::slot_transfer::may_transfer;
 
 /// Bytes of keys per step, which bounds how long a step delays clients.
 const STEP_BYTES: usize = 192 << 10;
@@ -165,7 +166,9 @@ impl SlotTransfers {
             return Some(());
         };
         if export.empties_spare {
-            may_write_migrated_keys(core).then(|| core.run_own(0, "FLUSHALL", &["ASYNC"]))?;
+            Writer::Migration
+                .may_write(core)
+                .then(|| core.run_own(0, "FLUSHALL", &["ASYNC"]))?;
         }
         if !std::mem::take(&mut self.strays).slots.is_empty()
             && let Some(view) = core.cluster.cluster_mode_view.clone()

@@ -11,7 +11,7 @@ use almandine_storage::Removed;
 use super::SlotTransfers;
 use crate::cluster::ClusterView;
 use crate::execution::Core;
-use crate::execution::slot_transfer::may_write_migrated_keys;
+use crate::execution::admission::Writer;
 use crate::process::scheduler::{Priority, Work};
 
 /// Keys per UNLINK.
@@ -71,7 +71,7 @@ impl SlotTransfers {
     }
 
     pub(in crate::execution) fn is_trimming(&self, core: &Core) -> bool {
-        !self.trim.is_done() && may_write_migrated_keys(core)
+        !self.trim.is_done() && Writer::Migration.may_write(core)
     }
 
     /// Deletes obsolete copies for one time slice.

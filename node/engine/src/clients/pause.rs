@@ -115,7 +115,7 @@ impl Pause {
     /// Returns whether a command must wait. `may_write` is called only during a write-only pause.
     #[inline]
     pub fn blocks(&self, now_ms: i64, may_write: impl FnOnce() -> bool) -> bool {
-        self.suspends_expiry(now_ms)
+        self.blocks_writes(now_ms)
             && (self.all_until_ms.load(Ordering::Acquire) > now_ms || may_write())
     }
 
@@ -124,9 +124,9 @@ impl Pause {
         lock(&self.waiting).len()
     }
 
-    /// Returns whether expiry and eviction are suspended.
+    /// Returns whether writes are paused, including the node's own.
     #[inline]
-    pub fn suspends_expiry(&self, now_ms: i64) -> bool {
+    pub fn blocks_writes(&self, now_ms: i64) -> bool {
         self.writers_until_ms.load(Ordering::Acquire) > now_ms
     }
 }

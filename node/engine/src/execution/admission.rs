@@ -181,7 +181,7 @@ restrictions! {
     }
 
     // A request waits only if it would otherwise succeed.
-    { node: |core| core.node.pause.suspends_expiry(core.keyspace.now_ms), check: await_pause, stops: ALL_WRITERS }
+    { node: |core| core.node.pause.blocks_writes(core.keyspace.now_ms), check: await_pause, stops: ALL_WRITERS }
     {
         node: |core| core.params.maxmemory > 0,
         check: |it| wait_if(std::mem::take(&mut it.engine.eviction.delays_request)),

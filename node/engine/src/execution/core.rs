@@ -23,6 +23,7 @@ use super::consistency::{Consistency, record_loaded_writes};
 use super::journal_writer::JournalWriter;
 use super::keyspace::{KeyRequest, replace_reply};
 use super::snapshot::Snapshot;
+use super::tier::pressure::TierPressure;
 use crate::clients::session::{Session, TrackingMode};
 use crate::cluster::ClusterState;
 use crate::commands::{Command, CommandResult, NodeCall, Run, Services, table, unreadable};
@@ -38,11 +39,12 @@ use crate::scripting::{Compound, Scripting};
 use crate::stats::Stats;
 
 pub struct Core {
-    pub(crate) node: Arc<Node>,
+    pub(super) node: Arc<Node>,
     pub keyspace: Keyspace,
     pub(super) phase: Phase,
     pub(super) snapshot: Option<Snapshot>,
     scheduler: Scheduler,
+    pub(super) tier: TierPressure,
     pub(super) writer: JournalWriter,
     pub(super) suspended: Option<Box<SuspendedExecution>>,
 
@@ -51,23 +53,19 @@ pub struct Core {
     pub(super) cluster: ClusterState,
     pub(super) role: RoleState,
     pub(super) consistency: Consistency,
-    pub(super) has_tier: bool,
-    /// The bytes above `maxmemory` when that was last checked between commands. Kept only with a tier.
-    pub(super) batch_overshoot: usize,
-    /// The uptime since which memory is far above the limit, and neither the tier nor client buffers account for it.
-    pub(super) unexplained_since_ms: Option<u64>,
+    has_tier: bool,
 
     // Lent to node commands.
-    pub(crate) registries: ClientRegistries,
+    pub(super) registries: ClientRegistries,
     pub(super) scripting: Scripting,
-    pub(crate) stats: Stats,
+    pub(super) stats: Stats,
     pub(super) pending_wait: Option<Wait>,
     pub(super) compound: Option<Compound>,
 }
 
 /// Whether the dataset is available to clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Phase {
+pub(super) enum Phase {
     /// Loading from disk; clients get `-LOADING`.
     Loading,
     /// Emptied for a full resync; clients get `-LOADING`.
@@ -108,8 +106,7 @@ impl Core {
             role: RoleState::default(),
             consistency: Consistency::default(),
             has_tier: node.tier.is_some(),
-            batch_overshoot: 0,
-            unexplained_since_ms: None,
+            tier: TierPressure::default(),
             registries: ClientRegistries::with_subscriptions(pubsub),
             scripting: Scripting::new(params.redis_version),
             stats: Stats::new(&params, table::index()),
@@ -121,7 +118,7 @@ impl Core {
     }
 
     #[inline]
-    pub(crate) fn call<'b>(
+    pub(super) fn call<'b>(
         &'b mut self,
         command: &'static Command,
         args: Args<'b>,
@@ -260,6 +257,11 @@ impl Core {
     /// See [`Scheduler::end`].
     pub fn end_slice(&mut self, slice: &TimeSlice, continues: bool) -> Duration {
         self.scheduler.end(slice, continues, self.stats.now())
+    }
+
+    #[inline]
+    pub(super) fn has_tier(&self) -> bool {
+        self.has_tier
     }
 
     pub(super) fn has_indexes(&self) -> bool {

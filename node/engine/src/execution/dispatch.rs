@@ -93,7 +93,7 @@ impl Engine {
                 progress.stop,
                 Stop::Fetching | Stop::Paused | Stop::OutputFull
             );
-        if self.core.has_tier && !resumes_soon {
+        if self.core.has_tier() && !resumes_soon {
             session.parts.finish();
             (session.cold_reads, session.fetches) = (Reads::default(), 0);
         }
@@ -202,7 +202,7 @@ impl Engine {
             session,
         };
         let wait = match request.admit() {
-            Ok(()) if self.core.has_tier => {
+            Ok(()) if self.core.has_tier() => {
                 self.await_tier((id, command, args), requests, i, session)
             }
             Ok(()) => Ok(None),
@@ -242,7 +242,7 @@ impl Engine {
             session.is_asking = was_asking;
             return stop;
         }
-        if self.core.has_tier && self.core.params.tier_spill_all {
+        if self.core.has_tier() && self.core.params.tier_spill_all {
             spilling::spill_all(&mut self.core, session.db, command, args);
         }
         if !matches!(command.run, Run::Keyspace(_)) {

@@ -59,8 +59,6 @@ pub struct Eviction {
     needs_background: bool,
     /// Whether the current request must wait until memory is freed.
     pub(super) delays_request: bool,
-    /// Whether memory was clearly above the limit at the last check, on a node with a tier.
-    pub(super) is_tier_behind: bool,
 }
 
 /// The result of an eviction attempt.
@@ -97,15 +95,15 @@ impl Eviction {
             .record_over_limit(excess > 0, core.keyspace.now_ms);
         let is_large = excess > core.params.maxmemory as usize / BACKGROUND_DIVISOR;
         self.needs_background |= is_large && core.params.maxmemory_policy != Policy::NoEviction;
-        if core.has_tier {
+        if core.has_tier() {
             let limit = core.params.maxmemory as usize;
-            core.batch_overshoot = if enforces_maxmemory(core) {
+            let overshoot = if enforces_maxmemory(core) {
                 excess
             } else {
                 overshoot(core, 0)
             };
-            self.needs_background |= core.batch_overshoot > limit / BACKGROUND_DIVISOR;
-            self.is_tier_behind = core.batch_overshoot > limit / TOLERANCE_DIVISOR;
+            self.needs_background |= overshoot > limit / BACKGROUND_DIVISOR;
+            core.tier.record(overshoot, limit);
         }
         if excess == 0 {
             self.pending_free = None;

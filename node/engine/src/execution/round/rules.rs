@@ -231,7 +231,7 @@ impl Engine {
 fn may_evict_in_partitions(core: &Core, db: usize, partitions: usize) -> bool {
     let count = |db| evictable_keys(db, &core.params);
     let candidates = count(&core.keyspace.dbs[db]);
-    !core.has_tier
+    !core.has_tier()
         && candidates >= partitions * CANDIDATES_MIN + core.keyspace.dbs[db].no_evict_count()
         && core.keyspace.dbs.iter().map(count).sum::<usize>() == candidates
         && core.node.lazyfree.counts().0 == 0

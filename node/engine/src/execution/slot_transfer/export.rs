@@ -208,7 +208,7 @@ impl SlotTransfers {
                 (0..SPILLS_PER_STEP)
                     .all(|_| overshoot(core, 0) > 0 && export.keys.spill(&tier.store));
             }
-            if bytes.is_empty() && !export.keys.is_complete() && core.has_tier {
+            if bytes.is_empty() && !export.keys.is_complete() && core.has_tier() {
                 return Ok(None);
             }
         }

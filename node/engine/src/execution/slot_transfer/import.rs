@@ -201,7 +201,7 @@ impl Engine {
             return Ok(None);
         }
         let mut session = Session::internal();
-        if self.core.has_tier {
+        if self.core.has_tier() {
             let import = self.slot_transfers.import(&mut self.core, attempt)?;
             session.cold_reads = std::mem::take(&mut import.reads);
             self.core.read_ahead(&[], requests, &mut session);

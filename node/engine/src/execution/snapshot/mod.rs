@@ -203,7 +203,7 @@ impl Engine {
     /// Whether writers wait for the snapshot, or for memory or blocks of the tier that it may be holding.
     pub fn snapshot_blocks_writers(&self) -> bool {
         self.eviction.eviction_waits()
-            || (self.core.has_tier && spilling::is_behind(&self.core))
+            || (self.core.has_tier() && spilling::is_behind(&self.core))
             || self
                 .core
                 .keyspace
@@ -294,7 +294,7 @@ impl Core {
 
     /// Returns why the snapshot has stopped.
     pub fn snapshot_failure(&self) -> Option<Unreadable> {
-        self.has_tier.then(|| {
+        self.has_tier().then(|| {
             self.keyspace
                 .dbs
                 .iter()
@@ -331,7 +331,7 @@ pub(super) fn postpone(core: &mut Core, db: usize, key: &[u8]) {
 impl Snapshot {
     fn awaits_disk(&self, core: &Core) -> bool {
         let dbs = &core.keyspace.dbs;
-        core.has_tier
+        core.has_tier()
             && self
                 .next_db(dbs)
                 .is_some_and(|index| dbs[index].snapshot_awaits_disk())

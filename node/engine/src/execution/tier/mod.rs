@@ -9,6 +9,7 @@
 //! longer refers to its record.
 
 mod needs;
+pub(super) mod pressure;
 pub(super) mod spilling;
 
 use std::collections::BTreeSet;
@@ -71,7 +72,7 @@ impl Engine {
                 .is_some_and(|it| it.store.counters.tagged.get() == 0),
             Need::Value => false,
         };
-        if !self.eviction.is_tier_behind && is_blind() {
+        if !self.core.tier.is_behind() && is_blind() {
             return Ok(None);
         }
         self.fetch((command, args), requests, i, session)
@@ -110,14 +111,14 @@ impl Engine {
         let core = &mut self.core;
         let is_hot = command.has_one_key()
             && !core.keyspace.dbs[session.db].is_cold(args.at(1), self.prefetcher.hash(i));
-        if is_hot && !self.eviction.is_tier_behind {
+        if is_hot && !core.tier.is_behind() {
             return Ok(None);
         }
         if session.transaction.is_some() && !command.runs_transaction() {
             return Ok(None);
         }
         // Any write may thaw a value for good, and scripts are not throttled by eviction.
-        let must_catch_up = self.eviction.is_tier_behind
+        let must_catch_up = core.tier.is_behind()
             && session.fetches == 0
             && core.scripting.has_any_flag(
                 command,

@@ -12,15 +12,11 @@ use crate::execution::eviction::{EvictionProgress, TOLERANCE_DIVISOR, overshoot}
 use crate::process::buffers::Account;
 use crate::process::scheduler::{Priority, Work};
 
-/// How far a script, a transaction or a replay may exceed `maxmemory` before the command thread waits for the disk.
-const OVERSHOOT_MAX: usize = 16 << 20;
 /// With `maxmemory` divided by this free, memory is plentiful.
 const PLENTY_DIVISOR: usize = 16;
 /// The memory of a cold key, without its name, and of a cold part.
 const COLD_KEY_BYTES: usize = 64;
 const PART_BYTES: usize = 256;
-/// How long connections may take to report their buffers.
-const REPORT_DELAY_MS: u64 = 500;
 /// With more keys, `tier-spill-all` covers only those that a command names, and the rest on the next tick.
 const SPILL_ALL_KEYS_MAX: u64 = 1000;
 
@@ -65,8 +61,10 @@ pub(in crate::execution) fn is_futile_victim(core: &Core, db: usize, key: &[u8])
 /// Decides whether to evict when no value can move. A cold key frees so little that a few large replies would cost the
 /// whole dataset, so client buffers are no reason.
 fn spare_cold_keys(core: &mut Core) -> Option<EvictionProgress> {
-    let since_ms = core.unexplained_since_ms.take();
-    core.has_cold_values().then_some(())?;
+    if !core.has_cold_values() {
+        core.tier.stop_awaiting_reports();
+        return None;
+    }
     let (excess, is_large) = (overshoot(core, 0), is_behind(core));
     // Only this slower sum includes the large values that replies refer to.
     let held = || {
@@ -77,12 +75,13 @@ fn spare_cold_keys(core: &mut Core) -> Option<EvictionProgress> {
             .map(|it| it.buffer_memory.load(Relaxed) as usize)
             .sum::<usize>()
     };
-    if excess <= Account::Clients.total() || (is_large && excess <= 2 * held()) {
-        return Some(EvictionProgress::WithinLimit);
+    let is_explained = excess <= Account::Clients.total() || (is_large && excess <= 2 * held());
+    if is_explained || !is_large {
+        core.tier.stop_awaiting_reports();
+        return is_explained.then_some(EvictionProgress::WithinLimit);
     }
-    let now_ms = core.node.uptime_ms();
-    core.unexplained_since_ms = since_ms.or(Some(now_ms)).filter(|_| is_large);
-    (now_ms - core.unexplained_since_ms? < REPORT_DELAY_MS).then_some(EvictionProgress::Waiting)
+    let waits = core.tier.await_reports(core.node.uptime_ms());
+    waits.then_some(EvictionProgress::Waiting)
 }
 
 pub(in crate::execution) fn is_behind(core: &Core) -> bool {
@@ -108,9 +107,8 @@ pub(super) fn has_room_for(core: &Core, is_hot: bool) -> bool {
 }
 
 pub(super) fn bound_overshoot(core: &mut Core) {
-    // Only what this batch has added is worth blocking for; a lowered limit is reached in the background.
     let slack = if core.is_serving() {
-        core.batch_overshoot + OVERSHOOT_MAX
+        core.tier.slack()
     } else {
         0
     };
@@ -129,7 +127,7 @@ pub(in crate::execution) fn tick(core: &mut Core) {
         limit => limit.max(READ_MEMORY_MAX),
     });
     if !is_behind(core) {
-        core.unexplained_since_ms = None;
+        core.tier.stop_awaiting_reports();
     }
     if has_plenty(core) {
         tier.forget_exhaustion(&mut core.keyspace.dbs);

@@ -77,19 +77,13 @@ impl Stream {
         };
         let read = session.read(take, |records| {
             records.reserve(READ_SIZE);
-            match socket.try_read_buf(records) {
-                Err(error) if error.kind() == ErrorKind::WouldBlock => Poll::Pending,
-                outcome => Poll::Ready(outcome),
-            }
+            to_poll(socket.try_read_buf(records))
         });
         if session.needs_flush() {
             // Anything that cannot be sent now goes out with the next write.
             let _ = session.flush(|records| socket.try_write(records));
         }
-        match read {
-            Poll::Ready(outcome) => outcome,
-            Poll::Pending => Err(ErrorKind::WouldBlock.into()),
-        }
+        nonblocking(read)
     }
 
     /// Writes without blocking.
@@ -123,14 +117,19 @@ fn write_or_wake(
     bytes: &[u8],
     task: &mut Context<'_>,
 ) -> io::Result<usize> {
-    match Pin::new(socket).poll_write(task, bytes) {
+    nonblocking(Pin::new(socket).poll_write(task, bytes))
+}
+
+/// Converts `Pending` to `WouldBlock`.
+pub(super) fn nonblocking<T>(polled: Poll<io::Result<T>>) -> io::Result<T> {
+    match polled {
         Poll::Ready(outcome) => outcome,
         Poll::Pending => Err(ErrorKind::WouldBlock.into()),
     }
 }
 
 /// Converts `WouldBlock` to `Pending`.
-fn to_poll<T>(outcome: io::Result<T>) -> Poll<io::Result<T>> {
+pub(super) fn to_poll<T>(outcome: io::Result<T>) -> Poll<io::Result<T>> {
     match outcome {
         Err(error) if error.kind() == ErrorKind::WouldBlock => Poll::Pending,
         outcome => Poll::Ready(outcome),

@@ -12,6 +12,8 @@
 //! their keys are in `almandine_datatypes`.
 
 use almandine_catalog::CommandError;
+use almandine_catalog::Flags;
+use almandine_protocol::Reply;
 use almandine_storage::tier::{PartError, Unreadable};
 
 pub mod acl;
@@ -67,4 +69,15 @@ impl almandine_catalog::Handlers for DataPort {
 /// The reply to a request that needs a damaged value.
 pub(crate) fn unreadable(error: Unreadable) -> CommandError {
     PartError::from(error).into()
+}
+
+/// The flags of a command that needs no dataset, and that scripts may not run.
+const NO_DATA_FLAGS: Flags = Flags::LOADING.union(Flags::NOSCRIPT).union(Flags::STALE);
+const ADMIN_FLAGS: Flags = NO_DATA_FLAGS.union(Flags::ADMIN);
+const SESSION_FLAGS: Flags = NO_DATA_FLAGS.union(Flags::ALLOW_BUSY).union(Flags::FAST);
+
+/// Writes an array of bulk strings.
+fn write_bulks(reply: &mut Reply<'_>, items: &[impl AsRef<[u8]>]) {
+    reply.array(items.len());
+    items.iter().for_each(|item| reply.bulk(item.as_ref()));
 }

@@ -239,6 +239,8 @@ fn pubsub_numpat(call: &mut NodeCall<'_>) -> CommandResult {
     Ok(())
 }
 
+const SUBSCRIPTION: Flags = super::NO_DATA_FLAGS.union(Flags::PUBSUB);
+
 const FAMILY: Command = Command {
     group: Group::Pubsub,
     ..Command::DEFAULTS
@@ -248,11 +250,7 @@ pub static COMMANDS: &[Command] = &[
     Command {
         name: "psubscribe",
         arity: -2,
-        flags: Flags::DENYOOM
-            .union(Flags::LOADING)
-            .union(Flags::NOSCRIPT)
-            .union(Flags::PUBSUB)
-            .union(Flags::STALE),
+        flags: SUBSCRIPTION.union(Flags::DENYOOM),
         channels: Channels::Patterns,
         since: "2.0.0",
         summary: "Subscribes to the channels that match the given patterns.",
@@ -356,10 +354,7 @@ pub static COMMANDS: &[Command] = &[
     Command {
         name: "punsubscribe",
         arity: -1,
-        flags: Flags::LOADING
-            .union(Flags::NOSCRIPT)
-            .union(Flags::PUBSUB)
-            .union(Flags::STALE),
+        flags: SUBSCRIPTION,
         since: "2.0.0",
         summary: "Unsubscribes from patterns.",
         complexity: "O(N) where N is the number of patterns",
@@ -388,11 +383,7 @@ pub static COMMANDS: &[Command] = &[
     Command {
         name: "ssubscribe",
         arity: -2,
-        flags: Flags::DENYOOM
-            .union(Flags::LOADING)
-            .union(Flags::NOSCRIPT)
-            .union(Flags::PUBSUB)
-            .union(Flags::STALE),
+        flags: SUBSCRIPTION.union(Flags::DENYOOM),
         keys: &[KeySpec::keys(1, -1, KeyFlags::NOT_KEY)],
         channels: Channels::All,
         since: "7.0.0",
@@ -406,11 +397,7 @@ pub static COMMANDS: &[Command] = &[
     Command {
         name: "subscribe",
         arity: -2,
-        flags: Flags::DENYOOM
-            .union(Flags::LOADING)
-            .union(Flags::NOSCRIPT)
-            .union(Flags::PUBSUB)
-            .union(Flags::STALE),
+        flags: SUBSCRIPTION.union(Flags::DENYOOM),
         channels: Channels::All,
         since: "2.0.0",
         summary: "Subscribes to channels.",
@@ -423,10 +410,7 @@ pub static COMMANDS: &[Command] = &[
     Command {
         name: "sunsubscribe",
         arity: -1,
-        flags: Flags::LOADING
-            .union(Flags::NOSCRIPT)
-            .union(Flags::PUBSUB)
-            .union(Flags::STALE),
+        flags: SUBSCRIPTION,
         keys: &[KeySpec::keys(1, -1, KeyFlags::NOT_KEY)],
         since: "7.0.0",
         summary: "Unsubscribes from shard channels.",
@@ -439,10 +423,7 @@ pub static COMMANDS: &[Command] = &[
     Command {
         name: "unsubscribe",
         arity: -1,
-        flags: Flags::LOADING
-            .union(Flags::NOSCRIPT)
-            .union(Flags::PUBSUB)
-            .union(Flags::STALE),
+        flags: SUBSCRIPTION,
         since: "2.0.0",
         summary: "Unsubscribes from channels.",
         complexity: "O(N) where N is the number of channels",

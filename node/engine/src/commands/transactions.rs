@@ -4,7 +4,7 @@ use almandine_catalog::{
     Acl, CommandError, Flags, Group, KeyFlags, KeySpec, Traits, ValueUse, conditions,
 };
 
-use super::{Command, CommandResult, NodeCall, Run};
+use super::{Command, CommandResult, NodeCall, Run, SESSION_FLAGS};
 use crate::clients::session::Transaction;
 use crate::registries::watch::KeyState;
 use crate::scripting::Compound;
@@ -125,11 +125,7 @@ pub static COMMANDS: &[Command] = &[
     Command {
         name: "discard",
         arity: 1,
-        flags: Flags::ALLOW_BUSY
-            .union(Flags::FAST)
-            .union(Flags::LOADING)
-            .union(Flags::NOSCRIPT)
-            .union(Flags::STALE),
+        flags: SESSION_FLAGS,
         since: "2.0.0",
         summary: "Cancels a transaction and discards its queued commands.",
         complexity: "O(N) where N is the number of queued commands",
@@ -157,11 +153,7 @@ pub static COMMANDS: &[Command] = &[
     Command {
         name: "multi",
         arity: 1,
-        flags: Flags::ALLOW_BUSY
-            .union(Flags::FAST)
-            .union(Flags::LOADING)
-            .union(Flags::NOSCRIPT)
-            .union(Flags::STALE),
+        flags: SESSION_FLAGS,
         since: "1.2.0",
         summary: "Starts a transaction; later commands are queued until EXEC.",
         complexity: "O(1)",
@@ -172,11 +164,7 @@ pub static COMMANDS: &[Command] = &[
     Command {
         name: "unwatch",
         arity: 1,
-        flags: Flags::ALLOW_BUSY
-            .union(Flags::FAST)
-            .union(Flags::LOADING)
-            .union(Flags::NOSCRIPT)
-            .union(Flags::STALE),
+        flags: SESSION_FLAGS,
         since: "2.2.0",
         summary: "Stops watching all keys.",
         complexity: "O(1)",
@@ -186,11 +174,7 @@ pub static COMMANDS: &[Command] = &[
     Command {
         name: "watch",
         arity: -2,
-        flags: Flags::ALLOW_BUSY
-            .union(Flags::FAST)
-            .union(Flags::LOADING)
-            .union(Flags::NOSCRIPT)
-            .union(Flags::STALE),
+        flags: SESSION_FLAGS,
         keys: &[KeySpec::keys(1, -1, KeyFlags::RO)],
         since: "2.2.0",
         summary: "Watches keys so that the next transaction aborts if any of them changes.",

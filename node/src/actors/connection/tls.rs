@@ -8,6 +8,7 @@ use almandine_tls::Session;
 
 use super::ConnectionActor;
 use super::socket::{DetachedSocket, Socket};
+use crate::actors::stream::{nonblocking, to_poll};
 
 /// The read size, except within a large request. It exceeds one TLS record but stays below the size at which reads
 /// bypass io_uring.
@@ -112,12 +113,9 @@ impl TlsSocket {
     ) -> Poll<io::Result<usize>> {
         let TlsSocket { inner, session } = self;
         let session = session.as_mut().ok_or(ErrorKind::NotConnected)?;
-        match session.write(bytes, |records| {
+        to_poll(session.write(bytes, |records| {
             nonblocking(inner.poll_write(records, task))
-        }) {
-            Err(error) if error.kind() == ErrorKind::WouldBlock => Poll::Pending,
-            outcome => Poll::Ready(outcome),
-        }
+        }))
     }
 
     /// Detaches the socket and its session so that they can move to another thread.
@@ -167,13 +165,5 @@ impl ConnectionActor {
             }
             _ => true,
         }
-    }
-}
-
-/// Converts `Pending` to `WouldBlock`.
-fn nonblocking(polled: Poll<io::Result<usize>>) -> io::Result<usize> {
-    match polled {
-        Poll::Ready(outcome) => outcome,
-        Poll::Pending => Err(ErrorKind::WouldBlock.into()),
     }
 }

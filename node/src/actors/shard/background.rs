@@ -1,7 +1,5 @@
 //! Continues the engine's background work between requests, after a tick has started it.
 
-use almandine_engine::process::moment::Moment;
-
 use super::handle::LocalEngine;
 use crate::actors::task;
 
@@ -23,8 +21,7 @@ impl LocalEngine {
         task::spawn(async move {
             while local.0.has_background_task.get() {
                 tokio::task::yield_now().await;
-                local.with(|engine| {
-                    engine.start_batch(Moment::now());
+                local.in_batch(|engine| {
                     engine.continue_background_work();
                     local
                         .0

@@ -16,7 +16,6 @@ use actix::{Context, Handler, Message, Recipient};
 use almandine_catalog::params::{Params, Policy};
 use almandine_engine::execution::eviction::EvictionProgress;
 use almandine_engine::process::memory;
-use almandine_engine::process::moment::Moment;
 use tokio::sync::oneshot;
 
 use super::ShardActor;
@@ -140,10 +139,8 @@ impl LocalEngine {
     fn evict_slice(&self) -> Option<Duration> {
         let reservations = &self.0.shared.reservations;
         let needed = reservations.needed();
-        let (progress, _) = self.with(|engine| {
-            engine.start_batch(Moment::now());
-            engine.eviction.evict_for(&mut engine.core, needed)
-        });
+        let (progress, _) =
+            self.in_batch(|engine| engine.eviction.evict_for(&mut engine.core, needed));
         match progress {
             EvictionProgress::InProgress => Some(Duration::ZERO),
             EvictionProgress::Waiting => Some(RETRY_DELAY),

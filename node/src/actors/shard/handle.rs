@@ -146,6 +146,14 @@ impl LocalEngine {
         (outcome, barriers.written)
     }
 
+    /// Like [`Self::with`], in a new batch.
+    pub fn in_batch<T>(&self, work: impl FnOnce(&mut Engine) -> T) -> (T, Option<WriteBarrier>) {
+        self.with(|engine| {
+            engine.start_batch(Moment::now());
+            work(engine)
+        })
+    }
+
     pub(super) fn with_barriers<T>(&self, work: impl FnOnce(&mut Engine) -> T) -> (T, Barriers) {
         if !self.0.was_used.replace(true) {
             self.0.used.notify_waiters();

@@ -278,10 +278,8 @@ impl Handler<Migrated> for ShardActor {
     type Result = ();
 
     fn handle(&mut self, Migrated { ticket, result }: Migrated, _: &mut Context<Self>) {
-        self.engine.with(|engine| {
-            engine.start_batch(Moment::now());
-            engine.core.finish_migration(ticket, result);
-        });
+        self.engine
+            .in_batch(|engine| engine.core.finish_migration(ticket, result));
     }
 }
 
@@ -298,10 +296,8 @@ impl Handler<UnblockClient> for ShardActor {
     type Result = ();
 
     fn handle(&mut self, UnblockClient { client, reply }: UnblockClient, _: &mut Context<Self>) {
-        self.engine.with(|engine| {
-            engine.start_batch(Moment::now());
-            engine.core.unblock(client, reply.to_vec());
-        });
+        self.engine
+            .in_batch(|engine| engine.core.unblock(client, reply.to_vec()));
     }
 }
 
@@ -309,10 +305,8 @@ impl Handler<Flushed> for ShardActor {
     type Result = ();
 
     fn handle(&mut self, Flushed { client }: Flushed, _: &mut Context<Self>) {
-        self.engine.with(|engine| {
-            engine.start_batch(Moment::now());
-            engine.core.finish_flush(client);
-        });
+        self.engine
+            .in_batch(|engine| engine.core.finish_flush(client));
     }
 }
 
@@ -320,10 +314,8 @@ impl Handler<ClusterReply> for ShardActor {
     type Result = ();
 
     fn handle(&mut self, ClusterReply { ticket, outcome }: ClusterReply, _: &mut Context<Self>) {
-        self.engine.with(|engine| {
-            engine.start_batch(Moment::now());
-            engine.finish_cluster_request(ticket, outcome);
-        });
+        self.engine
+            .in_batch(|engine| engine.finish_cluster_request(ticket, outcome));
     }
 }
 
@@ -335,10 +327,7 @@ impl Handler<Report> for ShardActor {
         Report(detail): Report,
         _: &mut Context<Self>,
     ) -> Arc<CommandThreadReport> {
-        let (report, _) = self.engine.with(|engine| {
-            engine.start_batch(Moment::now());
-            engine.report(detail)
-        });
+        let (report, _) = self.engine.in_batch(|engine| engine.report(detail));
         Arc::new(report)
     }
 }
@@ -347,10 +336,7 @@ impl Handler<Diagnose> for ShardActor {
     type Result = Arc<Diagnosis>;
 
     fn handle(&mut self, _: Diagnose, _: &mut Context<Self>) -> Arc<Diagnosis> {
-        let (diagnosis, _) = self.engine.with(|engine| {
-            engine.start_batch(Moment::now());
-            engine.diagnose()
-        });
+        let (diagnosis, _) = self.engine.in_batch(|engine| engine.diagnose());
         Arc::new(diagnosis)
     }
 }

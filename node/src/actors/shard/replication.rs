@@ -43,10 +43,7 @@ impl LocalEngine {
 
 impl ShardActor {
     pub(super) fn change_role(&self, message: &RoleMessage) {
-        self.engine.with(|engine| {
-            engine.start_batch(Moment::now());
-            engine.change_role(message);
-        });
+        self.engine.in_batch(|engine| engine.change_role(message));
         // Writes paused during a failover resume once the new primary is known. `StandBy` makes this node a replica
         // whose primary is not known yet.
         if *message != RoleMessage::StandBy {
@@ -185,10 +182,8 @@ impl Handler<AdvanceFailover> for ShardActor {
     type Result = ();
 
     fn handle(&mut self, _: AdvanceFailover, _: &mut Context<Self>) {
-        self.engine.with(|engine| {
-            engine.start_batch(Moment::now());
-            engine.core.advance_failover();
-        });
+        self.engine
+            .in_batch(|engine| engine.core.advance_failover());
     }
 }
 
@@ -196,10 +191,8 @@ impl Handler<Acknowledged> for ShardActor {
     type Result = ();
 
     fn handle(&mut self, _: Acknowledged, _: &mut Context<Self>) {
-        self.engine.with(|engine| {
-            engine.start_batch(Moment::now());
-            engine.core.serve_acknowledged();
-        });
+        self.engine
+            .in_batch(|engine| engine.core.serve_acknowledged());
     }
 }
 
@@ -231,10 +224,9 @@ impl Handler<PauseWrites> for ShardActor {
 
     /// No command runs concurrently with this handler, so the offset covers every executed write.
     fn handle(&mut self, pause: PauseWrites, ctx: &mut Context<Self>) {
-        let is_paused = self.engine.with(|engine| {
-            engine.start_batch(Moment::now());
-            engine.core.pause_writes(pause.until_ms)
-        });
+        let is_paused = self
+            .engine
+            .in_batch(|engine| engine.core.pause_writes(pause.until_ms));
         if !is_paused.0 {
             // A script or a MIGRATE can still change the data, so try again.
             ctx.notify_later(pause, Duration::from_millis(1));
@@ -271,9 +263,7 @@ impl Handler<NotifyClients> for ShardActor {
     type Result = ();
 
     fn handle(&mut self, NotifyClients(notice): NotifyClients, _: &mut Context<Self>) {
-        self.engine.with(|engine| {
-            engine.start_batch(Moment::now());
-            engine.core.notify_clients(notice);
-        });
+        self.engine
+            .in_batch(|engine| engine.core.notify_clients(notice));
     }
 }

@@ -82,9 +82,7 @@ impl Handler<Inquire> for ShardActor {
     type Result = ();
 
     fn handle(&mut self, Inquire(inquiry): Inquire, _: &mut Context<Self>) {
-        self.engine.with(|engine| {
-            engine.start_batch(Moment::now());
-            engine.accept_inquiry(&inquiry.request, inquiry.answer);
-        });
+        self.engine
+            .in_batch(|engine| engine.accept_inquiry(&inquiry.request, inquiry.answer));
     }
 }

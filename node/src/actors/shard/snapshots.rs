@@ -334,8 +334,7 @@ impl Handler<ContinueSnapshot> for ShardActor {
         };
         running.is_walking = false;
         let walk_rate = &mut running.walk_rate;
-        let ((is_last, failure), _) = self.engine.with(|engine| {
-            engine.start_batch(Moment::now());
+        let ((is_last, failure), _) = self.engine.in_batch(|engine| {
             let holds_eviction = engine.eviction.eviction_waits();
             // Cold values cost more each, and can be many times the size of memory.
             let is_pressing =

@@ -6,18 +6,14 @@ use almandine_catalog::{Flags, Group, Secrets};
 
 use super::{query, roles, store, users};
 use crate::commands::help;
-use crate::commands::{Command, Run};
+use crate::commands::{ADMIN_FLAGS, Command, NO_DATA_FLAGS, Run};
 
-/// Flags of the subcommands that modify or reveal users.
-const ADMIN: Flags = NON_ADMIN.union(Flags::ADMIN);
-/// Flags of the non-administrative subcommands.
-const NON_ADMIN: Flags = Flags::LOADING.union(Flags::NOSCRIPT).union(Flags::STALE);
 /// Tips that make cluster clients send the command to all nodes, because users are configured per node.
 const ALL_NODES: &[&str] = &["request_policy:all_nodes", "response_policy:all_succeeded"];
 
 /// Defaults for all ACL entries.
 const ACL: Command = Command {
-    flags: ADMIN,
+    flags: ADMIN_FLAGS,
     group: Group::Server,
     since: "6.0.0",
     complexity: "O(1)",
@@ -34,7 +30,7 @@ pub static COMMANDS: &[Command] = &[Command {
         Command {
             name: "acl|cat",
             arity: -2,
-            flags: NON_ADMIN,
+            flags: NO_DATA_FLAGS,
             summary: "Names every ACL category or, given one, its commands.",
             complexity: "O(1)",
             args: "[category]",
@@ -84,7 +80,7 @@ pub static COMMANDS: &[Command] = &[Command {
         Command {
             name: "acl|genpass",
             arity: -2,
-            flags: NON_ADMIN,
+            flags: NO_DATA_FLAGS,
             summary: "Generates a secure random password.",
             args: "[bits:integer]",
             run: Run::Node(query::genpass),
@@ -194,7 +190,7 @@ pub static COMMANDS: &[Command] = &[Command {
         Command {
             name: "acl|whoami",
             arity: 2,
-            flags: NON_ADMIN,
+            flags: NO_DATA_FLAGS,
             summary: "Returns the name of the connection's user.",
             run: Run::Node(users::whoami),
             ..ACL

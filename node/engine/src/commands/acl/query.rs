@@ -4,7 +4,7 @@ use almandine_acl::{Reason, Request};
 use almandine_catalog::index::wrong_subcommand_syntax;
 use almandine_catalog::{Acl, CommandError, index};
 
-use crate::commands::{CommandResult, NodeCall, table};
+use crate::commands::{CommandResult, NodeCall, table, write_bulks};
 
 /// Default length of a generated password, in bits.
 const PASSWORD_BITS: usize = 256;
@@ -17,10 +17,7 @@ pub(super) fn cat(call: &mut NodeCall<'_>) -> CommandResult {
     let Some(name) = call.args.get(2) else {
         let names = Acl::all().iter_names();
         let names: Vec<String> = names.map(|(name, _)| name.to_ascii_lowercase()).collect();
-        call.reply.array(names.len());
-        names
-            .iter()
-            .for_each(|name| call.reply.bulk(name.as_bytes()));
+        write_bulks(&mut call.reply, &names);
         return Ok(());
     };
     let category = Acl::by_name(name);
@@ -31,10 +28,7 @@ pub(super) fn cat(call: &mut NodeCall<'_>) -> CommandResult {
         .filter(|command| command.categories().contains(category))
         .map(|command| command.name)
         .collect();
-    call.reply.array(names.len());
-    names
-        .iter()
-        .for_each(|name| call.reply.bulk(name.as_bytes()));
+    write_bulks(&mut call.reply, &names);
     Ok(())
 }
 

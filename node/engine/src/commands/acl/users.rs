@@ -5,7 +5,7 @@ use almandine_catalog::{Args, CommandError};
 use almandine_protocol::Reply;
 
 use super::{change_error, disconnect_unauthorized};
-use crate::commands::{CommandResult, NodeCall, settings, table};
+use crate::commands::{CommandResult, NodeCall, settings, table, write_bulks};
 
 pub(super) fn setuser(call: &mut NodeCall<'_>) -> CommandResult {
     if settings::changes_all_nodes(call) {
@@ -119,8 +119,7 @@ pub(super) fn write_selectors(reply: &mut Reply<'_>, selectors: &[std::sync::Arc
 pub(super) fn list(call: &mut NodeCall<'_>) -> CommandResult {
     let acl = call.services.accounts().acl();
     let lines: Vec<Vec<u8>> = acl.lines(RuleFormat::Display).collect();
-    call.reply.array(lines.len());
-    lines.iter().for_each(|line| call.reply.bulk(line));
+    write_bulks(&mut call.reply, &lines);
     Ok(())
 }
 

@@ -6,7 +6,7 @@ use almandine_storage::Kind;
 use almandine_storage::list::End;
 
 use crate::commands::blocking::{deadline, wait_for};
-use crate::commands::{Call, Command, CommandResult, NodeCall, Run};
+use crate::commands::{Call, Command, CommandResult, NodeCall, Run, write_bulks};
 use crate::registries::wait::NullReply;
 
 /// The options of a move.
@@ -123,8 +123,7 @@ fn move_elements(call: &mut Call<'_>, query: Query) -> Result<bool, CommandError
         record_push(call, target, query.to);
         record_pop(call, source, query.from);
     }
-    call.reply.array(elements.len());
-    elements.iter().for_each(|element| call.reply.bulk(element));
+    write_bulks(&mut call.reply, &elements);
     Ok(true)
 }
 

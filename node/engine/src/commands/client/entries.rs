@@ -6,7 +6,7 @@ use almandine_catalog::{Acl, ArgNote, Flags, Group, Secrets, Traits};
 
 use super::{kill, list, member, tracking};
 use crate::commands::help;
-use crate::commands::{Command, Run};
+use crate::commands::{ADMIN_FLAGS, Command, Run};
 
 const FAMILY: Command = Command {
     group: Group::Connection,
@@ -119,10 +119,7 @@ pub(in crate::commands) const CLIENT: Command = Command {
         Command {
             name: "client|kill",
             arity: -3,
-            flags: Flags::ADMIN
-                .union(Flags::LOADING)
-                .union(Flags::NOSCRIPT)
-                .union(Flags::STALE),
+            flags: ADMIN_FLAGS,
             acl: Acl::CONNECTION,
             since: "2.4.0",
             summary: "Closes connections.",
@@ -149,10 +146,7 @@ pub(in crate::commands) const CLIENT: Command = Command {
         Command {
             name: "client|list",
             arity: -2,
-            flags: Flags::ADMIN
-                .union(Flags::LOADING)
-                .union(Flags::NOSCRIPT)
-                .union(Flags::STALE),
+            flags: ADMIN_FLAGS,
             acl: Acl::CONNECTION,
             since: "2.4.0",
             summary: "Lists connections.",
@@ -183,10 +177,7 @@ pub(in crate::commands) const CLIENT: Command = Command {
         Command {
             name: "client|no-evict",
             arity: 3,
-            flags: Flags::ADMIN
-                .union(Flags::LOADING)
-                .union(Flags::NOSCRIPT)
-                .union(Flags::STALE),
+            flags: ADMIN_FLAGS,
             acl: Acl::CONNECTION,
             since: "7.0.0",
             summary: "Sets whether the connection is exempt from client eviction.",
@@ -208,10 +199,7 @@ pub(in crate::commands) const CLIENT: Command = Command {
         Command {
             name: "client|pause",
             arity: -3,
-            flags: Flags::ADMIN
-                .union(Flags::LOADING)
-                .union(Flags::NOSCRIPT)
-                .union(Flags::STALE),
+            flags: ADMIN_FLAGS,
             acl: Acl::CONNECTION,
             since: "3.0.0",
             summary: "Pauses all client commands, or only writes, for a given time.",
@@ -283,10 +271,7 @@ pub(in crate::commands) const CLIENT: Command = Command {
         Command {
             name: "client|unblock",
             arity: -3,
-            flags: Flags::ADMIN
-                .union(Flags::LOADING)
-                .union(Flags::NOSCRIPT)
-                .union(Flags::STALE),
+            flags: ADMIN_FLAGS,
             acl: Acl::CONNECTION,
             since: "5.0.0",
             summary: "Releases a client that is waiting in a blocking command.",
@@ -299,10 +284,7 @@ pub(in crate::commands) const CLIENT: Command = Command {
         Command {
             name: "client|unpause",
             arity: 2,
-            flags: Flags::ADMIN
-                .union(Flags::LOADING)
-                .union(Flags::NOSCRIPT)
-                .union(Flags::STALE),
+            flags: ADMIN_FLAGS,
             acl: Acl::CONNECTION,
             since: "6.2.0",
             summary: "Resumes clients paused by CLIENT PAUSE.",

@@ -9,7 +9,7 @@ use almandine_cluster::view::ReplyValue;
 
 use super::require_raft_member;
 use super::show::write;
-use crate::commands::{CommandResult, NodeCall};
+use crate::commands::{CommandResult, NodeCall, write_bulks};
 use crate::quarantine::{FileFormat, Quarantine, QuarantineFile};
 
 /// Default number of requests that SHOW returns.
@@ -61,8 +61,7 @@ fn show(call: &mut NodeCall<'_>) -> CommandResult {
     let requests = requests.map_err(|error| io_error(&error))?;
     call.reply.array(requests.len());
     for words in &requests {
-        call.reply.array(words.len());
-        words.iter().for_each(|word| call.reply.bulk(word));
+        write_bulks(&mut call.reply, words);
     }
     Ok(())
 }

@@ -13,7 +13,7 @@ use almandine_protocol::Reply;
 
 use super::{DISABLED, lettuce, parse_node_id, refusal_error, require_cluster_mode, unknown_node};
 use crate::cluster::{ClusterView, Observations, announced};
-use crate::commands::{CommandResult, NodeCall};
+use crate::commands::{CommandResult, NodeCall, write_bulks};
 
 /// Calls `show` with the node's current view, including the current transaction's uncommitted changes.
 pub(super) fn with_view<T>(
@@ -112,10 +112,7 @@ pub(super) fn replicas(call: &mut NodeCall<'_>) -> CommandResult {
     require_cluster_mode(call)?;
     let primary = parse_node_id(call.args, 2).ok_or_else(|| unknown_node(call.args, 2))?;
     let lines = with_view(call, |view, _| view.replicas(primary))?.map_err(refusal_error)?;
-    call.reply.array(lines.len());
-    for line in &lines {
-        call.reply.bulk(line.as_bytes());
-    }
+    write_bulks(&mut call.reply, &lines);
     Ok(())
 }
 

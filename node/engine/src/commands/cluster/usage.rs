@@ -7,7 +7,7 @@ use almandine_cluster::view::{Metric, SlotUsage, SortOrder};
 
 use super::show::{with_view, write};
 use super::{require_cluster_mode, slot};
-use crate::commands::{CommandResult, NodeCall};
+use crate::commands::{CommandResult, NodeCall, write_bulks};
 
 fn valid_slot(number: i64) -> Option<Slot> {
     Slot::try_from(u16::try_from(number).ok()?).ok()
@@ -27,10 +27,7 @@ pub(super) fn getkeysinslot(call: &mut NodeCall<'_>) -> CommandResult {
     let slot = slot.ok_or(CommandError::new("ERR Invalid slot or number of keys"))?;
     let count = usize::try_from(count).unwrap_or(usize::MAX);
     let keys = call.dbs[0].keys_in_slot(slot.into(), count);
-    call.reply.array(keys.len());
-    for key in &keys {
-        call.reply.bulk(key);
-    }
+    write_bulks(&mut call.reply, &keys);
     Ok(())
 }
 

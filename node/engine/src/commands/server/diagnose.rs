@@ -4,7 +4,7 @@ use almandine_catalog::{CommandError, Flags, Group};
 use almandine_protocol::Reply;
 
 use crate::commands::help;
-use crate::commands::{Command, CommandResult, NodeCall, Run};
+use crate::commands::{ADMIN_FLAGS, Command, CommandResult, NodeCall, Run};
 use crate::report::diagnosis::SlowClient;
 
 fn text(reply: &mut Reply<'_>, field: &str, value: &[u8]) {
@@ -87,10 +87,7 @@ fn clients(call: &mut NodeCall<'_>) -> CommandResult {
 
 const DEFAULTS: Command = Command {
     arity: 2,
-    flags: Flags::ADMIN
-        .union(Flags::LOADING)
-        .union(Flags::NOSCRIPT)
-        .union(Flags::STALE),
+    flags: ADMIN_FLAGS,
     group: Group::Server,
     since: "8.8.0",
     complexity: "O(1)",

@@ -2,7 +2,7 @@
 
 use almandine_catalog::{Acl, Flags, Group};
 
-use crate::commands::{Command, CommandResult, NodeCall, Run, help};
+use crate::commands::{Command, CommandResult, NodeCall, Run, help, write_bulks};
 use crate::node::effects::Effect;
 
 fn rehearse(call: &mut NodeCall<'_>) -> CommandResult {
@@ -14,10 +14,7 @@ fn rehearse(call: &mut NodeCall<'_>) -> CommandResult {
 
 fn history(call: &mut NodeCall<'_>) -> CommandResult {
     let lines = call.services.incidents().encode();
-    call.reply.array(lines.len());
-    for line in lines {
-        call.reply.bulk(line.as_bytes());
-    }
+    write_bulks(&mut call.reply, &lines);
     Ok(())
 }
 

@@ -2,7 +2,7 @@
 
 use almandine_catalog::{Flags, Group, Secrets};
 
-use super::{Command, Run, config};
+use super::{ADMIN_FLAGS, Command, Run, config};
 use crate::commands::help;
 
 mod backup;
@@ -46,10 +46,7 @@ pub static COMMANDS: &[Command] = &[
             Command {
                 name: "config|get",
                 arity: -3,
-                flags: Flags::ADMIN
-                    .union(Flags::LOADING)
-                    .union(Flags::NOSCRIPT)
-                    .union(Flags::STALE),
+                flags: ADMIN_FLAGS,
                 group: Group::Server,
                 since: "2.0.0",
                 summary: "Returns the parameters that match the given names or patterns.",
@@ -72,10 +69,7 @@ pub static COMMANDS: &[Command] = &[
             Command {
                 name: "config|resetstat",
                 arity: 2,
-                flags: Flags::ADMIN
-                    .union(Flags::LOADING)
-                    .union(Flags::NOSCRIPT)
-                    .union(Flags::STALE),
+                flags: ADMIN_FLAGS,
                 group: Group::Server,
                 since: "2.0.0",
                 summary: "Resets the counters reported by INFO.",
@@ -87,10 +81,7 @@ pub static COMMANDS: &[Command] = &[
             Command {
                 name: "config|rewrite",
                 arity: 2,
-                flags: Flags::ADMIN
-                    .union(Flags::LOADING)
-                    .union(Flags::NOSCRIPT)
-                    .union(Flags::STALE),
+                flags: ADMIN_FLAGS,
                 group: Group::Server,
                 since: "2.8.0",
                 summary: "Saves the current configuration to the configuration file.",
@@ -102,10 +93,7 @@ pub static COMMANDS: &[Command] = &[
             Command {
                 name: "config|set",
                 arity: -4,
-                flags: Flags::ADMIN
-                    .union(Flags::LOADING)
-                    .union(Flags::NOSCRIPT)
-                    .union(Flags::STALE),
+                flags: ADMIN_FLAGS,
                 group: Group::Server,
                 since: "2.0.0",
                 summary: "Sets one or more parameters atomically.",

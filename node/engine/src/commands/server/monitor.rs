@@ -1,8 +1,8 @@
 //! MONITOR.
 
-use almandine_catalog::{CommandError, Flags, Group};
+use almandine_catalog::{CommandError, Group};
 
-use crate::commands::{Command, CommandResult, NodeCall, Run};
+use crate::commands::{ADMIN_FLAGS, Command, CommandResult, NodeCall, Run};
 
 fn monitor(call: &mut NodeCall<'_>) -> CommandResult {
     if call.in_exec {
@@ -22,10 +22,7 @@ fn monitor(call: &mut NodeCall<'_>) -> CommandResult {
 pub(super) const MONITOR: Command = Command {
     name: "monitor",
     arity: 1,
-    flags: Flags::ADMIN
-        .union(Flags::LOADING)
-        .union(Flags::NOSCRIPT)
-        .union(Flags::STALE),
+    flags: ADMIN_FLAGS,
     group: Group::Server,
     since: "1.0.0",
     summary: "Streams every command that the node runs.",

@@ -4,7 +4,7 @@ use almandine_catalog::index::wrong_subcommand_syntax;
 use almandine_catalog::{CommandError, Flags, Group};
 
 use crate::commands::help;
-use crate::commands::{Command, CommandResult, NodeCall, Run};
+use crate::commands::{Command, CommandResult, NodeCall, Run, write_bulks};
 use crate::stats::commandlog::Kind;
 
 /// Default number of entries returned.
@@ -76,10 +76,7 @@ fn write_entries(call: &mut NodeCall<'_>, kind: Kind, count: usize) {
         call.reply.integer(entry.time_s);
         call.reply
             .integer(i64::try_from(entry.value).unwrap_or(i64::MAX));
-        call.reply.array(entry.args.len());
-        for arg in &entry.args {
-            call.reply.bulk(arg);
-        }
+        write_bulks(&mut call.reply, &entry.args);
         call.reply.bulk(entry.peer.as_bytes());
         call.reply.bulk(&entry.name);
     }

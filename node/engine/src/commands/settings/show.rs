@@ -6,7 +6,7 @@
 use almandine_cluster::topology::Settings;
 
 use super::{DISABLED, rights};
-use crate::commands::{CommandResult, NodeCall};
+use crate::commands::{CommandResult, NodeCall, write_bulks};
 
 pub(super) fn list(call: &mut NodeCall<'_>, stored: &Settings) -> CommandResult {
     rights::require(call, &["config|get", "acl|list", "function|list"])?;
@@ -52,9 +52,6 @@ pub(super) fn diff(call: &mut NodeCall<'_>) -> CommandResult {
             (!names.is_empty()).then(|| format!("{node} {ip}:{port} {}", names.join(",")))
         });
     let lines: Vec<String> = lines.collect();
-    call.reply.array(lines.len());
-    lines
-        .iter()
-        .for_each(|line| call.reply.bulk(line.as_bytes()));
+    write_bulks(&mut call.reply, &lines);
     Ok(())
 }

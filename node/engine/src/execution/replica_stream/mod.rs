@@ -240,11 +240,7 @@ impl Engine {
         self.core.node.replication.set_flushed_for_resync(true);
         self.core.set_dataset_complete(false);
         self.core.phase = Phase::Loading;
-        let empty = self
-            .core
-            .node
-            .empty_databases(self.core.keyspace.rng.bits());
-        self.core.replace_databases(empty);
+        self.core.clear_databases();
         self.core.scripting.replace_functions(&[]);
         self.core.registries.search.replace(&[]);
     }
@@ -281,11 +277,7 @@ impl Engine {
             self.core.set_dataset_complete(false);
         }
         self.core.phase = Phase::Emptied;
-        let empty = self
-            .core
-            .node
-            .empty_databases(self.core.keyspace.rng.bits());
-        self.core.replace_databases(empty);
+        self.core.clear_databases();
     }
 
     /// Replaces all keys, functions and the replication history with those of a full resync.
@@ -334,6 +326,11 @@ impl Engine {
 }
 
 impl Core {
+    fn clear_databases(&mut self) {
+        let empty = self.node.empty_databases(self.keyspace.rng.bits());
+        self.replace_databases(empty);
+    }
+
     /// Rewinds the stream to `offset`, to undo writes that the primary lacks. A new replication ID starts there, so
     /// that later bytes cannot be mistaken for the undone ones at the same offsets.
     pub fn rewind_stream(&mut self, offset: u64) {

@@ -9,12 +9,12 @@ mod reload;
 use std::ops::RangeInclusive;
 
 use almandine_catalog::params::Params;
-use almandine_catalog::{CommandError, Flags, Group, Traits};
+use almandine_catalog::{CommandError, Group, Traits};
 use almandine_datatypes::help;
 
 use super::persistence;
 use crate::clients::session::Session;
-use crate::commands::{Command, CommandResult, NodeCall, NodeHandler, Run};
+use crate::commands::{ADMIN_FLAGS, Command, CommandResult, NodeCall, NodeHandler, Run};
 
 /// A DEBUG subcommand. As in Redis, these are not in the command table, so COMMAND does not list them.
 struct Subcommand {
@@ -186,10 +186,7 @@ fn debug_help(call: &mut NodeCall<'_>) -> CommandResult {
 pub(super) const DEBUG: Command = Command {
     name: "debug",
     arity: -2,
-    flags: Flags::ADMIN
-        .union(Flags::LOADING)
-        .union(Flags::NOSCRIPT)
-        .union(Flags::STALE),
+    flags: ADMIN_FLAGS,
     group: Group::Server,
     since: "1.0.0",
     summary: "Groups the subcommands for testing and debugging the server.",

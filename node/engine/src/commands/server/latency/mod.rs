@@ -6,7 +6,7 @@ mod graph;
 use almandine_catalog::{CommandError, CommandId, Flags, Group};
 
 use crate::commands::help;
-use crate::commands::{Command, CommandResult, NodeCall, Run, table};
+use crate::commands::{ADMIN_FLAGS, Command, CommandResult, NodeCall, Run, table};
 
 fn latency_doctor(call: &mut NodeCall<'_>) -> CommandResult {
     let report = doctor::report(&call.stats.latency, call.params, call.now_ms / 1000);
@@ -126,10 +126,7 @@ pub(super) const LATENCY: Command = Command {
         Command {
             name: "latency|doctor",
             arity: 2,
-            flags: Flags::ADMIN
-                .union(Flags::LOADING)
-                .union(Flags::NOSCRIPT)
-                .union(Flags::STALE),
+            flags: ADMIN_FLAGS,
             summary: "Returns a readable analysis of latency spikes, with advice.",
             tips: &[
                 "nondeterministic_output",
@@ -142,10 +139,7 @@ pub(super) const LATENCY: Command = Command {
         Command {
             name: "latency|graph",
             arity: 3,
-            flags: Flags::ADMIN
-                .union(Flags::LOADING)
-                .union(Flags::NOSCRIPT)
-                .union(Flags::STALE),
+            flags: ADMIN_FLAGS,
             summary: "Draws the latency of an event over time.",
             args: "event",
             tips: &[
@@ -167,10 +161,7 @@ pub(super) const LATENCY: Command = Command {
         Command {
             name: "latency|histogram",
             arity: -2,
-            flags: Flags::ADMIN
-                .union(Flags::LOADING)
-                .union(Flags::NOSCRIPT)
-                .union(Flags::STALE),
+            flags: ADMIN_FLAGS,
             since: "7.0.0",
             summary: "Returns the distribution of the run time of one, several or all commands.",
             complexity: "O(N) with N commands",
@@ -186,10 +177,7 @@ pub(super) const LATENCY: Command = Command {
         Command {
             name: "latency|history",
             arity: 3,
-            flags: Flags::ADMIN
-                .union(Flags::LOADING)
-                .union(Flags::NOSCRIPT)
-                .union(Flags::STALE),
+            flags: ADMIN_FLAGS,
             summary: "Returns the latest samples of an event.",
             args: "event",
             tips: &[
@@ -203,10 +191,7 @@ pub(super) const LATENCY: Command = Command {
         Command {
             name: "latency|latest",
             arity: 2,
-            flags: Flags::ADMIN
-                .union(Flags::LOADING)
-                .union(Flags::NOSCRIPT)
-                .union(Flags::STALE),
+            flags: ADMIN_FLAGS,
             summary: "Returns the latest sample of every event.",
             tips: &[
                 "nondeterministic_output",
@@ -219,10 +204,7 @@ pub(super) const LATENCY: Command = Command {
         Command {
             name: "latency|reset",
             arity: -2,
-            flags: Flags::ADMIN
-                .union(Flags::LOADING)
-                .union(Flags::NOSCRIPT)
-                .union(Flags::STALE),
+            flags: ADMIN_FLAGS,
             summary: "Discards the latency samples of the given events, or of all events.",
             args: "[event...]",
             tips: &["request_policy:all_nodes", "response_policy:agg_sum"],

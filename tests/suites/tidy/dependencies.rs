@@ -61,6 +61,7 @@ const DEPENDENCIES: &[Dependency] = &[
     dependency("clap_mangen", &["bin/src/manual.rs"]),
     dependency("comfy_table", &["bin/admin/src/output.rs"]),
     dependency("indicatif", &["bin/admin/src/"]),
+    dependency("parking_lot", &["node/engine/src/", "node/src/actors/"]),
     dependency("percent_encoding", &["bin/admin/src/client/"]),
     dependency("rustyline", &["bin/admin/src/cli/prompt.rs"]),
     dependency("ratatui", &["bin/admin/src/top/"]),

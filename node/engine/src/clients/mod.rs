@@ -10,16 +10,17 @@ pub mod session;
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{
     AtomicBool, AtomicI32, AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering,
 };
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use almandine_acl::DEFAULT_USER;
 use almandine_catalog::CommandId;
 use almandine_catalog::params::PasswordHash;
 use almandine_cluster::topology::IpFamily;
 use almandine_protocol::Version;
+use parking_lot::{Mutex, MutexGuard};
 
 pub use self::payload::Payload;
 use crate::journal::WriteBarrier;
@@ -237,7 +238,7 @@ impl Client {
     pub fn set_owner(&self, worker: usize, fd: i32, mailbox: Option<Box<dyn Mailbox>>) {
         self.fd.store(fd, Ordering::Relaxed);
         self.worker.store(worker, Ordering::Relaxed);
-        *self.mailbox() = mailbox;
+        *self.mailbox.lock() = mailbox;
     }
 
     /// Creates a client for the node's internal requests. Its ID is 0, which no connection has.
@@ -278,14 +279,14 @@ impl Client {
 
     /// Sends `bytes` to the client. See [`Mailbox::deliver`].
     pub fn deliver(&self, bytes: Payload, next: AfterDelivery, barrier: Option<WriteBarrier>) {
-        if let Some(mailbox) = &*self.mailbox() {
+        if let Some(mailbox) = &*self.mailbox.lock() {
             mailbox.deliver(bytes, next, barrier);
         }
     }
 
     /// Closes the connection.
     pub fn kill(&self) {
-        if let Some(mailbox) = &*self.mailbox() {
+        if let Some(mailbox) = &*self.mailbox.lock() {
             mailbox.kill();
         }
     }
@@ -298,18 +299,14 @@ impl Client {
 
     /// Requests a move to thread `worker`.
     pub fn relocate(&self, worker: usize) {
-        if let Some(mailbox) = &*self.mailbox() {
+        if let Some(mailbox) = &*self.mailbox.lock() {
             mailbox.relocate(worker);
         }
     }
 
-    fn mailbox(&self) -> MutexGuard<'_, Option<Box<dyn Mailbox>>> {
-        self.mailbox.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Locks and returns the profile.
     pub fn profile(&self) -> MutexGuard<'_, Profile> {
-        self.profile.lock().unwrap_or_else(PoisonError::into_inner)
+        self.profile.lock()
     }
 }
 
@@ -394,28 +391,24 @@ impl Clients {
     }
 
     pub fn add(&self, client: Arc<Client>) {
-        self.lock().insert(client.id, client);
+        self.by_id.lock().insert(client.id, client);
     }
 
     pub fn remove(&self, id: u64) {
-        self.lock().remove(&id);
+        self.by_id.lock().remove(&id);
     }
 
     pub fn count(&self) -> usize {
-        self.lock().len()
+        self.by_id.lock().len()
     }
 
     pub fn get(&self, id: u64) -> Option<Arc<Client>> {
-        self.lock().get(&id).cloned()
+        self.by_id.lock().get(&id).cloned()
     }
 
     /// Returns all clients, oldest first.
     pub fn all(&self) -> Vec<Arc<Client>> {
-        self.lock().values().cloned().collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<Client>>> {
-        self.by_id.lock().unwrap_or_else(PoisonError::into_inner)
+        self.by_id.lock().values().cloned().collect()
     }
 }
 

@@ -1,9 +1,11 @@
 //! Client pauses for CLIENT PAUSE, failover, startup and shutdown. Each purpose has an independent deadline.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
+
+use parking_lot::Mutex;
 
 /// Deadline of a pause that lasts until it is ended explicitly.
 pub const FOREVER_MS: i64 = i64::MAX;
@@ -83,11 +85,11 @@ impl Pause {
     /// Makes all waiting clients retry.
     pub fn wake(&self) {
         self.wake_count.fetch_add(1, Ordering::AcqRel);
-        lock(&self.waiting).values().for_each(Waker::wake_by_ref);
+        self.waiting.lock().values().for_each(Waker::wake_by_ref);
     }
 
     fn change(&self, change: impl FnOnce(&mut ByPurpose)) {
-        let mut active = lock(&self.active);
+        let mut active = self.active.lock();
         change(&mut active);
         let until_ms = |filter: fn(&ActivePause) -> bool| {
             let matching = active.iter().filter(|active| filter(active));
@@ -102,12 +104,12 @@ impl Pause {
 
     /// Returns whether a pause for `purpose` is active.
     pub fn is_active(&self, purpose: Purpose, now_ms: i64) -> bool {
-        lock(&self.active)[purpose as usize].until_ms > now_ms
+        self.active.lock()[purpose as usize].until_ms > now_ms
     }
 
     /// Returns the earliest pause deadline, or `now_ms` if no pause is active.
     fn next_end_ms(&self, now_ms: i64) -> i64 {
-        let ends = lock(&self.active).map(|active| active.until_ms);
+        let ends = self.active.lock().map(|active| active.until_ms);
         let ends = ends.into_iter().filter(|until_ms| *until_ms > now_ms);
         ends.min().unwrap_or(now_ms)
     }
@@ -121,7 +123,7 @@ impl Pause {
 
     /// Returns the number of waiting clients.
     pub fn waiting(&self) -> usize {
-        lock(&self.waiting).len()
+        self.waiting.lock().len()
     }
 
     /// Returns whether writes are paused, including the node's own.
@@ -135,7 +137,7 @@ impl Paused {
     /// Registers `client` as waiting. `waker` is woken if a pause ends early.
     pub fn new(pause: Arc<Pause>, client: u64, waker: Waker, now_ms: i64) -> Self {
         // Register before reading the counter, so that no wakeup is lost.
-        lock(&pause.waiting).insert(client, waker);
+        pause.waiting.lock().insert(client, waker);
         let wake_count = pause.wake_count.load(Ordering::Acquire);
         let until_ms = pause.next_end_ms(now_ms);
         Paused {
@@ -159,12 +161,8 @@ impl Paused {
 
 impl Drop for Paused {
     fn drop(&mut self) {
-        lock(&self.pause.waiting).remove(&self.client);
+        self.pause.waiting.lock().remove(&self.client);
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

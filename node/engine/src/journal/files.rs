@@ -4,11 +4,12 @@
 use std::fs::File;
 use std::io;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use almandine_platform::fs::read_exact_at;
 use almandine_storage::disk::spare;
+use parking_lot::Mutex;
 
 use super::{Checkpoint, Id, Journal};
 
@@ -72,22 +73,22 @@ impl OpenSegment {
 }
 
 impl Files {
-    fn list(&self) -> MutexGuard<'_, Vec<Arc<OpenSegment>>> {
-        // Every update is a single assignment, so poisoning is harmless.
-        self.list.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Invalidates all files and cursors because the stream has restarted.
     pub(super) fn restart(&self) {
         self.restarts.fetch_add(1, Ordering::AcqRel);
-        let mut list = self.list();
+        let mut list = self.list.lock();
         list.clear();
         self.retired.store(0, Ordering::Relaxed);
     }
 
     /// Returns the start of the file that holds `offset`.
     pub(super) fn checkpoint_before(&self, offset: u64) -> Option<Checkpoint> {
-        let file = self.list().iter().rfind(|it| it.start() <= offset)?.clone();
+        let file = self
+            .list
+            .lock()
+            .iter()
+            .rfind(|it| it.start() <= offset)?
+            .clone();
         Some(Checkpoint {
             offset: file.start(),
             db: file.first_db(),
@@ -97,7 +98,7 @@ impl Files {
     /// Returns a cursor if the files cover everything from `offset` on.
     fn file_cursor(&self, offset: u64) -> Option<FileCursor> {
         let restarts = self.restarts.load(Ordering::Acquire);
-        let open_segments = self.list().clone();
+        let open_segments = self.list.lock().clone();
         let covers_offset = open_segments
             .first()
             .is_some_and(|first| first.start() <= offset);
@@ -115,7 +116,7 @@ impl Journal {
     /// # Errors
     /// Fails if a file cannot be read, leaving the list empty.
     pub fn set_files(&self, segments: Vec<AofSegment>) -> io::Result<()> {
-        let mut list = self.files.list();
+        let mut list = self.files.list.lock();
         let known = std::mem::take(&mut *list);
         let were_retired = self.files.retired.swap(0, Ordering::Relaxed);
         let mut found: Vec<Arc<OpenSegment>> = Vec::new();
@@ -149,7 +150,7 @@ impl Journal {
 
     /// Frees the disk space of the incremental files that a rewrite has unlinked.
     pub fn close_retired_files(&self) {
-        let mut list = self.files.list();
+        let mut list = self.files.list.lock();
         let count = self.files.retired.swap(0, Ordering::Relaxed);
         let retired: Vec<_> = list.drain(..count).collect();
         // Closing a large unlinked file is slow, so release the lock first.
@@ -189,7 +190,7 @@ impl Journal {
 impl FileCursor {
     /// Whether the cursor keeps the disk space of a file in use that the journal has closed.
     pub fn holds_closed_file(&self, journal: &Journal) -> bool {
-        let list = journal.files.list();
+        let list = journal.files.list.lock();
         self.open_segments
             .first()
             .is_some_and(|first| !list.iter().any(|listed| Arc::ptr_eq(listed, first)))
@@ -243,7 +244,7 @@ impl FileCursor {
             return Err(io::ErrorKind::StaleNetworkFileHandle.into());
         }
         let last = self.open_segments.last().map_or(0, |last| last.start());
-        let list = journal.files.list();
+        let list = journal.files.list.lock();
         let more = list
             .iter()
             .filter(|open_segment| open_segment.start() > last);

@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 use std::fs::{File, TryLockError};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::{error, fmt};
 
 use almandine_catalog::params::Params;
 use almandine_storage::disk::spare;
+use parking_lot::Mutex;
 use tracing::warn;
 
 /// The `appendfilename` of the temporary append-only file that BACKUP uses with `appendonly no`.
@@ -95,12 +95,12 @@ impl FileLocks {
 
     /// Whether this node holds the lock of `file`. It may wait for a thread that is opening a lock file.
     pub fn holds(&self, file: DataFile, params: &Params) -> bool {
-        self.held().contains_key(&file.lock_path(params))
+        self.0.lock().contains_key(&file.lock_path(params))
     }
 
     /// Unlocks `file`.
     pub fn release(&self, file: DataFile) {
-        self.held().retain(|_, (held, _)| *held != file);
+        self.0.lock().retain(|_, (held, _)| *held != file);
     }
 
     fn acquire_all(
@@ -108,7 +108,7 @@ impl FileLocks {
         files: impl IntoIterator<Item = DataFile>,
         params: &Params,
     ) -> Result<(), Locked> {
-        let mut held = self.held();
+        let mut held = self.0.lock();
         let mut acquired = Vec::new();
         for file in files {
             let lock = file.lock_path(params);
@@ -132,11 +132,6 @@ impl FileLocks {
             held.insert(lock, (file, handle));
         }
         Ok(())
-    }
-
-    fn held(&self) -> MutexGuard<'_, BTreeMap<PathBuf, (DataFile, File)>> {
-        // Every entry is valid by itself, even after a panic.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,9 +2,11 @@
 
 use std::any::Any;
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, Receiver, Sender};
-use std::sync::{Arc, Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use super::effects::{Effect, EffectSink};
 
@@ -57,7 +59,7 @@ impl Lazyfree {
         then: impl FnOnce() + Send + 'static,
     ) {
         self.counts.pending.fetch_add(objects, Ordering::Relaxed);
-        let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queue = self.queue.lock();
         if queue.is_none() {
             *queue = self.start_worker();
         }

@@ -13,8 +13,8 @@ pub(crate) mod role_state;
 pub mod tier;
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use almandine_acl::{Accounts, AclSnapshot};
@@ -28,6 +28,7 @@ use almandine_storage::compaction::IsSparse;
 use almandine_storage::{Databases, Layout, Rng, SlotOf};
 use almandine_tls::Tls;
 use arc_swap::ArcSwap;
+use parking_lot::Mutex;
 
 use self::effects::{Effect, EffectSink, Shutdown};
 use self::file_locks::FileLocks;
@@ -383,8 +384,7 @@ impl Node {
 
     /// Sets or clears the error with which writes are rejected for `cause`.
     pub fn set_write_error(&self, cause: PersistenceFailure, reason: Option<String>) {
-        let reasons = self.write_errors.reasons.lock();
-        let mut reasons = reasons.unwrap_or_else(PoisonError::into_inner);
+        let mut reasons = self.write_errors.reasons.lock();
         reasons[cause as usize] = reason;
         let is_set = reasons.iter().any(Option::is_some);
         self.write_errors.is_set.store(is_set, Ordering::Release);
@@ -402,7 +402,6 @@ impl Node {
     #[cold]
     fn first_write_error(&self) -> Option<String> {
         let reasons = self.write_errors.reasons.lock();
-        let reasons = reasons.unwrap_or_else(PoisonError::into_inner);
         let params = self.params();
         let needs_snapshots = params.stop_writes_on_bgsave_error && !params.save.is_empty();
         let reason = |cause: PersistenceFailure| reasons[cause as usize].as_ref();

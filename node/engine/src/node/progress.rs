@@ -3,11 +3,11 @@
 //! An impairment is a reason why a running node is unable to serve, such as a stalled thread or disk.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use almandine_cluster::failover::Impairment;
 use almandine_platform::process::ThreadClock;
+use parking_lot::Mutex;
 
 use super::Node;
 
@@ -41,17 +41,12 @@ impl CpuUse {
     }
 }
 
-impl Progress {
-    fn cpu(&self) -> MutexGuard<'_, CpuUse> {
-        self.cpu.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 impl Node {
     /// Registers the calling thread as one that executes commands.
     pub fn add_executing_thread(&self) {
         self.progress
-            .cpu()
+            .cpu
+            .lock()
             .clocks
             .extend(ThreadClock::of_this_thread());
     }
@@ -72,7 +67,7 @@ impl Node {
         self.tier.iter().for_each(|tier| tier.record_progress(now));
         progress.commands_ms.store(now, Ordering::Relaxed);
         if self.cluster.is_some() {
-            let mut cpu = progress.cpu();
+            let mut cpu = progress.cpu.lock();
             cpu.before = Some(cpu.total());
         }
     }
@@ -80,7 +75,7 @@ impl Node {
     /// Records that a script occupies the command thread. A script may loop forever, so its CPU use does not earn it the
     /// extra time that a slow command gets.
     pub fn record_script(&self) {
-        self.progress.cpu().before = None;
+        self.progress.cpu.lock().before = None;
     }
 
     /// Whether a command has outlasted `cluster-stall-timeout` but is still using the CPU. Such a command finishes
@@ -93,7 +88,7 @@ impl Node {
         if !(timeout..timeout.saturating_mul(COMPUTING_FACTOR)).contains(&age) {
             return false;
         }
-        let cpu = self.progress.cpu();
+        let cpu = self.progress.cpu.lock();
         cpu.before.is_some_and(|before| {
             cpu.total() >= before + Duration::from_millis(age) / COMPUTING_SHARE
         })

@@ -4,10 +4,10 @@
 //! (after which a replica no longer counts as in sync) nor `ack-timeout` (after which a reply stops waiting for
 //! replicas) runs. A tick is a run of a command thread's periodic timer.
 
-use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use super::lock;
+use parking_lot::Mutex;
+
 use crate::journal::Journal;
 
 /// A command thread that does not tick for this long is running a slow command.
@@ -82,7 +82,7 @@ impl AckGracePeriod {
         if allowance.is_zero() {
             return;
         }
-        let period = &mut lock(&self.0).period;
+        let period = &mut self.0.lock().period;
         let (started, until) = match period.filter(|it| it.is_unconfirmed(journal)) {
             // The period ran out and the replicas still have not caught up, so they get no extension.
             Some(current) if current.until < previous.at => return,
@@ -98,12 +98,12 @@ impl AckGracePeriod {
 
     /// Records that the thread which reads the acknowledgements is running.
     pub fn record_progress(&self, tick: Tick) {
-        lock(&self.0).ticked = Some(tick.at);
+        self.0.lock().ticked = Some(tick.at);
     }
 
     /// Returns whether missing acknowledgements are explained by a stall or large write on the primary.
     pub fn is_active(&self, journal: &Journal) -> bool {
-        let state = lock(&self.0);
+        let state = self.0.lock();
         let lasts = |it: Period| Instant::now() < it.until && it.is_unconfirmed(journal);
         state.ticked.is_some_and(|at| at.elapsed() > STALL) || state.period.is_some_and(lasts)
     }

@@ -20,12 +20,13 @@ mod upstream;
 pub mod verification;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use almandine_cluster::id::NodeId;
 use arc_swap::ArcSwapOption;
+use parking_lot::Mutex;
 
 use crate::node::published::Published;
 use crate::process::progress::Progress;
@@ -385,11 +386,6 @@ impl Replication {
     pub fn is_failing_over(&self) -> bool {
         self.state.get().failover != Failover::None
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Every update is a single assignment, so poisoning is harmless.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -6,13 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use almandine_cluster::id::NodeId;
 
-use super::{Replication, lock};
+use super::Replication;
 use crate::journal::Journal;
 
 impl Replication {
     /// Makes replies wait for all of `replicas`.
     pub fn await_replicas(&self, replicas: BTreeSet<NodeId>, journal: &Journal) {
-        let mut awaited = lock(&self.awaited);
+        let mut awaited = self.awaited.lock();
         match replicas.is_empty() {
             true => journal.stop_awaiting_replicas(),
             false => journal.await_replicas(),
@@ -23,7 +23,7 @@ impl Replication {
 
     /// Recomputes the confirmed offset after an acknowledgement. Returns whether it advanced.
     pub fn update_confirmed(&self, journal: &Journal) -> bool {
-        let awaited = lock(&self.awaited);
+        let awaited = self.awaited.lock();
         self.confirm_for(&awaited, journal)
     }
 

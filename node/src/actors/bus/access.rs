@@ -2,7 +2,7 @@
 //! neither is configured, protected mode admits only peers on the same host.
 
 use std::net::{IpAddr, UdpSocket};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use actix::{Context, Handler};
@@ -107,7 +107,7 @@ impl Handler<SetAccess> for BusActor {
                 link.actor.do_send(Close);
             }
         }
-        *(self.shared.access.lock()).unwrap_or_else(PoisonError::into_inner) = Arc::new(access);
+        *self.shared.access.lock() = Arc::new(access);
     }
 }
 

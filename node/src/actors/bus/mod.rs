@@ -41,7 +41,7 @@ mod watch;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{SocketAddr, TcpListener as StdListener};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use actix::{
@@ -52,6 +52,7 @@ use almandine_cluster::version::ClusterVersion;
 use almandine_engine::cluster::bus_counters::{BusCounters, DropReason};
 use almandine_platform::net::register_listener;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use tracing::{debug, error, warn};
 
@@ -91,16 +92,15 @@ struct Shared {
 
 impl Shared {
     fn node(&self) -> NodeId {
-        *self.node.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.node.lock()
     }
 
     fn cluster(&self) -> ClusterId {
-        *self.cluster.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.cluster.lock()
     }
 
     fn access(&self) -> Arc<Access> {
-        let access = self.access.lock();
-        access.unwrap_or_else(PoisonError::into_inner).clone()
+        self.access.lock().clone()
     }
 
     fn frame(&self, kind: Kind, body: Bytes) -> Frame {
@@ -542,7 +542,7 @@ impl Handler<SetNodeId> for BusActor {
 
     /// Closes all links, because peers identify a link by the node ID in its greeting.
     fn handle(&mut self, SetNodeId(node): SetNodeId, _: &mut Context<Self>) {
-        *(self.shared.node.lock()).unwrap_or_else(PoisonError::into_inner) = node;
+        *self.shared.node.lock() = node;
         for link in self.links.values() {
             link.actor.do_send(Close);
         }
@@ -553,7 +553,6 @@ impl Handler<JoinCluster> for BusActor {
     type Result = ();
 
     fn handle(&mut self, JoinCluster(cluster): JoinCluster, _: &mut Context<Self>) {
-        let shared = &self.shared.cluster;
-        *shared.lock().unwrap_or_else(PoisonError::into_inner) = cluster;
+        *self.shared.cluster.lock() = cluster;
     }
 }

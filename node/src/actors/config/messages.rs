@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use actix::{Addr, Message};
 use almandine_cluster::slot::SlotSet;
 use almandine_engine::node::effects::{ClusterRequest, SwitchoverRequest};
+use parking_lot::Mutex;
 
 use crate::actors::bus::channel::Bus;
 use crate::actors::shard::ShardActor;
@@ -21,14 +22,14 @@ pub struct ParametersChanged(Arc<Mutex<BTreeSet<String>>>);
 impl ParametersChanged {
     /// Adds parameter names. Returns `true` if no message is pending, so the caller must send one.
     pub fn add(&self, names: Vec<String>) -> bool {
-        let mut pending = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pending = self.0.lock();
         let is_first = pending.is_empty();
         pending.extend(names);
         is_first
     }
 
     pub(super) fn take(&self) -> Vec<String> {
-        let mut pending = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pending = self.0.lock();
         std::mem::take(&mut *pending).into_iter().collect()
     }
 }

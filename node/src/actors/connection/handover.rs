@@ -1,6 +1,5 @@
 //! Hands the connection of a client that has sent PSYNC over to `ReplicationActor`.
 
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 use std::{io, mem};
 
@@ -46,7 +45,7 @@ impl ConnectionActor {
                 fd: client.fd.load(Ordering::Relaxed),
                 worker: client.worker.load(Ordering::Relaxed),
             },
-            profile: profile.unwrap_or_else(PoisonError::into_inner).clone(),
+            profile: profile.clone(),
             permit,
             sync_request: *sync_request,
         });

@@ -1,9 +1,8 @@
 //! Delivers pub/sub messages and CLIENT KILL to a Sentinel connection.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 use almandine_engine::clients::{AfterDelivery, Mailbox, Payload};
 use almandine_engine::journal::WriteBarrier;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 /// The pending messages of one connection.
@@ -23,17 +22,13 @@ impl Inbox {
     /// Waits for output and takes it. Returns `None` if the connection was killed.
     pub(super) async fn receive(&self) -> Option<Vec<u8>> {
         loop {
-            let PendingOutput { bytes, is_killed } = std::mem::take(&mut *self.pending());
+            let PendingOutput { bytes, is_killed } = std::mem::take(&mut *self.pending.lock());
             match (is_killed, bytes.is_empty()) {
                 (true, _) => return None,
                 (false, false) => return Some(bytes),
                 (false, true) => self.arrived.notified().await,
             }
         }
-    }
-
-    fn pending(&self) -> MutexGuard<'_, PendingOutput> {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -44,12 +39,12 @@ pub(super) struct InboxSender(pub(super) std::sync::Arc<Inbox>);
 impl Mailbox for InboxSender {
     /// Sentinel clients never block or write, so there is no client to resume and no write to wait for.
     fn deliver(&self, bytes: Payload, _: AfterDelivery, _: Option<WriteBarrier>) {
-        self.0.pending().bytes.extend_from_slice(&bytes);
+        self.0.pending.lock().bytes.extend_from_slice(&bytes);
         self.0.arrived.notify_one();
     }
 
     fn kill(&self) {
-        self.0.pending().is_killed = true;
+        self.0.pending.lock().is_killed = true;
         self.0.arrived.notify_one();
     }
 

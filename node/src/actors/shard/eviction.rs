@@ -9,13 +9,14 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use actix::{Context, Handler, Message, Recipient};
 use almandine_catalog::params::{Params, Policy};
 use almandine_engine::execution::eviction::EvictionProgress;
 use almandine_engine::process::memory;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::ShardActor;
@@ -74,7 +75,7 @@ impl Reservations {
     /// Requests a reservation. The channel closes without one if nothing can be evicted.
     pub fn request(&self, bytes: usize) -> oneshot::Receiver<Reservation> {
         let (sender, receiver) = oneshot::channel();
-        self.waiting().push_back(Waiter { bytes, sender });
+        self.waiting.lock().push_back(Waiter { bytes, sender });
         self.start_eviction();
         receiver
     }
@@ -83,13 +84,13 @@ impl Reservations {
     pub fn start_eviction(&self) {
         match self.evictor.get() {
             Some(evictor) => evictor.do_send(Evict),
-            None => self.waiting().clear(),
+            None => self.waiting.lock().clear(),
         }
     }
 
     /// Returns the free bytes that the oldest request needs, or 0 if there is none.
     fn needed(&self) -> usize {
-        let mut waiting = self.waiting();
+        let mut waiting = self.waiting.lock();
         while waiting
             .front()
             .is_some_and(|first| first.sender.is_closed())
@@ -102,7 +103,7 @@ impl Reservations {
 
     /// Grants the oldest request once [`Reservations::needed`] bytes are free. Returns `false` if there is none.
     fn grant(&self) -> bool {
-        let Some(Waiter { bytes, sender }) = self.waiting().pop_front() else {
+        let Some(Waiter { bytes, sender }) = self.waiting.lock().pop_front() else {
             return false;
         };
         self.reserved.fetch_add(bytes, Ordering::Relaxed);
@@ -110,10 +111,6 @@ impl Reservations {
         // If the connection has closed, the reservation is released here.
         let _ = sender.send(Reservation { bytes, reserved });
         true
-    }
-
-    fn waiting(&self) -> MutexGuard<'_, VecDeque<Waiter>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -148,7 +145,7 @@ impl LocalEngine {
                 (needed > 0 && reservations.grant()).then_some(Duration::ZERO)
             }
             EvictionProgress::Exhausted => {
-                reservations.waiting().clear();
+                reservations.waiting.lock().clear();
                 None
             }
         }
@@ -176,7 +173,10 @@ mod tests {
         );
         let push = |bytes| {
             let (sender, receiver) = oneshot::channel();
-            reservations.waiting().push_back(Waiter { bytes, sender });
+            reservations
+                .waiting
+                .lock()
+                .push_back(Waiter { bytes, sender });
             receiver
         };
         let (cancelled, mut first, second) = (push(5), push(10), push(20));

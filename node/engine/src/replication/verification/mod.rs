@@ -18,10 +18,10 @@ mod summary;
 mod wire;
 
 use std::fmt;
-use std::sync::Mutex;
 use std::time::Instant;
 
 use almandine_storage::Databases;
+use parking_lot::Mutex;
 
 pub use self::cold::ColdValues;
 pub use self::healing::Healed;
@@ -30,7 +30,6 @@ pub use self::run::{Difference, Findings, Run};
 pub use self::scan::Cursor;
 pub use self::summary::{Summary, may_change_replicated_keys};
 pub use self::wire::{Answer, Malformed, Probe};
-use super::lock;
 use crate::process::moment::now_ms;
 
 /// The data that is compared.
@@ -190,42 +189,42 @@ impl Verification {
         healed: Option<Healed>,
     ) {
         let is_restored = mismatch.is_some_and(|mismatch| self.record(mismatch));
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         state.is_restored = is_restored;
         state.restored_file = file;
         state.healed = healed;
     }
 
     pub fn healed(&self) -> Option<Healed> {
-        lock(&self.0).healed.clone()
+        self.0.lock().healed.clone()
     }
 
     /// Returns the first quarantine file since the last dismissal, which must not be removed.
     pub fn first_quarantine(&self) -> Option<String> {
-        let state = lock(&self.0);
+        let state = self.0.lock();
         let healed = state.healed.as_ref().and_then(|healed| healed.file.clone());
         healed.or_else(|| state.restored_file.clone())
     }
 
     /// Ends the alert for a healed mismatch.
     pub fn dismiss(&self) {
-        lock(&self.0).healed = None;
+        self.0.lock().healed = None;
     }
 
     /// Whether a quarantine file from this Unix time in milliseconds may lack the difference. A replica can come to differ
     /// again without its offset changing.
     pub fn predates_mismatch(&self, time_ms: u64) -> bool {
-        let state = lock(&self.0);
+        let state = self.0.lock();
         state.mismatch.is_some() && time_ms < state.found_ms
     }
 
     pub fn mismatch(&self) -> Option<Mismatch> {
-        lock(&self.0).mismatch.clone()
+        self.0.lock().mismatch.clone()
     }
 
     /// Whether the node must neither count as in sync nor be promoted.
     pub fn key_counts_differ(&self) -> bool {
-        let state = lock(&self.0);
+        let state = self.0.lock();
         let cause = state.mismatch.as_ref().map(|mismatch| mismatch.cause);
         cause == Some(Cause::KeyCounts)
     }
@@ -234,7 +233,7 @@ impl Verification {
     pub fn record(&self, mismatch: Mismatch) -> bool {
         let is_new = !self.key_counts_differ();
         if is_new {
-            let mut state = lock(&self.0);
+            let mut state = self.0.lock();
             state.mismatch = Some(mismatch);
             state.found_ms = u64::try_from(now_ms()).unwrap_or(0);
         }
@@ -243,12 +242,12 @@ impl Verification {
 
     /// Ends the mismatch because this node's data is accepted as it is. Returns whether there was one.
     pub fn clear(&self) -> bool {
-        lock(&self.0).end_mismatch().is_some()
+        self.0.lock().end_mismatch().is_some()
     }
 
     /// Ends the mismatch because a run has found no difference. Returns whether there was one.
     pub fn confirm_equal(&self) -> bool {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         if state.is_restored {
             state.keep_alert();
         }
@@ -257,7 +256,7 @@ impl Verification {
 
     /// Ends the mismatch because a full resync has replaced the data.
     pub fn finish_resync(&self) {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         if state.mismatch.is_some() && state.resync != Some(Resync::Manual) {
             state.keep_alert();
             state.pace.end(Instant::now());
@@ -268,23 +267,23 @@ impl Verification {
     /// Makes the link quarantine the dataset before a full resync that is due anyway. Returns `false` if there is no
     /// mismatch.
     pub fn request_resync(&self) -> bool {
-        lock(&self.0).request(Resync::Unavoidable)
+        self.0.lock().request(Resync::Unavoidable)
     }
 
     /// Like [`Verification::request_resync`], for an operator.
     pub fn request_manual_resync(&self) -> bool {
-        lock(&self.0).request(Resync::Manual)
+        self.0.lock().request(Resync::Manual)
     }
 
     /// Requests a resync to end the mismatch, unless the last attempt is too recent. Returns whether it did.
     pub fn start_healing(&self) -> bool {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         state.pace.try_start(Instant::now()) && state.request(Resync::Healing)
     }
 
     /// Withdraws the request of [`Verification::start_healing`]. Returns `false` if the resync has another reason.
     pub fn postpone_healing(&self) -> bool {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         let is_healing = state.resync == Some(Resync::Healing);
         if is_healing {
             state.resync = None;
@@ -295,31 +294,31 @@ impl Verification {
 
     /// Whether the requested resync is one that the replica can continue without.
     pub fn is_healing(&self) -> bool {
-        lock(&self.0).resync == Some(Resync::Healing)
+        self.0.lock().resync == Some(Resync::Healing)
     }
 
     pub fn wants_resync(&self) -> bool {
-        lock(&self.0).resync.is_some()
+        self.0.lock().resync.is_some()
     }
 
     /// Records the name of the quarantine file that has the differing dataset.
     pub fn record_quarantine(&self, file: String) {
-        lock(&self.0).file = Some(file);
+        self.0.lock().file = Some(file);
     }
 
     /// Forgets and returns the name from [`Verification::record_quarantine`].
     pub fn take_quarantine(&self) -> Option<String> {
-        lock(&self.0).file.take()
+        self.0.lock().file.take()
     }
 
     /// Records that the link is open, and that its primary answers probes.
     pub fn open_link(&self) {
-        lock(&self.0).can_probe = true;
+        self.0.lock().can_probe = true;
     }
 
     /// Interrupts the current and the requested run.
     pub fn close_link(&self) {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         state.can_probe = false;
         let runs = &mut state.runs;
         if runs.finished < runs.requested {
@@ -330,7 +329,7 @@ impl Verification {
 
     /// Requests a run that starts after this call, and returns its number. Returns `None` if no link can carry it.
     pub fn request_run(&self) -> Option<u64> {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         state.can_probe.then(|| {
             state.runs.requested = state.runs.started + 1;
             state.runs.requested
@@ -339,7 +338,7 @@ impl Verification {
 
     /// Starts the requested run, if there is one. The previous run must have finished.
     pub fn start_run(&self) -> Option<Run> {
-        let runs = &mut lock(&self.0).runs;
+        let runs = &mut self.0.lock().runs;
         (runs.started < runs.requested).then(|| {
             (runs.started, runs.keys) = (runs.requested, 0);
             Run::default()
@@ -348,18 +347,18 @@ impl Verification {
 
     /// Records that the current run has completed a probe.
     pub fn record_progress(&self, run: &Run) {
-        let runs = &mut lock(&self.0).runs;
+        let runs = &mut self.0.lock().runs;
         runs.keys = run.findings().keys;
         runs.probes += 1;
     }
 
     pub fn finish_run(&self, findings: Findings) {
-        let runs = &mut lock(&self.0).runs;
+        let runs = &mut self.0.lock().runs;
         runs.finished = runs.started;
         runs.result = RunResult::Complete(findings);
     }
 
     pub fn runs(&self) -> Runs {
-        lock(&self.0).runs.clone()
+        self.0.lock().runs.clone()
     }
 }

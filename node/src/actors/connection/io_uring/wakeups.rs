@@ -13,12 +13,13 @@ use std::future::poll_fn;
 use std::io::{self, Write};
 use std::os::unix::net::UnixStream;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use actix::ArbiterHandle;
 use almandine_engine::node::Node;
 use almandine_platform::process::ThreadTimes;
+use parking_lot::Mutex;
 use tracing::{debug, warn};
 
 use super::probe::WAKEUP_LATENCY_MAX;
@@ -55,11 +56,7 @@ impl Shared {
 
     /// Handles a probe on the worker's thread, and falls back to epoll if the ring has been late too often.
     fn on_probe(&self) {
-        let sent = self
-            .sent
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let sent = self.sent.lock().take();
         let busy = self.times.get().and_then(ThreadTimes::busy);
         let (Some((since, before)), Some(busy)) = (sent, busy) else {
             return;
@@ -150,7 +147,7 @@ async fn send_probes(mut socket: UnixStream, shared: Arc<Shared>, worker: Arbite
             return;
         };
         let is_in_flight = {
-            let mut sent = shared.sent.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut sent = shared.sent.lock();
             let is_in_flight = sent.is_some();
             sent.get_or_insert((Instant::now(), busy));
             is_in_flight

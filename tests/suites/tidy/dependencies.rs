@@ -29,6 +29,7 @@ const DEPENDENCIES: &[Dependency] = &[
         &[
             "node/engine/src/node/",
             "node/engine/src/cluster/mod.rs",
+            "node/engine/src/process/published.rs",
             "node/engine/src/replication/mod.rs",
             "node/tls/src/credentials.rs",
         ],

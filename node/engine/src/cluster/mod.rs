@@ -37,7 +37,7 @@ use self::bus_counters::BusCounters;
 use self::relay::Relay;
 use self::settings::SettingsStatus;
 pub use self::state::ClusterState;
-use crate::node::published::Published;
+use crate::process::published::Published;
 use crate::replication::Replication;
 
 /// Values of `Cluster::completeness`.

@@ -23,8 +23,9 @@ use crate::node::lazyfree::Lazyfree;
 use crate::node::persistence::PersistenceStatus;
 use crate::node::rehearsals::Rehearsals;
 use crate::node::role::RoleChange;
-use crate::node::{DebugFlags, IndexStatus, Mode, Node, ProcessContext};
+use crate::node::{DebugFlags, Mode, Node, ProcessContext};
 use crate::replication::Replication;
+use crate::replication::demands::IndexStatus;
 use crate::report::{Shared, Source};
 use crate::stats::{Baseline, Stats};
 

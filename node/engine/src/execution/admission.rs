@@ -75,7 +75,7 @@ pub(super) enum Writer {
 }
 
 impl Writer {
-    /// Whether no restriction stops this writer. Only the conditions of its own rows are evaluated.
+    /// Whether no restriction stops this writer. Only the rows that name it are evaluated.
     #[inline(always)]
     pub(super) fn may_write(self, core: &Core) -> bool {
         let stopping = select(

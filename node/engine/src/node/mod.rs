@@ -6,7 +6,6 @@ pub mod incidents;
 pub mod lazyfree;
 pub mod persistence;
 mod progress;
-pub mod published;
 pub mod rehearsals;
 pub mod role;
 pub(crate) mod role_state;
@@ -43,6 +42,7 @@ use crate::cluster::{Cluster, ClusterView};
 use crate::journal::{Id, Journal};
 use crate::process::moment::now_ms;
 use crate::replication::Replication;
+use crate::replication::demands::IndexStatus;
 use crate::stats::traffic::Traffic;
 
 pub struct Node {
@@ -145,15 +145,6 @@ impl Mode {
     pub fn has_role(self) -> bool {
         self != Mode::Sentinel
     }
-}
-
-/// The state of the search indexes.
-#[derive(Debug, Default)]
-pub struct IndexStatus {
-    /// Whether those of a loaded dataset are still being built.
-    pub is_rebuilding: AtomicBool,
-    /// Whether any is being built, also a new one.
-    pub(crate) is_building: AtomicBool,
 }
 
 /// The errors with which writes are currently rejected.

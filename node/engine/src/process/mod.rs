@@ -2,6 +2,7 @@
 
 pub mod open_files;
 pub mod progress;
+pub mod published;
 pub mod scheduler;
 
 pub use almandine_resources::{buffers, memory, moment};

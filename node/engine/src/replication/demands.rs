@@ -1,13 +1,20 @@
 //! What a replica must match to take the place of its primary.
 
 use std::fmt;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use almandine_catalog::params::{Params, Policy};
 use almandine_cluster::defect::{Defect, DefectKind};
 use almandine_cluster::health::is_nearly_full;
 
-use crate::node::IndexStatus;
+/// The state of the search indexes, as far as it decides whether a node is fit for promotion.
+#[derive(Debug, Default)]
+pub struct IndexStatus {
+    /// Whether those of a loaded dataset are still being built.
+    pub is_rebuilding: AtomicBool,
+    /// Whether any is being built, also a new one.
+    pub(crate) is_building: AtomicBool,
+}
 
 /// A node's reply to `REPLCONF rehearse`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -28,8 +28,8 @@ use almandine_cluster::id::NodeId;
 use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
 
-use crate::node::published::Published;
 use crate::process::progress::Progress;
+use crate::process::published::Published;
 
 pub use failover::{Failover, Plan, Step};
 pub use grace::{AckGracePeriod, Tick};

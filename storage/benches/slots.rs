@@ -32,7 +32,7 @@ fn main() -> io::Result<()> {
         let start = Instant::now();
         (0..KEYS).for_each(|n| dbs[0].set_string(&key(n), VALUE, Ttl::Clear));
         let insert_ns = start.elapsed().as_nanos() as f64 / KEYS as f64;
-        let table = dbs[0].table_memory() as f64 / KEYS as f64;
+        let table = dbs[0].tables.memory() as f64 / KEYS as f64;
         writeln!(
             out,
             "{name:9} {insert_ns:6.1} ns per insert, {table:.1} bytes of table memory per key"
@@ -84,19 +84,19 @@ fn run(db: &mut Db, op: Op, batch: &[&[u8]]) {
         let ends = PREFETCH_DISTANCES.map(|ahead| batch.len().min(i + ahead));
         let is_single = batch.len() == 1;
         while !is_single && prefetched[0] < ends[0] {
-            let hash = db.hash_of(batch[prefetched[0]]);
-            db.prefetch_bucket(hash);
+            let hash = db.tables.hash(batch[prefetched[0]]);
+            db.tables.prefetch_bucket(hash);
             hashes[prefetched[0] % window] = Some(hash);
             prefetched[0] += 1;
         }
         while !is_single && prefetched[1] < ends[1] {
             let hash = &mut hashes[prefetched[1] % window];
-            *hash = hash.filter(|hash| db.prefetch_entry(*hash));
+            *hash = hash.filter(|hash| db.tables.prefetch_entry(*hash));
             prefetched[1] += 1;
         }
         while !is_single && prefetched[2] < ends[2] {
             if let Some(hash) = hashes[prefetched[2] % window] {
-                db.prefetch_chained(hash);
+                db.tables.prefetch_chained(hash);
             }
             prefetched[2] += 1;
         }

@@ -72,9 +72,9 @@ pub use access::{Access, Usage};
 pub use array::Array;
 pub use blob::Blob;
 pub use db::{
-    AnyKey, AwaitedKeys, Candidate, ColdKeys, CompactionPass, Databases, Db, Elements,
-    EncodeCursor, ExpiredFields, KeyDetails, KeyEncoder, KeySize, KeyUse, Loan, Removed,
-    SlotExport, StoredKey, Thawed, Ttl,
+    AnyKey, Candidate, ColdKeys, CompactionPass, Databases, Db, Elements, EncodeCursor,
+    ExpiredFields, KeyDetails, KeyEncoder, KeySize, KeyUse, Loan, Removed, SlotExport, StoredKey,
+    Thawed, Ttl, Waiters,
 };
 pub use hash::Hash;
 pub use intset::Intset;

@@ -12,9 +12,9 @@ use crate::tier::{Cold, PartError, PartReads};
 use crate::{SharedBytes, StrRef, TableStats, Tagged};
 
 // Defines the value enums. `with_collections!` passes each collection's Rust type (`$name`), its TYPE name (`$word`)
-// and the names of three lookup methods, which are unused here.
+// and the name of an accessor, which is unused here.
 macro_rules! values {
-    ($($name:ident $word:literal $read:ident $write:ident $($create:ident)?;)*) => {
+    ($($name:ident $word:literal $write:ident;)*) => {
         /// An owned value, as inserted into or removed from a [`crate::Db`].
         #[derive(Debug)]
         pub enum Value {

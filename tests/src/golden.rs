@@ -62,11 +62,19 @@ pub fn read_tree(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     for path in entries(dir) {
         let name = path.file_name().expect("a name").to_string_lossy();
         if path.is_dir() {
-            files.extend(read_tree(&path).into_iter().map(|(inner, bytes)| (Path::new(&*name).join(inner), bytes)));
+            files.extend(
+                read_tree(&path)
+                    .into_iter()
+                    .map(|(inner, bytes)| (Path::new(&*name).join(inner), bytes)),
+            );
             continue;
         }
         let mut bytes = fs::read(&path).expect("a file");
-        let (name, length) = name.split_once(".padded-to-").map_or((&*name, bytes.len()), |(name, length)| (name, length.parse().expect("a length")));
+        let (name, length) = name
+            .split_once(".padded-to-")
+            .map_or((&*name, bytes.len()), |(name, length)| {
+                (name, length.parse().expect("a length"))
+            });
         bytes.resize(length, 0);
         files.push((name.into(), bytes));
     }
@@ -80,8 +88,11 @@ pub fn write_file(path: &Path, bytes: &[u8]) {
 }
 
 /// Copies the files of [`read_tree`].
-pub fn copy_tree(from: &Path, to: &Path) { for (name, bytes) in read_tree(from) { write_file(&to.join(name), &bytes); } }
-
+pub fn copy_tree(from: &Path, to: &Path) {
+    for (name, bytes) in read_tree(from) {
+        write_file(&to.join(name), &bytes);
+    }
+}
 
 pub fn flatten(value: Value) -> String {
     match value {

@@ -150,7 +150,10 @@ pub(super) fn check_all(files: Vec<(Kind, PathBuf)>, report: &mut Report) -> io:
             startup::enter_dir(&params)?;
             let name = if params.appendonly { "AOF" } else { "snapshot" };
             let users = AclSnapshot::new(&params, table::index());
-            let keys = load(&path, almandine_node::build_node(params, users, seed, membership))?;
+            let keys = load(
+                &path,
+                almandine_node::build_node(params, users, seed, membership),
+            )?;
             Ok(format!("{name} with {keys}"))
         });
         report.record(&path, result);

@@ -69,13 +69,13 @@ impl<'a> Call<'a> {
         for (nth, i) in (first..args.len()).step_by(step).enumerate() {
             let at = nth % Db::PREFETCH_BATCH;
             if at == 0 {
-                hashes = self.keys.prefetch(args.from(i).step_by(step));
+                hashes = self.keys.tables.prefetch(args.from(i).step_by(step));
             }
             let key = args.at(i);
-            self.keys.cache_hash(key, hashes[at]);
+            self.keys.tables.cache_hash(key, hashes[at]);
             each(self, key, i);
         }
-        self.keys.clear_cached_hash();
+        self.keys.tables.clear_cached_hash();
     }
 }
 

@@ -219,7 +219,7 @@ impl Changes {
     #[inline(never)]
     fn record_expired_in_accessed_dbs(&mut self, dbs: &mut Databases) {
         for db in dbs.take_accessed() {
-            if dbs[db].has_events() {
+            if dbs[db].events.are_pending() {
                 self.record_expired_in_db(db, &mut dbs[db]);
             }
         }
@@ -228,16 +228,16 @@ impl Changes {
     #[cold]
     fn record_expired_in_db(&mut self, db: usize, keys: &mut Db) {
         let later = self.notifications.split_off(self.command_start);
-        for fields in keys.drain_expired_fields() {
+        for fields in keys.events.drain_expired_fields() {
             self.removed_fields(db, &fields);
         }
-        for key in keys.drain_expired() {
+        for key in keys.events.drain_expired() {
             self.expired += 1;
             self.removed(db, &key, Class::EXPIRED, "expired");
         }
         self.command_start = self.notifications.len();
         self.notifications.extend(later);
-        for key in keys.drain_created() {
+        for key in keys.events.drain_created() {
             self.notify_new(db, key);
         }
     }

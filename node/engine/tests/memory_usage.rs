@@ -4,7 +4,7 @@ use std::alloc::System;
 
 use almandine_engine::process::memory::{Counting, used};
 use almandine_storage::list::End;
-use almandine_storage::{Db, Layout, Rng, Thresholds, Ttl};
+use almandine_storage::{Db, Hash, Layout, List, Rng, Set, Thresholds, Ttl, Zset};
 
 #[global_allocator]
 static ALLOCATOR: Counting<System> = Counting(System);
@@ -13,9 +13,9 @@ static ALLOCATOR: Counting<System> = Counting(System);
 #[track_caller]
 fn check(label: &str, make: impl FnOnce(&mut Db)) {
     let mut db = Db::new(Layout::ByHash, 1);
-    let (table, before) = (db.table_memory(), used());
+    let (table, before) = (db.tables.memory(), used());
     make(&mut db);
-    let allocated = used() - before - (db.table_memory() - table);
+    let allocated = used() - before - (db.tables.memory() - table);
     // As with SAMPLES 0, all elements are measured.
     let details = db.details(b"key", 0).expect("key exists");
     assert_eq!(details.entry_size + details.heap_size, allocated, "{label}");
@@ -43,31 +43,33 @@ fn main() {
             .collect();
         let mut rng = Rng::new(1);
         check("list", |db| {
-            let list = db.list_or_create(b"key").expect("key is a list");
+            let list = db.get_or_create::<List>(b"key").expect("key is a list");
             for name in &names {
                 list.push(End::Right, name.as_bytes(), &thresholds);
             }
         });
         check("set", |db| {
-            let set = db.set_or_create(b"key").expect("key is a set");
+            let set = db.get_or_create::<Set>(b"key").expect("key is a set");
             for name in &names {
                 set.add(name.as_bytes(), &thresholds, &mut rng);
             }
         });
         check("intset", |db| {
-            let set = db.set_or_create(b"key").expect("key is a set");
+            let set = db.get_or_create::<Set>(b"key").expect("key is a set");
             for n in 0..count {
                 set.add((n * 70_000).to_string().as_bytes(), &thresholds, &mut rng);
             }
         });
         check("hash", |db| {
-            let hash = db.hash_or_create(b"key").expect("key is a hash");
+            let hash = db.get_or_create::<Hash>(b"key").expect("key is a hash");
             for name in &names {
                 hash.set(name.as_bytes(), name.as_bytes(), &thresholds, &mut rng);
             }
         });
         check("sorted set", |db| {
-            let zset = db.zset_or_create(b"key").expect("key is a sorted set");
+            let zset = db
+                .get_or_create::<Zset>(b"key")
+                .expect("key is a sorted set");
             for (n, name) in names.iter().enumerate() {
                 zset.set(name.as_bytes(), n as f64 / 8.0, &thresholds, &mut rng);
             }
@@ -79,7 +81,7 @@ fn main() {
 fn sampling_is_exact_for_uniform_fields() {
     let (thresholds, mut rng) = (Thresholds::default(), Rng::new(1));
     let mut db = Db::new(Layout::ByHash, 1);
-    let hash = db.hash_or_create(b"key").expect("key is a hash");
+    let hash = db.get_or_create::<Hash>(b"key").expect("key is a hash");
     for n in 0..2000 {
         hash.set(
             format!("field {n:04}").as_bytes(),

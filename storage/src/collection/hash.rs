@@ -14,7 +14,7 @@ use crate::rdb::incremental::{EncodedExpiry, PartWriter};
 use crate::rdb::input::Input;
 use crate::rdb::version::{Family, Version};
 use crate::rdb::{self, zipmap};
-use crate::{Hash, Listpack, Rng, StrRef, TableStats, Thresholds, Value};
+use crate::{Hash, Listpack, Rng, StrRef, Thresholds, Value};
 
 const TYPE_HASH: u8 = 4;
 const TYPE_HASH_LISTPACK: u8 = 16;
@@ -23,21 +23,7 @@ const TYPE_HASH_TTL: u8 = 24;
 const TYPE_HASH_LISTPACK_TTL: u8 = 25;
 
 impl Collection for Hash {
-    fn size(&self) -> usize {
-        self.len()
-    }
-
-    fn encoding(&self) -> &'static str {
-        self.encoding()
-    }
-
-    fn memory(&self, samples: usize) -> usize {
-        self.memory(samples)
-    }
-
-    fn table_stats(&self, full: bool) -> Option<TableStats> {
-        self.table_stats(full)
-    }
+    super::table_introspection!();
 
     fn listpack(&self) -> Option<Cow<'_, [u8]>> {
         self.packed()
@@ -132,22 +118,30 @@ pub(super) fn relative_expiry(expiry: Option<i64>, min_expiry: i64) -> EncodedEx
     EncodedExpiry::Prefix(expiry.map_or(0, |expiry| expiry.abs_diff(min_expiry) + 1))
 }
 
-/// Adds `name KEY expiry keyword 1 field` for each field with a TTL in the scan cursor range.
+impl RequestBuilder<'_> {
+    /// Adds `name KEY expiry keyword 1 element`.
+    pub(super) fn expire_element(&mut self, words: [&[u8]; 2], element: StrRef<'_>, expiry: i64) {
+        let [name, keyword] = words;
+        self.begin(&[name]);
+        self.add_display(expiry);
+        self.add(StrRef::Bytes(keyword));
+        self.add_display(1);
+        self.add(element);
+    }
+}
+
+/// Adds a request for each field with a TTL in the scan cursor range.
 pub(super) fn add_expiry_requests(
     hash: &Hash,
     builder: &mut RequestBuilder<'_>,
     cursors: Range<u64>,
-    [name, keyword]: [&[u8]; 2],
+    words: [&[u8]; 2],
 ) {
     let mut cursor = cursors.start;
     loop {
         cursor = hash.scan_all(cursor, &mut |(field, _, expiry)| {
             if let Some(ms) = expiry {
-                builder.begin(&[name]);
-                builder.add_display(ms);
-                builder.add(StrRef::Bytes(keyword));
-                builder.add_display(1);
-                builder.add(field);
+                builder.expire_element(words, field, ms);
             }
         });
         if cursor == cursors.end {

@@ -11,12 +11,11 @@ use super::{Collection, RdbHead};
 use crate::aof::RequestBuilder;
 use crate::db::EncodeCursor;
 use crate::json::{self, DEPTH_MAX, Number, quote};
-use crate::rdb::decoder::{Decoder, ReadFn};
+use crate::rdb::decoder::Decoder;
 use crate::rdb::error::DecodeError;
 use crate::rdb::incremental::PartWriter;
 use crate::rdb::input::Input;
 use crate::rdb::module::{self, module_opcode};
-use crate::rdb::version::Version;
 use crate::{Json, StrRef, Value};
 
 const TYPE_ID: u64 = module::type_id(b"ReJSON-RL", 3);
@@ -43,21 +42,8 @@ impl Collection for Json {
         self.view().text_len().div_ceil(json::PACKED_MAX)
     }
 
-    fn encoding(&self) -> &'static str {
-        "raw"
-    }
-
     fn memory(&self, _: usize) -> usize {
         self.view().memory()
-    }
-
-    /// Module values are dispatched by module ID in `rdb/module.rs`.
-    fn rdb_reader<I: Input>(_: u8, _: Version) -> Option<ReadFn<I>> {
-        None
-    }
-
-    fn rdb_type(&self) -> u8 {
-        module::VALUE
     }
 
     fn rdb_head(&self) -> RdbHead<'_> {

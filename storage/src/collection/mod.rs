@@ -28,30 +28,51 @@ use crate::rdb::input::Input;
 use crate::rdb::version::Version;
 use crate::rdb::{self};
 
-/// Invokes a macro with each collection's type, its TYPE name, and its read, write and create lookup methods.
-/// A type that needs parameters to be created has no create method.
+/// Invokes a macro with each collection's type, its TYPE name, and the name of its accessor in an entry.
 macro_rules! with_collections {
     ($macro:ident) => {
         $macro! {
-            List "list" list list_mut list_or_create;
-            Set "set" set set_mut set_or_create;
-            Hash "hash" hash hash_mut hash_or_create;
-            Zset "zset" stored_zset zset_mut zset_or_create;
-            Stream "stream" stream stream_mut stream_or_create;
-            Array "array" array array_mut array_or_create;
-            Json "ReJSON-RL" json json_mut json_or_create;
-            Bloom "MBbloom--" bloom bloom_mut;
-            Cuckoo "MBbloomCF" cuckoo cuckoo_mut;
-            CountMin "CMSk-TYPE" count_min count_min_mut;
-            TopK "TopK-TYPE" top_k top_k_mut;
-            TDigest "TDIS-TYPE" t_digest t_digest_mut;
-            PathHash "pathhash" path_hash path_hash_mut path_hash_or_create;
-            VectorSet "vectorset" vector_set vector_set_mut vector_set_or_create;
-            Suggestions "trietype0" suggestions suggestions_mut suggestions_or_create;
+            List "list" list_mut;
+            Set "set" set_mut;
+            Hash "hash" hash_mut;
+            Zset "zset" zset_mut;
+            Stream "stream" stream_mut;
+            Array "array" array_mut;
+            Json "ReJSON-RL" json_mut;
+            Bloom "MBbloom--" bloom_mut;
+            Cuckoo "MBbloomCF" cuckoo_mut;
+            CountMin "CMSk-TYPE" count_min_mut;
+            TopK "TopK-TYPE" top_k_mut;
+            TDigest "TDIS-TYPE" t_digest_mut;
+            PathHash "pathhash" path_hash_mut;
+            VectorSet "vectorset" vector_set_mut;
+            Suggestions "trietype0" suggestions_mut;
         }
     };
 }
 pub(crate) use with_collections;
+
+/// Implements the introspection methods of [`Collection`] for a type that becomes a hash table when it grows.
+macro_rules! table_introspection {
+    () => {
+        fn size(&self) -> usize {
+            self.len()
+        }
+
+        fn encoding(&self) -> &'static str {
+            self.encoding()
+        }
+
+        fn memory(&self, samples: usize) -> usize {
+            self.memory(samples)
+        }
+
+        fn table_stats(&self, full: bool) -> Option<crate::TableStats> {
+            self.table_stats(full)
+        }
+    };
+}
+use table_introspection;
 
 /// The start of a value's RDB encoding.
 pub(crate) enum RdbHead<'a> {
@@ -61,7 +82,7 @@ pub(crate) enum RdbHead<'a> {
     Count(usize),
 }
 
-/// A value type that is more than one string.
+/// A value type that is more than one string. The defaults suit a module value, which `rdb/module.rs` finds by its type ID.
 pub(crate) trait Collection {
     /// Returns the number of elements, members or fields, which estimates the cost of freeing it.
     fn size(&self) -> usize;
@@ -72,7 +93,9 @@ pub(crate) trait Collection {
     }
 
     /// Returns the name reported by OBJECT ENCODING.
-    fn encoding(&self) -> &'static str;
+    fn encoding(&self) -> &'static str {
+        "raw"
+    }
 
     /// Returns heap usage in bytes, estimated from `samples` members for large collections (0 means all).
     fn memory(&self, samples: usize) -> usize;
@@ -88,12 +111,17 @@ pub(crate) trait Collection {
     }
 
     /// Returns the decoder for an RDB type byte, or `None` if it is not an encoding of this collection.
-    fn rdb_reader<I: Input>(rdb_type: u8, version: Version) -> Option<ReadFn<I>>
+    fn rdb_reader<I: Input>(_rdb_type: u8, _version: Version) -> Option<ReadFn<I>>
     where
-        Self: Sized;
+        Self: Sized,
+    {
+        None
+    }
 
     /// Returns the RDB type byte.
-    fn rdb_type(&self) -> u8;
+    fn rdb_type(&self) -> u8 {
+        rdb::module::VALUE
+    }
 
     /// Returns the RDB version for DUMP payloads, so that older servers reject what they cannot load.
     fn rdb_version(&self) -> u32 {

@@ -4,11 +4,8 @@ use super::{Collection, RdbHead};
 use crate::aof::RequestBuilder;
 use crate::db::EncodeCursor;
 use crate::probabilistic::{Chunked, RdbItem};
-use crate::rdb::decoder::ReadFn;
 use crate::rdb::incremental::PartWriter;
-use crate::rdb::input::Input;
-use crate::rdb::module::{self, module_opcode, type_id};
-use crate::rdb::version::Version;
+use crate::rdb::module::{module_opcode, type_id};
 use crate::{Bloom, CountMin, Cuckoo, StrRef, TDigest, TopK, ValueRef};
 
 /// Freeing a page costs about as much as freeing an element of another collection.
@@ -25,21 +22,8 @@ macro_rules! collection {
                 1 + self.heap_bytes() / PAGE_BYTES
             }
 
-            fn encoding(&self) -> &'static str {
-                "raw"
-            }
-
             fn memory(&self, _: usize) -> usize {
                 self.heap_bytes()
-            }
-
-            /// Module values are dispatched by type ID in `rdb/module.rs`.
-            fn rdb_reader<I: Input>(_: u8, _: Version) -> Option<ReadFn<I>> {
-                None
-            }
-
-            fn rdb_type(&self) -> u8 {
-                module::VALUE
             }
 
             fn rdb_head(&self) -> RdbHead<'_> {
@@ -81,10 +65,7 @@ fn write_items<'a>(items: impl Iterator<Item = RdbItem<'a>>, writer: &mut PartWr
         match item {
             _ if writer.is_out_of_budget() => return false,
             RdbItem::Uint(number) => writer.module_uint(number),
-            RdbItem::Double(number) => {
-                writer.length(module_opcode::DOUBLE);
-                writer.raw(&number.to_le_bytes());
-            }
+            RdbItem::Double(number) => writer.module_double(number),
             RdbItem::Bytes(bytes) => {
                 if !writer.module_string(bytes) {
                     return false;

@@ -17,7 +17,7 @@ use crate::rdb::incremental::PartWriter;
 use crate::rdb::input::Input;
 use crate::rdb::version::{Family, Version};
 use crate::set::Packed;
-use crate::{Intset, Listpack, Set, TableStats, Value};
+use crate::{Intset, Listpack, Set, Value};
 
 const TYPE_SET: u8 = 2;
 const TYPE_SET_INTSET: u8 = 11;
@@ -25,21 +25,7 @@ const TYPE_SET_INTSET: u8 = 11;
 const TYPE_SET_TTL: u8 = 35;
 
 impl Collection for Set {
-    fn size(&self) -> usize {
-        self.len()
-    }
-
-    fn encoding(&self) -> &'static str {
-        self.encoding()
-    }
-
-    fn memory(&self, samples: usize) -> usize {
-        self.memory(samples)
-    }
-
-    fn table_stats(&self, full: bool) -> Option<TableStats> {
-        self.table_stats(full)
-    }
+    super::table_introspection!();
 
     fn listpack(&self) -> Option<Cow<'_, [u8]>> {
         match self.packed() {

@@ -3,12 +3,11 @@
 use super::{Collection, RdbHead};
 use crate::aof::RequestBuilder;
 use crate::db::EncodeCursor;
-use crate::rdb::decoder::{Decoder, ReadFn};
+use crate::rdb::decoder::Decoder;
 use crate::rdb::error::DecodeError;
 use crate::rdb::incremental::PartWriter;
 use crate::rdb::input::Input;
-use crate::rdb::module::{self, module_opcode, type_id};
-use crate::rdb::version::Version;
+use crate::rdb::module::{module_opcode, type_id};
 use crate::suggestions::{Suggestion, Update};
 use crate::{StrRef, Suggestions, Value};
 
@@ -24,21 +23,8 @@ impl Collection for Suggestions {
         false
     }
 
-    fn encoding(&self) -> &'static str {
-        "raw"
-    }
-
     fn memory(&self, samples: usize) -> usize {
         self.memory(samples)
-    }
-
-    /// Module values are dispatched by type ID in `rdb/module.rs`.
-    fn rdb_reader<I: Input>(_: u8, _: Version) -> Option<ReadFn<I>> {
-        None
-    }
-
-    fn rdb_type(&self) -> u8 {
-        module::VALUE
     }
 
     fn rdb_head(&self) -> RdbHead<'_> {
@@ -99,8 +85,7 @@ fn write_entry(entry: &Suggestion, writer: &mut PartWriter<'_>) -> bool {
         if !writer.module_string(&[entry.text(), b"\0"].concat()) {
             return false;
         }
-        writer.length(module_opcode::DOUBLE);
-        writer.raw(&f64::from(entry.score()).to_le_bytes());
+        writer.module_double(f64::from(entry.score()));
         writer.at.step = 1;
     }
     if !writer.module_string(entry.terminated_payload()) {

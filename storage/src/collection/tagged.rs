@@ -3,12 +3,11 @@
 use super::{Collection, RdbHead};
 use crate::aof::RequestBuilder;
 use crate::db::EncodeCursor;
-use crate::rdb::decoder::{Decoder, ReadFn};
+use crate::rdb::decoder::Decoder;
 use crate::rdb::error::DecodeError;
 use crate::rdb::incremental::PartWriter;
 use crate::rdb::input::Input;
 use crate::rdb::module::{self, module_opcode};
-use crate::rdb::version::Version;
 use crate::{Tagged, Value};
 
 impl Collection for Tagged {
@@ -16,21 +15,8 @@ impl Collection for Tagged {
         1
     }
 
-    fn encoding(&self) -> &'static str {
-        "raw"
-    }
-
     fn memory(&self, _: usize) -> usize {
         self.bytes.memory()
-    }
-
-    /// Module values are found by their type ID.
-    fn rdb_reader<I: Input>(_: u8, _: Version) -> Option<ReadFn<I>> {
-        None
-    }
-
-    fn rdb_type(&self) -> u8 {
-        module::VALUE
     }
 
     fn rdb_head(&self) -> RdbHead<'_> {

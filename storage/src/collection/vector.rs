@@ -11,13 +11,12 @@
 use super::{Collection, RdbHead};
 use crate::aof::RequestBuilder;
 use crate::db::EncodeCursor;
-use crate::rdb::decoder::{Decoder, ReadFn};
+use crate::rdb::decoder::Decoder;
 use crate::rdb::error::DecodeError;
 use crate::rdb::incremental::PartWriter;
 use crate::rdb::input::Input;
 use crate::rdb::module;
 use crate::rdb::module::module_opcode;
-use crate::rdb::version::Version;
 use crate::vector::{
     DIMENSIONS_MAX, LINKS, LoadedElement, Loader, MATRIX_MAX, Projection, Quantization, Shape,
 };
@@ -45,21 +44,8 @@ impl Collection for VectorSet {
         self.len()
     }
 
-    fn encoding(&self) -> &'static str {
-        "raw"
-    }
-
     fn memory(&self, samples: usize) -> usize {
         self.memory(samples)
-    }
-
-    /// Module values are dispatched by module ID in `rdb/module.rs`.
-    fn rdb_reader<I: Input>(_: u8, _: Version) -> Option<ReadFn<I>> {
-        None
-    }
-
-    fn rdb_type(&self) -> u8 {
-        module::VALUE
     }
 
     fn rdb_head(&self) -> RdbHead<'_> {

@@ -14,7 +14,7 @@ use crate::rdb::input::Input;
 use crate::rdb::module::{self, module_opcode};
 use crate::rdb::version::Version;
 use crate::zset::ZsetBuilder;
-use crate::{Listpack, StrRef, TableStats, Value, Zset};
+use crate::{Listpack, Value, Zset};
 
 const TYPE_ZSET_2: u8 = 5;
 const TYPE_ZSET_LISTPACK: u8 = 17;
@@ -22,21 +22,7 @@ const TYPE_ZSET_LISTPACK: u8 = 17;
 const EXPIRY_MAX_MS: i64 = (1 << 46) - 1;
 
 impl Collection for Zset {
-    fn size(&self) -> usize {
-        self.len()
-    }
-
-    fn encoding(&self) -> &'static str {
-        self.encoding()
-    }
-
-    fn memory(&self, samples: usize) -> usize {
-        self.memory(samples)
-    }
-
-    fn table_stats(&self, full: bool) -> Option<TableStats> {
-        self.table_stats(full)
-    }
+    super::table_introspection!();
 
     fn listpack(&self) -> Option<Cow<'_, [u8]>> {
         self.packed().map(Cow::from)
@@ -92,20 +78,13 @@ impl Collection for Zset {
         builder.begin(&[b"ZADD"]);
         let first = usize::try_from(at.position).unwrap_or(usize::MAX);
         for (member, score) in self.iter_from(first).take(ELEMENTS_PER_REQUEST) {
-            builder.add(StrRef::Bytes(format_score(score).as_bytes()));
+            // The shortest text that round-trips; infinities are `inf` and `-inf`.
+            builder.add_display(score);
             builder.add(member);
         }
         for (member, _) in self.iter_from(first).take(ELEMENTS_PER_REQUEST) {
             if let Some(expiry) = self.stored_expiry(member) {
-                builder.begin(&[b"ZPEXPIREAT"]);
-                for arg in [
-                    StrRef::Int(expiry),
-                    StrRef::Bytes(b"MEMBERS"),
-                    StrRef::Int(1),
-                    member,
-                ] {
-                    builder.add(arg);
-                }
+                builder.expire_element([b"ZPEXPIREAT", b"MEMBERS"], member, expiry);
             }
         }
         at.position += ELEMENTS_PER_REQUEST as u64;
@@ -121,22 +100,12 @@ fn write_expiring(zset: &Zset, part_writer: &mut PartWriter<'_>) -> bool {
         if !part_writer.module_string(member.bytes(&mut itoa::Buffer::new())) {
             return false;
         }
-        part_writer.length(module_opcode::DOUBLE);
-        part_writer.raw(&score.to_le_bytes());
+        part_writer.module_double(score);
         part_writer.module_uint(zset.stored_expiry(member).unwrap_or(0).cast_unsigned());
         part_writer.at.position += 1;
     }
     part_writer.length(module_opcode::END);
     true
-}
-
-/// Returns the shortest representation that round-trips.
-fn format_score(score: f64) -> String {
-    match score {
-        f64::INFINITY => "inf".to_owned(),
-        f64::NEG_INFINITY => "-inf".to_owned(),
-        score => score.to_string(),
-    }
 }
 
 impl<I: Input> Decoder<I> {

@@ -8,6 +8,7 @@ use super::{Db, EncodeCursor};
 use crate::entry::Entry;
 use crate::node_deque::{Ends, Parted};
 use crate::table::prefetch;
+use crate::tables::Tables;
 use crate::tier::{Cold, PartError, PartReads, Reads, Unreadable, Waiting};
 use crate::{Access, Stored, Usage, Value, ValueRef};
 
@@ -103,7 +104,7 @@ pub struct Thawed {
 
 /// Lets several threads ask which keys are cold or have parts.
 #[derive(Debug, Clone, Copy)]
-pub struct ColdKeys<'a>(&'a Db);
+pub struct ColdKeys<'a>(&'a Tables<Entry>);
 
 #[expect(unsafe_code, reason = "entries are not Sync because of their values")]
 // SAFETY: only buckets, keys, headers and the pointers to parts are read, and nothing changes them through a shared reference.
@@ -113,40 +114,34 @@ impl ColdKeys<'_> {
     #[inline]
     pub fn contains(self, key: &[u8]) -> bool {
         self.0
-            .tables
             .get(key)
             .is_some_and(|entry| entry.cold().is_some() || entry.has_parts())
     }
 
-    /// See [`Db::prefetch`].
+    /// See [`Tables::prefetch`].
     pub fn prefetch<'k>(self, keys: impl Iterator<Item = &'k [u8]>) {
         self.0.prefetch(keys);
     }
 }
 
-impl Db {
+impl Tables<Entry> {
     /// Returns the record of a cold key, even if the key has expired.
     #[inline]
     pub fn cold(&self, key: &[u8]) -> Option<&Cold> {
-        self.tables.get_hashed(self.tables.hash(key), key)?.cold()
+        self.get_hashed(self.hash(key), key)?.cold()
     }
 
     /// Whether the key is cold. `likely_hash` saves hashing the key if it is right.
     #[inline]
     pub fn is_cold(&self, key: &[u8], likely_hash: Option<u64>) -> bool {
-        let entry = likely_hash.and_then(|hash| self.tables.get_hashed(hash, key));
+        let entry = likely_hash.and_then(|hash| self.get_hashed(hash, key));
         entry
-            .or_else(|| self.tables.get(key))
+            .or_else(|| self.get(key))
             .is_some_and(|it| it.cold().is_some())
     }
 
-    /// Returns why a lookup could not thaw its value, if one has failed since the last call.
-    pub fn take_unreadable(&mut self) -> Option<Unreadable> {
-        self.unreadable.take()
-    }
-
     pub(crate) fn parted_mut(&mut self, key: &[u8]) -> Option<&mut dyn Parted> {
-        self.tables.get_mut(key)?.parted_mut()
+        self.get_mut(key)?.parted_mut()
     }
 
     /// Frees all but the last `kept` of the parts that commands have loaded and not changed.
@@ -161,7 +156,14 @@ impl Db {
     }
 
     pub(crate) fn cold_mut(&mut self, key: &[u8]) -> Option<&mut Cold> {
-        self.tables.get_mut(key)?.cold_mut()
+        self.get_mut(key)?.cold_mut()
+    }
+}
+
+impl Db {
+    /// Returns why a lookup could not thaw its value, if one has failed since the last call.
+    pub fn take_unreadable(&mut self) -> Option<Unreadable> {
+        self.unreadable.take()
     }
 
     /// Brings a value back into memory. Returns `None` unless the key is cold and has not expired.
@@ -169,11 +171,11 @@ impl Db {
         let Some(entry) = self
             .tables
             .get_mut(key)
-            .filter(|it| !it.is_expired(self.now_ms))
+            .filter(|it| !it.is_expired(self.mode.now_ms))
         else {
             return Ok(None);
         };
-        let idleness = self.access.idleness(entry.access());
+        let idleness = self.mode.access.idleness(entry.access());
         Ok(entry.thawed(reads)?.map(|new| Thawed {
             entry: mem::replace(entry, new),
             idleness,
@@ -196,17 +198,21 @@ impl Db {
 
     /// Whether `usage` shows clearly more use than this database has seen of the key.
     pub fn is_hotter(&self, key: &[u8], usage: Usage) -> bool {
-        let both = self.access.encode_usage(usage).zip(self.tables.get(key));
+        let both = self
+            .mode
+            .access
+            .encode_usage(usage)
+            .zip(self.tables.get(key));
         both.is_some_and(|(bits, entry)| {
-            self.access.idleness(bits) + 1 < self.access.idleness(entry.access())
+            self.mode.access.idleness(bits) + 1 < self.mode.access.idleness(entry.access())
         })
     }
 
     /// Returns an entry that is still that idle, and that no snapshot has begun to save.
     pub(crate) fn spillable_entry(&mut self, key: &[u8], idleness: u64) -> Option<&mut Entry> {
         let entry = self.tables.get_mut(key)?;
-        let is_in_use = self.walk.as_ref().is_some_and(|walk| walk.is_saving(key));
-        (!is_in_use && self.access.idleness(entry.access()) >= idleness).then_some(entry)
+        let is_in_use = self.snapshot.is_saving(key);
+        (!is_in_use && self.mode.access.idleness(entry.access()) >= idleness).then_some(entry)
     }
 
     /// Visits the entries of one bucket, also in hidden slots. Of those that a snapshot is saving, only lists and
@@ -216,17 +222,14 @@ impl Db {
             prefetch(ptr::without_provenance(entry.address()))
         });
         self.tables.scan(cursor, &mut |entry| {
-            let is_saving = self
-                .walk
-                .as_ref()
-                .is_some_and(|walk| walk.is_saving(entry.key()));
+            let is_saving = self.snapshot.is_saving(entry.key());
             if !is_saving
                 || entry
                     .value()
                     .and_then(ValueRef::parted)
                     .is_some_and(|parted| parted.is_long(Ends::Stay))
             {
-                visit(entry, self.access);
+                visit(entry, self.mode.access);
             }
         })
     }

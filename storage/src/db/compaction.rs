@@ -77,28 +77,31 @@ mod tests {
         let text = format!("element {number} of many").into_bytes();
         let pair = || [(&text[..], &text[..])].into_iter();
         db.set_string(&text, &text.repeat(number % 100), Ttl::At(1 << 50));
-        db.list_or_create(&key("list"))
+        db.get_or_create::<crate::List>(&key("list"))
             .unwrap()
             .push(End::Right, &text, limits);
-        db.set_or_create(&key("set"))
+        db.get_or_create::<crate::Set>(&key("set"))
             .unwrap()
             .add(&text, limits, rng);
-        db.hash_or_create(&key("hash"))
+        db.get_or_create::<crate::Hash>(&key("hash"))
             .unwrap()
             .set(&text, &text, limits, rng);
-        db.zset_or_create(&key("zset"))
-            .unwrap()
-            .set(&text, (number % 7) as f64, limits, rng);
-        db.array_or_create(&key("array"))
+        db.get_or_create::<crate::Zset>(&key("zset")).unwrap().set(
+            &text,
+            (number % 7) as f64,
+            limits,
+            rng,
+        );
+        db.get_or_create::<crate::Array>(&key("array"))
             .unwrap()
             .set(50 * number as u64, &text);
-        db.path_hash_or_create(&key("paths"))
+        db.get_or_create::<crate::PathHash>(&key("paths"))
             .unwrap()
             .set(&text[..9], pair(), limits, rng);
-        db.vector_set_or_create(&key("vectors"))
+        db.get_or_create::<crate::VectorSet>(&key("vectors"))
             .unwrap()
             .add(&text, &[number as f32], 1, rng);
-        let stream = db.stream_or_create(&key("stream")).unwrap();
+        let stream = db.get_or_create::<crate::Stream>(&key("stream")).unwrap();
         let id = stream.next_id(0).unwrap();
         stream.push(id, pair(), limits);
         stream.add_group(&text[..9], Group::new(Id::MIN, None));
@@ -168,7 +171,7 @@ mod tests {
                     .tables
                     .scan(cursor, &mut |entry| digests.push(digest_of(entry)));
             }
-            (dbs[0].take_saved(), digests)
+            (dbs[0].snapshot.take_saved(), digests)
         });
         assert!(compacted == untouched);
     }

@@ -2,7 +2,7 @@
 
 use std::mem;
 
-use super::{Db, Removed};
+use super::{Db, LookupMode, Removed};
 use crate::access::Access;
 use crate::rdb;
 use crate::tables::Layout;
@@ -12,11 +12,7 @@ use crate::tier::{Cleaner, Spiller};
 #[derive(Debug)]
 pub struct Databases {
     dbs: Vec<Db>,
-    now_ms: i64,
-    access: Access,
-    touches: bool,
-    keeps_expired: bool,
-    is_writing: bool,
+    mode: LookupMode,
     tracks_created: bool,
     /// Bitmap of the databases borrowed mutably since [`Databases::take_accessed`]. Bit 63 covers all databases from 63
     /// up.
@@ -34,11 +30,7 @@ impl Databases {
             .collect();
         Databases {
             dbs,
-            now_ms: 0,
-            access: Access::default(),
-            touches: true,
-            keeps_expired: false,
-            is_writing: false,
+            mode: LookupMode::default(),
             tracks_created: false,
             borrowed: 0,
             swaps: 0,
@@ -53,12 +45,12 @@ impl Databases {
 
     /// Sets the clock (Unix time in milliseconds) and the access policy for subsequent lookups.
     pub fn set_now(&mut self, now_ms: i64, access: Access) {
-        (self.now_ms, self.access) = (now_ms, access);
+        (self.mode.now_ms, self.mode.access) = (now_ms, access);
     }
 
     /// Sets whether lookups update a key's LRU or LFU field (CLIENT NO-TOUCH).
     pub fn set_updates_lru_lfu(&mut self, touches: bool) {
-        self.touches = touches;
+        self.mode.no_touch = !touches;
     }
 
     /// Returns whether a borrowed database may have expired or created keys to report. Has a fast path for the common
@@ -66,7 +58,7 @@ impl Databases {
     #[inline]
     pub fn may_have_events(&mut self) -> bool {
         let db = self.borrowed.trailing_zeros() as usize;
-        if db < 63 && self.borrowed == 1 << db && !self.dbs[db].has_events() {
+        if db < 63 && self.borrowed == 1 << db && !self.dbs[db].events.are_pending() {
             self.borrowed = 0;
         }
         self.borrowed != 0
@@ -74,17 +66,17 @@ impl Databases {
 
     /// Sets whether expired keys are hidden instead of removed.
     pub fn set_keeps_expired(&mut self, keeps_expired: bool) {
-        self.keeps_expired = keeps_expired;
+        self.mode.keeps_expired = keeps_expired;
     }
 
     /// Sets whether a writing command is running. Its lookups remove expired keys and elements instead of hiding them,
     /// despite [`Databases::set_keeps_expired`], because a replay of the command would see them.
     #[inline]
     pub fn set_writing(&mut self, is_writing: bool) {
-        self.is_writing = is_writing;
+        self.mode.is_writing = is_writing;
     }
 
-    /// Sets whether newly created keys are collected for [`Db::drain_created`].
+    /// Sets whether newly created keys are collected for [`super::KeyEvents::drain_created`].
     pub fn set_tracks_created(&mut self, tracks_created: bool) {
         if self.tracks_created != tracks_created {
             self.tracks_created = tracks_created;
@@ -129,13 +121,13 @@ impl Databases {
     /// the key's memory is reused.
     #[inline]
     pub fn cache_hash(&mut self, db: usize, key: &[u8], hash: u64) {
-        self.dbs[db].cache_hash(key, hash);
+        self.dbs[db].tables.cache_hash(key, hash);
     }
 
     /// Clears the hash stored by [`Databases::cache_hash`].
     #[inline]
     pub fn clear_cached_hash(&mut self, db: usize) {
-        self.dbs[db].clear_cached_hash();
+        self.dbs[db].tables.clear_cached_hash();
     }
 
     /// Swaps the contents of two databases. Blocked clients stay with their database index and are signalled for keys
@@ -150,10 +142,9 @@ impl Databases {
             .dbs
             .get_disjoint_mut([a, b])
             .expect("indexes are distinct and in range");
-        mem::swap(&mut left.waiting, &mut right.waiting);
-        mem::swap(&mut left.ready, &mut right.ready);
-        left.signal_all();
-        right.signal_all();
+        mem::swap(&mut left.waiters, &mut right.waiters);
+        left.waiters.signal_all(&left.tables);
+        right.waiters.signal_all(&right.tables);
     }
 
     /// Returns a number that changes whenever a database is emptied, replaced or swapped.
@@ -165,8 +156,7 @@ impl Databases {
     /// may still count until its database is empty.
     pub fn rdb_version(&self) -> u32 {
         let needed = self.dbs.iter().filter(|db| !db.is_empty()).map(|db| {
-            let has_field_ttls = !db.field_expiry.is_empty();
-            let for_field_ttls = has_field_ttls.then_some(rdb::VERSION_WITH_FIELD_TTL);
+            let for_field_ttls = db.field_expiry.rdb_version();
             let for_no_evict = (db.no_evict_count != 0).then_some(rdb::VERSION_WITH_NO_EVICT);
             let needed = [Some(db.rdb_version), for_field_ttls, for_no_evict];
             needed.into_iter().flatten().max().unwrap_or(rdb::VERSION)
@@ -179,21 +169,11 @@ impl Databases {
     }
 
     pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Db> {
-        let (now_ms, access, touches) = (self.now_ms, self.access, self.touches);
         self.borrowed = u64::MAX;
         for db in &mut self.dbs {
-            (db.now_ms, db.access, db.touches) = (now_ms, access, touches);
-            db.keeps_expired = self.keeps_expired && !self.is_writing;
-            db.is_writing = self.is_writing;
+            db.mode = self.mode.effective();
         }
         self.dbs.iter_mut()
-    }
-}
-
-impl Db {
-    /// Overrides [`Databases::set_updates_lru_lfu`] for this borrow.
-    pub fn force_lru_lfu_updates(&mut self) {
-        self.touches = true;
     }
 }
 
@@ -209,10 +189,7 @@ impl std::ops::IndexMut<usize> for Databases {
     fn index_mut(&mut self, db: usize) -> &mut Db {
         self.borrowed |= 1 << db.min(63);
         let borrowed = &mut self.dbs[db];
-        (borrowed.now_ms, borrowed.access, borrowed.touches) =
-            (self.now_ms, self.access, self.touches);
-        borrowed.keeps_expired = self.keeps_expired && !self.is_writing;
-        borrowed.is_writing = self.is_writing;
+        borrowed.mode = self.mode.effective();
         borrowed
     }
 }

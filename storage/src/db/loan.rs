@@ -26,13 +26,16 @@ impl Db {
     /// # Panics
     /// If a snapshot is running, because it would miss the changes.
     pub fn lend(&mut self, groups: Range<usize>, borrower: &mut Databases) -> Loan {
-        assert!(self.walk.is_none(), "cannot lend keys during a snapshot");
-        borrower.set_now(self.now_ms, self.access);
-        borrower.set_keeps_expired(self.keeps_expired);
+        assert!(
+            !self.snapshot.is_running(),
+            "cannot lend keys during a snapshot"
+        );
+        borrower.set_now(self.mode.now_ms, self.mode.access);
+        borrower.set_keeps_expired(self.mode.keeps_expired);
         borrower.set_tracks_created(self.tracks_created);
         let lent = &mut borrower[0];
         self.tables.move_groups(groups.clone(), &mut lent.tables);
-        lent.generation = self.generation;
+        lent.snapshot.adopt(&mut lent.tables, &self.snapshot);
         lent.rdb_version = self.rdb_version;
         lent.no_evict_count = self.no_evict_count;
         lent.field_expiry = self.field_expiry.lend();
@@ -45,7 +48,7 @@ impl Db {
     /// Ends a loan.
     pub fn take_back(&mut self, loan: Loan, borrower: &mut Databases) {
         let lent = &mut borrower[0];
-        debug_assert!(!lent.has_events());
+        debug_assert!(!lent.events.are_pending());
         lent.tables.move_groups(loan.groups, &mut self.tables);
         self.rdb_version = self.rdb_version.max(lent.rdb_version);
         self.no_evict_count += lent.no_evict_count - loan.no_evict_count;

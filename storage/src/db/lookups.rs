@@ -7,54 +7,78 @@ use super::Db;
 use crate::collection::with_collections;
 use crate::entry::Entry;
 use crate::zset::{LiveScores, LiveZset};
-use crate::{Hash, Kind, Set, Stored, Value, ValueRef, WrongType, Zset};
+use crate::{Kind, Set, Stored, Value, ValueRef, WrongType, Zset};
 
-/// Generates the lookup methods for each collection type.
-macro_rules! lookups {
-    ($($name:ident $word:literal $read:ident $write:ident $($create:ident)?;)*) => {
-        impl Db {
-            $(
-                /// Looks up the collection for reading.
-                pub fn $read(&mut self, key: &[u8]) -> Result<Option<&crate::$name>, WrongType> {
-                    self.settle_expired_fields(key, Some(Kind::$name));
-                    match self.look_up::<true>(key) {
-                        None => Ok(None),
-                        Some(Stored::Warm(ValueRef::$name(value))) => Ok(Some(value)),
-                        Some(_) => Err(WrongType),
-                    }
-                }
+/// A collection type that a key can be looked up as.
+pub trait ValueType: Sized {
+    const KIND: Kind;
 
-                /// Looks up the collection for writing. Call [`Db::remove_if_empty`] afterwards.
-                pub fn $write(&mut self, key: &[u8]) -> Result<Option<&mut crate::$name>, WrongType> {
-                    self.settle_expired_fields(key, Some(Kind::$name));
-                    self.value_mut(key, Entry::$write)
-                }
-
-                $(
-                    /// Looks up the collection for writing, creating it if needed. The caller must not leave it empty.
-                    pub fn $create(&mut self, key: &[u8]) -> Result<&mut crate::$name, WrongType> {
-                        self.settle_expired_fields(key, Some(Kind::$name));
-                        self.value_or_create(key, Value::$name, Entry::$write)
-                    }
-                )?
-            )*
-        }
-    };
+    fn from_ref(value: ValueRef<'_>) -> Option<&Self>;
+    fn from_entry(entry: &mut Entry) -> Option<&mut Self>;
+    fn into_value(self) -> Value;
 }
-with_collections!(lookups);
+
+macro_rules! value_types {
+    ($($name:ident $word:literal $write:ident;)*) => {$(
+        impl ValueType for crate::$name {
+            const KIND: Kind = Kind::$name;
+
+            #[inline]
+            fn from_ref(value: ValueRef<'_>) -> Option<&Self> {
+                match value {
+                    ValueRef::$name(value) => Some(value),
+                    _ => None,
+                }
+            }
+
+            #[inline]
+            fn from_entry(entry: &mut Entry) -> Option<&mut Self> {
+                entry.$write()
+            }
+
+            fn into_value(self) -> Value {
+                Value::$name(self)
+            }
+        }
+    )*};
+}
+with_collections!(value_types);
 
 impl Db {
+    /// Looks up a collection for reading.
+    pub fn get_as<T: ValueType>(&mut self, key: &[u8]) -> Result<Option<&T>, WrongType> {
+        self.settle_expired_fields(key, Some(T::KIND));
+        self.look_up::<true>(key)
+            .map(|stored| stored.warm().and_then(T::from_ref).ok_or(WrongType))
+            .transpose()
+    }
+
+    /// Looks up a collection for writing. Call [`Db::remove_if_empty`] afterwards.
+    pub fn get_mut<T: ValueType>(&mut self, key: &[u8]) -> Result<Option<&mut T>, WrongType> {
+        self.settle_expired_fields(key, Some(T::KIND));
+        Elements { db: self, key }.get_mut()
+    }
+
+    /// Looks up a collection for writing, creating it if needed. The caller must not leave it empty.
+    pub fn get_or_create<T: ValueType + Default>(
+        &mut self,
+        key: &[u8],
+    ) -> Result<&mut T, WrongType> {
+        self.settle_expired_fields(key, Some(T::KIND));
+        Elements { db: self, key }.get_or_create()
+    }
+
     /// Looks up the unexpired members of a sorted set. Returns `None` if there are none.
     #[inline]
     pub fn zset(&mut self, key: &[u8]) -> Result<Option<LiveZset<'_>>, WrongType> {
-        let zset = self.stored_zset(key)?.map(Zset::live);
+        let zset = self.get_as::<Zset>(key)?.map(Zset::live);
         Ok(zset.filter(|zset| !zset.is_empty()))
     }
 
     /// Like [`Db::zset`] for a read that needs no ranks, which spares a replica from sorting the expired members.
     #[inline]
     pub fn zset_scores(&mut self, key: &[u8]) -> Result<Option<LiveScores<'_>>, WrongType> {
-        if !self.keeps_expired {
+        if !self.mode.keeps_expired {
             self.settle_expired_fields(key, Some(Kind::Zset));
         }
         match self.look_up::<true>(key) {
@@ -68,8 +92,8 @@ impl Db {
     /// `None` if all have expired.
     pub fn set_to_pop(&mut self, key: &[u8]) -> Result<Option<&mut Set>, WrongType> {
         self.expire_due_fields(key);
-        let now_ms = self.now_ms;
-        let Some(set) = self.value_mut(key, Entry::set_mut)? else {
+        let now_ms = self.mode.now_ms;
+        let Some(set) = Elements { db: self, key }.get_mut::<Set>()? else {
             return Ok(None);
         };
         if let Some(members) = set.backing_hash_mut() {
@@ -89,38 +113,6 @@ impl Db {
         self.expire_named_fields(key, names.into_iter());
         Elements { db: self, key }
     }
-
-    #[inline]
-    fn value_mut<T>(
-        &mut self,
-        key: &[u8],
-        as_type: impl FnOnce(&mut Entry) -> Option<&mut T>,
-    ) -> Result<Option<&mut T>, WrongType> {
-        self.save_before_write(key);
-        match self.entry_for_write(key) {
-            None => Ok(None),
-            Some(entry) => as_type(entry).map(Some).ok_or(WrongType),
-        }
-    }
-
-    #[inline]
-    fn value_or_create<T: Default>(
-        &mut self,
-        key: &[u8],
-        into_value: impl FnOnce(T) -> Value,
-        as_type: impl FnOnce(&mut Entry) -> Option<&mut T>,
-    ) -> Result<&mut T, WrongType> {
-        let hash = self.prepare_write(key);
-        if self.tables.get_hashed(hash, key).is_none() {
-            let value = into_value(T::default());
-            self.raise_rdb_version(value.as_value_ref());
-            let entry = Entry::new(key, value, None, self.initial_meta());
-            self.signal_created(key);
-            return as_type(self.tables.insert_new(hash, entry)).ok_or(WrongType);
-        }
-        self.value_mut(key, as_type)
-            .map(|value| value.expect("key was just found"))
-    }
 }
 
 /// The result of [`Db::elements`]. Its lookups otherwise work like those of [`Db`].
@@ -135,21 +127,27 @@ impl<'d> Elements<'d, '_> {
         self.db.look_up::<true>(self.key)?.warm()
     }
 
-    pub fn hash_mut(self) -> Result<Option<&'d mut Hash>, WrongType> {
-        self.db.value_mut(self.key, Entry::hash_mut)
+    #[inline]
+    pub fn get_mut<T: ValueType>(self) -> Result<Option<&'d mut T>, WrongType> {
+        self.db.save_before_write(self.key);
+        let mode = self.db.mode;
+        let Some(entry) = self.db.warm_entry(self.key) else {
+            return Ok(None);
+        };
+        entry.set_access(mode.touch(entry.access()));
+        T::from_entry(entry).map(Some).ok_or(WrongType)
     }
 
-    pub fn hash_or_create(self) -> Result<&'d mut Hash, WrongType> {
-        self.db
-            .value_or_create(self.key, Value::Hash, Entry::hash_mut)
-    }
-
-    pub fn set_mut(self) -> Result<Option<&'d mut Set>, WrongType> {
-        self.db.value_mut(self.key, Entry::set_mut)
-    }
-
-    pub fn set_or_create(self) -> Result<&'d mut Set, WrongType> {
-        self.db
-            .value_or_create(self.key, Value::Set, Entry::set_mut)
+    #[inline]
+    pub fn get_or_create<T: ValueType + Default>(self) -> Result<&'d mut T, WrongType> {
+        let hash = self.db.prepare_write(self.key);
+        if self.db.tables.get_hashed(hash, self.key).is_some() {
+            return Ok(self.get_mut()?.expect("key was just found"));
+        }
+        let value = T::default().into_value();
+        self.db.raise_rdb_version(value.as_value_ref());
+        let entry = Entry::new(self.key, value, None, self.db.initial_meta());
+        self.db.signal_created(self.key);
+        T::from_entry(self.db.tables.insert_new(hash, entry)).ok_or(WrongType)
     }
 }

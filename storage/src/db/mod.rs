@@ -1,8 +1,8 @@
 //! Logical databases and the operations on their keys.
 //!
 //! Lookups use the database's clock, set once per batch of commands, and lazily remove expired keys.
-//! [`Db::drain_expired`] returns those keys for the AOF, replication and keyspace notifications. Read lookups (`get`,
-//! `string`, `list`, ...) count hits and misses and update the access clock; `peek`, `kind` and `expire_at` do neither.
+//! [`KeyEvents::drain_expired`] returns those keys for the AOF, replication and keyspace notifications. Read lookups (`get`,
+//! `string`, `get_as`, ...) count hits and misses and update the access clock; `peek`, `kind` and `expire_at` do neither.
 //!
 //! The hash tables keep one mark bit per entry; an entry is "marked" if its key has a TTL. The "access clock" is a
 //! key's LRU or LFU field.
@@ -10,6 +10,7 @@
 mod cold;
 mod compaction;
 mod databases;
+mod events;
 mod export;
 mod field_expiry;
 mod frozen;
@@ -17,6 +18,7 @@ mod hidden;
 mod iteration;
 mod loan;
 mod lookups;
+mod mode;
 mod no_evict;
 mod prefetch;
 mod replacement;
@@ -29,29 +31,26 @@ mod walk;
 
 use std::mem;
 
-use foldhash::HashMap;
-
-use self::field_expiry::FieldExpiryIndex;
-use self::waiters::Waiters;
-use self::walk::SnapshotWalk;
-use crate::access::Access;
 use crate::entry::Entry;
-use crate::tables::{KeyHasher, Layout, Tables};
+use crate::tables::{Layout, Tables};
 use crate::tier::Unreadable;
-use crate::{Kind, Stored, Table, Value, ValueRef, rdb};
+use crate::{Kind, SharedBytes, Stored, Value, ValueRef, rdb};
 
 pub use cold::{ColdKeys, Thawed};
 pub use compaction::CompactionPass;
 pub use databases::Databases;
+pub use events::KeyEvents;
 pub use export::{KeyUse, SlotExport};
-pub use field_expiry::ExpiredFields;
+pub use field_expiry::{ExpiredFields, FieldExpiryIndex};
+pub use hidden::VisibleKeys;
 pub use iteration::Candidate;
 pub use loan::Loan;
-pub use lookups::Elements;
+pub use lookups::{Elements, ValueType};
+pub use mode::LookupMode;
 pub use sizes::KeySize;
 pub use stored::{AnyKey, StoredKey};
-pub use waiters::AwaitedKeys;
-pub use walk::{EncodeCursor, KeyEncoder};
+pub use waiters::Waiters;
+pub use walk::{EncodeCursor, KeyEncoder, Snapshot};
 
 /// How a write affects the key's TTL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,43 +63,27 @@ pub enum Ttl {
     At(i64),
 }
 
-/// One database.
+/// One database. Its methods are the operations that involve several of its parts.
 #[derive(Debug)]
 pub struct Db {
-    tables: Tables<Entry>,
-    now_ms: i64,
-    access: Access,
-    /// Whether lookups update the access clock; `false` under CLIENT NO-TOUCH.
-    touches: bool,
-    /// Hide expired keys instead of removing them. Set on replicas, which wait for the primary to delete them.
-    keeps_expired: bool,
-    /// See [`Databases::set_writing`].
-    is_writing: bool,
+    pub tables: Tables<Entry>,
+    pub mode: LookupMode,
+    pub snapshot: Snapshot,
+    pub field_expiry: FieldExpiryIndex,
+    pub waiters: Waiters,
+    pub events: KeyEvents,
     hits: u64,
     misses: u64,
     /// See [`Db::flushes`].
     flushes: u64,
-    /// A bit that flips when a snapshot starts. Each entry has such a bit too, which differs from this one exactly
-    /// while the running snapshot has yet to save the entry.
-    generation: u32,
-    /// The running snapshot, which walks the tables instead of forking.
-    walk: Option<Box<SnapshotWalk>>,
     /// Bucket at which active expiry resumes.
     expire_cursor: usize,
-    expired: Vec<Vec<u8>>,
-    /// Newly created keys, collected if `tracks_created` is set.
-    created: Vec<Vec<u8>>,
+    /// Whether `events` collects newly created keys.
     tracks_created: bool,
-    field_expiry: FieldExpiryIndex,
     /// Number of keys exempt from eviction.
     no_evict_count: isize,
-    /// Highest RDB version that any value has required since the database was last flushed, ignoring hash field TTLs.
+    /// Highest RDB version that any value has required since the database was last flushed, ignoring field TTLs.
     rdb_version: u32,
-    expired_fields: Vec<ExpiredFields>,
-    /// Keys that blocked clients wait for.
-    waiting: HashMap<Vec<u8>, Waiters>,
-    /// Keys whose blocked clients must be woken.
-    ready: Vec<Vec<u8>>,
     /// See [`Db::take_unreadable`].
     unreadable: Option<Unreadable>,
 }
@@ -110,7 +93,6 @@ pub struct Db {
 #[expect(dead_code, reason = "it is only ever dropped")]
 pub struct Removed {
     tables: Option<Tables<Entry>>,
-    slot: Option<Table<Entry>>,
     entries: Vec<Entry>,
 }
 
@@ -135,31 +117,47 @@ impl KeyDetails<'_> {
     }
 }
 
+impl Tables<Entry> {
+    /// Like [`Db::expire_at`], but neither removes nor hides an expired key.
+    pub fn stored_expire_at(&self, key: &[u8]) -> Option<Option<i64>> {
+        self.get(key).map(Entry::expire_at)
+    }
+
+    #[inline]
+    fn update_ttl_flag(&mut self, hash: u64, key: &[u8], had_ttl: bool, has_ttl: bool) {
+        if had_ttl != has_ttl {
+            self.mark(hash, key, has_ttl);
+        }
+    }
+
+    /// Returns a shared handle to a long string that stays valid if the key changes. Returns `None` for short strings
+    /// and other types.
+    pub fn share_string(&mut self, key: &[u8]) -> Option<SharedBytes> {
+        let entry = self.get_mut(key)?;
+        Some(match entry.tagged_mut() {
+            Some(tagged) => tagged.bytes.share(),
+            None => entry.long_mut()?.share(),
+        })
+    }
+}
+
 impl Db {
     /// Creates an empty database. `seed` protects against hash flooding.
     pub fn new(layout: Layout, seed: u64) -> Self {
         Db {
             tables: Tables::new(layout, seed),
-            now_ms: 0,
-            access: Access::default(),
-            touches: true,
-            keeps_expired: false,
-            is_writing: false,
+            mode: LookupMode::default(),
+            snapshot: Snapshot::default(),
+            waiters: Waiters::default(),
+            events: KeyEvents::default(),
             hits: 0,
             misses: 0,
             flushes: 0,
-            generation: 0,
-            walk: None,
             expire_cursor: 0,
-            expired: Vec::new(),
-            created: Vec::new(),
             tracks_created: false,
             field_expiry: FieldExpiryIndex::default(),
             no_evict_count: 0,
             rdb_version: rdb::VERSION,
-            expired_fields: Vec::new(),
-            waiting: HashMap::default(),
-            ready: Vec::new(),
             unreadable: None,
         }
     }
@@ -178,34 +176,9 @@ impl Db {
         self.tables.marked()
     }
 
-    /// Returns the size of the hash tables in bytes, excluding entries.
-    pub fn table_memory(&self) -> usize {
-        self.tables.memory()
-    }
-
-    /// Returns the total number of hash table buckets.
-    pub fn buckets(&self) -> usize {
-        self.tables.buckets()
-    }
-
     /// Returns and resets the keyspace hit and miss counts.
     pub fn take_hits_and_misses(&mut self) -> (u64, u64) {
         (mem::take(&mut self.hits), mem::take(&mut self.misses))
-    }
-
-    pub fn hasher(&self) -> KeyHasher {
-        self.tables.hasher()
-    }
-
-    /// Extracts the cluster slot from a key's hash. Returns `None` without per-slot tables.
-    #[inline]
-    pub fn slot_of_hash(&self, hash: u64) -> Option<u16> {
-        self.tables.slot_of_hash(hash)
-    }
-
-    /// Returns whether a read must change nothing, as on a replica or during a pause.
-    pub fn keeps_expired(&self) -> bool {
-        self.keeps_expired
     }
 
     /// Looks up a value of any type for reading.
@@ -224,18 +197,16 @@ impl Db {
     #[inline(always)]
     fn look_up<const THAWS: bool>(&mut self, key: &[u8]) -> Option<Stored<'_>> {
         let hash = self.prepare_lookup(key);
-        let (access, touches) = (self.access, self.touches);
-        let field_clock = self.field_clock();
         match self.tables.get_mut_hashed(hash, key) {
-            Some(entry) if !(self.keeps_expired && entry.is_expired(self.now_ms)) => {
+            Some(entry) if !(self.mode.keeps_expired && entry.is_expired(self.mode.now_ms)) => {
                 if !THAWS && entry.cold().is_some() {
                     return entry.cold().map(Stored::Cold);
                 }
                 self.hits += 1;
-                if touches {
-                    entry.set_access(access.on_read(entry.access()));
+                if !self.mode.no_touch {
+                    entry.set_access(self.mode.access.on_read(entry.access()));
                 }
-                self.field_expiry.set_clock(entry, field_clock);
+                self.field_expiry.set_clock(entry, self.mode.field_clock());
                 Some(
                     if THAWS {
                         entry.thaw_on_the_spot(&mut self.unreadable)
@@ -264,7 +235,7 @@ impl Db {
     /// keys are treated as missing.
     pub fn view(&self, key: &[u8]) -> Option<ValueRef<'_>> {
         let entry = self.tables.get(key)?;
-        (!entry.is_expired(self.now_ms)).then(|| entry.value())?
+        (!entry.is_expired(self.mode.now_ms)).then(|| entry.value())?
     }
 
     /// Like [`Db::get`], but updates neither statistics nor the access clock.
@@ -289,14 +260,14 @@ impl Db {
 
     /// Returns the seconds since the last access. Not meaningful under LFU.
     pub fn idle_seconds(&mut self, key: &[u8]) -> Option<u64> {
-        let access = self.access;
+        let access = self.mode.access;
         self.live_entry(key)
             .map(|entry| access.idle_seconds(entry.access()))
     }
 
     /// Returns the logarithmic access counter. Only meaningful under LFU.
     pub fn frequency(&mut self, key: &[u8]) -> Option<u8> {
-        let access = self.access;
+        let access = self.mode.access;
         self.live_entry(key)
             .map(|entry| access.frequency(entry.access()))
     }
@@ -313,17 +284,18 @@ impl Db {
     fn replace(&mut self, key: &[u8], value: Value, expire_at: Option<i64>) {
         self.raise_rdb_version(value.as_value_ref());
         let hash = self.prepare_write(key);
-        self.unindex_key(hash, key);
-        let (access, touches, generation) = (self.access, self.touches, self.generation);
+        self.field_expiry.unindex_key(&mut self.tables, hash, key);
+        let generation = self.snapshot.generation();
         let Some(entry) = self.tables.get_mut_hashed(hash, key) else {
             let fresh = Entry::new(key, value, expire_at, self.initial_meta());
             return self.add(hash, key, fresh);
         };
         let had_ttl = entry.expire_at().is_some();
-        let meta = touch(access, touches, entry.access()) | entry.no_evict_bit();
+        let meta = self.mode.touch(entry.access()) | entry.no_evict_bit();
         *entry = Entry::new(key, value, expire_at, meta | generation);
-        self.update_ttl_flag(hash, key, had_ttl, expire_at.is_some());
-        self.signal_ready(key);
+        self.tables
+            .update_ttl_flag(hash, key, had_ttl, expire_at.is_some());
+        self.waiters.signal_ready(key);
     }
 
     /// Removes a key and returns its value.
@@ -331,7 +303,7 @@ impl Db {
         let hash = self.prepare_write(key);
         let entry = self.tables.remove_hashed(hash, key)?;
         self.untrack_entry(&entry);
-        self.signal_deleted(key);
+        self.waiters.signal_deleted(key);
         Some(entry.into_value())
     }
 
@@ -342,7 +314,7 @@ impl Db {
         // A record names its key, so it cannot move to another.
         entry.thaw_on_the_spot(&mut self.unreadable);
         self.untrack_entry(&entry);
-        self.signal_deleted(key);
+        self.waiters.signal_deleted(key);
         let expire_at = entry.expire_at();
         Some((entry.into_value(), expire_at))
     }
@@ -371,8 +343,8 @@ impl Db {
         let removed = self.tables.remove_hashed(hash, key);
         let existed = removed.is_some();
         removed.iter().for_each(|entry| self.untrack_entry(entry));
-        self.release_entry(removed);
-        self.signal_deleted(key);
+        self.snapshot.release_entry(removed, self.mode.access);
+        self.waiters.signal_deleted(key);
         existed
     }
 
@@ -388,11 +360,6 @@ impl Db {
         self.live_entry(key).map(|entry| entry.expire_at())
     }
 
-    /// Like [`Db::expire_at`], but neither removes nor hides an expired key.
-    pub fn stored_expire_at(&self, key: &[u8]) -> Option<Option<i64>> {
-        self.tables.get(key).map(Entry::expire_at)
-    }
-
     /// Like [`Db::expire_at`], but updates the access clock. For commands that may change the TTL.
     pub fn expire_at_for_write(&mut self, key: &[u8]) -> Option<Option<i64>> {
         self.entry_for_read(key).map(|entry| entry.expire_at())
@@ -406,7 +373,8 @@ impl Db {
         };
         let had_ttl = entry.expire_at().is_some();
         entry.set_expire_at(expire_at);
-        self.update_ttl_flag(hash, key, had_ttl, expire_at.is_some());
+        self.tables
+            .update_ttl_flag(hash, key, had_ttl, expire_at.is_some());
         true
     }
 
@@ -424,23 +392,11 @@ impl Db {
         })
     }
 
-    /// Returns whether [`Db::drain_expired`], [`Db::drain_expired_fields`] or [`Db::drain_created`] would return
-    /// anything.
-    #[inline]
-    pub fn has_events(&self) -> bool {
-        !self.expired.is_empty() || !self.expired_fields.is_empty() || !self.created.is_empty()
-    }
-
-    /// Returns the keys that have expired since the last call, in removal order.
-    pub fn drain_expired(&mut self) -> Vec<Vec<u8>> {
-        mem::take(&mut self.expired)
-    }
-
     /// Removes `key` if it has expired, and returns its hash.
     #[inline]
     fn prepare_lookup(&mut self, key: &[u8]) -> u64 {
         let hash = self.tables.hash(key);
-        if self.tables.marked() > 0 && !self.keeps_expired {
+        if self.tables.marked() > 0 && !self.mode.keeps_expired {
             self.remove_if_expired(hash, key);
         }
         hash
@@ -450,7 +406,7 @@ impl Db {
     #[inline]
     fn prepare_write(&mut self, key: &[u8]) -> u64 {
         let hash = self.prepare_lookup(key);
-        if self.walk.is_some() {
+        if self.snapshot.is_running() {
             self.save_before_write_hashed(hash, key);
         }
         hash
@@ -458,9 +414,15 @@ impl Db {
 
     #[inline]
     fn save_before_write(&mut self, key: &[u8]) {
-        if self.walk.is_some() {
+        if self.snapshot.is_running() {
             self.save_before_write_hashed(self.tables.hash(key), key);
         }
+    }
+
+    #[cold]
+    fn save_before_write_hashed(&mut self, hash: u64, key: &[u8]) {
+        let entry = self.tables.get_mut_hashed(hash, key);
+        self.snapshot.save(entry, self.mode.access);
     }
 
     /// Raises the required RDB version for a value that is about to be stored.
@@ -475,20 +437,20 @@ impl Db {
     /// Returns the access clock and generation bits for a new entry.
     #[inline]
     fn initial_meta(&self) -> u32 {
-        self.access.initial() | self.generation
+        self.mode.access.initial() | self.snapshot.generation()
     }
 
     fn remove_if_expired(&mut self, hash: u64, key: &[u8]) {
         if self
             .tables
             .get_hashed(hash, key)
-            .is_some_and(|entry| entry.is_expired(self.now_ms))
+            .is_some_and(|entry| entry.is_expired(self.mode.now_ms))
         {
             let removed = self.tables.remove_hashed(hash, key);
             removed.iter().for_each(|entry| self.untrack_entry(entry));
-            self.release_entry(removed);
-            self.signal_deleted(key);
-            self.expired.push(key.to_vec());
+            self.snapshot.release_entry(removed, self.mode.access);
+            self.waiters.signal_deleted(key);
+            self.events.record_expired(key);
         }
     }
 
@@ -503,10 +465,9 @@ impl Db {
     #[inline(always)]
     fn find_live<const THAWS: bool>(&mut self, key: &[u8]) -> Option<&mut Entry> {
         let hash = self.prepare_lookup(key);
-        let field_clock = self.field_clock();
         let entry = self.tables.get_mut_hashed(hash, key)?;
-        self.field_expiry.set_clock(entry, field_clock);
-        if self.keeps_expired && entry.is_expired(self.now_ms) {
+        self.field_expiry.set_clock(entry, self.mode.field_clock());
+        if self.mode.keeps_expired && entry.is_expired(self.mode.now_ms) {
             return None;
         }
         Some(if THAWS {
@@ -516,43 +477,30 @@ impl Db {
         })
     }
 
-    #[inline]
-    fn entry_for_write(&mut self, key: &[u8]) -> Option<&mut Entry> {
-        let (access, touches) = (self.access, self.touches);
-        let entry = self.warm_entry(key)?;
-        entry.set_access(touch(access, touches, entry.access()));
+    fn entry_for_read(&mut self, key: &[u8]) -> Option<&mut Entry> {
+        let mode = self.mode;
+        let entry = self.live_entry(key)?;
+        if !mode.no_touch {
+            entry.set_access(mode.access.on_read(entry.access()));
+        }
         Some(entry)
     }
 
-    fn entry_for_read(&mut self, key: &[u8]) -> Option<&mut Entry> {
-        let (access, touches) = (self.access, self.touches);
-        let entry = self.live_entry(key)?;
-        if touches {
-            entry.set_access(access.on_read(entry.access()));
+    #[inline]
+    fn signal_created(&mut self, key: &[u8]) {
+        if self.tracks_created {
+            self.events.record_created(key);
         }
-        Some(entry)
+        self.waiters.signal_ready(key);
     }
 
     #[inline]
     fn add(&mut self, hash: u64, key: &[u8], entry: Entry) {
         let has_ttl = entry.expire_at().is_some();
         self.tables.insert_new(hash, entry);
-        self.update_ttl_flag(hash, key, false, has_ttl);
+        self.tables.update_ttl_flag(hash, key, false, has_ttl);
         self.signal_created(key);
     }
-
-    #[inline]
-    fn update_ttl_flag(&mut self, hash: u64, key: &[u8], had_ttl: bool, has_ttl: bool) {
-        if had_ttl != has_ttl {
-            self.tables.mark(hash, key, has_ttl);
-        }
-    }
-}
-
-/// Returns the access bits after a write, or `bits` unchanged under CLIENT NO-TOUCH.
-#[inline]
-fn touch(access: Access, touches: bool, bits: u32) -> u32 {
-    if touches { access.touch(bits) } else { bits }
 }
 
 #[cfg(test)]

@@ -25,16 +25,6 @@ impl Db {
         }
         true
     }
-
-    /// Like [`Db::scan`], but visits only no-evict keys. Skips hidden keys, whose slot another cluster shard owns.
-    pub fn scan_no_evict(&self, cursor: u64, visit: &mut dyn FnMut(&[u8])) -> u64 {
-        self.tables.scan(cursor, &mut |entry| {
-            if entry.is_no_evict() && !entry.is_expired(self.now_ms) && !self.is_hidden(entry.key())
-            {
-                visit(entry.key());
-            }
-        })
-    }
 }
 
 #[cfg(test)]
@@ -71,14 +61,21 @@ mod tests {
         let mut scanned = Vec::new();
         let mut cursor = 0;
         loop {
-            cursor = db.scan_no_evict(cursor, &mut |key| scanned.push(key.to_vec()));
+            cursor = db
+                .visible()
+                .scan_no_evict(cursor, &mut |key| scanned.push(key.to_vec()));
             if cursor == 0 {
                 break;
             }
         }
         scanned.sort();
         assert_eq!(scanned, [b"b", b"c"]);
-        drop(db.take_slot(u16::from(b'b')));
+        drop(db.remove_from_slot(
+            u16::from(b'b'),
+            &mut 0,
+            usize::MAX,
+            &mut crate::Removed::default(),
+        ));
         assert_eq!(db.no_evict_count(), 1);
         drop(db.take_all());
         assert_eq!(db.no_evict_count(), 0);

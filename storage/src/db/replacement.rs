@@ -5,12 +5,7 @@ use super::Db;
 impl Db {
     /// Moves the keys of `other` into this database, which must be empty.
     pub(super) fn replace_with(&mut self, mut other: Db) {
-        // A running snapshot (`walk`) must not include the new keys.
-        if self.walk.is_none() {
-            self.generation = other.generation;
-        } else if self.generation != other.generation {
-            other.set_all_generations(self.generation);
-        }
+        self.snapshot.adopt(&mut other.tables, &other.snapshot);
         // Keep hiding from clients the slots that another cluster shard owns.
         other.tables.set_hidden(&|slot| self.tables.is_hidden(slot));
         self.tables = other.tables;
@@ -18,20 +13,7 @@ impl Db {
         self.no_evict_count = other.no_evict_count;
         self.rdb_version = other.rdb_version;
         self.expire_cursor = 0;
-        self.signal_all();
-    }
-
-    /// Sets every entry's generation bit. A running snapshot skips entries whose bit equals the database's.
-    fn set_all_generations(&mut self, generation: u32) {
-        let mut cursor = 0;
-        loop {
-            cursor = self
-                .tables
-                .scan_mut(cursor, &mut |entry| entry.set_generation(generation));
-            if cursor == 0 {
-                return;
-            }
-        }
+        self.waiters.signal_all(&self.tables);
     }
 }
 
@@ -50,14 +32,14 @@ mod tests {
         let mut dbs = Databases::new(2, layout, 1);
         dbs.set_now(5, Access::default());
         dbs[0].set_string(b"old", b"v", Ttl::At(100));
-        dbs[1].add_waiter(b"new");
-        dbs[1].add_waiter(b"absent");
+        dbs[1].waiters.add(b"new");
+        dbs[1].waiters.add(b"absent");
         let mut dataset = Databases::new(2, layout, 9);
         dataset[1].set_string(b"new", b"w", Ttl::At(50));
         assert_eq!(dbs.replace_with(dataset).len(), 2);
         assert!(!dbs[0].contains(b"old"));
         assert_eq!((dbs[0].expires(), dbs[1].expires()), (0, 1));
-        assert_eq!(dbs[1].drain_ready(), [b"new".to_vec()]);
+        assert_eq!(dbs[1].waiters.drain_ready(), [b"new".to_vec()]);
         dbs.set_now(51, Access::default());
         assert!(!dbs[1].contains(b"new"));
     }
@@ -75,8 +57,8 @@ mod tests {
                 dbs[0].start_snapshot(0, Box::new(encoder), 1 << 20);
                 if walk < earlier_walks {
                     while !dbs[0].advance_snapshot(1 << 20) {}
-                    assert!(!dbs[0].take_saved().is_empty());
-                    dbs[0].finish_snapshot();
+                    assert!(!dbs[0].snapshot.take_saved().is_empty());
+                    dbs[0].snapshot.finish();
                 }
             }
             let mut dataset = Databases::new(1, layout, 9);
@@ -84,13 +66,13 @@ mod tests {
             dbs.replace_with(dataset);
             dbs[0].set_string(b"new", b"x", Ttl::Clear);
             while !dbs[0].advance_snapshot(1 << 20) {}
-            let saved = dbs[0].take_saved().escape_ascii().to_string();
+            let saved = dbs[0].snapshot.take_saved().escape_ascii().to_string();
             assert!(saved.contains("old") && !saved.contains("new"), "{saved}");
-            dbs[0].finish_snapshot();
+            dbs[0].snapshot.finish();
             let encoder = RdbKeyEncoder::new(Compression::None, SaveUsage::No);
             dbs[0].start_snapshot(0, Box::new(encoder), 1 << 20);
             while !dbs[0].advance_snapshot(1 << 20) {}
-            let saved = dbs[0].take_saved().escape_ascii().to_string();
+            let saved = dbs[0].snapshot.take_saved().escape_ascii().to_string();
             assert!(saved.contains("new") && !saved.contains("old"), "{saved}");
         }
     }
@@ -109,7 +91,7 @@ mod tests {
         let db = &mut dbs[0];
         assert!(db.get(b"k").is_none() && !db.exists(b"k") && db.kind(b"k").is_none());
         assert_eq!(db.random_key(&mut crate::Rng::new(1)), Some(b"k".to_vec()));
-        assert_eq!((db.len(), db.has_events()), (1, false));
+        assert_eq!((db.len(), db.events.are_pending()), (1, false));
         dbs.set_now(0, Access::default());
         assert!(
             dbs[0].get(b"k").is_some(),
@@ -118,7 +100,7 @@ mod tests {
         dbs.set_now(200, Access::default());
         dbs.set_keeps_expired(false);
         assert!(!dbs[0].contains(b"k"));
-        assert_eq!(dbs[0].drain_expired(), [b"k".to_vec()]);
-        assert!(dbs[0].ready.is_empty());
+        assert_eq!(dbs[0].events.drain_expired(), [b"k".to_vec()]);
+        assert!(dbs[0].waiters.drain_ready().is_empty());
     }
 }

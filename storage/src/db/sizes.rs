@@ -1,6 +1,6 @@
 //! The sizes of keys. Reading one changes nothing: not the LRU or LFU state, an expired key or a cold value.
 
-use super::{Db, Entry};
+use super::Entry;
 use crate::{Kind, ValueRef};
 
 /// Elements sampled from a large collection, as in MEMORY USAGE.
@@ -18,7 +18,7 @@ pub struct KeySize {
 }
 
 impl KeySize {
-    fn of(entry: &Entry) -> KeySize {
+    pub(super) fn of(entry: &Entry) -> KeySize {
         let value = entry.value();
         let cold = entry.cold();
         let elements = value.and_then(|value| match value {
@@ -40,40 +40,5 @@ impl KeySize {
             elements,
             is_cold: cold.is_some(),
         }
-    }
-}
-
-impl Db {
-    /// Like [`Db::scan`], but yields sizes.
-    pub fn scan_sizes(
-        &self,
-        cursor: u64,
-        now_ms: i64,
-        visit: &mut dyn FnMut(&[u8], KeySize),
-    ) -> u64 {
-        self.tables.scan(cursor, &mut |entry| {
-            if self.is_visible_at(entry, now_ms) {
-                visit(entry.key(), KeySize::of(entry));
-            }
-        })
-    }
-
-    /// Returns the size of a key that clients can see. For a list or a stream, this visits each of its nodes.
-    pub fn key_size(&self, key: &[u8], now_ms: i64) -> Option<KeySize> {
-        self.visible_at(key, now_ms).map(KeySize::of)
-    }
-
-    /// Returns the type of a key that clients can see, in constant time.
-    pub fn key_kind(&self, key: &[u8], now_ms: i64) -> Option<Kind> {
-        Some(self.visible_at(key, now_ms)?.kind())
-    }
-
-    fn visible_at(&self, key: &[u8], now_ms: i64) -> Option<&Entry> {
-        let entry = self.tables.get(key);
-        entry.filter(|entry| self.is_visible_at(entry, now_ms))
-    }
-
-    fn is_visible_at(&self, entry: &Entry, now_ms: i64) -> bool {
-        !entry.is_expired(now_ms) && !self.is_hidden(entry.key())
     }
 }

@@ -1,7 +1,7 @@
 //! Key access for saving and loading snapshots. Includes metadata and expired keys.
 
 use super::{Db, Entry, field_expiry};
-use crate::access::Usage;
+use crate::access::{Access, Usage};
 use crate::{Stored, Value, ValueRef};
 
 /// A key with its value and metadata.
@@ -21,6 +21,16 @@ pub struct StoredKey<'a, V = ValueRef<'a>> {
 pub type AnyKey<'a> = StoredKey<'a, Stored<'a>>;
 
 impl<'a> AnyKey<'a> {
+    pub(super) fn of(entry: &'a Entry, access: Access) -> Self {
+        StoredKey {
+            key: entry.key(),
+            value: entry.stored(),
+            expire_at: entry.expire_at(),
+            usage: access.usage(entry.access()),
+            is_no_evict: entry.is_no_evict(),
+        }
+    }
+
     /// Returns the key with its thawed value.
     pub fn with(self, value: ValueRef<'a>) -> StoredKey<'a> {
         StoredKey {
@@ -34,30 +44,18 @@ impl<'a> AnyKey<'a> {
 }
 
 impl Db {
-    /// Like [`Db::scan`], but includes metadata and expired keys.
+    /// Like [`super::VisibleKeys::scan`], but includes metadata and expired keys.
     pub fn scan_stored(&self, cursor: u64, visit: &mut dyn FnMut(AnyKey<'_>)) -> u64 {
-        self.tables
-            .scan(cursor, &mut |entry| visit(self.stored_key(entry)))
+        self.tables.scan(cursor, &mut |entry| {
+            visit(AnyKey::of(entry, self.mode.access))
+        })
     }
 
     /// Returns a key with its metadata, even if it has expired.
     pub fn stored(&self, key: &[u8]) -> Option<AnyKey<'_>> {
-        self.tables.get(key).map(|entry| self.stored_key(entry))
-    }
-
-    fn stored_key<'a>(&self, entry: &'a Entry) -> AnyKey<'a> {
-        StoredKey {
-            key: entry.key(),
-            value: entry.stored(),
-            expire_at: entry.expire_at(),
-            usage: self.access.usage(entry.access()),
-            is_no_evict: entry.is_no_evict(),
-        }
-    }
-
-    /// Sizes the table for `count` keys.
-    pub fn reserve(&mut self, count: usize) {
-        self.tables.reserve(count);
+        self.tables
+            .get(key)
+            .map(|entry| AnyKey::of(entry, self.mode.access))
     }
 
     /// Inserts a key from a snapshot without waking blocked clients. Returns `false` and changes nothing if the key
@@ -74,13 +72,17 @@ impl Db {
             return false;
         }
         self.raise_rdb_version(value.as_value_ref());
-        let encoded = self.access.encode_usage(usage);
+        let encoded = self.mode.access.encode_usage(usage);
         // The current `generation` bit makes a running snapshot skip the new key.
-        let meta = encoded.map_or_else(|| self.initial_meta(), |meta| meta | self.generation);
+        let meta = encoded.map_or_else(
+            || self.initial_meta(),
+            |meta| meta | self.snapshot.generation(),
+        );
         let has_field_ttls = field_expiry::reset_index_state(&mut value);
         let entry = Entry::new(key, value, expire_at, meta);
         self.tables.insert_new(hash, entry);
-        self.update_ttl_flag(hash, key, false, expire_at.is_some());
+        self.tables
+            .update_ttl_flag(hash, key, false, expire_at.is_some());
         if has_field_ttls {
             self.update_field_expiry(key);
         }
@@ -89,7 +91,7 @@ impl Db {
 
     /// Sets a key's idle time or frequency. Does nothing if the key is missing or the policy does not track it.
     pub fn set_usage(&mut self, key: &[u8], usage: Usage) {
-        let encoded = self.access.encode_usage(usage);
+        let encoded = self.mode.access.encode_usage(usage);
         if let (Some(bits), Some(entry)) = (encoded, self.live_entry(key)) {
             entry.set_access(bits);
         }

@@ -3,7 +3,7 @@
 //! An entry's `meta` bits are its LRU or LFU field, its exemption from eviction, and the `generation` bit, by which a
 //! running snapshot recognizes keys that it need not save. `unindex_key` removes a key from the index of field TTLs.
 
-use super::{Db, Ttl, touch};
+use super::{Db, Ttl};
 use crate::entry::Entry;
 use crate::long_string::LongString;
 use crate::{SharedBytes, Stored, StrRef, StringEncoding, Tagged, Value, ValueRef, WrongType};
@@ -23,16 +23,6 @@ impl Db {
         }
     }
 
-    /// Returns a shared handle to a long string that stays valid if the key changes. Returns `None` for short strings
-    /// and other types.
-    pub fn share_string(&mut self, key: &[u8]) -> Option<SharedBytes> {
-        let entry = self.tables.get_mut(key)?;
-        Some(match entry.tagged_mut() {
-            Some(tagged) => tagged.bytes.share(),
-            None => entry.long_mut()?.share(),
-        })
-    }
-
     /// Returns a string's encoding, for OBJECT ENCODING.
     pub fn string_encoding(&mut self, key: &[u8]) -> Option<StringEncoding> {
         self.warm_entry(key)?.string_encoding()
@@ -42,8 +32,8 @@ impl Db {
     #[inline]
     pub fn set_string(&mut self, key: &[u8], bytes: &[u8], ttl: Ttl) {
         let hash = self.prepare_write(key);
-        self.unindex_key(hash, key);
-        let (access, touches, generation) = (self.access, self.touches, self.generation);
+        self.field_expiry.unindex_key(&mut self.tables, hash, key);
+        let generation = self.snapshot.generation();
         let Some(entry) = self.tables.get_mut_hashed(hash, key) else {
             let expire_at = if let Ttl::At(ms) = ttl {
                 Some(ms)
@@ -54,7 +44,7 @@ impl Db {
             return self.add(hash, key, Entry::string(key, bytes, expire_at, initial));
         };
         // Writes count as accesses, so the new value inherits the old one's LRU or LFU bits.
-        let meta = touch(access, touches, entry.access()) | entry.no_evict_bit();
+        let meta = self.mode.touch(entry.access()) | entry.no_evict_bit();
         let old = entry.expire_at();
         let new = match ttl {
             Ttl::Clear => None,
@@ -73,9 +63,10 @@ impl Db {
                 }
                 None => *entry = Entry::string(key, bytes, new, meta | generation),
             }
-            self.update_ttl_flag(hash, key, old.is_some(), new.is_some());
+            self.tables
+                .update_ttl_flag(hash, key, old.is_some(), new.is_some());
         }
-        self.signal_ready(key);
+        self.waiters.signal_ready(key);
     }
 
     /// Like [`Db::set_string`], but does not copy the bytes.

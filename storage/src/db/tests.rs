@@ -44,7 +44,7 @@ impl Fixture {
     fn advance_clock(&mut self) {
         self.now += self.rng.below(30) as i64;
         let now = self.now;
-        self.dbs.set_now(now, Access::default());
+        self.dbs.set_now(now, crate::Access::default());
         self.model
             .retain(|_, (_, expire_at)| expire_at.is_none_or(|at| at > now));
     }
@@ -101,9 +101,14 @@ impl Fixture {
             return;
         };
         let keys = self.keys_in_slot(slot);
-        drop(self.dbs[0].take_slot(slot));
+        drop(self.dbs[0].remove_from_slot(
+            slot,
+            &mut 0,
+            usize::MAX,
+            &mut crate::Removed::default(),
+        ));
         keys.iter().for_each(|key| drop(self.model.remove(key)));
-        assert_eq!(self.dbs[0].count_in_slot(slot), 0);
+        assert_eq!(self.dbs[0].tables.count_in_slot(slot), 0);
     }
 
     /// Removes all expired keys and compares the database with the model.
@@ -121,7 +126,7 @@ impl Fixture {
         }
         assert_eq!((db.len(), db.expires()), (self.model.len(), volatile));
         let mut all = Model::new();
-        db.for_each_entry(|key, value, expire_at| {
+        db.visible().for_each(|key, value, expire_at| {
             let Some(ValueRef::String(value)) = value.warm() else {
                 panic!("expected a string")
             };
@@ -133,7 +138,9 @@ impl Fixture {
         assert!(all == self.model);
         let (mut seen, mut cursor) = (Vec::new(), 0);
         loop {
-            cursor = db.scan(cursor, &mut |key, _| seen.push(key.to_vec()));
+            cursor = db
+                .visible()
+                .scan(cursor, &mut |key, _| seen.push(key.to_vec()));
             if cursor == 0 {
                 break;
             }
@@ -154,14 +161,14 @@ impl Fixture {
             slots.entry(self.slot_of(key)).or_default().push(key);
         }
         let db = &self.dbs[0];
-        let counts = (0..crate::SLOTS as u16).map(|slot| db.count_in_slot(slot));
+        let counts = (0..crate::SLOTS as u16).map(|slot| db.tables.count_in_slot(slot));
         assert_eq!(counts.sum::<usize>(), db.len());
         for (slot, keys) in slots {
-            assert_eq!(db.count_in_slot(slot), keys.len());
-            let mut found = db.keys_in_slot(slot, usize::MAX);
+            assert_eq!(db.tables.count_in_slot(slot), keys.len());
+            let mut found = db.tables.keys_in_slot(slot, usize::MAX);
             found.sort_unstable();
             assert!(found.iter().eq(keys.iter().copied()));
-            let some = db.keys_in_slot(slot, keys.len() / 2);
+            let some = db.tables.keys_in_slot(slot, keys.len() / 2);
             assert_eq!(some.len(), keys.len() / 2);
             assert!(some.iter().all(|key| keys.contains(&key)));
         }
@@ -220,8 +227,8 @@ fn eviction_finds_every_key() {
 fn single_table_layout_has_empty_slots() {
     let mut db = Db::new(Layout::ByHash, 1);
     db.set_string(b"k", b"v", Ttl::Clear);
-    let found = (0..crate::SLOTS as u16).find(|slot| db.count_in_slot(*slot) > 0);
-    assert_eq!((found, db.keys_in_slot(0, 9).len()), (None, 0));
-    drop(db.take_slot(0));
+    let found = (0..crate::SLOTS as u16).find(|slot| db.tables.count_in_slot(*slot) > 0);
+    assert_eq!((found, db.tables.keys_in_slot(0, 9).len()), (None, 0));
+    drop(db.remove_from_slot(0, &mut 0, usize::MAX, &mut crate::Removed::default()));
     assert!(db.contains(b"k"));
 }

@@ -4,40 +4,38 @@ use std::mem;
 
 use foldhash::HashMap;
 
-use super::Db;
+use super::{Entry, Tables};
 
 /// Waiter counts for one key.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Waiters {
+struct Counts {
     /// Clients waiting for the key to be created or modified.
     count: usize,
     /// How many of those clients also wake when it is deleted.
     on_delete: usize,
 }
 
-/// The keys of a database that blocked clients wait for. Unlike the database, threads can share it.
-#[derive(Debug, Clone, Copy)]
-pub struct AwaitedKeys<'a>(&'a HashMap<Vec<u8>, Waiters>);
-
-impl AwaitedKeys<'_> {
-    #[inline]
-    pub fn contains(self, key: &[u8]) -> bool {
-        !self.0.is_empty() && self.0.contains_key(key)
-    }
+/// The keys that blocked clients wait for. Unlike the database, threads can share it.
+#[derive(Debug, Default)]
+pub struct Waiters {
+    waiting: HashMap<Vec<u8>, Counts>,
+    /// Keys whose blocked clients must be woken.
+    ready: Vec<Vec<u8>>,
 }
 
-impl Db {
-    pub fn awaited_keys(&self) -> AwaitedKeys<'_> {
-        AwaitedKeys(&self.waiting)
+impl Waiters {
+    #[inline]
+    pub fn contains(&self, key: &[u8]) -> bool {
+        !self.waiting.is_empty() && self.waiting.contains_key(key)
     }
 
-    /// Registers a waiter for `key`. Pair each call with [`Db::remove_waiter`].
-    pub fn add_waiter(&mut self, key: &[u8]) {
+    /// Registers a waiter for `key`. Pair each call with [`Waiters::remove`].
+    pub fn add(&mut self, key: &[u8]) {
         self.waiting.entry(key.to_vec()).or_default().count += 1;
     }
 
-    /// Undoes one [`Db::add_waiter`].
-    pub fn remove_waiter(&mut self, key: &[u8]) {
+    /// Undoes one [`Waiters::add`].
+    pub fn remove(&mut self, key: &[u8]) {
         if let Some(waiters) = self.waiting.get_mut(key) {
             waiters.count -= 1;
             if waiters.count == 0 {
@@ -46,13 +44,13 @@ impl Db {
         }
     }
 
-    /// Makes an existing waiter also wake when `key` is deleted. Undo with [`Db::remove_delete_waiter`] before
-    /// [`Db::remove_waiter`].
+    /// Makes an existing waiter also wake when `key` is deleted. Undo with [`Waiters::remove_delete_waiter`] before
+    /// [`Waiters::remove`].
     pub fn add_delete_waiter(&mut self, key: &[u8]) {
         self.waiting.entry(key.to_vec()).or_default().on_delete += 1;
     }
 
-    /// Undoes one [`Db::add_delete_waiter`].
+    /// Undoes one [`Waiters::add_delete_waiter`].
     pub fn remove_delete_waiter(&mut self, key: &[u8]) {
         if let Some(waiters) = self.waiting.get_mut(key) {
             waiters.on_delete -= 1;
@@ -72,29 +70,10 @@ impl Db {
 
     /// Signals that `key` changed in a way that may unblock its waiters.
     #[inline]
-    pub fn signal_key_ready(&mut self, key: &[u8]) {
-        self.signal_ready(key);
-    }
-
-    #[inline]
-    pub(super) fn signal_ready(&mut self, key: &[u8]) {
-        if !self.waiting.is_empty() && self.waiting.contains_key(key) {
+    pub fn signal_ready(&mut self, key: &[u8]) {
+        if self.contains(key) {
             self.ready.push(key.to_vec());
         }
-    }
-
-    /// Like [`Db::signal_ready`], for a newly created key.
-    #[inline]
-    pub(super) fn signal_created(&mut self, key: &[u8]) {
-        if self.tracks_created {
-            self.created.push(key.to_vec());
-        }
-        self.signal_ready(key);
-    }
-
-    /// Returns the keys created since the last call, if enabled by [`crate::Databases::set_tracks_created`].
-    pub fn drain_created(&mut self) -> Vec<Vec<u8>> {
-        mem::take(&mut self.created)
     }
 
     #[inline]
@@ -112,10 +91,9 @@ impl Db {
     }
 
     /// Signals all waiters whose key exists, and all delete waiters.
-    pub(super) fn signal_all(&mut self) {
+    pub(super) fn signal_all(&mut self, tables: &Tables<Entry>) {
         let keys = self.waiting.iter();
-        let keys =
-            keys.filter(|(key, waiters)| waiters.on_delete > 0 || self.tables.get(key).is_some());
+        let keys = keys.filter(|(key, waiters)| waiters.on_delete > 0 || tables.get(key).is_some());
         self.ready.extend(keys.map(|(key, _)| key.clone()));
     }
 }
@@ -141,18 +119,18 @@ mod tests {
         ];
         for delete in delete {
             db.set_string(b"k", b"v", Ttl::Clear);
-            db.add_waiter(b"k");
+            db.waiters.add(b"k");
             delete(db);
-            assert!(db.drain_ready().is_empty());
+            assert!(db.waiters.drain_ready().is_empty());
             db.set_string(b"k", b"v", Ttl::Clear);
-            assert_eq!(db.drain_ready(), [b"k".to_vec()]);
-            db.add_delete_waiter(b"k");
+            assert_eq!(db.waiters.drain_ready(), [b"k".to_vec()]);
+            db.waiters.add_delete_waiter(b"k");
             delete(db);
-            assert_eq!(db.drain_ready(), [b"k".to_vec()]);
-            assert!(db.has_delete_waiters(b"k"));
-            db.remove_delete_waiter(b"k");
-            db.remove_waiter(b"k");
-            assert!(!db.has_delete_waiters(b"k") && db.waiting.is_empty());
+            assert_eq!(db.waiters.drain_ready(), [b"k".to_vec()]);
+            assert!(db.waiters.has_delete_waiters(b"k"));
+            db.waiters.remove_delete_waiter(b"k");
+            db.waiters.remove(b"k");
+            assert!(!db.waiters.has_delete_waiters(b"k") && db.waiters.waiting.is_empty());
         }
     }
 }

@@ -5,7 +5,7 @@ use crate::collection::with_collections;
 use crate::compaction::{Compact, CompactInSteps, Compactor, Cursor};
 
 macro_rules! compaction {
-    ($($name:ident $word:literal $read:ident $write:ident $($create:ident)?;)*) => {
+    ($($name:ident $word:literal $write:ident;)*) => {
         impl Entry {
             fn collection_mut(&mut self) -> Option<&mut dyn CompactInSteps> {
                 match self.repr() {

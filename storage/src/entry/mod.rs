@@ -49,11 +49,11 @@ const INHERITED: u32 = ACCESS | GENERATION | NO_EVICT;
 
 /// An owning thin pointer to a key, its metadata and its value.
 #[repr(transparent)]
-pub(crate) struct Entry(NonNull<u8>);
+pub struct Entry(NonNull<u8>);
 
 /// Generates `Repr` and the methods that dispatch on the collection type.
 macro_rules! reprs {
-    ($($name:ident $word:literal $read:ident $write:ident $($create:ident)?;)*) => {
+    ($($name:ident $word:literal $write:ident;)*) => {
         /// The type of an entry's payload.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         #[repr(u8)]

@@ -223,10 +223,10 @@ fn queues() -> Databases {
     let limits = &Thresholds::default();
     for ms in 1..5000 {
         dbs[0]
-            .list_or_create(b"list")
+            .get_or_create::<List>(b"list")
             .unwrap()
             .push(End::Right, &element(rng), limits);
-        let stream = dbs[0].stream_or_create(b"stream").unwrap();
+        let stream = dbs[0].get_or_create::<Stream>(b"stream").unwrap();
         stream.push(
             Id { ms, seq: 0 },
             [(&b"field"[..], &element(rng)[..])].into_iter(),
@@ -259,13 +259,13 @@ fn a_snapshot_has_the_parts_of_its_start_while_they_change_and_spill() {
                         dbs.spill(&tier);
                     }
                     if rng.below(20) == 0 {
-                        list_command(dbs[0].list_or_create(b"list").unwrap(), rng);
-                        stream_command(dbs[0].stream_or_create(b"stream").unwrap(), rng);
+                        list_command(dbs[0].get_or_create::<List>(b"list").unwrap(), rng);
+                        stream_command(dbs[0].get_or_create::<Stream>(b"stream").unwrap(), rng);
                     }
                 }
             }
             // Requests end at parts, so only the elements are compared.
-            let bytes = dbs[0].take_saved();
+            let bytes = dbs[0].snapshot.take_saved();
             Vec::from_iter(
                 bytes
                     .split(|byte| *byte != b'a')
@@ -290,7 +290,7 @@ fn an_unreadable_part_fails_commands_and_snapshots_without_a_change() {
     spill_all(&mut dbs, &tier);
     disk.set_fault(Fault::Errors);
     let db = &mut dbs[0];
-    let list = db.list_mut(b"list").unwrap().unwrap();
+    let list = db.get_mut::<List>(b"list").unwrap().unwrap();
     let removed = list.remove(
         End::Left,
         usize::MAX,
@@ -303,11 +303,11 @@ fn an_unreadable_part_fails_commands_and_snapshots_without_a_change() {
     // The first snapshot finds the damage in the stream, and the second can leave out both values.
     for can_omit in [false, true] {
         db.start_snapshot(0, Box::<RequestEncoder>::default(), usize::MAX);
-        while !db.advance_snapshot(10_000) && db.omit_unreadable_from_snapshot() {}
-        assert_eq!(db.snapshot_failure().is_none(), can_omit);
-        db.cancel_snapshot();
+        while !db.advance_snapshot(10_000) && db.snapshot.omit_unreadable() {}
+        assert_eq!(db.snapshot.failure().is_none(), can_omit);
+        db.snapshot.cancel();
         while !db.advance_snapshot(10_000) {}
-        db.finish_snapshot();
+        db.snapshot.finish();
     }
 }
 

@@ -5,6 +5,7 @@ use super::error::DecodeError;
 use super::incremental::PartWriter;
 use super::input::Input;
 use super::length;
+use super::search::SearchReader;
 use crate::{StrRef, Value};
 
 /// The characters of type names.
@@ -83,10 +84,12 @@ impl<I: Input> Decoder<I> {
             match length::read_plain(&mut self.input)? {
                 0 => opcode = length::read_plain(&mut self.input)?,
                 count if name == "ft_index0" => {
-                    return self.search_indexes(count, version).map(Some);
+                    return SearchReader::new(self, version).indexes(count).map(Some);
                 }
                 count if name == "scdtype00" => {
-                    return self.search_dictionaries(count, version).map(Some);
+                    return SearchReader::new(self, version)
+                        .dictionaries(count)
+                        .map(Some);
                 }
                 _ => {}
             }
@@ -169,6 +172,11 @@ impl PartWriter<'_> {
     pub(crate) fn module_uint(&mut self, number: u64) {
         self.length(module_opcode::UNSIGNED);
         self.length(number);
+    }
+
+    pub(crate) fn module_double(&mut self, number: f64) {
+        self.length(module_opcode::DOUBLE);
+        self.raw(&number.to_le_bytes());
     }
 
     /// Writes a module string. Returns `false` if it is incomplete; call again with the same string to resume.

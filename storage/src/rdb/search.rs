@@ -113,56 +113,61 @@ fn counted(option: &str, list: Words) -> Words {
     [words(&format!("{option} {}", list.len())), list].concat()
 }
 
-impl<I: Input> Decoder<I> {
+/// Translates one block of RediSearch's AUX data into commands.
+pub(super) struct SearchReader<'a, I> {
+    decoder: &'a mut Decoder<I>,
+    /// The encoding version of the block.
+    version: u64,
+}
+
+impl<'a, I: Input> SearchReader<'a, I> {
+    pub(super) fn new(decoder: &'a mut Decoder<I>, version: u64) -> Self {
+        SearchReader { decoder, version }
+    }
+
     /// Reads `count` of RediSearch's definitions, and returns the value for [`AUX_NAME`].
-    pub(super) fn search_indexes(
-        &mut self,
-        count: u64,
-        version: u64,
-    ) -> Result<Vec<u8>, DecodeError> {
-        if !VERSIONS.contains(&version) {
+    pub(super) fn indexes(&mut self, count: u64) -> Result<Vec<u8>, DecodeError> {
+        if !VERSIONS.contains(&self.version) {
             return Err(DecodeError::unsupported(format!(
-                "a search index in encoding {version}"
+                "a search index in encoding {}",
+                self.version
             )));
         }
         let mut out = Vec::new();
         for _ in 0..count {
-            out.extend(encode_commands(&self.search_index(version)?));
+            out.extend(encode_commands(&self.search_index()?));
         }
-        self.expect_opcode(module_opcode::END)?;
+        self.decoder.expect_opcode(module_opcode::END)?;
         Ok(out)
     }
 
     /// Reads `count` spelling dictionaries, and returns the value for [`AUX_NAME`].
-    pub(super) fn search_dictionaries(
-        &mut self,
-        count: u64,
-        version: u64,
-    ) -> Result<Vec<u8>, DecodeError> {
-        if version != DICTIONARIES_VERSION {
+    pub(super) fn dictionaries(&mut self, count: u64) -> Result<Vec<u8>, DecodeError> {
+        if self.version != DICTIONARIES_VERSION {
             return Err(DecodeError::unsupported(format!(
-                "a search dictionary in encoding {version}"
+                "a search dictionary in encoding {}",
+                self.version
             )));
         }
         let mut out = Vec::new();
         for _ in 0..count {
             let name = self.c_string()?;
             let mut terms = Vec::new();
-            for _ in 0..self.module_uint()? {
+            for _ in 0..self.decoder.module_uint()? {
                 terms.push(self.c_string()?);
                 // How often the term was added.
-                self.module_double()?;
+                self.decoder.module_double()?;
             }
             out.extend(encode_commands(&dictionary_commands(&name, &terms)));
         }
-        self.expect_opcode(module_opcode::END)?;
+        self.decoder.expect_opcode(module_opcode::END)?;
         Ok(out)
     }
 
     /// Reads each term with its groups. A thesaurus can exceed [`COUNT_MAX`], so only the input bounds their number.
     fn synonyms(&mut self) -> Result<Vec<(Vec<u8>, Words)>, DecodeError> {
         let mut terms = Vec::new();
-        for _ in 0..self.module_uint()? {
+        for _ in 0..self.decoder.module_uint()? {
             let term = self.c_string()?;
             let groups = self.repeated(Self::c_string)?;
             if term.len().saturating_mul(groups.len()) > SYNONYM_BYTES_MAX {
@@ -173,9 +178,9 @@ impl<I: Input> Decoder<I> {
         Ok(terms)
     }
 
-    fn search_index(&mut self, version: u64) -> Result<Vec<Words>, DecodeError> {
-        let (name, flags) = (self.c_string()?, self.module_uint()?);
-        let fields = self.repeated(|it| it.search_field(version))?.concat();
+    fn search_index(&mut self) -> Result<Vec<Words>, DecodeError> {
+        let (name, flags) = (self.c_string()?, self.decoder.module_uint()?);
+        let fields = self.repeated(Self::search_field)?.concat();
         let key_type = self.c_string()?;
         let is_json = key_type == b"JSON";
         let mut create = vec!["FT._CREATEIFNX".into(), name.clone(), "ON".into(), key_type];
@@ -194,11 +199,11 @@ impl<I: Input> Decoder<I> {
         }
         create.extend(words(&format!(
             "SCORE {} LANGUAGE {}",
-            self.module_double()?,
+            self.decoder.module_double()?,
             self.one_of(LANGUAGES)?
         )));
         // INDEXALL, which only speeds up `*`.
-        self.skip_uints(usize::from(version >= 24))?;
+        self.skip_uints(usize::from(self.version >= 24))?;
         if flags & HAS_STOP_WORDS != 0 {
             create.extend(counted("STOPWORDS", self.repeated(Self::c_string)?));
         }
@@ -206,7 +211,7 @@ impl<I: Input> Decoder<I> {
             0 => Vec::new(),
             _ => synonym_commands(&name, self.synonyms()?),
         };
-        let seconds = self.module_uint()?;
+        let seconds = self.decoder.module_uint()?;
         if flags & IS_TEMPORARY != 0 {
             create.extend(words(&format!("TEMPORARY {seconds}")));
         }
@@ -220,32 +225,32 @@ impl<I: Input> Decoder<I> {
         .concat())
     }
 
-    fn search_field(&mut self, version: u64) -> Result<Words, DecodeError> {
+    fn search_field(&mut self) -> Result<Words, DecodeError> {
         let name = self.c_string()?;
         let mut field = vec![
             self.optional_string()?.unwrap_or_else(|| name.clone()),
             "AS".into(),
             name,
         ];
-        let (kind, options) = (self.module_uint()?, self.module_uint()?);
+        let (kind, options) = (self.decoder.module_uint()?, self.decoder.module_uint()?);
         // The position among the sortable fields.
         self.skip_uints(1)?;
         match kind {
             1 => field.extend(words(&format!(
                 "TEXT WEIGHT {}",
-                self.skip_uints(1)?.module_double()?
+                self.skip_uints(1)?.decoder.module_double()?
             ))),
             2 => field.push("NUMERIC".into()),
             4 => field.push("GEO".into()),
             8 => {
-                field.extend(words(if self.module_uint()? & 1 == 1 {
+                field.extend(words(if self.decoder.module_uint()? & 1 == 1 {
                     "TAG CASESENSITIVE SEPARATOR"
                 } else {
                     "TAG SEPARATOR"
                 }));
                 field.push(self.c_string()?);
             }
-            16 => field.extend(self.skip_uints(1)?.vector_field(version)?),
+            16 => field.extend(self.skip_uints(1)?.vector_field()?),
             32 => field.extend(["GEOSHAPE".into(), self.one_of("FLAT SPHERICAL")?.into()]),
             _ => return Err(INVALID),
         }
@@ -262,9 +267,9 @@ impl<I: Input> Decoder<I> {
         Ok(field)
     }
 
-    fn vector_field(&mut self, version: u64) -> Result<Words, DecodeError> {
-        let has_graph = self.module_uint()? != 0;
-        if has_graph && self.module_uint()? != 1 {
+    fn vector_field(&mut self) -> Result<Words, DecodeError> {
+        let has_graph = self.decoder.module_uint()? != 0;
+        if has_graph && self.decoder.module_uint()? != 1 {
             return Err(DecodeError::unsupported(
                 "a search index with an SVS-VAMANA field",
             ));
@@ -274,11 +279,11 @@ impl<I: Input> Decoder<I> {
             .one_of("FLOAT32 FLOAT64 BFLOAT16 FLOAT16 INT8 UINT8")?;
         let mut text = format!(
             "TYPE {element} DIM {} DISTANCE_METRIC {}",
-            self.module_uint()?,
+            self.decoder.module_uint()?,
             self.one_of("L2 IP COSINE")?
         );
         // Whether a document has several vectors, and the hints for allocation.
-        self.skip_uints(if version <= 24 {
+        self.skip_uints(if self.version <= 24 {
             3 - usize::from(has_graph)
         } else {
             1
@@ -288,46 +293,49 @@ impl<I: Input> Decoder<I> {
         }
         text += &format!(
             " M {} EF_CONSTRUCTION {} EF_RUNTIME {}",
-            self.module_uint()?,
-            self.module_uint()?,
-            self.module_uint()?
+            self.decoder.module_uint()?,
+            self.decoder.module_uint()?,
+            self.decoder.module_uint()?
         );
-        if version >= 25 {
-            text += &format!(" EPSILON {}", self.module_double()?);
+        if self.version >= 25 {
+            text += &format!(" EPSILON {}", self.decoder.module_double()?);
         }
-        self.skip_uints(usize::from(version >= 27))?;
+        self.skip_uints(usize::from(self.version >= 27))?;
         Ok(counted("VECTOR HNSW", words(&text)))
     }
 
     fn skip_uints(&mut self, count: usize) -> Result<&mut Self, DecodeError> {
         for _ in 0..count {
-            self.module_uint()?;
+            self.decoder.module_uint()?;
         }
         Ok(self)
     }
 
     fn one_of(&mut self, names: &'static str) -> Result<&'static str, DecodeError> {
-        names.split(' ').nth(self.module_narrow()?).ok_or(INVALID)
+        names
+            .split(' ')
+            .nth(self.decoder.module_narrow()?)
+            .ok_or(INVALID)
     }
 
     fn repeated<T>(
         &mut self,
         read: impl Fn(&mut Self) -> Result<T, DecodeError>,
     ) -> Result<Vec<T>, DecodeError> {
-        match self.module_uint()? {
+        match self.decoder.module_uint()? {
             count @ ..=COUNT_MAX => (0..count).map(|_| read(self)).collect(),
             _ => Err(INVALID),
         }
     }
 
     fn c_string(&mut self) -> Result<Vec<u8>, DecodeError> {
-        let mut text = self.module_bytes()?.into_vec();
+        let mut text = self.decoder.module_bytes()?.into_vec();
         text.pop_if(|it| *it == 0);
         Ok(text)
     }
 
     fn optional_string(&mut self) -> Result<Option<Vec<u8>>, DecodeError> {
-        (self.module_uint()? != 0)
+        (self.decoder.module_uint()? != 0)
             .then(|| self.c_string())
             .transpose()
     }

@@ -15,7 +15,7 @@ pub(super) enum Type<I> {
 }
 
 macro_rules! readers {
-    ($($name:ident $word:literal $read:ident $write:ident $($create:ident)?;)*) => {
+    ($($name:ident $word:literal $write:ident;)*) => {
         /// Returns the collection decoder for a type byte.
         fn reader<I: Input>(number: u8, version: Version) -> Option<ReadFn<I>> {
             None$(.or_else(|| <crate::$name as Collection>::rdb_reader(number, version)))*

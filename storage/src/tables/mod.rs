@@ -24,7 +24,7 @@ use crate::{Table, TableStats};
 
 /// The hash tables of one database.
 #[derive(Debug)]
-pub(crate) struct Tables<R: Record> {
+pub struct Tables<R: Record> {
     /// Empty in an unused database, since a node may have thousands.
     groups: Box<[Group<R>]>,
     hasher: KeyHasher,
@@ -117,8 +117,8 @@ impl<R: Record> Tables<R> {
             .is_some_and(|hidden| hidden[usize::from(slot)])
     }
 
-    /// Excludes slots from random picks, [`Tables::marked`] and [`Tables::drain_marked`].
-    pub(crate) fn set_hidden(&mut self, is_hidden: &dyn Fn(u16) -> bool) {
+    /// Replaces the set of hidden slots, which random picks and active expiry skip. It outlasts flushes and full resyncs.
+    pub fn set_hidden(&mut self, is_hidden: &dyn Fn(u16) -> bool) {
         if !self.hasher.has_slots() {
             return;
         }
@@ -155,7 +155,7 @@ impl<R: Record> Tables<R> {
     }
 
     /// Reserves capacity for `count` records. Does nothing for per-slot tables, whose sizes are unknown.
-    pub(crate) fn reserve(&mut self, count: usize) {
+    pub fn reserve(&mut self, count: usize) {
         if !self.hasher.has_slots() && count >= GROUPS {
             self.allocate_groups();
             for group in 0..GROUPS {
@@ -166,12 +166,12 @@ impl<R: Record> Tables<R> {
     }
 
     /// Returns the size of the tables in bytes, excluding records.
-    pub(crate) fn memory(&self) -> usize {
+    pub fn memory(&self) -> usize {
         self.groups.iter().map(Group::memory).sum()
     }
 
     /// Returns the number of buckets, excluding chained ones.
-    pub(crate) fn buckets(&self) -> usize {
+    pub fn buckets(&self) -> usize {
         self.iter().map(Table::buckets).sum()
     }
 
@@ -186,18 +186,18 @@ impl<R: Record> Tables<R> {
     }
 
     /// Returns the combined statistics of all tables; see [`Table::stats`].
-    pub(crate) fn stats(&self, full: bool) -> TableStats {
+    pub fn stats(&self, full: bool) -> TableStats {
         let per_table = self.iter().map(|table| table.stats(full));
         per_table.reduce(TableStats::merge).unwrap_or_default()
     }
 
-    pub(crate) fn hasher(&self) -> KeyHasher {
+    pub fn hasher(&self) -> KeyHasher {
         self.hasher
     }
 
     /// Hashes `key`. The result is valid only for these tables.
     #[inline]
-    pub(crate) fn hash(&self, key: &[u8]) -> u64 {
+    pub fn hash(&self, key: &[u8]) -> u64 {
         let cached = &self.cached_hash;
         if (cached.address, cached.len) == (key.as_ptr().addr(), key.len()) {
             debug_assert_eq!(cached.hash, self.hasher.hash(key));
@@ -209,7 +209,7 @@ impl<R: Record> Tables<R> {
     /// Makes `hash` return this value for the same slice (address and length) without computing it. The slice's bytes
     /// must not change until [`Tables::clear_cached_hash`].
     #[inline]
-    pub(crate) fn cache_hash(&mut self, key: &[u8], hash: u64) {
+    pub fn cache_hash(&mut self, key: &[u8], hash: u64) {
         self.cached_hash = CachedHash {
             address: key.as_ptr().addr(),
             len: key.len(),
@@ -219,13 +219,13 @@ impl<R: Record> Tables<R> {
 
     /// Undoes [`Tables::cache_hash`].
     #[inline]
-    pub(crate) fn clear_cached_hash(&mut self) {
+    pub fn clear_cached_hash(&mut self) {
         self.cached_hash = CachedHash::default();
     }
 
     /// Extracts the slot from a hash. Returns `None` without per-slot tables.
     #[inline]
-    pub(crate) fn slot_of_hash(&self, hash: u64) -> Option<u16> {
+    pub fn slot_of_hash(&self, hash: u64) -> Option<u16> {
         self.hasher.slot(hash)
     }
 
@@ -313,9 +313,10 @@ impl<R: Record> Tables<R> {
         Some(result)
     }
 
-    /// Prefetches the header of the per-slot table for `hash`. Without slots, the few headers stay in the cache.
+    /// Stage 1: prefetches the header of the per-slot table for `hash`, about 200 ns before the lookup.
+    /// Without slots, the few headers stay in the cache.
     #[inline]
-    pub(crate) fn prefetch_table(&self, hash: u64) {
+    pub fn prefetch_table(&self, hash: u64) {
         if self.hasher.has_slots() {
             let id = TableId::of_hash(hash);
             self.groups[id.group].prefetch(id.index);
@@ -334,29 +335,6 @@ impl<R: Record> Tables<R> {
     /// Removes and returns a slot's table.
     pub(crate) fn take_slot(&mut self, slot: u16) -> Option<Table<R>> {
         self.take(self.slot_id(slot)?)
-    }
-
-    /// Inserts a slot's table. Gives it back if the slot already has one, or if there are no per-slot tables.
-    pub(crate) fn try_insert_slot(&mut self, slot: u16, table: Table<R>) -> Option<Table<R>> {
-        let Some(id) = self.slot_id(slot).filter(|id| self.table(*id).is_none()) else {
-            return Some(table);
-        };
-        self.put(id, table);
-        None
-    }
-
-    /// Takes from `other` the tables of slots that have none here, and returns the rest.
-    pub(crate) fn merge_missing(&mut self, mut other: Tables<R>) -> Tables<R> {
-        let mut next = other.next_occupied(0).filter(|_| self.hasher.has_slots());
-        while let Some(id) = next {
-            if self.table(id).is_none()
-                && let Some(table) = other.take(id)
-            {
-                self.put(id, table);
-            }
-            next = other.next_occupied(id.rank() + 1);
-        }
-        other
     }
 
     fn take(&mut self, id: TableId) -> Option<Table<R>> {

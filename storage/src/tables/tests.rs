@@ -196,22 +196,3 @@ fn a_slot_has_a_table_while_it_has_keys() {
     assert!(tables.stats(true).records == 0 && tables.random(&mut Rng::new(1)).is_none());
     assert!(tables.slot(SLOTS as u16).is_none() && tables.take_slot(u16::MAX).is_none());
 }
-
-#[test]
-fn merge_missing_fills_only_empty_slots() {
-    let layout = Layout::BySlot(few_slots);
-    let (mut ours, mut theirs) = (Tables::new(layout, 1), Tables::new(layout, 1));
-    for n in 0..500 {
-        insert(&mut theirs, &key(n));
-        let marked = theirs.hash(&key(n));
-        theirs.mark(marked, &key(n), true);
-        if few_slots(&key(n)) == 0 {
-            insert(&mut ours, &key(n));
-        }
-    }
-    let count = ours.len();
-    let rest = ours.merge_missing(theirs);
-    assert_eq!((rest.len(), rest.iter().count()), (count, 1));
-    assert_eq!((ours.len(), ours.marked()), (500, 500 - count));
-    assert!((0..500).all(|n| ours.get(&key(n)).is_some()));
-}

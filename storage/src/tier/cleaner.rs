@@ -82,7 +82,7 @@ impl Databases {
 fn move_records(block: &Arc<Block>, bytes: &[u8], dbs: &mut [&mut Db]) {
     let mut offset = 0;
     while let Some((record, key)) = record::first(&bytes[offset..]) {
-        let mut named = dbs.iter_mut().filter_map(|db| db.cold_mut(key));
+        let mut named = dbs.iter_mut().filter_map(|db| db.tables.cold_mut(key));
         match named.find(|it| Arc::ptr_eq(&it.block, block) && it.range().start == offset) {
             Some(cold) if cold.matches(record) => {
                 *cold = block.tier.append(record, cold.kind, cold.contents)

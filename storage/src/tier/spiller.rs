@@ -146,7 +146,7 @@ impl Spiller {
                 dbs.clean(tier);
             }
             // A snapshot of a long queue keeps the consumed parts alive. That space returns without evicting any key.
-            let retained: usize = dbs.iter().map(Db::retained_parts).sum();
+            let retained: usize = dbs.iter().map(|db| db.snapshot.retained_parts()).sum();
             return if retained as u64 > tier.capacity() / 4 {
                 Spill::Busy
             } else {
@@ -155,8 +155,8 @@ impl Spiller {
         }
         // A frozen copy shares its nodes with the original, so their memory is freed only when both have spilled them.
         let retained = (0..dbs.count()).find_map(|db| {
-            dbs[db].snapshot_db_index()?;
-            dbs[db].spill_retained(tier)
+            dbs[db].snapshot.db_index()?;
+            dbs[db].snapshot.spill_retained(tier)
         });
         let is_exhausted = self.chosen.is_empty() && self.search(dbs, tier);
         let Some(size) = self.spill_chosen(dbs, tier).or(retained) else {
@@ -180,7 +180,8 @@ impl Spiller {
         while let Some(candidate) = self.chosen.pop() {
             let db = &mut dbs[candidate.db];
             let mut spill_part = |ends| {
-                db.parted_mut(&candidate.key)
+                db.tables
+                    .parted_mut(&candidate.key)
                     .filter(|parted| parted.is_long(ends))?
                     .spill(ends, tier)
             };
@@ -280,6 +281,7 @@ impl Db {
             return;
         }
         if let Some(parted) = self
+            .tables
             .parted_mut(key)
             .filter(|parted| parted.is_long(Ends::Forced))
         {

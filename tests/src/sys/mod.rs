@@ -7,7 +7,6 @@
     reason = "system calls through libc; each block has a SAFETY comment"
 )]
 
-
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::os::unix::process::CommandExt;

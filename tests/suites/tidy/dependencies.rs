@@ -93,7 +93,6 @@ const DEPENDENCIES: &[Dependency] = &[
             "node/engine/src/registries/outgoing.rs",
             "node/engine/src/scripting/scripts.rs",
             "storage/src/table/hashing.rs",
-            "storage/src/db/mod.rs",
             "storage/src/db/waiters.rs",
             "storage/src/listpack/import.rs",
             "storage/src/vector/loader.rs",

@@ -76,7 +76,6 @@ const LONG_FILES: &[(&str, usize)] = &[
 
 /// Where tests and benches may sleep, and why.
 const ALLOWED_SLEEPS: &[(&str, &str)] = &[
-    
     (
         "tests/examples/background_latency.rs",
         "paces the probes of a benchmark",

@@ -2,6 +2,7 @@
 
 use almandine_catalog::CommandError;
 use almandine_catalog::events::Class;
+use almandine_storage::Array;
 use almandine_storage::array::{MAX_INDEX, SLICE_LEN};
 
 use super::{Call, CommandResult, IndexRange, index, limit, write_index};
@@ -19,7 +20,7 @@ pub(super) fn arset(call: &mut Call<'_>) -> CommandResult {
     if MAX_INDEX - first < values.len() as u64 - 1 {
         return Err(OVERFLOW);
     }
-    let array = call.keys.array_or_create(key)?;
+    let array = call.keys.get_or_create::<Array>(key)?;
     let count = values.len();
     let added = (first..)
         .zip(values)
@@ -40,7 +41,7 @@ pub(super) fn armset(call: &mut Call<'_>) -> CommandResult {
     for i in pairs.clone() {
         index(args, i)?;
     }
-    let array = call.keys.array_or_create(key)?;
+    let array = call.keys.get_or_create::<Array>(key)?;
     let (mut added, count) = (0, pairs.len());
     for i in pairs {
         added += usize::from(array.set(index(args, i)?, args.at(i + 1)));
@@ -52,7 +53,7 @@ pub(super) fn armset(call: &mut Call<'_>) -> CommandResult {
 }
 
 pub(super) fn arget(call: &mut Call<'_>) -> CommandResult {
-    let array = call.keys.array(call.args.at(1))?;
+    let array = call.keys.get_as::<Array>(call.args.at(1))?;
     let index = index(call.args, 2)?;
     match array.and_then(|array| array.get(index)) {
         Some(value) => call.reply.bulk(value),
@@ -62,7 +63,7 @@ pub(super) fn arget(call: &mut Call<'_>) -> CommandResult {
 }
 
 pub(super) fn armget(call: &mut Call<'_>) -> CommandResult {
-    let array = call.keys.array(call.args.at(1))?;
+    let array = call.keys.get_as::<Array>(call.args.at(1))?;
     call.reply.array(call.args.len() - 2);
     let mut repeats = Repeats::new(call.reply.position());
     for i in 2..call.args.len() {
@@ -78,7 +79,7 @@ pub(super) fn armget(call: &mut Call<'_>) -> CommandResult {
 
 pub(super) fn argetrange(call: &mut Call<'_>) -> CommandResult {
     let range = IndexRange::parse(call.args, 2)?;
-    let array = call.keys.array(call.args.at(1))?;
+    let array = call.keys.get_as::<Array>(call.args.at(1))?;
     let (first, last) = range.indexes.clone().into_inner();
     if last - first >= RANGE_MAX {
         return Err(TOO_MANY);
@@ -111,7 +112,7 @@ pub(super) fn arscan(call: &mut Call<'_>) -> CommandResult {
         6 => return Err(CommandError::SYNTAX),
         _ => return Err(call.command.wrong_arity()),
     };
-    let array = call.keys.array(args.at(1))?;
+    let array = call.keys.get_as::<Array>(args.at(1))?;
     let (reply, mut count) = (&mut call.reply, 0);
     let header = reply.reserve();
     if let Some(array) = array {
@@ -133,7 +134,7 @@ pub(super) fn ardel(call: &mut Call<'_>) -> CommandResult {
         index(args, i)?;
     }
     let (mut deleted, db) = (0, &mut *call.keys);
-    if let Some(array) = db.array_mut(args.at(1))? {
+    if let Some(array) = db.get_mut::<Array>(args.at(1))? {
         for i in 2..args.len() {
             deleted += usize::from(array.remove(index(args, i)?));
         }
@@ -152,7 +153,7 @@ pub(super) fn ardelrange(call: &mut Call<'_>) -> CommandResult {
         IndexRange::parse(args, i)?;
     }
     let (mut deleted, db) = (0, &mut *call.keys);
-    if let Some(array) = db.array_mut(key)? {
+    if let Some(array) = db.get_mut::<Array>(key)? {
         for i in ranges {
             deleted += array.remove_range(IndexRange::parse(args, i)?.indexes);
         }
@@ -175,13 +176,13 @@ fn finish_delete(call: &mut Call<'_>, deleted: usize, event: &'static str) {
 }
 
 pub(super) fn arcount(call: &mut Call<'_>) -> CommandResult {
-    let array = call.keys.array(call.args.at(1))?;
+    let array = call.keys.get_as::<Array>(call.args.at(1))?;
     call.reply.length(array.map_or(0, |array| array.len()));
     Ok(())
 }
 
 pub(super) fn arlen(call: &mut Call<'_>) -> CommandResult {
-    let array = call.keys.array(call.args.at(1))?;
+    let array = call.keys.get_as::<Array>(call.args.at(1))?;
     write_index(&mut call.reply, array.map_or(0, |array| array.end()));
     Ok(())
 }
@@ -194,7 +195,7 @@ pub(super) fn arinfo(call: &mut Call<'_>) -> CommandResult {
         3 if call.args.is(2, "full") => true,
         _ => return Err(CommandError::SYNTAX),
     };
-    let array = call.keys.array(call.args.at(1))?;
+    let array = call.keys.get_as::<Array>(call.args.at(1))?;
     let array = array.ok_or(CommandError::NO_SUCH_KEY)?;
     let (reply, slices) = (&mut call.reply, array.slices());
     reply.map(if is_full { 12 } else { 7 });

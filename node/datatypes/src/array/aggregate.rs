@@ -5,6 +5,7 @@
 
 use almandine_catalog::CommandError;
 use almandine_protocol::number::{self, LongDouble};
+use almandine_storage::Array;
 
 use super::{Call, CommandResult, IndexRange};
 
@@ -50,7 +51,7 @@ pub(super) fn arop(call: &mut Call<'_>) -> CommandResult {
     if args.len() != 5 {
         return Err(call.command.wrong_arity());
     }
-    let array = call.keys.array(args.at(1))?;
+    let array = call.keys.get_as::<Array>(args.at(1))?;
     let mut elements = array.into_iter().flat_map(|array| {
         let elements = array.range(range.indexes.clone());
         elements.map(|(_, text)| text)
@@ -103,7 +104,7 @@ fn count(
     range: &IndexRange,
     predicate: impl Fn(&[u8]) -> bool,
 ) -> CommandResult {
-    let array = call.keys.array(call.args.at(1))?;
+    let array = call.keys.get_as::<Array>(call.args.at(1))?;
     let count = array.map_or(0, |array| {
         let elements = array.range(range.indexes.clone());
         elements.filter(|(_, text)| predicate(text)).count()

@@ -6,6 +6,7 @@
 use almandine_catalog::CommandError;
 use almandine_catalog::events::Class;
 use almandine_protocol::number;
+use almandine_storage::Array;
 use almandine_storage::array::MAX_INDEX;
 
 use super::{BAD_INDEX, Call, CommandResult, write_index};
@@ -18,13 +19,13 @@ const BAD_COUNT: CommandError = CommandError::new("ERR invalid COUNT");
 pub(super) fn arinsert(call: &mut Call<'_>) -> CommandResult {
     let (key, values) = (call.args.at(1), call.args.from(2));
     let db = &mut *call.keys;
-    if let Some(array) = db.array_mut(key)? {
+    if let Some(array) = db.get_mut::<Array>(key)? {
         let left = array.next().map_or(0, |next| MAX_INDEX - next + 1);
         if left < values.len() as u64 {
             return Err(OVERFLOW);
         }
     }
-    let (array, count) = (db.array_or_create(key)?, values.len());
+    let (array, count) = (db.get_or_create::<Array>(key)?, values.len());
     let last = values.filter_map(|value| array.push(value)).last();
     call.changes
         .modified_by(count, call.db, key, Class::ARRAY, "arinsert");
@@ -37,7 +38,7 @@ pub(super) fn arring(call: &mut Call<'_>) -> CommandResult {
     let size = number::parse_i64(call.args.at(2)).ok_or(BAD_SIZE)?;
     let size = u64::try_from(size).ok().filter(|size| *size > 0);
     let size = size.ok_or(SIZE_NOT_POSITIVE)?;
-    let array = call.keys.array_or_create(key)?;
+    let array = call.keys.get_or_create::<Array>(key)?;
     array.resize_ring(size);
     let count = values.len();
     let last = values.map(|value| array.push_in_ring(size, value)).last();
@@ -50,7 +51,7 @@ pub(super) fn arring(call: &mut Call<'_>) -> CommandResult {
 pub(super) fn arseek(call: &mut Call<'_>) -> CommandResult {
     let key = call.args.at(1);
     let index = number::parse_u64(call.args.at(2)).ok_or(BAD_INDEX)?;
-    let Some(array) = call.keys.array_mut(key)? else {
+    let Some(array) = call.keys.get_mut::<Array>(key)? else {
         call.reply.integer(0);
         return Ok(());
     };
@@ -61,7 +62,7 @@ pub(super) fn arseek(call: &mut Call<'_>) -> CommandResult {
 }
 
 pub(super) fn arnext(call: &mut Call<'_>) -> CommandResult {
-    let array = call.keys.array(call.args.at(1))?;
+    let array = call.keys.get_as::<Array>(call.args.at(1))?;
     match array.map_or(Some(0), |array| array.next()) {
         Some(index) => write_index(&mut call.reply, index),
         None => call.reply.null(),
@@ -85,7 +86,7 @@ pub(super) fn arlastitems(call: &mut Call<'_>) -> CommandResult {
         4 if args.is(3, "rev") => true,
         _ => return Err(CommandError::SYNTAX),
     };
-    let array = call.keys.array(args.at(1))?;
+    let array = call.keys.get_as::<Array>(args.at(1))?;
     let mut items: Vec<_> = array.map_or_else(Vec::new, |array| array.newest(count).collect());
     if !newest_first {
         items.reverse();

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use almandine_catalog::{Args, CommandError};
+use almandine_storage::Array;
 use almandine_storage::glob::Glob;
 use almandine_storage::regex::{Extent, Regex};
 use almandine_storage::work::{Budget, ELEMENT, Exhausted};
@@ -36,7 +37,7 @@ pub(super) fn argrep(call: &mut Call<'_>) -> CommandResult {
     let args = call.args;
     let bounds = [parse_bound(args, 2)?, parse_bound(args, 3)?];
     let mut options = Options::parse(args, 4)?;
-    let array = call.keys.array(args.at(1))?;
+    let array = call.keys.get_as::<Array>(args.at(1))?;
     let (reply, mut count) = (&mut call.reply, 0);
     let header = reply.reserve();
     if let Some(array) = array {

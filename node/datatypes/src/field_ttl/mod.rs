@@ -107,13 +107,13 @@ impl ElementKind {
         Ok(match self {
             ElementKind::Fields => db
                 .elements(key, elements)
-                .hash_mut()?
+                .get_mut::<Hash>()?
                 .map(CollectionMut::Hash),
             ElementKind::Members => db
                 .elements(key, elements)
-                .set_mut()?
+                .get_mut::<Set>()?
                 .map(CollectionMut::Set),
-            ElementKind::SortedMembers => db.zset_mut(key)?.map(CollectionMut::Zset),
+            ElementKind::SortedMembers => db.get_mut::<Zset>(key)?.map(CollectionMut::Zset),
         })
     }
 }
@@ -169,7 +169,7 @@ pub(super) fn record_removed(
         let db = &mut *call.keys;
         if db.remove_if_empty(key) {
             call.changes.notify(call.db, key, Class::GENERIC, "del");
-        } else if db.keys_with_field_ttls() > 0 {
+        } else if !db.field_expiry.is_empty() {
             db.update_field_expiry(key);
         }
     }

@@ -1,6 +1,6 @@
 //! Commands that read the TTLs of elements.
 
-use almandine_storage::ValueRef;
+use almandine_storage::{Hash, Set, ValueRef, Zset};
 
 use super::ElementKind;
 use crate::{Call, CommandResult};
@@ -41,9 +41,9 @@ fn reply_expiry(
     let (db, key) = (&mut *call.keys, call.args.at(1));
     // Avoid `collection_mut`: a lookup for writing makes a running snapshot serialize the key first.
     let value = match kind {
-        ElementKind::Fields => db.hash(key)?.map(ValueRef::Hash),
-        ElementKind::Members => db.set(key)?.map(ValueRef::Set),
-        ElementKind::SortedMembers => db.stored_zset(key)?.map(ValueRef::Zset),
+        ElementKind::Fields => db.get_as::<Hash>(key)?.map(ValueRef::Hash),
+        ElementKind::Members => db.get_as::<Set>(key)?.map(ValueRef::Set),
+        ElementKind::SortedMembers => db.get_as::<Zset>(key)?.map(ValueRef::Zset),
     };
     let first = kind.parse_list(call.args)?;
     call.reply.array(call.args.len() - first);

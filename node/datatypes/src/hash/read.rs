@@ -15,7 +15,7 @@ use crate::{Call, CommandResult, element};
 fn lookup<'a>(db: &'a mut Db, args: Args<'_>) -> Result<Option<&'a Hash>, CommandError> {
     let key = args.at(1);
     db.expire_named_fields(key, args.from(2));
-    Ok(db.hash(key)?)
+    Ok(db.get_as::<Hash>(key)?)
 }
 
 pub(super) fn hget(call: &mut Call<'_>) -> CommandResult {
@@ -45,7 +45,7 @@ pub(super) fn hexists(call: &mut Call<'_>) -> CommandResult {
 }
 
 pub(super) fn hlen(call: &mut Call<'_>) -> CommandResult {
-    let hash = call.keys.hash(call.args.at(1))?;
+    let hash = call.keys.get_as::<Hash>(call.args.at(1))?;
     call.reply.length(hash.map_or(0, Hash::len));
     Ok(())
 }
@@ -58,7 +58,7 @@ pub(super) fn hstrlen(call: &mut Call<'_>) -> CommandResult {
 }
 
 pub(super) fn hgetall(call: &mut Call<'_>) -> CommandResult {
-    let Some(hash) = call.keys.hash(call.args.at(1))? else {
+    let Some(hash) = call.keys.get_as::<Hash>(call.args.at(1))? else {
         call.reply.map(0);
         return Ok(());
     };
@@ -71,7 +71,7 @@ pub(super) fn hgetall(call: &mut Call<'_>) -> CommandResult {
 }
 
 pub(super) fn hkeys(call: &mut Call<'_>) -> CommandResult {
-    let Some(hash) = call.keys.hash(call.args.at(1))? else {
+    let Some(hash) = call.keys.get_as::<Hash>(call.args.at(1))? else {
         call.reply.array(0);
         return Ok(());
     };
@@ -82,7 +82,7 @@ pub(super) fn hkeys(call: &mut Call<'_>) -> CommandResult {
 }
 
 pub(super) fn hvals(call: &mut Call<'_>) -> CommandResult {
-    let Some(hash) = call.keys.hash(call.args.at(1))? else {
+    let Some(hash) = call.keys.get_as::<Hash>(call.args.at(1))? else {
         call.reply.array(0);
         return Ok(());
     };
@@ -94,7 +94,7 @@ pub(super) fn hvals(call: &mut Call<'_>) -> CommandResult {
 
 pub(super) fn hscan(call: &mut Call<'_>) -> CommandResult {
     let cursor = scan::cursor(call.args.at(2))?;
-    let Some(hash) = call.keys.hash(call.args.at(1))? else {
+    let Some(hash) = call.keys.get_as::<Hash>(call.args.at(1))? else {
         scan::empty_page(&mut call.reply);
         return Ok(());
     };
@@ -113,7 +113,7 @@ pub(super) fn hrandfield(call: &mut Call<'_>) -> CommandResult {
     if call.args.len() == 2 {
         let db = &mut *call.keys;
         db.expire_due_fields(call.args.at(1));
-        let hash = db.hash(call.args.at(1))?;
+        let hash = db.get_as::<Hash>(call.args.at(1))?;
         let field = hash.and_then(|hash| hash.random(call.rng));
         element::bulk_or_null(&mut call.reply, field.map(|(field, _)| field));
         return Ok(());
@@ -128,7 +128,7 @@ pub(super) fn hrandfield(call: &mut Call<'_>) -> CommandResult {
     }
     let db = &mut *call.keys;
     db.expire_due_fields(call.args.at(1));
-    let hash = db.hash(call.args.at(1))?;
+    let hash = db.get_as::<Hash>(call.args.at(1))?;
     let Some(hash) = hash.filter(|hash| hash.live_len() > 0) else {
         call.reply.array(0);
         return Ok(());

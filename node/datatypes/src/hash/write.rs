@@ -3,7 +3,7 @@
 use almandine_catalog::CommandError;
 use almandine_catalog::events::Class;
 use almandine_protocol::number::{self, Infinite, Itoa, LongDouble};
-use almandine_storage::StrRef;
+use almandine_storage::{Hash, StrRef};
 
 use crate::field_ttl::{ElementKind::Fields, record_removed};
 use crate::{Call, CommandResult, element};
@@ -31,7 +31,7 @@ fn set_fields(call: &mut Call<'_>) -> Result<usize, CommandError> {
     }
     let (limits, rng) = (call.thresholds, &mut *call.rng);
     // As in Redis, an expired field is overwritten like any other.
-    let hash = call.keys.elements(key, []).hash_or_create()?;
+    let hash = call.keys.elements(key, []).get_or_create::<Hash>()?;
     let longest = call.args.from(2).map(<[u8]>::len).max().unwrap_or(0);
     hash.prepare_insert(count / 2, longest, limits, rng);
     let had_ttls = hash.min_expiry().is_some();
@@ -51,7 +51,7 @@ fn set_fields(call: &mut Call<'_>) -> Result<usize, CommandError> {
 
 pub(super) fn hsetnx(call: &mut Call<'_>) -> CommandResult {
     let (key, field, value) = (call.args.at(1), call.args.at(2), call.args.at(3));
-    let hash = call.keys.elements(key, [field]).hash_or_create()?;
+    let hash = call.keys.elements(key, [field]).get_or_create::<Hash>()?;
     let is_new = !hash.contains(field);
     if is_new {
         hash.set(field, value, call.thresholds, call.rng);
@@ -64,7 +64,7 @@ pub(super) fn hsetnx(call: &mut Call<'_>) -> CommandResult {
 
 pub(super) fn hincrby(call: &mut Call<'_>) -> CommandResult {
     let (key, field, increment) = (call.args.at(1), call.args.at(2), call.args.integer(3)?);
-    let hash = call.keys.elements(key, [field]).hash_or_create()?;
+    let hash = call.keys.elements(key, [field]).get_or_create::<Hash>()?;
     let old = match hash.get(field) {
         None => 0,
         Some(StrRef::Int(n)) => n,
@@ -91,7 +91,7 @@ pub(super) fn hincrbyfloat(call: &mut Call<'_>) -> CommandResult {
         return Err(INFINITE);
     }
     let increment = LongDouble::parse(increment).ok_or(CommandError::NOT_FLOAT)?;
-    let hash = call.keys.elements(key, [field]).hash_or_create()?;
+    let hash = call.keys.elements(key, [field]).get_or_create::<Hash>()?;
     let sum = match hash.get(field) {
         None => increment,
         Some(old) => {
@@ -132,7 +132,7 @@ pub(super) fn hincrbyfloat(call: &mut Call<'_>) -> CommandResult {
 pub(super) fn hdel(call: &mut Call<'_>) -> CommandResult {
     let key = call.args.at(1);
     // As in Redis, an expired field is deleted like any other.
-    let Some(hash) = call.keys.elements(key, []).hash_mut()? else {
+    let Some(hash) = call.keys.elements(key, []).get_mut::<Hash>()? else {
         call.reply.length(0);
         return Ok(());
     };
@@ -154,7 +154,11 @@ pub(super) fn hgetdel(call: &mut Call<'_>) -> CommandResult {
     Fields.check_type(call.keys, key)?;
     let first_field = Fields.parse_list(args)?;
     call.reply.array(args.len() - first_field);
-    let Some(hash) = call.keys.elements(key, args.from(first_field)).hash_mut()? else {
+    let Some(hash) = call
+        .keys
+        .elements(key, args.from(first_field))
+        .get_mut::<Hash>()?
+    else {
         args.from(first_field).for_each(|_| call.reply.null());
         return Ok(());
     };

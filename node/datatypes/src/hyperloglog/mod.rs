@@ -126,7 +126,7 @@ fn count_one(call: &mut Call<'_>) -> Result<u64, CommandError> {
     }
     let count = hyperloglog::count(bytes).map_err(corrupt)?;
     // The cache is part of the value, which must stay equal to the primary's.
-    if db.keeps_expired() && !call.origin.is_replay() {
+    if db.mode.keeps_expired() && !call.origin.is_replay() {
         return Ok(count);
     }
     db.edit_string(

@@ -33,11 +33,11 @@ const EDIT_BYTES: usize = 160;
 type Plan<'a> = Vec<(Match<'a>, Edit)>;
 
 fn document<'a>(db: &'a mut Db, key: &[u8]) -> Result<Option<&'a Json>, CommandError> {
-    db.json(key).map_err(|_| NOT_JSON)
+    db.get_as::<Json>(key).map_err(|_| NOT_JSON)
 }
 
 fn document_mut<'a>(db: &'a mut Db, key: &[u8]) -> Result<Option<&'a mut Json>, CommandError> {
-    db.json_mut(key).map_err(|_| NOT_JSON)
+    db.get_mut::<Json>(key).map_err(|_| NOT_JSON)
 }
 
 fn dialect(call: &Call<'_>) -> Dialect {

@@ -4,6 +4,7 @@ use std::collections::HashSet;
 
 use almandine_catalog::CommandError;
 use almandine_protocol::Version;
+use almandine_storage::Json;
 use almandine_storage::json::{Lookup, Number, Type, Values, quote};
 use almandine_storage::work::ELEMENT;
 
@@ -131,7 +132,7 @@ pub(super) fn mget(call: &mut Call<'_>) -> CommandResult {
     let mut output = Output::new(&mut call.reply);
     output.reply.array(count);
     for key in call.args.from(1).take(count) {
-        let document = call.keys.json(key).ok().flatten();
+        let document = call.keys.get_as::<Json>(key).ok().flatten();
         let values = document
             .map(|it| evaluator.on(it).read(&lookup))
             .transpose()?;

@@ -12,14 +12,17 @@ use crate::element::bulk;
 use crate::{Call, Command, CommandResult, Run};
 
 fn llen(call: &mut Call<'_>) -> CommandResult {
-    let length = call.keys.list(call.args.at(1))?.map_or(0, List::len);
+    let length = call
+        .keys
+        .get_as::<List>(call.args.at(1))?
+        .map_or(0, List::len);
     call.reply.length(length);
     Ok(())
 }
 
 fn lrange(call: &mut Call<'_>) -> CommandResult {
     let (start, stop) = (call.args.integer(2)?, call.args.integer(3)?);
-    let Some(list) = call.keys.list(call.args.at(1))? else {
+    let Some(list) = call.keys.get_as::<List>(call.args.at(1))? else {
         call.reply.array(0);
         return Ok(());
     };
@@ -54,7 +57,7 @@ fn range(length: usize, start: i64, stop: i64) -> Range<usize> {
 }
 
 fn lindex(call: &mut Call<'_>) -> CommandResult {
-    let Some(list) = call.keys.list(call.args.at(1))? else {
+    let Some(list) = call.keys.get_as::<List>(call.args.at(1))? else {
         call.reply.null();
         return Ok(());
     };
@@ -71,7 +74,10 @@ fn lindex(call: &mut Call<'_>) -> CommandResult {
 
 fn lset(call: &mut Call<'_>) -> CommandResult {
     let (key, limits) = (call.args.at(1), call.thresholds);
-    let list = call.keys.list_mut(key)?.ok_or(CommandError::NO_SUCH_KEY)?;
+    let list = call
+        .keys
+        .get_mut::<List>(key)?
+        .ok_or(CommandError::NO_SUCH_KEY)?;
     let index = call.args.integer(2)?;
     // Redis converts the encoding as if the element were added, before it validates the index.
     list.prepare_insert(1, call.args.at(3).len(), limits);
@@ -99,7 +105,7 @@ fn linsert(call: &mut Call<'_>) -> CommandResult {
     if !before && !args.is(2, "after") {
         return Err(CommandError::SYNTAX);
     }
-    let Some(list) = call.keys.list_mut(key)? else {
+    let Some(list) = call.keys.get_mut::<List>(key)? else {
         call.reply.integer(0);
         return Ok(());
     };
@@ -109,7 +115,7 @@ fn linsert(call: &mut Call<'_>) -> CommandResult {
     }
     let length = list.len();
     call.changes.modified(call.db, key, Class::LIST, "linsert");
-    call.keys.signal_key_ready(key);
+    call.keys.waiters.signal_ready(key);
     call.reply.length(length);
     Ok(())
 }
@@ -125,7 +131,7 @@ fn lrem(call: &mut Call<'_>) -> CommandResult {
     } else {
         usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX)
     };
-    let list = call.keys.list_mut(key)?;
+    let list = call.keys.get_mut::<List>(key)?;
     let removed = list.map_or(Ok(0), |list| {
         list.remove(from, max_count, call.args.at(3), limits, call.parts)
     })?;
@@ -140,7 +146,7 @@ fn lrem(call: &mut Call<'_>) -> CommandResult {
 fn ltrim(call: &mut Call<'_>) -> CommandResult {
     let (key, limits) = (call.args.at(1), call.thresholds);
     let (start, stop) = (call.args.integer(2)?, call.args.integer(3)?);
-    if let Some(list) = call.keys.list_mut(key)? {
+    if let Some(list) = call.keys.get_mut::<List>(key)? {
         let kept = range(list.len(), start, stop);
         list.load_for_trim(&kept, call.parts)?;
         list.trim(kept, limits);

@@ -1,6 +1,7 @@
 //! Commands that push, pop and move elements at the ends of a list.
 
 use almandine_catalog::{ArgNote, CommandError, Deprecated, Flags, KeyFlags, KeySpec};
+use almandine_storage::List;
 use almandine_storage::list::End;
 
 use super::{FAMILY, parse_end, record_pop, record_push};
@@ -24,7 +25,7 @@ fn rpushx(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn push_if_present(call: &mut Call<'_>, end: End) -> CommandResult {
-    if call.keys.list_mut(call.args.at(1))?.is_none() {
+    if call.keys.get_mut::<List>(call.args.at(1))?.is_none() {
         call.reply.integer(0);
         return Ok(());
     }
@@ -33,7 +34,7 @@ fn push_if_present(call: &mut Call<'_>, end: End) -> CommandResult {
 
 fn push(call: &mut Call<'_>, end: End) -> CommandResult {
     let (key, limits) = (call.args.at(1), call.thresholds);
-    let list = call.keys.list_or_create(key)?;
+    let list = call.keys.get_or_create::<List>(key)?;
     let elements = call.args.from(2);
     list.prepare_insert(
         elements.len(),
@@ -70,7 +71,7 @@ fn pop(call: &mut Call<'_>, end: End) -> CommandResult {
         _ => return Err(call.command.wrong_arity()),
     };
     let reply = &mut call.reply;
-    let Some(list) = call.keys.list_mut(key)? else {
+    let Some(list) = call.keys.get_mut::<List>(key)? else {
         if max_count.is_some() {
             reply.null_array()
         } else {
@@ -98,7 +99,7 @@ pub fn pop_many(
     max_count: usize,
 ) -> Result<usize, CommandError> {
     let (reply, limits) = (&mut call.reply, call.thresholds);
-    let Some(list) = call.keys.list_mut(key)? else {
+    let Some(list) = call.keys.get_mut::<List>(key)? else {
         return Ok(0);
     };
     let count = max_count.min(list.len());
@@ -131,19 +132,19 @@ fn rpoplpush(call: &mut Call<'_>) -> CommandResult {
 pub fn move_element(call: &mut Call<'_>, from: End, to: End) -> Result<bool, CommandError> {
     let (source, target, limits) = (call.args.at(1), call.args.at(2), call.thresholds);
     let db = &mut *call.keys;
-    let Some(list) = db.list(source)? else {
+    let Some(list) = db.get_as::<List>(source)? else {
         return Ok(false);
     };
     list.load_end(from, 1, call.parts)?;
     // Check the destination's type before changing the source.
-    db.list_mut(target)?;
+    db.get_mut::<List>(target)?;
     let popped = db
-        .list_mut(source)?
+        .get_mut::<List>(source)?
         .and_then(|list| list.pop(from, limits, |element| element.to_vec()));
     let Some(element) = popped else {
         return Ok(false);
     };
-    db.list_or_create(target)?.push(to, &element, limits);
+    db.get_or_create::<List>(target)?.push(to, &element, limits);
     record_push(call, target, to);
     record_pop(call, source, from);
     call.reply.bulk(&element);

@@ -20,7 +20,7 @@ const FAMILY: Command = Command {
 pub fn record_push(call: &mut Call<'_>, key: &[u8], end: End) {
     let event = if end == End::Left { "lpush" } else { "rpush" };
     call.changes.modified(call.db, key, Class::LIST, event);
-    call.keys.signal_key_ready(key);
+    call.keys.waiters.signal_ready(key);
 }
 
 /// Records a pop and deletes the key if the list is now empty.

@@ -3,6 +3,7 @@
 use std::ops::ControlFlow;
 
 use almandine_catalog::{Args, CommandError, Flags, KeyFlags, KeySpec};
+use almandine_storage::List;
 use almandine_storage::list::End;
 
 use super::FAMILY;
@@ -23,7 +24,7 @@ fn lpos(call: &mut Call<'_>) -> CommandResult {
     let (args, needle) = (call.args, call.args.at(2));
     let search = parse_search(args)?;
     let mut found = Vec::new();
-    if let Some(list) = call.keys.list(args.at(1))? {
+    if let Some(list) = call.keys.get_as::<List>(args.at(1))? {
         let length = list.len();
         let index_at = |step| {
             if search.from == End::Left {

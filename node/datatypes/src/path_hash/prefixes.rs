@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use almandine_catalog::{Args, CommandError};
+use almandine_storage::PathHash;
 use almandine_storage::work::ELEMENT;
 
 use super::read::{write_all, write_values};
@@ -79,7 +80,7 @@ pub(super) fn phprefixes(call: &mut Call<'_>) -> CommandResult {
     let options = Options::parse(args)?;
     let mut repeats = Repeats::new(call.reply.position());
     let mut budget = work::budget(call);
-    let hash = call.keys.path_hash(args.at(1))?;
+    let hash = call.keys.get_as::<PathHash>(args.at(1))?;
     let (reply, mut count) = (&mut call.reply, 0);
     let (start, header) = (reply.position(), reply.reserve());
     let found = hash.zip(options.truncate(args.at(2)));

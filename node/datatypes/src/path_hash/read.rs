@@ -2,7 +2,7 @@
 
 use almandine_catalog::CommandError;
 use almandine_protocol::Reply;
-use almandine_storage::Hash;
+use almandine_storage::{Hash, PathHash};
 
 use super::{Call, CommandResult, groups};
 use crate::element;
@@ -32,7 +32,7 @@ pub(super) fn write_all(reply: &mut Reply<'_>, fields: &Hash) {
 }
 
 pub(super) fn phget(call: &mut Call<'_>) -> CommandResult {
-    let hash = call.keys.path_hash(call.args.at(1))?;
+    let hash = call.keys.get_as::<PathHash>(call.args.at(1))?;
     let fields = hash.and_then(|hash| hash.get(call.args.at(2)));
     call.reply.array(call.args.len() - 3);
     let mut repeats = Repeats::new(call.reply.position());
@@ -48,7 +48,7 @@ pub(super) fn phmget(call: &mut Call<'_>) -> CommandResult {
     let args = call.args;
     // Each group is `path FIELDS n field ...`, with one argument per field.
     let groups = groups(args, 1)?;
-    let hash = call.keys.path_hash(args.at(1))?;
+    let hash = call.keys.get_as::<PathHash>(args.at(1))?;
     let count = groups.iter().map(|(_, arg_range)| arg_range.len());
     call.reply.array(count.sum());
     let mut repeats = Repeats::new(call.reply.position());
@@ -65,7 +65,7 @@ pub(super) fn phmget(call: &mut Call<'_>) -> CommandResult {
 }
 
 pub(super) fn phgetall(call: &mut Call<'_>) -> CommandResult {
-    let hash = call.keys.path_hash(call.args.at(1))?;
+    let hash = call.keys.get_as::<PathHash>(call.args.at(1))?;
     match hash.and_then(|hash| hash.get(call.args.at(2))) {
         Some(fields) => write_all(&mut call.reply, fields),
         None => call.reply.map(0),
@@ -74,7 +74,7 @@ pub(super) fn phgetall(call: &mut Call<'_>) -> CommandResult {
 }
 
 pub(super) fn phpathexists(call: &mut Call<'_>) -> CommandResult {
-    let hash = call.keys.path_hash(call.args.at(1))?;
+    let hash = call.keys.get_as::<PathHash>(call.args.at(1))?;
     let fields = hash.and_then(|hash| hash.get(call.args.at(2)));
     call.reply.length(usize::from(fields.is_some()));
     Ok(())
@@ -86,7 +86,7 @@ pub(super) fn phpathcount(call: &mut Call<'_>) -> CommandResult {
         4 if call.args.is(2, "prefix") => call.args.at(3),
         _ => return Err(CommandError::SYNTAX),
     };
-    let hash = call.keys.path_hash(call.args.at(1))?;
+    let hash = call.keys.get_as::<PathHash>(call.args.at(1))?;
     let count = hash.map_or(0, |hash| hash.count_prefix(prefix));
     call.reply.length(count);
     Ok(())

@@ -4,6 +4,7 @@ use std::ops::Bound::{Excluded, Included};
 
 use almandine_catalog::{Args, CommandError};
 use almandine_protocol::number::Itoa;
+use almandine_storage::PathHash;
 
 use super::{Call, CommandResult, number};
 use crate::element;
@@ -75,7 +76,7 @@ pub(super) fn phpathscan(call: &mut Call<'_>) -> CommandResult {
         Some(path) => Excluded(path.as_slice()),
         None => Included(prefix),
     };
-    let hash = call.keys.path_hash(call.args.at(1))?;
+    let hash = call.keys.get_as::<PathHash>(call.args.at(1))?;
     let paths = hash.into_iter().flat_map(|hash| hash.iter_from(from));
     let paths = paths.map(|(path, _)| path);
     let mut paths = paths.take_while(|path| path.starts_with(prefix));
@@ -94,7 +95,7 @@ pub(super) fn phpathscan(call: &mut Call<'_>) -> CommandResult {
 pub(super) fn phscan(call: &mut Call<'_>) -> CommandResult {
     let cursor = scan::cursor(call.args.at(3))?;
     let (pattern, count) = options(call.args, 4, "match")?;
-    let hash = call.keys.path_hash(call.args.at(1))?;
+    let hash = call.keys.get_as::<PathHash>(call.args.at(1))?;
     let Some(fields) = hash.and_then(|hash| hash.get(call.args.at(2))) else {
         scan::empty_page(&mut call.reply);
         return Ok(());

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use almandine_catalog::events::Class;
 use almandine_catalog::{Args, CommandError};
+use almandine_storage::PathHash;
 
 use super::{Call, CommandResult, groups, parse_fields};
 
@@ -29,7 +30,7 @@ pub(super) fn phset(call: &mut Call<'_>) -> CommandResult {
     }
     let db = &mut *call.keys;
     if let Some(must_exist) = must_exist {
-        let hash = db.path_hash_mut(key)?;
+        let hash = db.get_mut::<PathHash>(key)?;
         let fields = hash.and_then(|hash| hash.get(path));
         let exists = |field| fields.is_some_and(|fields| fields.contains(field));
         if !pairs(args, &arg_range).all(|(field, _)| exists(field) == must_exist) {
@@ -37,7 +38,7 @@ pub(super) fn phset(call: &mut Call<'_>) -> CommandResult {
             return Ok(());
         }
     }
-    let hash = db.path_hash_or_create(key)?;
+    let hash = db.get_or_create::<PathHash>(key)?;
     hash.set(path, pairs(args, &arg_range), call.thresholds, call.rng);
     call.changes
         .modified_by(arg_range.len() / 2, call.db, key, Class::PATH_HASH, "phset");
@@ -49,7 +50,7 @@ pub(super) fn phmset(call: &mut Call<'_>) -> CommandResult {
     let (args, key) = (call.args, call.args.at(1));
     // Each group is `path FIELDS n field value ...`, with two arguments per field.
     let groups = groups(args, 2)?;
-    let hash = call.keys.path_hash_or_create(key)?;
+    let hash = call.keys.get_or_create::<PathHash>(key)?;
     let mut written = 0;
     for (path, arg_range) in groups {
         hash.set(path, pairs(args, &arg_range), call.thresholds, call.rng);
@@ -63,7 +64,7 @@ pub(super) fn phmset(call: &mut Call<'_>) -> CommandResult {
 
 pub(super) fn phdel(call: &mut Call<'_>) -> CommandResult {
     let (args, path) = (call.args, call.args.at(2));
-    let Some(hash) = call.keys.path_hash_mut(args.at(1))? else {
+    let Some(hash) = call.keys.get_mut::<PathHash>(args.at(1))? else {
         call.reply.length(0);
         return Ok(());
     };
@@ -85,7 +86,7 @@ pub(super) fn phpathdel(call: &mut Call<'_>) -> CommandResult {
         4 if args.is(3, "withsubpaths") => true,
         _ => return Err(CommandError::SYNTAX),
     };
-    let Some(hash) = call.keys.path_hash_mut(args.at(1))? else {
+    let Some(hash) = call.keys.get_mut::<PathHash>(args.at(1))? else {
         call.reply.length(0);
         return Ok(());
     };

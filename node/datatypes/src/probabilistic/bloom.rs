@@ -84,7 +84,7 @@ fn reserve(call: &mut Call<'_>) -> CommandResult {
     if expands && options.is_fixed {
         return Err(CommandError::new("Nonscaling filters cannot expand"));
     }
-    if call.keys.bloom_mut(args.at(1))?.is_some() {
+    if call.keys.get_mut::<Bloom>(args.at(1))?.is_some() {
         return Err(EXISTS);
     }
     options.create(call)?;
@@ -146,11 +146,11 @@ fn add_items(
 ) -> CommandResult {
     let mut work = work::budget(call);
     let (key, budget, is_replayed) = (call.args.at(1), Budget::of(call), call.origin.is_replay());
-    match call.keys.bloom_mut(key)? {
+    match call.keys.get_mut::<Bloom>(key)? {
         None => options.ok_or(NOT_FOUND)?.create(call)?,
         Some(filter) => work.spend(filter.lookup_steps() * call.args.len())?,
     }
-    let filter = call.keys.bloom_mut(key)?.ok_or(NOT_FOUND)?;
+    let filter = call.keys.get_mut::<Bloom>(key)?.ok_or(NOT_FOUND)?;
     let quota = budget.quota(filter.bytes());
     let array = (replies == Replies::Array).then(|| call.reply.reserve());
     let (mut added, mut count) = (Vec::new(), 0);
@@ -180,7 +180,7 @@ fn add_items(
 /// As in Redis, a key of another type counts as an empty filter.
 fn exists(call: &mut Call<'_>) -> CommandResult {
     let mut work = work::budget(call);
-    let filter = call.keys.bloom(call.args.at(1)).unwrap_or(None);
+    let filter = call.keys.get_as::<Bloom>(call.args.at(1)).unwrap_or(None);
     work.spend(filter.map_or(0, |it| it.lookup_steps()) * call.args.len())?;
     for item in call.args.from(2) {
         call.reply
@@ -195,7 +195,7 @@ fn mexists(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn card(call: &mut Call<'_>) -> CommandResult {
-    let filter = call.keys.bloom(call.args.at(1))?;
+    let filter = call.keys.get_as::<Bloom>(call.args.at(1))?;
     reply_count(&mut call.reply, filter.map_or(0, Bloom::items));
     Ok(())
 }
@@ -205,7 +205,7 @@ fn info(call: &mut Call<'_>) -> CommandResult {
     if args.len() > 3 {
         return Err(call.command.wrong_arity());
     }
-    let filter = call.keys.bloom(args.at(1))?.ok_or(NOT_FOUND)?;
+    let filter = call.keys.get_as::<Bloom>(args.at(1))?.ok_or(NOT_FOUND)?;
     let layers = filter.layers().len();
     let size = FILTER_OVERHEAD + layers * LAYER_OVERHEAD + filter.bytes();
     let expansion = filter.expansion().map(|factor| factor.get().into());
@@ -236,7 +236,8 @@ fn info(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn debug(call: &mut Call<'_>) -> CommandResult {
-    let filter = call.keys.bloom(call.args.at(1))?.ok_or(NOT_FOUND)?;
+    let key = call.args.at(1);
+    let filter = call.keys.get_as::<Bloom>(key)?.ok_or(NOT_FOUND)?;
     call.reply.array(1 + filter.layers().len());
     call.reply
         .bulk(format!("size:{}", filter.items()).as_bytes());
@@ -247,7 +248,8 @@ fn debug(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn scandump(call: &mut Call<'_>) -> CommandResult {
-    let filter = call.keys.bloom(call.args.at(1))?.ok_or(NOT_FOUND)?;
+    let key = call.args.at(1);
+    let filter = call.keys.get_as::<Bloom>(key)?.ok_or(NOT_FOUND)?;
     let cursor = integer(call.args, 2, "Second argument must be numeric")?;
     if !filter::reply_chunk(&mut call.reply, filter, cursor) {
         call.reply.array(2);
@@ -260,7 +262,7 @@ fn scandump(call: &mut Call<'_>) -> CommandResult {
 fn loadchunk(call: &mut Call<'_>) -> CommandResult {
     let (key, data) = (call.args.at(1), call.args.at(3));
     let cursor = integer(call.args, 2, "ERR Second argument must be numeric")?;
-    match call.keys.bloom_mut(key)? {
+    match call.keys.get_mut::<Bloom>(key)? {
         Some(filter) => {
             filter::load_chunk(filter, cursor, data).map_err(refused)?;
             changed(call);

@@ -45,7 +45,7 @@ fn incrby(call: &mut Call<'_>) -> CommandResult {
     if !args.len().is_multiple_of(2) {
         return Err(call.command.wrong_arity());
     }
-    let sketch = call.keys.count_min_mut(args.at(1))?.ok_or(NO_KEY)?;
+    let sketch = call.keys.get_mut::<CountMin>(args.at(1))?.ok_or(NO_KEY)?;
     work.spend(hashing_steps(sketch.grid(), call.args, 2))?;
     let increments = (3..args.len()).step_by(2).map(|i| {
         let increment = integer(args, i, "CMS: Cannot parse number")?;
@@ -65,7 +65,8 @@ fn incrby(call: &mut Call<'_>) -> CommandResult {
 
 fn query(call: &mut Call<'_>) -> CommandResult {
     let mut work = work::budget(call);
-    let sketch = call.keys.count_min(call.args.at(1))?.ok_or(NO_KEY)?;
+    let key = call.args.at(1);
+    let sketch = call.keys.get_as::<CountMin>(key)?.ok_or(NO_KEY)?;
     work.spend(hashing_steps(sketch.grid(), call.args, 1))?;
     call.reply.array(call.args.len() - 2);
     for item in call.args.from(2) {
@@ -100,17 +101,17 @@ fn merge(call: &mut Call<'_>) -> CommandResult {
     let sources = call.args.integer(2).map_or(0, |count| count as usize);
     work::check_sources(call, call.args.from(3).take(sources), work::traversal_steps)?;
     let (args, quota) = (call.args, quota(call));
-    let target = call.keys.count_min_mut(args.at(1))?.ok_or(NO_KEY)?;
+    let target = call.keys.get_mut::<CountMin>(args.at(1))?.ok_or(NO_KEY)?;
     let (grid, weights) = (target.grid(), weights(args)?);
     let mut sum = target.empty_sum(&quota).map_err(refused)?;
     for (key, weight) in args.from(3).zip(weights) {
-        let source = call.keys.count_min(key)?.ok_or(NO_KEY)?;
+        let source = call.keys.get_as::<CountMin>(key)?.ok_or(NO_KEY)?;
         if source.grid() != grid {
             return Err(CommandError::new("CMS: width/depth is not equal"));
         }
         sum = sum.plus(source, weight).ok_or(OVERFLOW)?;
     }
-    let target = call.keys.count_min_mut(args.at(1))?.ok_or(NO_KEY)?;
+    let target = call.keys.get_mut::<CountMin>(args.at(1))?.ok_or(NO_KEY)?;
     target.assign(&sum).ok_or(OVERFLOW)?;
     changed(call);
     call.reply.ok();
@@ -118,7 +119,8 @@ fn merge(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn info(call: &mut Call<'_>) -> CommandResult {
-    let sketch = call.keys.count_min(call.args.at(1))?.ok_or(NO_KEY)?;
+    let key = call.args.at(1);
+    let sketch = call.keys.get_as::<CountMin>(key)?.ok_or(NO_KEY)?;
     let fields = [
         ("width", sketch.grid().width.into()),
         ("depth", sketch.grid().depth.into()),

@@ -114,7 +114,7 @@ fn reserve(call: &mut Call<'_>) -> CommandResult {
         }
     }
     options.parse_capacity(args, 2)?;
-    if call.keys.cuckoo_mut(args.at(1))?.is_some() {
+    if call.keys.get_mut::<Cuckoo>(args.at(1))?.is_some() {
         return Err(EXISTS);
     }
     options.create(call)?;
@@ -163,14 +163,14 @@ fn add_items(
     } else {
         call.params.cf_max_expansions
     };
-    match call.keys.cuckoo_mut(key)? {
+    match call.keys.get_mut::<Cuckoo>(key)? {
         None => options.ok_or(NOT_FOUND)?.create(call)?,
         Some(filter) if filter.layers().len() >= layers_max => {
             return Err(CommandError::new("Maximum expansions reached"));
         }
         Some(filter) => work.spend(filter.lookup_steps() * call.args.len())?,
     }
-    let filter = call.keys.cuckoo_mut(key)?.ok_or(NOT_FOUND)?;
+    let filter = call.keys.get_mut::<Cuckoo>(key)?.ok_or(NOT_FOUND)?;
     let quota = budget.quota(filter.bytes());
     // CF.INSERTNX has three results, so it keeps its integers in RESP3.
     let is_boolean = call.reply.version() == Version::Resp3
@@ -213,7 +213,7 @@ fn add_items(
 /// As in Redis, a key of another type counts as an empty filter.
 fn exists(call: &mut Call<'_>) -> CommandResult {
     let mut work = work::budget(call);
-    let filter = call.keys.cuckoo(call.args.at(1)).unwrap_or(None);
+    let filter = call.keys.get_as::<Cuckoo>(call.args.at(1)).unwrap_or(None);
     work.spend(filter.map_or(0, |it| it.lookup_steps()) * call.args.len())?;
     for item in call.args.from(2) {
         call.reply
@@ -228,14 +228,14 @@ fn mexists(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn count(call: &mut Call<'_>) -> CommandResult {
-    let filter = call.keys.cuckoo(call.args.at(1)).unwrap_or(None);
+    let filter = call.keys.get_as::<Cuckoo>(call.args.at(1)).unwrap_or(None);
     call.reply
         .length(filter.map_or(0, |it| it.count(call.args.at(2))));
     Ok(())
 }
 
 fn del(call: &mut Call<'_>) -> CommandResult {
-    let Ok(Some(filter)) = call.keys.cuckoo_mut(call.args.at(1)) else {
+    let Ok(Some(filter)) = call.keys.get_mut::<Cuckoo>(call.args.at(1)) else {
         return Err(CommandError::new("Not found"));
     };
     let is_removed = filter.remove(call.args.at(2));
@@ -247,7 +247,7 @@ fn del(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn compact(call: &mut Call<'_>) -> CommandResult {
-    let Ok(Some(filter)) = call.keys.cuckoo_mut(call.args.at(1)) else {
+    let Ok(Some(filter)) = call.keys.get_mut::<Cuckoo>(call.args.at(1)) else {
         return Err(CommandError::new("Cuckoo filter was not found"));
     };
     filter.compact();
@@ -257,7 +257,8 @@ fn compact(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn info(call: &mut Call<'_>) -> CommandResult {
-    let filter = call.keys.cuckoo(call.args.at(1))?.ok_or(NOT_FOUND)?;
+    let key = call.args.at(1);
+    let filter = call.keys.get_as::<Cuckoo>(key)?.ok_or(NOT_FOUND)?;
     let (shape, layers) = (filter.shape(), filter.layers().len());
     let size = FILTER_OVERHEAD + layers * LAYER_OVERHEAD + filter.bytes();
     let fields = [
@@ -276,7 +277,8 @@ fn info(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn debug(call: &mut Call<'_>) -> CommandResult {
-    let filter = call.keys.cuckoo(call.args.at(1))?.ok_or(NOT_FOUND)?;
+    let key = call.args.at(1);
+    let filter = call.keys.get_as::<Cuckoo>(key)?.ok_or(NOT_FOUND)?;
     let shape = filter.shape();
     let text = format!(
         "bktsize:{} buckets:{} items:{} deletes:{} filters:{} max_iterations:{} expansion:{}",
@@ -294,7 +296,8 @@ fn debug(call: &mut Call<'_>) -> CommandResult {
 
 fn scandump(call: &mut Call<'_>) -> CommandResult {
     let cursor = integer_in(call.args, 2, 0..=i64::MAX, "Invalid position")?;
-    let filter = call.keys.cuckoo(call.args.at(1))?.ok_or(NOT_FOUND)?;
+    let key = call.args.at(1);
+    let filter = call.keys.get_as::<Cuckoo>(key)?.ok_or(NOT_FOUND)?;
     if filter.items() == 0 || !filter::reply_chunk(&mut call.reply, filter, cursor) {
         call.reply.array(2);
         call.reply.integer(0);
@@ -306,7 +309,7 @@ fn scandump(call: &mut Call<'_>) -> CommandResult {
 fn loadchunk(call: &mut Call<'_>) -> CommandResult {
     let (key, data) = (call.args.at(1), call.args.at(3));
     let cursor = integer_in(call.args, 2, HEADER_CURSOR..=i64::MAX, "Invalid position")?;
-    match (call.keys.cuckoo_mut(key)?, cursor) {
+    match (call.keys.get_mut::<Cuckoo>(key)?, cursor) {
         (None, HEADER_CURSOR) => {
             let filter = Cuckoo::from_header(data, &quota(call)).map_err(refused)?;
             create(call, Value::Cuckoo(filter));

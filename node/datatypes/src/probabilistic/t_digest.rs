@@ -39,7 +39,7 @@ fn create_empty(call: &mut Call<'_>) -> CommandResult {
     if !matches!(args.len(), 2 | 4) {
         return Err(call.command.wrong_arity());
     }
-    if call.keys.t_digest_mut(args.at(1))?.is_some() {
+    if call.keys.get_mut::<TDigest>(args.at(1))?.is_some() {
         return Err(CommandError::new("ERR T-Digest: key already exists"));
     }
     let compression = match args.len() {
@@ -53,7 +53,8 @@ fn create_empty(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn reset(call: &mut Call<'_>) -> CommandResult {
-    let digest = call.keys.t_digest_mut(call.args.at(1))?.ok_or(NO_KEY)?;
+    let key = call.args.at(1);
+    let digest = call.keys.get_mut::<TDigest>(key)?.ok_or(NO_KEY)?;
     *digest = TDigest::new(digest.compression());
     changed(call);
     call.reply.ok();
@@ -63,7 +64,7 @@ fn reset(call: &mut Call<'_>) -> CommandResult {
 fn add(call: &mut Call<'_>) -> CommandResult {
     const INFINITE: &str = "ERR T-Digest: val parameter needs to be a finite number";
     let args = call.args;
-    let digest = call.keys.t_digest_mut(args.at(1))?.ok_or(NO_KEY)?;
+    let digest = call.keys.get_mut::<TDigest>(args.at(1))?.ok_or(NO_KEY)?;
     let values =
         (2..args.len()).map(|i| double(args, i, "ERR T-Digest: error parsing val parameter"));
     let values: Vec<f64> = values.collect::<Result<_, _>>()?;
@@ -79,7 +80,10 @@ fn add(call: &mut Call<'_>) -> CommandResult {
 fn merge(call: &mut Call<'_>) -> CommandResult {
     const NO_SOURCES: &str = "ERR T-Digest: numkeys needs to be a positive integer";
     let (args, key) = (call.args, call.args.at(1));
-    let mut existing = call.keys.t_digest_mut(key)?.map(|it| it.compression());
+    let mut existing = call
+        .keys
+        .get_mut::<TDigest>(key)?
+        .map(|it| it.compression());
     integer(args, 2, "ERR T-Digest: error parsing numkeys")?;
     let count = integer_in(args, 2, 1..=usize::MAX, NO_SOURCES)?;
     if count > args.len() - 3 {
@@ -98,7 +102,12 @@ fn merge(call: &mut Call<'_>) -> CommandResult {
     }
     let mut largest = 0;
     for source in args.from(3).take(count) {
-        largest = largest.max(call.keys.t_digest(source)?.ok_or(NO_KEY)?.compression());
+        largest = largest.max(
+            call.keys
+                .get_as::<TDigest>(source)?
+                .ok_or(NO_KEY)?
+                .compression(),
+        );
     }
     let mut merged = TDigest::new(requested.or(existing).unwrap_or(largest));
     let (mut work, mut seen) = (work::budget(call), HashSet::new());
@@ -107,7 +116,7 @@ fn merge(call: &mut Call<'_>) -> CommandResult {
         .into_iter()
         .chain(args.from(3).take(count))
     {
-        let digest = call.keys.t_digest(source)?.ok_or(NO_KEY)?;
+        let digest = call.keys.get_as::<TDigest>(source)?.ok_or(NO_KEY)?;
         if seen.insert(source) {
             work.earn(CENTROID_STEPS * digest.centroid_count());
         }
@@ -121,7 +130,7 @@ fn merge(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn read<'a>(keys: &'a mut Db, args: Args<'_>) -> Result<&'a TDigest, CommandError> {
-    keys.t_digest(args.at(1))?.ok_or(NO_KEY)
+    keys.get_as::<TDigest>(args.at(1))?.ok_or(NO_KEY)
 }
 
 fn extreme(call: &mut Call<'_>, end: End) -> CommandResult {

@@ -57,7 +57,7 @@ fn reply_expelled(reply: &mut Reply<'_>, item: Option<Vec<u8>>) {
 
 fn add(call: &mut Call<'_>) -> CommandResult {
     let mut work = work::budget(call);
-    let top = call.keys.top_k_mut(call.args.at(1))?.ok_or(NO_KEY)?;
+    let top = call.keys.get_mut::<TopK>(call.args.at(1))?.ok_or(NO_KEY)?;
     work.spend(hashing_steps(top.grid(), call.args, 1))?;
     call.reply.array(call.args.len() - 2);
     for item in call.args.from(2) {
@@ -74,7 +74,7 @@ fn incrby(call: &mut Call<'_>) -> CommandResult {
     if !args.len().is_multiple_of(2) {
         return Err(call.command.wrong_arity());
     }
-    let top = call.keys.top_k_mut(args.at(1))?.ok_or(NO_KEY)?;
+    let top = call.keys.get_mut::<TopK>(args.at(1))?.ok_or(NO_KEY)?;
     work.spend(hashing_steps(top.grid(), call.args, 2))?;
     let increments = (3..args.len())
         .step_by(2)
@@ -97,7 +97,7 @@ fn incrby(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn query(call: &mut Call<'_>) -> CommandResult {
-    let top = call.keys.top_k(call.args.at(1))?.ok_or(NO_KEY)?;
+    let top = call.keys.get_as::<TopK>(call.args.at(1))?.ok_or(NO_KEY)?;
     call.reply.array(call.args.len() - 2);
     for item in call.args.from(2) {
         call.reply.boolean(top.contains(item));
@@ -107,7 +107,7 @@ fn query(call: &mut Call<'_>) -> CommandResult {
 
 fn count(call: &mut Call<'_>) -> CommandResult {
     let mut work = work::budget(call);
-    let top = call.keys.top_k(call.args.at(1))?.ok_or(NO_KEY)?;
+    let top = call.keys.get_as::<TopK>(call.args.at(1))?.ok_or(NO_KEY)?;
     work.spend(hashing_steps(top.grid(), call.args, 1))?;
     call.reply.array(call.args.len() - 2);
     for item in call.args.from(2) {
@@ -123,7 +123,7 @@ fn list(call: &mut Call<'_>) -> CommandResult {
         3 => return Err(CommandError::new("WITHCOUNT keyword expected")),
         _ => return Err(call.command.wrong_arity()),
     };
-    let top = call.keys.top_k(call.args.at(1))?.ok_or(NO_KEY)?;
+    let top = call.keys.get_as::<TopK>(call.args.at(1))?.ok_or(NO_KEY)?;
     let items = top.list();
     call.reply
         .array(items.len() * (1 + usize::from(with_counts)));
@@ -137,7 +137,7 @@ fn list(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn info(call: &mut Call<'_>) -> CommandResult {
-    let top = call.keys.top_k(call.args.at(1))?.ok_or(NO_KEY)?;
+    let top = call.keys.get_as::<TopK>(call.args.at(1))?.ok_or(NO_KEY)?;
     let fields = [
         ("k", top.k() as u64),
         ("width", top.grid().width.into()),

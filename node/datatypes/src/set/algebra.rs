@@ -250,7 +250,7 @@ fn operands<'d, 'k>(
     keys: impl Iterator<Item = &'k [u8]> + Clone,
 ) -> Result<Operands<'d>, CommandError> {
     for key in keys.clone() {
-        db.set(key)?;
+        db.get_as::<Set>(key)?;
     }
     let db: &'d Db = db;
     Ok(keys

@@ -4,13 +4,17 @@
 //! `live_len` excludes members that have expired but are not yet removed.
 
 use almandine_catalog::events::Class;
+use almandine_storage::Set;
 
 use crate::scan::{self, Options, ScanKind};
 use crate::{Call, CommandResult, element};
 
 pub(super) fn sadd(call: &mut Call<'_>) -> CommandResult {
     let (key, members) = (call.args.at(1), call.args.from(2));
-    let set = call.keys.elements(key, members.clone()).set_or_create()?;
+    let set = call
+        .keys
+        .elements(key, members.clone())
+        .get_or_create::<Set>()?;
     let (limits, rng) = (call.thresholds, &mut *call.rng);
     set.prepare_insert(call.args.at(2), members.len(), limits, rng);
     let added = members
@@ -27,7 +31,7 @@ pub(super) fn sadd(call: &mut Call<'_>) -> CommandResult {
 pub(super) fn srem(call: &mut Call<'_>) -> CommandResult {
     let key = call.args.at(1);
     let db = &mut *call.keys;
-    let Some(set) = db.elements(key, call.args.from(2)).set_mut()? else {
+    let Some(set) = db.elements(key, call.args.from(2)).get_mut::<Set>()? else {
         call.reply.length(0);
         return Ok(());
     };
@@ -51,18 +55,18 @@ pub(super) fn srem(call: &mut Call<'_>) -> CommandResult {
 pub(super) fn smove(call: &mut Call<'_>) -> CommandResult {
     let (source, destination, member) = (call.args.at(1), call.args.at(2), call.args.at(3));
     let db = &mut *call.keys;
-    let Some(set) = db.elements(source, [member]).set_mut()? else {
+    let Some(set) = db.elements(source, [member]).get_mut::<Set>()? else {
         call.reply.length(0);
         return Ok(());
     };
     let is_member = set.contains(member);
-    db.elements(destination, [member]).set_mut()?;
+    db.elements(destination, [member]).get_mut::<Set>()?;
     if source == destination || !is_member {
         call.reply.length(usize::from(is_member));
         return Ok(());
     }
     let mut expire_at = None;
-    if let Some(set) = db.elements(source, [member]).set_mut()? {
+    if let Some(set) = db.elements(source, [member]).get_mut::<Set>()? {
         expire_at = set.expiry(member).flatten();
         set.remove(member);
     }
@@ -70,7 +74,7 @@ pub(super) fn smove(call: &mut Call<'_>) -> CommandResult {
     if db.remove_if_empty(source) {
         call.changes.notify(call.db, source, Class::GENERIC, "del");
     }
-    let set = db.elements(destination, [member]).set_or_create()?;
+    let set = db.elements(destination, [member]).get_or_create::<Set>()?;
     set.prepare_insert(member, 1, call.thresholds, call.rng);
     if set.add(member, call.thresholds, call.rng) {
         call.changes
@@ -88,7 +92,7 @@ pub(super) fn smove(call: &mut Call<'_>) -> CommandResult {
 }
 
 pub(super) fn scard(call: &mut Call<'_>) -> CommandResult {
-    let set = call.keys.set(call.args.at(1))?;
+    let set = call.keys.get_as::<Set>(call.args.at(1))?;
     call.reply.length(set.map_or(0, |set| set.len()));
     Ok(())
 }
@@ -102,7 +106,7 @@ pub(super) fn sismember(call: &mut Call<'_>) -> CommandResult {
         4 if call.args.is(3, "xx") => true,
         _ => return Err(call.command.wrong_arity()),
     };
-    let set = call.keys.set(call.args.at(1))?;
+    let set = call.keys.get_as::<Set>(call.args.at(1))?;
     let is_member = set.is_some_and(|set| set.contains(call.args.at(2)));
     call.reply.integer(match set {
         None if reports_missing => -1,
@@ -114,7 +118,7 @@ pub(super) fn sismember(call: &mut Call<'_>) -> CommandResult {
 pub(super) fn smismember(call: &mut Call<'_>) -> CommandResult {
     call.keys
         .expire_named_fields(call.args.at(1), call.args.from(2));
-    let set = call.keys.set(call.args.at(1))?;
+    let set = call.keys.get_as::<Set>(call.args.at(1))?;
     let members = call.args.from(2);
     call.reply.array(members.len());
     for member in members {
@@ -125,7 +129,7 @@ pub(super) fn smismember(call: &mut Call<'_>) -> CommandResult {
 }
 
 pub(super) fn smembers(call: &mut Call<'_>) -> CommandResult {
-    let Some(set) = call.keys.set(call.args.at(1))? else {
+    let Some(set) = call.keys.get_as::<Set>(call.args.at(1))? else {
         call.reply.set(0);
         return Ok(());
     };
@@ -137,7 +141,7 @@ pub(super) fn smembers(call: &mut Call<'_>) -> CommandResult {
 
 pub(super) fn sscan(call: &mut Call<'_>) -> CommandResult {
     let cursor = scan::cursor(call.args.at(2))?;
-    let Some(set) = call.keys.set(call.args.at(1))? else {
+    let Some(set) = call.keys.get_as::<Set>(call.args.at(1))? else {
         scan::empty_page(&mut call.reply);
         return Ok(());
     };

@@ -7,6 +7,7 @@ use almandine_catalog::CommandError;
 use almandine_catalog::events::Class;
 use almandine_protocol::Reply;
 use almandine_protocol::number::Itoa;
+use almandine_storage::Set;
 
 use crate::random::{Count, repeat};
 use crate::{Call, Changes, CommandResult, element};
@@ -123,7 +124,7 @@ pub(super) fn srandmember(call: &mut Call<'_>) -> CommandResult {
         _ => return Err(CommandError::SYNTAX),
     };
     call.keys.expire_due_fields(call.args.at(1));
-    let set = call.keys.set(call.args.at(1))?;
+    let set = call.keys.get_as::<Set>(call.args.at(1))?;
     match (set.filter(|set| set.live_len() > 0), count) {
         (None, None) => call.reply.null(),
         (None, Some(_)) => call.reply.array(0),

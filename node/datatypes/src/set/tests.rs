@@ -1,6 +1,7 @@
 //! Tests of propagation, notifications and set algebra. Tests against recorded sessions cover the replies.
 
 use almandine_engine::commands::testing::Fixture;
+use almandine_storage::Set;
 
 #[test]
 fn side_effects_match_redis() {
@@ -72,10 +73,10 @@ fn spop_propagates_in_batches() {
         replayed.request(command);
     }
     assert_eq!(replayed.run("SCARD s"), ":500\r\n");
-    for member in fixture.dbs[0].set(b"s").unwrap().unwrap() {
+    for member in fixture.dbs[0].get_as::<Set>(b"s").unwrap().unwrap() {
         assert!(
             replayed.dbs[0]
-                .set(b"s")
+                .get_as::<Set>(b"s")
                 .unwrap()
                 .unwrap()
                 .contains_ref(member)

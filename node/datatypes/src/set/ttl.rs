@@ -2,6 +2,7 @@
 
 use almandine_catalog::events::Class;
 use almandine_catalog::{Acl, CommandError, Flags, Group, KeyFlags, KeySpec};
+use almandine_storage::Set;
 
 use crate::field_ttl::entries::member_ttl_commands;
 use crate::field_ttl::options::{Options, TtlUpdate};
@@ -39,7 +40,7 @@ fn saddex(call: &mut Call<'_>) -> CommandResult {
     let arg_range = options.arg_range.clone();
     let members = || args.from(arg_range.start).take(arg_range.len());
     let db = &mut *call.keys;
-    let found = db.elements(key, members()).set_mut()?;
+    let found = db.elements(key, members()).get_mut::<Set>()?;
     let has = |member: &[u8]| found.as_ref().is_some_and(|set| set.contains(member));
     if !options.allow(found.is_some(), has, members()) {
         call.reply.integer(0);
@@ -66,7 +67,10 @@ fn add<'a>(
     members: impl ExactSizeIterator<Item = &'a [u8]> + Clone,
 ) -> Result<usize, CommandError> {
     let (key, limits) = (call.args.at(1), call.thresholds);
-    let set = call.keys.elements(key, members.clone()).set_or_create()?;
+    let set = call
+        .keys
+        .elements(key, members.clone())
+        .get_or_create::<Set>()?;
     let first = members.clone().next().unwrap_or_default();
     set.prepare_insert(first, members.len(), limits, call.rng);
     let had_ttls = set.min_expiry().is_some();

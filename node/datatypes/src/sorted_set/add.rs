@@ -92,7 +92,7 @@ pub(crate) fn put<'a>(
     pairs: impl ExactSizeIterator<Item = Result<(f64, &'a [u8]), CommandError>>,
 ) -> CommandResult {
     let key = call.args.at(1);
-    let is_missing = call.keys.zset_mut(key)?.is_none();
+    let is_missing = call.keys.get_mut::<Zset>(key)?.is_none();
     if is_missing && options.only_present {
         match options.increments {
             true => call.reply.null(),
@@ -100,7 +100,7 @@ pub(crate) fn put<'a>(
         }
         return Ok(());
     }
-    let zset = call.keys.zset_or_create(key)?;
+    let zset = call.keys.get_or_create::<Zset>(key)?;
     // Like Redis, choose the encoding by the number of pairs, even if members repeat.
     zset.prepare_insert(pairs.len(), 0, call.thresholds, call.rng);
     let (mut added, mut updated, mut last) = (0, 0, Ok(None));

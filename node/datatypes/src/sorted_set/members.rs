@@ -2,6 +2,7 @@
 
 use almandine_catalog::{CommandError, Flags, KeyFlags, KeySpec};
 use almandine_protocol::Reply;
+use almandine_storage::Zset;
 use almandine_storage::zset::LiveZset;
 
 use super::{FAMILY, record_removal};
@@ -10,7 +11,7 @@ use crate::{Call, Command, CommandResult, Run, scan};
 fn zrem(call: &mut Call<'_>) -> CommandResult {
     let key = call.args.at(1);
     let mut removed = 0;
-    if let Some(zset) = call.keys.zset_mut(key)? {
+    if let Some(zset) = call.keys.get_mut::<Zset>(key)? {
         removed = call
             .args
             .from(2)

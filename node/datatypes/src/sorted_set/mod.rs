@@ -26,7 +26,7 @@ pub fn record_removal(call: &mut Call<'_>, key: &[u8], event: &'static str) {
     call.changes.modified(call.db, key, Class::ZSET, event);
     if call.keys.remove_if_empty(key) {
         call.changes.notify(call.db, key, Class::GENERIC, "del");
-    } else if call.keys.keys_with_field_ttls() > 0 {
+    } else if !call.keys.field_expiry.is_empty() {
         call.keys.update_field_expiry(key);
     }
 }

@@ -1,6 +1,7 @@
 //! Commands that count or remove the members in a range.
 
 use almandine_catalog::{Flags, KeyFlags, KeySpec};
+use almandine_storage::Zset;
 
 use super::bounds::{Bounds, journal_ranks, lex_bound, score_bound};
 use super::{FAMILY, record_removal};
@@ -42,7 +43,7 @@ fn zremrangebylex(call: &mut Call<'_>) -> CommandResult {
 fn remove(call: &mut Call<'_>, bounds: Bounds<'_>, event: &'static str) -> CommandResult {
     let key = call.args.at(1);
     let mut removed = 0;
-    if let Some(zset) = call.keys.zset_mut(key)? {
+    if let Some(zset) = call.keys.get_mut::<Zset>(key)? {
         let ranks = bounds.ranks(zset.live(), false);
         removed = ranks.len();
         if removed > 0 && bounds.depend_on_encoding(zset.live()) {

@@ -39,7 +39,7 @@ fn xadd(call: &mut Call<'_>) -> CommandResult {
         return Err(NOT_ABOVE_ZERO);
     }
     let now_ms = call.now_ms;
-    let stream = call.keys.stream_mut(key)?;
+    let stream = call.keys.get_mut::<Stream>(key)?;
     if stream.is_none() && !options.may_create {
         call.reply.null();
         return Ok(());
@@ -57,7 +57,7 @@ fn xadd(call: &mut Call<'_>) -> CommandResult {
         });
         if let Some(id) = tracked {
             entries::id(&mut call.reply, id);
-            if let Some(stream) = call.keys.stream_mut(key)? {
+            if let Some(stream) = call.keys.get_mut::<Stream>(key)? {
                 stream.producers_mut().duplicates += 1;
             }
             return Ok(());
@@ -76,7 +76,7 @@ fn xadd(call: &mut Call<'_>) -> CommandResult {
         producers(call)?;
     }
     let (limits, db) = (call.thresholds, &mut *call.keys);
-    let stream = db.stream_or_create(key)?;
+    let stream = db.get_or_create::<Stream>(key)?;
     stream.push(id, Pairs { args, next: first }, limits);
     if let Some((producer, name)) = &name {
         let tracked = stream.producers_mut();
@@ -87,7 +87,7 @@ fn xadd(call: &mut Call<'_>) -> CommandResult {
             tracked.sweep(now_ms);
         }
     }
-    db.signal_key_ready(key);
+    db.waiters.signal_ready(key);
     entries::id(&mut call.reply, id);
     call.changes.modified(call.db, key, Class::STREAM, "xadd");
     let trimmed = options.trim(call, key)?;
@@ -100,7 +100,7 @@ fn xadd(call: &mut Call<'_>) -> CommandResult {
 fn producers<'a>(call: &'a mut Call<'_>) -> Result<&'a mut Producers, CommandError> {
     let key = call.args.at(1);
     let expire_at = call.keys.expire_at(key);
-    let stream = call.keys.stream_or_create(key)?;
+    let stream = call.keys.get_or_create::<Stream>(key)?;
     // A copy that comes from a snapshot lacks a state that was not worth saving.
     let is_on_all_copies = stream.producers().is_some_and(Producers::needs_saving);
     if stream.producers().is_none() {
@@ -240,7 +240,7 @@ fn xsetid(call: &mut Call<'_>) -> CommandResult {
         }
         i += 2;
     }
-    let stream = call.keys.stream_mut(key)?;
+    let stream = call.keys.get_mut::<Stream>(key)?;
     let stream = stream.ok_or(CommandError::NO_SUCH_KEY)?;
     // Skip this check on replay: older servers lack it, and a replica must accept what its primary accepted.
     if last_id < stream.max_deleted_id() && !is_replayed {
@@ -268,7 +268,7 @@ fn xsetid(call: &mut Call<'_>) -> CommandResult {
 fn xidmprecord(call: &mut Call<'_>) -> CommandResult {
     let (args, key, now_ms) = (call.args, call.args.at(1), call.now_ms);
     let (producer, iid) = (args.at(2), args.at(3));
-    let Some(stream) = call.keys.stream_mut(key)? else {
+    let Some(stream) = call.keys.get_mut::<Stream>(key)? else {
         return Err(CommandError::NO_SUCH_KEY);
     };
     if producer.is_empty() {
@@ -307,7 +307,7 @@ fn xidmprecord(call: &mut Call<'_>) -> CommandResult {
 fn xcfgset(call: &mut Call<'_>) -> CommandResult {
     let (args, key) = (call.args, call.args.at(1));
     call.keys
-        .stream_mut(key)?
+        .get_mut::<Stream>(key)?
         .ok_or(CommandError::NO_SUCH_KEY)?;
     let (mut duration_s, mut max_size, mut i) = (None, None, 2);
     while i < args.len() {

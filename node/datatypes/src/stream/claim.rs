@@ -91,7 +91,7 @@ fn xclaim(call: &mut Call<'_>) -> CommandResult {
         .delivered_ms
         .filter(|ms| (0..=latest_ms).contains(ms));
     let delivered_ms = delivered_ms.unwrap_or(now_ms);
-    let Some(stream) = call.keys.stream_mut(reader.key)? else {
+    let Some(stream) = call.keys.get_mut::<Stream>(reader.key)? else {
         return Ok(());
     };
     stream.load_ids(ids.iter().copied(), call.parts)?;
@@ -307,7 +307,7 @@ fn xautoclaim(call: &mut Call<'_>) -> CommandResult {
         .map_err(|_| CommandError::new("ERR Invalid min-idle-time argument for XAUTOCLAIM"))?;
     let start = ids::parse_start(args.at(5))?;
     let (count, ids_only) = autoclaim_options(args)?;
-    let stream = call.keys.stream_mut(reader.key)?;
+    let stream = call.keys.get_mut::<Stream>(reader.key)?;
     let stream = stream.filter(|stream| stream.group(reader.group).is_some());
     let Some(stream) = stream else {
         return Err(no_such_key_or_group(reader.key, reader.group, ""));

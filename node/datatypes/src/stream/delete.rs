@@ -10,7 +10,7 @@ use crate::{Call, Command, CommandResult, Run};
 
 fn xdel(call: &mut Call<'_>) -> CommandResult {
     let (args, key) = (call.args, call.args.at(1));
-    let Some(stream) = call.keys.stream_mut(key)? else {
+    let Some(stream) = call.keys.get_mut::<Stream>(key)? else {
         call.reply.integer(0);
         return Ok(());
     };
@@ -124,7 +124,7 @@ fn run(
     mut each: impl FnMut(&mut Stream, Id, References) -> (DeleteOutcome, bool),
 ) -> CommandResult {
     let (args, key) = (call.args, call.args.at(1));
-    let stream = call.keys.stream_mut(key)?;
+    let stream = call.keys.get_mut::<Stream>(key)?;
     let query = Query::parse(args, at)?;
     // XACKDEL has a group name at argument 2, and the group must exist.
     let stream = stream.filter(|stream| at == 2 || stream.group(args.at(2)).is_some());

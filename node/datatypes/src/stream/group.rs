@@ -87,7 +87,7 @@ fn propagate_clamped(call: &mut Call<'_>, given: Option<u64>, read: Option<u64>)
 fn create(call: &mut Call<'_>) -> CommandResult {
     let (args, key) = (call.args, call.args.at(2));
     let options = Options::parse(args, true)?;
-    let found = call.keys.stream_mut(key)?;
+    let found = call.keys.get_mut::<Stream>(key)?;
     if found.is_none() && !options.makes_stream {
         return Err(NO_KEY);
     }
@@ -96,7 +96,7 @@ fn create(call: &mut Call<'_>) -> CommandResult {
     let read = clamp_entries_read(options.entries_read, found.as_deref());
     let group = stream::Group::new(last_id, read);
     let is_new = found.is_none();
-    let stream = call.keys.stream_or_create(key)?;
+    let stream = call.keys.get_or_create::<Stream>(key)?;
     if !stream.add_group(args.at(3), group) {
         return Err(CommandError::new(
             "BUSYGROUP Consumer Group name already exists",
@@ -114,7 +114,7 @@ fn create(call: &mut Call<'_>) -> CommandResult {
 /// Looks up the group named by arguments 2 and 3.
 fn find_group<'a>(call: &'a mut Call<'_>) -> Result<&'a mut stream::Group, CommandError> {
     let (key, group) = (call.args.at(2), call.args.at(3));
-    let stream = call.keys.stream_mut(key)?.ok_or(NO_KEY)?;
+    let stream = call.keys.get_mut::<Stream>(key)?.ok_or(NO_KEY)?;
     stream
         .group_mut(group)
         .ok_or_else(|| no_such_group(key, group))
@@ -125,7 +125,7 @@ fn setid(call: &mut Call<'_>) -> CommandResult {
     let options = Options::parse(args, false)?;
     find_group(call)?;
     check_length(args, 7)?;
-    let stream = call.keys.stream_mut(key)?;
+    let stream = call.keys.get_mut::<Stream>(key)?;
     let id = last_id(args.at(4), stream.as_deref(), ids::parse_any)?;
     // Reads can take a counter that was set too high past the cap, and they propagate it with this command.
     let read = match call.origin.is_replay() {
@@ -142,12 +142,12 @@ fn setid(call: &mut Call<'_>) -> CommandResult {
 
 fn destroy(call: &mut Call<'_>) -> CommandResult {
     let (args, key) = (call.args, call.args.at(2));
-    let stream = call.keys.stream_mut(key)?.ok_or(NO_KEY)?;
+    let stream = call.keys.get_mut::<Stream>(key)?.ok_or(NO_KEY)?;
     let existed = stream.remove_group(args.at(3));
     if existed {
         metadata_changed(call.changes, call.db, key, "xgroup-destroy");
         // Wake the group's blocked readers so that they get an error.
-        call.keys.signal_key_ready(key);
+        call.keys.waiters.signal_ready(key);
     }
     call.reply.length(usize::from(existed));
     Ok(())

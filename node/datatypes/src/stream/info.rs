@@ -81,7 +81,7 @@ impl Detail {
 
 fn xinfo_stream(call: &mut Call<'_>) -> CommandResult {
     let now_ms = call.now_ms;
-    let stream = call.keys.stream(call.args.at(2))?;
+    let stream = call.keys.get_as::<Stream>(call.args.at(2))?;
     let stream = stream.ok_or(CommandError::NO_SUCH_KEY)?;
     let detail = Detail::parse(call.args)?;
     let shown = match detail {
@@ -218,7 +218,7 @@ fn progress(stream: &Stream, group: &stream::Group, fields: &mut InfoFields<'_, 
 }
 
 fn xinfo_groups(call: &mut Call<'_>) -> CommandResult {
-    let stream = call.keys.stream(call.args.at(2))?;
+    let stream = call.keys.get_as::<Stream>(call.args.at(2))?;
     let stream = stream.ok_or(CommandError::NO_SUCH_KEY)?;
     call.reply.array(stream.groups().len());
     for (name, group) in stream.groups() {
@@ -235,7 +235,7 @@ fn xinfo_groups(call: &mut Call<'_>) -> CommandResult {
 
 fn xinfo_consumers(call: &mut Call<'_>) -> CommandResult {
     let (key, name, now_ms) = (call.args.at(2), call.args.at(3), call.now_ms);
-    let stream = call.keys.stream(key)?;
+    let stream = call.keys.get_as::<Stream>(key)?;
     let group = stream.ok_or(CommandError::NO_SUCH_KEY)?.group(name);
     let group = group.ok_or_else(|| no_such_group(key, name))?;
     call.reply.array(group.consumer_count());

@@ -49,7 +49,7 @@ fn stream_with_group<'a>(
     key: &[u8],
     group: &[u8],
 ) -> Result<Option<&'a mut Stream>, CommandError> {
-    let stream = keys.stream_mut(key)?;
+    let stream = keys.get_mut::<Stream>(key)?;
     Ok(stream.filter(|stream| stream.group(group).is_some()))
 }
 

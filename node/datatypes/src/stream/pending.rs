@@ -2,6 +2,7 @@
 
 use almandine_catalog::{ArgNote, Args, CommandError, Flags, KeyFlags, KeySpec};
 use almandine_protocol::Reply;
+use almandine_storage::Stream;
 use almandine_storage::stream::{self, Id};
 
 use super::{FAMILY, entries, ids, no_such_key_or_group, stream_with_group};
@@ -179,7 +180,7 @@ impl<'a> Query<'a> {
 fn xpending(call: &mut Call<'_>) -> CommandResult {
     let (key, name, now_ms) = (call.args.at(1), call.args.at(2), call.now_ms);
     let query = Query::parse(call.args)?;
-    let stream = call.keys.stream(key)?;
+    let stream = call.keys.get_as::<Stream>(key)?;
     let Some(group) = stream.and_then(|stream| stream.group(name)) else {
         return Err(no_such_key_or_group(key, name, ""));
     };

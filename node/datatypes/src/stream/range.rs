@@ -12,7 +12,7 @@ use super::{FAMILY, entries, ids};
 use crate::{Call, Command, CommandResult, Run};
 
 fn xlen(call: &mut Call<'_>) -> CommandResult {
-    let stream = call.keys.stream(call.args.at(1))?;
+    let stream = call.keys.get_as::<Stream>(call.args.at(1))?;
     call.reply.integer(stream.map_or(0, Stream::len) as i64);
     Ok(())
 }
@@ -35,7 +35,7 @@ fn xrevrange(call: &mut Call<'_>) -> CommandResult {
 
 fn reply_range(call: &mut Call<'_>, ids: RangeInclusive<Id>, towards: End) -> CommandResult {
     let count = count(call.args)?.unwrap_or(usize::MAX);
-    let Some(stream) = call.keys.stream(call.args.at(1))? else {
+    let Some(stream) = call.keys.get_as::<Stream>(call.args.at(1))? else {
         call.reply.array(0);
         return Ok(());
     };

@@ -183,7 +183,7 @@ impl<'a> Options<'a> {
         let Some(trim) = self.plan(call) else {
             return Ok(Trimmed::default());
         };
-        let stream = call.keys.stream_mut(key)?;
+        let stream = call.keys.get_mut::<Stream>(key)?;
         let trimmed = stream.map(|stream| stream.trim(&trim)).unwrap_or_default();
         if trimmed.count > 0 {
             call.changes.notify(call.db, key, Class::STREAM, "xtrim");

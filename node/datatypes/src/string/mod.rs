@@ -41,7 +41,7 @@ fn get(call: &mut Call<'_>) -> CommandResult {
 /// Replies with a large value without copying it. The connection holds a reference until it has been sent.
 #[cold]
 fn get_long(call: &mut Call<'_>) {
-    if let Some(bytes) = call.keys.share_string(call.args.at(1)) {
+    if let Some(bytes) = call.keys.tables.share_string(call.args.at(1)) {
         // Write only the RESP header and trailer. The value is inserted at `position` when the reply is sent.
         let position = call.reply.bulk_framing(bytes.len());
         call.spliced.push(position, bytes);

@@ -2,33 +2,34 @@
 
 use almandine_catalog::CommandError;
 use almandine_protocol::number;
+use almandine_storage::VectorSet;
 use almandine_storage::vector::Quantization;
 
 use super::{Call, CommandResult, similarity};
 use crate::random;
 
 pub(super) fn vcard(call: &mut Call<'_>) -> CommandResult {
-    let set = call.keys.vector_set(call.args.at(1))?;
+    let set = call.keys.get_as::<VectorSet>(call.args.at(1))?;
     call.reply.length(set.map_or(0, |set| set.len()));
     Ok(())
 }
 
 pub(super) fn vdim(call: &mut Call<'_>) -> CommandResult {
-    let set = call.keys.vector_set(call.args.at(1))?;
+    let set = call.keys.get_as::<VectorSet>(call.args.at(1))?;
     let set = set.ok_or(CommandError::new("ERR key does not exist"))?;
     call.reply.length(set.shape().dimensions);
     Ok(())
 }
 
 pub(super) fn vismember(call: &mut Call<'_>) -> CommandResult {
-    let set = call.keys.vector_set(call.args.at(1))?;
+    let set = call.keys.get_as::<VectorSet>(call.args.at(1))?;
     let is_member = set.is_some_and(|set| set.contains(call.args.at(2)));
     call.reply.boolean(is_member);
     Ok(())
 }
 
 pub(super) fn vgetattr(call: &mut Call<'_>) -> CommandResult {
-    let set = call.keys.vector_set(call.args.at(1))?;
+    let set = call.keys.get_as::<VectorSet>(call.args.at(1))?;
     let attributes = set.and_then(|set| set.attributes(call.args.at(2)).flatten());
     match attributes {
         Some(attributes) => call.reply.bulk(attributes),
@@ -51,7 +52,7 @@ pub(super) fn vemb(call: &mut Call<'_>) -> CommandResult {
     if (3..args.len()).any(|i| !args.is(i, "raw")) {
         return Err(CommandError::new("ERR invalid option"));
     }
-    let set = call.keys.vector_set(args.at(1))?;
+    let set = call.keys.get_as::<VectorSet>(args.at(1))?;
     let Some(set) = set.filter(|set| set.contains(name)) else {
         call.reply.null();
         return Ok(());
@@ -77,7 +78,7 @@ pub(super) fn vemb(call: &mut Call<'_>) -> CommandResult {
 }
 
 pub(super) fn vinfo(call: &mut Call<'_>) -> CommandResult {
-    let Some(set) = call.keys.vector_set(call.args.at(1))? else {
+    let Some(set) = call.keys.get_as::<VectorSet>(call.args.at(1))? else {
         call.reply.null_array();
         return Ok(());
     };
@@ -113,7 +114,7 @@ pub(super) fn vlinks(call: &mut Call<'_>) -> CommandResult {
         4 if args.is(3, "withscores") => true,
         _ => return Err(call.command.wrong_arity()),
     };
-    let set = call.keys.vector_set(args.at(1))?;
+    let set = call.keys.get_as::<VectorSet>(args.at(1))?;
     let (reply, links) = (&mut call.reply, set.and_then(|set| set.links(args.at(2))));
     let Some(levels) = links else {
         reply.null();
@@ -154,7 +155,7 @@ pub(super) fn vrandmember(call: &mut Call<'_>) -> CommandResult {
         reply.array(0);
         return Ok(());
     }
-    let set = call.keys.vector_set(args.at(1))?;
+    let set = call.keys.get_as::<VectorSet>(args.at(1))?;
     let (Some(set), rng) = (set, &mut *call.rng) else {
         match count {
             Some(_) => reply.array(0),
@@ -227,7 +228,7 @@ pub(super) fn vrange(call: &mut Call<'_>) -> CommandResult {
     if matches!(end, LexBound::First) {
         return Err(MISPLACED);
     }
-    let set = call.keys.vector_set(args.at(1))?;
+    let set = call.keys.get_as::<VectorSet>(args.at(1))?;
     let (reply, mut count) = (&mut call.reply, 0);
     let header = reply.reserve();
     let names = set

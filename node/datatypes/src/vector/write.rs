@@ -76,12 +76,12 @@ pub(super) fn vadd(call: &mut Call<'_>) -> CommandResult {
     let name = args.get(i).ok_or_else(|| call.command.wrong_arity())?;
     let options = Options::parse(args, i + 1)?;
     call.changes.touch(call.db, key);
-    if let Some(set) = call.keys.vector_set_mut(key)? {
+    if let Some(set) = call.keys.get_mut::<VectorSet>(key)? {
         check_compatible(set, &vector, reduced, &options)?;
     } else if reduced.is_some_and(|reduced| reduced * vector.len() > MATRIX_MAX) {
         return Err(TOO_LARGE);
     }
-    let set = call.keys.vector_set_or_create(key)?;
+    let set = call.keys.get_or_create::<VectorSet>(key)?;
     if set.is_empty() {
         let shape = Shape {
             dimensions: reduced.unwrap_or(vector.len()),
@@ -143,7 +143,7 @@ pub(super) fn vrem(call: &mut Call<'_>) -> CommandResult {
     let (key, name) = (call.args.at(1), call.args.at(2));
     call.changes.touch(call.db, key);
     let db = &mut *call.keys;
-    let set = db.vector_set_mut(key)?;
+    let set = db.get_mut::<VectorSet>(key)?;
     let is_removed = set.is_some_and(|set| set.remove(name));
     if is_removed {
         db.remove_if_empty(key);
@@ -157,7 +157,7 @@ pub(super) fn vsetattr(call: &mut Call<'_>) -> CommandResult {
     let (key, name, attributes) = (call.args.at(1), call.args.at(2), call.args.at(3));
     let attributes = Some(attributes).filter(|attributes| !attributes.is_empty());
     call.changes.touch(call.db, key);
-    let set = call.keys.vector_set_mut(key)?;
+    let set = call.keys.get_mut::<VectorSet>(key)?;
     let exists = set.is_some_and(|set| set.set_attributes(name, attributes));
     if exists {
         call.changes.dirty += 1;

@@ -26,7 +26,10 @@ fn prepare(call: &mut NodeCall<'_>) -> CommandResult {
 
 fn set(call: &mut NodeCall<'_>) -> CommandResult {
     let (key, values) = (call.args.at(2), call.args.from(4));
-    let existed = call.dbs[call.db].elements(key, []).hash_mut()?.is_some();
+    let existed = call.dbs[call.db]
+        .elements(key, [])
+        .get_mut::<Hash>()?
+        .is_some();
     let sets = call.session.field_sets.as_ref();
     let fields = sets.and_then(|sets| sets.get(call.args.at(3)));
     let fields = fields

@@ -48,10 +48,10 @@ fn add(call: &mut Call<'_>) -> CommandResult {
     }
     let Some(score) = parse_number(args.at(3)).map(|score| score as f32) else {
         // WRONGTYPE takes precedence.
-        call.keys.suggestions(args.at(1))?;
+        call.keys.get_as::<Suggestions>(args.at(1))?;
         return Err(CommandError::new("ERR invalid score"));
     };
-    let dictionary = call.keys.suggestions_or_create(args.at(1))?;
+    let dictionary = call.keys.get_or_create::<Suggestions>(args.at(1))?;
     // Redis ignores a score of 0 and a text of invalid length, but creates the key and replicates the command.
     if score != 0.0
         && let Some(entry) = Suggestion::new(args.at(2), score, payload)
@@ -64,7 +64,7 @@ fn add(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn delete(call: &mut Call<'_>) -> CommandResult {
-    let dictionary = call.keys.suggestions_mut(call.args.at(1))?;
+    let dictionary = call.keys.get_mut::<Suggestions>(call.args.at(1))?;
     let is_removed = dictionary.is_some_and(|dictionary| dictionary.remove(call.args.at(2)));
     if is_removed {
         changed(call);
@@ -74,7 +74,7 @@ fn delete(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn length(call: &mut Call<'_>) -> CommandResult {
-    let dictionary = call.keys.suggestions(call.args.at(1))?;
+    let dictionary = call.keys.get_as::<Suggestions>(call.args.at(1))?;
     call.reply
         .integer(dictionary.map_or(0, Suggestions::len) as i64);
     Ok(())
@@ -146,7 +146,7 @@ fn get(call: &mut Call<'_>) -> CommandResult {
     }
     let options = GetOptions::parse(args)?;
     let mut work = work::budget(call);
-    let Some(dictionary) = call.keys.suggestions(args.at(1))? else {
+    let Some(dictionary) = call.keys.get_as::<Suggestions>(args.at(1))? else {
         call.reply.null();
         return Ok(());
     };

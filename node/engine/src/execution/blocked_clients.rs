@@ -122,7 +122,9 @@ impl<'a> BlockedClients<'a> {
             for (db, key) in ready {
                 for client in self.core.registries.blocked.queue(db, &key) {
                     let kind = self.core.keyspace.dbs[db].kind(&key);
-                    if kind.is_none() && !self.core.keyspace.dbs[db].has_delete_waiters(&key) {
+                    if kind.is_none()
+                        && !self.core.keyspace.dbs[db].waiters.has_delete_waiters(&key)
+                    {
                         break;
                     }
                     if self.must_postpone(client) {
@@ -229,9 +231,9 @@ impl<'a> BlockedClients<'a> {
 pub(super) fn block(core: &mut Core, blocked: BlockedCommand, session: &Session) {
     let db = &mut core.keyspace.dbs[session.db];
     for key in blocked.wait.keys() {
-        db.add_waiter(key);
+        db.waiters.add(key);
         if blocked.wait.wakes_on_delete() {
-            db.add_delete_waiter(key);
+            db.waiters.add_delete_waiter(key);
         }
     }
     let mut profile = session.client.profile();

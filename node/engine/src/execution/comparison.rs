@@ -24,7 +24,7 @@ impl Core {
             .as_ref()
             .is_none_or(|it| it.is_empty())
             && !self.has_suspended_script()
-            && !self.keyspace.dbs.iter().any(|db| db.has_events());
+            && !self.keyspace.dbs.iter().any(|db| db.events.are_pending());
         (self.has_valid_dataset() && is_journalled).then(|| self.node.journal.offset())
     }
 }

@@ -252,7 +252,12 @@ pub(super) fn counted_memory(core: &Core) -> usize {
         .as_ref()
         .map_or(0, WriteBuffer::uncharged);
     let frozen = match core.is_saving() {
-        true => core.keyspace.dbs.iter().map(|db| db.frozen_memory()).sum(),
+        true => core
+            .keyspace
+            .dbs
+            .iter()
+            .map(|db| db.snapshot.frozen_memory())
+            .sum(),
         false => 0,
     };
     let exempt = exempt + tier_buffers(core) + buffered + frozen + clients.max(client_excess(core));

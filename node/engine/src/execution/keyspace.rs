@@ -164,20 +164,27 @@ impl Keyspace {
 
     /// Whether a write is waiting for the snapshot to advance.
     pub fn snapshot_is_awaited(&self) -> bool {
-        self.dbs.iter().any(|db| db.snapshot_is_urgent())
+        self.dbs.iter().any(|db| db.snapshot.is_urgent())
     }
 
     /// Prefetches the first key in each of several clients' read buffers, assuming database 0. A wrong guess only
     /// wastes a prefetch.
     pub fn prefetch_first_keys<'b>(&self, bytes: impl Iterator<Item = &'b [u8]>) {
-        self.dbs[0].prefetch(bytes.filter_map(|bytes| likely_key(|at| peek_argument(bytes, at))));
+        self.dbs[0]
+            .tables
+            .prefetch(bytes.filter_map(|bytes| likely_key(|at| peek_argument(bytes, at))));
     }
 
     pub(super) fn ready_keys(&mut self) -> Vec<(usize, Vec<u8>)> {
         self.dbs
             .iter_mut()
             .enumerate()
-            .flat_map(|(db, keys)| keys.drain_ready().into_iter().map(move |key| (db, key)))
+            .flat_map(|(db, keys)| {
+                keys.waiters
+                    .drain_ready()
+                    .into_iter()
+                    .map(move |key| (db, key))
+            })
             .collect()
     }
 }

@@ -38,7 +38,7 @@ pub(super) fn likely_key<'a>(argument: impl Fn(usize) -> Option<&'a [u8]>) -> Op
 pub(super) fn likely_hash(requests: Requests<'_>) -> impl Fn(&Db, usize) -> Option<u64> {
     move |db, i| {
         let args = requests.args(i);
-        likely_key(|index| args.get(index)).map(|key| db.hash_of(key))
+        likely_key(|index| args.get(index)).map(|key| db.tables.hash(key))
     }
 }
 
@@ -97,20 +97,20 @@ impl Prefetcher {
             while self.next_entry < self.next_bucket.min(i + ENTRY_AHEAD) {
                 let index = self.next_entry % WINDOW;
                 self.is_chained[index] =
-                    self.hashes[index].is_some_and(|hash| db.prefetch_entry(hash));
+                    self.hashes[index].is_some_and(|hash| db.tables.prefetch_entry(hash));
                 self.next_entry += 1;
             }
         }
         while self.next_chained < self.next_entry.min(i + CHAINED_AHEAD) {
             let index = self.next_chained % WINDOW;
             if let Some(hash) = self.hashes[index].filter(|_| self.is_chained[index]) {
-                db.prefetch_chained(hash);
+                db.tables.prefetch_chained(hash);
             }
             self.next_chained += 1;
         }
         while self.has_large_values && self.next_value < self.next_chained.min(i + VALUE_AHEAD) {
             if let Some(hash) = self.hashes[self.next_value % WINDOW] {
-                db.prefetch_value(hash);
+                db.tables.prefetch_value(hash);
             }
             self.next_value += 1;
         }
@@ -133,7 +133,7 @@ impl Prefetcher {
         while self.next_table < self.end.min(i + TABLE_AHEAD) {
             let hash = hash_of(db, self.next_table);
             if let Some(hash) = hash {
-                db.prefetch_table(hash);
+                db.tables.prefetch_table(hash);
             }
             self.hashes[self.next_table % WINDOW] = hash;
             self.next_table += 1;
@@ -144,7 +144,7 @@ impl Prefetcher {
     fn prefetch_buckets(&mut self, db: &Db, i: usize) {
         while self.next_bucket < self.next_table.min(i + BUCKET_AHEAD) {
             if let Some(hash) = self.hashes[self.next_bucket % WINDOW] {
-                db.prefetch_bucket(hash);
+                db.tables.prefetch_bucket(hash);
             }
             self.next_bucket += 1;
         }

@@ -118,7 +118,12 @@ impl Core {
     /// Publishes whether the node has keys, which determines whether it may join a cluster or group.
     pub fn publish_has_keys(&self) {
         if let Some(cluster) = &self.node.cluster {
-            cluster.set_holds_keys(self.keyspace.dbs.iter().any(|db| db.visible_len() > 0));
+            cluster.set_holds_keys(
+                self.keyspace
+                    .dbs
+                    .iter()
+                    .any(|db| db.tables.visible_len() > 0),
+            );
         }
     }
 }

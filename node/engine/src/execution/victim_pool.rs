@@ -75,7 +75,7 @@ impl VictimPool {
                 // Since it was sampled, the key may have lost its TTL, been protected by the BLESS command, or been
                 // hidden from clients because its slot has migrated to another shard.
                 let keys = &mut dbs[db];
-                if keys.is_hidden(&key) {
+                if keys.tables.hides_key(&key) {
                     continue;
                 }
                 let is_evictable = !policy.only_volatile() || keys.expire_at(&key) != Some(None);
@@ -154,7 +154,7 @@ pub(super) fn warm_victim(
     let mut found = Vec::new();
     for (db, keys) in dbs.iter().enumerate() {
         let drawn = (0..DRAWS_MAX).map_while(|_| keys.candidate(rng, policy.only_volatile()));
-        let warm = drawn.filter(|candidate| !keys.cold_keys().contains(candidate.key()));
+        let warm = drawn.filter(|candidate| !keys.tables.cold_keys().contains(candidate.key()));
         found.extend(
             warm.take(params.maxmemory_samples)
                 .map(|candidate| (db, candidate)),

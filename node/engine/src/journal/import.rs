@@ -74,12 +74,12 @@ impl RdbImport {
             match group.first() {
                 None => break,
                 Some((_, Item::Entry(first))) if first.db < dbs.count() as u64 => {
-                    dbs[first.db as usize].prefetch(group.iter().filter_map(
-                        |(_, item)| match item {
+                    dbs[first.db as usize]
+                        .tables
+                        .prefetch(group.iter().filter_map(|(_, item)| match item {
                             Item::Entry(entry) => Some(entry.key),
                             _ => None,
-                        },
-                    ));
+                        }));
                 }
                 Some(_) => {}
             }
@@ -90,7 +90,7 @@ impl RdbImport {
         }
         self.size_hints.retain(|&db, &mut keys| {
             let trusted = dbs[db].len() * RESERVE_FACTOR;
-            dbs[db].reserve(keys.min(trusted));
+            dbs[db].tables.reserve(keys.min(trusted));
             trusted < keys
         });
         Ok(())

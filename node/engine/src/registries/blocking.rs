@@ -88,9 +88,9 @@ impl Waiter {
         let db = &mut dbs[self.session.db];
         for key in self.command.wait.keys() {
             if self.command.wait.wakes_on_delete() {
-                db.remove_delete_waiter(key);
+                db.waiters.remove_delete_waiter(key);
             }
-            db.remove_waiter(key);
+            db.waiters.remove(key);
         }
         let mut profile = self.session.client.profile();
         (profile.blocked, profile.blocked_memory) = (false, 0);

@@ -31,7 +31,7 @@ impl LocalTtls {
     pub fn changed(&mut self, dbs: &Databases, db: usize, key: &[u8]) {
         self.remove(db, key);
         if self.is_recording
-            && let Some(Some(at)) = dbs[db].stored_expire_at(key)
+            && let Some(Some(at)) = dbs[db].tables.stored_expire_at(key)
         {
             let (schedule, key) = (self.by_db.entry(db).or_default(), Arc::<[u8]>::from(key));
             schedule.by_key.insert(key.clone(), at);

@@ -173,7 +173,9 @@ impl KeyObserver for Watches {
     fn observe(&mut self, change: &KeyChange<'_>, it: &mut Context<'_>) {
         let (dbs, state) = match *change {
             KeyChange::Key { key, .. } => {
-                return self.touch(key, || it.dbs[key.0].stored_expire_at(&key.1).is_none());
+                return self.touch(key, || {
+                    it.dbs[key.0].tables.stored_expire_at(&key.1).is_none()
+                });
             }
             KeyChange::Swapped { dbs, now_ms } => {
                 let swap = |db| self.replace_db(db, |key| KeyState::of(&it.dbs[db], key, now_ms));

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use almandine_catalog::events::Class;
-use almandine_storage::{Databases, Layout};
+use almandine_storage::{Databases, Layout, List};
 
 use super::ClientRegistries;
 use super::tracking::Options;
@@ -15,7 +15,7 @@ use crate::journal::Origin;
 /// Returns two databases. The first has the key `k`, which expires at 100.
 fn databases() -> Databases {
     let mut dbs = Databases::new(2, Layout::ByHash, 1);
-    dbs[0].list_or_create(b"k").expect("the key is new");
+    dbs[0].get_or_create::<List>(b"k").expect("the key is new");
     dbs[0].set_expire_at(b"k", Some(100));
     dbs
 }

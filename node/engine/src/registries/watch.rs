@@ -22,7 +22,7 @@ pub enum KeyState {
 
 impl KeyState {
     pub fn of(db: &Db, key: &[u8], now_ms: i64) -> KeyState {
-        match db.stored_expire_at(key) {
+        match db.tables.stored_expire_at(key) {
             None => KeyState::Missing,
             Some(Some(at)) if at <= now_ms => KeyState::Expired,
             Some(_) => KeyState::Live,

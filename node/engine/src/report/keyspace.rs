@@ -29,13 +29,13 @@ impl Keyspace {
     pub fn collect(source: &mut Source<'_>) -> Keyspace {
         let mut databases = Vec::new();
         for (number, db) in source.dbs.iter().enumerate() {
-            if db.visible_len() > 0 {
+            if db.tables.visible_len() > 0 {
                 databases.push(Database {
                     number,
-                    keys: db.visible_len() as u64,
+                    keys: db.tables.visible_len() as u64,
                     expires: db.expires() as u64,
                     mean_ttl_ms: mean_ttl(db, source.rng, source.now_ms),
-                    keys_with_field_ttls: db.keys_with_field_ttls() as u64,
+                    keys_with_field_ttls: db.field_expiry.len() as u64,
                 });
             }
         }

@@ -73,7 +73,7 @@ impl Memory {
                 .dbs
                 .iter()
                 .enumerate()
-                .filter(|(_, db)| db.visible_len() > 0)
+                .filter(|(_, db)| db.tables.visible_len() > 0)
         };
         let scripts = &mut source.scripting.scripts;
         let scripts = LuaMemory {
@@ -102,9 +102,11 @@ impl Memory {
             clients: usage.sum(),
             client_count: clients.len() as u64,
             tables: databases()
-                .map(|(number, db)| (number, db.table_memory() as u64))
+                .map(|(number, db)| (number, db.tables.memory() as u64))
                 .collect(),
-            keys: databases().map(|(_, db)| db.visible_len() as u64).sum(),
+            keys: databases()
+                .map(|(_, db)| db.tables.visible_len() as u64)
+                .sum(),
             backlog: node.journal.backlog().1 as u64,
             unwritten: node.journal.unwritten_len() as u64,
             exempt: exempt as u64,

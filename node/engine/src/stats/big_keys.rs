@@ -75,7 +75,7 @@ impl BigKeyScan {
         if self.is_complete(dbs) {
             return 100;
         }
-        let total: usize = dbs.iter().map(|db| db.visible_len()).sum();
+        let total: usize = dbs.iter().map(|db| db.tables.visible_len()).sum();
         let pass = self.pass.as_ref();
         let pass = pass.filter(|pass| pass.generation == dbs.generation());
         pass.map_or(0, |pass| (pass.visited * 100 / total.max(1)).min(99))
@@ -116,10 +116,14 @@ impl BigKeyScan {
         if pass.db == dbs.count() {
             return;
         }
-        pass.cursor = dbs[pass.db].scan_sizes(pass.cursor, now_ms, &mut |name, size| {
-            pass.visited += 1;
-            self.nominate(pass.db, name, size);
-        });
+        pass.cursor =
+            dbs[pass.db]
+                .tables
+                .visible_at(now_ms)
+                .scan_sizes(pass.cursor, &mut |name, size| {
+                    pass.visited += 1;
+                    self.nominate(pass.db, name, size);
+                });
         pass.db += usize::from(pass.cursor == 0);
     }
 
@@ -148,9 +152,9 @@ impl BigKeyScan {
         self.keys.retain_mut(|key| {
             let db = &dbs[key.db];
             if is_resting || clock() > deadline {
-                return db.key_kind(&key.name, now_ms) == Some(key.size.kind);
+                return db.tables.visible_at(now_ms).key_kind(&key.name) == Some(key.size.kind);
             }
-            let size = db.key_size(&key.name, now_ms);
+            let size = db.tables.visible_at(now_ms).key_size(&key.name);
             size.map(|size| key.size = size).is_some()
         });
         // One huge list can take far longer than the deadline allows.

@@ -52,7 +52,7 @@ impl Backlog {
         if self.requested == 0 {
             let (mut window, mut wanted) = (Window::default(), Vec::new());
             for key in self.keys.iter().take(BATCH) {
-                match db.cold(key) {
+                match db.tables.cold(key) {
                     Some(cold) if !window.admit(cold) => break,
                     cold => wanted.extend(cold),
                 }

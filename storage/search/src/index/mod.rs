@@ -280,11 +280,15 @@ impl Index {
         }
         let known = self.contents.documents.find(key);
         // A value is spilled only after its changes have been reported, so only the TTL of a cold key can have changed.
-        let is_cold = db.cold(key).is_some();
+        let is_cold = db.tables.cold(key).is_some();
         match known {
             Some(id) if self.is_stale(id) => self.queue(key, db, Work::Write(0)),
             Some(id) if is_cold && self.contents.documents.entry(id).value.record.is_some() => {
-                let deadline = db.stored_expire_at(key).flatten().unwrap_or(i64::MAX);
+                let deadline = db
+                    .tables
+                    .stored_expire_at(key)
+                    .flatten()
+                    .unwrap_or(i64::MAX);
                 self.measure(|contents, _| contents.set_deadline(id, deadline));
             }
             // A replica had considered the key expired.

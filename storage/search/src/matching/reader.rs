@@ -179,7 +179,7 @@ impl<'a> Reader<'a> {
         let mut window = Window::default();
         let values = Vec::from_iter(
             entries
-                .map(|it| db.cold(&it.name))
+                .map(|it| db.tables.cold(&it.name))
                 .take_while(|it| it.is_none_or(|cold| window.admit(cold))),
         );
         reads.request(values.iter().copied().flatten());

@@ -240,7 +240,7 @@ impl SlotExport {
         if self
             .deferred
             .first()
-            .and_then(|key| db.cold(key))
+            .and_then(|key| db.tables.cold(key))
             .is_none_or(|cold| self.reads.has(cold))
         {
             return false;

@@ -5,7 +5,6 @@
 //! handled automatically.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::mem;
 
 use super::Db;
 use crate::entry::Entry;
@@ -21,12 +20,14 @@ type Record = (i64, u64);
 
 /// Keys with field TTLs, ordered by expiry.
 #[derive(Debug, Default)]
-pub(super) struct FieldExpiryIndex {
-    /// One tree per slot, so that removing a slot is cheap. Without per-slot tables, everything is in slot 0.
+pub struct FieldExpiryIndex {
+    /// One tree per slot, so that hidden slots can be skipped. Without per-slot tables, everything is in slot 0.
     slots: BTreeMap<u16, Tree<Record>>,
     /// The earliest expiry of each slot.
     order: BTreeSet<(i64, u16)>,
     len: usize,
+    /// Whether any set has had member TTLs.
+    has_had_sets: bool,
     /// Set while lent: the updates to apply to the real index. `order` and `len` are then only bounds.
     deferred: Option<Vec<Update>>,
     /// The sorted sets that have, or have had, enough TTLs to fill [`LAZY_EXPIRE_MAX`] buckets.
@@ -48,7 +49,7 @@ pub struct ExpiredFields {
 
 impl FieldExpiryIndex {
     #[inline]
-    pub(super) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
@@ -59,6 +60,72 @@ impl FieldExpiryIndex {
             && let Some(hash) = fields_of(entry)
         {
             hash.set_clock(now_ms);
+        }
+    }
+
+    /// Returns the number of keys with field TTLs.
+    pub fn len(&self) -> usize {
+        self.len
+    }
+
+    /// Returns a lower bound on all field expiries, as Unix time in milliseconds.
+    fn next_due(&self) -> Option<i64> {
+        self.order.first().map(|(time, _)| *time)
+    }
+
+    /// Returns whether any field may have expired. Usually none has.
+    #[inline]
+    fn may_be_due(&self, now_ms: i64) -> bool {
+        !self.is_empty() && self.next_due().is_some_and(|time| time <= now_ms)
+    }
+
+    /// Returns the RDB version that field TTLs require, if any.
+    pub(super) fn rdb_version(&self) -> Option<u32> {
+        let for_sets = self.has_had_sets.then_some(rdb::VERSION_WITH_MEMBER_TTL);
+        for_sets.max((!self.is_empty()).then_some(rdb::VERSION_WITH_FIELD_TTL))
+    }
+
+    /// Indexes a key at exactly its earliest field expiry.
+    fn reindex(&mut self, tables: &mut Tables<Entry>, key: &[u8]) {
+        self.reindex_unless(tables, key, |indexed_expiry, time| indexed_expiry == time);
+    }
+
+    /// Indexes a key at its earliest field expiry, unless `can_keep` accepts the current record.
+    fn reindex_unless(
+        &mut self,
+        tables: &mut Tables<Entry>,
+        key: &[u8],
+        can_keep: impl Fn(i64, i64) -> bool,
+    ) {
+        let hash = tables.hash(key);
+        let slot = tables.slot_of_hash(hash).unwrap_or(0);
+        let Some(entry) = tables.get_mut_hashed(hash, key) else {
+            return;
+        };
+        let kind = entry.kind();
+        if let Some(value) = fields_of(entry) {
+            let (indexed_expiry, time) = (value.indexed_expiry(), value.min_expiry());
+            let is_valid = match (indexed_expiry, time) {
+                (Some(indexed_expiry), Some(time)) => can_keep(indexed_expiry, time),
+                _ => indexed_expiry == time,
+            };
+            if !is_valid {
+                value.replace_indexed_expiry(time);
+                self.update(slot, hash, indexed_expiry, time);
+            }
+            self.has_had_sets |= kind == Kind::Set && time.is_some();
+        }
+    }
+
+    /// Removes a key from the index before its value is replaced.
+    #[inline]
+    pub(super) fn unindex_key(&mut self, tables: &mut Tables<Entry>, hash: u64, key: &[u8]) {
+        if !self.is_empty()
+            && let Some(value) = fields_at(tables, hash, key)
+            && let Some(time) = value.replace_indexed_expiry(None)
+        {
+            let slot = tables.slot_of_hash(hash).unwrap_or(0);
+            self.update(slot, hash, Some(time), None);
         }
     }
 
@@ -84,7 +151,9 @@ impl FieldExpiryIndex {
             self.slots.remove(&slot);
         }
         if first != new_first {
-            self.remove_from_order(slot, first);
+            if let Some(time) = first {
+                self.order.remove(&(time, slot));
+            }
             self.order.extend(new_first.map(|time| (time, slot)));
         }
     }
@@ -97,36 +166,22 @@ impl FieldExpiryIndex {
         self.slots.get(slot)?.get(0)
     }
 
-    /// Removes the records of a slot.
-    pub(super) fn remove_slot(&mut self, slot: u16) {
-        if let Some(hashes) = self.slots.remove(&slot) {
-            self.len -= hashes.len();
-            self.remove_from_order(slot, earliest(&hashes));
-        }
-    }
-
     /// Returns the index for lent key groups, which only collects updates.
     pub(super) fn lend(&self) -> Self {
         FieldExpiryIndex {
-            slots: BTreeMap::new(),
             order: self.order.first().copied().into_iter().collect(),
             len: self.len,
             deferred: Some(Vec::new()),
-            large_zsets: BTreeSet::new(),
+            ..Self::default()
         }
     }
 
     /// Applies the updates that `lent` has collected.
     pub(super) fn take_back(&mut self, lent: Self) {
+        self.has_had_sets |= lent.has_had_sets;
         self.large_zsets.extend(lent.large_zsets);
         for (slot, hash, old, new) in lent.deferred.into_iter().flatten() {
             self.update(slot, hash, old, new);
-        }
-    }
-
-    fn remove_from_order(&mut self, slot: u16, time: Option<i64>) {
-        if let Some(time) = time {
-            self.order.remove(&(time, slot));
         }
     }
 }
@@ -141,6 +196,17 @@ fn fields_of(entry: &mut Entry) -> Option<&mut Hash> {
         Kind::Hash => entry.hash_mut(),
         Kind::Set => entry.set_mut()?.backing_hash_mut(),
         Kind::Zset => entry.zset_mut()?.ttls_mut(),
+        _ => None,
+    }
+}
+
+fn fields_at<'a>(tables: &'a mut Tables<Entry>, hash: u64, key: &[u8]) -> Option<&'a mut Hash> {
+    fields_of(tables.get_mut_hashed(hash, key)?)
+}
+
+fn many_member_ttls(value: Option<ValueRef<'_>>) -> Option<&Hash> {
+    match value? {
+        ValueRef::Zset(zset) => zset.ttls().filter(|ttls| ttls.len() > 5 * LAZY_EXPIRE_MAX),
         _ => None,
     }
 }
@@ -172,47 +238,18 @@ pub(super) fn reset_index_state(value: &mut Value) -> bool {
 }
 
 impl Db {
-    /// Returns the number of keys with field TTLs.
-    pub fn keys_with_field_ttls(&self) -> usize {
-        self.field_expiry.len
-    }
-
     /// Updates the index after a key's field TTLs may have changed. Extending a TTL leaves the record in place; it is
     /// corrected when it comes due.
     pub fn update_field_expiry(&mut self, key: &[u8]) {
-        if self.many_member_ttls(key).is_some() && !self.field_expiry.large_zsets.contains(key) {
+        if many_member_ttls(self.view(key)).is_some()
+            && !self.field_expiry.large_zsets.contains(key)
+        {
             self.field_expiry.large_zsets.insert(key.to_vec());
         }
-        self.reindex_unless(key, |indexed_expiry, time| indexed_expiry <= time);
-    }
-
-    /// Indexes a key at exactly its earliest field expiry.
-    fn reindex(&mut self, key: &[u8]) {
-        self.reindex_unless(key, |indexed_expiry, time| indexed_expiry == time);
-    }
-
-    /// Indexes a key at its earliest field expiry, unless `can_keep` accepts the current record.
-    fn reindex_unless(&mut self, key: &[u8], can_keep: impl Fn(i64, i64) -> bool) {
-        let hash = self.tables.hash(key);
-        let slot = self.tables.slot_of_hash(hash).unwrap_or(0);
-        let Some(entry) = self.tables.get_mut_hashed(hash, key) else {
-            return;
-        };
-        let kind = entry.kind();
-        if let Some(value) = fields_of(entry) {
-            let (indexed_expiry, time) = (value.indexed_expiry(), value.min_expiry());
-            let is_valid = match (indexed_expiry, time) {
-                (Some(indexed_expiry), Some(time)) => can_keep(indexed_expiry, time),
-                _ => indexed_expiry == time,
-            };
-            if !is_valid {
-                value.replace_indexed_expiry(time);
-                self.field_expiry.update(slot, hash, indexed_expiry, time);
-            }
-            if kind == Kind::Set && time.is_some() {
-                self.rdb_version = self.rdb_version.max(rdb::VERSION_WITH_MEMBER_TTL);
-            }
-        }
+        self.field_expiry
+            .reindex_unless(&mut self.tables, key, |indexed_expiry, time| {
+                indexed_expiry <= time
+            });
     }
 
     /// Removes any of `fields` that have expired.
@@ -234,38 +271,30 @@ impl Db {
         }
     }
 
-    /// Returns the time up to which lookups hide expired fields.
-    #[inline]
-    pub(super) fn field_clock(&self) -> i64 {
-        if self.is_writing { 0 } else { self.now_ms }
-    }
-
     /// Makes sure that the lookup of a value of type `wanted`, or of any type, shows no expired field.
     #[inline]
     pub(super) fn settle_expired_fields(&mut self, key: &[u8], wanted: Option<Kind>) {
-        if self.may_have_due_fields() && wanted.is_none_or(|kind| self.must_settle(kind)) {
+        if self.field_expiry.may_be_due(self.mode.now_ms)
+            && wanted.is_none_or(|kind| self.mode.must_settle(kind))
+        {
             self.settle_due_fields(key, wanted);
-        }
-    }
-
-    fn many_member_ttls(&self, key: &[u8]) -> Option<&Hash> {
-        match self.view(key)? {
-            ValueRef::Zset(zset) => zset.ttls().filter(|ttls| ttls.len() > 5 * LAZY_EXPIRE_MAX),
-            _ => None,
         }
     }
 
     /// Whether [`Db::must_wait_for_expiry`] can be true by `time_ms`.
     pub fn has_mass_expiry(&mut self, time_ms: i64) -> bool {
         if self.field_expiry.large_zsets.is_empty()
-            || self.next_field_expiry().is_some_and(|next| next > time_ms)
+            || self
+                .field_expiry
+                .next_due()
+                .is_some_and(|next| next > time_ms)
         {
             return false;
         }
         let mut keys = std::mem::take(&mut self.field_expiry.large_zsets);
         let mut is_due = false;
         keys.retain(|key| {
-            let ttls = self.many_member_ttls(key);
+            let ttls = many_member_ttls(self.view(key));
             is_due =
                 is_due || ttls.is_some_and(|ttls| ttls.has_due_buckets(time_ms, LAZY_EXPIRE_MAX));
             ttls.is_some()
@@ -277,24 +306,17 @@ impl Db {
     /// Whether a request should wait, because its lookup of a sorted set would have to remove or hide many expired
     /// members at once. On a primary, each call removes some.
     pub fn must_wait_for_expiry(&mut self, key: &[u8]) -> bool {
-        let must_wait = self
-            .many_member_ttls(key)
-            .is_some_and(|ttls| ttls.has_due_buckets(self.now_ms, LAZY_EXPIRE_MAX));
+        let must_wait = many_member_ttls(self.view(key))
+            .is_some_and(|ttls| ttls.has_due_buckets(self.mode.now_ms, LAZY_EXPIRE_MAX));
         if must_wait {
             self.expire_due_fields(key);
         }
         must_wait
     }
 
-    /// Hashes and sets hide their expired fields from readers by themselves.
-    #[inline]
-    fn must_settle(&self, kind: Kind) -> bool {
-        kind == Kind::Zset || (self.is_writing && matches!(kind, Kind::Hash | Kind::Set))
-    }
-
     #[cold]
     fn settle_due_fields(&mut self, key: &[u8], wanted: Option<Kind>) {
-        let now_ms = self.now_ms;
+        let now_ms = self.mode.now_ms;
         let Some(entry) = self.live_entry(key) else {
             return;
         };
@@ -302,11 +324,11 @@ impl Db {
         let earliest = fields_of(entry).and_then(|fields| fields.min_expiry());
         if earliest.is_none_or(|time| time > now_ms)
             || wanted.is_some_and(|wanted| wanted != kind)
-            || !self.must_settle(kind)
+            || !self.mode.must_settle(kind)
         {
             return;
         }
-        if self.keeps_expired {
+        if self.mode.keeps_expired {
             let mut rng = Rng::new(self.tables.hash(key));
             if let Some(zset) = self.tables.get_mut(key).and_then(Entry::zset_mut) {
                 zset.hide_expired(now_ms, &mut rng);
@@ -323,14 +345,16 @@ impl Db {
     /// Removes up to about `limit` expired fields from the key that is due first. Returns their count, which is 0 if
     /// their TTLs were extended, or `None` if no key is due or a snapshot has yet to save it.
     pub fn expire_fields(&mut self, limit: usize) -> Option<usize> {
-        let record @ (time, hash) = self.field_expiry.first_due(self.now_ms, &self.tables)?;
+        let record @ (time, hash) = self
+            .field_expiry
+            .first_due(self.mode.now_ms, &self.tables)?;
         let is_match = |entry: &Entry| {
             indexed_expiry(entry) == Some(time) && self.tables.hash(entry.key()) == hash
         };
         let key = self.tables.get_where(hash, is_match)?.key().to_vec();
         let taken = self.expire_fields_with(&key, |hash, out| hash.remove_expired(limit, out));
-        let is_blocked =
-            taken == 0 && self.field_expiry.first_due(self.now_ms, &self.tables) == Some(record);
+        let is_blocked = taken == 0
+            && self.field_expiry.first_due(self.mode.now_ms, &self.tables) == Some(record);
         (!is_blocked).then_some(taken)
     }
 
@@ -344,27 +368,9 @@ impl Db {
         self.expires() > 0 || !self.field_expiry.is_empty()
     }
 
-    /// Returns whether any field may have expired. Usually none has.
-    #[inline]
-    fn may_have_due_fields(&self) -> bool {
-        let is_due = |time| time <= self.now_ms;
-        !self.field_expiry.is_empty() && self.next_field_expiry().is_some_and(is_due)
-    }
-
     #[inline]
     fn may_expire_fields(&self) -> bool {
-        !self.keeps_expired && self.may_have_due_fields()
-    }
-
-    /// Returns a lower bound on all field expiries, as Unix time in milliseconds. [`Db::expire_fields`] has work from
-    /// then on.
-    pub fn next_field_expiry(&self) -> Option<i64> {
-        self.field_expiry.order.first().map(|(time, _)| *time)
-    }
-
-    /// Returns the fields that have expired since the last call.
-    pub fn drain_expired_fields(&mut self) -> Vec<ExpiredFields> {
-        mem::take(&mut self.expired_fields)
+        !self.mode.keeps_expired && self.field_expiry.may_be_due(self.mode.now_ms)
     }
 
     /// Removes expired fields with `take` and returns their count. Outside a writing command, removes nothing while a
@@ -375,23 +381,23 @@ impl Db {
         take: impl FnOnce(&mut Hash, &mut Vec<Vec<u8>>),
     ) -> usize {
         let hash = self.prepare_lookup(key);
-        let now_ms = self.now_ms;
-        let is_due = self.hash_at(hash, key).is_some_and(|value| {
+        let now_ms = self.mode.now_ms;
+        let is_due = fields_at(&mut self.tables, hash, key).is_some_and(|value| {
             value.set_clock(now_ms);
             let earliest = value.min_expiry();
             earliest.is_some_and(|time| time <= now_ms)
         });
         if !is_due {
-            self.reindex(key);
+            self.field_expiry.reindex(&mut self.tables, key);
             return 0;
         }
-        if self.is_writing {
+        if self.mode.is_writing {
             self.save_before_write(key);
         } else if self.write_must_wait_for_snapshot(key) {
             return 0;
         }
         let mut fields = Vec::new();
-        let Some(value) = self.hash_at(hash, key) else {
+        let Some(value) = fields_at(&mut self.tables, hash, key) else {
             return 0;
         };
         take(value, &mut fields);
@@ -415,31 +421,15 @@ impl Db {
             self.delete(key);
         } else if !has_more {
             // While more fields are due, the key stays first in the index, so it is finished while still in cache.
-            self.reindex(key);
+            self.field_expiry.reindex(&mut self.tables, key);
         }
-        self.expired_fields.push(ExpiredFields {
+        self.events.record_expired_fields(ExpiredFields {
             key: key.to_vec(),
             kind: kind.unwrap_or(Kind::Hash),
             fields,
             key_deleted,
         });
         count
-    }
-
-    fn hash_at(&mut self, hash: u64, key: &[u8]) -> Option<&mut Hash> {
-        fields_of(self.tables.get_mut_hashed(hash, key)?)
-    }
-
-    /// Removes a key from the index before its value is replaced.
-    #[inline]
-    pub(super) fn unindex_key(&mut self, hash: u64, key: &[u8]) {
-        if !self.field_expiry.is_empty()
-            && let Some(value) = self.hash_at(hash, key)
-            && let Some(time) = value.replace_indexed_expiry(None)
-        {
-            let slot = self.tables.slot_of_hash(hash).unwrap_or(0);
-            self.field_expiry.update(slot, hash, Some(time), None);
-        }
     }
 
     /// Updates the index and the no-evict count for a removed entry.

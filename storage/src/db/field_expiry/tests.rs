@@ -1,6 +1,6 @@
 use super::*;
 use crate::tables::tests::LAYOUTS;
-use crate::{Access, Databases, Layout, Rng, Thresholds, Ttl};
+use crate::{Access, Databases, Hash, Layout, Rng, Thresholds, Ttl};
 
 /// Verifies the index against a full scan of the keys.
 fn check(db: &Db) {
@@ -25,7 +25,7 @@ fn check(db: &Db) {
         first = first.into_iter().chain(indexed).min();
     }
     assert_eq!(
-        (db.keys_with_field_ttls(), db.next_field_expiry()),
+        (db.field_expiry.len(), db.field_expiry.next_due()),
         (count, first)
     );
     let records: usize = db.field_expiry.slots.values().map(Tree::len).sum();
@@ -72,13 +72,13 @@ fn run_random_operations(layout: Layout) {
                 }
                 3 => db.set_string(key, b"text", Ttl::Clear),
                 4 => {
-                    if let Ok(Some(hash)) = db.hash_mut(key) {
+                    if let Ok(Some(hash)) = db.get_mut::<Hash>(key) {
                         hash.set_expiry(b"lasting", Some(future(&mut rng)));
                         db.update_field_expiry(key);
                     }
                 }
                 5 => {
-                    if let Ok(Some(hash)) = db.hash_mut(key) {
+                    if let Ok(Some(hash)) = db.get_mut::<Hash>(key) {
                         hash.remove(b"field 0");
                         db.update_field_expiry(key);
                     }
@@ -116,7 +116,7 @@ fn run_random_operations(layout: Layout) {
         for db in dbs.iter_mut() {
             while db.expire_fields(10).is_some() {}
             check(db);
-            assert_eq!(db.keys_with_field_ttls(), 0);
+            assert_eq!(db.field_expiry.len(), 0);
         }
     }
 }
@@ -131,13 +131,18 @@ fn index_follows_loans_and_removed_slots() {
     lent[0].delete(b"a");
     lent[0].insert(b"b", hash(40), None);
     lent[0].insert(b"c", hash(60), None);
-    assert_eq!(lent[0].next_field_expiry(), Some(40));
+    assert_eq!(lent[0].field_expiry.next_due(), Some(40));
     db.take_back(loan, &mut lent);
     check(&db);
-    assert_eq!(db.keys_with_field_ttls(), 2);
-    drop(db.take_slot(b'b'.into()));
+    assert_eq!(db.field_expiry.len(), 2);
+    drop(db.remove_from_slot(
+        b'b'.into(),
+        &mut 0,
+        usize::MAX,
+        &mut crate::Removed::default(),
+    ));
     check(&db);
-    assert_eq!(db.next_field_expiry(), Some(60));
+    assert_eq!(db.field_expiry.next_due(), Some(60));
 }
 
 #[test]
@@ -157,7 +162,10 @@ fn reports_expired_fields_once_and_deletes_empty_key() {
     );
     dbs.set_now(20, Access::default());
     let db = &mut dbs[0];
-    assert_eq!(db.hash(b"h").unwrap().map(Hash::live_len), Some(2));
+    assert_eq!(
+        db.get_as::<Hash>(b"h").unwrap().map(Hash::live_len),
+        Some(2)
+    );
     db.expire_named_fields(
         b"h",
         [b"field 1".as_slice(), b"field 2", b"field 1"].into_iter(),
@@ -168,25 +176,34 @@ fn reports_expired_fields_once_and_deletes_empty_key() {
         fields: fields.iter().map(|field| field.to_vec()).collect(),
         key_deleted,
     };
-    assert!(db.has_events());
-    assert_eq!(db.drain_expired_fields(), [expired(&[b"field 1"], false)]);
+    assert!(db.events.are_pending());
+    assert_eq!(
+        db.events.drain_expired_fields(),
+        [expired(&[b"field 1"], false)]
+    );
     assert_eq!(
         (db.expire_fields(10), db.expire_fields(10)),
         (Some(1), None)
     );
-    assert_eq!(db.drain_expired_fields(), [expired(&[b"field 0"], false)]);
-    db.hash_mut(b"h").unwrap().unwrap().remove(b"lasting");
+    assert_eq!(
+        db.events.drain_expired_fields(),
+        [expired(&[b"field 0"], false)]
+    );
+    db.get_mut::<Hash>(b"h")
+        .unwrap()
+        .unwrap()
+        .remove(b"lasting");
     dbs.set_keeps_expired(true);
     dbs.set_now(40, Access::default());
     dbs[0].expire_due_fields(b"h");
     assert!(
-        dbs[0].contains(b"h") && !dbs[0].has_events(),
+        dbs[0].contains(b"h") && !dbs[0].events.are_pending(),
         "on a replica"
     );
     dbs.set_keeps_expired(false);
     dbs[0].expire_due_fields(b"h");
     assert_eq!(
-        dbs[0].drain_expired_fields(),
+        dbs[0].events.drain_expired_fields(),
         [expired(&[b"field 2"], true)]
     );
     assert!(!dbs[0].contains(b"h") && dbs[0].contains(b"lasting"));
@@ -207,13 +224,13 @@ fn snapshot_includes_fields_that_expire_during_it() {
     let (mut saved, mut expired) = (Vec::new(), 0);
     while !dbs[0].advance_snapshot(4 << 10) {
         expired += dbs[0].expire_fields(64).unwrap_or(0);
-        saved.extend(dbs[0].take_saved());
+        saved.extend(dbs[0].snapshot.take_saved());
     }
-    saved.extend(dbs[0].take_saved());
+    saved.extend(dbs[0].snapshot.take_saved());
     let saved_fields = saved.windows(6).filter(|text| *text == b"field ").count();
     assert_eq!(saved_fields, 20_001);
-    drop(dbs[0].finish_snapshot());
-    while dbs[0].next_field_expiry().is_some() {
+    drop(dbs[0].snapshot.finish());
+    while dbs[0].field_expiry.next_due().is_some() {
         expired += dbs[0].expire_fields(64).unwrap_or(0);
     }
     assert_eq!(expired, 20_001);

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::Poll;
 
-use super::{Db, EncodeCursor, Entry, SnapshotWalk, Tables, WalkContext};
+use super::{EncodeCursor, Entry, Snapshot, SnapshotWalk, Tables, WalkContext};
 use crate::ValueRef;
 use crate::node_deque::{Ends, Parted};
 use crate::tier::{Reads, Tier, Unreadable, Window};
@@ -144,22 +144,25 @@ impl SnapshotWalk {
             || awaits_part
             || (is_reading && !has_other_work && !self.has_large_value_pending())
     }
-
-    /// Whether the walk has begun to save the key's large value, or is about to.
-    pub(in crate::db) fn is_saving(&self, key: &[u8]) -> bool {
-        self.is_current(key) || self.queued.iter().any(|it| it == key)
-    }
 }
 
-impl Db {
+impl Snapshot {
+    /// Whether the walk has begun to save the key's large value, or is about to.
+    pub(in crate::db) fn is_saving(&self, key: &[u8]) -> bool {
+        let walk = self.walk.as_ref();
+        walk.is_some_and(|walk| {
+            walk.is_current(key) || walk.queued.iter().any(|queued| queued == key)
+        })
+    }
+
     /// Whether the snapshot waits for the tier.
-    pub fn snapshot_awaits_disk(&self) -> bool {
+    pub fn awaits_disk(&self) -> bool {
         self.walk.as_ref().is_some_and(|walk| walk.awaits_disk())
     }
 
     /// Lets the snapshot continue without the values that it cannot read. Returns `false` if it has saved a part of one
     /// already; the next snapshot can then leave that value out.
-    pub fn omit_unreadable_from_snapshot(&mut self) -> bool {
+    pub fn omit_unreadable(&mut self) -> bool {
         let Some(walk) = &mut self.walk else {
             return true;
         };
@@ -199,7 +202,7 @@ impl Db {
     }
 
     /// Returns why the snapshot has stopped.
-    pub fn snapshot_failure(&self) -> Option<&Unreadable> {
+    pub fn failure(&self) -> Option<&Unreadable> {
         self.walk.as_ref()?.cold.failure.as_ref()
     }
 }

@@ -3,17 +3,37 @@
 //! A snapshot walks the tables while commands run. An entry is unsaved while its generation bit differs from the
 //! database's.
 
-use super::super::{Db, Removed};
-use crate::Table;
+use super::{Removed, Snapshot};
+use crate::Access;
 use crate::entry::Entry;
 use crate::tables::Tables;
 
-impl Db {
-    /// Returns whether deleting `key` would free nothing yet, because the snapshot cannot save it now.
-    pub fn is_retained_by_snapshot(&mut self, key: &[u8]) -> bool {
-        let (context, entry) = (self.context(), self.tables.get_mut(key));
-        let found = self.walk.as_mut().zip(entry);
-        found.is_some_and(|(walk, entry)| walk.blocks_write(entry, context))
+impl Snapshot {
+    #[inline]
+    pub(in crate::db) fn is_running(&self) -> bool {
+        self.walk.is_some()
+    }
+
+    /// Returns the bit for a new entry, which makes a running snapshot skip it.
+    #[inline]
+    pub(in crate::db) fn generation(&self) -> u32 {
+        self.generation
+    }
+
+    /// Prepares for `tables` to move from `source` into this empty database. A running snapshot will skip their keys.
+    pub(in crate::db) fn adopt(&mut self, tables: &mut Tables<Entry>, source: &Snapshot) {
+        if self.walk.is_none() {
+            self.generation = source.generation;
+        } else if self.generation != source.generation {
+            let mut cursor = 0;
+            loop {
+                cursor =
+                    tables.scan_mut(cursor, &mut |entry| entry.set_generation(self.generation));
+                if cursor == 0 {
+                    return;
+                }
+            }
+        }
     }
 
     /// Estimates the memory of the snapshot's frozen copies, without the elements that only they still have.
@@ -21,7 +41,7 @@ impl Db {
         self.walk.as_ref().map_or(0, |walk| walk.frozen_memory)
     }
 
-    /// Takes the large values that the snapshot no longer needs, and the part of [`Db::frozen_memory`] that goes with them.
+    /// Takes the large values that the snapshot no longer needs, and the part of [`Snapshot::frozen_memory`] that goes with them.
     pub fn take_saved_values(&mut self) -> Option<(Removed, usize)> {
         let walk = self.walk.as_mut().filter(|it| !it.to_free.is_empty())?;
         let entries = std::mem::take(&mut walk.to_free);
@@ -40,12 +60,11 @@ impl Db {
         ))
     }
 
-    /// Saves `key`, which is about to change, if it is part of the snapshot and was not saved yet.
-    #[cold]
-    pub(in crate::db) fn save_before_write_hashed(&mut self, hash: u64, key: &[u8]) {
-        let context = self.context();
+    /// Saves an entry that is about to change, if it is part of the snapshot and was not saved yet.
+    pub(in crate::db) fn save(&mut self, entry: Option<&mut Entry>, access: Access) {
+        let context = self.context(access);
         if let Some(walk) = &mut self.walk
-            && let Some(entry) = self.tables.get_mut_hashed(hash, key)
+            && let Some(entry) = entry
             && entry.generation() != context.generation
         {
             walk.save_now(entry, context);
@@ -54,8 +73,8 @@ impl Db {
 
     /// Drops a removed entry, or hands it to the snapshot if it is unsaved.
     #[inline]
-    pub(in crate::db) fn release_entry(&mut self, entry: Option<Entry>) {
-        let context = self.context();
+    pub(in crate::db) fn release_entry(&mut self, entry: Option<Entry>, access: Access) {
+        let context = self.context(access);
         if let Some(walk) = &mut self.walk
             && let Some(entry) = entry
         {
@@ -72,23 +91,6 @@ impl Db {
         };
         Removed {
             tables: rest,
-            ..Removed::default()
-        }
-    }
-
-    /// Hands the table of a flushed slot to the snapshot. Returns what can be freed now.
-    pub(in crate::db) fn release_slot(&mut self, slot: u16, table: Table<Entry>) -> Removed {
-        let walk = self.walk.as_mut();
-        let rest = match walk.filter(|walk| !walk.is_complete() && !walk.is_discarding) {
-            Some(walk) => {
-                let empty = || self.tables.empty_like();
-                let detached = walk.detached.get_or_insert_with(empty);
-                detached.try_insert_slot(slot, table)
-            }
-            None => Some(table),
-        };
-        Removed {
-            slot: rest,
             ..Removed::default()
         }
     }

@@ -20,7 +20,7 @@ use std::mem;
 use self::cold::ColdQueue;
 pub use self::encoder::{EncodeCursor, KeyEncoder};
 use super::frozen::SIZE_SAMPLES;
-use super::{Db, Removed, StoredKey};
+use super::{AnyKey, Db, Removed, StoredKey};
 use crate::access::Access;
 use crate::entry::{Entry, GENERATION};
 use crate::tables::Tables;
@@ -34,7 +34,7 @@ const AWAITED_VALUE_MAX: usize = 16 << 20;
 
 /// The state of a running snapshot of one database.
 #[derive(Debug)]
-pub(super) struct SnapshotWalk {
+struct SnapshotWalk {
     encoder: Box<dyn KeyEncoder>,
     pass: Pass,
     cursor: u64,
@@ -50,7 +50,7 @@ pub(super) struct SnapshotWalk {
     /// Large values that were removed before they were saved.
     removed: VecDeque<Entry>,
     cold: ColdQueue,
-    /// Tables flushed during the walk. If a slot has a table here, all its unsaved entries are in it.
+    /// The tables of the first flush during the walk, which then hold all unsaved entries.
     detached: Option<Tables<Entry>>,
     /// Removed large values that have been saved and can be freed.
     to_free: Vec<Entry>,
@@ -101,15 +101,9 @@ struct WalkContext {
 
 impl WalkContext {
     fn stored<'a>(&self, entry: &'a Entry) -> StoredKey<'a> {
-        StoredKey {
-            key: entry.key(),
-            value: entry
-                .value()
-                .expect("the walk thaws a value before it encodes it"),
-            expire_at: entry.expire_at(),
-            usage: self.access.usage(entry.access()),
-            is_no_evict: entry.is_no_evict(),
-        }
+        let key = AnyKey::of(entry, self.access);
+        let value = key.value.warm();
+        key.with(value.expect("the walk thaws a value before it encodes it"))
     }
 }
 
@@ -299,13 +293,12 @@ impl SnapshotWalk {
         if self.pass == Pass::Database {
             (self.pass, self.cursor) = (Pass::Detached, 0);
         }
-        match &mut self.detached {
-            Some(detached) => Some(detached.merge_missing(tables)),
-            None => {
-                self.detached = Some(tables);
-                None
-            }
+        if self.detached.is_some() {
+            // These keys were created after an earlier flush, so they are not part of the snapshot.
+            return Some(tables);
         }
+        self.detached = Some(tables);
+        None
     }
 
     /// Performs one step of the walk.
@@ -404,46 +397,22 @@ fn find_entry<'a>(
     }
 }
 
-impl Db {
-    /// Starts a snapshot of the current keys; `encoder` writes each once. The snapshot keeps `db_index` even if the
-    /// database is swapped. Writes to unsaved keys wait while more than `limit` bytes of output are buffered.
-    ///
-    /// # Panics
-    /// If a snapshot is already running.
-    pub fn start_snapshot(&mut self, db_index: usize, encoder: Box<dyn KeyEncoder>, limit: usize) {
-        assert!(self.walk.is_none(), "a snapshot is already running");
-        self.generation ^= GENERATION;
-        let pass = match self.is_empty() {
-            true => Pass::Done,
-            false => Pass::Database,
-        };
-        let walk = SnapshotWalk::new(encoder, db_index, limit, pass);
-        self.walk = Some(Box::new(walk));
-    }
+/// The snapshot state of one database.
+#[derive(Debug, Default)]
+pub struct Snapshot {
+    /// A bit that flips when a snapshot starts. Each entry has such a bit too, which differs from this one exactly
+    /// while the running snapshot has yet to save the entry.
+    generation: u32,
+    walk: Option<Box<SnapshotWalk>>,
+}
 
+impl Snapshot {
     /// Returns the database index recorded by the running snapshot, if any.
-    pub fn snapshot_db_index(&self) -> Option<usize> {
+    pub fn db_index(&self) -> Option<usize> {
         self.walk.as_ref().map(|walk| walk.db_index)
     }
 
-    /// Advances the snapshot by about `budget` bytes, or until a large value is finished. Returns `true` if everything
-    /// is saved or no snapshot is running.
-    pub fn advance_snapshot(&mut self, mut budget: usize) -> bool {
-        let context = self.context();
-        let Some(walk) = &mut self.walk else {
-            return true;
-        };
-        while budget > 0 && !walk.is_complete() && !walk.awaits_disk() {
-            let was_inside = walk.current.is_some();
-            walk.advance(&mut self.tables, context, &mut budget);
-            if was_inside && walk.current.is_none() {
-                break;
-            }
-        }
-        walk.is_complete()
-    }
-
-    /// Takes the buffered output. It may end inside a value; see [`Db::is_inside_value`].
+    /// Takes the buffered output. It may end inside a value; see [`Snapshot::is_inside_value`].
     pub fn take_saved(&mut self) -> Vec<u8> {
         let Some(walk) = &mut self.walk else {
             return Vec::new();
@@ -467,12 +436,12 @@ impl Db {
     }
 
     /// Returns `true` if everything is saved or no snapshot is running.
-    pub fn snapshot_is_done(&self) -> bool {
+    pub fn is_done(&self) -> bool {
         self.walk.as_ref().is_none_or(|walk| walk.is_complete())
     }
 
     /// Returns whether a large value or many cold ones are queued, so writers may be waiting.
-    pub fn snapshot_is_urgent(&self) -> bool {
+    pub fn is_urgent(&self) -> bool {
         self.walk
             .as_ref()
             .is_some_and(|walk| walk.has_large_value_pending() || walk.cold.is_full())
@@ -480,7 +449,7 @@ impl Db {
 
     /// Returns whether the walk should run soon: the buffered output or the saving done for writers has reached half of
     /// the limit at which writes wait, or writers may be waiting for a large value.
-    pub fn snapshot_is_overdue(&self) -> bool {
+    pub fn is_overdue(&self) -> bool {
         self.walk.as_ref().is_some_and(|walk| {
             let saved = walk.saved.len() + walk.deferred.len();
             walk.has_large_value_pending()
@@ -489,22 +458,8 @@ impl Db {
         })
     }
 
-    /// Returns whether a write to `key` must wait until the snapshot has saved it. Call before running a command; a
-    /// write that skips this check saves the key synchronously, however long that takes.
-    pub fn write_must_wait_for_snapshot(&mut self, key: &[u8]) -> bool {
-        let context = self.context();
-        let Some(walk) = &mut self.walk else {
-            return false;
-        };
-        let entry = self.tables.get_mut(key);
-        let must_wait = entry
-            .is_some_and(|it| !walk.save_frozen(it, context) && walk.blocks_write(it, context));
-        walk.has_delayed_write |= must_wait;
-        must_wait
-    }
-
     /// Returns whether a write waits for the walk, or writes that cannot wait have overfilled its buffers.
-    pub fn snapshot_blocks_writes(&self) -> bool {
+    pub fn blocks_writes(&self) -> bool {
         self.walk.as_ref().is_some_and(|walk| {
             walk.has_delayed_write
                 || walk.cold.is_full()
@@ -513,7 +468,7 @@ impl Db {
     }
 
     /// Cancels the snapshot. The walk must still run to completion, but produces no output.
-    pub fn cancel_snapshot(&mut self) {
+    pub fn cancel(&mut self) {
         let Some(walk) = &mut self.walk else { return };
         walk.is_discarding = true;
         walk.saved = Vec::new();
@@ -532,23 +487,84 @@ impl Db {
     ///
     /// # Panics
     /// If the walk is incomplete, which would leave mixed generation bits.
-    pub fn finish_snapshot(&mut self) -> Removed {
+    pub fn finish(&mut self) -> Removed {
         let Some(walk) = self.walk.take() else {
             return Removed::default();
         };
         assert!(walk.is_complete(), "snapshot walk is incomplete");
         Removed {
             tables: walk.detached,
-            slot: None,
             entries: walk.to_free,
         }
     }
 
-    fn context(&self) -> WalkContext {
+    fn context(&self, access: Access) -> WalkContext {
         WalkContext {
             generation: self.generation,
-            access: self.access,
+            access,
         }
+    }
+}
+
+impl Db {
+    /// Starts a snapshot of the current keys; `encoder` writes each once. The snapshot keeps `db_index` even if the
+    /// database is swapped. Writes to unsaved keys wait while more than `limit` bytes of output are buffered.
+    ///
+    /// # Panics
+    /// If a snapshot is already running.
+    pub fn start_snapshot(&mut self, db_index: usize, encoder: Box<dyn KeyEncoder>, limit: usize) {
+        assert!(
+            self.snapshot.walk.is_none(),
+            "a snapshot is already running"
+        );
+        self.snapshot.generation ^= GENERATION;
+        let pass = match self.is_empty() {
+            true => Pass::Done,
+            false => Pass::Database,
+        };
+        let walk = SnapshotWalk::new(encoder, db_index, limit, pass);
+        self.snapshot.walk = Some(Box::new(walk));
+    }
+
+    /// Advances the snapshot by about `budget` bytes, or until a large value is finished. Returns `true` if everything
+    /// is saved or no snapshot is running.
+    pub fn advance_snapshot(&mut self, mut budget: usize) -> bool {
+        let context = self.snapshot.context(self.mode.access);
+        let Some(walk) = &mut self.snapshot.walk else {
+            return true;
+        };
+        while budget > 0 && !walk.is_complete() && !walk.awaits_disk() {
+            let was_inside = walk.current.is_some();
+            walk.advance(&mut self.tables, context, &mut budget);
+            if was_inside && walk.current.is_none() {
+                break;
+            }
+        }
+        walk.is_complete()
+    }
+
+    /// Returns whether a write to `key` must wait until the snapshot has saved it. Call before running a command; a
+    /// write that skips this check saves the key synchronously, however long that takes.
+    pub fn write_must_wait_for_snapshot(&mut self, key: &[u8]) -> bool {
+        let context = self.snapshot.context(self.mode.access);
+        let Some(walk) = &mut self.snapshot.walk else {
+            return false;
+        };
+        let entry = self.tables.get_mut(key);
+        let must_wait = entry
+            .is_some_and(|it| !walk.save_frozen(it, context) && walk.blocks_write(it, context));
+        walk.has_delayed_write |= must_wait;
+        must_wait
+    }
+
+    /// Returns whether deleting `key` would free nothing yet, because the snapshot cannot save it now.
+    pub fn is_retained_by_snapshot(&mut self, key: &[u8]) -> bool {
+        let (context, entry) = (
+            self.snapshot.context(self.mode.access),
+            self.tables.get_mut(key),
+        );
+        let found = self.snapshot.walk.as_mut().zip(entry);
+        found.is_some_and(|(walk, entry)| walk.blocks_write(entry, context))
     }
 }
 

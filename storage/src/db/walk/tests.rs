@@ -8,7 +8,7 @@ use crate::rdb::{
 };
 use crate::stream::Id;
 use crate::tables::tests::LAYOUTS;
-use crate::{Databases, Layout, Rng, Thresholds, ValueRef};
+use crate::{Databases, Hash, Layout, List, Rng, Set, Thresholds, ValueRef, Zset};
 
 /// Each key's value, as text independent of hash table order, and its expiry.
 type Contents = BTreeMap<Vec<u8>, (String, Option<i64>)>;
@@ -151,22 +151,22 @@ impl Clients {
             let (limits, rng) = (&self.limits, &mut self.rng);
             match kind {
                 0 => {
-                    if let Ok(list) = db.list_or_create(key) {
+                    if let Ok(list) = db.get_or_create::<List>(key) {
                         list.push(End::Right, &element, limits);
                     }
                 }
                 1 => {
-                    if let Ok(set) = db.set_or_create(key) {
+                    if let Ok(set) = db.get_or_create::<Set>(key) {
                         set.add(&element, limits, rng);
                     }
                 }
                 2 => {
-                    if let Ok(hash) = db.hash_or_create(key) {
+                    if let Ok(hash) = db.get_or_create::<Hash>(key) {
                         hash.set(&element, b"value", limits, rng);
                     }
                 }
                 _ => {
-                    if let Ok(zset) = db.zset_or_create(key) {
+                    if let Ok(zset) = db.get_or_create::<Zset>(key) {
                         zset.set(&element, element.len() as f64, limits, rng);
                     }
                 }
@@ -202,7 +202,7 @@ impl Clients {
                     db.edit_string(&key, |bytes| bytes.extend_from_slice(b"!"), |_| true);
             }
             5 => {
-                if let Ok(Some(list)) = db.list_mut(&key) {
+                if let Ok(Some(list)) = db.get_mut::<List>(&key) {
                     list.push(End::Left, b"element", &self.limits);
                 }
             }
@@ -252,17 +252,24 @@ fn run(layout: Layout, seed: u64, check_must_wait: bool) -> usize {
                 2..8 => {
                     let key = format!("key:{}", clients.rng.below(60));
                     let slot = layout.slot_of(key.as_bytes());
-                    drop(slot.map(|slot| dbs[0].take_slot(slot)));
+                    drop(slot.map(|slot| {
+                        dbs[0].remove_from_slot(
+                            slot,
+                            &mut 0,
+                            usize::MAX,
+                            &mut crate::Removed::default(),
+                        )
+                    }));
                 }
-                1 if is_cancelled => dbs[0].cancel_snapshot(),
+                1 if is_cancelled => dbs[0].snapshot.cancel(),
                 _ => {}
             }
             now += clients.rng.below(10) as i64;
             dbs.set_now(now, Access::default());
-            bytes.extend(dbs[0].take_saved());
+            bytes.extend(dbs[0].snapshot.take_saved());
         }
-        bytes.extend(dbs[0].take_saved());
-        drop(dbs[0].finish_snapshot());
+        bytes.extend(dbs[0].snapshot.take_saved());
+        drop(dbs[0].snapshot.finish());
         if !is_cancelled {
             assert!(saved(&bytes) == expected, "seed {seed}, round {round}");
         }
@@ -289,7 +296,7 @@ fn snapshot_is_point_in_time_with_waiting_writers() {
 #[test]
 fn large_value_is_saved_incrementally_and_blocks_writers() {
     let (mut db, limits) = (Db::new(Layout::ByHash, 1), Thresholds::default());
-    let list = db.list_or_create(b"long").expect("a list");
+    let list = db.get_or_create::<List>(b"long").expect("a list");
     for n in 0..100_000 {
         list.push(End::Right, format!("element {n}").as_bytes(), &limits);
     }
@@ -303,7 +310,7 @@ fn large_value_is_saved_incrementally_and_blocks_writers() {
     loop {
         let is_waiting = db.write_must_wait_for_snapshot(b"long");
         let is_done = db.advance_snapshot(1 << 14);
-        let part = db.take_saved();
+        let part = db.snapshot.take_saved();
         assert!(part.len() < 1 << 17, "{} bytes at a time", part.len());
         bytes.extend(part);
         parts += 1;
@@ -314,7 +321,7 @@ fn large_value_is_saved_incrementally_and_blocks_writers() {
     }
     assert!(parts > 20, "{parts} parts");
     assert!(!db.write_must_wait_for_snapshot(b"long"));
-    drop(db.finish_snapshot());
+    drop(db.snapshot.finish());
     assert!(saved(&bytes) == expected);
 }
 
@@ -329,7 +336,7 @@ fn writers_wait_once_they_have_forced_too_many_saves() {
         .take_while(|n| !db.write_must_wait_for_snapshot(format!("{n}").as_bytes()))
         .count();
     assert!(saved > 100 && saved < 400, "{saved}");
-    drop(db.take_saved());
+    drop(db.snapshot.take_saved());
     assert!(!db.write_must_wait_for_snapshot(b"999"));
 }
 
@@ -350,7 +357,7 @@ fn writers_wait_when_output_buffer_is_full() {
         "key is already saved"
     );
     assert!(db.write_must_wait_for_snapshot(&key(99)));
-    drop(db.take_saved());
+    drop(db.snapshot.take_saved());
     assert!(!db.write_must_wait_for_snapshot(&key(99)));
 }
 
@@ -372,13 +379,13 @@ fn check_snapshot_survives_flush(layout: Layout) {
     drop(db.take_all());
     db.set_string(b"8", b"newer", Ttl::Clear);
     while !db.advance_snapshot(1 << 20) {}
-    assert!(saved(&db.take_saved()) == expected);
-    drop(db.finish_snapshot());
+    assert!(saved(&db.snapshot.take_saved()) == expected);
+    drop(db.snapshot.finish());
     let expected = contents(&db);
     db.start_snapshot(0, encoder(), usize::MAX);
     while !db.advance_snapshot(1 << 20) {}
-    assert!(saved(&db.take_saved()) == expected);
-    drop(db.finish_snapshot());
+    assert!(saved(&db.snapshot.take_saved()) == expected);
+    drop(db.snapshot.finish());
 }
 
 /// Writes element `n` of the collection at `key`, whose name is the initial of its type.
@@ -386,16 +393,20 @@ fn write_element(db: &mut Db, key: &[u8], n: usize, rng: &mut Rng) -> Result<(),
     let (limits, mut text) = (Thresholds::default(), n.to_string().into_bytes());
     text.resize(AWAITED_VALUE_MAX / 400, b'x');
     match key {
-        b"h" => drop(
-            db.hash_or_create(key)?
-                .set(&text, &rng.bits().to_le_bytes(), &limits, rng),
-        ),
-        b"s" => drop(db.set_or_create(key)?.add(&text, &limits, rng)),
+        b"h" => {
+            drop(
+                db.get_or_create::<Hash>(key)?
+                    .set(&text, &rng.bits().to_le_bytes(), &limits, rng),
+            )
+        }
+        b"s" => drop(db.get_or_create::<Set>(key)?.add(&text, &limits, rng)),
         b"z" => drop(
-            db.zset_or_create(key)?
+            db.get_or_create::<Zset>(key)?
                 .set(&text, rng.below(3) as f64, &limits, rng),
         ),
-        _ => db.list_or_create(key)?.push(End::Left, &text, &limits),
+        _ => db
+            .get_or_create::<List>(key)?
+            .push(End::Left, &text, &limits),
     }
     Ok(())
 }
@@ -409,8 +420,8 @@ fn very_large_collections_are_frozen_instead_of_delaying_writes() -> Result<(), 
         (0..500).try_for_each(|n| write_element(db, key, n, &mut rng))?;
         db.start_snapshot(0, uncompressed(), 1 << 20);
         while !db.advance_snapshot(usize::MAX) {}
-        let expected = db.take_saved();
-        db.finish_snapshot();
+        let expected = db.snapshot.take_saved();
+        db.snapshot.finish();
         // The first write comes when the value is partly saved.
         db.start_snapshot(0, uncompressed(), 1 << 20);
         let mut steps = 0;
@@ -422,8 +433,8 @@ fn very_large_collections_are_frozen_instead_of_delaying_writes() -> Result<(), 
                 db.delete(key);
             }
         }
-        assert!(steps > 100 && db.take_saved() == expected);
-        db.finish_snapshot();
+        assert!(steps > 100 && db.snapshot.take_saved() == expected);
+        db.snapshot.finish();
         db.delete(key);
     }
     Ok(())

@@ -135,9 +135,9 @@ fn incremental_files_keep_all_ttls() {
         let bytes = file.finish();
         assert!(bytes.starts_with(*header));
         let (mut loaded, _) = load(&bytes[..], Verify::Yes).expect("valid RDB file");
-        assert_eq!(loaded[0].keys_with_field_ttls(), 3);
+        assert_eq!(loaded[0].field_expiry.len(), 3);
         for (n, hash) in hashes.iter().enumerate() {
-            let read = loaded[0].hash(n.to_string().as_bytes());
+            let read = loaded[0].get_as::<Hash>(n.to_string().as_bytes());
             let read = read.expect("a hash").expect("key exists");
             assert!(
                 contents(read) == contents(hash),

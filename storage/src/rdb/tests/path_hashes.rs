@@ -113,10 +113,10 @@ fn path_hashes_require_version_81() {
     let bytes = writer.finish().expect("write to memory");
     assert!(bytes.starts_with(b"REDIS0081"));
     let (mut loaded, _) = load(&bytes[..], Verify::Yes).expect("valid RDB file");
-    let read = loaded[0].path_hash(b"paths").expect("a path hash");
+    let read = loaded[0].get_as::<PathHash>(b"paths").expect("a path hash");
     assert_eq!(contents(read.expect("key exists")), contents(&sample()));
     assert_eq!(
-        loaded[0].keys_with_field_ttls(),
+        loaded[0].field_expiry.len(),
         1,
         "Redis types load from the same file"
     );

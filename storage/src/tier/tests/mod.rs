@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use super::*;
 use crate::aof::RequestEncoder;
-use crate::{Databases, Layout, Rng, Thresholds, Ttl};
+use crate::{Databases, Hash, Layout, Rng, Set, Thresholds, Ttl, Zset};
 
 struct Fixture {
     dir: PathBuf,
@@ -84,23 +84,23 @@ fn scan_cursors_survive_the_tier() {
     let (mut it, limits, mut rng) = (Fixture::new("scan"), Thresholds::default(), Rng::new(1));
     for member in (0..1000_u32).map(u32::to_le_bytes) {
         it.dbs[0]
-            .hash_or_create(b"h")
+            .get_or_create::<Hash>(b"h")
             .unwrap()
             .set(&member, b"", &limits, &mut rng);
         it.dbs[0]
-            .set_or_create(b"s")
+            .get_or_create::<Set>(b"s")
             .unwrap()
             .add(&member, &limits, &mut rng);
         it.dbs[0]
-            .zset_or_create(b"z")
+            .get_or_create::<Zset>(b"z")
             .unwrap()
             .set(&member, 0.0, &limits, &mut rng);
     }
     let seeds = |db: &mut crate::Db| {
         Some([
-            db.hash(b"h").ok()??.table_seed()?,
-            db.set(b"s").ok()??.table_seed()?,
-            db.stored_zset(b"z").ok()??.table_seed()?,
+            db.get_as::<Hash>(b"h").ok()??.table_seed()?,
+            db.get_as::<Set>(b"s").ok()??.table_seed()?,
+            db.get_as::<Zset>(b"z").ok()??.table_seed()?,
         ])
     };
     let before = seeds(&mut it.dbs[0]).unwrap();
@@ -127,7 +127,7 @@ fn a_snapshot_has_the_cold_values_of_its_start() {
     }
     drop(db.take_all());
     while !db.advance_snapshot(100) {}
-    let saved = String::from_utf8(db.take_saved()).unwrap();
+    let saved = String::from_utf8(db.snapshot.take_saved()).unwrap();
     assert_eq!(
         (saved.matches('o').count(), saved.matches('n').count()),
         (2000, 0)
@@ -141,7 +141,7 @@ fn no_damaged_byte_is_served_and_a_passing_fault_is_forgotten() {
     it.spill_all();
     let path = it.dir.join("almandine.tier");
     let intact = fs::read(&path).unwrap();
-    for at in 0..it.dbs[0].cold(b"key").unwrap().size() {
+    for at in 0..it.dbs[0].tables.cold(b"key").unwrap().size() {
         let mut bytes = intact.clone();
         bytes[at] ^= 0x81;
         fs::write(&path, &bytes).unwrap();
@@ -158,7 +158,7 @@ fn no_damaged_byte_is_served_and_a_passing_fault_is_forgotten() {
 fn the_search_ends_if_a_snapshot_holds_the_only_value_that_could_move() {
     let mut it = Fixture::new("held");
     for field in 0..2000_u32 {
-        it.dbs[0].hash_or_create(b"h").unwrap().set(
+        it.dbs[0].get_or_create::<Hash>(b"h").unwrap().set(
             &field.to_le_bytes(),
             &[0; 1000],
             &Thresholds::default(),

@@ -9,7 +9,7 @@ use crate::list::End;
 use crate::tier::device::Device;
 use crate::tier::file::EXTENT;
 use crate::tier::{Block, Driver, PartReads, Read, Reads, Tier, lock};
-use crate::{Databases, Layout, Rng, Thresholds, Ttl};
+use crate::{Databases, Layout, List, Rng, Thresholds, Ttl};
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Fault {
@@ -163,7 +163,7 @@ fn run_schedule(seed: u64, fault: Fault) {
                 db.set_string(&key, &value, Ttl::Clear);
                 model.insert(key, value);
             }
-            2 => reads.request(db.cold(&key)),
+            2 => reads.request(db.tables.cold(&key)),
             3 if db.thaw(&key, &reads).is_ok() => {
                 assert_eq!(
                     db.string(&key)
@@ -174,13 +174,15 @@ fn run_schedule(seed: u64, fault: Fault) {
                 );
             }
             4 | 5 => {
-                db.list_or_create(b"jobs")
-                    .unwrap()
-                    .push(End::Right, &job(jobs.end), &limits);
+                db.get_or_create::<List>(b"jobs").unwrap().push(
+                    End::Right,
+                    &job(jobs.end),
+                    &limits,
+                );
                 jobs.end += 1;
             }
             6 if jobs.len() > 100 && consumer.reads.are_done() => {
-                let list = db.list_mut(b"jobs").unwrap().unwrap();
+                let list = db.get_mut::<List>(b"jobs").unwrap().unwrap();
                 if list.load_end(End::Left, 1, &mut consumer).is_ok() {
                     assert_eq!(
                         list.pop(End::Left, &limits, |job| job.to_vec()),

@@ -1,6 +1,6 @@
 //! HGETEX: reads hash fields and updates their TTL.
 
-use almandine_storage::StrRef;
+use almandine_storage::{Hash, StrRef};
 
 use crate::field_ttl::ElementKind::Fields;
 use crate::field_ttl::expire::{record_delete, record_expire, record_persist};
@@ -15,7 +15,7 @@ pub(super) fn hgetex(call: &mut Call<'_>) -> CommandResult {
     let fields = || args.from(arg_range.start).take(arg_range.len());
     if arg_range.len() > 2
         && !call.origin.is_replay()
-        && let Some(hash) = call.keys.elements(key, fields()).hash_mut()?
+        && let Some(hash) = call.keys.elements(key, fields()).get_mut::<Hash>()?
     {
         let (mut repeats, mut end) = (Repeats::new(0), 0);
         for field in fields() {
@@ -24,7 +24,7 @@ pub(super) fn hgetex(call: &mut Call<'_>) -> CommandResult {
         }
     }
     let db = &mut *call.keys;
-    let (mut hash, mut changed) = (db.elements(key, fields()).hash_mut()?, Vec::new());
+    let (mut hash, mut changed) = (db.elements(key, fields()).get_mut::<Hash>()?, Vec::new());
     call.reply.array(fields().count());
     for field in fields() {
         let Some(hash) = hash.as_mut() else {

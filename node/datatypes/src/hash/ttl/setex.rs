@@ -1,6 +1,7 @@
 //! HSETEX: sets hash fields together with their TTL.
 
 use almandine_catalog::events::Class;
+use almandine_storage::Hash;
 
 use crate::field_ttl::options::{Options, TtlUpdate};
 use crate::field_ttl::{ElementKind::Fields, record_removed};
@@ -15,7 +16,7 @@ pub(super) fn hsetex(call: &mut Call<'_>) -> CommandResult {
     let db = &mut *call.keys;
     let found = db
         .elements(key, pairs().map(|(field, _)| field))
-        .hash_mut()?;
+        .get_mut::<Hash>()?;
     let has = |field: &[u8]| found.as_ref().is_some_and(|hash| hash.contains(field));
     let applies = options.allow(found.is_some(), has, pairs().map(|(field, _)| field));
     call.reply.integer(i64::from(applies));
@@ -32,7 +33,7 @@ fn set<'a>(
 ) -> CommandResult {
     let (key, limits) = (call.args.at(1), call.thresholds);
     let fields = pairs.clone().map(|(field, _)| field);
-    let hash = call.keys.elements(key, fields).hash_or_create()?;
+    let hash = call.keys.elements(key, fields).get_or_create::<Hash>()?;
     let lengths = pairs
         .clone()
         .map(|(field, value)| field.len().max(value.len()));

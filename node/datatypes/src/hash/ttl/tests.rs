@@ -1,6 +1,7 @@
 //! Tests of propagation and notifications for hash field TTLs. Tests against recorded sessions cover the replies.
 
 use almandine_engine::commands::testing::Fixture;
+use almandine_storage::Hash;
 
 #[test]
 fn side_effects_match_redis() {
@@ -67,7 +68,7 @@ fn side_effects_match_redis() {
         let expected = expected.replace("HPEXPIREAT h AT", &format!("HPEXPIREAT h {at}"));
         assert_eq!(fixture.side_effects(line), expected, "{line}");
         assert_eq!(
-            fixture.dbs[0].keys_with_field_ttls(),
+            fixture.dbs[0].field_expiry.len(),
             hashes_with_ttls(&mut fixture),
             "{line}"
         );
@@ -76,7 +77,9 @@ fn side_effects_match_redis() {
 
 /// Counts the hashes with field TTLs by inspecting the test's only key.
 fn hashes_with_ttls(fixture: &mut Fixture) -> usize {
-    let hash = fixture.dbs[0].hash(b"h").expect("h should be a hash");
+    let hash = fixture.dbs[0]
+        .get_as::<Hash>(b"h")
+        .expect("h should be a hash");
     usize::from(hash.is_some_and(|hash| hash.min_expiry().is_some()))
 }
 
@@ -90,7 +93,7 @@ fn fields_expire_lazily_on_access() {
         fixture.run("HSET h lasting 1");
         fixture.now_ms += 5;
         let reply = fixture.run(line);
-        let expired = fixture.dbs[0].drain_expired_fields();
+        let expired = fixture.dbs[0].events.drain_expired_fields();
         let fields = expired.iter().flat_map(|expired| &expired.fields);
         assert!(fields.eq(expected), "{line}: {expired:?}");
         reply

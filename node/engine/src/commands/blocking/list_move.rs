@@ -2,8 +2,8 @@
 
 use almandine_catalog::{Acl, Args, CommandError, Flags, Group, KeyFlags, KeySpec};
 use almandine_datatypes::list::{parse_end, record_pop, record_push};
-use almandine_storage::Kind;
 use almandine_storage::list::End;
+use almandine_storage::{Kind, List};
 
 use crate::commands::blocking::{deadline, wait_for};
 use crate::commands::{Call, Command, CommandResult, NodeCall, Run, write_bulks};
@@ -87,14 +87,14 @@ impl Query {
 fn move_elements(call: &mut Call<'_>, query: Query) -> Result<bool, CommandError> {
     let (source, target, limits) = (call.args.at(1), call.args.at(2), call.thresholds);
     let db = &mut *call.keys;
-    let length = db.list(source)?.map_or(0, |list| list.len());
+    let length = db.get_as::<List>(source)?.map_or(0, |list| list.len());
     if length == 0 || (query.is_exact && length < query.count) {
         return Ok(false);
     }
     // Check the destination's type before changing the source.
-    db.list_mut(target)?;
+    db.get_mut::<List>(target)?;
     let mut elements: Vec<Vec<u8>> = Vec::new();
-    if let Some(list) = db.list_mut(source)? {
+    if let Some(list) = db.get_mut::<List>(source)? {
         list.load_end(query.from, query.count, call.parts)?;
         for _ in 0..query.count.min(length) {
             list.pop(query.from, limits, |element| {
@@ -105,7 +105,7 @@ fn move_elements(call: &mut Call<'_>, query: Query) -> Result<bool, CommandError
     if query.reverses() {
         elements.reverse();
     }
-    let list = db.list_or_create(target)?;
+    let list = db.get_or_create::<List>(target)?;
     match query.to {
         End::Right => elements
             .iter()

@@ -5,7 +5,7 @@ use almandine_datatypes::element::bulk;
 use almandine_datatypes::list::ends::{move_element, pop_many};
 use almandine_datatypes::list::{parse_end, record_pop};
 use almandine_storage::list::End;
-use almandine_storage::{Db, Kind, WrongType};
+use almandine_storage::{Db, Kind, List, WrongType};
 
 use super::pop::{PopEnd, bmpop, bpop, mpop};
 use crate::commands::blocking::{deadline, wait_for};
@@ -20,7 +20,7 @@ impl PopEnd for End {
     }
 
     fn exists(keys: &mut Db, key: &[u8]) -> Result<bool, WrongType> {
-        Ok(keys.list(key)?.is_some())
+        Ok(keys.get_as::<List>(key)?.is_some())
     }
 
     fn command(self) -> &'static [u8] {
@@ -30,7 +30,7 @@ impl PopEnd for End {
     fn pop_one(self, call: &mut Call<'_>, key: &[u8]) -> CommandResult {
         call.reply.array(2);
         call.reply.bulk(key);
-        if let Some(list) = call.keys.list_mut(key)? {
+        if let Some(list) = call.keys.get_mut::<List>(key)? {
             list.load_end(self, 1, call.parts)?;
             let reply = &mut call.reply;
             list.pop(self, call.thresholds, |element| bulk(reply, element));

@@ -132,7 +132,7 @@ fn move_members(call: &mut Call<'_>, selection: &Selection<'_>) -> Result<bool, 
         return Ok(false);
     }
     let mut expiries = Vec::new();
-    if let Some(from) = db.zset_mut(source)? {
+    if let Some(from) = db.get_mut::<Zset>(source)? {
         for (member, _) in &chosen {
             expiries.push(from.stored_expiry(StrRef::Bytes(member)));
             from.remove(member);
@@ -145,7 +145,7 @@ fn move_members(call: &mut Call<'_>, selection: &Selection<'_>) -> Result<bool, 
         Selection::Named { .. } => "zrem",
     };
     record_removal(call, source, event);
-    let to = call.keys.zset_or_create(target)?;
+    let to = call.keys.get_or_create::<Zset>(target)?;
     let longest = chosen.iter().map(|(member, _)| member.len()).max();
     to.prepare_insert(
         chosen.len(),

@@ -3,7 +3,7 @@
 use almandine_catalog::{Acl, Args, CommandError, Flags, Group, KeyFlags, KeySpec};
 use almandine_datatypes::sorted_set::record_removal;
 use almandine_protocol::{Reply, Version};
-use almandine_storage::{Db, Kind, WrongType};
+use almandine_storage::{Db, Kind, WrongType, Zset};
 
 use super::pop::{PopEnd, bmpop, bpop, mpop};
 use crate::commands::{Call, Command, CommandResult, Run};
@@ -104,7 +104,7 @@ fn take(
     end: End,
     max_count: usize,
 ) -> Result<Vec<(Vec<u8>, f64)>, CommandError> {
-    let Some(zset) = call.keys.zset_mut(key)? else {
+    let Some(zset) = call.keys.get_mut::<Zset>(key)? else {
         return Ok(Vec::new());
     };
     let (length, count) = (zset.len(), max_count.min(zset.len()));

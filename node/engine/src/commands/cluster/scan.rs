@@ -69,7 +69,7 @@ impl Cursor {
 
 /// Identifies the database's hash function without revealing hashes that clients could use to craft collisions.
 fn fingerprint(db: &Db) -> String {
-    let hashes = [b"a", b"b"].map(|key| db.hash_of(key).to_le_bytes());
+    let hashes = [b"a", b"b"].map(|key| db.tables.hash(key).to_le_bytes());
     Sha1::from(hashes.as_flattened()).digest().to_string()[..8].to_owned()
 }
 
@@ -137,14 +137,16 @@ fn clusterscan(call: &mut NodeCall<'_>) -> CommandResult {
         let Some(Cursor { slot, position }) = cursor.filter(|cursor| is_local(cursor.slot)) else {
             return false;
         };
-        let position = db.scan_slot(slot.into(), position, &mut |key, value| {
-            page.key(key, value.kind())
-        });
+        let position = db
+            .visible()
+            .scan_slot(slot.into(), position, &mut |key, value| {
+                page.key(key, value.kind())
+            });
         cursor = match position {
             0 if only.is_some() => None,
             0 => (u16::from(slot) + 1..)
                 .map_while(|later| Slot::try_from(later).ok())
-                .find(|&later| !is_local(later) || db.count_in_slot(later.into()) > 0)
+                .find(|&later| !is_local(later) || db.tables.count_in_slot(later.into()) > 0)
                 .map(Cursor::start_of),
             _ => Some(Cursor { slot, position }),
         };

@@ -67,7 +67,8 @@ fn scan(call: &mut Call<'_>) -> CommandResult {
         return Ok(());
     }
     Options::with_count(count).page(&mut call.reply, cursor, |cursor, page| {
-        db.scan_no_evict(cursor, &mut |key| page.member(key))
+        db.visible()
+            .scan_no_evict(cursor, &mut |key| page.member(key))
     })
 }
 

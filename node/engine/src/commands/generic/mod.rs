@@ -70,7 +70,7 @@ fn copy(call: &mut NodeCall<'_>) -> CommandResult {
 
 /// Prepares to replace a key in another database, which the request does not declare.
 fn thaw_etag(db: &mut Db, key: &[u8]) -> CommandResult {
-    if db.cold(key).is_some_and(Cold::has_etag) {
+    if db.tables.cold(key).is_some_and(Cold::has_etag) {
         db.thaw(key, Reads::NONE).map_err(super::unreadable)?;
     }
     Ok(())
@@ -154,7 +154,7 @@ fn exists(call: &mut Call<'_>) -> CommandResult {
 
 fn touch(call: &mut Call<'_>) -> CommandResult {
     // TOUCH updates the access time even under CLIENT NO-TOUCH.
-    call.keys.force_lru_lfu_updates();
+    call.keys.mode.force_lru_lfu_updates();
     let mut count = 0;
     call.for_keys(1, 1, |call, key, _| {
         count += usize::from(call.keys.exists(key) && call.keys.touch(key));
@@ -173,7 +173,7 @@ fn keys(call: &mut Call<'_>) -> CommandResult {
     let (pattern, header) = (call.args.at(1), call.reply.reserve());
     let (reply, mut count) = (&mut call.reply, 0);
     let mut filter = NameFilter::new(Some(pattern).filter(|it| *it != b"*"));
-    call.keys.for_each(&mut |key, _| {
+    call.keys.visible().for_each(|key, _, _| {
         if filter.passes(key) {
             reply.bulk(key);
             count += 1;
@@ -241,7 +241,8 @@ fn scan(call: &mut Call<'_>) -> CommandResult {
     let options = Options::parse(call.args, 2, ScanKind::Keys)?;
     let db = &mut *call.keys;
     options.page(&mut call.reply, cursor, |cursor, page| {
-        db.scan(cursor, &mut |key, value| page.key(key, value.kind()))
+        db.visible()
+            .scan(cursor, &mut |key, value| page.key(key, value.kind()))
     })
 }
 

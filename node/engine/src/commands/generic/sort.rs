@@ -10,7 +10,7 @@ use almandine_datatypes::work::{self, Repeats};
 use almandine_protocol::number;
 use almandine_storage::tier::Reads;
 use almandine_storage::work::{Budget, ELEMENT};
-use almandine_storage::{Db, Kind, List, Set, StrRef, Value, ValueRef};
+use almandine_storage::{Db, Kind, List, Set, StrRef, Value, ValueRef, Zset};
 
 use crate::commands::{CommandResult, NodeCall, table, unreadable};
 
@@ -76,7 +76,7 @@ fn run(call: &mut NodeCall<'_>, query: &Query<'_>) -> CommandResult {
     let mut budget = work::budget(&call.keys());
     let db = &mut call.dbs[call.db];
     // Redis permanently converts a sorted set out of its compact encoding to sort it.
-    if let Ok(Some(zset)) = db.zset_mut(call.args.at(1)) {
+    if let Ok(Some(zset)) = db.get_mut::<Zset>(call.args.at(1)) {
         zset.index(call.rng);
     }
     if let Some(list @ ValueRef::List(_)) = db.view(call.args.at(1)) {
@@ -389,8 +389,10 @@ impl Lookups<'_> {
         if let (Some(thawed), Some((key, field))) = (thawed, &target) {
             // The values together may not fit into memory. A thawed one has no lasting address.
             self.db.undo_thaw(thawed);
-            address =
-                Some((self.db.hash_of(key) ^ self.db.hash_of(field.unwrap_or_default())) as usize);
+            address = Some(
+                (self.db.tables.hash(key) ^ self.db.tables.hash(field.unwrap_or_default()))
+                    as usize,
+            );
         }
         if let (Some(bytes), Some(address), Some(repeats)) = (&result, address, &mut self.repeats) {
             self.bytes += bytes.len();

@@ -37,7 +37,7 @@ impl Drop for DeferredReply {
 
 fn dbsize(call: &mut NodeCall<'_>) -> CommandResult {
     // Excludes keys that are hidden from clients while their slot moves between nodes.
-    call.reply.length(call.dbs[call.db].visible_len());
+    call.reply.length(call.dbs[call.db].tables.visible_len());
     Ok(())
 }
 

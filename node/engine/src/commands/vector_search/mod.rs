@@ -121,7 +121,7 @@ const UNKNOWN: CommandError = CommandError::new("ERR syntax error in VSIM comman
 
 fn vsim(call: &mut NodeCall<'_>) -> CommandResult {
     let (args, client) = (call.args, call.session.id());
-    let Some(set) = call.dbs[call.db].vector_set(args.at(1))? else {
+    let Some(set) = call.dbs[call.db].get_as::<VectorSet>(args.at(1))? else {
         call.registries.vector_searches.cancel(client);
         call.reply.array(0);
         return Ok(());

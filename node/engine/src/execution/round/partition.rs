@@ -12,7 +12,7 @@ use almandine_datatypes::string::mget_element;
 use almandine_protocol::Reply;
 use almandine_storage::prefetch::{read_ahead, write_ahead};
 use almandine_storage::tier::{PartReads, Waiting};
-use almandine_storage::{AwaitedKeys, Databases, Db, KeyHasher, Layout, Loan};
+use almandine_storage::{Databases, Db, KeyHasher, Layout, Loan, Waiters};
 
 use super::output::{Event, Output};
 use super::reply_budget::{ReplyBudget, SharedBudget};
@@ -44,7 +44,7 @@ pub(super) struct Context<'a> {
     lazyfree: &'a Lazyfree,
     stats: &'a Stats,
     observers: Vec<&'a dyn KeyFilter>,
-    awaited: AwaitedKeys<'a>,
+    awaited: &'a Waiters,
     reply_budget: Option<SharedBudget>,
     db: usize,
     is_journalled: bool,
@@ -59,7 +59,7 @@ impl<'a> Context<'a> {
             lazyfree: &core.node.lazyfree,
             stats: &core.stats,
             observers: core.registries.key_filters().collect(),
-            awaited: core.keyspace.dbs[db].awaited_keys(),
+            awaited: &core.keyspace.dbs[db].waiters,
             reply_budget: client_memory_limit(&core.params)
                 .map(|limit| SharedBudget { limit, used }),
             db,
@@ -309,7 +309,7 @@ impl Partition {
             .ceil() as isize;
         self.keyspace
             .victims
-            .retain(|key| groups.contains(&KeyHasher::group(dbs[0].hash_of(key))));
+            .retain(|key| groups.contains(&KeyHasher::group(dbs[0].tables.hash(key))));
         self.keyspace.changes.writes = context
             .is_journalled
             .then(|| mem::take(&mut self.evictions).into_part());

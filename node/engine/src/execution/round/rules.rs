@@ -7,7 +7,7 @@ use almandine_catalog::params::{Params, Policy};
 use almandine_catalog::{Flags, Group, Traits, keys};
 use almandine_cluster::slot::Slot;
 use almandine_cluster::view::{self, Presence, Routing};
-use almandine_storage::{AwaitedKeys, ColdKeys, Db, KeyHasher};
+use almandine_storage::{ColdKeys, Db, KeyHasher, Waiters};
 
 use crate::clients::session::Session;
 use crate::commands::{Command, Run, table};
@@ -95,7 +95,7 @@ pub(super) struct Rules<'a> {
     /// Indexed by command ID.
     pub(super) classes: &'static [Option<Class>],
     pub(super) hasher: KeyHasher,
-    awaited: AwaitedKeys<'a>,
+    awaited: &'a Waiters,
     /// `None` while no key is cold.
     cold: Option<ColdKeys<'a>>,
     pub(super) authorizer: Authorizer<'a>,
@@ -166,7 +166,7 @@ pub(super) fn evictable_keys(db: &Db, params: &Params) -> usize {
     match params.maxmemory_policy {
         Policy::NoEviction => 0,
         policy if policy.only_volatile() => db.expires(),
-        _ => db.visible_len(),
+        _ => db.tables.visible_len(),
     }
 }
 
@@ -199,11 +199,11 @@ impl Engine {
             cold: self
                 .core
                 .has_cold_values()
-                .then(|| self.core.keyspace.dbs[db].cold_keys()),
+                .then(|| self.core.keyspace.dbs[db].tables.cold_keys()),
             partitions,
             classes: &CLASSES,
-            hasher: self.core.keyspace.dbs[db].hasher(),
-            awaited: self.core.keyspace.dbs[db].awaited_keys(),
+            hasher: self.core.keyspace.dbs[db].tables.hasher(),
+            awaited: &self.core.keyspace.dbs[db].waiters,
             authorizer: self.core.authorizer(),
             meter: &self.core.stats.meter,
             restrictions: Restrictions::of_node(self),

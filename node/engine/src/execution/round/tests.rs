@@ -174,7 +174,7 @@ impl Fixture {
                 (
                     db.len(),
                     db.expires(),
-                    db.keys_with_field_ttls(),
+                    db.field_expiry.len(),
                     db.no_evict_count(),
                 )
             })

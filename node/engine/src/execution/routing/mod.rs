@@ -49,7 +49,7 @@ impl Slots {
     fn add_key(&mut self, dbs: &mut Databases, key: &[u8]) {
         let slot = match self.first {
             None => slot_of_first(dbs, key),
-            Some(_) => slot_by_hash(dbs, key, dbs[0].hash_of(key)),
+            Some(_) => slot_by_hash(dbs, key, dbs[0].tables.hash(key)),
         };
         self.add_slot(slot);
     }
@@ -120,14 +120,14 @@ fn presence(
 /// Returns the slot of a request's first key and caches its hash. `key` must not move until the request has run.
 #[inline]
 fn slot_of_first(dbs: &mut Databases, key: &[u8]) -> Slot {
-    let hash = dbs[0].hash_of(key);
+    let hash = dbs[0].tables.hash(key);
     dbs.cache_hash(0, key, hash);
     slot_by_hash(dbs, key, hash)
 }
 
 #[inline]
 fn slot_by_hash(dbs: &Databases, key: &[u8], hash: u64) -> Slot {
-    let slot = dbs[0].slot_of_hash(hash);
+    let slot = dbs[0].tables.slot_of_hash(hash);
     let slot = slot.and_then(|slot| Slot::try_from(slot).ok());
     slot.unwrap_or_else(|| Slot::of(key))
 }
@@ -171,7 +171,9 @@ impl Core {
     /// Deletes the keys of a slot, and journals the deletions.
     pub fn delete_slot_keys(&mut self, slot: Slot) {
         loop {
-            let keys = self.keyspace.dbs[0].keys_in_slot(slot.into(), KEYS_PER_DEL);
+            let keys = self.keyspace.dbs[0]
+                .tables
+                .keys_in_slot(slot.into(), KEYS_PER_DEL);
             if keys.is_empty() {
                 return;
             }
@@ -315,7 +317,7 @@ fn report_kept_keys(core: &mut Core, before: &ClusterView) {
     // The copies that a migration leaves behind are hidden, and not counted.
     let keys: usize = (lost.iter())
         .filter(|&slot| view.routing.owner(slot).is_some())
-        .map(|slot| core.keyspace.dbs[0].count_in_slot(slot.into()))
+        .map(|slot| core.keyspace.dbs[0].tables.count_in_slot(slot.into()))
         .sum();
     if keys == 0 || !view.topology.is_primary(view.myself) {
         return;

@@ -141,13 +141,14 @@ impl SlotTransfers {
         if self.hidden != hidden {
             let has_lost_keys = hidden
                 .iter()
-                .any(|slot| core.keyspace.dbs[0].count_in_slot(slot.into()) > 0);
+                .any(|slot| core.keyspace.dbs[0].tables.count_in_slot(slot.into()) > 0);
             if has_lost_keys {
                 // Writes on the new owner would never invalidate what clients have cached from this node.
                 core.invalidate_client_caches();
             }
             core.keyspace.dbs[0]
-                .hide_slots(&|slot| Slot::try_from(slot).is_ok_and(|slot| hidden.contains(slot)));
+                .tables
+                .set_hidden(&|slot| Slot::try_from(slot).is_ok_and(|slot| hidden.contains(slot)));
             self.hidden = hidden;
         }
         self.schedule_trim(core, view, &obsolete);

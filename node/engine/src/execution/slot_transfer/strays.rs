@@ -73,9 +73,9 @@ impl SlotTransfers {
         let mut new = hidden.clone();
         new.subtract(&self.hidden);
         let is_loaded = core.is_serving();
-        let new = new
-            .iter()
-            .filter(|&slot| !is_loaded || core.keyspace.dbs[0].count_in_slot(slot.into()) > 0);
+        let new = new.iter().filter(|&slot| {
+            !is_loaded || core.keyspace.dbs[0].tables.count_in_slot(slot.into()) > 0
+        });
         let mut slots = incoming(migrations, shard, new.collect(), &[]);
         slots.extend(self.strays.slots.iter().filter(|&it| hidden.contains(it)));
         // A spare that gets a role may receive writes that its export lacks.
@@ -124,8 +124,8 @@ impl SlotTransfers {
         if !view.is_some_and(|view| view.topology.is_primary(view.myself)) {
             return Err(TransferError::temporary("this node is a replica"));
         }
-        let empties_spare =
-            view.is_some_and(|view| view.must_be_empty()) && core.keyspace.dbs[0].visible_len() > 0;
+        let empties_spare = view.is_some_and(|view| view.must_be_empty())
+            && core.keyspace.dbs[0].tables.visible_len() > 0;
         if (empties_spare || !self.strays.slots.is_empty()) && !may_transfer(core) {
             return Ok(None);
         }
@@ -136,7 +136,7 @@ impl SlotTransfers {
                 slots.extend(
                     SlotSet::full()
                         .iter()
-                        .filter(|&slot| db.count_in_slot(slot.into()) > 0),
+                        .filter(|&slot| db.tables.count_in_slot(slot.into()) > 0),
                 );
             }
             strays.export = Some(StrayExport {

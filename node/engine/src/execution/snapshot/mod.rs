@@ -197,7 +197,7 @@ impl Engine {
             .keyspace
             .dbs
             .iter()
-            .any(|db| db.snapshot_is_overdue())
+            .any(|db| db.snapshot.is_overdue())
     }
 
     /// Whether writers wait for the snapshot, or for memory or blocks of the tier that it may be holding.
@@ -209,7 +209,7 @@ impl Engine {
                 .keyspace
                 .dbs
                 .iter()
-                .any(|db| db.snapshot_blocks_writes())
+                .any(|db| db.snapshot.blocks_writes())
     }
 
     /// Advances the snapshot for about `budget`, or until a part is full. Returns `None` if no snapshot is in progress.
@@ -231,7 +231,7 @@ impl Engine {
             .keyspace
             .dbs
             .iter_mut()
-            .filter_map(|db| db.take_saved_values())
+            .filter_map(|db| db.snapshot.take_saved_values())
         {
             self.core
                 .node
@@ -255,7 +255,7 @@ impl Engine {
         for db in self.core.keyspace.dbs.iter_mut() {
             // Free the keys that were flushed during the snapshot. They count as 0 objects in INFO, because the flush
             // has already counted them.
-            self.core.node.lazyfree.discard(db.finish_snapshot(), 0);
+            self.core.node.lazyfree.discard(db.snapshot.finish(), 0);
         }
         self.blocked_clients().serve_blocked(snapshot.postponed);
         match snapshot.is_discarded {
@@ -289,7 +289,7 @@ impl Core {
         self.keyspace
             .dbs
             .iter_mut()
-            .all(|db| db.omit_unreadable_from_snapshot())
+            .all(|db| db.snapshot.omit_unreadable())
     }
 
     /// Returns why the snapshot has stopped.
@@ -298,7 +298,7 @@ impl Core {
             self.keyspace
                 .dbs
                 .iter()
-                .find_map(|db| db.snapshot_failure().cloned())
+                .find_map(|db| db.snapshot.failure().cloned())
         })?
     }
 
@@ -309,7 +309,7 @@ impl Core {
             self.keyspace
                 .dbs
                 .iter_mut()
-                .for_each(|db| db.cancel_snapshot());
+                .for_each(|db| db.snapshot.cancel());
         }
     }
 }
@@ -334,7 +334,7 @@ impl Snapshot {
         core.has_tier()
             && self
                 .next_db(dbs)
-                .is_some_and(|index| dbs[index].snapshot_awaits_disk())
+                .is_some_and(|index| dbs[index].snapshot.awaits_disk())
     }
 
     /// Advances by one step. Returns false once everything is saved.
@@ -345,7 +345,7 @@ impl Snapshot {
         dbs[index].advance_snapshot(STEP_BYTES);
         self.collect(dbs, index);
         for index in 0..dbs.count() {
-            if self.partial_db.is_none() && dbs[index].has_saved() {
+            if self.partial_db.is_none() && dbs[index].snapshot.has_saved() {
                 self.collect(dbs, index);
             }
         }
@@ -357,21 +357,21 @@ impl Snapshot {
     fn next_db(&self, dbs: &Databases) -> Option<usize> {
         let all = || dbs.iter().enumerate();
         let partial = self.partial_db.and_then(|partial_db| {
-            all().find(|(_, db)| db.snapshot_db_index() == Some(partial_db))
+            all().find(|(_, db)| db.snapshot.db_index() == Some(partial_db))
         });
         let chosen = partial
-            .or_else(|| all().find(|(_, db)| db.snapshot_is_urgent()))
-            .or_else(|| all().find(|(_, db)| !db.snapshot_is_done()));
+            .or_else(|| all().find(|(_, db)| db.snapshot.is_urgent()))
+            .or_else(|| all().find(|(_, db)| !db.snapshot.is_done()));
         chosen.map(|(index, _)| index)
     }
 
     fn collect(&mut self, dbs: &mut Databases, index: usize) {
         let db = &mut dbs[index];
-        let Some(db_index) = db.snapshot_db_index() else {
+        let Some(db_index) = db.snapshot.db_index() else {
             return;
         };
-        let saved = db.take_saved();
-        self.partial_db = db.is_inside_value().then_some(db_index);
+        let saved = db.snapshot.take_saved();
+        self.partial_db = db.snapshot.is_inside_value().then_some(db_index);
         if !saved.is_empty() && !self.is_discarded {
             self.file.append_entries(db_index, &saved);
         }

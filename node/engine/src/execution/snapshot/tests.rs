@@ -97,7 +97,8 @@ impl Fixture {
         let digest = self.run("DEBUG DIGEST");
         let mut keys = Vec::new();
         for (number, db) in self.engine.core.keyspace.dbs.iter_mut().enumerate() {
-            db.for_each_entry(|key, _, expire_at| keys.push((number, key.to_vec(), expire_at)));
+            db.visible()
+                .for_each(|key, _, expire_at| keys.push((number, key.to_vec(), expire_at)));
         }
         keys.sort();
         (digest, keys)

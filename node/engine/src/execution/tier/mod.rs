@@ -110,7 +110,9 @@ impl Engine {
     ) -> Result<Option<Stop>, CommandError> {
         let core = &mut self.core;
         let is_hot = command.has_one_key()
-            && !core.keyspace.dbs[session.db].is_cold(args.at(1), self.prefetcher.hash(i));
+            && !core.keyspace.dbs[session.db]
+                .tables
+                .is_cold(args.at(1), self.prefetcher.hash(i));
         if is_hot && !core.tier.is_behind() {
             return Ok(None);
         }
@@ -279,7 +281,8 @@ impl Core {
             };
             let db = &mut self.keyspace.dbs[session.db];
             let _ = keys::for_each(command, args, |key| {
-                db.release_parts(args.get(key.at).unwrap_or_default(), kept)
+                db.tables
+                    .release_parts(args.get(key.at).unwrap_or_default(), kept)
             });
         }
         session.parts.finish();

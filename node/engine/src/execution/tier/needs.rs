@@ -40,7 +40,7 @@ pub(super) fn for_each_cold<'a, 'd>(
         let name = args
             .get(key.at)
             .filter(|_| !key.flags.contains(KeyFlags::NOT_KEY));
-        if let Some((name, cold)) = name.and_then(|name| Some((name, db.cold(name)?))) {
+        if let Some((name, cold)) = name.and_then(|name| Some((name, db.tables.cold(name)?))) {
             match Need::of(command, args) {
                 Need::Nothing => {}
                 Need::Etag if !cold.has_etag() => {}

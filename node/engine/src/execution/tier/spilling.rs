@@ -54,7 +54,7 @@ pub(in crate::execution) fn is_futile_victim(core: &Core, db: usize, key: &[u8])
     let counters = &tier.store.counters;
     let cold_memory = counters.values.get() as usize * (key.len() + COLD_KEY_BYTES)
         + counters.parts.get() as usize * PART_BYTES;
-    core.keyspace.dbs[db].cold_keys().contains(key)
+    core.keyspace.dbs[db].tables.cold_keys().contains(key)
         && cold_memory < overshoot(core, 0).max(core.params.maxmemory as usize / PLENTY_DIVISOR)
 }
 
@@ -197,7 +197,10 @@ impl Core {
             return;
         };
         for (key, usage) in keys {
-            let is_at_hand = db.cold(key).is_none_or(|cold| has_room && reads.has(cold));
+            let is_at_hand = db
+                .tables
+                .cold(key)
+                .is_none_or(|cold| has_room && reads.has(cold));
             if is_at_hand && db.is_hotter(key, *usage) && db.thaw(key, reads).is_ok() {
                 db.set_usage(key, *usage);
             }

@@ -55,7 +55,7 @@ impl Probe {
             Probe::Part { db_id, key, .. } => found.extend(
                 dataset
                     .db_from(*db_id)
-                    .and_then(|(.., db)| db.cold(key).cloned()),
+                    .and_then(|(.., db)| db.tables.cold(key).cloned()),
             ),
             Probe::Summary | Probe::Exist { .. } | Probe::Hot(_) => {}
         }

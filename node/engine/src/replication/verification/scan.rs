@@ -15,7 +15,7 @@ pub struct DbId(pub(super) u64);
 impl DbId {
     /// Each database has a different hash seed.
     fn of(db: &Db) -> DbId {
-        DbId(db.hasher().hash(b"database"))
+        DbId(db.tables.hasher().hash(b"database"))
     }
 }
 

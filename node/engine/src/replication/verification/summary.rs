@@ -33,7 +33,7 @@ impl Summary {
     pub fn of(dataset: &Dataset<'_>) -> Summary {
         let dbs = (0..).zip(dataset.dbs.iter());
         let counts = dbs.filter(|(_, db)| !db.is_empty()).map(|(index, db)| {
-            let (stored, visible) = (db.len() as u64, db.visible_len() as u64);
+            let (stored, visible) = (db.len() as u64, db.tables.visible_len() as u64);
             (index, KeyCount { stored, visible })
         });
         Summary {

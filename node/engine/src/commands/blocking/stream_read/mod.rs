@@ -95,7 +95,7 @@ fn xread(call: &mut NodeCall<'_>) -> CommandResult {
             break;
         }
         let Some(first) = after.next() else { continue };
-        let Some(stream) = call.dbs[db].stream(key)? else {
+        let Some(stream) = call.dbs[db].get_as::<Stream>(key)? else {
             continue;
         };
         parts::load_new(stream, first, query, 1, &mut call.session.parts)?;
@@ -130,7 +130,7 @@ fn positions(call: &mut NodeCall<'_>, query: Query<'_>) -> Result<Vec<Id>, Comma
     let known = stream_wait.map(|stream_wait| stream_wait.after.clone());
     let mut positions = Vec::with_capacity(query.streams);
     for (index, (key, position)) in query.keys_and_ids(call.args).enumerate() {
-        let stream = call.dbs[call.db].stream(key)?;
+        let stream = call.dbs[call.db].get_as::<Stream>(key)?;
         let known = known.as_ref().and_then(|known| known.get(index).copied());
         if let (b"+", Some(stream)) = (position, stream) {
             stream.load_last(&mut call.session.parts)?;
@@ -186,7 +186,7 @@ fn xreadgroup(call: &mut NodeCall<'_>) -> CommandResult {
     };
     let mut positions = Vec::with_capacity(query.streams);
     for (key, position) in query.keys_and_ids(args) {
-        let stream = call.dbs[call.db].stream(key)?;
+        let stream = call.dbs[call.db].get_as::<Stream>(key)?;
         if stream.and_then(|stream| stream.group(group)).is_none() {
             return Err(no_such_key_or_group(
                 key,
@@ -267,7 +267,7 @@ fn read_for_consumer(
     builder: &mut ReplyBuilder<'_>,
 ) -> CommandResult {
     let (now_ms, db, query) = (seen_ms(call), call.db, builder.query);
-    let Some(stream) = call.keys.stream_mut(reader.key)? else {
+    let Some(stream) = call.keys.get_mut::<Stream>(reader.key)? else {
         return Ok(());
     };
     let Some((owner, is_new)) = touch_consumer(stream, reader, now_ms) else {
@@ -471,7 +471,7 @@ fn redeliver(
 /// Returns the earliest time at which an entry can be claimed, or `None` if none is pending.
 fn claimable_at(call: &mut Call<'_>, key: &[u8], group: &[u8], idle_ms: i64) -> Option<i64> {
     let now_ms = call.now_ms;
-    let stream = call.keys.stream_mut(key).ok()??;
+    let stream = call.keys.get_mut::<Stream>(key).ok()??;
     stream.group_mut(group)?.index_by_age();
     let group = stream.group(group)?;
     let mut oldest = group.idle(i64::MAX).take(SCAN_MAX).peekable();

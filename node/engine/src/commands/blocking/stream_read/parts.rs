@@ -50,7 +50,7 @@ pub(super) fn load_for_consumer(
         .filter(|(key, _)| *key == reader.key)
         .count();
     let count = entries_max(query, reads);
-    let Some(stream) = call.keys.stream_mut(reader.key)? else {
+    let Some(stream) = call.keys.get_mut::<Stream>(reader.key)? else {
         return Ok(());
     };
     if query.claim_ms.is_some()

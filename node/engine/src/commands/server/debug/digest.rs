@@ -26,7 +26,7 @@ pub(super) fn digest(call: &mut NodeCall<'_>) -> CommandResult {
             continue;
         }
         all.mix(&(number as u32).to_be_bytes());
-        db.for_each_entry(|key, value, expire_at| {
+        db.visible().for_each(|key, value, expire_at| {
             let mut item = Digest::default();
             item.mix(key);
             item.mix_stored(value, expire_at.is_some());

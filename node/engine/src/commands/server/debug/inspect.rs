@@ -142,7 +142,7 @@ pub(super) fn htstats(call: &mut NodeCall<'_>) -> CommandResult {
     let db = &call.dbs[number];
     let mut text = String::from("[Dictionary HT]\n");
     if !db.is_empty() {
-        describe(&db.table_stats(is_full), &mut text);
+        describe(&db.tables.stats(is_full), &mut text);
     }
     text.push_str("[Expires HT]\n");
     if db.expires() > 0 {

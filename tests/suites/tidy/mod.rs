@@ -3,6 +3,7 @@
 
 mod dependencies;
 mod folders;
+mod sizes;
 mod words;
 
 use std::collections::BTreeSet;

@@ -235,7 +235,7 @@ restrictions! {
     { own: Some(|core| !core.node.debug_flags.allows_active_expiry()), stops: writers(&[ActiveExpiry]) }
     { own: Some(|core| core.node.replication.is_flushed_for_resync()), stops: writers(&[Migration]) }
     { own: Some(|core| !core.registries.migrating_keys.is_empty()), stops: writers(&[DropIndex]) }
-    { own: Some(|core| core.keyspace.dbs[0].snapshot_is_overdue()), stops: writers(&[DropIndex]) }
+    { own: Some(|core| core.keyspace.dbs[0].snapshot.is_overdue()), stops: writers(&[DropIndex]) }
 }
 
 const _: () = assert!(TABLE.len() <= u64::BITS as usize);

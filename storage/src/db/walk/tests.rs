@@ -394,10 +394,8 @@ fn write_element(db: &mut Db, key: &[u8], n: usize, rng: &mut Rng) -> Result<(),
     text.resize(AWAITED_VALUE_MAX / 400, b'x');
     match key {
         b"h" => {
-            drop(
-                db.get_or_create::<Hash>(key)?
-                    .set(&text, &rng.bits().to_le_bytes(), &limits, rng),
-            )
+            db.get_or_create::<Hash>(key)?
+                .set(&text, &rng.bits().to_le_bytes(), &limits, rng);
         }
         b"s" => drop(db.get_or_create::<Set>(key)?.add(&text, &limits, rng)),
         b"z" => drop(

@@ -386,7 +386,8 @@ impl Persistence {
     fn fsync_periodically(&mut self) {
         let params = self.node.params();
         let is_deferred = params.no_appendfsync_on_rewrite && self.machine.running().is_some();
-        if params.appendfsync == Fsync::EverySecond && !is_deferred {
+        // With `always`, this only makes up for an fsync that a suspension has skipped.
+        if params.appendfsync != Fsync::No && !is_deferred {
             self.start_fsync();
         }
     }

@@ -206,12 +206,13 @@ fn store(call: &mut Call<'_>, etag: i64, ttl: Ttl) {
         Ttl::Keep if !has_other_type => call.keys.expire_at(key).flatten(),
         Ttl::Keep | Ttl::Clear => None,
     };
-    if has_other_type {
-        // Replicas before 0.8.0 would reject the write.
-        call.changes.journal(&[b"UNLINK", key]);
-    }
     call.changes
         .before_overwrite(call.keys, call.db, key, Kind::String);
+    if has_other_type {
+        // Replicas before 0.8.0 would reject the write. The key goes here too, so that all copies lose its BLESS mark.
+        call.keys.remove(key);
+        call.changes.journal(&[b"UNLINK", key]);
+    }
     call.keys.insert(
         key,
         Value::Tagged(Tagged::new(etag, value.to_vec())),

@@ -78,9 +78,9 @@ fn check_addresses(params: &Params) -> Result<(), String> {
             .iter()
             .filter(|it| port != 0 && !it.starts_with('-') && !["*", "::*"].contains(&it.as_str()))
         {
-            if name.contains(['#', ',']) {
+            if name.contains('#') {
                 return Err(format!(
-                    "{parameter}: '{name}' is not an address; separate addresses with spaces, and put comments on separate lines"
+                    "{parameter}: '{name}' is not an address; put comments on separate lines"
                 ));
             }
             (name.as_str(), port)

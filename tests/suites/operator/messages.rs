@@ -17,7 +17,6 @@ fn check_shows_the_right_form() {
             "bind 127.0.0.1 # local",
             "comments on separate lines",
         ),
-        ("a.conf", "bind 127.0.0.1,::1", "with spaces"),
         ("a.conf", "maxmemory 512Mi", "such as 1536mb"),
         (
             "a.conf",

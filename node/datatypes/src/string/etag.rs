@@ -210,7 +210,7 @@ fn store(call: &mut Call<'_>, etag: i64, ttl: Ttl) {
         .before_overwrite(call.keys, call.db, key, Kind::String);
     if has_other_type {
         // Replicas before 0.8.0 would reject the write. The key goes here too, so that all copies lose its BLESS mark.
-        call.keys.remove(key);
+        call.keys.delete(key);
         call.changes.journal(&[b"UNLINK", key]);
     }
     call.keys.insert(

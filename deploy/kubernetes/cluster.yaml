@@ -63,7 +63,7 @@ metadata:
   labels: {app.kubernetes.io/name: almandine-cluster}
   annotations:
     almandine/fixed-values: cluster
-    almandine/pod-checksum: "7c0256c8462c8bd05a1039a421c688d5cce73ea3501d375d56ca45db95251d95"
+    almandine/pod-checksum: "79a93e3e4c61827facc6a90ec4a85d3588a2faade610266820ce0c59f64089f7"
 spec:
   serviceName: almandine-cluster-nodes
   replicas: 6

@@ -64,7 +64,7 @@ metadata:
   labels: {app.kubernetes.io/name: almandine}
   annotations:
     almandine/fixed-values: group mymaster
-    almandine/pod-checksum: "87ad81a2b8fbf6affd918a384b2222b19dec90d73fad74af1118935512a1a2a9"
+    almandine/pod-checksum: "e5332fec1d5068fc1b40427aba8904b65091f2437922bc07addc5cca1ee33b00"
 spec:
   serviceName: almandine-nodes
   replicas: 3

@@ -150,11 +150,14 @@ impl Switchover {
             Mode::Standalone => self.run_standalone(operation)?,
             Mode::Group | Mode::Cluster => operation.call(to, &["CLUSTER", "FAILOVER"])?,
         }
+        let mut failed_queries = 0;
         operation.wait_for(&format!("the replicas to follow {to}"), |deployment| {
-            let primary = deployment
-                .by_id(&to.id)
-                .filter(|node| node.info.is_ok())
-                .with_context(|| format!("{to} failed after its promotion"))?;
+            let Some(primary) = deployment.by_id(&to.id).filter(|node| node.info.is_ok()) else {
+                // A promotion closes the node's client connections, which can interrupt one query.
+                failed_queries += 1;
+                ensure!(failed_queries == 1, "{to} failed after its promotion");
+                return Ok(false);
+            };
             let is_settled =
                 |replica: &&Node| matches!(deployment.state(replica), State::Up | State::Down);
             Ok(primary.role == Role::Primary

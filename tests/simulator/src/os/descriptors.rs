@@ -29,8 +29,8 @@ pub(super) struct Descriptors {
     issued: Fd,
     open: BTreeMap<Fd, (HostId, Object)>,
     references: BTreeMap<Object, usize>,
-    /// For each object, the epoll instances with their interests. All are edge-triggered.
-    watchers: BTreeMap<Object, BTreeMap<Object, libc::epoll_event>>,
+    /// For each object, the interests by epoll instance and descriptor: a duplicate has its own. All are edge-triggered.
+    watchers: BTreeMap<Object, BTreeMap<(Object, Fd), libc::epoll_event>>,
     /// For each epoll instance, the objects that have changed since its last wait.
     changed: BTreeMap<Object, BTreeSet<Object>>,
 }
@@ -72,20 +72,21 @@ impl Descriptors {
     pub(super) fn watch(
         &mut self,
         epoll: Object,
+        fd: Fd,
         object: Object,
         interest: Option<libc::epoll_event>,
     ) {
         let watchers = self.watchers.entry(object).or_default();
         match interest {
-            Some(interest) => watchers.insert(epoll, interest),
-            None => watchers.remove(&epoll),
+            Some(interest) => watchers.insert((epoll, fd), interest),
+            None => watchers.remove(&(epoll, fd)),
         };
     }
 
     /// Wakes the threads that wait for `object`, directly or through epoll.
     pub(super) fn notify(&mut self, object: Object, threads: &mut Threads) {
         threads.wake(Signal::Ready(object), usize::MAX);
-        for &epoll in self
+        for &(epoll, _) in self
             .watchers
             .get(&object)
             .into_iter()
@@ -107,6 +108,10 @@ impl Descriptors {
             .unwrap_or_default();
         changed
             .into_iter()
-            .filter_map(move |object| Some((object, *self.watchers.get(&object)?.get(&epoll)?)))
+            .filter_map(|object| self.watchers.get_key_value(&object))
+            .flat_map(move |(&object, interests)| {
+                let own = interests.range((epoll, 0)..(epoll, Fd::MAX));
+                own.map(move |(_, &interest)| (object, interest))
+            })
     }
 }

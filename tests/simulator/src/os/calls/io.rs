@@ -119,7 +119,7 @@ replace! {
         let epoll = object(epoll)?;
         let watched = object(fd)?;
         with(|kernel| {
-            kernel.descriptors.watch(epoll, watched, interest);
+            kernel.descriptors.watch(epoll, fd, watched, interest);
             if let (Object::Socket(socket), Some(interest)) = (watched, interest)
                 && kernel.network.events(socket) as u32 & interest.events != 0
             {

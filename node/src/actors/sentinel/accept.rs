@@ -5,9 +5,11 @@
 //! The `data_node` is the server that holds the keys. Each `Port` has a separate, keyless `Node` for its own clients.
 
 use std::cell::RefCell;
+use std::future::poll_fn;
 use std::io;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use almandine_engine::clients::Identity;
@@ -61,11 +63,16 @@ impl Ports {
     }
 
     /// Accepts clients. Dropping this future also closes the connections that have not been admitted yet.
-    pub(super) async fn accept(self: Rc<Self>, listener: TcpListener) {
+    pub(super) async fn accept(self: Rc<Self>, listener: Weak<TcpListener>) {
         let mut pending = JoinSet::new();
         loop {
+            let next = poll_fn(|cx| {
+                listener
+                    .upgrade()
+                    .map_or(Poll::Pending, |open| open.poll_accept(cx))
+            });
             tokio::select! {
-                accepted = listener.accept(), if pending.len() < PENDING_MAX => match accepted {
+                accepted = next, if pending.len() < PENDING_MAX => match accepted {
                     Ok((stream, _)) => drop(pending.spawn_local(self.clone().admit(stream))),
                     Err(error) => {
                         warn!(%error, "Cannot accept a connection on the Sentinel port");

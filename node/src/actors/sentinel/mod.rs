@@ -43,8 +43,9 @@ pub struct SentinelActor {
     /// The server that holds the keys. Each `Port` has a separate, keyless `Node` for its own clients.
     data_node: Arc<Node>,
     ports: Rc<Ports>,
-    /// The accept tasks. Empty while the port is closed.
-    listeners: Vec<SpawnHandle>,
+    /// The sockets and their accept tasks. Empty while the port is closed. The tasks do not own the sockets, because Actix
+    /// drops a cancelled task only after the next messages, one of which may bind the port again.
+    listeners: Vec<(Rc<TcpListener>, SpawnHandle)>,
     /// Whether a failure to bind has been logged.
     has_warned: bool,
     _exit_guard: ExitGuard,
@@ -98,9 +99,10 @@ impl SentinelActor {
             Ok(listeners) => {
                 info!(port = params.sentinel_port, "The Sentinel port is open");
                 self.has_warned = false;
-                for listener in listeners {
-                    let listener = self.ports.clone().accept(listener);
-                    self.listeners.push(ctx.spawn(listener.into_actor(self)));
+                for listener in listeners.into_iter().map(Rc::new) {
+                    let accepting = self.ports.clone().accept(Rc::downgrade(&listener));
+                    let task = ctx.spawn(accepting.into_actor(self));
+                    self.listeners.push((listener, task));
                 }
             }
             Err(reason) if !std::mem::replace(&mut self.has_warned, true) => {
@@ -112,8 +114,8 @@ impl SentinelActor {
 
     fn close(&mut self, ctx: &mut Context<Self>) {
         info!("The Sentinel port is closed: this node cannot determine the group's primary");
-        for listener in self.listeners.drain(..) {
-            ctx.cancel_future(listener);
+        for (_, task) in self.listeners.drain(..) {
+            ctx.cancel_future(task);
         }
         for port in self.ports.all() {
             let clients = port.borrow().node().clients.all();

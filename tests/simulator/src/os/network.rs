@@ -34,6 +34,8 @@ pub(super) struct Socket {
     pub(super) is_nonblocking: bool,
     pub(super) receive_timeout: Option<Duration>,
     pub(super) send_timeout: Option<Duration>,
+    /// The idle time before a keepalive probe.
+    pub(super) keepalive: Option<Duration>,
     /// The connections that a listener has yet to accept.
     backlog: VecDeque<SocketId>,
     in_flight: VecDeque<Segment>,
@@ -54,6 +56,9 @@ pub(super) struct Network {
     /// The senders whose first segment has no time of arrival yet.
     unscheduled: Vec<SocketId>,
     arrivals: BTreeSet<(Duration, SocketId)>,
+    /// The sockets whose peer has lost power since the last step. Only their keepalive probes have an effect.
+    half_open: Vec<SocketId>,
+    probes: BTreeSet<(Duration, SocketId)>,
     /// The senders that wait for a partition to end.
     stalled: Vec<SocketId>,
     /// The sockets that may have become ready.
@@ -170,6 +175,7 @@ impl Network {
             {
                 self.sockets[id].is_closed = true;
                 self.sockets[id].in_flight.clear();
+                self.half_open.extend(self.sockets[id].peer);
             }
         }
     }
@@ -217,6 +223,16 @@ impl Network {
             self.arrivals.pop_first();
             self.deliver(id);
         }
+        for id in self.half_open.drain(..) {
+            self.probes
+                .extend(self.sockets[id].keepalive.map(|idle| (now + idle, id)));
+        }
+        while let Some(&(time, id)) = self.probes.first()
+            && time <= now
+        {
+            self.probes.pop_first();
+            self.transmit(id, Segment::Data(Vec::new()));
+        }
         for id in self.unscheduled.drain(..) {
             let spread_us = if rng.below(50) == 0 { 5000 } else { 200 };
             self.arrivals.insert((
@@ -226,6 +242,9 @@ impl Network {
         }
         self.arrivals
             .first()
+            .into_iter()
+            .chain(self.probes.first())
+            .min()
             .map_or(Duration::MAX, |(time, _)| *time)
     }
 

@@ -9,8 +9,8 @@ use super::keys::{self, Key, Promise, Writer};
 use super::tripwire::{self, Fault};
 use crate::os;
 
-/// In simulated time. It exceeds `repl-timeout`, for which a replica waits if its primary loses power in the handshake.
-const TIMEOUT: Duration = Duration::from_secs(90);
+/// In simulated time.
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// The pause between polls doubles up to this.
 const POLL_MAX: Duration = Duration::from_millis(200);
 /// Log lines that fail a trial even if the nodes recover.

@@ -10,8 +10,9 @@ use actix::{Actor, Addr, Context, Handler};
 use almandine_engine::clients::{Client, Identity, Peer};
 use almandine_engine::node::Node;
 use almandine_engine::stats::bump;
-use almandine_platform::net::socket_id;
+use almandine_platform::net::{set_keepalive, socket_id};
 use almandine_protocol::write_request;
+use socket2::TcpKeepalive;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Notify;
 use tokio::time::timeout;
@@ -27,6 +28,9 @@ use crate::actors::stream::Stream;
 const LINE_MAX: usize = 4096;
 /// The buffer space for one read, in bytes.
 const READ_SIZE: usize = 256 << 10;
+/// The largest values that Linux accepts.
+const KEEPALIVE_PROBES: u32 = 127;
+const KEEPALIVE_MAX_S: u32 = 32_767;
 
 /// A connection to the primary.
 pub(super) struct Connection {
@@ -84,6 +88,17 @@ impl Connection {
         let stream = timeout(io_timeout, connect(address, &params.bind_source_addr)).await;
         let stream = stream.map_err(|_| LinkError::Timeout)??;
         stream.set_nodelay(true)?;
+        // This node only reads during a resync, so it would not notice that the primary's host has restarted and
+        // forgotten the connection. Unanswered probes outlast `repl-timeout`.
+        let interval = Duration::from_secs(
+            (params.repl_timeout / KEEPALIVE_PROBES + 1)
+                .min(KEEPALIVE_MAX_S)
+                .into(),
+        );
+        let times = TcpKeepalive::new()
+            .with_time(interval)
+            .with_interval(interval);
+        set_keepalive(&stream, times, KEEPALIVE_PROBES)?;
         let killed = Arc::new(Notify::new());
         let killer = KillListener(killed.clone()).start();
         let mailbox = ActorMailbox::for_link(&killer);

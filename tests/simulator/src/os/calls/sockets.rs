@@ -167,6 +167,7 @@ replace! {
         let timeout = || Some(Duration::new((*value).tv_sec as u64, (*value).tv_usec as u32 * 1000)).filter(|time| !time.is_zero());
         with_socket(fd, |socket| match (level, option) {
             (SOL_SOCKET, libc::SO_RCVTIMEO) => socket.receive_timeout = timeout(),
+            (libc::IPPROTO_TCP, libc::TCP_KEEPIDLE) => socket.keepalive = Some(Duration::from_secs(*value.cast::<c_int>() as u64)),
             (SOL_SOCKET, libc::SO_SNDTIMEO) => socket.send_timeout = timeout(),
             _ => {}
         })?;

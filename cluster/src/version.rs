@@ -31,8 +31,10 @@ impl ClusterVersion {
     pub const SLOT_CLAIMS: ClusterVersion = ClusterVersion(8);
     /// Adds synonyms, dictionaries and further options of search indexes, and space for more settings.
     pub const SEARCH_OPTIONS: ClusterVersion = ClusterVersion(9);
+    /// Adds the message that keeps a former primary in the in-sync set, and no log entries.
+    pub const RETENTION: ClusterVersion = ClusterVersion(10);
     /// The highest version that this release supports.
-    pub const SUPPORTED: ClusterVersion = ClusterVersion::SEARCH_OPTIONS;
+    pub const SUPPORTED: ClusterVersion = ClusterVersion::RETENTION;
 }
 
 impl Default for ClusterVersion {

@@ -420,6 +420,9 @@ impl Failover {
                 Requester::Client(_) | Requester::ForcingClient(_) | Requester::Planner => None,
                 Requester::Primary { offer } => Some(offer),
             };
+            if offer.is_none() {
+                self.in_sync.promise_retention(primary, &mut self.local);
+            }
             let pause_request = HandoverMessage::Requested {
                 round,
                 epoch,

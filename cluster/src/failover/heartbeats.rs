@@ -61,6 +61,10 @@ impl Failover {
             Message::Unfence(fence) => self.fences.on_unfence(from, fence),
             Message::Status(status) => self.monitor.record_status(from, status, now.ms),
             Message::WriteQuorum(nodes) => self.planning.set_write_quorum(from, nodes),
+            Message::Retain(revision) => {
+                self.in_sync
+                    .on_retention_promised(from, revision, &self.local)
+            }
             Message::StepDown(request) => self.accept_step_down(from, request, now.ms),
             Message::Handover(handover) => self.on_handover_message(from, handover, now.ms),
         }

@@ -21,7 +21,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::{Detector, Effect, LocalView};
+use super::retention::Retention;
+use super::{Detector, Effect, LocalView, Message};
 use crate::id::{ClusterId, NodeId, ShardId};
 use crate::switches::{Rule, test_disables};
 use crate::topology::{AckMode, Change, InSync, Role, Shard, Topology};
@@ -67,6 +68,7 @@ pub(super) struct InSyncTracker {
     has_been_current: bool,
     /// The cluster in which this node was a primary with slots at the last check.
     cluster: Option<ClusterId>,
+    retention: Option<Retention>,
 }
 
 /// In-sync state of the shard for which this node is primary.
@@ -86,8 +88,8 @@ struct ShardSyncState {
     lag_samples: BTreeMap<NodeId, LagSample>,
     joining: Option<Joining>,
     proposed: Option<Proposed>,
-    /// The shard revision for which a proposal from before the restart may still be in flight.
-    restart_revision: Option<u64>,
+    /// The shard revision for which a proposal from before the restart, or from the former primary, may be in flight.
+    open_revision: Option<u64>,
     backoff_until: u64,
     sampled_at: u64,
 }
@@ -142,6 +144,33 @@ impl InSyncTracker {
         }
     }
 
+    /// Makes the promise of [`Retention`] to the primary, if the shard needs it.
+    pub(super) fn promise_retention(&mut self, primary: NodeId, local: &mut LocalView) {
+        if let Some(retention) = Retention::new(local.id(), local) {
+            local.send(primary, Message::Retain(retention.revision));
+            self.retention = Some(retention);
+        }
+    }
+
+    pub(super) fn on_retention_promised(&mut self, from: NodeId, revision: u64, local: &LocalView) {
+        if let Some(retention) = Retention::new(from, local)
+            && retention.revision == revision
+        {
+            self.retention = Some(retention);
+        }
+    }
+
+    pub(super) fn retain_former_primary(
+        &mut self,
+        now: u64,
+        local: &mut LocalView,
+        detector: &Detector,
+    ) {
+        if let Some(retention) = &mut self.retention {
+            retention.propose(now, local, detector);
+        }
+    }
+
     /// Whether this primary refuses writes because members of the in-sync set lag.
     pub(super) fn lacks_min_insync(&self) -> bool {
         self.state
@@ -184,6 +213,9 @@ impl InSyncTracker {
         }
         let is_starting = !self.has_been_current && !test_disables(Rule::RestartsAwaitAllReplicas);
         self.has_been_current |= local.is_current();
+        if is_starting && let Some(forgotten) = Retention::new(local.id(), local) {
+            self.retention = Some(forgotten.passive());
+        }
         let current = own
             .as_ref()
             .and_then(|(id, topology)| Some((topology, topology.shards().get(id)?)));
@@ -196,8 +228,9 @@ impl InSyncTracker {
         let is_async = shard.ack_mode == AckMode::Async;
         self.wanted
             .take_if(|mode| is_async && *mode == AckMode::Async);
-        if is_starting {
-            state.restart_revision = Some(shard.revision);
+        let is_promised = |retention: &Retention| retention.promoted(local).is_some();
+        if is_starting || self.retention.as_ref().is_some_and(is_promised) {
+            state.open_revision = Some(shard.revision);
         }
         state.drop_stale_proposals(shard);
         let in_sync = &shard.in_sync;
@@ -307,7 +340,7 @@ impl ShardSyncState {
             lag_samples: BTreeMap::new(),
             joining: None,
             proposed: None,
-            restart_revision: None,
+            open_revision: None,
             backoff_until: 0,
             sampled_at: now,
         }
@@ -319,7 +352,7 @@ impl ShardSyncState {
             .proposed
             .as_ref()
             .is_some_and(|proposal| proposal.is_async);
-        self.restart_revision.is_some() || (is_async && mode == AckMode::Durable)
+        self.open_revision.is_some() || (is_async && mode == AckMode::Durable)
     }
 
     /// Returns the replicas that are, may already be, or are about to be in the in-sync set.
@@ -343,7 +376,7 @@ impl ShardSyncState {
             (proposal.expected_epoch, proposal.expected_revision) != (shard.epoch, shard.revision)
         });
         let is_async = shard.ack_mode == AckMode::Async;
-        self.restart_revision
+        self.open_revision
             .take_if(|revision| is_async || *revision != shard.revision);
     }
 

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{FailoverRecord, Fence, Fenced, HandoverMessage, Impairment, StepDown};
 use crate::id::{NodeId, ShardId};
+use crate::version::ClusterVersion;
 
 /// A sequence number that increases across restarts. Links may duplicate and reorder messages; the higher number is
 /// newer.
@@ -142,11 +143,30 @@ pub enum Message {
     StepDown(StepDown),
     /// How many nodes the sender needs to accept writes. A primary that misses a replica sends it to the planner.
     WriteQuorum(usize),
+    /// If the sender is promoted from this revision of the shard, its primary may stay in the in-sync set.
+    Retain(u64),
+}
+
+impl Message {
+    /// Returns the version that the receiver must support.
+    pub fn version(&self) -> ClusterVersion {
+        match self {
+            Message::WriteQuorum(_) => ClusterVersion::WRITE_QUORUMS,
+            Message::Retain(_) => ClusterVersion::RETENTION,
+            _ => ClusterVersion::BASE,
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_message_of_cluster_version_10_keeps_its_bytes() {
+        let golden = include_bytes!("../../../tests/data/golden/retain-10.msgpack");
+        assert_eq!(rmp_serde::to_vec(&Message::Retain(7)).unwrap(), golden);
+    }
 
     #[test]
     fn the_message_of_cluster_version_5_keeps_its_bytes() {

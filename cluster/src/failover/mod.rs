@@ -11,6 +11,7 @@
 //!                       ├─ restart.rs       after a restart: whether another member has more data
 //!                       ├─ in_sync.rs       primary: which replicas its replies wait for
 //!                       ├─ handover.rs      both sides of CLUSTER FAILOVER
+//!                       ├─ retention.rs     keeps the former primary promotable after it
 //!                       ├─ shutdown.rs      primary: hands over before it shuts down
 //!                       ├─ orphans.rs       Raft leader: moves replicas to orphaned primaries
 //!                       ├─ planning.rs      Raft leader: resizes the cluster as set with CLUSTER LAYOUT
@@ -48,6 +49,7 @@ mod process_exit;
 mod progress;
 mod replacement;
 mod restart;
+mod retention;
 mod settings;
 mod shutdown;
 mod slot_migration;
@@ -493,6 +495,8 @@ impl Failover {
                 self.check_failovers(now.ms);
             }
         }
+        self.in_sync
+            .retain_former_primary(now.ms, &mut self.local, &self.detector);
         self.follow_epoch();
         self.advance_request(now.ms);
         self.pause.check(now.ms, &mut self.local);

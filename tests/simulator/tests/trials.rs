@@ -39,7 +39,7 @@ simulations! {
     }
 
     fn promotions_survive_every_crash_point() {
-        pass("crash-points --only promotion,switchover");
+        pass("crash-points --only promotion,switchover,pair-switchover/none/durable");
     }
 
     fn migrations_survive_every_crash_point() {

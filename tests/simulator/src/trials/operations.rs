@@ -92,6 +92,7 @@ pub(super) const OPERATIONS: &[Operation] = &[
         finish: check_upgrade,
         ..on_shard("upgrade", |it| has_aof(it) && is_replicated(it), upgrade)
     },
+    reshapes::PAIR_SWITCHOVER,
     reshapes::MIGRATION,
     reshapes::KEY_MIGRATION,
     reshapes::SCALE_OUT,

@@ -30,6 +30,18 @@ pub(super) const MIGRATION: Operation = Operation {
     },
 };
 
+/// The shard has no third node to fall back on.
+pub(super) const PAIR_SWITCHOVER: Operation = Operation {
+    name: "pair-switchover",
+    run: |trial| {
+        trial.insist(1, "CLUSTER FAILOVER")?;
+        trial.wait("the switchover", |trial| trial.is_primary(1))?;
+        trial.settle()
+    },
+    finish: |_| Ok(()),
+    ..MIGRATION
+};
+
 pub(super) const KEY_MIGRATION: Operation = Operation {
     name: "key-migration",
     run: |it| {

@@ -8,7 +8,7 @@ use almandine_storage::Rng;
 
 use super::host::Host;
 use super::keys::{moving_slot, request};
-use super::trial::{Done, Mode, Persistence, Setting, Trial};
+use super::trial::{Done, Mode, Setting, Trial};
 use super::tripwire::{self, Fault, Trigger};
 use super::{Options, churn, report, reshapes};
 use crate::os::forks::Side;
@@ -73,7 +73,6 @@ fn run(trial: &mut Trial, rng: &mut Rng) -> Done {
 }
 
 fn run_round(trial: &mut Trial, rng: &mut Rng) -> Done {
-    let log_start = os::log().len();
     // A second draw favours the primaries.
     let first = rng.below(trial.nodes.len());
     let victim = if trial.is_primary(first) {
@@ -107,7 +106,6 @@ fn run_round(trial: &mut Trial, rng: &mut Rng) -> Done {
         Trouble::Shutdown | Trouble::Disk(Condition::Failing | Condition::Full(_))
     );
     trial.wait("the deployment to recover", |trial| {
-        take_over_if_stranded(trial, log_start);
         let is_settled = trial.shards().is_some();
         let has_exited = trial.nodes[victim].exit_code().is_some();
         if may_exit && has_exited {
@@ -115,37 +113,6 @@ fn run_round(trial: &mut Trial, rng: &mut Rng) -> Done {
         }
         is_settled && !has_exited
     })
-}
-
-/// The only case that may need an operator. A durable shard of two nodes without an AOF switches over, and the new primary
-/// dies before the former one has rejoined the in-sync set. No acknowledged write may be lost even then.
-fn take_over_if_stranded(trial: &Trial, log_start: usize) {
-    if !trial.is_cluster
-        || trial.setting.mode != Mode::Durable
-        || trial.setting.persistence == Persistence::Aof
-    {
-        return;
-    }
-    let log = &os::log()[log_start..];
-    let has_line = |start: &str, address: &str, end: &str| {
-        log.lines()
-            .any(|line| [start, address, end].iter().all(|part| line.contains(part)))
-    };
-    for host in &trial.nodes {
-        let primary = format!("=127.0.0.1:{}/", host.info("replication", "master_port"));
-        if has_line("stage=proposed", &primary, "planned")
-            && has_line(
-                "run CLUSTER FAILOVER TAKEOVER",
-                &primary,
-                "restarted without its data",
-            )
-        {
-            os::note(
-                host.id,
-                &format!("TAKEOVER: {:?}", host.call("CLUSTER FAILOVER TAKEOVER")),
-            );
-        }
-    }
 }
 
 fn choose_trouble(trial: &Trial, rng: &mut Rng) -> Trouble {

@@ -42,10 +42,9 @@ impl ClusterDriver {
             self.publish();
         }
         match effect {
-            Effect::Send {
-                to,
-                message: Message::WriteQuorum(_),
-            } if !self.links.supports(to, ClusterVersion::WRITE_QUORUMS) => {}
+            Effect::Send { to, message }
+                if message.version() > ClusterVersion::BASE
+                    && !self.links.supports(to, message.version()) => {}
             Effect::Reply { client, outcome } => {
                 let outcome = outcome.map(|()| Applied::Done);
                 self.carry_out(vec![machine::Effect::Reply { client, outcome }]);

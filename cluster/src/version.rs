@@ -33,8 +33,10 @@ impl ClusterVersion {
     pub const SEARCH_OPTIONS: ClusterVersion = ClusterVersion(9);
     /// Adds the message that keeps a former primary in the in-sync set, and no log entries.
     pub const RETENTION: ClusterVersion = ClusterVersion(10);
+    /// Adds the bus connections of the endpoint, and no log entries.
+    pub const ENDPOINT: ClusterVersion = ClusterVersion(11);
     /// The highest version that this release supports.
-    pub const SUPPORTED: ClusterVersion = ClusterVersion::RETENTION;
+    pub const SUPPORTED: ClusterVersion = ClusterVersion::ENDPOINT;
 }
 
 impl Default for ClusterVersion {

@@ -6,6 +6,7 @@ use almandine_protocol::Reply;
 use almandine_storage::tier::PartReads;
 use almandine_storage::{Db, Rng, Thresholds, Value};
 
+use crate::cursor::Cursors;
 use crate::{Changes, LargeRequest, Origin, SplicedValues};
 
 /// The result of a handler. `Ok` means that the reply was written or the client is blocked.
@@ -39,6 +40,7 @@ pub struct Call<'a> {
     /// The configuration at the start of the batch.
     pub params: &'a Params,
     pub memory: Memory<'a>,
+    pub cursors: Cursors,
 }
 
 impl<'a> Call<'a> {

@@ -60,8 +60,10 @@ pub struct WriteBuffer {
     /// end of each batch.
     charge: Option<MemoryCharge>,
     db: Option<usize>,
-    /// Inside EXEC: whether MULTI has been written.
-    transaction: Option<bool>,
+    /// The number of open transactions. Nested ones become part of the outermost.
+    depth: usize,
+    /// The position of its MULTI, once that has been written.
+    transaction: Option<usize>,
     has_client_writes: bool,
 }
 
@@ -413,6 +415,12 @@ impl WriteBuffer {
     /// Removes the first `length` bytes, which the journal has taken.
     pub fn remove_prefix(&mut self, length: usize) {
         self.bytes.drain(..length);
+        self.transaction = self.transaction.map(|start| start.saturating_sub(length));
+    }
+
+    /// Returns the number of bytes before the open transaction.
+    pub fn complete_len(&self) -> usize {
+        self.transaction.unwrap_or(self.bytes.len())
     }
 
     /// Forces a SELECT before the next write, for a replica or AOF file whose stream starts here.
@@ -449,11 +457,13 @@ impl WriteBuffer {
     }
 
     fn open_transaction(&mut self) {
-        self.transaction = Some(false);
+        self.depth += 1;
     }
 
     fn close_transaction(&mut self) {
-        if self.transaction.take() == Some(true) {
+        // A promotion inside a transaction creates the buffer after that has begun.
+        self.depth = self.depth.saturating_sub(1);
+        if self.depth == 0 && self.transaction.take().is_some() {
             self.write([b"EXEC".as_slice()].into_iter());
         }
     }
@@ -465,7 +475,7 @@ impl WriteBuffer {
 
     /// Appends `count` encoded commands, in MULTI/EXEC if there is more than one.
     fn append_encoded(&mut self, db: usize, commands: &[u8], count: usize) {
-        let opens = count > 1 && self.transaction.is_none();
+        let opens = count > 1;
         if opens {
             self.open_transaction();
         }
@@ -490,8 +500,8 @@ impl WriteBuffer {
             self.db = Some(db);
             self.write([b"SELECT".as_slice(), db.to_string().as_bytes()].into_iter());
         }
-        if self.transaction == Some(false) {
-            self.transaction = Some(true);
+        if self.depth > 0 && self.transaction.is_none() {
+            self.transaction = Some(self.bytes.len());
             self.write([b"MULTI".as_slice()].into_iter());
         }
     }

@@ -20,6 +20,7 @@ pub mod array;
 pub mod bitmap;
 mod call;
 pub mod changes;
+pub mod cursor;
 pub mod element;
 pub mod expiry;
 mod field_ttl;

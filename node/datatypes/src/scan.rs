@@ -4,7 +4,7 @@
 //! // Parse the cursor before the key lookup and the options after it, so a missing key hides bad options.
 //! let cursor = scan::cursor(call.args.at(2))?;
 //! let options = Options::parse(call.args, 3, ScanKind::Fields)?;
-//! options.page(&mut call.reply, cursor, |cursor, page| {
+//! options.page(&mut call.reply, call.cursors, cursor, |cursor, page| {
 //!     table.scan(cursor, &mut |f| page.pair(f.key(), |r| r.bulk(f.value())))
 //! })
 //! ```
@@ -13,6 +13,8 @@ use almandine_catalog::{Args, CommandError};
 use almandine_protocol::{Reply, number};
 use almandine_storage::Kind;
 use almandine_storage::glob::NameFilter;
+
+use crate::cursor::Cursors;
 
 /// The kind of scan, which determines the valid options.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -140,15 +142,21 @@ impl<'a> Options<'a> {
     pub fn page<'r>(
         &self,
         reply: &mut Reply<'r>,
-        mut cursor: u64,
+        cursors: Cursors,
+        cursor: u64,
         mut step: impl FnMut(u64, &mut Page<'_, 'r>) -> u64,
     ) -> Result<(), CommandError> {
+        let mut cursor = cursors.position(cursor);
         let header = reply.reserve();
         let written = self.fill(reply, |page| {
             cursor = step(cursor, page);
             cursor != 0
         })?;
-        reply.fill_page(header, itoa::Buffer::new().format(cursor), written);
+        reply.fill_page(
+            header,
+            itoa::Buffer::new().format(cursors.cursor(cursor)),
+            written,
+        );
         Ok(())
     }
 
@@ -280,6 +288,7 @@ mod tests {
                         .unwrap()
                         .page(
                             &mut Reply::new(&mut out, Version::Resp2),
+                            Cursors::default(),
                             0,
                             |cursor, page| {
                                 if cursor >= empty {

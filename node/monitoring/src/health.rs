@@ -25,6 +25,8 @@ pub enum HealthCheck {
     Alive,
     /// Readiness: passes if the node can serve in its current role.
     Ready,
+    /// Passes if the node should get clients for its endpoint, whatever its role.
+    Endpoint,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -67,6 +69,7 @@ impl HealthCheck {
         Some(match path {
             "/primary" => Ok(HealthCheck::Primary),
             "/replica" => parse_lag(query).map(|lag_max| HealthCheck::Replica { lag_max }),
+            "/endpoint" => Ok(HealthCheck::Endpoint),
             "/healthz" => Ok(HealthCheck::Alive),
             "/readyz" => Ok(HealthCheck::Ready),
             _ => return None,
@@ -84,8 +87,13 @@ impl HealthCheck {
         if phase == Phase::Loading {
             return fail(LOADING);
         }
-        if phase == Phase::ShuttingDown && self == HealthCheck::Ready {
+        if phase == Phase::ShuttingDown
+            && matches!(self, HealthCheck::Ready | HealthCheck::Endpoint)
+        {
             return fail("the node is shutting down");
+        }
+        if self == HealthCheck::Endpoint {
+            return check_endpoint(report);
         }
         // An impaired node is running but unable to serve.
         if let Some(impairment) = report.impairment {
@@ -161,6 +169,20 @@ pub(super) fn problem(phase: Phase, report: &NodeReport) -> Option<String> {
         None => return report.replication.mismatch.as_ref().map(describe_mismatch),
     };
     Some(reason.to_owned())
+}
+
+fn check_endpoint(report: &NodeReport) -> HealthResult {
+    match report
+        .members
+        .as_ref()
+        .filter(|members| members.has_endpoint)
+    {
+        None => fail("this node has no endpoint"),
+        Some(_) if report.is_stuck => fail(Impairment::Stalled.describe()),
+        Some(members) if is_alone(members) => fail("this cluster node has no peers and no slots"),
+        Some(members) if members.has_quorum || members.may_act_as_primary => pass("endpoint"),
+        Some(_) => fail("this node cannot reach a quorum of voters"),
+    }
 }
 
 fn describe_mismatch(mismatch: &Mismatch) -> String {

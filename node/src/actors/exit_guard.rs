@@ -8,6 +8,8 @@ use actix::{Message, Recipient};
 pub enum Child {
     Config,
     Listener,
+    Endpoint,
+    Owner,
     Http,
     Rehearsal,
     History,
@@ -89,6 +91,8 @@ impl Child {
             Child::Config => "config",
             Child::Connection(_) => "connection",
             Child::Listener => "listener",
+            Child::Endpoint => "endpoint",
+            Child::Owner => "owner",
             Child::Http => "http",
             Child::Rehearsal => "rehearsal",
             Child::History => "history",

@@ -12,6 +12,8 @@
 //! | `HistoryActor` | control | the file of incidents | the process exits |
 //! | `HttpActor` | http | HTTP connections, and the console's bus connections | it is restarted |
 //! | `ConnectionActor` | worker k | a client's socket and session | the client is disconnected |
+//! | `EndpointActor` | worker k | the endpoint's connections, and links to the primaries | the process exits |
+//! | `OwnerActor` | worker 0 | the sessions of forwarded clients | the process exits |
 //! | `ShardActor` | worker 0 | the keyspace | the process exits |
 //! | `PersistenceActor`, its `SyncActor` | disk, sync | the AOF | the process exits |
 //! | `SnapshotFileActor` | snapshot | the snapshot file being written | the process exits |
@@ -35,6 +37,7 @@ pub mod bus;
 pub mod config;
 pub mod connection;
 mod dial;
+pub mod endpoint;
 pub mod exit_guard;
 pub mod failure_detector;
 pub mod handshake;
@@ -44,6 +47,7 @@ pub mod listener;
 pub mod meta_store;
 pub mod migration;
 pub mod node;
+pub mod owner;
 pub mod persistence;
 pub mod planted;
 pub mod pubsub;

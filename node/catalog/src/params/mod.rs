@@ -16,6 +16,7 @@
 pub mod compound;
 pub mod conf;
 pub mod directives;
+mod endpoint;
 mod entry;
 pub mod enums;
 pub mod group_name;
@@ -159,6 +160,7 @@ impl Params {
         if self.tier_size > 0 && self.tier_dir.is_empty() {
             return Err(ParamError::new("tier-size needs tier-dir"));
         }
+        self.check_endpoint()?;
         self.check_sentinel_port()?;
         match self.runs_raft() {
             true => self.check_peer_settings()?,

@@ -355,6 +355,12 @@ parameters! {
         cluster_replica_priority: u32 = "0", Int::new(0, I32), Live, CLUSTER, "Rank of this replica in an automatic cluster failover. Use `replica-priority` instead.";
         cluster_bus_port_protected_mode: bool = "no", YesNo, Startup, Inert("bus access is controlled by protected-mode and cluster-secret"), "Refuse to run the cluster bus without TLS.";
     }
+    "Endpoint" {
+        endpoint_port: u16 = "0", Int::new(0, 65535), Startup, Works, "Port on which this node serves the whole group or cluster like a standalone primary. Set it on every node. 0 disables it.";
+        endpoint_tls_port: u16 = "0", Int::new(0, 65535), Startup, Works, "Like `endpoint-port`, with TLS. Requires `tls-cluster`.";
+        endpoint_timeout: u64 = "4000", Int::new(100, 50_000), Live, Works, "Milliseconds that a request on the endpoint waits for a primary before it fails.";
+        endpoint_drain_time: u64 = "4", Int::new(0, 3600), Live, Works, "Seconds that a stopping node keeps serving the clients of its endpoint, so that they can move to another node.";
+    }
     "Sentinel" {
         sentinel_port: u16 = "0", Int::new(0, 65535), Startup, Works, "Port that serves the Redis Sentinel protocol, so that clients can discover the primary. Requires `replication-group`. 0 disables it.";
         sentinel_announce_port: u16 = "0", Int::new(0, 65535), Startup, Works, "Sentinel port advertised to clients and other nodes. 0 uses `sentinel-port`.";

@@ -100,7 +100,7 @@ pub(super) fn hscan(call: &mut Call<'_>) -> CommandResult {
     };
     let options = Options::parse(call.args, 3, ScanKind::Fields)?;
     let mut digits = Itoa::new();
-    options.page(&mut call.reply, cursor, |cursor, page| {
+    options.page(&mut call.reply, call.cursors, cursor, |cursor, page| {
         hash.scan(cursor, &mut |field, value| {
             page.pair(field.bytes(&mut digits), |reply| {
                 element::bulk(reply, value)

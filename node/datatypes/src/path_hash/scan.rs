@@ -102,7 +102,7 @@ pub(super) fn phscan(call: &mut Call<'_>) -> CommandResult {
     };
     let mut digits = Itoa::new();
     let options = Options::with_count(count).matching(pattern);
-    options.page(&mut call.reply, cursor, |cursor, page| {
+    options.page(&mut call.reply, call.cursors, cursor, |cursor, page| {
         fields.scan(cursor, &mut |field, value| {
             page.pair(field.bytes(&mut digits), |reply| {
                 element::bulk(reply, value)

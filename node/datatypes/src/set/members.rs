@@ -147,7 +147,7 @@ pub(super) fn sscan(call: &mut Call<'_>) -> CommandResult {
     };
     let options = Options::parse(call.args, 3, ScanKind::Members)?;
     let mut digits = almandine_protocol::number::Itoa::new();
-    options.page(&mut call.reply, cursor, |cursor, page| {
+    options.page(&mut call.reply, call.cursors, cursor, |cursor, page| {
         set.scan(cursor, &mut |member| page.member(member.bytes(&mut digits)))
     })
 }

@@ -108,7 +108,7 @@ fn zscan(call: &mut Call<'_>) -> CommandResult {
     } else {
         |reply, score| reply.bulk_double_g17(score)
     };
-    options?.page(&mut call.reply, cursor, |cursor, page| {
+    options?.page(&mut call.reply, call.cursors, cursor, |cursor, page| {
         zset.scan(cursor, &mut |member, score| {
             page.pair(member.bytes(&mut digits), |reply| print(reply, score));
         })

@@ -3,6 +3,7 @@
 //! Each connection updates its entry with relaxed stores once per batch of pipelined requests, so readers see values at
 //! most one batch old.
 
+pub mod forwarded;
 pub mod pause;
 mod payload;
 pub mod restore;
@@ -19,6 +20,7 @@ use almandine_acl::DEFAULT_USER;
 use almandine_catalog::CommandId;
 use almandine_catalog::params::PasswordHash;
 use almandine_cluster::topology::IpFamily;
+use almandine_forwarding::wire;
 use almandine_protocol::Version;
 use parking_lot::{Mutex, MutexGuard};
 
@@ -29,7 +31,7 @@ use crate::process::moment::now_ms;
 /// The state of a connection that is visible to all threads.
 #[derive(Debug)]
 pub struct Client {
-    /// Monotonically increasing and never reused.
+    /// Never reused. It increases with each connection, except for forwarded clients, whose IDs start at 2^52.
     pub id: u64,
     /// Address of the peer as CLIENT LIST prints it: `ip:port`, or `path:0` of a unix socket.
     pub peer: String,
@@ -61,6 +63,8 @@ pub struct Client {
     pub over_soft_limit_since_ms: AtomicI64,
     /// For a TLS connection, the candidate usernames from its certificate, according to `tls-auth-clients-user`.
     pub tls: Option<Vec<String>>,
+    /// The socket belongs to an entry node, which moves the session when this node's role changes.
+    pub is_forwarded: bool,
     is_evicted: AtomicBool,
     pub profile: Mutex<Profile>,
     /// Handle for sending to the connection; `None` for internal and test clients.
@@ -154,6 +158,8 @@ pub trait Mailbox: fmt::Debug + Send + Sync {
 #[derive(Debug, Default)]
 pub struct Clients {
     by_id: Mutex<BTreeMap<u64, Arc<Client>>>,
+    /// The connections to this node's endpoint. Commands see their sessions instead, on the owners.
+    entries: Mutex<BTreeMap<u64, Arc<Client>>>,
     last_id: AtomicU64,
     unevictable_memory: AtomicU64,
     /// Evictions that the statistics do not include yet.
@@ -208,9 +214,34 @@ impl Client {
             buffer_memory: AtomicU64::default(),
             over_soft_limit_since_ms: AtomicI64::default(),
             tls: None,
+            is_forwarded: false,
             is_evicted: AtomicBool::default(),
             profile: Mutex::new(Profile::initial()),
             mailbox: Mutex::new(mailbox),
+        }
+    }
+
+    pub(crate) fn forwarded(identity: wire::Identity, mailbox: Box<dyn Mailbox>) -> Self {
+        let wire::Identity {
+            key,
+            peer,
+            local,
+            fd,
+            created_ms,
+            tls,
+        } = identity;
+        let identity = Identity {
+            id: key.client,
+            peer,
+            local,
+            fd,
+            worker: 0,
+        };
+        Client {
+            created_ms,
+            tls,
+            is_forwarded: true,
+            ..Client::new(identity, Some(mailbox))
         }
     }
 
@@ -394,8 +425,32 @@ impl Clients {
         self.by_id.lock().insert(client.id, client);
     }
 
+    pub fn add_entry(&self, client: Arc<Client>) {
+        self.entries.lock().insert(client.id, client);
+    }
+
     pub fn remove(&self, id: u64) {
-        self.by_id.lock().remove(&id);
+        if self.by_id.lock().remove(&id).is_none() {
+            self.entries.lock().remove(&id);
+        }
+    }
+
+    pub fn entries(&self) -> Vec<Arc<Client>> {
+        self.entries.lock().values().cloned().collect()
+    }
+
+    pub fn entry_count(&self) -> usize {
+        self.entries.lock().len()
+    }
+
+    /// Returns the clients of this node's own ports, oldest first.
+    pub fn direct(&self) -> Vec<Arc<Client>> {
+        self.by_id
+            .lock()
+            .values()
+            .filter(|client| !client.is_forwarded)
+            .cloned()
+            .collect()
     }
 
     pub fn count(&self) -> usize {

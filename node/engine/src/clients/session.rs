@@ -3,16 +3,19 @@
 //! The session moves with the connection's batches of pipelined requests, so the thread that executes a request has
 //! exclusive access to it.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use almandine_acl::{Accounts, Login};
 use almandine_catalog::{CommandId, OwnedRequest};
+use almandine_datatypes::cursor::Cursors;
 pub use almandine_datatypes::{LargeRequest, SplicedValues};
+use almandine_forwarding::state::SubscriptionChange;
+pub use almandine_forwarding::state::{FieldSets, ReplyMode, TrackingMode};
 use almandine_protocol::Version;
 use almandine_storage::tier::{PartReads, Reads};
 
 use crate::clients::Client;
+use crate::clients::forwarded::Forwarded;
 use crate::clients::restore::RestoreGuard;
 use crate::replication::{ReplconfOptions, SyncRequest};
 
@@ -78,19 +81,9 @@ pub struct Session {
     pub replconf: Option<Box<ReplconfOptions>>,
     /// Set by PSYNC, together with `closing`: the connection becomes a replica link.
     pub sync_request: Option<Box<SyncRequest>>,
-}
-
-/// CLIENT REPLY ON, OFF, SKIP.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ReplyMode {
-    /// Every reply is sent.
-    On,
-    /// No reply is sent.
-    Off,
-    /// Skip the next command's reply. Set by SKIP, which has no reply itself.
-    SkipNext,
-    /// Skip the current command's reply.
-    SkipThis,
+    /// Set if the client is connected to the endpoint, on this node or another.
+    pub forwarded: Option<Box<Forwarded>>,
+    pub cursors: Cursors,
 }
 
 /// The requests between MULTI and EXEC.
@@ -144,6 +137,8 @@ impl Session {
             challenge: None,
             replconf: None,
             sync_request: None,
+            forwarded: None,
+            cursors: Cursors::default(),
         }
     }
 
@@ -166,6 +161,13 @@ impl Session {
     #[inline]
     pub fn id(&self) -> u64 {
         self.client.id
+    }
+
+    /// Tells the entry node, if there is one, about a change of subscriptions.
+    pub(crate) fn report_subscription(&mut self, change: impl FnOnce() -> SubscriptionChange) {
+        if let Some(forwarded) = &mut self.forwarded {
+            forwarded.subscription_changes.push(change());
+        }
     }
 
     /// Records the number of watched keys and the bytes that they take.
@@ -193,41 +195,3 @@ impl Session {
         self.subscriptions > 0 && self.version == Version::Resp2
     }
 }
-
-/// A session's CLIENT TRACKING mode.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum TrackingMode {
-    #[default]
-    Off,
-    /// Tracks every key that the client reads.
-    Reads,
-    /// Tracks only the command after CLIENT CACHING YES, which sets the flag.
-    OptIn(bool),
-    /// Tracks all but the command after CLIENT CACHING NO, which sets the flag.
-    OptOut(bool),
-    /// BCAST: tracks keys by prefix, whether or not the client has read them.
-    Broadcast,
-}
-
-impl TrackingMode {
-    /// Returns whether the keys read by the current command are tracked.
-    pub(crate) fn tracks_reads(self) -> bool {
-        match self {
-            TrackingMode::Off | TrackingMode::Broadcast => false,
-            TrackingMode::Reads => true,
-            TrackingMode::OptIn(is_set) => is_set,
-            TrackingMode::OptOut(is_set) => !is_set,
-        }
-    }
-
-    /// Clears the flag set by CLIENT CACHING.
-    pub(crate) fn reset_caching(&mut self) {
-        match self {
-            TrackingMode::OptIn(is_set) | TrackingMode::OptOut(is_set) => *is_set = false,
-            _ => {}
-        }
-    }
-}
-
-/// Field lists from HIMPORT PREPARE, by name.
-pub type FieldSets = BTreeMap<Vec<u8>, Arc<[Vec<u8>]>>;

@@ -10,6 +10,7 @@ use crate::cluster::ClusterState;
 use crate::commands::{Call, Command, CommandResult, Services};
 use crate::journal::Changes;
 use crate::journal::Origin;
+use crate::node::Mode;
 use crate::node::role_state::RoleState;
 use crate::registries::wait::{NullReply, Wait};
 use crate::registries::{ClientRegistries, KeyChange};
@@ -69,6 +70,7 @@ impl NodeCall<'_> {
             reply: self.reply.reborrow(self.reply.version()),
             spliced: &mut self.session.spliced,
             parts: &mut self.session.parts,
+            cursors: self.session.cursors,
             keys: &mut self.dbs[self.db],
             db: self.db,
             changes: self.changes,
@@ -103,6 +105,15 @@ impl NodeCall<'_> {
         self.registries
             .observe(change, self.dbs, self.services.clients());
         result
+    }
+
+    /// Returns the mode that the client sees. The endpoint hides a cluster's slots.
+    pub(crate) fn visible_mode(&self) -> Mode {
+        if self.session.forwarded.is_some() {
+            Mode::Group
+        } else {
+            self.services.mode()
+        }
     }
 
     /// Parses argument `i` as a database index.

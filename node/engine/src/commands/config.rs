@@ -49,9 +49,10 @@ pub(super) type Assignment<'a> = (&'static Param, &'static str, &'a [u8]);
 pub fn set(call: &mut NodeCall<'_>) -> CommandResult {
     let chosen = parse_assignments(call, call.args)?;
     if settings::changes_all_nodes(call)
-        && chosen
-            .iter()
-            .any(|(param, ..)| param.reason_not_cluster_wide().is_none())
+        && (call.session.forwarded.is_some()
+            || chosen
+                .iter()
+                .any(|(param, ..)| param.reason_not_cluster_wide().is_none()))
     {
         return settings::change(call, call.command.name, call.args);
     }

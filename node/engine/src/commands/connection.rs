@@ -4,6 +4,7 @@ use almandine_acl::{Context, DEFAULT_USER, Event, Login};
 use almandine_catalog::databases::DatabaseSpec;
 use almandine_catalog::params::PasswordHash;
 use almandine_catalog::{Acl, ArgNote, CommandError, Deprecated, Flags, Group, Secrets, Traits};
+use almandine_forwarding::state::SubscriptionChange;
 use almandine_protocol::{Version, number};
 
 use super::{Command, CommandResult, NodeCall, Run, client, table};
@@ -152,7 +153,7 @@ fn write_hello(call: &mut NodeCall<'_>) {
         true => "replica",
         false => "master",
     };
-    let fields = [("mode", call.services.mode().name()), ("role", role)];
+    let fields = [("mode", call.visible_mode().name()), ("role", role)];
     for (name, value) in fields.iter().take(1 + usize::from(has_role)) {
         call.reply.bulk(name.as_bytes());
         call.reply.bulk(value.as_bytes());
@@ -204,6 +205,8 @@ fn reset(call: &mut NodeCall<'_>) -> CommandResult {
     call.registries.outgoing.monitors.remove(id);
     call.session.tracking = TrackingMode::Off;
     call.session.subscriptions = 0;
+    call.session
+        .report_subscription(|| SubscriptionChange::Cleared);
     call.session.field_sets = None;
     call.session.replies = ReplyMode::On;
     (call.session.no_touch, call.session.no_evict) = (false, false);

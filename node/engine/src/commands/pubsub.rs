@@ -4,6 +4,7 @@ use almandine_catalog::channels::Kind;
 use almandine_catalog::index::wrong_subcommand_syntax;
 use almandine_catalog::{Channels, CommandError, Flags, Group, KeyFlags, KeySpec, Traits};
 use almandine_cluster::frame::Publish;
+use almandine_forwarding::state::{Subscription, SubscriptionChange};
 use almandine_protocol::Reply;
 use almandine_storage::glob::{Glob, NameFilter};
 
@@ -66,12 +67,26 @@ fn spublish(call: &mut NodeCall<'_>) -> CommandResult {
     send(call, Kind::Shard)
 }
 
+/// Returns the kind of channel if the command is PUBLISH or SPUBLISH.
+#[inline]
+pub(crate) fn published_kind(command: &Command) -> Option<Kind> {
+    let kind = if command.keys.is_empty() {
+        Kind::Channel
+    } else {
+        Kind::Shard
+    };
+    (command.channels == Channels::First).then_some(kind)
+}
+
 fn send(call: &mut NodeCall<'_>, kind: Kind) -> CommandResult {
     let (channel, message) = (call.args.at(1), call.args.at(2));
     if call.cluster.cluster_view().is_some() && !call.cluster.is_cluster() {
         refuse_if_demoted(call)?;
     }
     let receivers = call.registries.publish(kind, channel, message);
+    call.registries.published += 1;
+    // The offset orders a message only if the journal gets the message or its receipt.
+    let mut is_journalled = call.session.forwarded.is_some();
     let has_peers = call
         .cluster
         .cluster_view()
@@ -92,6 +107,16 @@ fn send(call: &mut NodeCall<'_>, kind: Kind) -> CommandResult {
         // connected: the replicas of a newly promoted primary may still be reconnecting.
         let words: Vec<&[u8]> = call.args.from(0).collect();
         call.changes.journal(&words);
+        is_journalled = true;
+    }
+    if is_journalled
+        && call.changes.is_journalled()
+        && !call.origin.is_replay()
+        && call.params.has_endpoint()
+    {
+        call.registries
+            .recent
+            .push(call.services.journal().offset(), kind, channel, message);
     }
     call.reply.length(receivers);
     Ok(())
@@ -155,6 +180,15 @@ fn confirm(call: &mut NodeCall<'_>, kind: Kind, is_added: bool, name: Option<&[u
     let [channels, patterns, shard_channels] = counts;
     call.session.subscriptions = counts.iter().sum();
     call.session.client.profile().subscriptions = counts;
+    if let Some(name) = name {
+        let change = if is_added {
+            SubscriptionChange::Added
+        } else {
+            SubscriptionChange::Removed
+        };
+        call.session
+            .report_subscription(|| change(Subscription::new(kind, name)));
+    }
     let word = match (kind, is_added) {
         (Kind::Channel, true) => "subscribe",
         (Kind::Pattern, true) => "psubscribe",

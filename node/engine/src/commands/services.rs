@@ -188,6 +188,7 @@ impl NodeCall<'_> {
     /// Returns the data source for INFO and MEMORY.
     pub(crate) fn report(&mut self) -> Source<'_> {
         Source {
+            mode: self.visible_mode(),
             shared: Shared::new(self.services.0, self.params, self.cluster.cluster_view()),
             dbs: self.dbs,
             changes: self.changes.total,

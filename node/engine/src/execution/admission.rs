@@ -13,6 +13,7 @@ use super::busy_keys::{
 use super::client_eviction::client_memory_limit;
 use super::consistency::{ReadBarrier, check_read_barrier};
 use super::eviction::EvictionProgress;
+use super::forwarded::check_forwarded;
 use super::routing::admit_slots;
 use super::{Core, Engine};
 use crate::clients::restore::RestoreLock;
@@ -21,6 +22,9 @@ use crate::commands::server::guard_debug;
 use crate::commands::{Command, settings};
 use crate::replication::Upstream;
 use crate::scripting::busy_text;
+
+pub(super) const NO_REPLICAS: CommandError =
+    CommandError::new("NOREPLICAS Not enough good replicas to write.");
 
 /// Why a request does not run now.
 pub(super) enum Refusal {
@@ -143,7 +147,8 @@ restrictions! {
     { session: |it| it.login.access() == Access::None, check: check_authentication }
     { session: |it| it.transaction.is_some(), check: check_queueable }
     { session: |it| it.login.access() == Access::Limited, check: check_acl, rounds: Rounds::All }
-    { node: |core| core.cluster.is_cluster(), check: check_slots, rounds: Rounds::All }
+    { session: |it| it.forwarded.is_some(), check: check_forwarded }
+    { node: |core| core.cluster.is_cluster(), session: |it| it.forwarded.is_none(), check: check_slots, rounds: Rounds::All }
     { node: |core| core.params.maxmemory > 0, check: check_memory, rounds: Rounds::All }
     {
         node: |core| core.node.write_error().is_some(),
@@ -483,9 +488,7 @@ pub(super) fn check_writable(
         return Ok(());
     }
     if core.role.lacks_replicas() {
-        return Err(CommandError::new(
-            "NOREPLICAS Not enough good replicas to write.",
-        ));
+        return Err(NO_REPLICAS);
     }
     let is_readonly = core.role.is_replica() && core.params.replica_read_only;
     if is_readonly || core.role.rejects_writes() {

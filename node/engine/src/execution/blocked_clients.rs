@@ -11,7 +11,7 @@ use super::consistency::accesses_data;
 use super::requests::Requests;
 use super::slot_transfer::SlotTransfers;
 use super::snapshot::postpone;
-use super::{Caller, Core};
+use super::{Caller, Core, forwarded};
 use crate::clients::restore::RestoreLock;
 use crate::clients::session::{ReplyMode, Session};
 use crate::commands::{Services, table};
@@ -74,6 +74,9 @@ impl Core {
         };
         waiter.stop_waiting(&mut self.keyspace.dbs);
         publish_ack_waiters(self);
+        if error_code.is_some() && waiter.session.forwarded.is_some() {
+            forwarded::decline_blocked(self, client, &out);
+        }
         if matches!(waiter.session.replies, ReplyMode::Off | ReplyMode::SkipThis) {
             out.clear();
         }
@@ -205,6 +208,10 @@ impl<'a> BlockedClients<'a> {
             let error = session.login.user().denial_error(denial, table::entry(id));
             return fail_blocked(self.core, client, &error);
         }
+        let needs_receipt = session.forwarded.is_some();
+        if needs_receipt {
+            self.core.keyspace.changes.begin_transaction();
+        }
         self.core.execute(
             Caller::Internal,
             table::entry(id),
@@ -216,19 +223,33 @@ impl<'a> BlockedClients<'a> {
         if let Some(waiter) = self.core.registries.blocked.get_mut(client) {
             waiter.command.took += took;
         }
-        if let Some(wait) = self.core.pending_wait.take() {
-            self.core
+        let wait = self.core.pending_wait.take();
+        self.core.finish_command(db, request.args());
+        if needs_receipt {
+            if wait.is_none() {
+                forwarded::record_completion(self.core, client, &out);
+            }
+            self.core.keyspace.changes.end_transaction();
+        }
+        match wait {
+            Some(wait) => self
+                .core
                 .registries
                 .blocked
-                .set_retry(client, wait.retry_ms());
-            return self.core.finish_command(db, request.args());
+                .set_retry(client, wait.retry_ms()),
+            None => self.core.unblock(client, out),
         }
-        self.core.finish_command(db, request.args());
-        self.core.unblock(client, out);
     }
 }
 
-pub(super) fn block(core: &mut Core, blocked: BlockedCommand, session: &Session) {
+pub(super) fn block(core: &mut Core, mut blocked: BlockedCommand, session: &Session) {
+    if let Some(resume) = session
+        .forwarded
+        .as_ref()
+        .and_then(|state| state.resume.as_ref())
+    {
+        blocked.wait.shorten(resume.waited_ms);
+    }
     let db = &mut core.keyspace.dbs[session.db];
     for key in blocked.wait.keys() {
         db.waiters.add(key);

@@ -79,7 +79,7 @@ fn evict_largest(core: &mut Core, bytes_min: u64) {
         return;
     };
     let (mut used, mut closable) = (0, Vec::new());
-    for client in clients.all() {
+    for client in clients.all().into_iter().chain(clients.entries()) {
         let profile = client.profile();
         let memory = client.memory(&profile);
         used += memory;

@@ -20,6 +20,7 @@ use super::client_eviction::charge_receivers;
 use super::command_feeds::{self};
 use super::compound::SuspendedExecution;
 use super::consistency::{Consistency, record_loaded_writes};
+use super::forwarded::Forwarding;
 use super::journal_writer::JournalWriter;
 use super::keyspace::{KeyRequest, replace_reply};
 use super::snapshot::Snapshot;
@@ -46,6 +47,7 @@ pub struct Core {
     scheduler: Scheduler,
     pub(super) tier: TierPressure,
     pub(super) writer: JournalWriter,
+    pub(super) forwarding: Forwarding,
     pub(super) suspended: Option<Box<SuspendedExecution>>,
 
     // Fixed for the duration of a batch.
@@ -102,6 +104,7 @@ impl Core {
             scheduler: Scheduler::default(),
             writer: JournalWriter::default(),
             suspended: None,
+            forwarding: Forwarding::new(&node),
             cluster: ClusterState::new(node.cluster.as_ref(), node.mode().is_cluster()),
             role: RoleState::default(),
             consistency: Consistency::default(),
@@ -190,6 +193,7 @@ impl Core {
                 reply: Reply::new(out, session.version),
                 spliced: &mut session.spliced,
                 parts: &mut session.parts,
+                cursors: session.cursors,
             };
             let memory = Services::new(&self.node).memory(&self.stats);
             self.keyspace
@@ -351,6 +355,9 @@ impl Core {
     pub fn serve_clients(&mut self) {
         self.phase = Phase::Serving;
         record_loaded_writes(self);
+        self.forwarding
+            .receipts
+            .finish_loading(self.node.journal.offset());
         self.report_new_dataset();
     }
 

@@ -23,7 +23,7 @@ use super::routing::{refresh_subscription_count, should_await_role};
 use super::script_journal::journal_scripts;
 use super::tier::spilling;
 
-use super::{Core, Engine, cross_protocol};
+use super::{Core, Engine, cross_protocol, forwarded};
 use crate::clients::session::{Queued, ReplyMode, Session};
 use crate::commands::{Command, Run, table};
 use crate::process::moment::Moment;
@@ -137,7 +137,11 @@ impl Engine {
             if self.core.cluster.is_cluster() {
                 self.cache_prefetched_hash(requests, i);
             }
-            let stop = self.run_request(requests, i, session, out);
+            let stop = if session.forwarded.is_none() {
+                self.run_request(requests, i, session, out)
+            } else {
+                self.run_forwarded_request(requests, i, session, out)
+            };
             if self.core.cluster.is_cluster() {
                 self.core.keyspace.dbs.clear_cached_hash(0);
             }
@@ -180,7 +184,8 @@ impl Engine {
         }
     }
 
-    fn run_request(
+    #[inline(always)]
+    pub(super) fn run_request(
         &mut self,
         requests: Requests<'_>,
         i: usize,
@@ -215,6 +220,7 @@ impl Engine {
                 session.is_asking = was_asking;
                 return stop;
             }
+            Err(error) if forwarded::decline(&mut self.core, &error) => return Some(Stop::Paused),
             Err(error) => {
                 let core = &mut self.core;
                 self.last_command = Some(id);
@@ -430,7 +436,7 @@ fn abort_transaction(
         session.set_watched(0, 0);
         core.registries.watches.unwatch(session.id());
     }
-    if error.is_redirection() {
+    if error.is_redirection() || error.code() == "UNCERTAIN" {
         return error;
     }
     let reason = error.text_bytes();
@@ -452,7 +458,7 @@ pub fn apply_reply_mode(session: &mut Session, out: &mut Vec<u8>, start: usize) 
     out.truncate(start);
 }
 
-fn queue(session: &mut Session, id: CommandId, args: Args<'_>) {
+pub(super) fn queue(session: &mut Session, id: CommandId, args: Args<'_>) {
     if let Some(transaction) = &mut session.transaction {
         if table::entry(id).databases == DatabaseSpec::Selects {
             let db = args.integer(1).ok().and_then(|db| usize::try_from(db).ok());

@@ -4,6 +4,7 @@
 use almandine_catalog::events::Class;
 use almandine_catalog::params::Params;
 use almandine_catalog::{Args, CommandError, Flags};
+use almandine_datatypes::cursor::Cursors;
 use almandine_protocol::{Reply, peek_argument};
 use almandine_storage::tier::PartReads;
 use almandine_storage::{Databases, Kind, Rng, Thresholds};
@@ -42,6 +43,7 @@ pub(super) struct KeyRequest<'a> {
     pub(super) reply: Reply<'a>,
     pub(super) spliced: &'a mut SplicedValues,
     pub(super) parts: &'a mut PartReads,
+    pub(super) cursors: Cursors,
 }
 
 impl Keyspace {
@@ -86,6 +88,7 @@ impl Keyspace {
             reply: request.reply,
             spliced: request.spliced,
             parts: request.parts,
+            cursors: request.cursors,
             keys: &mut self.dbs[request.db],
             db: request.db,
             changes: &mut self.changes,

@@ -24,6 +24,7 @@ mod cross_protocol;
 pub mod dispatch;
 pub mod eviction;
 mod expiry;
+pub mod forwarded;
 mod journal_writer;
 mod keyspace;
 pub mod loader;

@@ -38,7 +38,7 @@ impl Core {
 }
 
 fn disconnect_replica_clients(core: &Core) {
-    for client in core.node.clients.all() {
+    for client in core.node.clients.direct() {
         let mut profile = client.profile();
         // `wants_promotion`: this client requested the failover.
         let is_exempt = std::mem::take(&mut profile.wants_promotion)
@@ -77,7 +77,7 @@ fn release_passive_clients(core: &mut Core) {
     // In a cluster, blocked clients have already received CLUSTERDOWN.
     if !core.cluster.is_cluster() {
         core.role_change().release_blocked();
-        let clients = core.node.clients.all();
+        let clients = core.node.clients.direct();
         clients
             .iter()
             .filter(|it| it.profile().is_subscribed())

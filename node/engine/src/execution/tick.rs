@@ -20,6 +20,7 @@ impl Engine {
         }
         self.settings.tick_settings(&mut self.core);
         journal_scripts(&mut self.core);
+        super::forwarded::tick(&mut self.core);
         for client in self
             .core
             .registries

@@ -43,6 +43,7 @@ use crate::journal::{Id, Journal};
 use crate::process::moment::now_ms;
 use crate::replication::Replication;
 use crate::replication::demands::IndexStatus;
+use crate::stats::endpoint::EndpointCounters;
 use crate::stats::traffic::Traffic;
 
 pub struct Node {
@@ -70,6 +71,7 @@ pub struct Node {
     write_errors: WriteErrors,
     /// Network and connection counters.
     pub traffic: Traffic,
+    pub endpoint: EndpointCounters,
     /// Flags set by DEBUG.
     pub debug_flags: DebugFlags,
     /// The next snapshot ID.
@@ -232,6 +234,7 @@ impl Node {
             accounts: Accounts::new(&params, commands),
             params: ArcSwap::from_pointee(params),
             clients: Clients::default(),
+            endpoint: EndpointCounters::default(),
             process: ProcessContext::default(),
             pause: Arc::default(),
             lazyfree: Lazyfree::new(effects.clone()),

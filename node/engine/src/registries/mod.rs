@@ -20,6 +20,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use almandine_catalog::channels::Kind;
+use almandine_forwarding::recent::RecentMessages;
 
 pub use self::blocking::{Blocked, Waiter};
 use self::local_ttls::LocalTtls;
@@ -50,6 +51,9 @@ pub struct ClientRegistries {
     pub migrating_keys: MigratingKeys,
     /// Pub/sub subscriptions.
     pub pubsub: Rc<RefCell<Subscriptions>>,
+    pub recent: RecentMessages,
+    /// Counts PUBLISH and SPUBLISH.
+    pub published: u64,
     /// BACKUP REPLAY.
     pub restore: RestoreLock,
     /// Suspended vector set searches.

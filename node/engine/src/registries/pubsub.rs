@@ -196,6 +196,10 @@ impl Subscriptions {
             .get(channel)
             .map(|listeners| listeners.clients.clone());
         for (id, (client, version)) in clients.unwrap_or_default() {
+            // Its entry node has subscribed on every shard.
+            if client.is_forwarded {
+                continue;
+            }
             self.unsubscribe(id, Kind::Shard, channel);
             let counts = self.counts(id);
             client.profile().subscriptions = counts;

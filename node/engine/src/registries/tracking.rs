@@ -20,7 +20,7 @@ use super::{ENTRY_MEMORY, Outgoing};
 use crate::clients::{Client, Clients};
 
 /// The invalidation channel for RESP2 clients.
-const CHANNEL: &[u8] = b"__redis__:invalidate";
+pub(crate) const CHANNEL: &[u8] = b"__redis__:invalidate";
 
 /// The clients of a command thread that track keys.
 #[derive(Debug, Default)]
@@ -186,6 +186,13 @@ impl Tracking {
         }
     }
 
+    /// Invalidates all keys of one client.
+    pub fn flush_client(&mut self, client: u64, clients: &Clients, outgoing: &mut Outgoing) {
+        if let Some(tracker) = self.trackers.get_mut(&client) {
+            tracker.send(clients, outgoing, |reply| reply.null());
+        }
+    }
+
     /// Invalidates all keys after a flush.
     pub fn flushed(&mut self, clients: &Clients, outgoing: &mut Outgoing) {
         for tracker in self.trackers.values_mut() {
@@ -262,19 +269,11 @@ impl Tracker {
         };
         let mut bytes = Vec::new();
         let mut reply = Reply::new(&mut bytes, version);
-        match version {
-            Version::Resp3 => {
-                reply.push(2);
-                reply.bulk(b"invalidate");
-            }
-            Version::Resp2 if self.redirect.is_some() && is_subscribed => {
-                reply.push(3);
-                reply.bulk(b"message");
-                reply.bulk(CHANNEL);
-            }
-            // RESP2 has no push messages outside pub/sub.
-            Version::Resp2 => return,
+        // RESP2 has no push messages outside pub/sub.
+        if version == Version::Resp2 && !(self.redirect.is_some() && is_subscribed) {
+            return;
         }
+        start_invalidation(&mut reply);
         write(&mut reply);
         outgoing.push(&receiver, &bytes);
     }
@@ -307,5 +306,20 @@ impl Tracker {
                 .map(|prefix| ENTRY_MEMORY + 2 * prefix.len())
                 .sum(),
         });
+    }
+}
+
+/// Writes an invalidation up to its keys.
+pub(crate) fn start_invalidation(reply: &mut Reply<'_>) {
+    match reply.version() {
+        Version::Resp3 => {
+            reply.push(2);
+            reply.bulk(b"invalidate");
+        }
+        Version::Resp2 => {
+            reply.push(3);
+            reply.bulk(b"message");
+            reply.bulk(CHANNEL);
+        }
     }
 }

@@ -45,6 +45,17 @@ impl Wait {
         }
     }
 
+    /// Brings the deadline forward, if there is one.
+    pub fn shorten(&mut self, by_ms: u64) {
+        if let Wait::Keys { deadline, .. }
+        | Wait::Entries(.., deadline)
+        | Wait::Acknowledgements(_, deadline) = self
+            && let Deadline::At(at) = deadline
+        {
+            *at = at.saturating_sub_unsigned(by_ms);
+        }
+    }
+
     pub fn acknowledgements(&self) -> Option<Acknowledgements> {
         match *self {
             Wait::Acknowledgements(wanted, _) => Some(wanted),

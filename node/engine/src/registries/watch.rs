@@ -72,6 +72,11 @@ impl Watches {
         (watcher.keys.len(), watcher.memory)
     }
 
+    /// Makes the next EXEC of `client` fail.
+    pub fn invalidate(&mut self, client: u64) {
+        self.by_client.entry(client).or_default().is_dirty = true;
+    }
+
     /// Removes all watches of `client` and returns whether any of its keys had changed.
     pub fn unwatch(&mut self, client: u64) -> bool {
         let Some(watcher) = self.by_client.remove(&client) else {

@@ -28,6 +28,8 @@ pub struct Clients {
     pub with_deadline: u64,
     /// Keys that have blocked clients.
     pub blocking_keys: u64,
+    /// The fields of the endpoint. Empty without one.
+    pub endpoint: Vec<(&'static str, u64)>,
 }
 
 impl Clients {
@@ -41,7 +43,15 @@ impl Clients {
             sizes.max().unwrap_or(0)
         };
         let (watching, watched) = registries.watches.counts();
+        let mut endpoint = Vec::new();
+        if source.shared.params.has_endpoint() {
+            let forwarded = all.iter().filter(|client| client.is_forwarded).count();
+            endpoint.push(("endpoint_clients", node.clients.entry_count() as u64));
+            endpoint.push(("forwarded_clients", forwarded as u64));
+            endpoint.extend(node.endpoint.fields());
+        }
         Clients {
+            endpoint,
             connected: all
                 .iter()
                 .filter(|client| client.profile().peer != Peer::Replica)
@@ -75,5 +85,6 @@ impl Clients {
             ("total_blocking_keys", self.blocking_keys),
             ("total_blocking_keys_on_nokey", 0),
         ]);
+        out.numbers(&self.endpoint);
     }
 }

@@ -64,7 +64,7 @@ impl Diagnosis {
 impl SlowClient {
     /// Returns the clients with the largest backlogs, largest first.
     pub fn collect(clients: &Clients) -> Vec<SlowClient> {
-        let all = clients.all();
+        let all = [clients.all(), clients.entries()].concat();
         let mut slow = Vec::from_iter(all.iter().filter_map(|client| {
             let output = client.output_buffer.load(Ordering::Relaxed);
             let input = client.query_buffer.load(Ordering::Relaxed);

@@ -37,6 +37,7 @@ pub struct Members {
     pub shards: Vec<ShardMembers>,
     /// Nodes that vote but hold no data.
     pub witnesses: Vec<Member>,
+    pub has_endpoint: bool,
     /// Failovers observed since this node started.
     pub failovers: Failovers,
     /// Whether this node is a durable primary that refuses writes, because fewer than `min-insync` nodes are in sync.
@@ -116,6 +117,7 @@ impl Members {
                 .map(|(id, shard)| ShardMembers::new(*id, shard, cluster_view, &observations))
                 .collect(),
             witnesses: witnesses.collect(),
+            has_endpoint: shared.params.has_endpoint(),
             failovers: Failovers::clone(&observations.detector.failovers),
             zones: observations.config.zones.clone(),
             lacks_replicas: is_primary

@@ -64,7 +64,7 @@ impl Memory {
         let (used, exempt) = node.journal.used_and_exempt();
         source.stats.update_peak(used, source.now_ms);
         let used = used as u64;
-        let clients = node.clients.all();
+        let clients = [node.clients.all(), node.clients.entries()].concat();
         let usage = clients
             .iter()
             .map(|client| client.memory(&client.profile()));

@@ -50,6 +50,7 @@ use self::replication::Replication;
 use self::server::Server;
 use self::settings::SharedSettings;
 use crate::cluster::{Cluster, ClusterView};
+use crate::node::Mode;
 use crate::node::Node;
 use crate::process::moment::now_ms;
 use crate::registries::ClientRegistries;
@@ -67,6 +68,8 @@ pub struct Shared<'a> {
 
 /// Report inputs that are available only on the command thread.
 pub struct Source<'a> {
+    /// The mode as the reader sees it.
+    pub mode: Mode,
     pub shared: Shared<'a>,
     /// The command thread's databases.
     pub dbs: &'a mut Databases,

@@ -16,6 +16,7 @@ pub mod big_keys;
 pub mod commandlog;
 pub mod commands;
 mod diagnosis;
+pub mod endpoint;
 pub mod errors;
 pub mod hot_keys;
 pub mod key_sampler;

@@ -1,4 +1,4 @@
-//! Channels: the connections of pub/sub, slot migration, search and the console. They use the port, authentication and
+//! Channels: the connections of pub/sub, slot migration, search, the endpoint and the console. They use the port, authentication and
 //! framing of the bus, but belong to other threads. Each [`Service`] supplies the encoding of its frames' bodies.
 //!
 //! A channel has no queue: a write waits for the peer. `requests` runs concurrent requests over a channel.
@@ -33,6 +33,8 @@ pub enum Service {
     Console,
     /// The dialler's search requests and their answers.
     Search,
+    /// The requests of the dialler's endpoint, and their replies.
+    Endpoint,
 }
 
 /// A handle to the running bus, which opens channels from any thread.

@@ -188,6 +188,7 @@ impl Shared {
             Purpose::Channel(Service::PubSub) => parse_process_id(&theirs).is_some(),
             Purpose::Channel(Service::Console) => version >= ClusterVersion::CONSOLE,
             Purpose::Channel(Service::Search) => version >= ClusterVersion::SEARCH,
+            Purpose::Channel(Service::Endpoint) => version >= ClusterVersion::ENDPOINT,
             Purpose::Control | Purpose::Watch | Purpose::Channel(Service::Slots) => true,
         };
         if !is_supported && parse_greeting(&theirs).is_ok() {

@@ -21,13 +21,14 @@ use super::codec::{Key, LinkError, NodeId, VERSION};
 
 pub(super) const GREETING_LEN: usize = MAGIC_LEN + 1 + 20 + NONCE_LEN;
 const MAGIC_LEN: usize = 4;
-const MAGICS: [(Purpose, &[u8; MAGIC_LEN]); 6] = [
+const MAGICS: [(Purpose, &[u8; MAGIC_LEN]); 7] = [
     (Purpose::Control, b"ALMB"),
     (Purpose::Watch, b"ALMW"),
     (Purpose::Channel(Service::PubSub), b"ALMP"),
     (Purpose::Channel(Service::Slots), b"ALMS"),
     (Purpose::Channel(Service::Console), b"ALMC"),
     (Purpose::Channel(Service::Search), b"ALMQ"),
+    (Purpose::Channel(Service::Endpoint), b"ALME"),
 ];
 const NONCE_LEN: usize = 32;
 /// The prefix of a nonce that contains a process ID.

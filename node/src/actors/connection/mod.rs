@@ -27,13 +27,13 @@ mod large_arg;
 mod mailbox;
 mod memory;
 pub mod messages;
-mod outbox;
+pub(super) mod outbox;
 mod pause;
 mod probe_error;
 mod relocation;
 mod replies;
 mod reservation;
-mod scratch;
+pub(super) mod scratch;
 mod socket;
 mod tls;
 mod uncertain;
@@ -64,9 +64,11 @@ pub use self::mailbox::ActorMailbox;
 use self::memory::BufferMemory;
 use self::messages::{Deliver, Move};
 use self::outbox::Outbox;
+pub(super) use self::pause::{wait_for_cold_values, wait_for_unpause};
 pub use self::probe_error::ProbeError;
 use self::scratch::Scratch;
 pub use self::socket::Socket;
+pub(super) use self::tls::RECORDS_LOW;
 use self::workers::ConnectionPermit;
 use super::exit_guard::ExitGuard;
 use super::shard;
@@ -506,7 +508,7 @@ fn store_waker(stored: &mut Option<Waker>, task: &Task<'_>) {
 }
 
 /// Wakes `task` after the runtime has polled for I/O. A plain wake would let it run dozens of times before that.
-fn yield_to_runtime(task: &mut Task<'_>) {
+pub(super) fn yield_to_runtime(task: &mut Task<'_>) {
     let yielding = pin!(tokio::task::yield_now());
     let is_ready = yielding.poll(task).is_ready();
     debug_assert!(!is_ready);

@@ -85,7 +85,7 @@ impl Part<'_> {
 /// Queued output. Chunks are freed as they are sent, so a client that always lags slightly uses memory only for its
 /// unsent bytes.
 #[derive(Debug, Default)]
-pub(super) struct Outbox {
+pub(in crate::actors) struct Outbox {
     chunks: VecDeque<Chunk>,
     /// Bytes of the first chunk that have been sent.
     sent: usize,
@@ -96,17 +96,17 @@ pub(super) struct Outbox {
 
 impl Outbox {
     #[inline]
-    pub(super) fn is_empty(&self) -> bool {
+    pub(in crate::actors) fn is_empty(&self) -> bool {
         self.unsent == 0
     }
 
     /// Returns the number of unsent bytes.
-    pub(super) fn len(&self) -> usize {
+    pub(in crate::actors) fn len(&self) -> usize {
         self.unsent
     }
 
     /// Returns the allocated bytes, including the sent part of the first chunk.
-    pub(super) fn memory(&self) -> usize {
+    pub(in crate::actors) fn memory(&self) -> usize {
         self.memory
     }
 
@@ -129,6 +129,15 @@ impl Outbox {
         });
         self.enqueue(&bytes[written.unwrap_or(0)..]);
         written.is_some()
+    }
+
+    /// Like [`Outbox::send`], but does not copy a large buffer.
+    pub(in crate::actors) fn send_owned(&mut self, socket: &mut Socket, bytes: Vec<u8>) -> bool {
+        if bytes.len() <= CHUNK_SIZE {
+            self.send(socket, &bytes)
+        } else {
+            self.send_parts(socket, vec![Part::Owned(Chunk::Owned(bytes))])
+        }
     }
 
     /// Like [`Outbox::send`], but uses one vectored write so that the client wakes only once. Owned parts are not
@@ -205,7 +214,11 @@ impl Outbox {
     }
 
     /// Writes queued output. `task` is woken when the socket is writable again, or after yielding at [`WRITE_MAX`].
-    pub(super) fn flush(&mut self, socket: &mut Socket, task: &mut Context<'_>) -> io::Result<()> {
+    pub(in crate::actors) fn flush(
+        &mut self,
+        socket: &mut Socket,
+        task: &mut Context<'_>,
+    ) -> io::Result<()> {
         let mut written = 0;
         while let Some(chunk) = self.chunks.front() {
             if written >= WRITE_MAX {

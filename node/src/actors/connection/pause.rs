@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use actix::{ActorFutureExt, AsyncContext, Context, WrapFuture};
 use almandine_engine::clients::pause::Paused;
+use almandine_engine::clients::session::Session;
 use almandine_engine::node::Node;
 use almandine_engine::process::moment::now_ms;
 
@@ -28,19 +29,12 @@ impl ConnectionActor {
     }
 
     pub(super) fn await_cold_values(&mut self, ctx: &mut Context<Self>) -> State {
-        let reads = self
-            .session
-            .as_ref()
-            .map(|session| [session.cold_reads.done(), session.parts.reads.done()]);
-        let done = async {
-            for done in reads.into_iter().flatten() {
-                done.await;
-            }
-        };
-        ctx.spawn(
-            done.into_actor(self)
-                .map(|(), me, _| me.resume(State::Paused)),
-        );
+        if let Some(done) = self.session.as_deref().map(wait_for_cold_values) {
+            ctx.spawn(
+                done.into_actor(self)
+                    .map(|(), me, _| me.resume(State::Paused)),
+            );
+        }
         State::Paused
     }
 
@@ -57,7 +51,7 @@ impl ConnectionActor {
 }
 
 /// Waits until a pause expires or is lifted.
-async fn wait_for_unpause(node: Arc<Node>, client: u64) {
+pub(in crate::actors) async fn wait_for_unpause(node: Arc<Node>, client: u64) {
     let waker = poll_fn(|task| Poll::Ready(task.waker().clone())).await;
     let paused = Paused::new(node.pause.clone(), client, waker, now_ms());
     let ended = poll_fn(|_| match paused.was_woken_early() {
@@ -67,4 +61,15 @@ async fn wait_for_unpause(node: Arc<Node>, client: u64) {
     let remaining = Duration::from_millis(paused.remaining_ms(now_ms()));
     // Either way the request is tried again.
     let _ = tokio::time::timeout(remaining.max(RETRY), ended).await;
+}
+
+pub(in crate::actors) fn wait_for_cold_values(
+    session: &Session,
+) -> impl Future<Output = ()> + use<> {
+    let reads = [session.cold_reads.done(), session.parts.reads.done()];
+    async {
+        for done in reads {
+            done.await;
+        }
+    }
 }

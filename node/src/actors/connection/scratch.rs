@@ -12,9 +12,9 @@ const REPLY_CAPACITY_MAX: usize = 1 << 20;
 
 /// The buffers for processing one batch.
 #[derive(Debug, Default)]
-pub(super) struct Scratch {
+pub(in crate::actors) struct Scratch {
     /// The bytes of one read.
-    pub(super) read: Vec<u8>,
+    pub(in crate::actors) read: Vec<u8>,
     /// The parsed requests.
     pub(super) batch: Batch,
     /// The encoded replies.
@@ -26,11 +26,11 @@ thread_local! {
 }
 
 /// Returns the buffers to the thread when dropped.
-pub(super) struct ScratchGuard(Option<Box<Scratch>>);
+pub(in crate::actors) struct ScratchGuard(Option<Box<Scratch>>);
 
 impl Scratch {
     /// Borrows the current thread's buffers.
-    pub(super) fn borrow() -> ScratchGuard {
+    pub(in crate::actors) fn borrow() -> ScratchGuard {
         let mut scratch = SCRATCH.with(RefCell::take).unwrap_or_default();
         if scratch.read.is_empty() {
             scratch.read = vec![0; READ_BUFFER];

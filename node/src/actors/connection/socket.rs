@@ -39,7 +39,7 @@ pub(super) struct DetachedSocket {
 }
 
 /// The bytes returned by a read.
-pub(super) enum Bytes<'a> {
+pub(in crate::actors) enum Bytes<'a> {
     /// In the caller's buffer.
     Borrowed(&'a [u8]),
     /// Received by io_uring.
@@ -116,7 +116,7 @@ impl Socket {
     }
 
     /// Reads, using `buf` if the backend has no buffer. An empty result means EOF.
-    pub(super) fn poll_read<'a>(
+    pub(in crate::actors) fn poll_read<'a>(
         &mut self,
         buf: &'a mut [u8],
         task: &mut Context<'_>,
@@ -164,7 +164,7 @@ impl Socket {
 
     /// See [`Session::records_left`]. Returns `None` without TLS.
     #[inline]
-    pub(super) fn tls_records_left(&self) -> Option<u64> {
+    pub(in crate::actors) fn tls_records_left(&self) -> Option<u64> {
         match &self.backend {
             Backend::Tls(socket) => socket.records_left(),
             Backend::Reactor(_) | Backend::Ring(_) => None,
@@ -233,7 +233,7 @@ impl Socket {
     }
 
     /// Returns `Ready` once the kernel has accepted all written bytes.
-    pub(super) fn poll_drained(&mut self, task: &mut Context<'_>) -> Poll<()> {
+    pub(in crate::actors) fn poll_drained(&mut self, task: &mut Context<'_>) -> Poll<()> {
         match &mut self.backend {
             Backend::Reactor(_) => Poll::Ready(()),
             Backend::Ring(socket) => socket.poll_drained(task),

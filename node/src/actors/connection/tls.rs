@@ -14,7 +14,7 @@ use crate::actors::stream::{nonblocking, to_poll};
 /// bypass io_uring.
 const READ_SIZE: usize = 24 * 1024;
 /// With fewer records left, a connection closes once it has no partial request or open transaction.
-const RECORDS_LOW: u64 = 1 << 19;
+pub(in crate::actors) const RECORDS_LOW: u64 = 1 << 19;
 /// With fewer records left, it runs no more requests. The remainder carries up to 4 GiB of pending replies.
 const RECORDS_RESERVED: u64 = 1 << 18;
 

@@ -69,6 +69,10 @@ impl Worker {
         self.0.index
     }
 
+    pub fn thread(&self) -> &ArbiterHandle {
+        &self.0.arbiter
+    }
+
     /// Returns the number of connections, including those still being set up.
     pub fn connections(&self) -> usize {
         self.0.connections.load(Ordering::Relaxed)

@@ -196,7 +196,7 @@ fn next_thread_count(current: usize, busy: u32, spare: u32, can_grow: bool, limi
 }
 
 fn clients_on(node: &Node, worker: usize) -> Vec<Arc<Client>> {
-    let mut clients = node.clients.all();
+    let mut clients = node.clients.direct();
     clients.retain(|client| client.worker.load(Ordering::Relaxed) == worker);
     clients
 }

@@ -12,6 +12,7 @@ mod timeouts;
 mod tls;
 
 use std::io::{self, Write};
+use std::iter::repeat;
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -42,6 +43,7 @@ pub(super) use self::timeouts::close_overdue;
 use super::connection;
 use super::connection::workers::{ConnectionPermit, Worker};
 use super::connection::{ActorMailbox, ConnectionActor, Socket};
+use super::endpoint;
 use super::exit_guard::{Child, ChildExited, ExitGuard};
 use super::handshake::Handshakes;
 use super::stream::Stream;
@@ -91,8 +93,9 @@ impl ListenerActor {
         }
     }
 
-    fn acceptor(&self, name: String) -> Acceptor {
+    fn acceptor(&self, port: Port, name: String) -> Acceptor {
         Acceptor {
+            port,
             node: self.node.clone(),
             connections: self.connections.clone(),
             workers: self.workers.clone(),
@@ -107,21 +110,26 @@ impl ListenerActor {
             addresses = sockets.addresses().join(" "),
             "Listening for clients"
         );
-        for socket in sockets.tcp {
-            let acceptor = self.acceptor(socket.local_addr()?.to_string());
+        let both = |data, endpoint| {
+            repeat(Port::Data)
+                .zip(data)
+                .chain(repeat(Port::Endpoint).zip(endpoint))
+        };
+        for (port, socket) in both(sockets.tcp, sockets.endpoint) {
+            let acceptor = self.acceptor(port, socket.local_addr()?.to_string());
             let listener = register_listener(socket)?;
             let task = acceptor.accept_tcp(listener).into_actor(self);
             self.accept_tasks.push(ctx.spawn(task));
         }
-        for socket in sockets.tls {
-            let acceptor = self.acceptor(socket.local_addr()?.to_string());
+        for (port, socket) in both(sockets.tls, sockets.endpoint_tls) {
+            let acceptor = self.acceptor(port, socket.local_addr()?.to_string());
             let listener = register_listener(socket)?;
             let handshakes = self.handshakes.clone();
             let task = acceptor.accept_tls(listener, handshakes).into_actor(self);
             self.accept_tasks.push(ctx.spawn(task));
         }
         for socket in sockets.unix {
-            let acceptor = self.acceptor(self.node.params().unixsocket.clone());
+            let acceptor = self.acceptor(Port::Data, self.node.params().unixsocket.clone());
             let listener = UnixListener::register(socket)?;
             let task = acceptor.accept_unix(listener).into_actor(self);
             self.accept_tasks.push(ctx.spawn(task));
@@ -133,7 +141,9 @@ impl ListenerActor {
 impl ListenerActor {
     /// Periodically rebalances connections between workers, less often while there are none.
     fn rebalance(&self, mut balancer: Balancer, ctx: &mut Context<Self>) {
-        let delay = if self.node.clients.count() == 0 || balancer.is_idle() {
+        let delay = if self.node.clients.count() + self.node.clients.entry_count() == 0
+            || balancer.is_idle()
+        {
             SWEEP_INTERVAL
         } else {
             balance::INTERVAL
@@ -184,9 +194,16 @@ impl Handler<StopAccepting> for ListenerActor {
     }
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Port {
+    Data,
+    Endpoint,
+}
+
 /// Accepts connections on one listening socket.
 #[derive(Clone)]
 struct Acceptor {
+    port: Port,
     node: Arc<Node>,
     connections: Arc<connection::Shared>,
     workers: Vec<Worker>,
@@ -323,6 +340,7 @@ impl Acceptor {
         let worker = balance::choose(&self.workers, limit)?;
         self.node.traffic.listeners.accept();
         Some(WorkerAssignment {
+            port: self.port,
             identity: Identity {
                 id: grant
                     .as_deref()
@@ -344,6 +362,7 @@ impl Acceptor {
 
 /// An accepted connection's assignment to a worker.
 struct WorkerAssignment {
+    port: Port,
     node: Arc<Node>,
     connections: Arc<connection::Shared>,
     identity: Identity,
@@ -360,6 +379,7 @@ impl WorkerAssignment {
         open: impl FnOnce() -> io::Result<Socket> + Send + 'static,
     ) {
         let WorkerAssignment {
+            port,
             node,
             connections,
             identity,
@@ -368,6 +388,7 @@ impl WorkerAssignment {
             grant,
         } = self;
         let is_running = permit.run(move |shard, permit| match open() {
+            Ok(socket) if port == Port::Endpoint => endpoint::serve(socket, identity, tls, permit),
             Ok(socket) => {
                 let exit_guard = ExitGuard::new(Child::Connection(identity.id), parent);
                 ConnectionActor::create(|ctx| {

@@ -103,6 +103,7 @@ impl Acceptor {
     /// Answers the first request of a connection beyond `maxclients`.
     pub(super) async fn grant_slot(&self, stream: &mut Stream) -> Option<Grant> {
         let grant = match wait_for(reads_claim(stream)).await {
+            Some(true) if self.port == super::Port::Endpoint => None,
             Some(true) => self.slots.take(&self.node.clients),
             _ => None,
         };

@@ -13,6 +13,8 @@ pub struct Sockets {
     pub(super) tcp: Vec<std::net::TcpListener>,
     /// The sockets of `tls-port`.
     pub(super) tls: Vec<std::net::TcpListener>,
+    pub(super) endpoint: Vec<std::net::TcpListener>,
+    pub(super) endpoint_tls: Vec<std::net::TcpListener>,
     pub(super) unix: Vec<OwnedSocket>,
 }
 
@@ -38,7 +40,29 @@ impl Sockets {
         if sockets.tcp.is_empty() && sockets.tls.is_empty() && sockets.unix.is_empty() {
             return Err("Configured to not listen anywhere, exiting.".into());
         }
+        sockets.bind_endpoint(params)?;
         Ok(sockets)
+    }
+
+    /// Binds the endpoint's ports, unless they are bound.
+    ///
+    /// # Errors
+    /// Fails if an address cannot be bound.
+    pub fn bind_endpoint(&mut self, params: &Params) -> Result<(), String> {
+        for (sockets, port) in [
+            (&mut self.endpoint, params.endpoint_port),
+            (&mut self.endpoint_tls, params.endpoint_tls_port),
+        ] {
+            if port != 0 && sockets.is_empty() {
+                *sockets = bind_all(params, port)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub fn close_endpoint(&mut self) {
+        self.endpoint.clear();
+        self.endpoint_tls.clear();
     }
 
     /// Replaces the TCP and TLS sockets whose addresses differ between two configurations.
@@ -49,6 +73,16 @@ impl Sockets {
         let mut changed = vec![
             (&mut self.tcp, before.port, after.port),
             (&mut self.tls, before.tls_port, after.tls_port),
+            (
+                &mut self.endpoint,
+                before.endpoint_port,
+                after.endpoint_port,
+            ),
+            (
+                &mut self.endpoint_tls,
+                before.endpoint_tls_port,
+                after.endpoint_tls_port,
+            ),
         ];
         changed.retain(|(_, old, new)| old != new || before.bind != after.bind);
         changed.iter_mut().for_each(|(sockets, ..)| sockets.clear());
@@ -68,6 +102,8 @@ impl Sockets {
         Ok(Sockets {
             tcp: clone_all(&self.tcp)?,
             tls: clone_all(&self.tls)?,
+            endpoint: clone_all(&self.endpoint)?,
+            endpoint_tls: clone_all(&self.endpoint_tls)?,
             unix: self
                 .unix
                 .iter()
@@ -90,6 +126,8 @@ impl Sockets {
     pub fn addresses(&self) -> Vec<String> {
         (self.tcp.iter())
             .chain(&self.tls)
+            .chain(&self.endpoint)
+            .chain(&self.endpoint_tls)
             .filter_map(|socket| socket.local_addr().ok())
             .map(|address| address.to_string())
             .collect()

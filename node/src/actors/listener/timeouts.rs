@@ -10,7 +10,12 @@ use tracing::debug;
 /// Closes the clients that have exceeded `timeout` or `client-output-buffer-limit`.
 pub(in crate::actors) fn close_overdue(node: &Node, now_ms: i64) {
     let params = node.params();
-    for client in node.clients.all() {
+    for client in node
+        .clients
+        .direct()
+        .into_iter()
+        .chain(node.clients.entries())
+    {
         // Replication links have separate timeouts.
         if client.profile().peer != Peer::Client {
             continue;

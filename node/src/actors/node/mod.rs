@@ -6,6 +6,7 @@
 //! top-level actor exits, it stops the actor system and the process exits.
 
 mod effects;
+mod endpoint;
 pub mod messages;
 mod rebind;
 mod scavenger;
@@ -32,6 +33,7 @@ use super::config::ConfigActor;
 use super::config::membership::Membership;
 use super::config::messages::KeyspaceLoaded;
 use super::connection::{self, workers};
+use super::endpoint::{Drain, EndpointActor};
 use super::exit_guard::{Child, ChildExited, Exit, ExitGuard};
 use super::failure_detector::DetectorAddress;
 use super::handshake::Handshakes;
@@ -75,6 +77,9 @@ pub struct NodeActor {
     replication: Option<Addr<ReplicationActor>>,
     listener: Option<Addr<ListenerActor>>,
     workers: Vec<Worker>,
+    /// Empty without an endpoint.
+    endpoints: Vec<Addr<EndpointActor>>,
+    drain: Drain,
     arbiters: Vec<Arbiter>,
     /// The pending shutdown requests.
     shutdown_requests: Vec<ShutdownParams>,
@@ -121,6 +126,8 @@ impl NodeActor {
             replication: None,
             listener: None,
             workers: Vec::new(),
+            endpoints: Vec::new(),
+            drain: Drain::Off,
             arbiters: Vec::new(),
             shutdown_requests: Vec::new(),
             shutdown_attempt: 0,
@@ -408,6 +415,7 @@ impl Actor for NodeActor {
             self.node.replication.become_replica(host, *port, now_ms());
         }
         self.start_workers(&me);
+        self.start_endpoint(&me);
         self.start_http(&me);
         if self.node.tls.current().is_some() {
             self.handshakes(&me).actor();

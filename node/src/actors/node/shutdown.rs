@@ -18,6 +18,7 @@ use tracing::{error, info, warn};
 
 use super::NodeActor;
 use super::messages::ShutdownRequest;
+use crate::actors::endpoint;
 use crate::actors::failure_detector::messages::{PrepareShutdown, ShutdownReady};
 use crate::actors::persistence::messages::{FinalSave, FinalSaveDone, Finish};
 use crate::actors::replication::messages::{AnnounceShutdown, RequestAcks};
@@ -172,6 +173,7 @@ impl NodeActor {
         if let Some(poll) = self.shutdown_timer.take() {
             ctx.cancel_future(poll);
         }
+        self.set_drain(endpoint::Drain::Off, ctx);
         self.node.pause.end(Purpose::Shutdown);
         let Some(shard) = self.shard.as_ref() else {
             return;
@@ -258,12 +260,12 @@ impl Handler<ShutdownReady> for NodeActor {
             return;
         }
         match outcome {
-            ShutdownOutcome::NotNeeded => self.leave_in_sync(ctx),
+            ShutdownOutcome::NotNeeded => self.drain_endpoint(Self::leave_in_sync, ctx),
             ShutdownOutcome::Replaced(primary) => {
                 info!(primary = %self.node.label(primary), "Handed the shard over to a new primary");
                 ctx.run_later(REDIRECT_GRACE, move |me, ctx| {
                     if attempt == me.shutdown_attempt {
-                        me.leave_in_sync(ctx);
+                        me.drain_endpoint(Self::leave_in_sync, ctx);
                     }
                 });
             }
@@ -272,7 +274,7 @@ impl Handler<ShutdownReady> for NodeActor {
                     reason,
                     "Switchover failed; the shard is left without a primary"
                 );
-                self.catch_up(ctx);
+                self.drain_endpoint(Self::catch_up, ctx);
             }
         }
     }

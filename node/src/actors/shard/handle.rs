@@ -3,14 +3,17 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use almandine_engine::clients::session::Session;
+use almandine_engine::execution::forwarded::Step;
 use almandine_engine::execution::{Engine, Journalled, Progress, Requests};
 use almandine_engine::journal::WriteBarrier;
 use almandine_engine::node::Node;
 use almandine_engine::process::moment::Moment;
 use almandine_engine::registries::Delivery;
+use almandine_forwarding::wire::Batch;
 use tokio::sync::Notify;
 
 use super::messages::ExecuteBatches;
@@ -132,6 +135,22 @@ impl LocalEngine {
             session.last_write_offset = written.offset;
         }
         (progress, written.or(observed), now)
+    }
+
+    /// Like [`Self::run`], for a batch from an entry node.
+    pub fn run_forwarded(
+        &self,
+        batch: &mut Batch,
+        requests: Requests<'_>,
+        session: &mut Session,
+    ) -> (Step, Option<WriteBarrier>) {
+        let now = Moment::now();
+        let (step, Barriers { written, observed }) = self.with_barriers(|engine| {
+            engine.start_batch(now);
+            engine.run_forwarded(now.at, batch, requests, session)
+        });
+        session.client.active_ms.store(now.ms, Ordering::Relaxed);
+        (step, written.or(observed))
     }
 
     /// Removes the state of a closed connection.

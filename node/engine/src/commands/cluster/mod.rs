@@ -29,7 +29,7 @@ pub use self::entries::COMMANDS;
 use super::{CommandResult, NodeCall};
 use crate::cluster::errors::refusal_error;
 
-pub(super) const DISABLED: CommandError =
+pub(crate) const DISABLED: CommandError =
     CommandError::new("ERR This instance has cluster support disabled");
 const NOT_A_SLOT: CommandError = CommandError::new("ERR Invalid or out of range slot");
 

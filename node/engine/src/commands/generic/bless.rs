@@ -66,7 +66,7 @@ fn scan(call: &mut Call<'_>) -> CommandResult {
         scan::empty_page(&mut call.reply);
         return Ok(());
     }
-    Options::with_count(count).page(&mut call.reply, cursor, |cursor, page| {
+    Options::with_count(count).page(&mut call.reply, call.cursors, cursor, |cursor, page| {
         db.visible()
             .scan_no_evict(cursor, &mut |key| page.member(key))
     })

@@ -239,11 +239,36 @@ fn rename_key(call: &mut Call<'_>, replaces: bool) -> Result<bool, CommandError>
 fn scan(call: &mut Call<'_>) -> CommandResult {
     let cursor = almandine_datatypes::scan::cursor(call.args.at(1))?;
     let options = Options::parse(call.args, 2, ScanKind::Keys)?;
+    if let Some(end) = call.cursors.slots_end() {
+        return scan_slots(call, &options, cursor, end);
+    }
     let db = &mut *call.keys;
-    options.page(&mut call.reply, cursor, |cursor, page| {
+    options.page(&mut call.reply, call.cursors, cursor, |cursor, page| {
         db.visible()
             .scan(cursor, &mut |key, value| page.key(key, value.kind()))
     })
+}
+
+/// Continues a scan of the whole cluster, which this node can do up to the slot `end`.
+fn scan_slots(call: &mut Call<'_>, options: &Options<'_>, cursor: u64, end: u16) -> CommandResult {
+    let (mut slot, mut position) = call.cursors.slot_position(cursor);
+    let db = &*call.keys;
+    let header = call.reply.reserve();
+    let written = options.fill(&mut call.reply, |page| {
+        position = db.visible().scan_slot(slot, position, &mut |key, value| {
+            page.key(key, value.kind())
+        });
+        if position == 0 {
+            slot = (slot + 1..end)
+                .find(|&next| db.tables.count_in_slot(next) > 0)
+                .unwrap_or(end);
+        }
+        slot < end
+    })?;
+    let cursor = call.cursors.slot_cursor(slot, position);
+    call.reply
+        .fill_page(header, itoa::Buffer::new().format(cursor), written);
+    Ok(())
 }
 
 fn object_encoding(call: &mut Call<'_>) -> CommandResult {

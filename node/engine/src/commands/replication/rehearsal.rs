@@ -20,7 +20,7 @@ pub(super) fn answer(call: &mut NodeCall<'_>) -> CommandResult {
         return Err(CommandError::new("NOPERM The user may not run PSYNC"));
     }
     let mut demands = Demands::of(call.params);
-    demands.clients = call.services.clients().count();
+    demands.clients = call.services.clients().direct().len();
     demands.builds_indexes = call.services.indexes().is_building.load(Ordering::Relaxed);
     if call.args.is(3, "logins") {
         let acl = call.services.accounts().acl();

@@ -8,10 +8,14 @@ use almandine_storage::rdb::{dump_functions, restore_functions};
 
 use super::script::KILL_TIPS;
 use crate::commands::help;
+use crate::commands::settings;
 use crate::commands::{Command, CommandResult, NodeCall, Run};
 use crate::scripting::functions::{Functions, RestorePolicy};
 
 fn delete(call: &mut NodeCall<'_>) -> CommandResult {
+    if settings::changes_all_nodes(call) {
+        return settings::change(call, call.command.name, call.args);
+    }
     call.scripting.functions.delete(call.args.at(2))?;
     mark_dirty(call);
     call.reply.ok();
@@ -91,6 +95,9 @@ pub(in crate::commands) fn parse_load(args: Args<'_>) -> Result<(&[u8], bool), C
 }
 
 fn load(call: &mut NodeCall<'_>) -> CommandResult {
+    if settings::changes_all_nodes(call) {
+        return settings::change(call, call.command.name, call.args);
+    }
     let (code, replaces) = parse_load(call.args)?;
     let name = call.scripting.functions.load(code, replaces)?;
     mark_dirty(call);

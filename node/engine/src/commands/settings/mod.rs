@@ -90,8 +90,12 @@ fn propagation_key() -> SettingKey {
 
 /// Whether the running command must change all nodes. It must not when it is nested in CLUSTER SETTINGS LOCAL.
 pub(super) fn changes_all_nodes(call: &NodeCall<'_>) -> bool {
-    PROPAGATED.contains(&call.command.name)
-        && stored(call).is_ok_and(|stored| stored.get(&propagation_key()).is_some())
+    let is_forwarded = call.session.forwarded.is_some();
+    if !PROPAGATED.contains(&call.command.name) {
+        // In a group, replication carries the functions to all nodes.
+        return is_forwarded && call.cluster.is_cluster();
+    }
+    is_forwarded || stored(call).is_ok_and(|stored| stored.get(&propagation_key()).is_some())
 }
 
 /// Runs the request `args` for all nodes. `command` is its name in the command table.

@@ -21,6 +21,7 @@ use super::client_eviction::client_memory_limit;
 use super::compound::script_calls::{acl_check_cmd, admit_script};
 use super::dispatch::REPLY_FLUSH_BYTES;
 use super::eviction::{Eviction, EvictionProgress};
+use super::forwarded::record_completion;
 use super::slot_transfer::SlotTransfers;
 use super::{Caller, Core, Engine, restore};
 use crate::clients::session::{Queued, Session};
@@ -73,6 +74,12 @@ pub(super) struct SuspendedExecution {
     ack_epoch: Option<u64>,
 }
 
+impl SuspendedExecution {
+    pub(super) fn client(&self) -> u64 {
+        self.session.id()
+    }
+}
+
 /// The part of the [`Engine`] that transactions, scripts and replays use.
 pub(super) struct Compounds<'a> {
     pub(super) core: &'a mut Core,
@@ -110,7 +117,7 @@ impl Compounds<'_> {
             }
         }
         let writes = self.core.keyspace.changes.writes.as_ref();
-        let earlier_bytes = writes.map_or(0, |writes| writes.bytes().len());
+        let earlier_bytes = writes.map_or(0, |writes| writes.complete_len());
         self.core.keyspace.changes.begin_transaction();
         let threshold = self.core.params.busy_reply_threshold;
         let deadline = (threshold > 0).then(|| started + Duration::from_millis(threshold));
@@ -412,6 +419,7 @@ impl Compounds<'_> {
             return;
         }
         self.core.scripting.running = None;
+        record_completion(self.core, client, out);
         self.core.keyspace.changes.end_transaction();
         self.core.set_now(now_ms);
         self.core.notify_changes();

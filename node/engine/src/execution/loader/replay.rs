@@ -86,6 +86,7 @@ impl Loader {
                 self.spans.clear();
                 self.spans.extend(spans(request));
                 let args = Args::new(unit.bytes(), &self.spans);
+                engine.core.forwarding.observe(args);
                 let replayed = engine
                     .compounds()
                     .replay(args, &mut self.session, &mut self.out);

@@ -84,6 +84,7 @@ impl Loader {
         self.stream = import.stream();
         if let Some((history, offset)) = &self.stream {
             self.continuity.record_base(history.id(), *offset);
+            engine.core.forwarding.receipts.restart(Some(*offset));
         }
         self.keys.0 += import.keys.0;
         self.keys.1 += import.keys.1;

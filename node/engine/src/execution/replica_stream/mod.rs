@@ -12,10 +12,12 @@ use almandine_storage::Databases;
 use almandine_storage::tier::Reads;
 
 use super::command_feeds::{self, Source};
+use super::forwarded;
 use super::replay::{ReplayError, check_replayable};
 use super::requests::Requests;
 use super::{Core, Engine, Phase};
 use crate::clients::session::Session;
+use crate::commands::pubsub::published_kind;
 use crate::commands::table;
 use crate::execution::prefetch::likely_hash;
 use crate::journal::{History, Id, Origin};
@@ -207,12 +209,22 @@ impl Engine {
         stream: &mut ReplicaStream,
     ) -> Result<(), Incompatibility> {
         if args.is(0, "ping") {
+            self.core.forwarding.observe(args);
             report_marker(&mut self.core, args, stream);
             return Ok(());
         }
         let ReplicaStream { session, out, .. } = stream;
         let checked = check_replayable(&self.core, args);
         let id = checked.map_err(|error| incompatibility(&self.core, &error, unjournalled))?;
+        if let Some(kind) = published_kind(table::entry(id))
+            && self.core.params.has_endpoint()
+        {
+            let offset = self.core.node.journal.offset() + unjournalled as u64;
+            self.core
+                .registries
+                .recent
+                .push(offset, kind, args.at(1), args.at(2));
+        }
         let replayed = self.compounds().replay_checked(id, args, session, out);
         report_replicated(&mut self.core, id, args, stream);
         replayed.map_err(|error| incompatibility(&self.core, &error, unjournalled))
@@ -240,6 +252,7 @@ impl Engine {
         self.core.node.replication.set_flushed_for_resync(true);
         self.core.set_dataset_complete(false);
         self.core.phase = Phase::Loading;
+        forwarded::restart(&mut self.core, None);
         self.core.clear_databases();
         self.core.scripting.replace_functions(&[]);
         self.core.registries.search.replace(&[]);
@@ -277,6 +290,8 @@ impl Engine {
             self.core.set_dataset_complete(false);
         }
         self.core.phase = Phase::Emptied;
+        let after = self.core.node.journal.offset() + 1;
+        forwarded::restart(&mut self.core, Some(after));
         self.core.clear_databases();
     }
 
@@ -298,6 +313,7 @@ impl Engine {
         self.core.scripting.scripts.replace_kept(&scripts);
         self.reset_stream(db);
         self.core.node.journal.restart(history, offset);
+        forwarded::restart(&mut self.core, Some(offset));
         self.core.node.journal.enable();
         self.core.node.replication.verification.finish_resync();
         self.core.set_dataset_complete(true);
@@ -344,6 +360,9 @@ impl Core {
         self.set_dataset_complete(is_complete);
         self.node.replication.set_flushed_for_resync(false);
         self.node.persistence.set_loading(false);
+        self.forwarding
+            .receipts
+            .finish_loading(self.node.journal.offset());
         self.report_new_dataset();
         self.phase = Phase::Serving;
     }

@@ -225,6 +225,7 @@ impl Partition {
             reply: Reply::new(&mut output.replies, job.version),
             spliced: &mut self.spliced,
             parts: &mut self.parts,
+            cursors: Default::default(),
         };
         let keyspace = &mut self.keyspace;
         if let Err(error) = keyspace.execute(handler, request, context.params, context.memory) {

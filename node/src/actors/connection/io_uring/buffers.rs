@@ -66,7 +66,7 @@ struct Usage {
 
 /// A buffer that the kernel has filled. Returns to the pool when dropped.
 #[derive(Debug)]
-pub(in super::super) struct PooledBuffer {
+pub(in crate::actors) struct PooledBuffer {
     buffers: Rc<Buffers>,
     id: u16,
     length: u16,

@@ -150,7 +150,7 @@ enum HangupPoll {
 
 /// The bytes from one receive.
 #[derive(Debug)]
-pub(super) enum RecvChunk {
+pub(in crate::actors) enum RecvChunk {
     /// In a buffer of the shared pool.
     Pooled(PooledBuffer),
     /// Copied out of the pool because the connection did not consume them in time.

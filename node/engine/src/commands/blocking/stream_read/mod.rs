@@ -127,7 +127,18 @@ fn xread(call: &mut NodeCall<'_>) -> CommandResult {
 fn positions(call: &mut NodeCall<'_>, query: Query<'_>) -> Result<Vec<Id>, CommandError> {
     let waiter = call.registries.blocked.get(call.session.id());
     let stream_wait = waiter.and_then(|waiter| waiter.command.wait.stream());
-    let known = stream_wait.map(|stream_wait| stream_wait.after.clone());
+    let known = stream_wait
+        .map(|stream_wait| stream_wait.after.clone())
+        .or_else(|| {
+            let resume = call.session.forwarded.as_ref()?.resume.as_ref()?;
+            Some(
+                resume
+                    .streams
+                    .iter()
+                    .map(|&(ms, seq)| Id { ms, seq })
+                    .collect(),
+            )
+        });
     let mut positions = Vec::with_capacity(query.streams);
     for (index, (key, position)) in query.keys_and_ids(call.args).enumerate() {
         let stream = call.dbs[call.db].get_as::<Stream>(key)?;

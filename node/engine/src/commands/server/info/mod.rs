@@ -36,7 +36,13 @@ struct Section {
 /// All sections, in output order.
 const SECTIONS: &[Section] = &[
     section("server", "Server", |source, out| {
-        Server::collect(source.shared, source.now_ms).fields(out);
+        let server = Server::collect(source.shared, source.now_ms);
+        Server {
+            mode: source.mode.name(),
+            is_cluster: source.mode.is_cluster(),
+            ..server
+        }
+        .fields(out);
     }),
     section("clients", "Clients", |source, out| {
         Clients::collect(source).fields(out);
@@ -103,7 +109,7 @@ const SECTIONS: &[Section] = &[
 ];
 
 fn cluster(source: &mut Source<'_>, out: &mut Text) {
-    let is_cluster = source.shared.node.mode().is_cluster();
+    let is_cluster = source.mode.is_cluster();
     out.number("cluster_enabled", is_cluster.into());
     if let Some(bus) = Bus::collect(source.shared).filter(|_| is_cluster) {
         bus.fields(out);

@@ -1,0 +1,60 @@
+//! The entry node's side of the endpoint, as one state machine for each client.
+//!
+//! ```text
+//!   bytes ──▶ backlog.rs ──▶ plan.rs ──┬───────────────▶ lane.rs ──▶ Routes ──▶ owners
+//!                                      └─▶ scatter.rs ──▶   │
+//!   bytes ◀── relay.rs ◀──────────────────── merge.rs ◀─────┴──▶ session.rs
+//! ```
+//!
+//! Architecture invariant: this crate has no socket, thread, clock or RNG, so the same events produce the same decisions.
+
+mod backlog;
+mod lane;
+mod maintenance;
+mod merge;
+mod plan;
+mod relay;
+mod scatter;
+mod session;
+mod stall;
+
+use almandine_cluster::id::ShardId;
+use almandine_cluster::slot::Slot;
+use almandine_forwarding::wire::{Attach, AttachmentId, Batch};
+
+pub use self::relay::Relay;
+
+/// The topology as the entry node knows it, and its links to the owners.
+pub trait Routes {
+    fn owner(&self, slot: Slot) -> Option<ShardId>;
+
+    /// Returns the shards that own slots, each with the digest of its slots. The owner of the lowest slot, called the
+    /// *home* shard, comes first.
+    fn layout(&self) -> &[(ShardId, u64)];
+
+    /// Returns the shard's epoch if its primary accepts batches, on `attachment` if there is one. Otherwise
+    /// [`Relay::advance`] is called again once that may have changed.
+    fn ready(&mut self, shard: ShardId, attachment: Option<AttachmentId>) -> Option<u64>;
+
+    /// Attaches the session to a shard that is ready.
+    fn attach(&mut self, shard: ShardId, attach: Attach) -> AttachmentId;
+
+    fn send(&mut self, attachment: AttachmentId, batch: Batch);
+
+    fn interrupt(&mut self, attachment: AttachmentId);
+
+    fn count(&mut self, incident: Incident);
+}
+
+/// What operators can count.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Incident {
+    /// A batch of writes lost its owner.
+    Retried,
+    /// Such a batch was answered from a receipt.
+    Replayed,
+    /// Its result could not be found out.
+    Uncertain,
+    /// Requests failed after waiting for `endpoint-timeout`.
+    TimedOut,
+}

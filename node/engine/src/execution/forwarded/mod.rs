@@ -1,0 +1,438 @@
+//! Runs the batches that entry nodes forward. They take the ordinary path, with three additions: a refusal that may pass
+//! ends the batch instead of becoming a reply, changes to the session are reported, and writes get a receipt.
+
+mod rules;
+mod run;
+mod transfer;
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use almandine_acl::Access;
+use almandine_catalog::{Args, CommandError, Flags, Group, Traits};
+use almandine_cluster::id::ShardId;
+use almandine_forwarding::policy::{Effects, Policies};
+use almandine_forwarding::receipts::{Lookup, Receipts};
+use almandine_forwarding::wire::{self, Answer, Batch, End, Mode, Outcome, StreamIds};
+
+pub(super) use self::rules::check_forwarded;
+use self::run::Run;
+use super::{Core, Engine, Requests, Stop};
+use crate::clients::session::Session;
+use crate::commands::{Command, table};
+use crate::node::Node;
+use crate::process::buffers::{Account, MemoryCharge};
+
+/// A write starts a new batch after this many bytes of replies, which its receipt would have to repeat.
+const REPLIES_BEFORE_WRITE_MAX: usize = 16 << 10;
+
+/// How a forwarded batch continues.
+#[derive(Debug)]
+pub enum Step {
+    Answered(Answer),
+    /// A delivery will bring the last reply, for [`Core::complete_forwarded`]. `None` means that the request is still
+    /// running, and does not wait for keys or replicas.
+    Blocked(Option<StreamIds>),
+    /// Nothing has run. Try again after the pause.
+    Paused,
+    /// Nothing has run. Try again when the session's cold values have been read.
+    Fetching,
+}
+
+pub(super) struct Forwarding {
+    policies: Policies,
+    pub(super) receipts: Receipts,
+    current: Option<Run>,
+    /// The batches of blocked clients.
+    waiting: BTreeMap<u64, Run>,
+    charge: MemoryCharge,
+}
+
+impl Forwarding {
+    pub(super) fn new(node: &Node) -> Forwarding {
+        Forwarding {
+            policies: Policies::new(table::index(), node.mode().is_cluster()),
+            receipts: Receipts::default(),
+            current: None,
+            waiting: BTreeMap::new(),
+            charge: MemoryCharge::new(Account::Replication, 0),
+        }
+    }
+
+    /// Stores the receipt in a replayed request, if it has one.
+    #[inline]
+    pub(super) fn observe(&mut self, args: Args<'_>) {
+        if args.len() == 2 && args.is(0, "ping") {
+            self.receipts.insert(args.at(1));
+        }
+    }
+
+    /// Returns the effects of a request, which for EXEC are those of its transaction.
+    fn effects(&self, id: almandine_catalog::CommandId, session: &Session) -> Effects {
+        let own = self.policies.get(id).effects;
+        match &session.transaction {
+            Some(transaction) if table::entry(id).runs_transaction() => {
+                let queued = transaction
+                    .queued
+                    .iter()
+                    .map(|queued| self.policies.get(queued.id).effects);
+                queued.fold(own, Effects::union) - Effects::FLUSHES
+            }
+            Some(_) => Effects::SESSION | (own & Effects::PRIVATE),
+            None => own,
+        }
+    }
+}
+
+impl Core {
+    /// Returns the shard and its epoch if this node may run forwarded requests.
+    pub fn primacy(&self) -> Option<(ShardId, u64)> {
+        let view = self.cluster.cluster_view()?;
+        let is_acting = if view.replicates_external() {
+            self.node
+                .cluster
+                .as_ref()?
+                .may_act_as_primary(self.node.uptime_ms())
+        } else {
+            !self.role.lacks_lease()
+        };
+        let id = view.topology.member(view.myself)?.shard;
+        let shard = view.topology.shards().get(&id)?;
+        (is_acting && self.is_serving() && shard.primary == view.myself)
+            .then_some((id, shard.epoch))
+    }
+
+    /// Answers a blocked batch. Returns `None` if the session must be attached again, because only the request that
+    /// blocked is to be repeated.
+    pub fn complete_forwarded(
+        &mut self,
+        session: &mut Session,
+        reply: &[u8],
+        offset: u64,
+    ) -> Option<Answer> {
+        let mut run = self.forwarding.waiting.remove(&session.id())?;
+        match run.end.take() {
+            Some(_) if run.outcome.count > 0 || run.outcome.changes.is_some() => None,
+            Some(end) => Some(answer(session, Outcome::default(), end, offset, false)),
+            None => {
+                run.add_reply(reply);
+                Some(answer(
+                    session,
+                    run.outcome,
+                    End::Continue,
+                    offset,
+                    run.has_written,
+                ))
+            }
+        }
+    }
+
+    /// Removes a session. Its suspended script still gets a receipt.
+    pub fn detach_forwarded(&mut self, client: u64) {
+        self.node.clients.remove(client);
+        self.remove_client(client);
+        if self
+            .suspended
+            .as_ref()
+            .is_none_or(|script| script.client() != client)
+        {
+            self.forwarding.waiting.remove(&client);
+        }
+    }
+
+    /// Ends a client's wait for keys or replicas without a reply. Returns whether it had one.
+    pub fn withdraw_forwarded(&mut self, client: u64) -> bool {
+        let waits = self
+            .registries
+            .blocked
+            .get(client)
+            .is_some_and(|waiter| waiter.is_cancellable());
+        if waits {
+            self.remove_client(client);
+        }
+        waits
+    }
+}
+
+impl Engine {
+    /// Runs the parsed `requests` of `batch`. Call [`Engine::start_batch`] first.
+    pub fn run_forwarded(
+        &mut self,
+        at: Instant,
+        batch: &mut Batch,
+        requests: Requests<'_>,
+        session: &mut Session,
+    ) -> Step {
+        let restore = batch
+            .extras
+            .as_mut()
+            .and_then(|extras| extras.restore.take());
+        let early = if restore
+            .is_some_and(|restore| transfer::restore(&mut self.core, session, restore).is_none())
+        {
+            Some((Outcome::default(), End::Close))
+        } else if requests.is_empty() {
+            Some((Outcome::default(), End::Continue))
+        } else {
+            answer_without_running(&mut self.core, batch, session)
+        };
+        transfer::forwarded(session).heard = None;
+        if let Some((outcome, end)) = early {
+            let has_written = end == End::Replayed;
+            return Step::Answered(answer(
+                session,
+                outcome,
+                end,
+                self.core.node.journal.offset(),
+                has_written,
+            ));
+        }
+        let extras = batch.extras.as_deref();
+        session.is_asking = extras.is_some_and(|extras| extras.is_asking);
+        transfer::forwarded(session).resume = extras.and_then(|extras| extras.resume.clone());
+        self.core.forwarding.current = Some(Run::new(batch, session));
+        self.core.keyspace.changes.begin_transaction();
+        self.prefetch(requests, 0, session);
+        let mut out = Vec::new();
+        let stop = self.run(at, requests, 0, session, &mut out).stop;
+        let core = &mut self.core;
+        let mut run = core.forwarding.current.take().expect("it was set above");
+        run.finish(core, session, out, stop);
+        core.keyspace.changes.end_transaction();
+        let end = match (run.end.take(), stop) {
+            (_, Stop::Blocked) => return block(core, run, session.id()),
+            (_, Stop::Closing) => End::Close,
+            (Some(end), _) => end,
+            (None, Stop::Paused) if run.outcome.count == 0 => return Step::Paused,
+            (None, Stop::Fetching) if run.outcome.count == 0 => return Step::Fetching,
+            (None, _) => End::Continue,
+        };
+        // A suspended script's writes are not flushed with this batch.
+        let unflushed = core
+            .keyspace
+            .changes
+            .writes
+            .as_ref()
+            .map_or(0, |writes| writes.complete_len());
+        let offset = core.node.journal.offset() + unflushed as u64;
+        Step::Answered(answer(session, run.outcome, end, offset, run.has_written))
+    }
+
+    /// Runs one request of the current forwarded batch.
+    #[inline(never)]
+    pub(super) fn run_forwarded_request(
+        &mut self,
+        requests: Requests<'_>,
+        i: usize,
+        session: &mut Session,
+        out: &mut Vec<u8>,
+    ) -> Option<Stop> {
+        let args = requests.args(i);
+        let found = table::resolve_entry(args).ok();
+        let effects = found.map_or(Effects::empty(), |(id, _)| {
+            self.core.forwarding.effects(id, session)
+        });
+        let is_alone = effects
+            .intersects(Effects::UNJOURNALLED | Effects::PRIVATE | Effects::FLUSHES)
+            || (session.transaction.is_none()
+                && found.is_some_and(|(_, command)| may_block(command, args)));
+        if i > 0
+            && (is_alone
+                || (effects.contains(Effects::WRITES) && out.len() > REPLIES_BEFORE_WRITE_MAX))
+        {
+            return Some(Stop::Paused);
+        }
+        if effects.contains(Effects::SCRIPT) {
+            // If the script is suspended, the earlier writes reach the journal without it.
+            let mut run = self.core.forwarding.current.take()?;
+            run.seal(&mut self.core, session, out);
+            self.core.forwarding.current = Some(run);
+        }
+        let before = write_stamp(&self.core);
+        self.core
+            .forwarding
+            .current
+            .as_mut()?
+            .start_request(effects, before, session);
+        let start = out.len();
+        let stop = self.run_request(requests, i, session, out);
+        if !session.spliced.is_empty() {
+            let reply = session.spliced.split_off(out, start);
+            if start == 0 {
+                *out = reply
+            } else {
+                out.extend(reply)
+            }
+        }
+        out.append(self.core.registries.outgoing.current_messages());
+        let after = write_stamp(&self.core);
+        self.core
+            .forwarding
+            .current
+            .as_mut()?
+            .end_request(args, after, stop, session, out.len());
+        stop.or(is_alone.then_some(Stop::OutputFull))
+    }
+}
+
+fn block(core: &mut Core, run: Run, client: u64) -> Step {
+    core.forwarding.waiting.insert(client, run);
+    let waiter = core
+        .registries
+        .blocked
+        .get(client)
+        .filter(|waiter| waiter.is_cancellable());
+    Step::Blocked(waiter.map(|waiter| {
+        let ids = waiter
+            .command
+            .wait
+            .stream()
+            .into_iter()
+            .flat_map(|stream| &stream.after);
+        ids.map(|id| (id.ms, id.seq)).collect()
+    }))
+}
+
+fn may_block(command: &Command, args: Args<'_>) -> bool {
+    command.flags.contains(Flags::BLOCKING)
+        && (command.group != Group::Stream || (1..args.len()).any(|at| args.is(at, "block")))
+}
+
+fn is_queued(command: &Command, session: &Session) -> bool {
+    session.transaction.is_some() && !command.traits.contains(Traits::NEVER_QUEUED)
+}
+
+/// Changes whenever a request writes or publishes.
+fn write_stamp(core: &Core) -> u64 {
+    let changes = &core.keyspace.changes;
+    let buffered = changes
+        .writes
+        .as_ref()
+        .map_or(0, |writes| writes.bytes().len() as u64);
+    changes.total + core.registries.published + core.node.journal.offset() + buffered
+}
+
+/// Answers a batch that is misdirected, or has run before.
+fn answer_without_running(
+    core: &mut Core,
+    batch: &Batch,
+    session: &mut Session,
+) -> Option<(Outcome, End)> {
+    let end = |end| Some((Outcome::default(), end));
+    if core.primacy().is_none_or(|(_, epoch)| epoch != batch.epoch) {
+        return end(End::Unavailable);
+    }
+    if let Some(floor) = batch.extras.as_ref().and_then(|extras| extras.doubt) {
+        // The suspended script may be this batch's own.
+        if core.has_suspended_script() || core.consistency.suspends_expiry() {
+            return end(End::Unavailable);
+        }
+        // Like a read, the result counts only once the replicas have the same history.
+        core.consistency.observe(true);
+        match core
+            .forwarding
+            .receipts
+            .find(transfer::forwarded(session).key, batch.sequence, floor)
+        {
+            Lookup::NotRun => {}
+            Lookup::Unknown => return end(End::Unknown),
+            Lookup::Found(_) if core.role.lacks_replicas() => return end(End::Unavailable),
+            Lookup::Found(outcome) => {
+                if core.node.journal.is_enabled() {
+                    core.writer.await_offset(core.node.journal.offset());
+                }
+                return Some((outcome, End::Replayed));
+            }
+        }
+    }
+    match batch.mode {
+        Mode::Whole(digest)
+            if digest != wire::digest(core.cluster.cluster_view()?.routing.owned_slots()) =>
+        {
+            end(End::Declined(
+                "TRYAGAIN Slots are moving between the shards".to_owned(),
+            ))
+        }
+        _ => None,
+    }
+}
+
+fn answer(
+    session: &mut Session,
+    outcome: Outcome,
+    end: End,
+    offset: u64,
+    has_written: bool,
+) -> Answer {
+    if has_written {
+        session.last_write_offset = offset;
+    }
+    Answer {
+        outcome,
+        end,
+        offset,
+        // The entry node keeps the position of a lost write until WAIT has reported it.
+        has_written: has_written && !transfer::forwarded(session).has_lost_write,
+        access: match session.login.access() {
+            Access::Full => wire::Access::Full,
+            Access::Limited => wire::Access::Limited,
+            Access::None => wire::Access::None,
+        },
+    }
+}
+
+/// Ends the current forwarded batch, if there is one and its request may succeed later or elsewhere.
+#[cold]
+pub(super) fn decline(core: &mut Core, error: &CommandError) -> bool {
+    let end = core
+        .forwarding
+        .current
+        .as_ref()
+        .and_then(|_| rules::passing(core, error.text_bytes()));
+    core.forwarding.current.as_mut().is_some_and(|run| {
+        run.end = end;
+        run.end.is_some()
+    })
+}
+
+/// The same for a blocked request that has failed with the encoded `reply`.
+pub(super) fn decline_blocked(core: &mut Core, client: u64, reply: &[u8]) {
+    let end = reply
+        .trim_ascii_end()
+        .strip_prefix(b"-")
+        .and_then(|error| rules::passing(core, error));
+    if let Some(run) = core
+        .forwarding
+        .waiting
+        .get_mut(&client)
+        .filter(|run| run.may_repeat())
+    {
+        run.end = end;
+    }
+}
+
+/// Journals the receipt of a blocked request that has now run. The transaction of its writes must still be open.
+pub(super) fn record_completion(core: &mut Core, client: u64, reply: &[u8]) {
+    if let Some(mut run) = core.forwarding.waiting.remove(&client) {
+        if run.has_request_written(write_stamp(core)) {
+            run.record_reply(core, reply);
+        }
+        if core.registries.blocked.contains(client) {
+            core.forwarding.waiting.insert(client, run);
+        }
+    }
+}
+
+/// Forgets the receipts and messages of a dataset that is replaced by one whose stream continues at `offset`.
+pub(super) fn restart(core: &mut Core, offset: Option<u64>) {
+    core.forwarding.receipts.restart(offset);
+    core.registries.recent = Default::default();
+}
+
+pub(super) fn tick(core: &mut Core) {
+    let Forwarding {
+        receipts, charge, ..
+    } = &mut core.forwarding;
+    receipts.expire(core.keyspace.now_ms);
+    charge.set(receipts.memory() + core.registries.recent.memory());
+}

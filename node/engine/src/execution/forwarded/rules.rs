@@ -1,0 +1,183 @@
+//! The admission of forwarded requests.
+
+use almandine_catalog::{CommandError, Flags, Group, Traits};
+use almandine_cluster::slot::{SLOTS, Slot};
+use almandine_cluster::view::Redirection;
+use almandine_datatypes::cursor::Cursors;
+use almandine_forwarding::UNCERTAIN;
+use almandine_forwarding::policy::{Effects, Placement};
+use almandine_forwarding::wire::{End, Mode};
+use almandine_protocol::number;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::is_queued;
+use super::transfer::forwarded;
+use crate::cluster::errors::redirection_error;
+use crate::commands::cluster::DISABLED;
+use crate::commands::table;
+use crate::execution::Core;
+use crate::execution::admission::{NO_REPLICAS, Refusal, Request};
+use crate::execution::consistency::accesses_data;
+use crate::execution::routing::{admit_slots, first_slot};
+
+const LOST_WRITE: CommandError =
+    CommandError::new("UNCERTAIN A failover has lost an earlier write of this connection.");
+
+/// Follows the ACL check, and replaces that of the slots.
+pub(in crate::execution) fn check_forwarded(request: &mut Request<'_>) -> Result<(), Refusal> {
+    let Request { command, args, .. } = *request;
+    let core = &mut request.engine.core;
+    let placement = core.forwarding.policies.get(request.id).placement;
+    let run = core
+        .forwarding
+        .current
+        .as_mut()
+        .expect("a forwarded session runs only forwarded batches");
+    let (mode, effects) = (run.mode, run.request.effects);
+    if mode == Mode::Check {
+        run.end = Some(End::Continue);
+        return Err(Refusal::Wait);
+    }
+    if placement == Placement::Refused {
+        let text = format!(
+            "ERR '{}' is not available on the endpoint. Send it to the port of a node.",
+            command.name
+        );
+        return Err(if command.group == Group::Cluster {
+            DISABLED
+        } else {
+            CommandError::text(text)
+        }
+        .into());
+    }
+    if run.may_have_run() {
+        return Err(CommandError::new(UNCERTAIN).into());
+    }
+    if effects.contains(Effects::CONFIRMS)
+        && std::mem::take(&mut forwarded(request.session).has_lost_write)
+    {
+        // The entry node then replaces the position of the lost write.
+        run.has_written = true;
+        return Err(LOST_WRITE.into());
+    }
+    if effects.contains(Effects::CACHES_SCRIPTS)
+        && core.node.pause.blocks_writes(core.keyspace.now_ms)
+    {
+        return Err(Refusal::Wait);
+    }
+    // A script without flags would otherwise fail halfway, with an error that cannot be told from its own.
+    if core.role.lacks_replicas()
+        && effects.contains(Effects::SCRIPT | Effects::WRITES)
+        && core
+            .scripting
+            .has_any_flag(command, args, request.session, Flags::MAY_REPLICATE)
+    {
+        return Err(NO_REPLICAS.into());
+    }
+    if effects.contains(Effects::SCANS) {
+        request.session.cursors = Cursors::tagged(fingerprint(core));
+    }
+    if core.cluster.is_cluster() {
+        check_slots(request, placement, mode, effects)?;
+    }
+    Ok(())
+}
+
+/// Changes when cursors lose their meaning: on another node, after a restart or a failover, and when slots arrive.
+fn fingerprint(core: &Core) -> u64 {
+    let epoch = core.primacy().map_or(0, |(_, epoch)| epoch);
+    xxh3_64([core.node.seed, epoch].map(u64::to_le_bytes).as_flattened())
+}
+
+fn check_slots(
+    request: &mut Request<'_>,
+    placement: Placement,
+    mode: Mode,
+    effects: Effects,
+) -> Result<(), CommandError> {
+    let Request { command, args, .. } = *request;
+    let (core, session) = (&mut request.engine.core, &mut *request.session);
+    // The entry node subscribes to shard channels on all shards.
+    if session.is_subscriber() || command.traits.contains(Traits::FOR_SUBSCRIBERS) {
+        return Ok(());
+    }
+    let is_queued = is_queued(command, session);
+    let watched = forwarded(session).watch.map(|watch| watch.slot);
+    let cross_slot = || Err(redirection_error(Redirection::CrossSlot, &session.client));
+    match placement {
+        Placement::Everywhere(_) if accesses_data(command) && !matches!(mode, Mode::Whole(_)) => {
+            return cross_slot();
+        }
+        Placement::Cursor if is_queued => return cross_slot(),
+        // EXEC is routed by all its keys, and the transaction then moves with the session.
+        _ if is_queued => return Ok(()),
+        Placement::Cursor => {
+            let first = number::parse_u64(args.at(1)).unwrap_or(0) % SLOTS as u64;
+            let mut slots = (first as u16..)
+                .map_while(|slot| Slot::try_from(slot).ok())
+                .peekable();
+            slots
+                .peek()
+                .map_or(Ok(()), |&slot| require_owner(core, slot))?;
+            // The limit keeps the cost of this search below that of the page.
+            let owned = slots
+                .take(4096)
+                .take_while(|&slot| owns(core, slot))
+                .count();
+            session.cursors = session.cursors.by_slot(first as u16 + owned as u16);
+        }
+        _ => {}
+    }
+    if let Some(watched) =
+        watched.filter(|_| effects.contains(Effects::WATCHES) || command.runs_transaction())
+    {
+        let mut queued = session
+            .transaction
+            .iter()
+            .flat_map(|transaction| &transaction.queued);
+        let slot = first_slot(command, args).or_else(|| {
+            queued.find_map(|queued| first_slot(table::entry(queued.id), queued.request.args()))
+        });
+        match slot {
+            Some(slot) if slot != watched => {
+                return Err(redirection_error(Redirection::CrossSlot, &session.client));
+            }
+            Some(_) => {}
+            None => require_owner(core, watched)?,
+        }
+    }
+    admit_slots(core, command, args, session)
+}
+
+fn owns(core: &Core, slot: Slot) -> bool {
+    core.cluster
+        .cluster_view()
+        .is_some_and(|view| view.routing.owns(slot))
+}
+
+fn require_owner(core: &Core, slot: Slot) -> Result<(), CommandError> {
+    if owns(core, slot) {
+        Ok(())
+    } else {
+        Err(CommandError::text(format!("MOVED {slot}")))
+    }
+}
+
+/// Returns how the entry node should retry a request that was refused with `error`, if it should.
+pub(super) fn passing(core: &Core, error: &[u8]) -> Option<End> {
+    let view = core.cluster.cluster_view()?;
+    let text = str::from_utf8(error).ok()?;
+    let mut words = text.split(' ');
+    match words.next()? {
+        "MOVED" => Some(End::Moved(words.next()?.parse().ok()?)),
+        "ASK" => {
+            let slot = words.next()?.parse().ok()?;
+            Some(End::Ask(slot, *view.own_shard()?.migrating.get(&slot)?))
+        }
+        "READONLY" if view.replicates_external() => None,
+        "CLUSTERDOWN" | "LOADING" | "MASTERDOWN" | "NOREPLICAS" | "READONLY" | "TRYAGAIN" => {
+            Some(End::Declined(text.to_owned()))
+        }
+        _ => None,
+    }
+}

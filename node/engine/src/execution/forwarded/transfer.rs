@@ -1,0 +1,396 @@
+//! Moves a session between owners: reports its changes to the entry node, and rebuilds it from that node's copy.
+
+use std::sync::Arc;
+
+use almandine_acl::{Context, DEFAULT_USER, Login};
+use almandine_catalog::OwnedRequest;
+use almandine_catalog::channels::Kind;
+use almandine_catalog::params::PasswordHash;
+use almandine_cluster::history::History;
+use almandine_forwarding::state::SubscriptionChange;
+use almandine_forwarding::state::{
+    Changes, Credentials, Options, Queue, Restore, Subscription, Tracker, TransactionChange,
+};
+use almandine_forwarding::wire::{Attach, Position};
+use almandine_protocol::{Batch, Limits, Parser, Reply, Version, write_request};
+
+use crate::clients::forwarded::{Forwarded, Reported};
+use crate::clients::session::{Session, TrackingMode, Transaction};
+use crate::clients::{Client, Mailbox};
+use crate::commands::table;
+use crate::execution::dispatch::queue;
+use crate::execution::{Core, Requests};
+use crate::registries::tracking;
+
+pub(super) fn forwarded(session: &mut Session) -> &mut Forwarded {
+    session
+        .forwarded
+        .as_mut()
+        .expect("the session was created by `attach_forwarded`")
+}
+
+impl Core {
+    /// Creates and registers a session. Returns `None` if this node would not accept the client on its own port.
+    pub fn attach_forwarded(
+        &mut self,
+        attach: Attach,
+        mailbox: Box<dyn Mailbox>,
+    ) -> Option<Session> {
+        let Attach {
+            mut identity,
+            written,
+            heard,
+        } = attach;
+        let key = identity.key;
+        // Only a node that has proved its own certificate can vouch for that of a client.
+        if !self.params.tls_cluster || self.params.tls_auth_clients_user == "off" {
+            identity.tls.iter_mut().for_each(Vec::clear);
+        }
+        let client = Arc::new(Client::forwarded(identity, mailbox));
+        let accounts = &self.node.accounts;
+        let is_protected =
+            self.params.protected_mode && accounts.acl().allows_anonymous() && !client.is_local();
+        if is_protected
+            || client.id <= self.node.clients.last_id()
+            || self.node.clients.get(client.id).is_some()
+        {
+            return None;
+        }
+        self.node.clients.add(client.clone());
+        let mut session = Session::new(client, Login::new(accounts));
+        session.authenticate_by_certificate(accounts);
+        let journal = &self.node.journal;
+        let kept = |position: Position| {
+            journal.history().common_offset(
+                journal.offset(),
+                &History::new(position.history),
+                position.offset,
+            )
+        };
+        session.last_write_offset = written.and_then(kept).unwrap_or(0);
+        session.forwarded = Some(Box::new(Forwarded {
+            key,
+            reported: Reported::default(),
+            watch: None,
+            subscription_changes: Vec::new(),
+            resume: None,
+            heard: heard.map(|position| kept(position).unwrap_or(journal.offset())),
+            has_lost_write: written
+                .is_some_and(|position| position.offset > session.last_write_offset),
+        }));
+        Some(session)
+    }
+}
+
+/// Returns how the session differs from the entry node's copy.
+pub(super) fn changes(core: &Core, session: &Session) -> Option<Box<Changes>> {
+    let Forwarded {
+        reported,
+        watch,
+        subscription_changes,
+        ..
+    } = session.forwarded.as_deref()?;
+    let profile = session.client.profile();
+    let options = Options {
+        db: session.db,
+        is_resp3: session.version == Version::Resp3,
+        name: profile.name.clone(),
+        lib_name: profile.lib_name.clone(),
+        lib_ver: profile.lib_ver.clone(),
+        replies: session.replies,
+        no_touch: session.no_touch,
+        no_evict: session.no_evict,
+        is_readonly: session.is_readonly,
+        is_monitor: profile.is_monitor,
+        tracking: session.tracking,
+        tracker: core
+            .registries
+            .tracking
+            .get(session.id())
+            .map(|tracker| Tracker {
+                redirect: tracker.redirect,
+                no_loop: tracker.no_loop,
+                prefixes: tracker.prefixes.iter().cloned().collect(),
+            }),
+        field_sets: session.field_sets.clone(),
+        watch: *watch,
+    };
+    let is_reset = subscription_changes.contains(&SubscriptionChange::Cleared);
+    let credentials = match profile.password {
+        Some(hash) => Some(Credentials::Password {
+            user: profile.user.clone(),
+            sha256: hash.to_string(),
+        }),
+        None => is_reset.then_some(Credentials::Anonymous),
+    };
+    let transaction = match (&session.transaction, reported.queued) {
+        (None, _) => reported
+            .is_in_transaction
+            .then_some(TransactionChange::Ended),
+        (Some(transaction), None) => Some(TransactionChange::Started(encode_queue(transaction, 0))),
+        (Some(transaction), Some(known)) => Some(TransactionChange::Extended(encode_queue(
+            transaction,
+            known,
+        ))),
+    };
+    let changes = Changes {
+        options: Some(options).filter(|options| *options != reported.options),
+        credentials: credentials.filter(|credentials| *credentials != reported.credentials),
+        transaction,
+        subscriptions: subscription_changes.clone(),
+    };
+    (changes != Changes::default()).then(|| Box::new(changes))
+}
+
+fn encode_queue(transaction: &Transaction, first: usize) -> Queue {
+    let mut requests = Vec::new();
+    for queued in &transaction.queued[first..] {
+        write_request(queued.request.args().from(0), &mut requests);
+    }
+    Queue {
+        requests,
+        is_aborted: transaction.aborted,
+    }
+}
+
+/// Records that the entry node will receive `changes`.
+pub(super) fn mark_reported(session: &mut Session, changes: Option<&Changes>) {
+    let queued = session
+        .transaction
+        .as_ref()
+        .map(|transaction| transaction.queued.len());
+    let Forwarded {
+        reported,
+        subscription_changes,
+        ..
+    } = forwarded(session);
+    *subscription_changes = Vec::new();
+    reported.queued = queued;
+    reported.is_in_transaction = queued.is_some();
+    if let Some(options) = changes.and_then(|changes| changes.options.as_ref()) {
+        reported.options.clone_from(options);
+    }
+    if let Some(credentials) = changes.and_then(|changes| changes.credentials.as_ref()) {
+        reported.credentials.clone_from(credentials);
+    }
+}
+
+/// Returns `None` if this node's users or parameters do not allow the state, so that the client must reconnect.
+pub(super) fn restore(core: &mut Core, session: &mut Session, restore: Restore) -> Option<()> {
+    let Restore {
+        options,
+        credentials,
+        transaction,
+        subscriptions,
+    } = restore;
+    if credentials != forwarded(session).reported.credentials {
+        log_in(core, session, &credentials)?;
+        forwarded(session).reported.credentials = credentials;
+    }
+    session.transaction = None;
+    restore_options(core, session, &options)?;
+    restore_feeds(core, session, &options)?;
+    forwarded(session).reported.options = options;
+    if let Some(subscriptions) = subscriptions {
+        restore_subscriptions(core, session, &subscriptions)?;
+    }
+    if let Some(transaction) = transaction {
+        restore_transaction(session, &transaction)?;
+    }
+    mark_reported(session, None);
+    Some(())
+}
+
+fn log_in(core: &Core, session: &mut Session, credentials: &Credentials) -> Option<()> {
+    let accounts = &core.node.accounts;
+    let mut profile = session.client.profile();
+    session.login = Login::new(accounts);
+    profile.user = DEFAULT_USER.to_vec();
+    profile.password = None;
+    if let Credentials::Password { user, sha256 } = credentials {
+        let hash = PasswordHash::from_hex(sha256.as_bytes())?;
+        let acl = accounts.acl();
+        let user = acl
+            .user(user)
+            .filter(|user| user.is_enabled && (user.is_nopass || user.accepts_password(&hash)))?;
+        session.login.set_user(user.clone());
+        profile.user.clone_from(&user.name);
+        profile.password = Some(hash);
+    }
+    Some(())
+}
+
+fn restore_options(core: &mut Core, session: &mut Session, options: &Options) -> Option<()> {
+    session.db = Some(options.db).filter(|&db| db < core.keyspace.dbs.count())?;
+    session.version = if options.is_resp3 {
+        Version::Resp3
+    } else {
+        Version::Resp2
+    };
+    session.replies = options.replies;
+    session.no_touch = options.no_touch;
+    session.no_evict = options.no_evict;
+    session.is_readonly = options.is_readonly;
+    session.tracking = options.tracking;
+    session.field_sets.clone_from(&options.field_sets);
+    core.registries
+        .pubsub
+        .borrow_mut()
+        .set_version(session.id(), session.version);
+    if std::mem::replace(&mut forwarded(session).watch, options.watch) != options.watch {
+        core.registries.watches.unwatch(session.id());
+        session.set_watched(usize::from(options.watch.is_some()), 0);
+        if options.watch.is_some() {
+            core.registries.watches.invalidate(session.id());
+        }
+    }
+    let mut profile = session.client.profile();
+    profile.db = options.db;
+    profile.resp = session.version.number();
+    profile.name.clone_from(&options.name);
+    profile.lib_name.clone_from(&options.lib_name);
+    profile.lib_ver.clone_from(&options.lib_ver);
+    profile.no_touch = options.no_touch;
+    profile.no_evict = options.no_evict;
+    profile.is_readonly = options.is_readonly;
+    Some(())
+}
+
+/// Restores MONITOR and CLIENT TRACKING.
+fn restore_feeds(core: &mut Core, session: &mut Session, options: &Options) -> Option<()> {
+    core.registries.outgoing.monitors.remove(session.id());
+    session.client.profile().is_monitor = options.is_monitor;
+    if options.is_monitor {
+        require_permission(core, session, &[b"monitor"])?;
+        core.registries.outgoing.monitors.add(&session.client);
+    }
+    let known = &forwarded(session).reported.options.tracker;
+    if options.tracker == *known {
+        return Some(());
+    }
+    // Disabling could forget the keys that the client has read.
+    let has_prefixes = known
+        .as_ref()
+        .is_some_and(|tracker| !tracker.prefixes.is_empty());
+    if has_prefixes || options.tracker.is_none() {
+        core.registries.tracking.disable(session.id());
+    }
+    if let Some(Tracker {
+        redirect,
+        no_loop,
+        prefixes,
+    }) = options.tracker.clone()
+    {
+        require_permission(core, session, &[b"client", b"tracking", b"on"])?;
+        let broadcast = options.tracking == TrackingMode::Broadcast;
+        let registries = &mut core.registries;
+        registries.tracking.enable(
+            &session.client,
+            tracking::Options {
+                redirect,
+                broadcast,
+                no_loop,
+                prefixes,
+            },
+        );
+        core.keyspace.changes.watched = true;
+        // The entry node can reach only its own client.
+        if redirect.is_some() && forwarded(session).heard.is_some() {
+            registries.tracking.flush_client(
+                session.id(),
+                &core.node.clients,
+                &mut registries.outgoing,
+            );
+        }
+    }
+    Some(())
+}
+
+fn restore_subscriptions(
+    core: &mut Core,
+    session: &mut Session,
+    subscriptions: &[Subscription],
+) -> Option<()> {
+    core.registries
+        .pubsub
+        .borrow_mut()
+        .drop_client(session.id());
+    for (kind, name) in subscriptions.iter().map(Subscription::parts) {
+        let command = match kind {
+            Kind::Channel => "subscribe",
+            Kind::Pattern => "psubscribe",
+            Kind::Shard => "ssubscribe",
+        };
+        require_permission(core, session, &[command.as_bytes(), name])?;
+        core.registries.pubsub.borrow_mut().subscribe(
+            &session.client,
+            session.login.user(),
+            session.version,
+            kind,
+            name,
+        );
+    }
+    let counts = core.registries.pubsub.borrow().counts(session.id());
+    session.subscriptions = counts.iter().sum();
+    session.client.profile().subscriptions = counts;
+    if let Some(from) = forwarded(session)
+        .heard
+        .filter(|_| !subscriptions.is_empty())
+    {
+        let mut missed = Vec::new();
+        let mut reply = Reply::new(&mut missed, session.version);
+        core.registries
+            .recent
+            .replay(from, subscriptions, &mut reply);
+        // The clients that redirect to it may have returned first, and their invalidations had no receiver.
+        if subscriptions.contains(&Subscription::new(Kind::Channel, tracking::CHANNEL)) {
+            tracking::start_invalidation(&mut reply);
+            reply.null();
+        }
+        if !missed.is_empty() {
+            core.consistency.observe(true);
+            core.registries.outgoing.push(&session.client, &missed);
+        }
+    }
+    Some(())
+}
+
+fn require_permission(core: &Core, session: &mut Session, words: &[&[u8]]) -> Option<()> {
+    let request = OwnedRequest::new(words.iter().copied());
+    let id = table::index()
+        .resolve_with_original_names(request.args())
+        .ok()?;
+    core.authorizer()
+        .recheck(id, request.args(), session, Context::TopLevel)
+        .ok()
+}
+
+/// EXEC checks the permissions again.
+fn restore_transaction(session: &mut Session, transaction: &Queue) -> Option<()> {
+    let buffer = &transaction.requests;
+    let mut batch = Batch::default();
+    Parser::default()
+        .parse(
+            buffer,
+            &Limits {
+                batch: usize::MAX,
+                ..Limits::STREAM
+            },
+            &mut batch,
+        )
+        .ok()?;
+    session.transaction = Some(Transaction {
+        aborted: transaction.is_aborted,
+        ..Transaction::default()
+    });
+    let requests = Requests {
+        buffer,
+        batch: &batch,
+    };
+    for args in (0..requests.len()).map(|i| requests.args(i)) {
+        let (id, command) = table::resolve_entry(args).ok()?;
+        almandine_catalog::index::check_arity(command, args.len()).ok()?;
+        queue(session, id, args);
+    }
+    Some(())
+}

@@ -1,0 +1,20 @@
+//! What both ends of a forwarded request share. The *entry node* has the client's connection, and the *owner* is the
+//! primary that runs its requests.
+//!
+//! ```text
+//!   wire.rs      the messages between the two        state.rs    a session, as it moves to another owner
+//!   policy.rs    how each command is treated         recent.rs   messages that a subscriber may have missed
+//!   receipts.rs  the replies to writes, which travel with them in the journal
+//! ```
+//!
+//! Architecture invariant: this crate has no socket, thread or clock, and sees commands only through a `CommandIndex`.
+
+pub mod policy;
+pub mod receipts;
+pub mod recent;
+pub mod state;
+pub mod wire;
+
+/// The error for a write whose result cannot be known.
+pub const UNCERTAIN: &str =
+    "UNCERTAIN The primary was lost during this request: it may or may not have been applied.";

@@ -1,0 +1,100 @@
+//! The latest pub/sub messages. After a failover, publishers can reach the new primary before the subscribers do.
+
+use std::collections::VecDeque;
+
+use almandine_catalog::channels::Kind;
+use almandine_protocol::Reply;
+use almandine_storage::glob::Glob;
+use foldhash::HashSet;
+
+use crate::state::Subscription;
+
+const BYTES_MAX: usize = 4 << 20;
+const MESSAGE_BYTES: usize = 256;
+
+#[derive(Debug, Default)]
+pub struct RecentMessages {
+    messages: VecDeque<Message>,
+    bytes: usize,
+}
+
+#[derive(Debug)]
+struct Message {
+    /// A journal offset within the batch that published it.
+    offset: u64,
+    kind: Kind,
+    channel: Box<[u8]>,
+    payload: Box<[u8]>,
+}
+
+impl RecentMessages {
+    pub fn push(&mut self, offset: u64, kind: Kind, channel: &[u8], payload: &[u8]) {
+        let size = MESSAGE_BYTES + channel.len() + payload.len();
+        if size > BYTES_MAX {
+            return;
+        }
+        self.bytes += size;
+        while self.bytes > BYTES_MAX
+            && let Some(oldest) = self.messages.pop_front()
+        {
+            self.bytes -= MESSAGE_BYTES + oldest.channel.len() + oldest.payload.len();
+        }
+        self.messages.push_back(Message {
+            offset,
+            kind,
+            channel: channel.into(),
+            payload: payload.into(),
+        });
+    }
+
+    /// Writes the messages from the offset `from` on that `subscriptions` would have received.
+    pub fn replay(&self, from: u64, subscriptions: &[Subscription], reply: &mut Reply<'_>) {
+        let names = |wanted| {
+            subscriptions
+                .iter()
+                .map(Subscription::parts)
+                .filter(move |(kind, _)| *kind == wanted)
+                .map(|(_, name)| name)
+        };
+        let channels: HashSet<&[u8]> = names(Kind::Channel).collect();
+        let shard_channels: HashSet<&[u8]> = names(Kind::Shard).collect();
+        let patterns = Vec::from_iter(names(Kind::Pattern).map(|name| (name, Glob::new(name))));
+        let mut write = |words: &[&[u8]]| {
+            reply.push(words.len());
+            words.iter().for_each(|word| reply.bulk(word));
+        };
+        let first = self
+            .messages
+            .partition_point(|message| message.offset < from);
+        for Message {
+            kind,
+            channel,
+            payload,
+            ..
+        } in self.messages.range(first..)
+        {
+            let exact = if *kind == Kind::Shard {
+                &shard_channels
+            } else {
+                &channels
+            };
+            if exact.contains(&**channel) {
+                write(&[kind.message().as_bytes(), channel, payload]);
+            }
+            for (pattern, glob) in &patterns {
+                if *kind == Kind::Channel && glob.matches(channel) {
+                    write(&[
+                        Kind::Pattern.message().as_bytes(),
+                        pattern,
+                        channel,
+                        payload,
+                    ]);
+                }
+            }
+        }
+    }
+
+    pub fn memory(&self) -> usize {
+        self.bytes
+    }
+}

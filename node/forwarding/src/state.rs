@@ -1,0 +1,174 @@
+//! The state of a session. The owner reports how requests change it, and the entry node restores it on the next owner.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use almandine_catalog::channels::Kind;
+use almandine_cluster::slot::Slot;
+use serde::{Deserialize, Serialize};
+
+/// Replaces the state of the owner's session.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Restore {
+    pub options: Options,
+    pub credentials: Credentials,
+    pub transaction: Option<Queue>,
+    /// `None` keeps the current ones.
+    pub subscriptions: Option<Vec<Subscription>>,
+}
+
+/// How a batch has changed the session. The parts that can be large are differences.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Changes {
+    pub options: Option<Options>,
+    pub credentials: Option<Credentials>,
+    pub transaction: Option<TransactionChange>,
+    pub subscriptions: Vec<SubscriptionChange>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Options {
+    pub db: usize,
+    pub is_resp3: bool,
+    pub name: Vec<u8>,
+    pub lib_name: Vec<u8>,
+    pub lib_ver: Vec<u8>,
+    pub replies: ReplyMode,
+    pub no_touch: bool,
+    pub no_evict: bool,
+    pub is_readonly: bool,
+    pub is_monitor: bool,
+    pub tracking: TrackingMode,
+    pub tracker: Option<Tracker>,
+    pub field_sets: Option<Box<FieldSets>>,
+    pub watch: Option<Watch>,
+}
+
+/// Every owner checks these against its own users.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Credentials {
+    /// The user that the client's certificate names, or else the default user.
+    #[default]
+    Initial,
+    /// The default user, after RESET.
+    Anonymous,
+    Password {
+        user: Vec<u8>,
+        sha256: String,
+    },
+}
+
+/// The options of CLIENT TRACKING.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tracker {
+    pub redirect: Option<u64>,
+    pub no_loop: bool,
+    pub prefixes: Vec<Vec<u8>>,
+}
+
+/// Identifies the first WATCH before a transaction. EXEC fails on an owner that has not run that request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Watch {
+    pub sequence: u64,
+    pub request: usize,
+    pub slot: Slot,
+}
+
+/// Requests between MULTI and EXEC.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Queue {
+    #[serde(with = "serde_bytes")]
+    pub requests: Vec<u8>,
+    pub is_aborted: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TransactionChange {
+    Started(Queue),
+    Extended(Queue),
+    Ended,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Subscription {
+    Channel(Vec<u8>),
+    Pattern(Vec<u8>),
+    Shard(Vec<u8>),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SubscriptionChange {
+    Added(Subscription),
+    Removed(Subscription),
+    Cleared,
+}
+
+impl Subscription {
+    pub fn new(kind: Kind, name: &[u8]) -> Subscription {
+        match kind {
+            Kind::Channel => Subscription::Channel(name.to_vec()),
+            Kind::Pattern => Subscription::Pattern(name.to_vec()),
+            Kind::Shard => Subscription::Shard(name.to_vec()),
+        }
+    }
+
+    pub fn parts(&self) -> (Kind, &[u8]) {
+        match self {
+            Subscription::Channel(name) => (Kind::Channel, name),
+            Subscription::Pattern(name) => (Kind::Pattern, name),
+            Subscription::Shard(name) => (Kind::Shard, name),
+        }
+    }
+}
+
+/// CLIENT REPLY ON, OFF, SKIP.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ReplyMode {
+    /// Every reply is sent.
+    #[default]
+    On,
+    /// No reply is sent.
+    Off,
+    /// Skip the next command's reply. Set by SKIP, which has no reply itself.
+    SkipNext,
+    /// Skip the current command's reply.
+    SkipThis,
+}
+
+/// A session's CLIENT TRACKING mode.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TrackingMode {
+    #[default]
+    Off,
+    /// Tracks every key that the client reads.
+    Reads,
+    /// Tracks only the command after CLIENT CACHING YES, which sets the flag.
+    OptIn(bool),
+    /// Tracks all but the command after CLIENT CACHING NO, which sets the flag.
+    OptOut(bool),
+    /// BCAST: tracks keys by prefix, whether or not the client has read them.
+    Broadcast,
+}
+
+impl TrackingMode {
+    /// Returns whether the keys read by the current command are tracked.
+    pub fn tracks_reads(self) -> bool {
+        match self {
+            TrackingMode::Off | TrackingMode::Broadcast => false,
+            TrackingMode::Reads => true,
+            TrackingMode::OptIn(is_set) => is_set,
+            TrackingMode::OptOut(is_set) => !is_set,
+        }
+    }
+
+    /// Clears the flag set by CLIENT CACHING.
+    pub fn reset_caching(&mut self) {
+        match self {
+            TrackingMode::OptIn(is_set) | TrackingMode::OptOut(is_set) => *is_set = false,
+            _ => {}
+        }
+    }
+}
+
+/// Field lists from HIMPORT PREPARE, by name.
+pub type FieldSets = BTreeMap<Vec<u8>, Arc<[Vec<u8>]>>;

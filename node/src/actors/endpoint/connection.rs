@@ -1,0 +1,323 @@
+//! A client of the endpoint: moves bytes between its socket and its [`Relay`], and enforces the buffer limits.
+
+use std::future::poll_fn;
+use std::io::{self, ErrorKind};
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use almandine_catalog::params::Params;
+use almandine_endpoint::Relay;
+use almandine_engine::clients::{AfterDelivery, Client, Identity, Mailbox, Payload};
+use almandine_engine::execution::client_eviction::client_memory_limit;
+use almandine_engine::journal::WriteBarrier;
+use almandine_engine::node::Node;
+use almandine_engine::process::buffers::{Account, MemoryCharge};
+use almandine_engine::process::moment::Moment;
+use almandine_engine::stats::traffic::ThreadCounters;
+use almandine_forwarding::wire::{self, Access};
+use almandine_protocol::Limits;
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+use tokio::time::{Sleep, sleep_until};
+use tracing::debug;
+
+use super::Drain;
+use super::router::{ConnectionRoutes, Inbox, SharedRouter};
+use crate::actors::connection::outbox::Outbox;
+use crate::actors::connection::scratch::Scratch;
+use crate::actors::connection::workers::ConnectionPermit;
+use crate::actors::connection::{RECORDS_LOW, Socket, yield_to_runtime};
+
+const READS_PER_TURN: usize = 4;
+/// While requests wait for an owner, TCP backpressure starts after this many bytes.
+const READ_AHEAD: usize = 64 << 10;
+
+pub(super) struct Connection {
+    node: Arc<Node>,
+    params: Arc<Params>,
+    router: SharedRouter,
+    inbox: Rc<Inbox>,
+    /// The entry for the limits of this node. The owner has another, which commands see.
+    client: Arc<Client>,
+    killed: oneshot::Receiver<()>,
+    socket: Socket,
+    relay: Relay,
+    outbox: Outbox,
+    timer: Option<Pin<Box<Sleep>>>,
+    has_eof: bool,
+    /// Whether the client has been told to reconnect.
+    is_moving: bool,
+    charge: MemoryCharge,
+    _permit: ConnectionPermit,
+}
+
+#[derive(Debug)]
+struct Killer(Mutex<Option<oneshot::Sender<()>>>);
+
+impl Mailbox for Killer {
+    /// No command runs for this entry, so it receives nothing.
+    fn deliver(&self, _: Payload, _: AfterDelivery, _: Option<WriteBarrier>) {}
+
+    fn kill(&self) {
+        self.0.lock().take();
+    }
+
+    /// The connection depends on the links of its worker.
+    fn relocate(&self, _: usize) {}
+}
+
+impl Connection {
+    pub(super) fn new(
+        router: SharedRouter,
+        socket: Socket,
+        identity: Identity,
+        tls: Option<Vec<String>>,
+        permit: ConnectionPermit,
+    ) -> Connection {
+        let node = router.borrow().node.clone();
+        let inbox = router.borrow_mut().add_connection();
+        let (kill, killed) = oneshot::channel();
+        let fd = identity.fd;
+        let client = Arc::new(Client::new(
+            identity,
+            Some(Box::new(Killer(Mutex::new(Some(kill))))),
+        ));
+        node.clients.add_entry(client.clone());
+        let acl = node.accounts.acl();
+        let is_known = acl.allows_anonymous()
+            || tls
+                .iter()
+                .flatten()
+                .any(|name| acl.user(name.as_bytes()).is_some());
+        let access = if is_known {
+            Access::Limited
+        } else {
+            Access::None
+        };
+        let identity = wire::Identity {
+            key: inbox.key,
+            peer: client.peer.clone(),
+            local: client.local.clone(),
+            fd,
+            created_ms: client.created_ms,
+            tls,
+        };
+        let params = node.params();
+        let relay = Relay::new(
+            identity,
+            router.borrow().policies.clone(),
+            params.limits(),
+            access,
+        );
+        Connection {
+            node,
+            params,
+            router,
+            inbox,
+            client,
+            killed,
+            socket,
+            relay,
+            outbox: Outbox::default(),
+            timer: None,
+            has_eof: false,
+            is_moving: false,
+            charge: MemoryCharge::new(Account::Clients, 0),
+            _permit: permit,
+        }
+    }
+
+    pub(super) async fn run(mut self) {
+        if let Err(error) = poll_fn(|task| self.turn(task)).await {
+            debug!(%error, client = self.inbox.key.client, "Closing a client of the endpoint");
+        }
+    }
+
+    fn turn(&mut self, task: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if Pin::new(&mut self.killed).poll(task).is_ready() {
+            return Poll::Ready(Ok(()));
+        }
+        if self.node.params_changed(&self.params) {
+            self.params = self.node.params();
+        }
+        self.inbox.waker.borrow_mut().clone_from(task.waker());
+        let now = Moment::now();
+        let unread = self.outbox.len();
+        self.outbox.flush(&mut self.socket, task)?;
+        if self.outbox.len() < unread {
+            self.client.active_ms.store(now.ms, Ordering::Relaxed);
+        }
+        let is_read_registered = self.read(now, task)?;
+        self.advance(now, task);
+        self.write(now, task)?;
+        self.check_limits()?;
+        // A half-close looks like a disconnect, so a blocked client must not consume what others wait for.
+        if self.has_eof && self.relay.is_blocked() {
+            return Poll::Ready(Ok(()));
+        }
+        if self.relay.is_closed() || (self.has_eof && self.relay.is_drained()) {
+            self.router
+                .borrow_mut()
+                .remove_connection(&self.inbox, self.relay.attachments());
+            if self.outbox.is_empty() {
+                return self.socket.poll_drained(task).map(Ok);
+            }
+        }
+        if !is_read_registered && self.wants_input() {
+            yield_to_runtime(task);
+        }
+        Poll::Pending
+    }
+
+    /// A client may write its whole pipeline before it reads, and the disconnect of a blocked one must be noticed.
+    fn wants_input(&self) -> bool {
+        !self.has_eof
+            && (self.relay.input_bytes() < READ_AHEAD
+                || self.relay.is_drained()
+                || self.relay.is_blocked()
+                || !self.outbox.is_empty())
+    }
+
+    /// Returns whether more input will wake the task.
+    fn read(&mut self, now: Moment, task: &mut Context<'_>) -> io::Result<bool> {
+        let mut scratch = Scratch::borrow();
+        for _ in 0..READS_PER_TURN {
+            if !self.wants_input() {
+                break;
+            }
+            let Poll::Ready(bytes) = self.socket.poll_read(&mut scratch.read, task)? else {
+                return Ok(true);
+            };
+            self.has_eof = bytes.is_empty();
+            self.relay.receive(&bytes);
+            self.traffic().read(bytes.len() as u64);
+            self.client.active_ms.store(now.ms, Ordering::Relaxed);
+        }
+        Ok(false)
+    }
+
+    fn advance(&mut self, now: Moment, task: &mut Context<'_>) {
+        let now_ms = self.node.uptime_ms_at(now.at);
+        let mut router = self.router.borrow_mut();
+        let drain = router.drain();
+        let routes = &mut ConnectionRoutes(&mut router, &self.inbox);
+        for (attachment, event, answered) in self.inbox.events.borrow_mut().drain(..) {
+            self.relay
+                .handle(attachment, event, answered, now_ms, routes);
+        }
+        match drain {
+            _ if self
+                .socket
+                .tls_records_left()
+                .is_some_and(|left| left < RECORDS_LOW) =>
+            {
+                self.relay.stop(routes)
+            }
+            Drain::Off => self.is_moving = false,
+            Drain::Announce { .. } | Drain::CloseUnaware if self.is_moving => {}
+            Drain::Announce { id, seconds } => {
+                self.is_moving = self.relay.announce_move(id, seconds)
+            }
+            Drain::CloseUnaware | Drain::CloseAll => self.relay.stop(routes),
+        }
+        let next_ms = self.relay.advance(
+            now_ms,
+            self.params.endpoint_timeout,
+            self.outbox.len(),
+            routes,
+        );
+        self.timer = next_ms.map(|at| {
+            Box::pin(sleep_until(
+                (self.node.started + Duration::from_millis(at)).into(),
+            ))
+        });
+        if self
+            .timer
+            .as_mut()
+            .is_some_and(|timer| timer.as_mut().poll(task).is_ready())
+        {
+            task.waker().wake_by_ref();
+        }
+    }
+
+    fn write(&mut self, now: Moment, task: &mut Context<'_>) -> io::Result<()> {
+        let output = self.relay.take_output();
+        if output.is_empty() {
+            return Ok(());
+        }
+        self.traffic().wrote(output.len() as u64);
+        self.client.active_ms.store(now.ms, Ordering::Relaxed);
+        if !self.outbox.send_owned(&mut self.socket, output) {
+            return Err(ErrorKind::BrokenPipe.into());
+        }
+        if !self.outbox.is_empty() {
+            yield_to_runtime(task);
+        }
+        Ok(())
+    }
+
+    /// Enforces the hard limits, and publishes what the listener and `maxmemory-clients` need for the others.
+    fn check_limits(&mut self) -> io::Result<()> {
+        let input = self.relay.input_bytes() as u64;
+        let output = (self.outbox.len() + self.relay.output_bytes()) as u64;
+        let (input_max, output_max) = if self.relay.is_authenticated() {
+            (
+                self.params.client_query_buffer_limit,
+                self.params.output_limit(self.relay.is_subscribed()).hard,
+            )
+        } else {
+            (
+                Limits::UNAUTHENTICATED_QUERY as u64,
+                Limits::UNAUTHENTICATED_OUTPUT,
+            )
+        };
+        if input >= input_max {
+            self.traffic().query_too_long();
+            return Err(io::Error::other(
+                "it has reached the limit of its query buffer",
+            ));
+        }
+        if (1..output).contains(&output_max) {
+            self.traffic().output_too_long();
+            return Err(io::Error::other(
+                "it has exceeded the limit of its output buffer",
+            ));
+        }
+        let memory = self.relay.memory() + self.outbox.memory();
+        if self.relay.is_evictable()
+            && client_memory_limit(&self.params).is_some_and(|limit| memory > limit)
+        {
+            self.node.clients.evict(&self.client);
+        }
+        self.charge.set(memory);
+        self.client.query_buffer.store(input, Ordering::Relaxed);
+        self.client.output_buffer.store(output, Ordering::Relaxed);
+        self.client
+            .buffer_memory
+            .store(memory as u64, Ordering::Relaxed);
+        let mut profile = self.client.profile();
+        profile.blocked = !self.relay.is_drained() && self.outbox.is_empty();
+        profile.subscriptions[0] = usize::from(self.relay.is_subscribed());
+        profile.no_evict = !self.relay.is_evictable();
+        Ok(())
+    }
+
+    fn traffic(&self) -> &ThreadCounters {
+        self.node
+            .traffic
+            .for_worker(self.client.worker.load(Ordering::Relaxed))
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        self.node.clients.remove(self.client.id);
+        self.router
+            .borrow_mut()
+            .remove_connection(&self.inbox, self.relay.attachments());
+    }
+}

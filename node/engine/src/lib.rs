@@ -4,13 +4,12 @@
 //! ```text
 //!   requests ──▶ execution/ ──▶ commands/ ──▶ replies
 //!                  │ changes
-//!                  └──▶ journal/ ──▶ AOF and replicas
+//!                  └──▶ journal ──▶ AOF and replicas
 //!
 //!   report/       node state for INFO and monitoring              node/         shared state; effects for the actors
 //!   registries/   blocking, WATCH, tracking, subscriptions        cluster/      the node's view of the cluster
 //!   scripting/    scripts and functions                           stats/        counters and histograms
-//!   clients/      connections and their sessions                  quarantine/   a demoted primary's unreplicated writes
-//!   replication/  state of primary and replica links              process/      file descriptors, background time slices
+//!   clients/      connections and their sessions                  process/      file descriptors, background time slices
 //! ```
 //!
 //! Architecture invariant: the engine has no socket, no thread and no actor (background task). Its callers drive it,
@@ -21,14 +20,12 @@ pub mod clients;
 pub mod cluster;
 pub mod commands;
 pub mod execution;
-pub mod journal;
 pub mod node;
 pub mod process;
-pub mod quarantine;
 pub mod registries;
-pub mod replication;
 pub mod report;
 pub mod scripting;
 pub mod stats;
 
 pub use almandine_acl as acl;
+pub use almandine_journal::{journal, quarantine, replication};

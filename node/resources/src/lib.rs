@@ -4,6 +4,8 @@
 //!   moment.rs   wall-clock and monotonic time
 //!   memory.rs   allocated bytes
 //!   buffers.rs  the part of them that is held by buffers rather than keys
+//!   progress.rs   log lines about long work
+//!   published.rs  a snapshot that one thread replaces and others read
 //! ```
 //!
 //! Architecture invariant: this crate has no socket, thread or lock.
@@ -11,3 +13,5 @@
 pub mod buffers;
 pub mod memory;
 pub mod moment;
+pub mod progress;
+pub mod published;

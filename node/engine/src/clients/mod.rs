@@ -21,11 +21,11 @@ use almandine_catalog::CommandId;
 use almandine_catalog::params::PasswordHash;
 use almandine_cluster::topology::IpFamily;
 use almandine_forwarding::wire;
+use almandine_journal::journal::WriteBarrier;
 use almandine_protocol::Version;
 use parking_lot::{Mutex, MutexGuard};
 
 pub use self::payload::Payload;
-use crate::journal::WriteBarrier;
 use crate::process::moment::now_ms;
 
 /// The state of a connection that is visible to all threads.

@@ -11,13 +11,13 @@ use almandine_datatypes::cursor::Cursors;
 pub use almandine_datatypes::{LargeRequest, SplicedValues};
 use almandine_forwarding::state::SubscriptionChange;
 pub use almandine_forwarding::state::{FieldSets, ReplyMode, TrackingMode};
+use almandine_journal::replication::{ReplconfOptions, SyncRequest};
 use almandine_protocol::Version;
 use almandine_storage::tier::{PartReads, Reads};
 
 use crate::clients::Client;
 use crate::clients::forwarded::Forwarded;
 use crate::clients::restore::RestoreGuard;
-use crate::replication::{ReplconfOptions, SyncRequest};
 
 /// The state of one connection that commands read and change.
 #[derive(Debug, Clone)]

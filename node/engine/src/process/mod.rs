@@ -1,8 +1,6 @@
 //! Process-level resources: time, memory and file descriptors.
 
 pub mod open_files;
-pub mod progress;
-pub mod published;
 pub mod scheduler;
 
-pub use almandine_resources::{buffers, memory, moment};
+pub use almandine_resources::{buffers, memory, moment, progress, published};

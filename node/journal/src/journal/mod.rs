@@ -30,8 +30,8 @@ pub use almandine_cluster::history::{History, Id};
 pub use almandine_datatypes::{Changes, Origin};
 use almandine_storage::aof::StartPosition;
 
-use crate::process::buffers::Account;
 pub use acks::{ReplyStatus, WriteBarrier};
+use almandine_resources::buffers::Account;
 pub use backlog::Backlog;
 pub use checkpoints::Checkpoint;
 use checkpoints::Checkpoints;

@@ -183,7 +183,7 @@ impl Replica {
     }
 
     /// Stops sending new writes on this link.
-    pub(crate) fn detach(&self) {
+    pub fn detach(&self) {
         self.is_detached.store(true, Ordering::Release);
     }
 

@@ -49,7 +49,7 @@ pub struct RdbImport {
 }
 
 /// Writes the auxiliary fields from which [`RdbImport::stream`] reads a snapshot's position in the stream.
-pub(crate) fn write_position(file: &mut RdbBuilder, history: &History, offset: u64, db: usize) {
+pub fn write_position(file: &mut RdbBuilder, history: &History, offset: u64, db: usize) {
     file.aux("repl-stream-db", &db.to_string());
     file.aux("repl-id", &history.id().to_string());
     if history.previous().is_some() {

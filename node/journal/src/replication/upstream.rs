@@ -1,6 +1,6 @@
 //! A replica's primary and the state of the link to it.
 
-use crate::process::progress::Progress;
+use almandine_resources::progress::Progress;
 
 /// The link state, as in ROLE.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

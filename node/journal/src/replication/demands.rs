@@ -13,7 +13,7 @@ pub struct IndexStatus {
     /// Whether those of a loaded dataset are still being built.
     pub is_rebuilding: AtomicBool,
     /// Whether any is being built, also a new one.
-    pub(crate) is_building: AtomicBool,
+    pub is_building: AtomicBool,
 }
 
 /// A node's reply to `REPLCONF rehearse`.
@@ -23,17 +23,17 @@ pub struct Demands {
     /// How many replicas the node needs to accept writes.
     replicas: u32,
     /// How many of its users the asking node would refuse or restrict differently.
-    pub(crate) lacking_users: usize,
+    pub lacking_users: usize,
     /// Whether it evicts keys at `maxmemory`.
     evicts: bool,
     databases: usize,
     maxclients: usize,
-    pub(crate) clients: usize,
-    pub(crate) builds_indexes: bool,
+    pub clients: usize,
+    pub builds_indexes: bool,
 }
 
 impl Demands {
-    pub(crate) fn of(params: &Params) -> Demands {
+    pub fn of(params: &Params) -> Demands {
         let in_sync = match params.ack_mode {
             "durable" => params.min_insync.saturating_sub(1),
             _ => 0,

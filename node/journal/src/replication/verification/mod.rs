@@ -30,7 +30,7 @@ pub use self::run::{Difference, Findings, Run};
 pub use self::scan::Cursor;
 pub use self::summary::{Summary, may_change_replicated_keys};
 pub use self::wire::{Answer, Malformed, Probe};
-use crate::process::moment::now_ms;
+use almandine_resources::moment::now_ms;
 
 /// The data that is compared.
 #[derive(Debug)]

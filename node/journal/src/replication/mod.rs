@@ -28,8 +28,8 @@ use almandine_cluster::id::NodeId;
 use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
 
-use crate::process::progress::Progress;
-use crate::process::published::Published;
+use almandine_resources::progress::Progress;
+use almandine_resources::published::Published;
 
 pub use failover::{Failover, Plan, Step};
 pub use grace::{AckGracePeriod, Tick};
@@ -172,7 +172,7 @@ impl Replication {
     }
 
     /// Records an operator's permission to replace this node's data with that of one server, once.
-    pub(crate) fn give_consent(&self, host: &str, port: u16) {
+    pub fn give_consent(&self, host: &str, port: u16) {
         self.state
             .update(|state| state.consent = Some((host.to_owned(), port)));
     }
@@ -320,7 +320,7 @@ impl Replication {
     }
 
     /// Stops sending new writes on every link.
-    pub(crate) fn detach_all(&self) {
+    pub fn detach_all(&self) {
         let links = &self.state.get().replicas;
         links.values().for_each(|link| link.detach());
     }

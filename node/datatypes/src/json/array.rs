@@ -103,6 +103,8 @@ fn insert(
 pub(super) fn arrpop(call: &mut Call<'_>) -> CommandResult {
     let args = call.args;
     let (format, i) = match args.len() > 3 && args.is(2, "format") {
+        // The request came over RESP3, but a replay has no protocol.
+        true if call.origin.is_replay() => (Format::Text, 4),
         true => (Format::parse(args, 3, "strings", call.reply.version())?, 4),
         false => (Format::Text, 2),
     };

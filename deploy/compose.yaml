@@ -1,10 +1,10 @@
-# A replication group of three nodes on one host. HAProxy publishes the primary at 127.0.0.1:6379.
-# See docs/install.md.
+# A replication group of three nodes on one host. Clients of 127.0.0.1:6380 stay connected through a failover.
+# HAProxy also publishes the primary, at 127.0.0.1:6379. See docs/install.md.
 name: almandine
 
 x-node: &node
   build: {context: .., dockerfile: deploy/Containerfile}
-  environment:
+  environment: &environment
     ALMANDINE_REPLICATION_GROUP: mymaster
     ALMANDINE_CLUSTER_SEEDS: node-1:6379 node-2:6379 node-3:6379
     ALMANDINE_APPENDONLY: "yes"
@@ -12,6 +12,7 @@ x-node: &node
     ALMANDINE_ACK_MODE: durable
     ALMANDINE_MIN_INSYNC: "2"
     ALMANDINE_SENTINEL_PORT: "26379"
+    ALMANDINE_ENDPOINT_PORT: "6380"
     ALMANDINE_HTTP_PORT: "9121"
     ALMANDINE_HTTP_BIND: "*"
     ALMANDINE_CLUSTER_SECRET: ${CLUSTER_SECRET:?set it in deploy/.env}
@@ -39,6 +40,12 @@ services:
   node-3:
     <<: *node
     volumes: ["node-3:/data"]
+  # A witness holds no data and is never the primary, so its clients outlast the failure of any other node.
+  endpoint:
+    <<: *node
+    environment: {<<: *environment, ALMANDINE_WITNESS: "yes"}
+    volumes: ["endpoint:/data"]
+    ports: ["127.0.0.1:6380:6380"]
   primary:
     image: docker.io/library/haproxy:lts
     configs:
@@ -52,6 +59,7 @@ volumes:
   node-1:
   node-2:
   node-3:
+  endpoint:
 
 configs:
   haproxy:

@@ -78,8 +78,17 @@ pub struct Vitals {
     pub has_healed_mismatch: bool,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub refuses_source: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub endpoint: Option<EndpointVitals>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub defects: Vec<Defect>,
+}
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub enum EndpointVitals {
+    /// The node could become a primary, and would then accept no forwarded requests.
+    Missing,
+    Clients(u64),
 }
 
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
@@ -210,6 +219,13 @@ const RISKS: &[Risk] = &[
     ),
 ];
 
+/// Counts only while the endpoint has clients, so that it can be turned on by a rolling restart.
+const MISSING_ENDPOINT: Risk = (
+    |it| matches!(it.vitals.endpoint, Some(EndpointVitals::Missing)),
+    "the clients of the endpoint cannot be served by",
+    "Restart that node with an endpoint-port.",
+);
+
 pub fn is_nearly_full((used, limit): (u64, u64)) -> bool {
     used.saturating_mul(100).checked_div(limit) >= Some(NEARLY_FULL)
 }
@@ -252,7 +268,14 @@ pub fn assess(facts: &Facts, list: fn(Vec<&str>) -> String) -> Vec<Finding> {
         let remedy = defect.kind.remedy();
         add(Health::Degraded, Subject::Defect, &text, remedy);
     }
-    for (applies, text, remedy) in RISKS {
+    let endpoint_is_used = facts
+        .nodes
+        .iter()
+        .any(|it| matches!(it.vitals.endpoint, Some(EndpointVitals::Clients(1..))));
+    for (applies, text, remedy) in RISKS
+        .iter()
+        .chain(endpoint_is_used.then_some(&MISSING_ENDPOINT))
+    {
         let nodes = facts.nodes.iter().filter(|it| applies(it));
         let names = Vec::from_iter(nodes.map(|it| it.name.as_str()));
         if !names.is_empty() {

@@ -53,6 +53,19 @@ spec:
   selector: {app.kubernetes.io/name: almandine-cluster}
   ports:
     - {name: redis, port: 6379}
+---
+# Source: almandine/templates/services.yaml
+# Routes to any ready node, which forwards the requests to the primaries.
+apiVersion: v1
+kind: Service
+metadata:
+  name: almandine-cluster-endpoint
+  labels: {app.kubernetes.io/name: almandine-cluster}
+spec:
+  type: ClusterIP
+  selector: {app.kubernetes.io/name: almandine-cluster}
+  ports:
+    - {name: redis, port: 6379, targetPort: 6380}
 
 ---
 # Source: almandine/templates/statefulset.yaml
@@ -63,7 +76,7 @@ metadata:
   labels: {app.kubernetes.io/name: almandine-cluster}
   annotations:
     almandine/fixed-values: cluster
-    almandine/pod-checksum: "79a93e3e4c61827facc6a90ec4a85d3588a2faade610266820ce0c59f64089f7"
+    almandine/pod-checksum: "c45c11b85185d0ff3ebd63ff279581350de2cf25b064f62762288441d01239aa"
 spec:
   serviceName: almandine-cluster-nodes
   replicas: 6
@@ -115,6 +128,8 @@ spec:
             - almandine-cluster-0.almandine-cluster-nodes:6379
             - almandine-cluster-1.almandine-cluster-nodes:6379
             - almandine-cluster-2.almandine-cluster-nodes:6379
+            - --endpoint-port
+            - "6380"
             - --http-bind
             - '* -::*'
             - --http-port
@@ -145,6 +160,7 @@ spec:
           ports:
             - {name: redis, containerPort: 6379}
             - {name: nodes, containerPort: 16379}
+            - {name: endpoint, containerPort: 6380}
             - {name: http, containerPort: 9121}
           # Unlike /readyz, /healthz passes while the node loads or syncs, however long that takes.
           startupProbe:

@@ -54,6 +54,19 @@ spec:
   ports:
     - {name: redis, port: 6379}
     - {name: sentinel, port: 26379}
+---
+# Source: almandine/templates/services.yaml
+# Routes to any ready node, which forwards the requests to the primaries.
+apiVersion: v1
+kind: Service
+metadata:
+  name: almandine-endpoint
+  labels: {app.kubernetes.io/name: almandine}
+spec:
+  type: ClusterIP
+  selector: {app.kubernetes.io/name: almandine}
+  ports:
+    - {name: redis, port: 6379, targetPort: 6380}
 
 ---
 # Source: almandine/templates/statefulset.yaml
@@ -64,7 +77,7 @@ metadata:
   labels: {app.kubernetes.io/name: almandine}
   annotations:
     almandine/fixed-values: group mymaster
-    almandine/pod-checksum: "e5332fec1d5068fc1b40427aba8904b65091f2437922bc07addc5cca1ee33b00"
+    almandine/pod-checksum: "49f679aa5a15c1c24fea38aca8b7a56c9d2a6b84307d23f34ff0ce6a012a01b7"
 spec:
   serviceName: almandine-nodes
   replicas: 3
@@ -114,6 +127,8 @@ spec:
             - almandine-0.almandine-nodes:6379
             - almandine-1.almandine-nodes:6379
             - almandine-2.almandine-nodes:6379
+            - --endpoint-port
+            - "6380"
             - --http-bind
             - '* -::*'
             - --http-port
@@ -147,6 +162,7 @@ spec:
             - {name: redis, containerPort: 6379}
             - {name: nodes, containerPort: 16379}
             - {name: sentinel, containerPort: 26379}
+            - {name: endpoint, containerPort: 6380}
             - {name: http, containerPort: 9121}
           # Unlike /readyz, /healthz passes while the node loads or syncs, however long that takes.
           startupProbe:

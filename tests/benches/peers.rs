@@ -9,8 +9,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use almandine_tests::bench::{
-    Case, Pinning, ServerSet, ServerSpec, Transport, files, latency, long_tail, memory, mixed,
-    replicated, slow, throughput, tier, unpipelined, vectors,
+    Case, Pinning, ServerSet, ServerSpec, Transport, endpoint, files, latency, long_tail, memory,
+    mixed, replicated, slow, throughput, tier, unpipelined, vectors,
 };
 use almandine_tests::flags::Flags;
 
@@ -18,7 +18,7 @@ use almandine_tests::flags::Flags;
 type Failure = String;
 
 const HELP: &str = "\
-cargo bench -p almandine-tests -- [throughput|long-tail|mixed|unpipelined|memory|latency|slow|files|full-resync|replicated|vectors|tier|tls] [--server NAME=PROGRAM ARG...]... [--server-cpu 1] [--client-cpu 0] [--seed N]
+cargo bench -p almandine-tests -- [throughput|long-tail|mixed|unpipelined|memory|latency|slow|files|full-resync|replicated|endpoint|vectors|tier|tls] [--server NAME=PROGRAM ARG...]... [--server-cpu 1] [--client-cpu 0] [--seed N]
     Without --server, runs Almandine (the program `almandine`, built automatically) and the installed reference servers.
     throughput (the default): requests/s and server CPU per request
         [--commands ping,set,get,incr,lpush,hset,zadd,mset] [--pipelines 1,16,64] [--sizes 16,1024] [--keys 1000000]
@@ -45,6 +45,7 @@ cargo bench -p almandine-tests -- [throughput|long-tail|mixed|unpipelined|memory
     files: BGSAVE under load, and startup from RDB and AOF; takes the same flags as latency
     full-resync: full resync of a replica [--keys 1000000] [--value-bytes 1000]
     replicated: SET with two replicas and an AOF, async and durable; stale reads on a replica [--rounds 3] [--seconds 1]
+    endpoint: GET and SET through the endpoint, HAProxy and twemproxy, and directly [--rounds 3] [--seconds 1]
     vectors: VSIM and VADD speed, and recall [--elements 100000] [--dimensions 384] [--searches 500]
     tier: uniform and Zipf GET and SET of 4 KiB values, beside fio. --cgroup DIR is a cgroup with a memory limit
         [--keys 500000] [--seconds 10]; docs/tier.md has the flags of the servers.
@@ -147,11 +148,8 @@ fn run_benchmark(
             flags.finish()?;
             files::full_resync(&specs, pinning, keys, value_bytes, progress)
         }
-        "replicated" => {
-            let (rounds, seconds) = (flags.value("rounds", 3)?, flags.value("seconds", 1.0)?);
-            flags.finish()?;
-            replicated::run(&specs, rounds, Duration::from_secs_f64(seconds))
-        }
+        "replicated" => rounds(flags).map(|(count, time)| replicated::run(&specs, count, time))?,
+        "endpoint" => rounds(flags).map(|(count, time)| endpoint::run(count, time))?,
         "vectors" => {
             let plan = vectors_plan(flags)?;
             start().and_then(|servers| vectors::run(&servers, &plan, progress))
@@ -162,6 +160,14 @@ fn run_benchmark(
         other => return Err(format!("unknown benchmark {other}\n{HELP}")),
     };
     text.map_err(|error| error.to_string())
+}
+
+/// Returns the number of rounds, and the duration of each.
+fn rounds(mut flags: Flags) -> Result<(usize, Duration), Failure> {
+    let (count, seconds) = (flags.value("rounds", 3)?, flags.value("seconds", 1.0)?);
+    flags
+        .finish()
+        .map(|_| (count, Duration::from_secs_f64(seconds)))
 }
 
 fn throughput_plan(mut flags: Flags) -> Result<throughput::Plan, Failure> {

@@ -18,6 +18,7 @@ mod data_files;
 mod differential;
 mod disk_full;
 mod docs;
+mod endpoint;
 mod failovers;
 mod files;
 mod foreign_files;

@@ -12,7 +12,8 @@ const MODES: [&str; 3] = ["standalone", "group", "cluster"];
 const OPTIONS: &str = "tls.existingSecret=tls,auth.existingSecret=auth,serviceMonitor.enabled=true,\
     failureDomain=zone,persistence.storageClass=fast,podLabels.a=b,podAnnotations.a=b,nodeSelector.a=b,\
     tolerations[0].operator=Exists,imagePullSecrets[0].name=registry,priorityClassName=high,\
-    hooks.podAnnotations.a=b,proxy.serviceAnnotations.a=b,serviceMonitor.labels.a=b,backup.destination=s3://b/p,\
+    hooks.podAnnotations.a=b,proxy.serviceAnnotations.a=b,endpoint.serviceAnnotations.a=b,\
+    serviceMonitor.labels.a=b,backup.destination=s3://b/p,\
     backup.existingSecret=cloud,backup.serviceAccountName=backup,backup.podLabels.a=b,backup.podAnnotations.a=b";
 const EXTERNAL: &str = "mode=cluster,cluster.replicas=0,external.addresses[0].ipv4=203.0.113.1,\
     external.addresses[1].ipv6=2001:db8::1,external.addresses[1].annotations.a=b,\
@@ -165,7 +166,9 @@ fn selectors_and_ports_are_consistent() {
         for service in manifest.all("Service") {
             assert_eq!(&service["spec"]["selector"], labels);
             for port in service["spec"]["ports"].as_array().expect("ports") {
-                let is_same_port = |known: &&Value| known["containerPort"] == port["port"];
+                let is_same_port = |known: &&Value| {
+                    known["containerPort"] == *port.get("targetPort").unwrap_or(&port["port"])
+                };
                 assert!(
                     ports.iter().any(|known| is_same_port(&known)),
                     "{name}: {port}"

@@ -12,11 +12,11 @@ use almandine_tests::process::{Server, ServerBuilder};
 use almandine_tests::resp::Protocol;
 use almandine_tests::transcript::{Report, Runner, find_transcripts};
 
-fn directory() -> PathBuf {
+pub(crate) fn directory() -> PathBuf {
     Path::new(almandine_tests::DIR).join("transcripts")
 }
 
-fn files() -> Vec<PathBuf> {
+pub(crate) fn files() -> Vec<PathBuf> {
     let wanted = std::env::var("TRANSCRIPTS").unwrap_or_default();
     let mut files = find_transcripts(&directory()).expect("the transcripts can be listed");
     files.retain(|file| file.to_string_lossy().contains(&wanted));

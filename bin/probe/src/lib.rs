@@ -2,6 +2,7 @@
 //! tests.
 //!
 //! ```text
+//!   application.rs clients of the endpoint, which must see no failover
 //!   client.rs      blocking connection with pipelines, timeouts and push messages
 //!   deployment.rs  queries the roles and Raft state of running nodes
 //!   load.rs        runs the writers during a scenario
@@ -16,6 +17,7 @@
 //! never retries a write whose outcome is unknown. So a gap means a lost write, a repeat means a duplicate, and a
 //! number in only one key of the pair means a partly applied script.
 
+mod application;
 mod client;
 mod deployment;
 mod history;
@@ -29,6 +31,7 @@ mod writer;
 
 pub use almandine_protocol::Value;
 
+pub use application::{Application, Failure};
 pub use client::{Client, ClientError};
 pub use deployment::{Deployment, RaftStatus};
 pub use history::Verification;

@@ -15,8 +15,8 @@ pub(crate) struct Options {
     /// Directory for data and logs, kept between runs; by default a temporary one, removed on exit
     #[arg(long)]
     pub(super) dir: Option<PathBuf>,
-    /// Port of the first node. The other nodes and the consoles use the next ports; each cluster bus port is the
-    /// node's port + 10000
+    /// Port of the first node. The other nodes, the consoles and the endpoint use the next ports; each cluster bus
+    /// port is the node's port + 10000
     #[arg(long, default_value_t = 7001, value_parser = value_parser!(u16).range(1..=i64::from(PORT_MAX)))]
     pub(super) port: u16,
 }

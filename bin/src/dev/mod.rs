@@ -5,6 +5,7 @@ mod node;
 mod ports;
 
 use std::convert::Infallible;
+use std::net::Ipv4Addr;
 use std::path::Path;
 use std::process::{self, ExitCode};
 use std::time::{Duration, Instant};
@@ -13,7 +14,7 @@ use std::{fs, io, thread};
 use almandine_catalog::params::{BUS_OFFSET, group_name};
 use almandine_platform::fs::canonicalize;
 use almandine_platform::process::KILL_COMMAND;
-use almandine_probe::wait_for;
+use almandine_probe::{Client, free_port, wait_for};
 
 pub(crate) use self::flags::Options;
 use self::node::{DevNode, State};
@@ -107,7 +108,7 @@ fn ports(options: &Options) -> Ports {
 fn start(options: &Options, dir: &Path, processes: &Processes) -> Result<Vec<DevNode>, String> {
     let node_dir = |port: u16| dir.join(port.to_string());
     let mut nodes = Vec::new();
-    for port in ports(options).nodes() {
+    for port in ports(options).nodes().chain([ports(options).witness()]) {
         let node = spawn(options, port, &node_dir(port), processes);
         nodes.push(node.map_err(|error| format!("cannot start the node on port {port}: {error}"))?);
     }
@@ -130,31 +131,58 @@ fn start(options: &Options, dir: &Path, processes: &Processes) -> Result<Vec<Dev
 
 fn spawn(options: &Options, port: u16, dir: &Path, processes: &Processes) -> io::Result<DevNode> {
     fs::create_dir_all(dir)?;
-    let mut command = node_command(dir, port, port + BUS_OFFSET)?;
-    match options.is_cluster {
-        true => command
+    let ports = ports(options);
+    let is_witness = port == ports.witness();
+    // Only the witness's endpoint outlives every suggested kill, so the others are not shown.
+    let endpoint_port = if is_witness {
+        ports.endpoint()
+    } else {
+        free_port()?
+    };
+    let mut command = node_command(dir, port, port + BUS_OFFSET, endpoint_port)?;
+    match (options.is_cluster, is_witness) {
+        (true, false) => command
             .args(["--cluster-enabled", "yes"])
             .args(["--cluster-primaries", &SHARDS.to_string()]),
-        false => command.arg("--replication-group"),
+        (true, true) => command.args(["--cluster-enabled", "yes"]),
+        (false, _) => command.arg("--replication-group"),
     };
-    let ports = ports(options);
     let seeds = ports.nodes().map(|port| format!("127.0.0.1:{port}"));
     command.arg("--cluster-seeds").args(seeds);
-    command.args(["--http-port", &ports.http(port).to_string()]);
-    Ok(DevNode::new(port, processes.start(&mut command)?))
+    match is_witness {
+        true => command.args(["--witness", "yes"]),
+        false => command.args(["--http-port", &ports.http(port).to_string()]),
+    };
+    command.args(["--ack-mode", "durable"]);
+    Ok(DevNode::new(
+        port,
+        processes.start(&mut command)?,
+        is_witness,
+    ))
 }
 
 fn are_ready(options: &Options, nodes: &mut [DevNode]) -> bool {
-    let shards = if options.is_cluster { SHARDS } else { 1 };
+    let (shards, replicas) = if options.is_cluster {
+        (SHARDS, 1)
+    } else {
+        (1, 2)
+    };
+    let in_sync = format!("insync_replicas:{replicas}");
     let primaries = nodes.iter().filter(|node| node.state == State::Primary);
     primaries.count() == usize::from(shards)
         && nodes.iter_mut().all(|node| {
             // Another server may have taken the port since it was found free.
             let identity = format!("process_id:{}", node.pid);
-            matches!(node.state, State::Primary | State::Replica(_))
-                && node.reports("INFO server", &identity)
+            node.reports("INFO server", &identity)
                 && (!options.is_cluster || node.reports("CLUSTER INFO", "cluster_state:ok"))
+                && match node.state {
+                    State::Primary => node.reports("INFO replication", &in_sync),
+                    State::Replica(_) | State::Witness => true,
+                    State::Disconnected | State::Unresponsive | State::Exited => false,
+                }
         })
+        && Client::connect((Ipv4Addr::LOCALHOST, ports(options).endpoint()).into())
+            .is_ok_and(|mut client| client.line("DBSIZE").is_ok_and(|reply| !reply.is_error()))
 }
 
 /// Prints connection instructions.
@@ -165,29 +193,27 @@ fn print_summary(options: &Options, nodes: &[DevNode], dir: &Path, elapsed: Dura
     // A replica's page stays available when the primary is killed.
     let replica = nodes.iter().find(|node| node.state != State::Primary);
     let page = ports(options).http(replica.unwrap_or(primary).address.port());
-    let (description, client) = match options.is_cluster {
-        true => (
-            "Cluster (3 primaries, 3 replicas)".to_owned(),
-            "redis-cli -c",
-        ),
-        false => (
-            format!(
-                "Replication group '{}' (1 primary, 2 replicas)",
-                group_name::DEFAULT
-            ),
-            "redis-cli",
+    let description = match options.is_cluster {
+        true => "Cluster (3 primaries, 3 replicas, 1 witness)".to_owned(),
+        false => format!(
+            "Replication group '{}' (1 primary, 2 replicas, 1 witness)",
+            group_name::DEFAULT
         ),
     };
+    let endpoint = ports(options).endpoint();
     let lines = [
         format!(
             "{description} is ready after {:.1} s.",
             elapsed.as_secs_f64()
         ),
-        format!("  connect    {client} -p {}", primary.address.port()),
+        format!("  url        redis://127.0.0.1:{endpoint}"),
+        format!("  connect    redis-cli -p {endpoint}"),
+        format!("  primary    {}", primary.address),
         format!("  nodes      {}", addresses.join(" ")),
         format!("  page       http://127.0.0.1:{page}/"),
         format!("  fail over  {KILL_COMMAND} {}", primary.pid),
         format!("  data, logs {}", dir.display()),
+        "Clients of the URL stay connected through a failover.".to_owned(),
         "Ctrl-C stops all nodes. A killed node restarts after 5 s. Failovers are shown below."
             .to_owned(),
     ];

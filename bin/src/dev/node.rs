@@ -21,6 +21,7 @@ pub(super) enum State {
     Replica(i64),
     /// A replica whose link is down.
     Disconnected,
+    Witness,
     Unresponsive,
     Exited,
 }
@@ -29,13 +30,15 @@ pub(super) struct DevNode {
     pub(super) address: SocketAddr,
     pub(super) pid: u32,
     pub(super) state: State,
+    is_witness: bool,
     client: Option<Client>,
     last_reply: Instant,
 }
 
 impl DevNode {
-    pub(super) fn new(port: u16, pid: u32) -> Self {
+    pub(super) fn new(port: u16, pid: u32, is_witness: bool) -> Self {
         DevNode {
+            is_witness,
             address: (Ipv4Addr::LOCALHOST, port).into(),
             pid,
             state: State::Unresponsive,
@@ -51,6 +54,7 @@ impl DevNode {
             self.state = State::Exited;
         } else if let Some(role) = reply.and_then(Value::elements) {
             self.state = match &role[..] {
+                _ if self.is_witness => State::Witness,
                 [name, ..] if *name == Value::bulk("master") => State::Primary,
                 [_, _, Value::Integer(port), link, ..] if *link == Value::bulk("connected") => {
                     State::Replica(*port)
@@ -93,6 +97,7 @@ impl DevNode {
                 },
                 State::Replica(port) => format!("replicates from port {port}"),
                 State::Disconnected => "is waiting for a primary".to_owned(),
+                State::Witness => "serves the URL".to_owned(),
                 State::Unresponsive => "is not responding".to_owned(),
                 State::Exited => "has exited".to_owned(),
             };

@@ -25,6 +25,16 @@ impl Ports {
         port + self.node_count
     }
 
+    /// Returns the client port of the witness, which is the entry node for applications.
+    pub(super) fn witness(self) -> u16 {
+        self.first + 2 * self.node_count
+    }
+
+    /// Returns the port of the witness's endpoint.
+    pub(super) fn endpoint(self) -> u16 {
+        self.witness() + 1
+    }
+
     /// Fails with the ports that are in use, and suggests a free range.
     pub(super) fn ensure_free(self) -> Result<(), String> {
         let taken: Vec<String> = self.taken().map(|port| port.to_string()).collect();
@@ -42,9 +52,9 @@ impl Ports {
     }
 
     fn taken(self) -> impl Iterator<Item = u16> {
-        let http = self.nodes().map(move |port| self.http(port));
-        let bus = self.nodes().map(|port| port + BUS_OFFSET);
-        self.nodes().chain(http).chain(bus).filter(|&port| {
+        let members = self.nodes().chain([self.witness()]);
+        let bus = members.map(|port| port + BUS_OFFSET);
+        (self.first..=self.endpoint()).chain(bus).filter(|&port| {
             let bound = TcpListener::bind((Ipv4Addr::LOCALHOST, port));
             bound.is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
         })

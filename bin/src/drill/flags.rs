@@ -10,6 +10,8 @@ const AFTER_HELP: &str = "\
 reverse: kills the primary of two nodes, promotes the replica with CLUSTER FAILOVER FORCE and restarts the old \
 primary, which rejoins as a replica. Then repeats with the roles reversed.
 automatic: kills the primary of three nodes and waits for automatic failover.
+--endpoint: each round has a switchover, a kill, a freeze and a reshard in a durable cluster. Its clients never retry \
+or reconnect, and any error fails the drill.
 Exits with 0 if no confirmed write was lost or duplicated and no step timed out. Otherwise exits with 1 and keeps the \
 logs.";
 
@@ -19,6 +21,9 @@ pub(crate) struct Options {
     /// Scenario to run
     #[arg(long, alias = "story", default_value = "all")]
     scenario: Selection,
+    /// Instead of the scenarios, check that plain clients of the endpoint notice no failover
+    #[arg(long = "endpoint", conflicts_with_all = ["scenario", "has_witness"])]
+    pub(super) uses_endpoint: bool,
     /// Number of times to run each scenario
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = count_up_to(100_000))]
     pub(super) rounds: usize,

@@ -3,6 +3,7 @@
 //! ```text
 //!   flags.rs     command-line flags
 //!   scenario.rs  failover scenarios
+//!   endpoint.rs  failovers that plain clients must not notice
 //!   cluster.rs   cluster setup and role queries
 //!   nodes.rs     node processes, which exit with the drill
 //!   report.rs    timestamped steps and the summary table
@@ -10,6 +11,7 @@
 //! The writers and the check for lost writes are in `almandine_probe`.
 
 mod cluster;
+mod endpoint;
 mod flags;
 mod nodes;
 mod report;
@@ -60,10 +62,14 @@ fn run_drill(options: &Options, report: &mut Report) -> Result<(), String> {
         options.seed,
         dir.display()
     ));
-    let run_result = scenario::run(options, &dir, &processes, report);
+    let outcome = if options.uses_endpoint {
+        endpoint::run(options, &dir, &processes, report)
+    } else {
+        let result = scenario::run(options, &dir, &processes, report);
+        report.table();
+        result.and_then(|()| report.verdict())
+    };
     drop(processes.kill_all());
-    report.table();
-    let outcome = run_result.and_then(|()| report.verdict());
     match &outcome {
         Ok(()) if !options.keep_dir => {
             fs::remove_dir_all(&dir).map_err(|error| format!("{}: {error}", dir.display()))?;

@@ -68,7 +68,12 @@ pub(crate) fn exit_with_parent() {
 }
 
 /// Builds the command for a local child node with its files in `dir`. The caller adds the cluster or group flags.
-pub(crate) fn node_command(dir: &Path, port: u16, bus_port: u16) -> io::Result<Command> {
+pub(crate) fn node_command(
+    dir: &Path,
+    port: u16,
+    bus_port: u16,
+    endpoint_port: u16,
+) -> io::Result<Command> {
     let mut command = NodeProcess::command(std::env::current_exe()?, &[]);
     NodeProcess::log_to(&mut command, &dir.join("output"))?;
     // A separate process group makes Ctrl-C reach only the parent, which stops the nodes.
@@ -78,6 +83,7 @@ pub(crate) fn node_command(dir: &Path, port: u16, bus_port: u16) -> io::Result<C
         .arg(dir)
         .args(["--port", &port.to_string()])
         .args(["--cluster-port", &bus_port.to_string()])
+        .args(["--endpoint-port", &endpoint_port.to_string()])
         .args(["--bind", "127.0.0.1"])
         .args(["--logfile", "log", "--save", "", "--appendonly", "yes"])
         .args(["--enable-debug-command", "local"])
@@ -108,6 +114,7 @@ struct Node {
     dir: PathBuf,
     port: u16,
     bus_port: u16,
+    endpoint_port: u16,
     process: Option<u32>,
 }
 
@@ -116,13 +123,15 @@ struct Node {
 pub(super) struct Nodes {
     dir: PathBuf,
     processes: Processes,
+    args: &'static [&'static str],
     nodes: Vec<Node>,
 }
 
 impl Nodes {
     /// Creates an empty set whose node directories will be under `dir`.
-    pub(super) fn new(dir: &Path, processes: &Processes) -> Self {
+    pub(super) fn new(dir: &Path, processes: &Processes, args: &'static [&'static str]) -> Self {
         Nodes {
+            args,
             dir: dir.to_owned(),
             processes: processes.clone(),
             nodes: Vec::new(),
@@ -141,6 +150,7 @@ impl Nodes {
             dir,
             port: port()?,
             bus_port: port()?,
+            endpoint_port: port()?,
             process: None,
         });
         for _ in 1..START_ATTEMPTS {
@@ -148,6 +158,7 @@ impl Nodes {
                 Err(reason) if reason.contains(PORT_TAKEN) => {
                     self.nodes[index].port = port()?;
                     self.nodes[index].bus_port = port()?;
+                    self.nodes[index].endpoint_port = port()?;
                 }
                 started => return started,
             }
@@ -182,8 +193,8 @@ impl Nodes {
 
     fn spawn(&self, index: usize) -> io::Result<u32> {
         let node = &self.nodes[index];
-        let mut command = node_command(&node.dir, node.port, node.bus_port)?;
-        command.args(["--cluster-enabled", "yes"]);
+        let mut command = node_command(&node.dir, node.port, node.bus_port, node.endpoint_port)?;
+        command.args(["--cluster-enabled", "yes"]).args(self.args);
         if node.role == NodeRole::Witness {
             command.args(["--witness", "yes"]);
         }
@@ -208,6 +219,15 @@ impl Nodes {
     /// Returns a node's client address.
     pub(super) fn address(&self, index: usize) -> SocketAddr {
         SocketAddr::from(([127, 0, 0, 1], self.nodes[index].port))
+    }
+
+    pub(super) fn endpoint(&self, index: usize) -> SocketAddr {
+        SocketAddr::from(([127, 0, 0, 1], self.nodes[index].endpoint_port))
+    }
+
+    /// Returns `None` after a kill.
+    pub(super) fn pid(&self, index: usize) -> Option<u32> {
+        self.nodes[index].process
     }
 
     /// Returns a node's cluster bus port.

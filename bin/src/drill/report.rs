@@ -1,6 +1,6 @@
 //! Drill output: timestamped steps and a summary table.
 
-use std::fmt::{self, Display};
+use std::fmt::Display;
 use std::io::{self, Write};
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -97,22 +97,33 @@ impl Report {
         if self.rows.is_empty() {
             return;
         }
-        let mut lines = vec![HEADER.map(str::to_owned)];
-        lines.extend(self.rows.iter().map(Failover::cells));
-        let width = |column: usize| {
-            let widths = lines.iter().map(|line| line[column].len());
-            widths.max().unwrap_or(0)
-        };
-        let widths: [usize; 8] = std::array::from_fn(width);
-        print_line("");
-        for line in &lines {
-            print_line(Line(line, &widths));
-        }
+        self.print_table(HEADER, 2, self.rows.iter().map(Failover::cells));
         print_line(
             "\nA write is confirmed once the primary has acknowledged it and WAIT reports that a replica has it. The \
              last column counts writes that the killed primary acknowledged but had not replicated; asynchronous \
              replication can lose these.",
         );
+    }
+
+    /// Prints a table whose first `labels` columns are aligned to the left.
+    pub(super) fn print_table<const N: usize>(
+        &self,
+        header: [&str; N],
+        labels: usize,
+        rows: impl Iterator<Item = [String; N]>,
+    ) {
+        let lines = Vec::from_iter([header.map(str::to_owned)].into_iter().chain(rows));
+        print_line("");
+        for line in &lines {
+            let cells = line.iter().enumerate().map(|(column, cell)| {
+                let width = lines.iter().map(|it| it[column].len()).max().unwrap_or(0);
+                match column < labels {
+                    true => format!("{cell:width$}"),
+                    false => format!("{cell:>width$}"),
+                }
+            });
+            print_line(Vec::from_iter(cells).join("  "));
+        }
     }
 
     /// Prints PASSED if no confirmed write was lost or duplicated.
@@ -149,22 +160,6 @@ impl Report {
     /// Prints FAILED and the reason.
     pub(super) fn print_failure(&self, reason: &str) {
         print_line(format_args!("\nFAILED: {reason}"));
-    }
-}
-
-/// A line of the table.
-struct Line<'a>(&'a [String; 8], &'a [usize; 8]);
-
-impl Display for Line<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (column, (cell, width)) in self.0.iter().zip(self.1).enumerate() {
-            match column {
-                0 | 1 => write!(f, "{cell:width$}  ")?,
-                7 => write!(f, "{cell:>width$}")?,
-                _ => write!(f, "{cell:>width$}  ")?,
-            }
-        }
-        Ok(())
     }
 }
 

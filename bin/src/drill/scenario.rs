@@ -11,7 +11,7 @@ use almandine_probe::{
 };
 use almandine_storage::Rng;
 
-use super::cluster::DrillCluster;
+use super::cluster::{DrillCluster, Shape};
 use super::flags::Options;
 use super::nodes::{NodeRole, Processes};
 use super::report::{Failover, Report};
@@ -21,7 +21,7 @@ const WRITES_MIN: usize = 200;
 const WRITES_MAX: usize = 1000;
 /// Minimum time under load before a kill. For half a second after a voter change, a failover must wait for the
 /// primary's leases (time-limited permissions to serve) granted by the previous voters to expire.
-const SETTLE_TIME: Duration = Duration::from_secs(1);
+pub(super) const SETTLE_TIME: Duration = Duration::from_secs(1);
 /// Number of writes that show the cluster has recovered.
 const RECOVERY_WRITES: u64 = 20;
 
@@ -87,8 +87,12 @@ pub(super) fn run(
         let description = scenario.description(options.has_witness);
         report.heading(&format!("{}: {description}", scenario.name()));
         let dir = dir.join(scenario.name());
-        let cluster =
-            DrillCluster::start(&dir, processes, scenario.node_roles(options.has_witness))?;
+        let shape = Shape {
+            roles: scenario.node_roles(options.has_witness),
+            shards: 1,
+            args: &[],
+        };
+        let cluster = DrillCluster::start(&dir, processes, shape)?;
         let mut run = DrillRun {
             scenario: *scenario,
             cluster,
@@ -146,7 +150,7 @@ impl DrillRun<'_> {
     /// Runs one failover under load and verifies the data.
     fn failover(&mut self, writers: &mut [Writer], writes: u64) -> Result<(), String> {
         let progress = WriteProgress::new(1);
-        let killed = self.cluster.primary()?;
+        let killed = self.cluster.primary(0)?;
         let mut row = under_load(writers, &progress, || {
             self.kill_and_recover(killed, writes, &progress)
         })?;
@@ -205,7 +209,7 @@ impl DrillRun<'_> {
         ));
         self.cluster.wait_until_healthy()?;
         wait_for_writes(progress, 0, RECOVERY_WRITES)?;
-        let new_primary = self.cluster.nodes.name(self.cluster.primary()?);
+        let new_primary = self.cluster.nodes.name(self.cluster.primary(0)?);
         Ok(Failover {
             scenario: self.scenario.name(),
             change: format!("{name} -> {new_primary}"),
@@ -238,7 +242,7 @@ impl DrillRun<'_> {
         progress: &WriteProgress,
         row: &mut Failover,
     ) -> Result<(), String> {
-        let primary = self.cluster.primary()?;
+        let primary = self.cluster.primary(0)?;
         let killed = self.cluster.nodes.address(killed);
         let mut client = self.cluster.nodes.client(primary)?;
         for writer in writers {

@@ -64,7 +64,13 @@ tier:
 # How long a deleted pod keeps serving while the deployment is not healthy.
 stopWaitSeconds: 120
 
-# HAProxy in front of a group's primary, for clients that take a single address.
+# A Service on which a group or a cluster looks like one server, and whose clients stay connected through a failover.
+endpoint:
+  enabled: true
+  serviceType: ClusterIP
+  serviceAnnotations: {}
+
+# HAProxy in front of a group's primary. Turn it off if all clients use the endpoint or Sentinel.
 proxy:
   enabled: true
   replicas: 2

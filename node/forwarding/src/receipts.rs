@@ -102,6 +102,11 @@ impl Receipts {
         };
     }
 
+    /// Records that the stream is being loaded from `offset` on, unless its start is known already.
+    pub fn load_from(&mut self, offset: u64) {
+        self.complete_from.get_or_insert(offset);
+    }
+
     /// Records that the loaded stream ends at `offset`.
     pub fn finish_loading(&mut self, offset: u64) {
         self.complete_from = Some(self.complete_from.map_or(offset, |start| start.min(offset)));
@@ -117,7 +122,7 @@ impl Receipts {
         };
         let [origin, client, sequence, offset] =
             std::array::from_fn(|at| u64::from_le_bytes(header.as_chunks().0[at]));
-        self.complete_from.get_or_insert(offset);
+        self.load_from(offset);
         let stored = match self.recent.batches.entry(SessionKey { origin, client }) {
             Entry::Occupied(entry) => {
                 self.recent.bytes -= entry.get().memory();

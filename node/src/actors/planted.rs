@@ -9,6 +9,7 @@ pub enum Bug {
     SkippedQuarantine,
     EarlyDeletion,
     EarlyAcknowledgement,
+    IgnoredReceipt,
 }
 
 /// The bug of all nodes in this process.

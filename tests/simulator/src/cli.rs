@@ -10,12 +10,13 @@ use crate::os::forks::{TOTALS, print};
 use crate::programs;
 use crate::trials::{self, Options};
 
-const BUGS: [Bug; 5] = [
+const BUGS: [Bug; 6] = [
     Bug::MissingFsync,
     Bug::EarlyPosition,
     Bug::SkippedQuarantine,
     Bug::EarlyDeletion,
     Bug::EarlyAcknowledgement,
+    Bug::IgnoredReceipt,
 ];
 
 /// Runs whole nodes on a simulated operating system

@@ -46,6 +46,10 @@ simulations! {
         pass("crash-points --only migration,key-migration");
     }
 
+    fn the_endpoint_hides_every_crash_point() {
+        pass("crash-points --only endpoint-requests,endpoint-switchover/aof,endpoint-migration/none");
+    }
+
     // `.ci/nightly` runs their other settings.
     fn the_other_operations_survive_every_crash_point_in_one_setting() {
         let cases = "backup/aof/async,restore/snapshots/durable,upgrade/aof/async,drop-index/aof/durable,empty-spare/snapshots/async";
@@ -75,6 +79,7 @@ simulations! {
             ("SkippedQuarantine", "crash-points --only quarantine/aof/async --points last", "in no quarantine file"),
             ("EarlyDeletion", "crash-points --only migration/snapshots/async --points power", "must be Present"),
             ("EarlyAcknowledgement", "crash-points --only quarantine/aof/durable --points last", "must be Present"),
+            ("IgnoredReceipt", "crash-points --only endpoint-requests/none --points forwarded", "not linearizable"),
         ] {
             let (has_passed, output) = simulate(&format!("{line} --plant {bug}"));
             assert!(!has_passed && output.contains(symptom), "{bug}: {output}");

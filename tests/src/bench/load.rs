@@ -2,7 +2,7 @@
 //! decoding.
 
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
@@ -81,6 +81,8 @@ pub enum Transport {
     Tcp,
     /// A Unix socket in the server's directory.
     Unix,
+    /// TCP to another port or process, which passes the requests on.
+    Via(SocketAddr),
 }
 
 /// The socket file name for [`Transport::Unix`].
@@ -89,8 +91,9 @@ pub(super) const UNIX_SOCKET: &str = "bench.sock";
 impl Transport {
     fn connect(self, server: &ServerProcess) -> io::Result<TcpStream> {
         let stream = match self {
-            Transport::Tcp => {
-                let stream = TcpStream::connect(server.address())?;
+            Transport::Tcp => return Transport::Via(server.address()).connect(server),
+            Transport::Via(address) => {
+                let stream = TcpStream::connect(address)?;
                 stream.set_nodelay(true)?;
                 stream
             }

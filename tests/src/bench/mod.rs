@@ -15,6 +15,7 @@
 //!   slow.rs         slow commands and their effect on other clients
 //!   files.rs        snapshots under load, startup from RDB and AOF, full resyncs
 //!   replicated.rs   write throughput and replica staleness with two replicas
+//!   endpoint.rs     the endpoint, beside a direct connection and two proxies
 //!   vectors.rs      latency and recall of vector set searches
 //!   tier.rs         more data than memory, beside fio
 //!   zipf.rs         keys of unequal popularity
@@ -27,6 +28,7 @@
 
 mod case;
 mod cases;
+pub mod endpoint;
 pub mod files;
 pub mod latency;
 mod load;

@@ -110,7 +110,8 @@ impl Library {
         }
     }
 
-    pub(super) fn program(self) -> Tool {
+    /// Returns the program that uses the library. Its arguments and output are described in `programs.rs`.
+    pub fn program(self) -> Tool {
         let (tool, file, kind) = match self {
             Library::RedisPy => (Tool::python_with("redis.sentinel"), "redis_py.py", "sync"),
             Library::RedisPyAsyncio => (

@@ -63,6 +63,9 @@ impl Fixture {
             let tls_args = ["--tls-cluster", "yes", "--tls-replication", "yes"];
             setup = setup.args(&files).args(&tls_args).tls_ports();
         }
+        if layout.has_endpoints {
+            setup = setup.endpoints();
+        }
         if layout.breaks_links {
             setup = setup.proxies();
         }

@@ -56,6 +56,7 @@ pub(super) struct Layout {
     pub(super) witnesses: usize,
     pub(super) ack_mode: AckMode,
     pub(super) has_tls: bool,
+    pub(super) has_endpoints: bool,
     pub(super) breaks_links: bool,
     pub(super) fills_disks: bool,
     /// Whether to preload enough data for a snapshot to take a while.
@@ -132,6 +133,7 @@ impl Scenario {
             return Err("a replication group has one shard".to_owned());
         }
         Ok(Layout {
+            has_endpoints: false,
             mode: plan.mode,
             shards: plan.shards,
             replicas: self.replicas(plan.shards)?,

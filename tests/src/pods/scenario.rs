@@ -109,7 +109,12 @@ fn run_in_hub(
     let proxy = HaProxy::start(network, &manifest)?;
     let mut entries = Vec::new();
     if !plan.values.contains("tls.existingSecret") {
-        entries.extend([services.address("almandine"); WRITERS]);
+        entries.extend(
+            [services.address("almandine"); WRITERS]
+                .into_iter()
+                .flatten(),
+        );
+        entries.extend(services.address("almandine-endpoint"));
         entries.extend(proxy.as_ref().map(|proxy| proxy.host.address));
     }
     let kubelet = Kubelet::new(network, TIMEOUT + 2 * plan.dns_ttl);

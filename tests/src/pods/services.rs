@@ -48,21 +48,24 @@ impl Services {
             names.set(&format!("{name}.{DOMAIN}"), ip);
             services.addresses.insert(name.to_owned(), ip);
             for port in list(service, "/spec/ports") {
-                let address = format!("{ip}:{}", port["port"])
+                let address: SocketAddr = format!("{ip}:{}", port["port"])
                     .parse()
                     .expect("a valid port");
                 let listener = TcpListener::bind(address).map_err(|error| error.to_string())?;
                 services.listeners.push(address);
                 let (spec, endpoints) =
                     (service["spec"].clone(), Arc::downgrade(&services.endpoints));
-                thread::spawn(move || serve(&listener, &spec, &endpoints));
+                let target = port["targetPort"]
+                    .as_u64()
+                    .map_or(address.port(), |it| it as u16);
+                thread::spawn(move || serve(&listener, target, &spec, &endpoints));
             }
         }
         Ok(services)
     }
 
-    pub(super) fn address(&self, name: &str) -> Ipv4Addr {
-        self.addresses[name]
+    pub(super) fn address(&self, name: &str) -> Option<Ipv4Addr> {
+        self.addresses.get(name).copied()
     }
 
     pub(super) fn add_endpoint(&self, pod: &Pod, labels: Value) {
@@ -91,7 +94,12 @@ impl Drop for Services {
 }
 
 /// Gives connections to the selected pods in turn, and closes them if there is no such pod.
-fn serve(listener: &TcpListener, spec: &Value, endpoints: &Weak<Mutex<Vec<Endpoint>>>) {
+fn serve(
+    listener: &TcpListener,
+    target: u16,
+    spec: &Value,
+    endpoints: &Weak<Mutex<Vec<Endpoint>>>,
+) {
     let selector = spec["selector"].as_object().expect("a selector");
     let ignores_readiness = spec["publishNotReadyAddresses"] == true;
     for (turn, client) in listener.incoming().flatten().enumerate() {
@@ -107,13 +115,12 @@ fn serve(listener: &TcpListener, spec: &Value, endpoints: &Weak<Mutex<Vec<Endpoi
         thread::spawn(move || {
             let mut pods = selected.iter().cycle().skip(turn).take(selected.len());
             let pod = pods.find(|pod| ignores_readiness || pod.readiness.passes())?;
-            forward(&client, pod.address).ok()
+            forward(&client, (pod.address, target).into()).ok()
         });
     }
 }
 
-fn forward(client: &TcpStream, pod: Ipv4Addr) -> io::Result<()> {
-    let address = (pod, client.local_addr()?.port()).into();
+fn forward(client: &TcpStream, address: SocketAddr) -> io::Result<()> {
     let server = TcpStream::connect_timeout(&address, CONNECT_TIMEOUT)?;
     let copy = |mut from: &TcpStream, mut to: &TcpStream| {
         // The other side sees any error as a closed connection.

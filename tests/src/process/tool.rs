@@ -45,6 +45,10 @@ impl BackgroundProcess {
         wait(&mut self.0, TIMEOUT)
     }
 
+    pub(crate) fn pid(&self) -> u32 {
+        self.0.id()
+    }
+
     /// Writes a line to the stdin of a program from [`Tool::start_with_output`].
     pub(crate) fn send_line(&self, line: &str) -> std::io::Result<()> {
         let mut stdin = self

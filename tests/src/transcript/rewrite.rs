@@ -14,7 +14,7 @@ pub fn rewritten(transcript: &Transcript, server: &ServerProcess) -> Result<Stri
     let mut edits = Edits::default();
     for section in &transcript.sections {
         // `true` also records the replies to requests that have no expected reply yet.
-        let result = run_section(section, section.protocol, server, true)?;
+        let result = run_section(section, section.protocol, server.address(), true)?;
         edits.replies(section, &result.replies);
     }
     let text = edits.apply(&transcript.lines);
@@ -25,7 +25,7 @@ pub fn rewritten(transcript: &Transcript, server: &ServerProcess) -> Result<Stri
     let mut edits = Edits::default();
     for title in titles_needing_resp3(&transcript, server)? {
         for section in transcript.sections.iter().filter(|s| s.title == title) {
-            let result = run_section(section, Protocol::Resp3, server, true)?;
+            let result = run_section(section, Protocol::Resp3, server.address(), true)?;
             edits.add_resp3_copy(section, &result.replies, &transcript.lines);
         }
     }
@@ -42,7 +42,7 @@ fn titles_needing_resp3(
         if section.protocol == Protocol::Resp3 || titles.contains(&section.title) {
             continue;
         }
-        let result = run_section(section, Protocol::Resp3, server, true)?;
+        let result = run_section(section, Protocol::Resp3, server.address(), true)?;
         if result.replies.iter().any(|reply| !reply.accepted) {
             titles.push(section.title.clone());
         }

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::file::{Action, Section};
 use super::reply_text::{Comparison, ReplyText};
 use super::words;
-use crate::process::{ServerProcess, wait_for, wait_until};
+use crate::process::{wait_for, wait_until};
 use crate::resp::{Client, ClientError, Protocol, info_field};
 
 /// How long a reply may take. A string of 512 MB needs seconds on a busy machine.
@@ -70,13 +71,13 @@ pub(super) struct SectionResult {
 pub(super) fn run_section(
     section: &Section,
     protocol: Protocol,
-    server: &ServerProcess,
+    server: SocketAddr,
     record_all: bool,
 ) -> Result<SectionResult, ClientError> {
     let mut session = Session {
         server,
         protocol,
-        control: server.client(),
+        control: Client::connect(server)?,
         clients: BTreeMap::new(),
     };
     session.control.timeout(REPLY_TIMEOUT);
@@ -122,8 +123,27 @@ pub(super) fn run_section(
     Ok(SectionResult { replies, leftovers })
 }
 
+impl Section {
+    /// Flushes the server at `address`, runs the section there, and returns the mismatches.
+    pub fn check(
+        &self,
+        protocol: Protocol,
+        address: SocketAddr,
+    ) -> Result<Vec<Mismatch>, ClientError> {
+        run_section(self, protocol, address, false).map(|result| mismatches(self, result))
+    }
+
+    /// Returns the requests of all clients, quoted as in the file.
+    pub fn requests(&self) -> impl Iterator<Item = String> {
+        self.steps.iter().filter_map(|step| match &step.action {
+            Action::Send(request) => Some(words::join(request)),
+            Action::Expect { .. } => None,
+        })
+    }
+}
+
 /// Returns the mismatches in `result`.
-pub(super) fn mismatches(section: &Section, result: SectionResult) -> Vec<Mismatch> {
+fn mismatches(section: &Section, result: SectionResult) -> Vec<Mismatch> {
     let mut found = Vec::new();
     for reply in result.replies.iter().filter(|reply| !reply.accepted) {
         let step = &section.steps[reply.step];
@@ -170,8 +190,8 @@ fn last_request(section: &Section, at: usize) -> String {
 }
 
 /// The clients of a section.
-struct Session<'a> {
-    server: &'a ServerProcess,
+struct Session {
+    server: SocketAddr,
     protocol: Protocol,
     /// Flushes the server and queries its state; not part of the transcript.
     control: Client,
@@ -185,10 +205,10 @@ struct Connection {
     requested_protocol: Option<Protocol>,
 }
 
-impl Session<'_> {
+impl Session {
     fn connection(&mut self, name: &str) -> Result<&mut Connection, ClientError> {
         if !self.clients.contains_key(name) {
-            let mut client = Client::connect_with(self.server.address(), self.protocol)?;
+            let mut client = Client::connect_with(self.server, self.protocol)?;
             client.timeout(REPLY_TIMEOUT);
             let connection = Connection {
                 client,

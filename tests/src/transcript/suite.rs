@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use super::file::Transcript;
 use super::rewrite::rewritten;
-use super::session::{is_disconnect, mismatches, run_section};
+use super::session::is_disconnect;
 use crate::process::{Identity, ServerBuilder, ServerProcess, StartError};
 use crate::resp::Protocol;
 
@@ -82,8 +82,8 @@ impl Runner {
                 report.skipped.push(format!("{heading}: {reason}"));
                 continue;
             }
-            match run_section(section, protocol, &self.server, false) {
-                Ok(result) => match mismatches(section, result).as_slice() {
+            match section.check(protocol, self.server.address()) {
+                Ok(mismatches) => match mismatches.as_slice() {
                     [] => report.passed += 1,
                     found => {
                         let found: String = found.iter().map(ToString::to_string).collect();

@@ -1,12 +1,14 @@
 //! End-to-end tests of `almandine dev`.
 
 use std::fs;
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{BufRead, BufReader};
 use std::net::{TcpListener, TcpStream};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::mpsc::{self, Receiver};
 use std::time::Duration;
+
+use almandine_tests::resp::{Client, Value};
 
 use crate::command_line::process::{TempDir, almandine, almandine_in, wait_until};
 
@@ -38,8 +40,8 @@ pub(crate) fn free_ports(count: u16) -> u16 {
 
 impl Dev {
     fn start(dir: &TempDir, args: &[&str], nodes: u16) -> Dev {
-        // Each node also has an HTTP port.
-        let port = free_ports(2 * nodes);
+        // Each node also has an HTTP port, and the witness has two ports.
+        let port = free_ports(2 * nodes + 2);
         let mut child = Command::new(almandine_tests::process::build::almandine())
             .args(["dev", "--port", &port.to_string(), "--dir"])
             .arg(dir.path("nodes"))
@@ -69,19 +71,18 @@ impl Dev {
         panic!("{output:?}: {:?}", child.wait());
     }
 
-    /// Sends an inline command to the node in the printed `redis-cli` line and returns the reply.
-    fn call(&self, line: &str) -> String {
-        let connect = self
-            .output
-            .iter()
-            .find_map(|line| line.split_once("-p ")?.1.parse().ok());
-        let port: u16 = connect.unwrap();
-        assert!((self.port..self.port + 6).contains(&port));
-        let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
-        stream.write_all(format!("{line}\r\n").as_bytes()).unwrap();
-        let mut reply = [0; 64];
-        let length = stream.read(&mut reply).unwrap();
-        String::from_utf8_lossy(&reply[..length]).into_owned()
+    /// Connects to the port that ends the printed line with this label.
+    fn connect(&self, label: &str) -> Client {
+        let line = self.output.iter().find(|it| it.trim().starts_with(label));
+        let port: u16 = line
+            .unwrap()
+            .rsplit([':', ' '])
+            .next()
+            .unwrap()
+            .parse()
+            .unwrap();
+        assert!((self.port..self.port + 14).contains(&port));
+        Client::connect(([127, 0, 0, 1], port).into()).unwrap()
     }
 
     /// Waits until each of `texts` has been printed.
@@ -91,6 +92,13 @@ impl Dev {
             let line = self.events.recv_timeout(Duration::from_secs(60));
             printed += &line.unwrap_or_else(|_| panic!("expected {texts:?} in {printed}"));
         }
+    }
+
+    fn kill_as_suggested(&self) {
+        let mut lines = self.output.iter();
+        let kill = lines.find_map(|line| line.strip_prefix("  fail over"));
+        let killed = Command::new("sh").args(["-c", kill.unwrap()]).status();
+        assert!(killed.unwrap().success());
     }
 
     fn interrupt(mut self) {
@@ -117,24 +125,26 @@ fn group_accepts_writes_and_keeps_files() {
     let dir = TempDir::new("dev");
     let dev = Dev::start(&dir, &[], 3);
     assert!(
-        dev.output[0].contains("'mymaster' (1 primary, 2 replicas) is ready"),
+        dev.output[0].contains("'mymaster' (1 primary, 2 replicas, 1 witness) is ready"),
         "{:?}",
         dev.output
     );
-    assert_eq!(dev.call("SET kept 1"), "+OK\r\n");
+    assert_eq!(
+        dev.connect("connect").line("SET kept 1").unwrap(),
+        Value::ok()
+    );
     let page = TcpStream::connect(("127.0.0.1", dev.port + 3));
     assert!(page.is_ok(), "{:?}", dev.output);
     dev.interrupt();
-    assert_eq!(fs::read_dir(dir.path("nodes")).unwrap().count(), 3);
+    assert_eq!(fs::read_dir(dir.path("nodes")).unwrap().count(), 4);
 }
 
 #[test]
 fn cluster_accepts_writes() {
     let dir = TempDir::new("dev-cluster");
     let dev = Dev::start(&dir, &["--cluster"], 6);
-    // This key hashes to the first shard's slot range.
-    let reply = dev.call("SET {bar}1 x");
-    assert!(reply == "+OK\r\n" || reply.starts_with("-MOVED"), "{reply}");
+    let reply = dev.connect("url").line("MSET a 1 b 2 c 3");
+    assert_eq!(reply.unwrap(), Value::ok());
     dev.interrupt();
 }
 
@@ -150,24 +160,31 @@ fn shows_a_failover_and_an_exit() {
     let dir = TempDir::new("dev-failover");
     let dev = Dev::start(&dir, &[], 3);
     wait_until("the failover is accepted", || {
-        dev.call("FAILOVER") == "+OK\r\n"
+        dev.connect("primary").line("FAILOVER").unwrap() == Value::ok()
     });
     dev.expect_events(&["is now primary (failover from port", "replicates from port"]);
-    let kill = dev
-        .output
-        .iter()
-        .find_map(|line| line.strip_prefix("  fail over"));
-    let killed = Command::new("sh").args(["-c", kill.unwrap()]).status();
-    assert!(killed.unwrap().success());
+    dev.kill_as_suggested();
     dev.expect_events(&["has exited"]);
+    dev.interrupt();
+}
+
+#[test]
+fn a_client_of_the_url_outlives_the_suggested_kill() {
+    let dir = TempDir::new("dev-url");
+    let dev = Dev::start(&dir, &[], 3);
+    let mut client = dev.connect("url");
+    assert_eq!(client.line("INCR visits").unwrap(), Value::Integer(1));
+    dev.kill_as_suggested();
+    assert_eq!(client.line("INCR visits").unwrap(), Value::Integer(2));
+    dev.expect_events(&["is now primary (failover from port"]);
     dev.interrupt();
 }
 
 #[test]
 fn reports_a_taken_client_http_or_bus_port() {
     let dir = TempDir::new("dev-taken");
-    for offset in [1, 3, 10_002] {
-        let first = free_ports(6);
+    for offset in [1, 3, 7, 10_002] {
+        let first = free_ports(8);
         let mut listener = None;
         // A child that another test is spawning may briefly hold a copy of the socket that probed this port.
         wait_until("the port is bound", || {

@@ -47,6 +47,21 @@ fn all_scenarios_pass_and_clean_up() {
 }
 
 #[test]
+fn the_endpoint_hides_every_event() {
+    let run = almandine(&["drill", "--endpoint", "--writers", "2"]);
+    assert_eq!((run.code, run.err.as_str()), (0, ""), "{}", run.out);
+    for expected in [
+        "switched over from A",
+        "killed C",
+        "froze A",
+        "moved the slots",
+        "PASSED: ",
+    ] {
+        assert!(run.out.contains(expected), "{expected}: {}", run.out);
+    }
+}
+
+#[test]
 fn supports_witness_and_keep_flags() {
     let dir = TempDir::new("drill-witness");
     let temporary = dir.path("");

@@ -29,8 +29,8 @@ const DEPENDENCIES: &[Dependency] = &[
         &[
             "node/engine/src/node/",
             "node/engine/src/cluster/mod.rs",
-            "node/engine/src/process/published.rs",
-            "node/engine/src/replication/mod.rs",
+            "node/resources/src/published.rs",
+            "node/journal/src/replication/mod.rs",
             "node/tls/src/credentials.rs",
         ],
     ),
@@ -38,9 +38,22 @@ const DEPENDENCIES: &[Dependency] = &[
     dependency("base64", &["node/monitoring/src/"]),
     dependency(
         "bitflags",
-        &["node/catalog/src/", "node/engine/src/scripting/flags.rs"],
+        &[
+            "node/forwarding/src/policy.rs",
+            "node/catalog/src/",
+            "node/engine/src/scripting/flags.rs",
+        ],
     ),
-    dependency("bytes", &["bin/admin/src/store/", "node/src/actors/bus/"]),
+    dependency(
+        "bytes",
+        &[
+            "node/endpoint/src/",
+            "node/forwarding/src/wire.rs",
+            "node/src/actors/owner/",
+            "bin/admin/src/store/",
+            "node/src/actors/bus/",
+        ],
+    ),
     dependency("cc", &["bin/allocator/build.rs", "node/lua/build.rs"]),
     // `garnet/` defines Garnet-compatible aliases for the command-line flags.
     dependency(
@@ -62,7 +75,10 @@ const DEPENDENCIES: &[Dependency] = &[
     dependency("clap_mangen", &["bin/src/manual.rs"]),
     dependency("comfy_table", &["bin/admin/src/output.rs"]),
     dependency("indicatif", &["bin/admin/src/"]),
-    dependency("parking_lot", &["node/engine/src/", "node/src/actors/"]),
+    dependency(
+        "parking_lot",
+        &["node/journal/src/", "node/engine/src/", "node/src/actors/"],
+    ),
     dependency("percent_encoding", &["bin/admin/src/client/"]),
     dependency("rustyline", &["bin/admin/src/cli/prompt.rs"]),
     dependency("ratatui", &["bin/admin/src/top/"]),
@@ -85,6 +101,7 @@ const DEPENDENCIES: &[Dependency] = &[
     dependency(
         "foldhash",
         &[
+            "node/forwarding/src/",
             "storage/search/src/index/prefixes.rs",
             "storage/search/src/index/dictionary.rs",
             "storage/search/src/index/vectors/digests.rs",
@@ -113,6 +130,7 @@ const DEPENDENCIES: &[Dependency] = &[
     dependency(
         "sha2",
         &[
+            "node/src/actors/endpoint/router.rs",
             "bin/admin/src/",
             "node/src/actors/bus/",
             "node/catalog/src/params/password.rs",
@@ -186,6 +204,7 @@ const DEPENDENCIES: &[Dependency] = &[
     dependency(
         "rmp_serde",
         &[
+            "node/forwarding/src/wire.rs",
             "bin/admin/src/import/scan.rs",
             "cluster/src/raft/state.rs",
             "node/engine/src/cluster/search.rs",
@@ -194,7 +213,11 @@ const DEPENDENCIES: &[Dependency] = &[
     ),
     dependency(
         "serde_bytes",
-        &["node/engine/src/cluster/search.rs", "storage/search/src/"],
+        &[
+            "node/forwarding/src/",
+            "node/engine/src/cluster/search.rs",
+            "storage/search/src/",
+        ],
     ),
     // Returns the answers of other nodes to a query, which is a future.
     dependency(
@@ -214,6 +237,8 @@ const DEPENDENCIES: &[Dependency] = &[
     dependency(
         "serde",
         &[
+            "node/forwarding/src/",
+            "node/src/actors/owner/transport.rs",
             "bin/admin/src/",
             "cluster/src/",
             "node/engine/src/cluster/search.rs",
@@ -245,6 +270,7 @@ const DEPENDENCIES: &[Dependency] = &[
     dependency(
         "socket2",
         &[
+            "node/src/actors/replication/primary/connection.rs",
             "node/platform/src/",
             "node/src/actors/connection/io_uring/",
             "node/src/actors/listener/",
@@ -259,10 +285,15 @@ const DEPENDENCIES: &[Dependency] = &[
             "node/platform/src/",
         ],
     ),
-    dependency("tokio_util", &["node/src/actors/bus/"]),
+    dependency(
+        "tokio_util",
+        &["node/src/actors/bus/", "node/src/actors/owner/"],
+    ),
     dependency(
         "tracing",
         &[
+            "node/journal/src/",
+            "node/resources/src/progress.rs",
             "node/src/",
             "node/engine/src/",
             "node/datatypes/src/stream/add.rs",
@@ -279,6 +310,7 @@ const DEPENDENCIES: &[Dependency] = &[
     dependency(
         "xxhash_rust",
         &[
+            "node/engine/src/execution/forwarded/rules.rs",
             "node/datatypes/src/string/condition.rs",
             "node/engine/src/execution/loader/fingerprint.rs",
             "storage/src/digest/mod.rs",

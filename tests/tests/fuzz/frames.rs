@@ -9,7 +9,7 @@ use crate::{FuzzRng, inputs};
 /// MessagePack markers that are followed by a length.
 const LENGTHS: &[u8] = b"\xc4\xc5\xc6\xd9\xda\xdb\xdc\xdd\xde\xdf";
 
-fn damaged(frame: &[u8], rng: &mut FuzzRng) -> Vec<u8> {
+pub(crate) fn damaged(frame: &[u8], rng: &mut FuzzRng) -> Vec<u8> {
     let mut bytes = frame.to_vec();
     for _ in 0..=rng.below(3) {
         let at = rng.below(bytes.len());

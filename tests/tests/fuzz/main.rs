@@ -7,6 +7,7 @@
 //!   allocations.rs   per-thread allocation counts
 //!   aof.rs           AOFs and their manifests
 //!   configs.rs       configuration files
+//!   forwarding.rs    the messages and receipts of the endpoint
 //!   frames.rs        authenticated cluster bus frames
 //!   json.rs          JSON text, paths and CBOR; edits against a model; memory usage
 //!   lengths.rs       length fields that exceed the input
@@ -21,6 +22,7 @@
 mod allocations;
 mod aof;
 mod configs;
+mod forwarding;
 mod frames;
 mod json;
 mod lengths;

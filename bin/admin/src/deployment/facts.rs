@@ -4,13 +4,13 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use almandine_cluster::defect::{Defect, DefectKind};
-use almandine_cluster::health::{Facts, NodeFacts, TierVitals, Vitals};
+use almandine_cluster::health::{EndpointVitals, Facts, NodeFacts, TierVitals, Vitals};
 use almandine_cluster::slot::SLOTS;
 use almandine_protocol::Value;
 use anyhow::{Result, ensure};
 
 use super::discovery::PARALLEL_MAX;
-use super::{Deployment, Node, optional};
+use super::{Deployment, Node, Role, optional};
 use crate::client::{Connector, Fields, in_parallel};
 
 /// A rehearsal takes up to 2.5 s, and may have to wait for the previous one.
@@ -110,6 +110,11 @@ fn node_facts(deployment: &Deployment, node: &Node) -> NodeFacts {
             has_failed_verification: node.get("replica_mismatch") == Some("contents"),
             has_healed_mismatch: node.get("replica_mismatch") == Some("healed"),
             refuses_source: number("master_link_refused") == 1,
+            endpoint: match node.number("endpoint_clients") {
+                Some(clients) => Some(EndpointVitals::Clients(clients)),
+                None => (node.info.is_ok() && node.role != Role::Witness)
+                    .then_some(EndpointVitals::Missing),
+            },
             defects: node.defects.clone(),
         },
     }

@@ -83,6 +83,18 @@ fn print(report: &Report) {
     if let Some(source) = &report.source {
         output::line(source);
     }
+    let entry_nodes = Vec::from_iter(
+        report
+            .nodes
+            .iter()
+            .filter_map(|row| Some(format!("{} on {}", row.endpoint_clients?, row.address))),
+    );
+    if !entry_nodes.is_empty() {
+        output::line(format_args!(
+            "Clients of the endpoint: {}.",
+            entry_nodes.join(", ")
+        ));
+    }
     for step in &report.activity {
         output::line(format_args!("In progress: {step}"));
     }

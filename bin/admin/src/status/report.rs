@@ -49,6 +49,8 @@ pub(crate) struct NodeRow {
     pub(crate) container_memory_bytes: Option<u64>,
     pub(crate) tier_bytes: Option<u64>,
     pub(crate) tier_capacity_bytes: Option<u64>,
+    /// `None` if the node has no endpoint.
+    pub(crate) endpoint_clients: Option<u64>,
     pub(crate) vote: Option<Vote>,
 }
 
@@ -181,6 +183,7 @@ fn row(deployment: &Deployment, node: &Node) -> NodeRow {
             .filter(|limit| *limit > 0),
         tier_bytes: node.number("tier_used_bytes"),
         tier_capacity_bytes: node.number("tier_capacity_bytes"),
+        endpoint_clients: node.number("endpoint_clients"),
         vote: node.vote,
     }
 }

@@ -18,7 +18,7 @@
 {{- if gt (int (get .Values.config "min-insync")) (int $copies) -}}
   {{- fail "config.min-insync exceeds the number of nodes in a shard, so every write would fail" -}}
 {{- end -}}
-{{- $reserved := "^((tls-|http-|sentinel-|cluster-|bus-)?port|http-bind|dir|daemonize|requirepass|masterauth|replication-group|cluster(-(enabled|seeds|secret|primaries|replicas|announce-ip))?)$" -}}
+{{- $reserved := "^((tls-|endpoint-(tls-)?|http-|sentinel-|cluster-|bus-)?port|http-bind|dir|daemonize|requirepass|masterauth|replication-group|cluster(-(enabled|seeds|secret|primaries|replicas|announce-ip))?)$" -}}
 {{- range keys .Values.config -}}
   {{- if regexMatch $reserved . }}{{ fail (printf "config.%s is managed by the chart" .) }}{{ end -}}
 {{- end -}}

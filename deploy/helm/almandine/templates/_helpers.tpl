@@ -14,6 +14,11 @@ labels: {app.kubernetes.io/name: {{ $name }}}
 {{- .Values.auth.existingSecret | default (include "almandine.name" .) | quote -}}
 {{- end -}}
 
+{{/* Empty without an endpoint. The values of an earlier release, as with --reuse-values, have none. */}}
+{{- define "almandine.hasEndpoint" -}}
+{{- if and (ne .Values.mode "standalone") (.Values.endpoint).enabled }}true{{ end -}}
+{{- end -}}
+
 {{- define "almandine.podCount" -}}
 {{- if eq .Values.mode "cluster" -}}
 {{- with .Values.cluster }}{{ add (mul .shards (add1 .replicas)) .spares }}{{ end -}}

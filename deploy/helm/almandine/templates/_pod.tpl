@@ -25,6 +25,9 @@ sentinel-port: 26379
 {{- else if eq .Values.mode "cluster" }}
 cluster-enabled: true
 {{- end }}
+{{- if include "almandine.hasEndpoint" . }}
+{{ empty .Values.tls.existingSecret | ternary "endpoint-port" "endpoint-tls-port" }}: 6380
+{{- end }}
 {{- with (.Values.tier).size }}
 tier-dir: /tier
 tier-size: {{ replace "Gi" "gb" . }}
@@ -125,6 +128,9 @@ spec:
         {{- end }}
         {{- if eq .Values.mode "group" }}
         - {name: sentinel, containerPort: 26379}
+        {{- end }}
+        {{- if include "almandine.hasEndpoint" . }}
+        - {name: endpoint, containerPort: 6380}
         {{- end }}
         - {name: http, containerPort: 9121}
       # Unlike /readyz, /healthz passes while the node loads or syncs, however long that takes.

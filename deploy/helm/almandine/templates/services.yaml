@@ -25,3 +25,19 @@ spec:
     {{- if eq .Values.mode "group" }}
     - {name: sentinel, port: 26379}
     {{- end }}
+{{- if include "almandine.hasEndpoint" . }}
+---
+# Routes to any ready node, which forwards the requests to the primaries.
+apiVersion: v1
+kind: Service
+metadata:
+  {{- include "almandine.metadata" (list . "-endpoint") | nindent 2 }}
+  {{- with .Values.endpoint.serviceAnnotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
+spec:
+  type: {{ .Values.endpoint.serviceType | default "ClusterIP" }}
+  selector: {app.kubernetes.io/name: {{ $name }}}
+  ports:
+    - {name: redis, port: 6379, targetPort: 6380}
+{{- end }}

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::Source;
+use super::endpoint::Endpoint;
 use super::fields::Fields;
 use crate::clients::{Client, Peer};
 
@@ -28,8 +29,7 @@ pub struct Clients {
     pub with_deadline: u64,
     /// Keys that have blocked clients.
     pub blocking_keys: u64,
-    /// The fields of the endpoint. Empty without one.
-    pub endpoint: Vec<(&'static str, u64)>,
+    pub endpoint: Option<Endpoint>,
 }
 
 impl Clients {
@@ -43,13 +43,10 @@ impl Clients {
             sizes.max().unwrap_or(0)
         };
         let (watching, watched) = registries.watches.counts();
-        let mut endpoint = Vec::new();
-        if source.shared.params.has_endpoint() {
-            let forwarded = all.iter().filter(|client| client.is_forwarded).count();
-            endpoint.push(("endpoint_clients", node.clients.entry_count() as u64));
-            endpoint.push(("forwarded_clients", forwarded as u64));
-            endpoint.extend(node.endpoint.fields());
-        }
+        let endpoint = source.shared.params.has_endpoint().then(|| {
+            let forwarded = all.iter().filter(|client| client.is_forwarded);
+            Endpoint::collect(node, forwarded.count() as u64)
+        });
         Clients {
             endpoint,
             connected: all
@@ -85,6 +82,8 @@ impl Clients {
             ("total_blocking_keys", self.blocking_keys),
             ("total_blocking_keys_on_nokey", 0),
         ]);
-        out.numbers(&self.endpoint);
+        if let Some(endpoint) = &self.endpoint {
+            endpoint.fields(out);
+        }
     }
 }

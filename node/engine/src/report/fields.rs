@@ -4,6 +4,14 @@ use std::fmt;
 
 use almandine_protocol::number::Itoa;
 
+/// A number that is both an INFO field and a metric.
+#[derive(Debug, Clone, Copy)]
+pub struct Figure {
+    pub name: &'static str,
+    pub help: &'static str,
+    pub value: u64,
+}
+
 /// A sink for the fields of a section.
 pub trait Fields {
     /// Writes one field.

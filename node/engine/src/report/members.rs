@@ -106,6 +106,7 @@ impl Members {
             has_quorum: observations.detector.has_quorum,
             availability: observations.detector.availability,
             is_out_of_sync: !is_primary
+                && !shared.params.witness
                 && cluster_view
                     .own_shard()
                     .is_some_and(|shard| !shard.may_promote(cluster_view.myself)),

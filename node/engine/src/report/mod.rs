@@ -14,6 +14,7 @@ pub mod clients;
 pub mod commands;
 pub mod counters;
 pub mod diagnosis;
+pub mod endpoint;
 pub mod fields;
 pub mod health;
 pub mod keyspace;

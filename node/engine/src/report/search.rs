@@ -2,7 +2,7 @@
 
 use super::Source;
 use super::fields::Fields;
-use super::tier::Figure;
+use super::fields::Figure;
 
 #[derive(Debug, Clone)]
 pub struct Search {

@@ -1,15 +1,7 @@
 //! INFO tier, and the metrics of the same names.
 
-use super::fields::Fields;
+use super::fields::{Fields, Figure};
 use crate::node::Node;
-
-/// A number of the tier.
-#[derive(Debug, Clone, Copy)]
-pub struct Figure {
-    pub name: &'static str,
-    pub help: &'static str,
-    pub value: u64,
-}
 
 #[derive(Debug, Clone)]
 pub struct Tier {

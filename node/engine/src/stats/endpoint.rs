@@ -1,6 +1,6 @@
 //! The counters of an entry node.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 
 /// Each counts batches since the start.
 #[derive(Debug, Default)]
@@ -9,17 +9,4 @@ pub struct EndpointCounters {
     pub replayed: AtomicU64,
     pub uncertain: AtomicU64,
     pub timed_out: AtomicU64,
-}
-
-impl EndpointCounters {
-    /// Returns the INFO fields.
-    pub fn fields(&self) -> [(&'static str, u64); 4] {
-        [
-            ("endpoint_retried_batches", &self.retried),
-            ("endpoint_replayed_batches", &self.replayed),
-            ("endpoint_uncertain_batches", &self.uncertain),
-            ("endpoint_timed_out_batches", &self.timed_out),
-        ]
-        .map(|(name, counter)| (name, counter.load(Ordering::Relaxed)))
-    }
 }

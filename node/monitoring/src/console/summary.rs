@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use almandine_catalog::VERSION;
 use almandine_catalog::params::Policy;
-use almandine_cluster::health::{TierVitals, Vitals};
+use almandine_cluster::health::{EndpointVitals, TierVitals, Vitals};
 use almandine_engine::replication::verification::Cause;
 use almandine_engine::replication::{LinkState, Upstream};
 use almandine_engine::report::members::Members;
@@ -137,6 +137,10 @@ fn vitals(node: &NodeReport, thread: &CommandThreadReport) -> Vitals {
             .upstream
             .as_ref()
             .is_some_and(|upstream| upstream.is_refused),
+        endpoint: match &thread.clients.endpoint {
+            Some(endpoint) => Some(EndpointVitals::Clients(endpoint.clients)),
+            None => (!node.params.witness).then_some(EndpointVitals::Missing),
+        },
         defects: node.health.defects.clone(),
     }
 }

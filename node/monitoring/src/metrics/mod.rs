@@ -38,13 +38,9 @@ pub fn render(
         thread_report.clients.fields(&mut out);
         thread_report.memory.fields(&mut out);
         thread_report.counters.fields(&mut out);
-        for it in &thread_report.search.gauges {
-            out.single(
-                &format!("almandine_{}", it.name),
-                Kind::Gauge,
-                it.help,
-                it.value as f64,
-            );
+        native::figures(&thread_report.search.gauges, &[], &mut out);
+        if let Some(endpoint) = &thread_report.clients.endpoint {
+            native::figures(&endpoint.gauges, &endpoint.counters, &mut out);
         }
         labelled::write_command_thread(thread_report, node, &mut out);
     }

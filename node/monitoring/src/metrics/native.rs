@@ -9,6 +9,7 @@ use almandine_cluster::view::Verdict;
 use almandine_engine::cluster::announced;
 use almandine_engine::node::persistence::State;
 use almandine_engine::report::NodeReport;
+use almandine_engine::report::fields::Figure;
 use almandine_engine::report::health::Health;
 use almandine_engine::report::members::{self, Members, ShardMembers};
 use almandine_engine::report::progress::Progress;
@@ -38,7 +39,9 @@ pub(super) fn write(node: &NodeReport, age: Option<Duration>, out: &mut Expositi
     backups(&node.persistence.state, out);
     container(out);
     defects(&node.health, out);
-    tier(node, out);
+    if let Some(tier) = &node.tier {
+        figures(&tier.gauges, &tier.counters, out);
+    }
     let differs = f64::from(u8::from(
         node.replication.mismatch.is_some() || node.replication.healed.is_some(),
     ));
@@ -244,11 +247,10 @@ fn availability(members: &Members, out: &mut Exposition) {
     out.single("almandine_slot_migrations", Kind::Gauge, help, active);
 }
 
-fn tier(node: &NodeReport, out: &mut Exposition) {
-    let Some(tier) = &node.tier else { return };
+pub(super) fn figures(gauges: &[Figure], counters: &[Figure], out: &mut Exposition) {
     for (figures, kind, suffix) in [
-        (&tier.gauges, Kind::Gauge, ""),
-        (&tier.counters, Kind::Counter, "_total"),
+        (gauges, Kind::Gauge, ""),
+        (counters, Kind::Counter, "_total"),
     ] {
         for it in figures {
             out.single(

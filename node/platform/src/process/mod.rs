@@ -32,6 +32,13 @@ pub struct RaisedLimit {
     pub after: u64,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Execution {
+    Running,
+    /// No thread runs, but the sockets stay open.
+    Suspended,
+}
+
 /// Returns the OS name, release and architecture, such as `Linux 6.1.0 x86_64`.
 pub fn system_name() -> &'static str {
     static NAME: LazyLock<String> = LazyLock::new(read_system_name);

@@ -8,7 +8,7 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::time::Duration;
 
-use super::{CpuTime, RaisedLimit};
+use super::{CpuTime, Execution, RaisedLimit};
 use crate::check;
 
 /// What a user types before a PID to kill a process.
@@ -92,6 +92,16 @@ pub fn raise_file_limit(wanted: u64) -> io::Result<RaisedLimit> {
 /// Keeps Ctrl-C in the terminal from reaching the child.
 pub fn start_in_new_group(command: &mut Command) {
     command.process_group(0);
+}
+
+/// Suspends or resumes a child process.
+pub fn set_execution(pid: u32, execution: Execution) -> io::Result<()> {
+    let signal = match execution {
+        Execution::Running => libc::SIGCONT,
+        Execution::Suspended => libc::SIGSTOP,
+    };
+    // SAFETY: the call takes no pointers.
+    check(unsafe { libc::kill(pid.cast_signed(), signal) } == 0)
 }
 
 /// Builds a command-line argument from pieces of `OsStr::as_encoded_bytes`.

@@ -21,7 +21,7 @@ use windows_sys::Win32::System::Threading::{
     THREAD_QUERY_LIMITED_INFORMATION, TerminateProcess,
 };
 
-use super::{CpuTime, RaisedLimit};
+use super::{CpuTime, Execution, RaisedLimit};
 use crate::check;
 
 pub const KILL_COMMAND: &str = "taskkill /F /PID";
@@ -144,6 +144,14 @@ pub fn raise_file_limit(_: u64) -> io::Result<RaisedLimit> {
 
 pub fn start_in_new_group(command: &mut Command) {
     command.creation_flags(CREATE_NEW_PROCESS_GROUP);
+}
+
+/// Windows has no documented way to suspend a process.
+pub fn set_execution(_: u32, execution: Execution) -> io::Result<()> {
+    match execution {
+        Execution::Running => Ok(()),
+        Execution::Suspended => Err(io::ErrorKind::Unsupported.into()),
+    }
 }
 
 /// Arguments are Unicode, so other bytes are replaced.

@@ -23,6 +23,7 @@ use tokio_util::either::Either;
 
 use super::outbox::{Held, Outbox};
 use crate::actors::connection::{wait_for_cold_values, wait_for_unpause, yield_to_runtime};
+use crate::actors::planted::Bug;
 use crate::actors::shard::handle::LocalEngine;
 use crate::actors::task::{self, AbortOnDrop};
 
@@ -241,6 +242,13 @@ impl Sessions {
         let Some(Hosted { session, waiting }) = self.sessions.get_mut(&attachment) else {
             return;
         };
+        if let Some(extras) = batch
+            .extras
+            .as_mut()
+            .filter(|_| Bug::IgnoredReceipt.is_planted())
+        {
+            extras.doubt = None;
+        }
         let buffer = batch.requests.clone();
         if Parser::default()
             .parse(&buffer, &Limits::STREAM, &mut self.parsed)

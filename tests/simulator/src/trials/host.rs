@@ -12,6 +12,7 @@ use crate::os::{self, HostId, Process};
 use crate::programs;
 
 const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
+const ENDPOINT_OFFSET: u16 = 1000;
 
 pub(super) struct Host {
     pub(super) id: HostId,
@@ -59,6 +60,13 @@ impl Host {
         SocketAddr::from((Ipv4Addr::LOCALHOST, self.port))
     }
 
+    pub(super) fn add_endpoint(&mut self) {
+        self.add_args(&[
+            "--endpoint-port",
+            &(self.port + ENDPOINT_OFFSET).to_string(),
+        ]);
+    }
+
     pub(super) fn add_args(&mut self, args: &[&str]) {
         self.args.extend(args.iter().copied().map(str::to_owned));
     }
@@ -103,6 +111,14 @@ impl Host {
     pub(super) fn client(&self) -> Result<Client, String> {
         let mut client = Client::connect(self.address()).map_err(|error| error.to_string())?;
         client.timeout(REPLY_TIMEOUT);
+        Ok(client)
+    }
+
+    /// The client waits for longer than any `endpoint-timeout`.
+    pub(super) fn endpoint_client(&self) -> Result<Client, String> {
+        let address = (Ipv4Addr::LOCALHOST, self.port + ENDPOINT_OFFSET).into();
+        let mut client = Client::connect(address).map_err(|error| error.to_string())?;
+        client.timeout(3 * REPLY_TIMEOUT);
         Ok(client)
     }
 

@@ -7,9 +7,11 @@
 //!   trial.rs, host.rs            the deployment and its hosts
 //!   shards.rs                    waits for the nodes to settle, and checks each shard
 //!   keys.rs, churn.rs            the clients and the promises
+//!   endpoint.rs                  an application that must notice no fault
 //! ```
 
 mod churn;
+mod endpoint;
 mod healing;
 mod host;
 mod keys;

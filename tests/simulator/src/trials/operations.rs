@@ -10,7 +10,7 @@ use super::keys::{self, Key, Promise};
 use super::trial::{Done, Mode, OTHER_DB, Persistence, Setting, Trial};
 use super::tripwire;
 use super::tripwire::Fault;
-use super::{healing, reshapes, search};
+use super::{endpoint, healing, reshapes, search};
 use crate::os;
 use almandine_tests::golden;
 
@@ -101,6 +101,9 @@ pub(super) const OPERATIONS: &[Operation] = &[
     reshapes::RELOCATION,
     reshapes::EMPTY_SPARE,
     search::DROP_INDEX,
+    endpoint::REQUESTS,
+    endpoint::SWITCHOVER,
+    endpoint::RESHARD,
 ];
 
 fn always(_: Setting) -> bool {

@@ -10,7 +10,7 @@ use super::host::Host;
 use super::keys::{moving_slot, request};
 use super::trial::{Done, Mode, Setting, Trial};
 use super::tripwire::{self, Fault, Trigger};
-use super::{Options, churn, report, reshapes};
+use super::{Options, churn, endpoint, report, reshapes};
 use crate::os::forks::Side;
 use crate::os::{self, Condition, Survivors};
 
@@ -47,6 +47,9 @@ pub(super) fn run_all(options: Options, seeds: Range<u64>) -> Done {
         trial.start_shard()?;
         trial.start_writer();
     }
+    if setting.mode == Mode::Durable && trial.keeps_acknowledged {
+        endpoint::start(&mut trial, 2)?;
+    }
     for seed in seeds {
         if os::outside(|| report::branch(format!("schedules --seed {seed}"))) == Side::Child {
             os::reseed(seed);
@@ -68,6 +71,9 @@ fn run(trial: &mut Trial, rng: &mut Rng) -> Done {
         run_round(trial, rng)?;
     }
     drop(churn);
+    if trial.entry.is_some() {
+        endpoint::finish(trial)?;
+    }
     trial.stop_writer();
     trial.check()
 }
@@ -85,6 +91,9 @@ fn run_round(trial: &mut Trial, rng: &mut Rng) -> Done {
     }
     thread::sleep(Duration::from_micros(rng.below(20_000) as u64));
     let trouble = choose_trouble(trial, rng);
+    if let (Some(entry), Trouble::Disk(Condition::Full(_))) = (&mut trial.entry, trouble) {
+        entry.allows_errors = true;
+    }
     strike(trial, victim, trouble, rng);
     for _ in 0..2 {
         thread::sleep(Duration::from_millis(choose(

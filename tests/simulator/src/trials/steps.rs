@@ -170,13 +170,19 @@ fn frame_label(mut bytes: &[u8]) -> Option<Sent> {
             },
             Ok(Body::Zone(_) | Body::SettingsDigest(_) | Body::Moved(_)) => None,
             Ok(other) => Some(Sent::Bus(other.name().to_owned())),
-            Err(_) => migration_label(body),
+            Err(_) => endpoint_label(body).or_else(|| migration_label(body)),
         };
         if label.is_some() {
             return label;
         }
         bytes = rest;
     }
+}
+
+/// Names a frame with a forwarded batch or its answer.
+fn endpoint_label(body: &[u8]) -> Option<Sent> {
+    let has = |tag: &[u8]| body.first() == Some(&0) && memchr::memmem::find(body, tag).is_some();
+    (has(b"\x81\xa1B") || has(b"\x81\xa1A")).then(|| Sent::Data("a forwarded batch".to_owned()))
 }
 
 /// The last byte of a slot migration's frame is its type.

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 use std::{fmt, mem, thread};
 
 use super::Options;
+use super::endpoint::Entry;
 use super::host::Host;
 use super::keys::{self, Key, Promise, Writer};
 use super::tripwire::{self, Fault};
@@ -92,6 +93,7 @@ impl fmt::Display for Setting {
 
 pub(super) struct Trial {
     pub(super) writer: Option<Writer>,
+    pub(super) entry: Option<Entry>,
     pub(super) setting: Setting,
     pub(super) fault: Fault,
     pub(super) nodes: Vec<Host>,
@@ -115,6 +117,7 @@ impl Trial {
     pub(super) fn new(setting: Setting, fault: Fault, options: Options) -> Trial {
         Trial {
             writer: None,
+            entry: None,
             setting,
             fault,
             nodes: Vec::new(),
@@ -173,6 +176,10 @@ impl Trial {
                 host.start();
             }
         }
+        if let Some(entry) = self.entry.as_mut().filter(|it| !it.witness.is_started()) {
+            entry.allows_errors = true;
+            entry.witness.start();
+        }
     }
 
     /// Polls until `condition` holds. Fails at once after the crash, or if a node exits by itself.
@@ -227,6 +234,9 @@ impl Trial {
                 "--list-max-listpack-size",
                 "1",
             ]);
+        }
+        if args.contains(&"--cluster-enabled") || args.contains(&"--replication-group") {
+            host.add_endpoint();
         }
         host.add_args(args);
         self.is_cluster |= args.contains(&"--cluster-enabled");

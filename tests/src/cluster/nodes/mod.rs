@@ -1,12 +1,14 @@
 //! Starts, kills, freezes, restarts and queries the nodes of a test cluster.
 
 mod directories;
+mod plan;
 mod seeded;
 
 use std::net::SocketAddr;
 
 use almandine_probe::free_port;
 
+pub use self::plan::{ClusterMode, Plan};
 use super::links::{NodeProxies, Port};
 use super::topology;
 use crate::process::{
@@ -16,8 +18,6 @@ use crate::process::{
 use crate::resp::{Client, Value, info_field};
 use crate::sys;
 
-/// Environment variable that selects another server binary, to validate a test against `redis-server`.
-const SERVER_VARIABLE: &str = "CLUSTER_SERVER";
 /// Another process may take a free port before the node does.
 const START_ATTEMPTS: u32 = 5;
 /// Warnings that are normal when peers stop or restart. A former primary "quarantines"
@@ -32,110 +32,6 @@ const EXPECTED_WARNINGS: [&str; 8] = [
     "The shard waits for the node that has its data",
     "No quorum of the voters is reachable",
 ];
-
-/// The kind of deployment that the nodes form.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum ClusterMode {
-    /// Shards with slots.
-    #[default]
-    Cluster,
-    /// A replication group: one primary and its replicas with automatic failover, outside cluster mode.
-    Group,
-}
-
-impl ClusterMode {
-    fn args(self) -> &'static [&'static str] {
-        match self {
-            ClusterMode::Cluster => &["--cluster-enabled", "yes"],
-            ClusterMode::Group => &["--replication-group"],
-        }
-    }
-}
-
-/// How nodes are started.
-#[derive(Debug, Clone)]
-pub struct Plan {
-    mode: ClusterMode,
-    server: Server,
-    args: Vec<String>,
-    has_proxies: bool,
-    has_file_limits: bool,
-    has_tls_ports: bool,
-}
-
-impl Default for Plan {
-    fn default() -> Self {
-        let server = std::env::var_os(SERVER_VARIABLE);
-        Plan {
-            mode: ClusterMode::default(),
-            server: server.map_or(Server::Almandine, Server::at),
-            args: Vec::new(),
-            has_proxies: false,
-            has_file_limits: false,
-            has_tls_ports: false,
-        }
-    }
-}
-
-impl Plan {
-    /// Returns a plan with default parameters.
-    pub fn new() -> Plan {
-        Plan::default()
-    }
-
-    /// Selects a cluster or a replication group.
-    pub fn mode(mut self, mode: ClusterMode) -> Plan {
-        self.mode = mode;
-        self
-    }
-
-    /// Uses another server binary and clears the arguments.
-    pub fn server(mut self, server: Server) -> Plan {
-        self.server = server;
-        self.args.clear();
-        self
-    }
-
-    /// Adds command line arguments.
-    pub fn args(mut self, args: &[&str]) -> Plan {
-        self.args.extend(args.iter().map(|arg| (*arg).to_owned()));
-        self
-    }
-
-    /// Puts proxies between the nodes, as [`Cluster::isolate`] requires.
-    pub fn proxies(mut self) -> Plan {
-        self.has_proxies = true;
-        self
-    }
-
-    /// Enables [`Cluster::limit_files`].
-    pub fn file_limits(mut self) -> Plan {
-        self.has_file_limits = true;
-        self
-    }
-
-    /// Gives each node a TLS port. Pass the certificates with `args`.
-    pub fn tls_ports(mut self) -> Plan {
-        self.has_tls_ports = true;
-        self
-    }
-
-    /// Starts `count` unconnected nodes.
-    ///
-    /// # Panics
-    /// If a node fails to start.
-    pub fn start(self, count: usize) -> Cluster {
-        let mut cluster = Cluster {
-            plan: self,
-            nodes: Vec::new(),
-            allowed_warnings: EXPECTED_WARNINGS.map(str::to_owned).to_vec(),
-        };
-        for _ in 0..count {
-            cluster.add(&[]);
-        }
-        cluster
-    }
-}
 
 /// A set of nodes, addressed by index. Like [`TestNode`](crate::process::TestNode), it checks the logs for unexpected
 /// warnings on drop.
@@ -152,6 +48,7 @@ struct Node {
     port: u16,
     bus_port: u16,
     http_port: u16,
+    endpoint_port: Option<u16>,
     /// Present if the plan enables proxies.
     proxies: Option<NodeProxies>,
     process: Option<ServerProcess>,
@@ -200,6 +97,10 @@ impl Cluster {
         if self.plan.has_tls_ports {
             builder = builder.args(["--tls-port", &free_port()?.to_string()]);
         }
+        let endpoint_port = self.plan.has_endpoints.then(free_port).transpose()?;
+        if let Some(port) = endpoint_port {
+            builder = builder.args(["--endpoint-port", &port.to_string()]);
+        }
         if self.plan.has_file_limits {
             // A process started with any limit has SIGXFSZ ignored. Exceeding a lower limit that is set later then
             // fails the write instead of killing the node.
@@ -212,6 +113,7 @@ impl Cluster {
             port,
             bus_port,
             http_port,
+            endpoint_port,
             proxies,
             is_frozen: false,
         })
@@ -254,6 +156,15 @@ impl Cluster {
     /// Returns a node's cluster bus address.
     pub fn bus(&self, number: usize) -> SocketAddr {
         SocketAddr::from(([127, 0, 0, 1], self.nodes[number].bus_port))
+    }
+
+    /// # Panics
+    /// Without [`Plan::endpoints`].
+    pub fn endpoint(&self, number: usize) -> SocketAddr {
+        let port = self.nodes[number]
+            .endpoint_port
+            .expect("the plan has endpoints");
+        SocketAddr::from(([127, 0, 0, 1], port))
     }
 
     pub fn dir(&self, number: usize) -> &Directory {

@@ -3,6 +3,7 @@
 //!
 //! A client connects to a random node of its shard, checks once with ROLE that it is a primary, and then trusts that connection
 //! until it fails, as client libraries do. So some clients stay with a replaced primary while others use its successor.
+//! The last two clients of a shard use the endpoint of a random node instead, whatever its role.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -19,9 +20,9 @@ use crate::resp::{Client, ClientError, Value};
 pub(super) const CLIENTS: usize = REPLY_TIMEOUTS_MS.len();
 /// Each client's reply timeout. Some give up on an unresponsive node quickly. The longer ones outlast a primary's wait
 /// for its replicas (`ack-timeout`) or a SIGSTOP of the node.
-const REPLY_TIMEOUTS_MS: [u64; 4] = [300, 300, 1500, 5000];
+const REPLY_TIMEOUTS_MS: [u64; 6] = [300, 300, 1500, 5000, 1500, 10_000];
 /// This client only reads, so it is never blocked by a pending write.
-const READER: usize = CLIENTS - 1;
+const READER: usize = 3;
 const ROLE_TIMEOUT: Duration = Duration::from_millis(300);
 /// The longest pause between two requests of a client.
 const REQUEST_PAUSE_MAX_MS: usize = 50;
@@ -42,10 +43,17 @@ pub(super) struct Workload {
     is_stopped: AtomicBool,
 }
 
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Ports {
+    pub(super) node: usize,
+    pub(super) own: SocketAddr,
+    pub(super) endpoint: SocketAddr,
+}
+
 struct Shard {
     /// The hash tag of its keys.
     tag: String,
-    nodes: Mutex<Vec<(usize, SocketAddr)>>,
+    nodes: Mutex<Vec<Ports>>,
     acknowledged_writes: AtomicU64,
 }
 
@@ -79,7 +87,7 @@ impl Workload {
     pub(super) fn new(round: usize, deployment: &Deployment) -> Workload {
         let shard = |shard: usize| {
             let members = deployment.fixture.members(shard).iter();
-            let nodes = members.map(|number| (*number, deployment.address(*number)));
+            let nodes = members.map(|number| deployment.ports(*number));
             Shard {
                 tag: deployment.fixture.tag(shard, round),
                 nodes: Mutex::new(nodes.collect()),
@@ -104,8 +112,8 @@ impl Workload {
         &self.shards[shard].tag
     }
 
-    pub(super) fn add_node(&self, shard: usize, number: usize, address: SocketAddr) {
-        lock(&self.shards[shard].nodes).push((number, address));
+    pub(super) fn add_node(&self, shard: usize, ports: Ports) {
+        lock(&self.shards[shard].nodes).push(ports);
     }
 
     /// How many writes `shard` has acknowledged in this round.
@@ -212,16 +220,23 @@ impl Session<'_> {
 
     /// Tries one random node of the shard.
     fn connect(&mut self) -> Option<(usize, Client)> {
-        let (number, address) = {
+        let Ports {
+            node,
+            own,
+            endpoint,
+        } = {
             let nodes = lock(&self.workload.shards[self.shard].nodes);
             nodes[self.rng.below(nodes.len())]
         };
-        let mut connection = Client::connect(address).ok()?;
+        let uses_endpoint = (READER + 1..CLIENTS).contains(&self.client);
+        let mut connection = Client::connect(if uses_endpoint { endpoint } else { own }).ok()?;
         connection.timeout(ROLE_TIMEOUT);
         let role = connection.line("ROLE").ok()?.elements()?;
-        let timeout_ms = REPLY_TIMEOUTS_MS[self.client.min(READER)];
+        let timeout_ms = *REPLY_TIMEOUTS_MS
+            .get(self.client)
+            .unwrap_or(&REPLY_TIMEOUTS_MS[READER]);
         connection.timeout(Duration::from_millis(timeout_ms));
-        (role.first() == Some(&Value::bulk("master"))).then_some((number, connection))
+        (role.first() == Some(&Value::bulk("master"))).then_some((node, connection))
     }
 
     /// Sends a request, if a primary can be found, and records it. Returns whether it completed.

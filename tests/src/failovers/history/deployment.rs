@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use super::clients::pause;
+use super::clients::{Ports, pause};
 use super::{Action, Plan};
 use crate::cluster::{Cluster, ClusterMode};
 use crate::failovers::fixture::{Fixture, TIMEOUT};
@@ -77,6 +77,7 @@ impl Deployment {
             replicas,
             ack_mode: plan.ack_mode,
             breaks_links: true,
+            has_endpoints: true,
             args: ARGS,
             // Warnings are expected here. A crash is still caught, because recovery fails.
             allowed_warnings: &["WARN", "ERROR"],
@@ -127,8 +128,13 @@ impl Deployment {
     }
 
     /// Where clients reach a node. They bypass the proxies, which only partition nodes from each other.
-    pub(super) fn address(&self, number: usize) -> SocketAddr {
-        SocketAddr::from((Ipv4Addr::LOCALHOST, self.fixture.cluster.port(number)))
+    pub(super) fn ports(&self, number: usize) -> Ports {
+        let cluster = &self.fixture.cluster;
+        Ports {
+            node: number,
+            own: SocketAddr::from((Ipv4Addr::LOCALHOST, cluster.port(number))),
+            endpoint: cluster.endpoint(number),
+        }
     }
 
     pub(super) fn note(&mut self, event: String) {

@@ -38,8 +38,12 @@ pub(super) fn set_parameters(call: &mut NodeCall<'_>, args: Args<'_>, _: &Settin
     let chosen = config::parse_assignments(call, args)?;
     for (param, name, _) in &chosen {
         if let Some(reason) = param.reason_not_cluster_wide() {
+            let remedy = match call.session.forwarded {
+                Some(_) => "on the own port of each node",
+                None => "with a separate CONFIG SET",
+            };
             return Err(CommandError::text(format!(
-                "ERR '{name}' cannot be cluster-wide because {reason}; set it with a separate CONFIG SET"
+                "ERR '{name}' cannot be cluster-wide because {reason}; set it {remedy}"
             )));
         }
     }

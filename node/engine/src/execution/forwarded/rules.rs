@@ -122,8 +122,13 @@ fn check_slots(
             // The limit keeps the cost of this search below that of the page.
             let owned = slots
                 .take(4096)
-                .take_while(|&slot| owns(core, slot))
+                .take_while(|&slot| has_all_keys(core, slot))
                 .count();
+            if owned == 0 {
+                return Err(CommandError::text(format!(
+                    "TRYAGAIN Slot {first} is moving key by key"
+                )));
+            }
             session.cursors = session.cursors.by_slot(first as u16 + owned as u16);
         }
         _ => {}
@@ -153,6 +158,15 @@ fn owns(core: &Core, slot: Slot) -> bool {
     core.cluster
         .cluster_view()
         .is_some_and(|view| view.routing.owns(slot))
+}
+
+/// Some keys of a slot that moves key by key may be on its target already.
+fn has_all_keys(core: &Core, slot: Slot) -> bool {
+    let shard = core
+        .cluster
+        .cluster_view()
+        .and_then(|view| view.own_shard());
+    owns(core, slot) && shard.is_some_and(|shard| !shard.migrating.contains_key(&slot))
 }
 
 fn require_owner(core: &Core, slot: Slot) -> Result<(), CommandError> {

@@ -260,6 +260,9 @@ impl Loader {
         self.overflow = engine.core.node.overflow();
         let started = Instant::now();
         engine.core.start_replay(Origin::Aof);
+        if self.manifest.as_ref().is_some_and(|it| it.base.is_none()) {
+            engine.core.forwarding.receipts.load_from(0);
+        }
         while started.elapsed() < budget {
             for _ in 0..UNITS_PER_CLOCK_CHECK {
                 if !self.ensure_file_open()? {

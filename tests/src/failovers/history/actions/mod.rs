@@ -349,8 +349,8 @@ impl Operator<'_> {
         self.deployment.note(format!("added node {number}"));
         self.deployment.joined += 1;
         self.deployment.fixture.add_member(target.shard, number);
-        let address = self.deployment.address(number);
-        self.workload.add_node(target.shard, number, address);
+        self.workload
+            .add_node(target.shard, self.deployment.ports(number));
         if self.deployment.mode == ClusterMode::Cluster {
             self.attach(number, target.primary)?;
         }

@@ -68,7 +68,7 @@ impl Operator<'_> {
     fn add_routes(&self, clients: usize, shard: usize) {
         for &number in self.deployment.fixture.members(shard) {
             self.workload
-                .add_node(clients, number, self.deployment.address(number));
+                .add_node(clients, self.deployment.ports(number));
         }
     }
 

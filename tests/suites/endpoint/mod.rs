@@ -1,0 +1,16 @@
+//! The endpoint: the port on which every node of a group or cluster looks like one standalone primary.
+
+mod access;
+mod clusters;
+mod connection;
+mod deployment;
+mod failovers;
+mod handover;
+mod libraries;
+mod limits;
+mod transcripts;
+
+use std::time::Duration;
+
+/// Generous, because tests share the host.
+const TIMEOUT: Duration = Duration::from_secs(30);

@@ -1,0 +1,151 @@
+//! Runs the command transcripts through the endpoint of a replica. `transcripts/endpoint.txt` lists the exceptions.
+
+use std::collections::BTreeSet;
+
+use almandine_tests::resp::Protocol;
+use almandine_tests::transcript::{Section, Transcript};
+
+use super::deployment::{Deployment, durable};
+use crate::transcripts::{directory, files};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    /// A section with such a request does not run.
+    Skip,
+    /// The request runs, but may get another reply.
+    Differs,
+}
+
+/// A line of `endpoint.txt`.
+#[derive(Debug)]
+struct Exception {
+    kind: Kind,
+    /// A path such as `server/info.conv`, or `*`.
+    file: String,
+    /// The first words of a request in lowercase, each followed by a space.
+    words: String,
+}
+
+impl Exception {
+    fn parse(line: &str) -> Exception {
+        let (kind, file, words) = match line.splitn(3, ' ').collect::<Vec<_>>()[..] {
+            ["skip", file, words] => (Kind::Skip, file, words),
+            ["differs", file, words] => (Kind::Differs, file, words),
+            _ => panic!("invalid exception: {line}"),
+        };
+        Exception {
+            kind,
+            file: file.to_owned(),
+            words: words.to_lowercase() + " ",
+        }
+    }
+}
+
+struct Exceptions {
+    all: Vec<Exception>,
+    used: BTreeSet<usize>,
+}
+
+impl Exceptions {
+    fn read() -> Exceptions {
+        let text =
+            std::fs::read_to_string(directory().join("endpoint.txt")).expect("the exceptions");
+        let lines = text
+            .lines()
+            .filter(|line| !line.is_empty() && !line.starts_with('#'));
+        Exceptions {
+            all: lines.map(Exception::parse).collect(),
+            used: BTreeSet::new(),
+        }
+    }
+
+    fn covers(&mut self, kind: Kind, transcript: &Transcript, request: &str) -> bool {
+        let request = request.to_lowercase() + " ";
+        let found = self.all.iter().position(|exception| {
+            exception.kind == kind
+                && request.starts_with(&exception.words)
+                && (exception.file == "*" || transcript.path.ends_with(&exception.file))
+        });
+        self.used.extend(found);
+        found.is_some()
+    }
+
+    fn skips(&mut self, transcript: &Transcript, section: &Section) -> bool {
+        section
+            .requests()
+            .any(|request| self.covers(Kind::Skip, transcript, &request))
+    }
+
+    fn unused(&self) -> Vec<&Exception> {
+        let unused = (0..self.all.len()).filter(|index| !self.used.contains(index));
+        unused.map(|index| &self.all[index]).collect()
+    }
+}
+
+/// The transcripts expect the default parameters.
+fn start_group() -> Deployment {
+    let mut group = Deployment::group(durable(&["--ack-mode", "async", "--appendonly", "no"]));
+    // The transcripts provoke warnings of many kinds. Errors and panics still fail the test.
+    group.nodes.allow_warning("WARN");
+    group
+}
+
+fn run_all(protocol: Protocol) {
+    let mut group = start_group();
+    let identity = group.nodes.node(0).identity();
+    let mut exceptions = Exceptions::read();
+    let (mut passed, mut requests, mut differing, mut skipped, mut failed) = (0, 0, 0, 0, 0);
+    for file in files() {
+        let transcript = Transcript::read(&file).expect("a valid transcript");
+        let sections = transcript.sections_for(protocol);
+        for section in sections.filter(|section| section.skip_reason(&identity).is_none()) {
+            if exceptions.skips(&transcript, section) {
+                skipped += 1;
+                continue;
+            }
+            let failure = match section.check(protocol, group.nodes.endpoint(group.replica(0))) {
+                Ok(mut mismatches) => {
+                    differing += mismatches
+                        .extract_if(.., |found| {
+                            exceptions.covers(Kind::Differs, &transcript, &found.request)
+                        })
+                        .count();
+                    mismatches.iter().map(ToString::to_string).collect()
+                }
+                Err(error) => error.to_string(),
+            };
+            if failure.is_empty() {
+                passed += 1;
+                requests += section.requests().count();
+            } else {
+                failed += 1;
+                eprintln!(
+                    "{} ({protocol:?}: {})\n{failure}",
+                    file.display(),
+                    section.title
+                );
+                // The section may have left settings behind that would fail later ones.
+                group = start_group();
+            }
+        }
+    }
+    eprintln!(
+        "{protocol:?}: {passed} sections passed, with {requests} requests and {differing} excepted replies; {skipped} skipped"
+    );
+    assert_eq!(failed, 0, "sections have failed");
+    // Some sections exist only in RESP3.
+    if protocol == Protocol::Resp3 && std::env::var_os("TRANSCRIPTS").is_none() {
+        let unused = exceptions.unused();
+        assert!(unused.is_empty(), "needless exceptions: {unused:?}");
+    }
+}
+
+#[test]
+fn the_endpoint_of_a_replica_matches_in_resp2() {
+    run_all(Protocol::Resp2);
+}
+
+#[test]
+fn the_endpoint_of_a_replica_matches_in_resp3() {
+    run_all(Protocol::Resp3);
+}

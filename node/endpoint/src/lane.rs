@@ -79,8 +79,8 @@ struct Attachment {
 struct Flight {
     work: Work,
     sequence: u64,
-    /// `None` while it waits to be sent again.
-    sent_ms: Option<u64>,
+    /// False while it waits to be sent again.
+    is_sent: bool,
     /// See [`Extras::doubt`].
     doubt: Option<u64>,
 }
@@ -112,9 +112,11 @@ impl Lane {
             .filter(|work| work.source != Source::Presence)
     }
 
-    /// Returns when the client's requests were sent, if an owner has them.
-    pub(crate) fn sent_ms(&self) -> Option<u64> {
-        self.work().and(self.flight.as_ref())?.sent_ms
+    /// Whether an owner has requests of the client.
+    pub(crate) fn is_sent(&self) -> bool {
+        self.work()
+            .and(self.flight.as_ref())
+            .is_some_and(|flight| flight.is_sent)
     }
 
     pub(crate) fn has_written(&self) -> bool {
@@ -134,29 +136,24 @@ impl Lane {
         work: Work,
         sequence: u64,
         client: Client<'_>,
-        now_ms: u64,
         routes: &mut impl Routes,
     ) {
         if self.is_idle() {
             self.flight = Some(Flight {
                 work,
                 sequence,
-                sent_ms: None,
+                is_sent: false,
                 doubt: None,
             });
-            self.send(client, now_ms, routes);
-            self.flight.take_if(|flight| flight.sent_ms.is_none());
+            self.send(client, routes);
+            self.flight.take_if(|flight| !flight.is_sent);
         }
     }
 
     /// Sends the waiting batch, if there is one and the shard is ready.
-    pub(crate) fn send(&mut self, client: Client<'_>, now_ms: u64, routes: &mut impl Routes) {
+    pub(crate) fn send(&mut self, client: Client<'_>, routes: &mut impl Routes) {
         let attached = self.attachment();
-        let Some(flight) = self
-            .flight
-            .as_mut()
-            .filter(|flight| flight.sent_ms.is_none())
-        else {
+        let Some(flight) = self.flight.as_mut().filter(|flight| !flight.is_sent) else {
             return;
         };
         let Some(epoch) = routes.ready(self.shard, attached) else {
@@ -209,7 +206,7 @@ impl Lane {
                     })
                 },
             );
-        flight.sent_ms = Some(now_ms);
+        flight.is_sent = true;
         let requests = flight.work.requests.clone();
         routes.send(
             attachment.id,
@@ -248,7 +245,7 @@ impl Lane {
     /// Applies the answer's changes to `session`. Returns the work unless it remains in doubt.
     pub(crate) fn on_answer(&mut self, answer: &mut Answer, session: &mut Session) -> Option<Work> {
         if answer.end == End::Unavailable {
-            self.flight.as_mut()?.sent_ms = None;
+            self.flight.as_mut()?.is_sent = false;
             return self
                 .flight
                 .take_if(|flight| flight.doubt.is_none())
@@ -280,7 +277,7 @@ impl Lane {
         self.attachment = None;
         self.flight.take_if(|_| !may_write);
         if let Some(flight) = &mut self.flight {
-            flight.sent_ms = None;
+            flight.is_sent = false;
             flight.doubt = Some(flight.doubt.map_or(floor, |earlier| earlier.min(floor)));
         }
     }

@@ -5,7 +5,16 @@ use almandine_protocol::{Reply, Version};
 
 #[derive(Debug, Default)]
 pub(crate) struct Maintenance {
-    is_wanted: bool,
+    wish: Wish,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+enum Wish {
+    #[default]
+    Nothing,
+    Notification,
+    /// A notification with the address of another server, which only the client's load balancer could choose.
+    Address,
 }
 
 impl Maintenance {
@@ -13,19 +22,38 @@ impl Maintenance {
         args.is(0, "client") && args.is(1, "maint_notifications")
     }
 
-    /// Runs `CLIENT MAINT_NOTIFICATIONS ON|OFF [name value]...`. The options select a kind of address, and none is ever sent.
+    /// Runs `CLIENT MAINT_NOTIFICATIONS ON|OFF [name value]...`.
     pub(crate) fn configure(&mut self, args: Args<'_>, out: &mut Vec<u8>) {
         let mut reply = Reply::new(out, Version::Resp2);
         if args.len().is_multiple_of(2) || !(args.is(2, "on") || args.is(2, "off")) {
             return reply.error(b"ERR syntax error");
         }
-        self.is_wanted = args.is(2, "on");
+        let wants_address = (3..args.len())
+            .step_by(2)
+            .any(|at| args.is(at, "moving-endpoint-type") && !args.is(at + 1, "none"));
+        self.wish = match (args.is(2, "on"), wants_address) {
+            (false, _) => Wish::Nothing,
+            (true, false) => Wish::Notification,
+            (true, true) => Wish::Address,
+        };
         reply.ok();
     }
 
     /// Tells the client to reconnect to its configured address, if it has asked for that. Returns whether it has.
-    pub(crate) fn announce_move(&self, id: u32, seconds: u64, out: &mut Vec<u8>) -> bool {
-        if self.is_wanted {
+    pub(crate) fn announce_move(
+        &self,
+        id: u32,
+        seconds: u64,
+        library: &[u8],
+        out: &mut Vec<u8>,
+    ) -> bool {
+        let is_wanted = match self.wish {
+            Wish::Nothing => false,
+            Wish::Notification => true,
+            // It accepts a notification without the address. node-redis fails an assertion, which ends the application.
+            Wish::Address => library.starts_with(b"redis-py"),
+        };
+        if is_wanted {
             let mut reply = Reply::new(out, Version::Resp3);
             reply.push(4);
             reply.bulk(b"MOVING");
@@ -33,6 +61,6 @@ impl Maintenance {
             reply.integer(seconds as i64);
             reply.null();
         }
-        self.is_wanted
+        is_wanted
     }
 }

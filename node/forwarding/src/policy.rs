@@ -170,6 +170,7 @@ fn effects(command: &Description, is_cluster: bool) -> Effects {
     let mut effects = match name {
         "acl|delrole" | "acl|deluser" | "acl|setrole" | "acl|setuser" | "client|kill"
         | "config|set" | "migrate" => unjournalled,
+        _ if name.starts_with("ft.cursor") => unjournalled,
         // A cluster stores these in the Raft log. Dropping an index can delete its documents in the background.
         "function|delete" | "function|load" if is_cluster => unjournalled,
         _ if changes_index && (is_cluster || name.contains("drop")) => unjournalled,

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use almandine_tests::process::LinkFault;
+
 use super::deployment::{Deployment, FAST_DETECTION, Fault, durable, slot};
 
 /// Moves the slots from `first` to `last` to `shard`.
@@ -180,4 +182,45 @@ fn a_search_covers_all_shards() {
     cluster.nodes.wait("both documents", |_| {
         client.call("FT.SEARCH drinks tea LIMIT 0 0") == "[2]"
     });
+}
+
+#[test]
+fn the_next_request_sees_a_new_function_or_user_on_any_shard() {
+    let cluster = Deployment::cluster(durable(&[]), 2, 0);
+    let (mut client, key) = (cluster.connect(), cluster.tag(1));
+    for round in 0..20 {
+        let code = format!(
+            "#!lua name=shop\\nredis.register_function('f', function() return {round} end)"
+        );
+        client.check(&format!("FUNCTION LOAD REPLACE \"{code}\""), "shop");
+        client.check(&format!("FCALL f 1 {key}"), &round.to_string());
+        client.check(&format!("ACL SETUSER u{round} on >p +@all ~*"), "OK");
+        client.check(&format!("AUTH u{round} p"), "OK");
+        client.check(&format!("GET {key}"), "nil");
+    }
+}
+
+#[test]
+fn the_quarantine_file_of_a_pipeline_over_several_slots_can_be_replayed() {
+    let mut cluster = Deployment::cluster(durable(&["--ack-mode", "async"]).proxies(), 1, 1);
+    let mut client = cluster.connect().after(&["SET first 1", "WAIT 1 0"]);
+    // The proxies hide that the killed process has exited.
+    cluster.nodes.allow_warning("accepts no forwarded requests");
+    cluster.nodes.block_client_port(0, LinkFault::Silent);
+    client.pipeline(&["a", "b", "c"].map(|key| format!("SET {key} lost")));
+    cluster.replace(Fault::Kill, 0);
+    cluster.nodes.block_client_port(0, LinkFault::Closed);
+    cluster.nodes.heal();
+    cluster.repair(Fault::Kill, 0);
+    client.check("EXISTS a b c", "0");
+    let files = std::fs::read_dir(cluster.nodes.dir(0).path("quarantine")).expect("a quarantine");
+    let mut primary = cluster.direct(1);
+    for file in files.flatten() {
+        primary
+            .client
+            .send_raw(&std::fs::read(file.path()).expect("a file"))
+            .expect("a connection");
+    }
+    assert_eq!([(); 3].map(|()| primary.receive()), ["OK"; 3]);
+    client.check("EXISTS a b c", "3");
 }

@@ -211,3 +211,36 @@ fn wait_does_not_confirm_a_write_that_an_async_failover_has_lost() {
     client.check_contains("WAIT 0 0", "-UNCERTAIN ");
     client.check("WAIT 0 0", "0");
 }
+
+#[test]
+fn a_client_that_leaves_during_a_pause_takes_no_job() {
+    let group = Deployment::group(durable(&[]));
+    let mut operator = group.direct(group.primary(0));
+    let mut worker = group.connect().after(&["PING"]);
+    operator.check("CLIENT PAUSE 60000 WRITE", "OK");
+    worker.send("BLPOP jobs 0");
+    drop(worker);
+    group.wait_for_number(group.primary(0), "forwarded_clients", 0);
+    operator
+        .after(&["CLIENT UNPAUSE", "RPUSH jobs a"])
+        .check("LLEN jobs", "1");
+}
+
+#[test]
+fn an_invalidation_does_not_overtake_the_replies_before_a_long_query() {
+    let group = Deployment::group(durable(&[]));
+    let mut writer = group
+        .connect()
+        .after(&["FT.CREATE all SCHEMA n NUMERIC", "SET key old"]);
+    writer.pipeline(&Vec::from_iter(
+        (0..20_000).map(|n| format!("HSET {n} n {n}")),
+    ));
+    let mut client = group.connect().after(&["HELLO 3", "CLIENT TRACKING ON"]);
+    client.send_together(&[
+        "GET key",
+        "FT.AGGREGATE all * LOAD 1 n GROUPBY 1 @n LIMIT 0 0 TIMEOUT 0",
+    ]);
+    writer.check("SET key new", "OK");
+    let first = client.receive();
+    assert!(first == "old" || first == "new", "{first}");
+}

@@ -1,6 +1,7 @@
 //! What the clients of an entry node see when it stops.
 
-use std::net::TcpStream;
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpStream};
 
 use almandine_tests::resp::Value;
 
@@ -12,10 +13,15 @@ fn a_stopping_primary_notifies_some_clients_and_closes_the_others_between_reques
     let stopping = group.primary(0);
     let setup = [
         "HELLO 3",
-        "CLIENT MAINT_NOTIFICATIONS ON moving-endpoint-type internal-ip",
+        "CLIENT MAINT_NOTIFICATIONS ON moving-endpoint-type none",
     ];
     let mut aware = group.connect_to(stopping).after(&setup);
-    let [mut busy, mut blocked] = [(); 2].map(|()| group.connect_to(stopping));
+    let mut busy = group.connect_to(stopping);
+    let setup = [
+        "HELLO 3",
+        "CLIENT MAINT_NOTIFICATIONS ON moving-endpoint-type internal-ip",
+    ];
+    let mut blocked = group.connect_to(stopping).after(&setup);
     blocked.send("BLPOP jobs 0");
     group.wait_for_number(stopping, "blocked_clients", 1);
     let writer = std::thread::spawn(move || {
@@ -45,4 +51,33 @@ fn a_stopping_primary_notifies_some_clients_and_closes_the_others_between_reques
     client.check("GET n", &acknowledged.to_string());
     client.check("RPUSH jobs a", "1");
     client.check("LLEN jobs", "1");
+}
+
+#[test]
+fn a_client_that_keeps_sending_gets_the_reply_to_every_applied_write() {
+    let mut group = Deployment::group(durable(&["--endpoint-drain-time", "6"]));
+    group.connect().check("SETRANGE padding 19999 x", "20000");
+    let mut stream =
+        TcpStream::connect(group.nodes.endpoint(group.witness)).expect("the port is open");
+    let mut sender = stream.try_clone().expect("a second handle");
+    let sending =
+        std::thread::spawn(move || while sender.write_all(b"INCR n\r\nGET padding\r\n").is_ok() {});
+    group
+        .nodes
+        .wait("a write", |_| group.connect_to(0).call("EXISTS n") == "1");
+    group.nodes.signal(group.witness, libc::SIGTERM);
+    group.nodes.wait("the port to close", |it| {
+        TcpStream::connect(it.endpoint(group.witness)).is_err()
+    });
+
+    let mut replies = String::new();
+    stream.read_to_string(&mut replies).expect("an orderly end");
+    stream.shutdown(Shutdown::Both).expect("an open socket");
+    sending.join().expect("no panic");
+    let last = replies
+        .lines()
+        .rev()
+        .find_map(|line| line.strip_prefix(':'));
+    group.connect_to(0).check("GET n", last.expect("a reply"));
+    assert_eq!(group.nodes.wait_for_exit(group.witness), Some(0));
 }

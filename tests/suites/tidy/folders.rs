@@ -31,6 +31,8 @@ impl Layers {
         let name = first.trim_end_matches(".rs");
         match root().join(&self.folder).join(name).is_dir() {
             true => Some(name),
+            // The engine's root re-exports these modules of a lower crate.
+            false if ["journal", "quarantine", "replication"].contains(&name) => None,
             false => (!["lib", "mod"].contains(&name)).then_some(FILES),
         }
     }

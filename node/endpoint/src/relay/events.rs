@@ -56,11 +56,8 @@ impl Relay {
         let may_write = self.lanes[lane]
             .work()
             .is_some_and(|work| self.may_write(work));
-        if let Some(sent_ms) = self.lanes[lane].sent_ms() {
-            // An owner that had the requests for this long was available after the stall began.
-            if now_ms - sent_ms > self.timeout_ms {
-                self.stall = Stall::default();
-            }
+        // The timeout keeps running while the next owner has the requests. One that stalls every primary is thus sent only twice.
+        if self.lanes[lane].is_sent() {
             self.stall.back_off(now_ms);
             if may_write {
                 routes.count(Incident::Retried);

@@ -5,6 +5,7 @@ mod presence;
 
 use std::rc::Rc;
 
+use almandine_catalog::Flags;
 use almandine_cluster::id::ShardId;
 use almandine_cluster::slot::Slot;
 use almandine_forwarding::UNCERTAIN;
@@ -26,6 +27,8 @@ const TIMED_OUT: &str =
     "TRYAGAIN No primary was reachable within endpoint-timeout. The request has not been applied.";
 /// No request is sent while the client has this many bytes to read.
 const UNREAD_MAX: usize = 256 << 10;
+/// How long after the end of its input a client may still get the reply to a blocking command.
+const HALF_CLOSE_MS: u64 = 100;
 
 #[derive(Debug)]
 pub struct Relay {
@@ -35,6 +38,7 @@ pub struct Relay {
     timeout_ms: u64,
     phase: Phase,
     backlog: Backlog,
+    input_ended_ms: Option<u64>,
     session: Session,
     access: Access,
     maintenance: Maintenance,
@@ -102,6 +106,7 @@ impl Relay {
             timeout_ms: 0,
             phase: Phase::Open,
             backlog: Backlog::default(),
+            input_ended_ms: None,
             session: Session::default(),
             access,
             maintenance: Maintenance::default(),
@@ -123,6 +128,27 @@ impl Relay {
         self.backlog.receive(bytes);
     }
 
+    /// Records that the client has closed its connection, or only its sending half.
+    pub fn end_input(&mut self, now_ms: u64) {
+        self.input_ended_ms = Some(now_ms);
+    }
+
+    pub fn has_input_ended(&self) -> bool {
+        self.input_ended_ms.is_some()
+    }
+
+    /// Returns when to give up on a client that may have left, so that it takes nothing that others wait for. Its
+    /// blocking command may be held by a pause or a failover.
+    fn abandon_at_ms(&self) -> Option<u64> {
+        let ended_ms = self.input_ended_ms.filter(|_| !self.backlog.is_empty())?;
+        let (command, _) = self.policies.resolve(self.backlog.args(0))?;
+        let grace_ms = if self.is_blocked() { 0 } else { HALF_CLOSE_MS };
+        command
+            .flags
+            .contains(Flags::BLOCKING)
+            .then_some(ended_ms + grace_ms)
+    }
+
     /// Sends what can be sent, and fails what has waited for `timeout_ms`. `unread` is the output that the client has
     /// yet to read. Returns when to call again even if nothing happens.
     pub fn advance(
@@ -137,6 +163,12 @@ impl Relay {
             self.maintain_presence(now_ms, routes);
         }
         while !self.is_closed() && !self.is_spreading && self.step(now_ms, unread, routes) {}
+        let abandon_at_ms = self.abandon_at_ms();
+        if abandon_at_ms.is_some_and(|at| now_ms >= at)
+            || (self.has_input_ended() && self.is_drained())
+        {
+            self.phase = Phase::Closed;
+        }
         if self.is_closed() {
             return None;
         }
@@ -144,6 +176,7 @@ impl Relay {
         [&self.stall, &self.absence]
             .into_iter()
             .filter_map(|stall| stall.next_ms(now_ms, timeout_ms))
+            .chain(abandon_at_ms)
             .min()
     }
 
@@ -160,7 +193,7 @@ impl Relay {
                     session: &self.session,
                     resume: self.first.resume(now_ms),
                 };
-                lane.send(client, now_ms, routes);
+                lane.send(client, routes);
             }
         } else if unread >= UNREAD_MAX || !self.has_requests() {
             self.stall = Stall::default();
@@ -173,7 +206,7 @@ impl Relay {
         } else if self.stall.may_retry(now_ms) {
             self.dispatch(now_ms, routes);
         }
-        if self.lanes.iter().any(|lane| lane.sent_ms().is_some()) {
+        if self.lanes.iter().any(Lane::is_sent) {
             return false;
         }
         self.stall.start(now_ms);
@@ -279,7 +312,7 @@ impl Relay {
             session: &self.session,
             resume: self.first.resume(now_ms),
         };
-        self.lanes[lane].start(work, self.sequence, client, now_ms, routes);
+        self.lanes[lane].start(work, self.sequence, client, routes);
     }
 
     fn lane(&mut self, shard: ShardId) -> usize {
@@ -355,9 +388,12 @@ impl Relay {
     /// Sends MOVING if the client has asked for it. Returns whether it will reconnect by itself.
     pub fn announce_move(&mut self, id: u32, seconds: u64) -> bool {
         self.session.options().is_resp3
-            && self
-                .maintenance
-                .announce_move(id, seconds, &mut self.output)
+            && self.maintenance.announce_move(
+                id,
+                seconds,
+                &self.session.options().lib_name,
+                &mut self.output,
+            )
     }
 
     /// Closes the connection as soon as no request is unanswered. A blocked request is withdrawn.
@@ -386,6 +422,11 @@ impl Relay {
     /// Whether to disconnect the client after its output.
     pub fn is_closed(&self) -> bool {
         self.phase == Phase::Closed
+    }
+
+    /// Whether the connection closes although the client may still be sending.
+    pub fn has_ignored_input(&self) -> bool {
+        self.is_closed() && !self.has_input_ended() && !self.backlog.is_drained()
     }
 
     /// Whether every complete request has been answered.

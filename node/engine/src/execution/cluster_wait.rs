@@ -152,7 +152,7 @@ impl Engine {
                 .send_next(&self.core.node.effects, pending);
             return;
         }
-        if outcome.is_ok() && pending.settings.iter().any(|it| it.kind.is_search()) {
+        if outcome.is_ok() && self.must_announce(&pending) {
             let reply = match pending.held {
                 HeldReply::Outcome => b"+OK\r\n".to_vec(),
                 HeldReply::Encoded(reply) => reply,
@@ -160,6 +160,18 @@ impl Engine {
             return super::search::announce_change(&mut self.core, pending.client, reply);
         }
         self.reply_to_cluster_waiter(pending, outcome);
+    }
+
+    /// Whether the client's next request may need the change on another shard.
+    fn must_announce(&mut self, pending: &ClusterWaiter) -> bool {
+        let client = self.core.node.clients.get(pending.client);
+        let is_routed = self.core.cluster.is_cluster() && client.is_some_and(|it| it.is_forwarded);
+        pending.settings.iter().any(|it| it.kind.is_search())
+            || (is_routed
+                && self
+                    .settings
+                    .confirm_settings(&mut self.core, &pending.settings)
+                    .is_ok())
     }
 
     fn reply_to_cluster_waiter(

@@ -7,6 +7,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use almandine_catalog::Args;
 use almandine_storage::aof::RequestEncoder;
 use almandine_storage::disk::{Disk, RealDisk, sync_parent};
 
@@ -160,6 +161,7 @@ impl PendingFile {
     ) -> io::Result<u64> {
         let (mut requests, mut flushes, mut has_database) = (0, 0, false);
         let (mut splitter, mut chunk) = (RequestSplitter::default(), Vec::new());
+        let mut transaction = Transaction::default();
         let (mut at, mut is_parseable) = (divergent_range.from, true);
         while at < divergent_range.to {
             chunk.clear();
@@ -172,17 +174,16 @@ impl PendingFile {
                 continue;
             }
             let result = splitter.add(&chunk, |args, raw| {
-                if !["ping", "replconf", "script"]
-                    .iter()
-                    .any(|word| args.is(0, word))
-                {
-                    let is_select = args.is(0, "select");
-                    if !std::mem::replace(&mut has_database, true) && !is_select {
+                let is_any = |words: &[&str]| words.iter().any(|word| args.is(0, word));
+                if is_any(&["ping", "replconf", "script"]) {
+                    transaction.has_receipt |= args.is(0, "ping") && args.len() == 2;
+                } else {
+                    if !std::mem::replace(&mut has_database, true) && !args.is(0, "select") {
                         self.select(database_at(divergent_range.from, checkpoint, &mut read)?)?;
                     }
-                    requests += u64::from(!is_select);
+                    requests += u64::from(!is_any(&["select", "multi", "exec"]));
                     flushes += u64::from(args.is(0, "flushall"));
-                    self.write(raw)?;
+                    transaction.copy(args, raw, self)?;
                 }
                 Ok(Next::Continue)
             });
@@ -192,12 +193,46 @@ impl PendingFile {
             }
             if !is_parseable || at == divergent_range.to {
                 // Preserve unparseable bytes and an incomplete last request verbatim.
+                transaction.flush(self)?;
                 let rest = splitter.rest();
                 requests += u64::from(!rest.is_empty());
                 self.write(&rest)?;
             }
         }
         Ok(if requests == flushes { 0 } else { requests })
+    }
+}
+
+/// Holds a transaction back until its end. One with a receipt is a batch of the endpoint, whose keys can span slots, so
+/// a cluster could not replay it with its MULTI and EXEC.
+#[derive(Default)]
+struct Transaction {
+    /// Empty outside a transaction.
+    bytes: Vec<u8>,
+    multi_length: usize,
+    has_receipt: bool,
+}
+
+impl Transaction {
+    fn copy(&mut self, args: Args<'_>, raw: &[u8], file: &mut PendingFile) -> io::Result<()> {
+        if args.is(0, "multi") {
+            self.flush(file)?;
+            (self.multi_length, self.has_receipt) = (raw.len(), false);
+        } else if self.bytes.is_empty() {
+            return file.write(raw);
+        } else if args.is(0, "exec") && self.has_receipt {
+            self.bytes.drain(..self.multi_length);
+            return self.flush(file);
+        }
+        self.bytes.extend_from_slice(raw);
+        match args.is(0, "exec") {
+            true => self.flush(file),
+            false => Ok(()),
+        }
+    }
+
+    fn flush(&mut self, file: &mut PendingFile) -> io::Result<()> {
+        file.write(&std::mem::take(&mut self.bytes))
     }
 }
 

@@ -1,13 +1,15 @@
 //! A TCP or Unix client socket, driven by the thread's reactor or io_uring and optionally wrapped in TLS.
 
 use std::fmt;
+use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::ops::Deref;
 use std::task::{Context, Poll, ready};
 
-use almandine_platform::net::{OwnedSocket, ReactorSocket, duplicate};
+use almandine_platform::net::{OwnedSocket, ReactorSocket, duplicate, register_stream};
 use almandine_storage::SharedBytes;
 use almandine_tls::Session;
+use tokio::io::AsyncWriteExt;
 
 use super::io_uring::{EpollQuotaPermit, RingSocket};
 use super::tls::TlsSocket;
@@ -186,6 +188,17 @@ impl Socket {
             session: None,
             unread,
         }))
+    }
+
+    /// Ends the output, and discards input until the client closes. To close a socket with unread input would reset it,
+    /// and lose the replies that the kernel has yet to send.
+    pub(in crate::actors) async fn close_gently(&mut self) -> io::Result<()> {
+        let detached = poll_fn(|task| self.poll_detach(task)).await?;
+        let mut stream = register_stream(detached.socket)?;
+        stream.shutdown().await?;
+        tokio::io::copy(&mut stream, &mut tokio::io::sink())
+            .await
+            .map(drop)
     }
 
     /// Writes without blocking. The next write must start with the bytes that were not accepted.

@@ -22,7 +22,7 @@ use almandine_forwarding::wire::{self, Access};
 use almandine_protocol::Limits;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
-use tokio::time::{Sleep, sleep_until};
+use tokio::time::{Sleep, sleep_until, timeout};
 use tracing::debug;
 
 use super::Drain;
@@ -33,6 +33,8 @@ use crate::actors::connection::workers::ConnectionPermit;
 use crate::actors::connection::{RECORDS_LOW, Socket, yield_to_runtime};
 
 const READS_PER_TURN: usize = 4;
+/// How long a closing client may take to read the replies that are in the kernel's buffers.
+const LINGER_MAX: Duration = Duration::from_secs(10);
 /// While requests wait for an owner, TCP backpressure starts after this many bytes.
 const READ_AHEAD: usize = 64 << 10;
 
@@ -48,7 +50,6 @@ pub(super) struct Connection {
     relay: Relay,
     outbox: Outbox,
     timer: Option<Pin<Box<Sleep>>>,
-    has_eof: bool,
     /// Whether the client has been told to reconnect.
     is_moving: bool,
     charge: MemoryCharge,
@@ -124,7 +125,6 @@ impl Connection {
             relay,
             outbox: Outbox::default(),
             timer: None,
-            has_eof: false,
             is_moving: false,
             charge: MemoryCharge::new(Account::Clients, 0),
             _permit: permit,
@@ -134,6 +134,9 @@ impl Connection {
     pub(super) async fn run(mut self) {
         if let Err(error) = poll_fn(|task| self.turn(task)).await {
             debug!(%error, client = self.inbox.key.client, "Closing a client of the endpoint");
+        } else if self.relay.has_ignored_input() && self.outbox.is_empty() {
+            // The connection closes whatever the result.
+            let _ = timeout(LINGER_MAX, self.socket.close_gently()).await;
         }
     }
 
@@ -155,11 +158,7 @@ impl Connection {
         self.advance(now, task);
         self.write(now, task)?;
         self.check_limits()?;
-        // A half-close looks like a disconnect, so a blocked client must not consume what others wait for.
-        if self.has_eof && self.relay.is_blocked() {
-            return Poll::Ready(Ok(()));
-        }
-        if self.relay.is_closed() || (self.has_eof && self.relay.is_drained()) {
+        if self.relay.is_closed() {
             self.router
                 .borrow_mut()
                 .remove_connection(&self.inbox, self.relay.attachments());
@@ -175,7 +174,7 @@ impl Connection {
 
     /// A client may write its whole pipeline before it reads, and the disconnect of a blocked one must be noticed.
     fn wants_input(&self) -> bool {
-        !self.has_eof
+        !self.relay.has_input_ended()
             && (self.relay.input_bytes() < READ_AHEAD
                 || self.relay.is_drained()
                 || self.relay.is_blocked()
@@ -192,7 +191,9 @@ impl Connection {
             let Poll::Ready(bytes) = self.socket.poll_read(&mut scratch.read, task)? else {
                 return Ok(true);
             };
-            self.has_eof = bytes.is_empty();
+            if bytes.is_empty() {
+                self.relay.end_input(self.node.uptime_ms_at(now.at));
+            }
             self.relay.receive(&bytes);
             self.traffic().read(bytes.len() as u64);
             self.client.active_ms.store(now.ms, Ordering::Relaxed);

@@ -60,6 +60,8 @@ struct Hosted {
     session: Box<Session>,
     /// A batch that has not started, and the task that signals when to try again.
     waiting: Option<(Batch, AbortOnDrop)>,
+    /// Messages that wait for a long request, because an invalidation must not overtake the earlier replies of its batch.
+    deferred: Vec<Signal>,
 }
 
 #[derive(Debug)]
@@ -229,6 +231,7 @@ impl Sessions {
             Hosted {
                 session: Box::new(session),
                 waiting: None,
+                deferred: Vec::new(),
             },
         );
         self.queue(
@@ -239,7 +242,10 @@ impl Sessions {
     }
 
     fn run(&mut self, attachment: AttachmentId, mut batch: Batch) {
-        let Some(Hosted { session, waiting }) = self.sessions.get_mut(&attachment) else {
+        let Some(Hosted {
+            session, waiting, ..
+        }) = self.sessions.get_mut(&attachment)
+        else {
             return;
         };
         if let Some(extras) = batch
@@ -289,9 +295,13 @@ impl Sessions {
     }
 
     fn answer(&mut self, attachment: AttachmentId, answer: Answer, barrier: Option<WriteBarrier>) {
-        let Some(Hosted { session, .. }) = self.sessions.get(&attachment) else {
+        let Some(Hosted {
+            session, deferred, ..
+        }) = self.sessions.get_mut(&attachment)
+        else {
             return;
         };
+        let deferred = std::mem::take(deferred);
         if answer.outcome.replies.len() > REPLIES_MAX {
             return self.disconnect(attachment);
         }
@@ -304,6 +314,9 @@ impl Sessions {
         }
         self.queue(attachment, Some(Event::Answer(answer)), barrier);
         self.running.remove(&attachment);
+        deferred
+            .into_iter()
+            .for_each(|signal| self.on_signal(attachment, signal));
     }
 
     fn handle_signals(&mut self) {
@@ -313,10 +326,20 @@ impl Sessions {
     }
 
     fn on_signal(&mut self, attachment: AttachmentId, signal: Signal) {
-        let Some(Hosted { session, waiting }) = self.sessions.get_mut(&attachment) else {
+        let Some(Hosted {
+            session,
+            waiting,
+            deferred,
+        }) = self.sessions.get_mut(&attachment)
+        else {
             return;
         };
         let (bytes, next, barrier) = match signal {
+            Signal::Deliver(_, AfterDelivery::Nothing, _)
+                if self.running.contains_key(&attachment) =>
+            {
+                return deferred.push(signal);
+            }
             Signal::Deliver(bytes, next, barrier) => (bytes, next, barrier),
             Signal::Kill => return self.disconnect(attachment),
             Signal::Retry => {

@@ -19,8 +19,9 @@ const MORE: u8 = 1;
 const FRAME_BYTES: usize = 1 << 20;
 const MESSAGE_MAX: usize = u32::MAX as usize;
 const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(250);
-/// A link shares its thread with commands, so silence alone says little about the peer.
-const SILENCE_MAX: Duration = Duration::from_secs(10);
+/// A link shares its thread with commands, so silence alone says little about the peer. By default, a primary steps down
+/// before one of its commands has taken this long.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
 const SUSPECT_SILENCE_MAX: Duration = Duration::from_secs(1);
 
 /// One end of a link. Each item holds the messages of one turn of the event loop.

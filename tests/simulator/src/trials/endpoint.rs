@@ -60,7 +60,7 @@ pub(super) struct Entry {
     pub(super) witness: Host,
     application: Arc<Application>,
     clients: Vec<JoinHandle<Result<(), Failure>>>,
-    /// Set when the witness crashes, or a disk is full. A wrong reply is never allowed.
+    /// Set when the witness crashes, or a disk is full or fails. A wrong reply is never allowed.
     pub(super) allows_errors: bool,
 }
 

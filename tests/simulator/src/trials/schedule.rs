@@ -91,7 +91,9 @@ fn run_round(trial: &mut Trial, rng: &mut Rng) -> Done {
     }
     thread::sleep(Duration::from_micros(rng.below(20_000) as u64));
     let trouble = choose_trouble(trial, rng);
-    if let (Some(entry), Trouble::Disk(Condition::Full(_))) = (&mut trial.entry, trouble) {
+    if let (Some(entry), Trouble::Disk(Condition::Full(_) | Condition::Failing)) =
+        (&mut trial.entry, trouble)
+    {
         entry.allows_errors = true;
     }
     strike(trial, victim, trouble, rng);

@@ -1,5 +1,5 @@
 # A replication group of three nodes on one host. Clients of 127.0.0.1:6380 stay connected through a failover.
-# HAProxy also publishes the primary, at 127.0.0.1:6379. See docs/install.md.
+# HAProxy also publishes the primary, at 127.0.0.1:6379. See docs/guides/containers.md.
 name: almandine
 
 x-node: &node

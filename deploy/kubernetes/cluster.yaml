@@ -1,4 +1,4 @@
-# Generated; see docs/kubernetes.md.
+# Generated; see docs/guides/kubernetes.md.
 # helm template almandine-cluster --no-hooks --set=auth.existingSecret=almandine-cluster --set=mode=cluster deploy/helm/almandine
 ---
 # Source: almandine/templates/statefulset.yaml

@@ -1,4 +1,4 @@
-# Generated; see docs/kubernetes.md.
+# Generated; see docs/guides/kubernetes.md.
 # helm template almandine --no-hooks --set=auth.existingSecret=almandine --set=proxy.enabled=false deploy/helm/almandine
 ---
 # Source: almandine/templates/statefulset.yaml

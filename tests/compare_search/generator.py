@@ -1,6 +1,6 @@
 """Generates schemas, documents, queries and pipelines.
 
-A comment that starts with "Listed" marks input that is left out, because docs/search.md lists how Redis Stack differs.
+A comment that starts with "Listed" marks input that is left out, because docs/reference/search.md lists how Redis Stack differs.
 """
 
 import json

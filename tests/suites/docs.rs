@@ -11,12 +11,16 @@ use almandine_tests::facts;
 
 #[test]
 fn parameter_reference_is_current() {
-    check_section("docs/configuration.md", "parameters", &parameters());
+    check_section(
+        "docs/reference/configuration.md",
+        "parameters",
+        &parameters(),
+    );
 }
 
 #[test]
 fn command_reference_is_current() {
-    check_section("docs/commands.md", "commands", &commands());
+    check_section("docs/reference/commands.md", "commands", &commands());
 }
 
 #[test]
@@ -41,17 +45,14 @@ fn links_resolve() {
 }
 
 #[test]
-fn readme_links_to_every_page() {
-    let linked: BTreeSet<String> = links(&read(&root().join("README.md"))).collect();
-    let all = pages().into_iter().filter_map(|page| {
-        let page = page.strip_prefix(root()).ok()?.to_str()?.to_owned();
-        page.starts_with("docs/").then_some(page)
-    });
-    let missing: Vec<String> = all.filter(|page| !linked.contains(page)).collect();
-    assert!(
-        missing.is_empty(),
-        "the README does not link to {missing:?}"
-    );
+fn summary_lists_every_page() {
+    let docs = root().join("docs");
+    let listed: BTreeSet<PathBuf> = links(&read(&docs.join("SUMMARY.md")))
+        .map(|link| docs.join(link))
+        .collect();
+    let mut missing = manual_pages();
+    missing.retain(|page| !listed.contains(page) && !page.ends_with("SUMMARY.md"));
+    assert!(missing.is_empty(), "docs/SUMMARY.md lacks {missing:?}");
 }
 
 fn root() -> PathBuf {
@@ -63,11 +64,26 @@ fn read(page: &Path) -> String {
     fs::read_to_string(page).unwrap_or_else(|error| panic!("{}: {error}", page.display()))
 }
 
+/// Returns the paths of the pages under `docs`, at any depth.
+pub(crate) fn manual_pages() -> Vec<PathBuf> {
+    let (mut folders, mut pages) = (vec![root().join("docs")], Vec::new());
+    while let Some(folder) = folders.pop() {
+        for entry in fs::read_dir(folder).expect("a folder of the manual") {
+            let path = entry.expect("an entry").path();
+            if path.is_dir() {
+                folders.push(path);
+            } else if path.extension().is_some_and(|it| it == "md") {
+                pages.push(path);
+            }
+        }
+    }
+    pages.sort();
+    pages
+}
+
 /// Returns the paths of all documentation pages.
 fn pages() -> Vec<PathBuf> {
-    let docs = fs::read_dir(root().join("docs")).expect("the docs directory");
-    let docs = docs.map(|entry| entry.expect("an entry").path());
-    let docs = docs.filter(|path| path.extension().is_some_and(|it| it == "md"));
+    let docs = manual_pages().into_iter();
     let top_level = [
         "README.md",
         "CHANGELOG.md",
@@ -175,6 +191,7 @@ fn commands() -> String {
 /// Divides the commands that Redis has in modules by their data type.
 fn row_name(group: &str, command: &str) -> String {
     match (group, command.split_once('.')) {
+        ("module", _) if command.starts_with('_') => "ft (internal)",
         ("module", Some((prefix, _))) => prefix,
         ("module", None) => "vector-set",
         _ => group,

@@ -28,6 +28,7 @@ redis-cli() { command redis-cli -e "$@"; }
 trap 'echo "failed: $BASH_COMMAND" >&2' ERR
 "#;
 
+const PAGES_AT_ONCE: usize = 5;
 const PAGE_TIMEOUT: Duration = Duration::from_secs(240);
 const LOAD: &str = include_str!("../data/manual_load.sh");
 
@@ -69,12 +70,9 @@ fn commands(page: &Path) -> Commands {
 }
 
 fn pages() -> Vec<PathBuf> {
-    let root = Path::new(almandine_tests::DIR).join("..");
-    let docs = fs::read_dir(root.join("docs")).expect("the manual");
-    let docs = docs.map(|entry| entry.expect("a directory entry").path());
-    docs.filter(|path| path.extension().is_some_and(|it| it == "md"))
-        .chain([root.join("README.md")])
-        .collect()
+    let mut pages = crate::docs::manual_pages();
+    pages.push(Path::new(almandine_tests::DIR).join("../README.md"));
+    pages
 }
 
 fn run_page(unshare: &Tool, page: &Path) {
@@ -101,16 +99,11 @@ fn command_blocks_work_when_pasted() {
     for name in ["redis-cli", "redis-server", "curl", "openssl", "ip"] {
         Tool::named(name);
     }
-    let pages = pages();
-    assert!(
-        pages
-            .iter()
-            .filter(|page| !commands(page).run.is_empty())
-            .count()
-            >= 10
-    );
+    let mut pages = pages();
+    pages.retain(|page| !commands(page).run.is_empty());
+    assert!(pages.len() >= 10);
     thread::scope(|scope| {
-        for pages in pages.chunks(5) {
+        for pages in pages.chunks(pages.len().div_ceil(PAGES_AT_ONCE)) {
             scope.spawn(|| pages.iter().for_each(|page| run_page(&unshare, page)));
         }
     });

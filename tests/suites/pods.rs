@@ -60,7 +60,7 @@ fn plain_manifests_are_the_output_of_the_chart() {
     ] {
         let secret = format!("--set=auth.existingSecret={release}");
         let args = ["template", release, "--no-hooks", &secret, flag];
-        let header = "# Generated; see docs/kubernetes.md.";
+        let header = "# Generated; see docs/guides/kubernetes.md.";
         let command = format!("# helm {} deploy/helm/almandine", args.join(" "));
         let expected = format!(
             "{header}\n{command}\n{}\n",

@@ -1,4 +1,4 @@
-# See docs/kubernetes.md.
+# See docs/guides/kubernetes.md.
 
 # standalone: one node. group: a primary and its replicas. cluster: several shards. Fixed after installation.
 mode: group

@@ -1,19 +1,17 @@
-//! Causes each emergency of `docs/troubleshooting.md` and runs the commands of its runbook as written.
+//! Causes emergencies and runs the commands of their runbooks in `docs/guides/runbooks` as written.
+
+use std::fs;
 
 use almandine_tests::cluster::Cluster;
 use almandine_tests::resp::Value;
 
 use crate::availability::{ENDLESS, assert_serves, group, group_plan, send, wait_for_reply};
 
-const PAGE: &str = include_str!("../../../docs/troubleshooting.md");
-
-/// Sends each `redis-cli` command of a section to node `number`, with its placeholders filled in. Returns the replies as text.
-fn run_runbook(heading: &str, nodes: &Cluster, number: usize, values: &[(&str, &str)]) -> String {
-    let section = PAGE
-        .split("\n## ")
-        .find(|it| it.starts_with(heading))
-        .expect("the section exists");
-    let commands = section
+/// Sends each `redis-cli` command of a runbook to node `number`, with its placeholders filled in. Returns the replies as text.
+fn run_runbook(name: &str, nodes: &Cluster, number: usize, values: &[(&str, &str)]) -> String {
+    let path = format!("{}/../docs/guides/runbooks/{name}.md", almandine_tests::DIR);
+    let page = fs::read_to_string(path).expect("the runbook exists");
+    let commands = page
         .split('`')
         .filter_map(|code| code.strip_prefix("redis-cli -h NODE "));
     let fill = |command: &str| {
@@ -48,7 +46,7 @@ fn a_lost_quorum_is_restored() {
         it.group_field(survivor, "group_state") == "no-majority"
     });
     assert!(
-        run_runbook("Quorum lost", &group, survivor, &[("DEAD_ID", &id)])
+        run_runbook("quorum-lost", &group, survivor, &[("DEAD_ID", &id)])
             .contains("voter suspected")
     );
     assert_serves(&group, survivor);
@@ -73,7 +71,7 @@ fn a_shard_without_a_primary_gets_one() {
             .all(|&number| it.node(number).log().contains("the primary has failed"))
     });
     assert!(
-        run_runbook("Shard without a primary", &group, chosen, &[])
+        run_runbook("shard-without-a-primary", &group, chosen, &[])
             .contains("group_state:no-primary")
     );
     assert_serves(&group, chosen);
@@ -90,7 +88,7 @@ fn split_groups_are_reunited() {
     other.wait("the merge to be refused", |it| {
         it.logs().contains("Cannot join a peer")
     });
-    run_runbook("Split groups", &other, primary, &[("ALL_NODES", &seeds)]);
+    run_runbook("split-groups", &other, primary, &[("ALL_NODES", &seeds)]);
     kept.wait("one group", |it| it.members(0).len() == 4);
     (0..2).for_each(|number| wait_for_reply(&other, number, "GET kept", &Value::bulk("1")));
 }
@@ -110,7 +108,7 @@ fn the_writes_of_an_endless_script_are_found_in_quarantine() {
         .lines()
         .find(|line| line.contains(".resp"))
         .expect("a quarantined file");
-    assert!(run_runbook("Quarantined writes", &group, former, &[("FILE", file)]).contains("half"));
+    assert!(run_runbook("quarantined-writes", &group, former, &[("FILE", file)]).contains("half"));
     assert!(!list().contains(file));
 }
 
@@ -139,5 +137,5 @@ fn a_primary_with_a_full_disk_is_replaced_and_rejoins() {
     group.wait("the former primary to rejoin", |it| {
         it.passes_probe(former, "/replica") && it.group_field(former, "group_state") == "ok"
     });
-    assert!(run_runbook("Disk full", &group, former, &[]).contains("aof_last_write_status:ok"));
+    assert!(run_runbook("disk-full", &group, former, &[]).contains("aof_last_write_status:ok"));
 }

@@ -13,7 +13,7 @@ const FILES: [&str; 4] = [
     "deploy/compose.yaml",
     "deploy/helm/almandine/templates/proxy.yaml",
     "deploy/kubernetes/primary.yaml",
-    "docs/monitoring.md",
+    "docs/guides/haproxy.md",
 ];
 
 fn check_settings(file: &str) -> String {

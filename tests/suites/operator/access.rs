@@ -107,14 +107,14 @@ fn a_failure_to_connect_names_the_cause_for_every_address() {
 #[test]
 fn the_monitor_user_of_the_manual_can_run_status() {
     let rule = |page| {
-        let text = fs::read_to_string(format!("../docs/{page}.md")).expect("read the page");
+        let text = fs::read_to_string(format!("../docs/guides/{page}.md")).expect("read the page");
         let line = text.lines().find(|it| it.starts_with("user monitor "));
         line.expect("the user").replace("user ", "ACL SETUSER ")
     };
-    assert_eq!(rule("security"), rule("production"));
+    assert_eq!(rule("users"), rule("production"));
     for nodes in [start_group(3, &[]), start_cluster(1, 2, &[])] {
         for node in nodes.running() {
-            nodes.call_ok(node, &rule("security"));
+            nodes.call_ok(node, &rule("users"));
         }
         run(
             nodes.port(0),
@@ -127,7 +127,7 @@ fn the_monitor_user_of_the_manual_can_run_status() {
 #[test]
 fn the_production_configuration_of_the_manual_is_valid() {
     let (authority, dir) = (CertificateAuthority::new(), Directory::new());
-    let page = fs::read_to_string("../docs/production.md").expect("read the page");
+    let page = fs::read_to_string("../docs/guides/production.md").expect("read the page");
     let page = page
         .replace("/etc/almandine/tls/node", &authority.path("server"))
         .replace("/etc/almandine/tls/ca", &authority.path("ca"))

@@ -175,7 +175,7 @@ fn a_read_that_would_never_end_fails_with_the_cause() {
 #[test]
 fn the_manual_s_rules_suffice_for_an_empty_and_a_filled_garnet() {
     const RULES: &str = "~* +@read +select +info +cluster|slots";
-    assert!(include_str!("../../../docs/garnet.md").contains(&format!("`{RULES}`")));
+    assert!(include_str!("../../../docs/guides/garnet.md").contains(&format!("`{RULES}`")));
     let source = TestNode::start();
     let target = TestNode::start();
     call(&source, &format!("ACL SETUSER mover on >pw {RULES}"));

@@ -95,7 +95,12 @@ fn sources_use_standard_terms() {
 #[test]
 fn manual_and_status_page_use_standard_terms() {
     let mut found = Vec::new();
-    for dir in ["", "docs", "tests", "node/monitoring/src"] {
+    for page in crate::docs::manual_pages() {
+        let name = page.strip_prefix(root()).expect("a page in the workspace");
+        let text = fs::read_to_string(&page).expect("a text file");
+        found.extend(violations(&name.to_string_lossy(), &text));
+    }
+    for dir in ["", "tests", "node/monitoring/src"] {
         for entry in fs::read_dir(root().join(dir)).expect("a directory") {
             let entry = entry.expect("a directory entry");
             let name = format!("{dir}/{}", entry.file_name().display());

@@ -1,4 +1,4 @@
-//! Metrics specific to Almandine: failovers, acknowledgements and cluster members. Documented in `docs/monitoring.md`.
+//! Metrics specific to Almandine: failovers, acknowledgements and cluster members. See `docs/reference/monitoring.md`.
 
 use std::time::Duration;
 

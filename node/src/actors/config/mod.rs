@@ -276,7 +276,7 @@ impl ConfigActor {
         let params = self.node.params();
         if Access::from_params(&params, false).is_protected && self.has_remote_peers {
             tracing::warn!(
-                "Any host that reaches the cluster bus port ({}) can join this cluster. Set a cluster-secret, which needs no restart (see docs/security.md), or pass --cluster-secret '' if this is intended",
+                "Any host that reaches the cluster bus port ({}) can join this cluster. Set a cluster-secret, which needs no restart (see docs/guides/change-secrets.md), or pass --cluster-secret '' if this is intended",
                 params.bus_port()
             );
         }

@@ -28,7 +28,7 @@ const (
 
 var (
 	ctx = context.Background()
-	// tuned applies the settings that docs/clients.md recommends.
+	// tuned applies the settings that docs/reference/clients.md recommends.
 	tuned = os.Getenv("CLIENT_DEFAULTS") == ""
 	// connected maps names to libraries.
 	connected sync.Map

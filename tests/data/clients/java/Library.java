@@ -5,7 +5,7 @@ import java.util.concurrent.Callable;
 abstract class Library {
     /** Selects the slot that fails over and migrates. */
     static final String TAG = "{writes}";
-    /** Whether to apply the settings that docs/clients.md recommends. */
+    /** Whether to apply the settings that docs/reference/clients.md recommends. */
     static final boolean TUNED = System.getenv("CLIENT_DEFAULTS") == null;
 
     /** Adds a member to a set. */

@@ -16,6 +16,7 @@ tests:
             exp_annotations:
               summary: a cannot be scraped.
               description: Check the process, http-bind and the scrape credentials.
+              runbook: docs/guides/runbooks/node-down.md
   - interval: 1m
     input_series:
       - { series: 'up{job="db",instance="a"}', values: 1+0x29 0+0x30 }
@@ -30,6 +31,7 @@ tests:
             exp_annotations:
               summary: No node of db can be scraped.
               description: Check the hosts and the network.
+              runbook: docs/guides/runbooks/node-down.md
   - interval: 1m
     input_series:
       - { series: 'almandine_quorum_reachable{job="db",instance="a"}', values: 1+0x29 0+0x30 }
@@ -42,6 +44,7 @@ tests:
             exp_annotations:
               summary: No node of db reaches a quorum.
               description: Restart or reconnect the voters. If they are lost for good, run almandine recover.
+              runbook: docs/guides/runbooks/quorum-lost.md
   - interval: 1m
     input_series:
       - { series: 'redis_cluster_slots_ok{job="db",instance="a"}', values: 16384+0x29 10923+0x30 }
@@ -55,6 +58,7 @@ tests:
             exp_annotations:
               summary: Some slots of db are not served.
               description: Run almandine status to find the shard, and restart its nodes.
+              runbook: docs/guides/runbooks/shard-without-a-primary.md
   - interval: 1m
     input_series:
       - { series: 'almandine_shard_serving{job="db",instance="a"}', values: 1+0x29 0+0x30 }
@@ -68,6 +72,7 @@ tests:
             exp_annotations:
               summary: The shard of a has no primary that can serve.
               description: Restart the primary, or the replicas that min-insync requires.
+              runbook: docs/guides/runbooks/shard-without-a-primary.md
   - interval: 1m
     input_series:
       - { series: 'almandine_writes_refused{job="db",instance="a"}', values: 0+0x29 1+0x30 }
@@ -80,6 +85,7 @@ tests:
             exp_annotations:
               summary: a cannot persist writes.
               description: Free disk space, or repair the disk.
+              runbook: docs/guides/runbooks/disk-full.md
   - interval: 1m
     input_series:
       - { series: 'almandine_member_reachable{job="db",instance="a",address="b:6379"}', values: 1+0x29 0+0x30 }
@@ -92,6 +98,7 @@ tests:
             exp_annotations:
               summary: b:6379 is unreachable for its peers.
               description: Restart or reconnect the node. If it is lost for good, run almandine remove.
+              runbook: docs/guides/runbooks/node-down.md
   - interval: 1m
     input_series:
       - { series: 'redis_master_link_up{job="db",instance="a"}', values: 1+0x29 0+0x30 }
@@ -105,6 +112,7 @@ tests:
             exp_annotations:
               summary: a is not in sync with its primary.
               description: Check the progress of the resync in the console, and the log of the replica.
+              runbook: docs/guides/runbooks/replica-behind.md
   - interval: 1m
     input_series:
       - { series: 'almandine_replica_lag_bytes{job="db",instance="a",address="b:6379"}', values: 1000+0x29 99000000+0x30 }
@@ -117,6 +125,7 @@ tests:
             exp_annotations:
               summary: b:6379 is more than 64 MB behind its primary.
               description: Check the network, CPU and disk of the replica.
+              runbook: docs/guides/runbooks/replica-behind.md
   - interval: 1m
     input_series:
       - { series: 'almandine_failovers_total{job="db",instance="a",cause="automatic"}', values: 0+0x29 1+0x30 }
@@ -130,6 +139,7 @@ tests:
             exp_annotations:
               summary: db had an unplanned failover.
               description: Find the cause in the log of the former primary, and check for quarantined writes.
+              runbook: docs/guides/runbooks/unplanned-failover.md
   - interval: 1m
     input_series:
       - { series: 'almandine_report_age_seconds{job="db",instance="a"}', values: 1+0x29 60+0x30 }
@@ -142,6 +152,7 @@ tests:
             exp_annotations:
               summary: The command thread of a does not respond.
               description: Look for a slow command, a script or a stalled disk.
+              runbook: docs/guides/runbooks/requests-are-slow.md
   - interval: 1m
     input_series:
       - { series: 'redis_memory_used_bytes{job="db",instance="a"}', values: 95+0x60 }
@@ -157,6 +168,7 @@ tests:
             exp_annotations:
               summary: a uses over 90 % of maxmemory and cannot evict.
               description: Raise maxmemory, delete keys or add shards.
+              runbook: docs/guides/runbooks/memory-full.md
   - interval: 1m
     input_series:
       - { series: 'redis_connected_clients{job="db",instance="a"}', values: 50+0x29 95+0x30 }
@@ -171,6 +183,7 @@ tests:
             exp_annotations:
               summary: a uses over 90 % of maxclients.
               description: Look for leaked connections with CLIENT LIST, or raise maxclients.
+              runbook: docs/guides/runbooks/too-many-clients.md
   - interval: 1m
     input_series:
       - { series: 'almandine_settings_differing_nodes{job="db",instance="a"}', values: 0+0x29 1+0x30 }
@@ -184,6 +197,7 @@ tests:
             exp_annotations:
               summary: The nodes of db have different users, libraries or parameters.
               description: Compare them with CLUSTER SETTINGS.
+              runbook: docs/guides/runbooks/settings-differ.md
   - interval: 1m
     input_series:
       - { series: 'almandine_replica_mismatch{job="db",instance="a"}', values: 0+0x29 1+0x30 }
@@ -196,6 +210,7 @@ tests:
             exp_annotations:
               summary: The data of a differs from its primary's.
               description: Run almandine verify to see which keys differ. Either node may be the wrong one. If the replica has healed, check its quarantine and run REPLCONF VERIFY DISMISS on it.
+              runbook: docs/guides/runbooks/replica-differs.md
   # The targets of deleted pods vanish instead of being down.
   - interval: 1m
     input_series:
@@ -209,6 +224,7 @@ tests:
             exp_annotations:
               summary: No node of db can be scraped.
               description: Check the hosts and the network.
+              runbook: docs/guides/runbooks/node-down.md
   # The node restarts after its only backup. The other job takes none.
   - interval: 5m
     input_series:
@@ -230,6 +246,7 @@ tests:
             exp_annotations:
               summary: No backup of cache has ever succeeded.
               description: Schedule backups, or read the log of the backup job. Silence this for a job that needs none.
+              runbook: docs/guides/runbooks/backups-failing.md
       - { alertname: AlmandineBackupTooOld, eval_time: 26h, exp_alerts: [] }
       - alertname: AlmandineBackupTooOld
         eval_time: 27h
@@ -238,6 +255,7 @@ tests:
             exp_annotations:
               summary: The last good backup of db is more than 26 hours old.
               description: Read the log of the backup job, and run almandine backup --list.
+              runbook: docs/guides/runbooks/backups-failing.md
       - { alertname: AlmandineRecordingStopped, eval_time: 26h, exp_alerts: [] }
       - alertname: AlmandineRecordingStopped
         eval_time: 27h
@@ -246,6 +264,7 @@ tests:
             exp_annotations:
               summary: The writes to db are no longer being recorded.
               description: Read the log of almandine backup --follow.
+              runbook: docs/guides/runbooks/backups-failing.md
       - { alertname: AlmandineContainerNearLimit, eval_time: 26h, exp_alerts: [] }
       - alertname: AlmandineContainerNearLimit
         eval_time: 27h
@@ -254,6 +273,7 @@ tests:
             exp_annotations:
               summary: a uses over 90 % of its container's memory.
               description: Lower maxmemory or raise the limit, before the kernel kills the node.
+              runbook: docs/guides/runbooks/memory-full.md
   - interval: 1m
     input_series:
       - { series: 'redis_memory_used_bytes{job="db",instance="a"}', values: 100+0x60 }
@@ -275,6 +295,7 @@ tests:
             exp_annotations:
               summary: a uses over 90 % of its tier and cannot evict.
               description: Raise tier-size, free space on its volume, delete keys or add shards.
+              runbook: docs/guides/runbooks/memory-full.md
       - alertname: AlmandineTierFailing
         eval_time: 31m
         exp_alerts:
@@ -282,6 +303,7 @@ tests:
             exp_annotations:
               summary: The tier of a has failed to read or write.
               description: Check the disk of tier-dir.
+              runbook: docs/guides/runbooks/tier-failing.md
   - interval: 1m
     input_series:
       - { series: 'almandine_acting_primary{job="db",instance="a",shard="s"}', values: 1+0x90 }
@@ -304,6 +326,7 @@ tests:
             exp_annotations:
               summary: A shard of db has two primaries.
               description: Run almandine status, and keep clients away from the side that it names.
+              runbook: docs/guides/runbooks/two-primaries.md
       - alertname: AlmandineIndexFailed
         eval_time: 2m
         exp_alerts:
@@ -311,6 +334,7 @@ tests:
             exp_annotations:
               summary: A search index does not fit into the memory of b, so its queries fail.
               description: Raise maxmemory, or drop the index without DD.
+              runbook: docs/guides/runbooks/index-unavailable.md
       - alertname: AlmandineDefect
         eval_time: 36m
         exp_alerts:
@@ -318,6 +342,7 @@ tests:
             exp_annotations:
               summary: a has a directory defect, which can spoil the next failover.
               description: Run almandine status for the details and the remedy.
+              runbook: docs/guides/runbooks/defects.md
       - alertname: AlmandineIndexesRebuilding
         eval_time: 61m
         exp_alerts:
@@ -325,6 +350,7 @@ tests:
             exp_annotations:
               summary: b has been rebuilding its search indexes for an hour.
               description: Check INFO search, and whether maxmemory holds the indexes.
+              runbook: docs/guides/runbooks/index-unavailable.md
       - alertname: AlmandineCertificateExpiring
         eval_time: 36m
         exp_alerts:
@@ -332,3 +358,4 @@ tests:
             exp_annotations:
               summary: A certificate of a expires within 14 days.
               description: Replace the files and send SIGHUP. Silence this for short-lived certificates; AlmandineDefect covers them.
+              runbook: docs/guides/runbooks/certificate-expiring.md

@@ -28,6 +28,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot be scraped."
           description: Check the process, http-bind and the scrape credentials.
+          runbook: docs/guides/runbooks/node-down.md
       - alert: AlmandineDeploymentDown
         expr: job:almandine:last_target_seconds unless on (namespace, job) up == 1
         for: 1m
@@ -35,6 +36,7 @@ groups:
         annotations:
           summary: "No node of {{ $labels.job }} can be scraped."
           description: Check the hosts and the network.
+          runbook: docs/guides/runbooks/node-down.md
       - alert: AlmandineQuorumLost
         expr: max by (namespace, job) (almandine_quorum_reachable) == 0
         for: 1m
@@ -42,6 +44,7 @@ groups:
         annotations:
           summary: "No node of {{ $labels.job }} reaches a quorum."
           description: Restart or reconnect the voters. If they are lost for good, run almandine recover.
+          runbook: docs/guides/runbooks/quorum-lost.md
       - alert: AlmandineSlotsDown
         expr: |
           min by (namespace, job) (redis_cluster_slots_ok
@@ -51,6 +54,7 @@ groups:
         annotations:
           summary: "Some slots of {{ $labels.job }} are not served."
           description: Run almandine status to find the shard, and restart its nodes.
+          runbook: docs/guides/runbooks/shard-without-a-primary.md
       - alert: AlmandineShardNotServing
         expr: almandine_shard_serving == 0 and almandine_quorum_reachable == 1
         for: 1m
@@ -58,6 +62,7 @@ groups:
         annotations:
           summary: "The shard of {{ $labels.instance }} has no primary that can serve."
           description: Restart the primary, or the replicas that min-insync requires.
+          runbook: docs/guides/runbooks/shard-without-a-primary.md
       - alert: AlmandineTwoPrimaries
         expr: sum by (namespace, job, shard) (almandine_acting_primary) > 1
         for: 1m
@@ -65,6 +70,7 @@ groups:
         annotations:
           summary: "A shard of {{ $labels.job }} has two primaries."
           description: Run almandine status, and keep clients away from the side that it names.
+          runbook: docs/guides/runbooks/two-primaries.md
       - alert: AlmandineDefect
         expr: almandine_defects{kind!="indexes"} > 0
         for: 5m
@@ -72,6 +78,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has a {{ $labels.kind }} defect, which can spoil the next failover."
           description: Run almandine status for the details and the remedy.
+          runbook: docs/guides/runbooks/defects.md
       - alert: AlmandineIndexesRebuilding
         expr: almandine_defects{kind="indexes"} > 0
         for: 1h
@@ -79,6 +86,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has been rebuilding its search indexes for an hour."
           description: Check INFO search, and whether maxmemory holds the indexes.
+          runbook: docs/guides/runbooks/index-unavailable.md
       - alert: AlmandineIndexFailed
         expr: almandine_search_indexes_failed > 0
         for: 1m
@@ -86,6 +94,7 @@ groups:
         annotations:
           summary: "A search index does not fit into the memory of {{ $labels.instance }}, so its queries fail."
           description: Raise maxmemory, or drop the index without DD.
+          runbook: docs/guides/runbooks/index-unavailable.md
       - alert: AlmandineCertificateExpiring
         expr: (almandine_certificate_expiry_timestamp_seconds > 0) - time() < 14 * 86400
         for: 5m
@@ -93,6 +102,7 @@ groups:
         annotations:
           summary: "A certificate of {{ $labels.instance }} expires within 14 days."
           description: Replace the files and send SIGHUP. Silence this for short-lived certificates; AlmandineDefect covers them.
+          runbook: docs/guides/runbooks/certificate-expiring.md
       - alert: AlmandineWritesRefused
         expr: almandine_writes_refused == 1
         for: 1m
@@ -100,6 +110,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot persist writes."
           description: Free disk space, or repair the disk.
+          runbook: docs/guides/runbooks/disk-full.md
       - alert: AlmandineMemberUnreachable
         expr: avg by (namespace, job, address) (almandine_member_reachable) <= 0.5
         for: 2m
@@ -107,6 +118,7 @@ groups:
         annotations:
           summary: "{{ $labels.address }} is unreachable for its peers."
           description: Restart or reconnect the node. If it is lost for good, run almandine remove.
+          runbook: docs/guides/runbooks/node-down.md
       - alert: AlmandineReplicaLinkDown
         expr: redis_master_link_up == 0 and on (job, instance) almandine_build_info
         for: 5m
@@ -114,12 +126,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is not in sync with its primary."
           description: Check the progress of the resync in the console, and the log of the replica.
+          runbook: docs/guides/runbooks/replica-behind.md
       - alert: AlmandineReplicaDiffers
         expr: almandine_replica_mismatch == 1
         labels: { severity: critical }
         annotations:
           summary: "The data of {{ $labels.instance }} differs from its primary's."
           description: Run almandine verify to see which keys differ. Either node may be the wrong one. If the replica has healed, check its quarantine and run REPLCONF VERIFY DISMISS on it.
+          runbook: docs/guides/runbooks/replica-differs.md
       - alert: AlmandineReplicaLagging
         expr: max by (namespace, job, address) (almandine_replica_lag_bytes) > 64 * 1024 * 1024
         for: 5m
@@ -127,6 +141,7 @@ groups:
         annotations:
           summary: "{{ $labels.address }} is more than 64 MB behind its primary."
           description: Check the network, CPU and disk of the replica.
+          runbook: docs/guides/runbooks/replica-behind.md
       - alert: AlmandineFailover
         expr: |
           max by (namespace, job) (increase(almandine_failovers_total{cause=~"automatic|forced|takeover"}[10m])) > 0
@@ -134,6 +149,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }} had an unplanned failover."
           description: Find the cause in the log of the former primary, and check for quarantined writes.
+          runbook: docs/guides/runbooks/unplanned-failover.md
       - alert: AlmandineCommandThreadBlocked
         expr: almandine_report_age_seconds > 10
         for: 1m
@@ -141,6 +157,7 @@ groups:
         annotations:
           summary: "The command thread of {{ $labels.instance }} does not respond."
           description: Look for a slow command, a script or a stalled disk.
+          runbook: docs/guides/runbooks/requests-are-slow.md
       - alert: AlmandineMemoryNearLimit
         expr: |
           redis_memory_used_bytes / (redis_memory_max_bytes > 0) > 0.9
@@ -152,6 +169,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} uses over 90 % of maxmemory and cannot evict."
           description: Raise maxmemory, delete keys or add shards.
+          runbook: docs/guides/runbooks/memory-full.md
       - alert: AlmandineTierNearLimit
         expr: |
           almandine_tier_used_bytes / almandine_tier_capacity_bytes > 0.9
@@ -161,12 +179,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} uses over 90 % of its tier and cannot evict."
           description: Raise tier-size, free space on its volume, delete keys or add shards.
+          runbook: docs/guides/runbooks/memory-full.md
       - alert: AlmandineTierFailing
         expr: increase(almandine_tier_errors_total[10m]) > 0
         labels: { severity: critical }
         annotations:
           summary: "The tier of {{ $labels.instance }} has failed to read or write."
           description: Check the disk of tier-dir.
+          runbook: docs/guides/runbooks/tier-failing.md
       - alert: AlmandineClientsNearLimit
         expr: redis_connected_clients / redis_max_clients > 0.9 and on (job, instance) almandine_build_info
         for: 5m
@@ -174,6 +194,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} uses over 90 % of maxclients."
           description: Look for leaked connections with CLIENT LIST, or raise maxclients.
+          runbook: docs/guides/runbooks/too-many-clients.md
       - alert: AlmandineSettingsDiffer
         expr: max by (namespace, job) (almandine_settings_differing_nodes + almandine_settings_unapplied) > 0
         for: 15m
@@ -181,6 +202,7 @@ groups:
         annotations:
           summary: "The nodes of {{ $labels.job }} have different users, libraries or parameters."
           description: Compare them with CLUSTER SETTINGS.
+          runbook: docs/guides/runbooks/settings-differ.md
       - alert: AlmandineBackupMissing
         expr: job:almandine:last_backup_seconds == 0
         for: 26h
@@ -188,6 +210,7 @@ groups:
         annotations:
           summary: "No backup of {{ $labels.job }} has ever succeeded."
           description: Schedule backups, or read the log of the backup job. Silence this for a job that needs none.
+          runbook: docs/guides/runbooks/backups-failing.md
       - alert: AlmandineBackupTooOld
         expr: time() - (job:almandine:last_backup_seconds > 0) > 26 * 3600
         for: 5m
@@ -195,6 +218,7 @@ groups:
         annotations:
           summary: "The last good backup of {{ $labels.job }} is more than 26 hours old."
           description: Read the log of the backup job, and run almandine backup --list.
+          runbook: docs/guides/runbooks/backups-failing.md
       # After a week of plain backups, the recorder counts as retired.
       - alert: AlmandineRecordingStopped
         expr: |
@@ -205,6 +229,7 @@ groups:
         annotations:
           summary: "The writes to {{ $labels.job }} are no longer being recorded."
           description: Read the log of almandine backup --follow.
+          runbook: docs/guides/runbooks/backups-failing.md
       - alert: AlmandineContainerNearLimit
         expr: redis_memory_used_rss_bytes / (almandine_cgroup_memory_limit_bytes > 0) > 0.9
         for: 5m
@@ -212,3 +237,4 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} uses over 90 % of its container's memory."
           description: Lower maxmemory or raise the limit, before the kernel kills the node.
+          runbook: docs/guides/runbooks/memory-full.md

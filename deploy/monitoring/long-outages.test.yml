@@ -19,10 +19,12 @@ tests:
             exp_annotations:
               summary: No node of db can be scraped.
               description: Check the hosts and the network.
+              runbook: docs/guides/runbooks/node-down.md
           - exp_labels: { severity: critical, job: deleted }
             exp_annotations:
               summary: No node of deleted can be scraped.
               description: Check the hosts and the network.
+              runbook: docs/guides/runbooks/node-down.md
       - alertname: AlmandineDeploymentDown
         eval_time: 40d
         exp_alerts:
@@ -30,6 +32,7 @@ tests:
             exp_annotations:
               summary: No node of db can be scraped.
               description: Check the hosts and the network.
+              runbook: docs/guides/runbooks/node-down.md
       - alertname: AlmandineNodeDown
         eval_time: 40d
         exp_alerts:
@@ -37,6 +40,7 @@ tests:
             exp_annotations:
               summary: a cannot be scraped.
               description: Check the process, http-bind and the scrape credentials.
+              runbook: docs/guides/runbooks/node-down.md
       - { alertname: AlmandineBackupMissing, eval_time: 40d, exp_alerts: [] }
   # One node has a wrong clock, and then restarts. The other job changes from a recorder to plain backups.
   - interval: 12h
@@ -57,6 +61,7 @@ tests:
             exp_annotations:
               summary: The last good backup of db is more than 26 hours old.
               description: Read the log of the backup job, and run almandine backup --list.
+              runbook: docs/guides/runbooks/backups-failing.md
       - alertname: AlmandineRecordingStopped
         eval_time: 40d
         exp_alerts:
@@ -64,4 +69,5 @@ tests:
             exp_annotations:
               summary: The writes to db are no longer being recorded.
               description: Read the log of almandine backup --follow.
+              runbook: docs/guides/runbooks/backups-failing.md
       - { alertname: AlmandineBackupMissing, eval_time: 40d, exp_alerts: [] }

@@ -55,6 +55,19 @@ fn summary_lists_every_page() {
     assert!(missing.is_empty(), "docs/SUMMARY.md lacks {missing:?}");
 }
 
+#[test]
+fn every_alert_names_a_runbook_that_mentions_it() {
+    let rules = read(&root().join("deploy/monitoring/alerts.yml"));
+    for rule in rules.split("- alert: ").skip(1) {
+        let mut lines = rule.lines().map(str::trim);
+        let name = lines.next().expect("the name of the alert");
+        let page = lines.find_map(|line| line.strip_prefix("runbook: "));
+        let page = page.unwrap_or_else(|| panic!("{name} names no runbook"));
+        let text = read(&root().join(page));
+        assert!(text.contains(name), "{page} does not mention {name}");
+    }
+}
+
 fn root() -> PathBuf {
     let root = Path::new(almandine_tests::DIR).parent();
     root.expect("the workspace root").to_owned()

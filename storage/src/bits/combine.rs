@@ -61,8 +61,9 @@ fn fold<'a>(
     result: &mut Vec<u8>,
     first: &[u8],
     mut rest: impl Iterator<Item = &'a [u8]>,
-    operation: impl Fn(u8, u8) -> u8,
+    on_words: impl Fn(u64, u64) -> u64,
 ) {
+    let operation = |a: u8, b: u8| on_words(a.into(), b.into()) as u8;
     let start = result.len();
     let Some(second) = rest.next() else {
         return result.extend_from_slice(first);
@@ -76,7 +77,7 @@ fn fold<'a>(
         let new_len = result.len().max(start + other.len());
         result.resize(new_len, 0);
         let (overlap, tail) = result[start..].split_at_mut(other.len());
-        apply_bytewise(overlap, other, &operation);
+        apply(overlap, other, &on_words);
         tail.iter_mut().for_each(|a| *a = operation(*a, 0));
     }
 }
@@ -103,13 +104,13 @@ fn append<'a>(
         Operation::Diff1 | Operation::AndOr => {
             result.resize(start + len, 0);
             let block = &mut result[start..];
-            rest.for_each(|other| apply_bytewise(block, other, |a, b| a | b));
+            rest.for_each(|other| apply(block, other, |a, b| a | b));
             match operation {
                 Operation::AndOr => {
-                    apply_bytewise(block, first, |a, b| a & b);
+                    apply(block, first, |a, b| a & b);
                     block[first.len()..].fill(0);
                 }
-                _ => apply_bytewise(block, first, |a, b| a & !b),
+                _ => apply(block, first, |a, b| a & !b),
             }
         }
         Operation::One => {
@@ -122,16 +123,21 @@ fn append<'a>(
                     *a |= b;
                 }
             }
-            apply_bytewise(block, &repeated, |a, b| a & !b);
+            apply(block, &repeated, |a, b| a & !b);
         }
     }
     result.resize(start + len, 0);
 }
 
-/// Applies `operation` bytewise, in a form that the compiler can vectorise.
+/// Applies `operation` to the start of `block`. Words keep this fast in builds that do not vectorise it.
 #[inline(always)]
-fn apply_bytewise(block: &mut [u8], other: &[u8], operation: impl Fn(u8, u8) -> u8) {
-    for (a, b) in block.iter_mut().zip(other) {
-        *a = operation(*a, *b);
+fn apply(block: &mut [u8], other: &[u8], operation: impl Fn(u64, u64) -> u64) {
+    let (words, bytes) = block[..other.len()].as_chunks_mut();
+    let (other_words, other_bytes) = other.as_chunks();
+    for (a, b) in words.iter_mut().zip(other_words) {
+        *a = operation(u64::from_ne_bytes(*a), u64::from_ne_bytes(*b)).to_ne_bytes();
+    }
+    for (a, b) in bytes.iter_mut().zip(other_bytes) {
+        *a = operation((*a).into(), (*b).into()) as u8;
     }
 }

@@ -1,5 +1,8 @@
 //! This node's Raft proposals. One is in flight at a time, and it is retried until it is applied, because messages can
 //! be lost and the leader can change. The state machine discards duplicates by sequence number.
+//!
+//! As an exception, the leader has several promotions in flight, so that shards which fail together share messages and
+//! fsyncs. If a later one overtakes an earlier one, the earlier one is discarded, and its failover proposes it again.
 
 use std::collections::VecDeque;
 
@@ -8,18 +11,20 @@ use crate::frame::Body;
 use crate::id::NodeId;
 use crate::raft::state::{Proposal, Request, RequestSeq};
 use crate::refusal::Refusal;
-use crate::topology::Applied;
+use crate::topology::{Applied, Change};
 
 /// Maximum number of queued proposals.
 const QUEUE_MAX: usize = 1024;
+/// Maximum number of promotions in flight.
+const PROMOTIONS_MAX: usize = 64;
 
-/// The proposal in flight and the queue behind it.
+/// The proposals in flight and the queue behind them.
 #[derive(Debug, Default)]
 pub(super) struct Proposals {
     last_number: u64,
     /// True if no abandoned proposal of this node can still take effect, because a later one has been applied.
     is_settled: bool,
-    current: Option<PendingProposal>,
+    in_flight: Vec<PendingProposal>,
     queue: VecDeque<QueuedProposal>,
 }
 
@@ -33,7 +38,7 @@ pub(super) enum Proposer {
     Failover,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct PendingProposal {
     request: Request,
     proposer: Proposer,
@@ -49,20 +54,65 @@ struct QueuedProposal {
 
 impl Proposals {
     pub(super) fn is_idle(&self) -> bool {
-        self.current.is_none() && self.queue.is_empty()
+        self.in_flight.is_empty() && self.queue.is_empty()
     }
 
     /// Whether a proposal has been sent and has no result yet.
     pub(super) fn is_in_flight(&self) -> bool {
-        self.current.is_some()
+        !self.in_flight.is_empty()
+    }
+
+    /// Gives a proposal its sequence number, and returns the request to send.
+    fn start(&mut self, queued: QueuedProposal, local: &LocalNode) -> Request {
+        self.last_number += 1;
+        let request = Request {
+            origin: local.id(),
+            seq: RequestSeq {
+                incarnation: local.identity().incarnation,
+                number: self.last_number,
+            },
+            proposal: queued.proposal,
+        };
+        self.in_flight.push(PendingProposal {
+            request: request.clone(),
+            proposer: queued.proposer,
+            age: queued.age,
+        });
+        request
+    }
+
+    fn take(&mut self, is_match: impl Fn(&PendingProposal) -> bool) -> Option<PendingProposal> {
+        let at = self.in_flight.iter().position(is_match)?;
+        Some(self.in_flight.remove(at))
+    }
+
+    /// Returns whether the first queued proposal may join those in flight on a leader.
+    fn may_overlap(&self) -> bool {
+        let is_promotion = |proposer, proposal: &Proposal| {
+            matches!(
+                (proposer, proposal),
+                (
+                    Proposer::Client(_),
+                    Proposal::Change(Change::Promote { .. })
+                )
+            )
+        };
+        self.in_flight.len() < PROMOTIONS_MAX
+            && self
+                .queue
+                .front()
+                .is_some_and(|it| is_promotion(it.proposer, &it.proposal))
+            && self
+                .in_flight
+                .iter()
+                .all(|it| is_promotion(it.proposer, &it.request.proposal))
     }
 
     /// Abandons the proposals of a forced failover.
     pub(super) fn abandon_failover(&mut self) {
         self.queue
             .retain(|queued| queued.proposer != Proposer::Failover);
-        let is_match = |pending: &mut PendingProposal| pending.proposer == Proposer::Failover;
-        self.is_settled &= self.current.take_if(is_match).is_none();
+        self.is_settled &= self.take(|it| it.proposer == Proposer::Failover).is_none();
     }
 
     /// Ages the queue by one tick, and refuses client proposals that have timed out.
@@ -81,7 +131,7 @@ impl Proposals {
 
     /// Fails a proposal that `node` may not support. The next tick sends the next one.
     pub(super) fn on_unsupported(&mut self, seq: RequestSeq, node: NodeId, local: &mut LocalNode) {
-        let Some(pending) = self.current.take_if(|it| it.request.seq == seq) else {
+        let Some(pending) = self.take(|it| it.request.seq == seq) else {
             return;
         };
         self.is_settled = false;
@@ -119,31 +169,18 @@ impl Machine {
         self.propose_next();
     }
 
-    /// Sends the next queued proposal. A node that is joining another cluster proposes nothing, because the change
+    /// Sends the next queued proposals. A node that is joining another cluster proposes nothing, because the change
     /// would not carry over.
     fn propose_next(&mut self) {
-        let is_joining = self.local.is_joining();
-        if self.proposals.current.is_some() || is_joining || !self.local.has_log() {
-            return;
+        while !self.local.is_joining()
+            && self.local.has_log()
+            && (!self.proposals.is_in_flight()
+                || (self.is_leader() && self.proposals.may_overlap()))
+            && let Some(queued) = self.proposals.queue.pop_front()
+        {
+            let request = self.proposals.start(queued, &self.local);
+            self.forward_to_leader(request);
         }
-        let Some(queued) = self.proposals.queue.pop_front() else {
-            return;
-        };
-        self.proposals.last_number += 1;
-        let request = Request {
-            origin: self.local.id(),
-            seq: RequestSeq {
-                incarnation: self.identity().incarnation,
-                number: self.proposals.last_number,
-            },
-            proposal: queued.proposal,
-        };
-        self.proposals.current = Some(PendingProposal {
-            request: request.clone(),
-            proposer: queued.proposer,
-            age: queued.age,
-        });
-        self.forward_to_leader(request);
     }
 
     pub(super) fn drop_queued_proposals(&mut self) {
@@ -161,10 +198,11 @@ impl Machine {
     pub(super) fn fail_proposals(&mut self) {
         self.no_ops.fail_all(&mut self.local);
         self.drop_queued_proposals();
-        let proposer = self.proposals.current.take().map(|lost| lost.proposer);
-        self.proposals.is_settled &= proposer.is_none();
-        if let Some(Proposer::Client(client)) = proposer {
-            self.local.reply(client, Err(Refusal::Uncommitted));
+        for lost in std::mem::take(&mut self.proposals.in_flight) {
+            self.proposals.is_settled = false;
+            if let Proposer::Client(client) = lost.proposer {
+                self.local.reply(client, Err(Refusal::Uncommitted));
+            }
         }
         self.finish_forced_failover(Err(Refusal::ForceUncommitted));
     }
@@ -211,10 +249,9 @@ impl Machine {
         }
     }
 
-    /// Completes the proposal in flight if it has this sequence number.
+    /// Completes the proposal in flight that has this sequence number.
     pub(super) fn complete_proposal(&mut self, seq: RequestSeq, outcome: Result<Applied, Refusal>) {
-        let is_awaited = |pending: &mut PendingProposal| pending.request.seq == seq;
-        let Some(pending) = self.proposals.current.take_if(is_awaited) else {
+        let Some(pending) = self.proposals.take(|it| it.request.seq == seq) else {
             return;
         };
         self.proposals.is_settled = true;
@@ -235,24 +272,25 @@ impl Machine {
 
     pub(super) fn tick_proposals(&mut self) {
         self.proposals.expire(&mut self.local);
-        let Some(pending) = &mut self.proposals.current else {
+        if !self.proposals.is_in_flight() {
             return self.propose_next();
-        };
-        pending.age += 1;
-        let Request { origin, seq, .. } = pending.request;
-        let is_timed_out =
-            pending.age > REQUEST_TIMEOUT_TICKS && matches!(pending.proposer, Proposer::Client(_));
-        if self.local.raft().state().has_processed(origin, seq) {
-            return self.complete_proposal(seq, Err(Refusal::OutcomeUnknown));
         }
-        if is_timed_out {
-            self.complete_proposal(seq, Err(Refusal::Uncommitted));
-            self.proposals.is_settled = false;
-            return;
-        }
-        if pending.age % RETRY_TICKS == 0 && !self.local.is_joining() {
-            let request = pending.request.clone();
-            self.forward_to_leader(request);
+        self.proposals
+            .in_flight
+            .iter_mut()
+            .for_each(|it| it.age += 1);
+        for pending in self.proposals.in_flight.clone() {
+            let Request { origin, seq, .. } = pending.request;
+            if self.local.raft().state().has_processed(origin, seq) {
+                self.complete_proposal(seq, Err(Refusal::OutcomeUnknown));
+            } else if pending.age > REQUEST_TIMEOUT_TICKS
+                && matches!(pending.proposer, Proposer::Client(_))
+            {
+                self.complete_proposal(seq, Err(Refusal::Uncommitted));
+                self.proposals.is_settled = false;
+            } else if pending.age % RETRY_TICKS == 0 && !self.local.is_joining() {
+                self.forward_to_leader(pending.request);
+            }
         }
     }
 }

@@ -209,3 +209,44 @@ fn changes_that_arrive_while_a_node_records_its_departure_are_refused() {
     assert_eq!(topology.members().len(), 1);
     assert!(topology.owned().is_empty(), "{topology:?}");
 }
+
+#[test]
+fn promotions_of_several_shards_share_writes() {
+    let mut net = Net::with_nodes(12);
+    for number in 2..=12 {
+        net.meet(number, 1).unwrap();
+    }
+    net.tick(200);
+    for number in 1..=6 {
+        net.propose(number, add_slots(number, port(number)..port(number) + 1))
+            .unwrap();
+        let change = Change::Replicate {
+            node: node(number + 6),
+            primary: node(number),
+        };
+        net.propose(number + 6, Proposal::Change(change)).unwrap();
+    }
+    net.tick(200);
+    let leader = (1..=12).find(|&it| net.machine(it).is_leader()).unwrap();
+    let topology = net.machine(leader).topology();
+    let mut promotions = Vec::from_iter((7..=12).map(node).map(|candidate| {
+        let shard = topology.members()[&candidate].shard;
+        let expected_epoch = topology.shards()[&shard].epoch;
+        (
+            leader,
+            Proposal::Change(Change::Promote {
+                shard,
+                expected_epoch,
+                candidate,
+            }),
+        )
+    }));
+    net.write_ticks = 2;
+    let one = ticks_to_commit(&mut net, promotions.split_off(5));
+    net.tick(20);
+    let five = ticks_to_commit(&mut net, promotions);
+    assert!(five <= 3 * one, "{five} ticks for five, {one} for one");
+    net.tick(20);
+    net.assert_converged(1..=12);
+    assert!((1..=6).all(|it| owner(&net, leader, port(it)) == node(it + 6)));
+}

@@ -35,8 +35,10 @@ impl ClusterVersion {
     pub const RETENTION: ClusterVersion = ClusterVersion(10);
     /// Adds the bus connections of the endpoint, and no log entries.
     pub const ENDPOINT: ClusterVersion = ClusterVersion(11);
+    /// Changes the tags of bus frames, and adds no log entries.
+    pub const BLAKE3: ClusterVersion = ClusterVersion(12);
     /// The highest version that this release supports.
-    pub const SUPPORTED: ClusterVersion = ClusterVersion::ENDPOINT;
+    pub const SUPPORTED: ClusterVersion = ClusterVersion::BLAKE3;
 }
 
 impl Default for ClusterVersion {

@@ -6,17 +6,20 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use std::{io, thread};
 
 use super::{Entry, Error, Item, Reader};
+use crate::Value;
 
 /// A batch ends after this many items, or this many bytes of the file.
 const MAX_ITEMS: usize = 1024;
 const MAX_BYTES: u64 = 1 << 20;
 /// Maximum number of batches that the decoding thread runs ahead.
 const READ_AHEAD: usize = 8;
+/// A string up to this length travels in the batch's bytes. Two more copies cost less than freeing its block on another thread.
+const COPIED_MAX: usize = 256;
 
 /// Consecutive items of a file.
 #[derive(Debug, Default)]
 pub struct Batch {
-    /// Backing storage for the items' keys, names and code.
+    /// Backing storage for the items' keys, short strings, names and code.
     bytes: Vec<u8>,
     /// Each item with its file offset and the ranges in `bytes` of its borrowed fields, which are empty in the stored
     /// item.
@@ -27,7 +30,13 @@ pub struct Batch {
 
 impl Batch {
     fn push(&mut self, offset: u64, item: Item<'_>) {
-        let (item, borrowed) = swap_borrowed(item, [&[], &[]]);
+        let (mut item, mut borrowed) = swap_borrowed(item, [&[], &[]]);
+        let short = string_of(&mut item)
+            .filter(|it| it.len() <= COPIED_MAX)
+            .map(std::mem::take);
+        if let Some(short) = &short {
+            borrowed[1] = short;
+        }
         let ranges = borrowed.map(|bytes| {
             self.bytes.extend_from_slice(bytes);
             self.bytes.len() - bytes.len()..self.bytes.len()
@@ -39,9 +48,23 @@ impl Batch {
     pub fn drain(&mut self) -> impl Iterator<Item = (u64, Item<'_>)> {
         let bytes = &self.bytes;
         let items = self.items.drain(..);
-        items.map(|(offset, item, ranges)| {
+        items.map(|(offset, mut item, ranges)| {
+            if let Some(string) = string_of(&mut item).filter(|it| it.is_empty()) {
+                *string = bytes[ranges[1].clone()].to_vec();
+            }
             (offset, swap_borrowed(item, ranges.map(|it| &bytes[it])).0)
         })
+    }
+}
+
+#[inline]
+fn string_of<'a>(item: &'a mut Item<'_>) -> Option<&'a mut Vec<u8>> {
+    match item {
+        Item::Entry(Entry {
+            value: Value::String(bytes),
+            ..
+        }) => Some(bytes),
+        _ => None,
     }
 }
 
@@ -99,6 +122,7 @@ impl<R: Read> Reader<R> {
     pub fn next_batch(&mut self) -> Result<Option<Batch>, Error> {
         let (mut batch, start) = (Batch::default(), self.offset());
         batch.items.reserve(MAX_ITEMS);
+        batch.bytes.reserve(MAX_ITEMS * COPIED_MAX / 2);
         while batch.items.len() < MAX_ITEMS && self.offset() - start < MAX_BYTES {
             let offset = self.offset();
             let Some(item) = self.next_item()? else { break };

@@ -1,16 +1,15 @@
 //! The checksum of RDB files and DUMP payloads: CRC-64/Jones as used by Redis (reflected, initial value 0).
 
-use crc::{CRC_64_REDIS, Crc, Digest, Table};
-
-static JONES: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
+use crc_fast::CrcAlgorithm::Crc64Redis;
+use crc_fast::Digest;
 
 /// A running checksum.
 #[derive(Clone)]
-pub(super) struct Checksum(Digest<'static, u64, Table<16>>);
+pub(super) struct Checksum(Box<Digest>);
 
 impl Checksum {
     pub(super) fn new() -> Self {
-        Checksum(JONES.digest())
+        Checksum(Box::new(Digest::new(Crc64Redis)))
     }
 
     pub(super) fn add(&mut self, bytes: &[u8]) {
@@ -19,7 +18,7 @@ impl Checksum {
 
     /// Returns the checksum of all bytes added so far.
     pub(super) fn value(&self) -> u64 {
-        self.0.clone().finalize()
+        self.0.finalize()
     }
 }
 
@@ -30,7 +29,7 @@ impl std::fmt::Debug for Checksum {
 }
 
 pub(super) fn checksum(bytes: &[u8]) -> u64 {
-    JONES.checksum(bytes)
+    crc_fast::checksum(Crc64Redis, bytes)
 }
 
 #[cfg(test)]

@@ -108,15 +108,11 @@ impl Compressor {
     #[inline]
     fn find(&mut self, input: &[u8], at: usize) -> Option<(usize, usize)> {
         let before = self.index_position(input, at).checked_sub(self.base)? as usize;
-        if at - before > WINDOW || input[before..before + COPY_MIN] != input[at..at + COPY_MIN] {
+        if at - before > WINDOW {
             return None;
         }
-        let ahead = &input[at..input.len().min(at + COPY_MAX)];
-        let (earlier, mut len) = (&input[before..][..ahead.len()], COPY_MIN);
-        while len < ahead.len() && ahead[len] == earlier[len] {
-            len += 1;
-        }
-        Some((before, len))
+        let len = common_prefix(&input[before..], &input[at..input.len().min(at + COPY_MAX)]);
+        (len >= COPY_MIN).then_some((before, len))
     }
 
     /// Indexes the three bytes at `at` and returns the previous position with the same hash.
@@ -127,6 +123,21 @@ impl Compressor {
         let slot = trigram.wrapping_mul(0x9e37_79b1) >> (32 - HASH_BITS);
         std::mem::replace(&mut self.seen[slot as usize], self.base + at as u32)
     }
+}
+
+/// Counts the equal bytes at the start, a word at a time.
+#[inline]
+fn common_prefix(left: &[u8], right: &[u8]) -> usize {
+    let mut len = 0;
+    for (left, right) in left.as_chunks().0.iter().zip(right.as_chunks().0) {
+        let difference = u64::from_le_bytes(*left) ^ u64::from_le_bytes(*right);
+        if difference != 0 {
+            return len + difference.trailing_zeros() as usize / 8;
+        }
+        len += 8;
+    }
+    let rest = left[len..].iter().zip(&right[len..]);
+    len + rest.take_while(|(left, right)| left == right).count()
 }
 
 #[inline]
@@ -197,13 +208,13 @@ fn copy<'a>(
     let (low, tail) = tail.split_first()?;
     let (distance, len) = ((high << 8 | usize::from(*low)) + 1, short + long + 2);
     let from = out.len().checked_sub(distance)?;
-    if out.len() + len > max_len {
+    let end = out.len() + len;
+    if end > max_len {
         return None;
     }
-    if len <= distance {
-        out.extend_from_within(from..from + len);
-    } else {
-        (from..from + len).for_each(|at| out.push(out[at]));
+    // A match that overlaps its own output repeats, so each copy can be twice as long as the previous one.
+    while out.len() < end {
+        out.extend_from_within(from..out.len().min(from + end - out.len()));
     }
     Some(tail)
 }

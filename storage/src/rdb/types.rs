@@ -29,11 +29,13 @@ impl<I: Input> Type<I> {
     pub(super) fn from_byte(rdb_type: u8, version: Version) -> Option<Self> {
         use Family::Redis;
         use Type::Unsupported;
+        if rdb_type == super::STRING {
+            return Some(Type::Read(Decoder::string));
+        }
         if let Some(read) = reader(rdb_type, version) {
             return Some(Type::Read(read));
         }
         Some(match (version.family, rdb_type) {
-            (_, super::STRING) => Type::Read(Decoder::string),
             (_, 6) => Unsupported("a value of an unnamed module"),
             (_, super::module::VALUE) => Type::Read(Decoder::module_value),
             (Redis, 33) if version.number < 17 => Unsupported("a rate limiter"),

@@ -54,6 +54,7 @@ const DEPENDENCIES: &[Dependency] = &[
             "node/src/actors/bus/",
         ],
     ),
+    dependency("blake3", &["node/src/actors/bus/codec.rs"]),
     dependency("cc", &["bin/allocator/build.rs", "node/lua/build.rs"]),
     // `garnet/` defines Garnet-compatible aliases for the command-line flags.
     dependency(
@@ -90,14 +91,8 @@ const DEPENDENCIES: &[Dependency] = &[
         &["bin/admin/src/time.rs", "storage/search/src/expression/"],
     ),
     dependency("humantime", &["bin/admin/src/backup/"]),
-    dependency(
-        "crc",
-        &[
-            "storage/src/rdb/",
-            "storage/src/meta_store/",
-            "cluster/src/slot.rs",
-        ],
-    ),
+    dependency("crc_fast", &["storage/src/rdb/"]),
+    dependency("crc", &["storage/src/meta_store/", "cluster/src/slot.rs"]),
     dependency(
         "foldhash",
         &[

@@ -4,7 +4,7 @@
 //!   [length u32][version u8][kind u8][cluster id 20][counter u64][tag 32][body]      integers are big-endian
 //! ```
 //!
-//! The length counts the bytes that follow it. The tag is an HMAC-SHA256 over all other fields after the length, with a
+//! The length counts the bytes that follow it. The tag is a MAC over all other fields after the length, with a
 //! key unique to this connection and direction (`greeting.rs`). The counter increases by one per frame. A frame that
 //! was modified, forged or copied from another connection therefore fails the tag check, and a replayed frame fails the
 //! counter check. Only the length and version are read before the tag is verified.
@@ -21,8 +21,34 @@ use tokio_util::codec::{Decoder, Encoder};
 pub type NodeId = [u8; 20];
 /// A cluster ID in wire format.
 pub type ClusterId = [u8; 20];
-/// The HMAC key for frame tags.
-pub(super) type Key = Hmac<Sha256>;
+
+/// The key for frame tags.
+#[derive(Clone)]
+pub(super) enum Key {
+    HmacSha256(Hmac<Sha256>),
+    /// Several times faster, above all on CPUs without SHA instructions.
+    Blake3([u8; 32]),
+}
+
+impl Key {
+    pub(super) fn tag(&self, header: &[u8], body: &[u8]) -> [u8; TAG_LEN] {
+        match self {
+            Key::HmacSha256(key) => key
+                .clone()
+                .chain_update(header)
+                .chain_update(body)
+                .finalize()
+                .into_bytes()
+                .into(),
+            // Only input that starts at a chunk boundary is hashed in parallel.
+            Key::Blake3(key) => blake3::Hasher::new_keyed(key)
+                .update(body)
+                .update(header)
+                .finalize()
+                .into(),
+        }
+    }
+}
 
 /// Maximum body size in bytes. Topology snapshots are the largest bodies, and this is their only limit.
 pub const BODY_MAX: usize = 4 << 20;
@@ -132,10 +158,8 @@ impl Encoder<Frame> for FrameEncoder {
         out.put_u8(frame.kind.code());
         out.put_slice(&frame.cluster);
         out.put_u64(self.counter);
-        let mut key = self.key.clone();
-        key.update(&out[signed_start..]);
-        key.update(&frame.body);
-        out.put_slice(&key.finalize().into_bytes());
+        let tag = self.key.tag(&out[signed_start..], &frame.body);
+        out.put_slice(&tag);
         out.put_slice(&frame.body);
         self.counter += 1;
         Ok(())
@@ -177,12 +201,8 @@ impl FrameDecoder {
     fn verify(&mut self, mut bytes: Bytes) -> Result<Frame, LinkError> {
         let body = bytes.split_off(HEADER_LEN);
         let tag = bytes.split_off(TAG_OFFSET);
-        let tag_matches = |key: &Key| {
-            let mut key = key.clone();
-            key.update(&bytes);
-            key.update(&body);
-            key.verify_slice(&tag).is_ok()
-        };
+        // `Hash` compares in constant time.
+        let tag_matches = |key: &Key| blake3::Hash::from(key.tag(&bytes, &body)) == *tag;
         let found = match self.counter {
             0 => self.keys.iter().position(tag_matches),
             _ => tag_matches(&self.keys[self.key_index]).then_some(self.key_index),
@@ -245,7 +265,7 @@ mod tests {
     use super::*;
 
     fn key(secret: &[u8]) -> Key {
-        Key::new_from_slice(secret).unwrap()
+        Key::Blake3(blake3::hash(secret).into())
     }
 
     fn frame(body: &[u8]) -> Frame {

@@ -14,7 +14,8 @@
 use almandine_cluster::duplicates::ProcessId;
 use almandine_cluster::version::ClusterVersion;
 use almandine_engine::cluster::bus_counters::DropReason;
-use hmac::Mac;
+use hmac::{Hmac, Mac};
+use sha2::Sha256;
 
 use super::channel::Service;
 use super::codec::{Key, LinkError, NodeId, VERSION};
@@ -129,7 +130,13 @@ pub(super) fn derive_keys(
         for part in [KEY_LABEL, first, second, &[from as u8]] {
             mac.update(part);
         }
-        hmac_key(&mac.finalize().into_bytes())
+        let key = mac.finalize().into_bytes();
+        match parse_cluster_version(own).min(parse_cluster_version(theirs))
+            >= ClusterVersion::BLAKE3
+        {
+            true => Key::Blake3(key.into()),
+            false => Key::HmacSha256(hmac_key(&key)),
+        }
     };
     let other = match side {
         Side::Dialler => Side::Listener,
@@ -138,8 +145,8 @@ pub(super) fn derive_keys(
     (key(side), key(other))
 }
 
-fn hmac_key(secret: &[u8]) -> Key {
-    Key::new_from_slice(secret).expect("HMAC takes keys of any length")
+fn hmac_key(secret: &[u8]) -> Hmac<Sha256> {
+    Hmac::new_from_slice(secret).expect("HMAC takes keys of any length")
 }
 
 #[cfg(test)]
@@ -147,7 +154,7 @@ mod tests {
     use super::*;
 
     fn tag(key: Key) -> Vec<u8> {
-        key.finalize().into_bytes().to_vec()
+        key.tag(b"header", b"body").to_vec()
     }
 
     #[test]

@@ -8,8 +8,17 @@ use almandine_tests::resp::{Client, Value, encode_request};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 const MEGABYTE: usize = 1 << 20;
-/// Sizes around the zero-copy threshold, and well above it.
-const SIZES: [usize; 6] = [65_534, 65_536, 65_537, 100_000, MEGABYTE, 2 * MEGABYTE + 3];
+/// Sizes around the zero-copy thresholds, and well above them.
+const SIZES: [usize; 8] = [
+    16_383,
+    16_384,
+    65_534,
+    65_536,
+    65_537,
+    100_000,
+    MEGABYTE,
+    2 * MEGABYTE + 3,
+];
 
 fn text(size: usize, salt: usize) -> Vec<u8> {
     let lines = (0..).flat_map(|line| format!("{salt} {line}\n").into_bytes());
@@ -307,4 +316,62 @@ fn declared_length_does_not_preallocate() {
         call(&mut control, &[b"PING"]);
         node.resident_bytes() < before + 32 * MEGABYTE as u64
     }));
+}
+
+#[test]
+fn a_busy_script_keeps_the_long_replies_around_it() {
+    const BUSY: &[u8] = b"local n = 0 for i = 1, 3000000 do n = n + 1 end return n";
+    let mut node = TestNode::start_with(&["--busy-reply-threshold", "1"]);
+    node.allow_warning("Slow script");
+    let mut client = node.client();
+    for size in [5000, 20_000, 100_000] {
+        let value = text(size, 0);
+        call(&mut client, &[b"SET", b"k", &value]);
+        let get: &[&[u8]] = &[b"GET", b"k"];
+        let mut pipeline = Vec::new();
+        for request in [
+            get,
+            get,
+            &[b"MULTI"],
+            get,
+            &[b"EVAL", BUSY, b"0"],
+            get,
+            &[b"EXEC"],
+            get,
+        ] {
+            encode_request(request, &mut pipeline);
+        }
+        client.send_raw(&pipeline).expect("a connection");
+        let replies = [(); 8].map(|()| client.receive().expect("a reply"));
+        let value = Value::bulk(&value);
+        assert!([0, 1, 7].iter().all(|&at| replies[at] == value), "{size}");
+        assert!(
+            replies[6] == Value::Array(vec![value.clone(), Value::Integer(3_000_000), value]),
+            "{size}"
+        );
+    }
+}
+
+#[test]
+fn a_pipeline_of_all_sizes_is_answered_in_order() {
+    let values = Vec::from_iter((0..120).map(|at| text(at * 7919 % 70_000, at)));
+    let mut pipeline = Vec::new();
+    for value in &values {
+        encode_request(&[&b"SET"[..], b"k", value], &mut pipeline);
+        encode_request(&["GET", "k"], &mut pipeline);
+    }
+    for node in nodes() {
+        // The first clients of a thread use epoll.
+        for client in &mut [(); 5].map(|()| node.client()) {
+            client.send_raw(&pipeline).expect("a connection");
+            for value in &values {
+                assert_eq!(client.receive().expect("a reply"), Value::ok());
+                assert!(
+                    client.receive().expect("a reply") == Value::bulk(value),
+                    "{}",
+                    value.len()
+                );
+            }
+        }
+    }
 }

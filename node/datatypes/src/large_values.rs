@@ -17,7 +17,10 @@ pub struct LargeRequest {
 
 /// Large values that are spliced into replies without copying, with their positions in the reply buffer.
 #[derive(Debug, Clone, Default)]
-pub struct SplicedValues(Vec<(usize, SharedBytes)>);
+pub struct SplicedValues {
+    values: Vec<(usize, SharedBytes)>,
+    bytes: usize,
+}
 
 impl LargeRequest {
     /// Returns a zero-copy handle to `argument` if it is the large argument.
@@ -38,30 +41,52 @@ impl LargeRequest {
 impl SplicedValues {
     /// Splices `bytes` in at `position` in the reply buffer.
     pub fn push(&mut self, position: usize, bytes: SharedBytes) {
-        self.0.push((position, bytes));
+        self.bytes += bytes.len();
+        self.values.push((position, bytes));
     }
 
     #[inline]
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.values.is_empty()
+    }
+
+    /// Returns the size of all values.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Returns whether the values should be sent before the next request runs: they exceed `bytes_max`, or are enough for
+    /// an efficient write.
+    #[inline]
+    pub fn is_full(&self, bytes_max: usize) -> bool {
+        const VALUES_MAX: usize = 16;
+        const SENT_ALONE: usize = 64 << 10;
+        self.values.last().is_some_and(|(_, last)| {
+            last.len() >= SENT_ALONE || self.values.len() >= VALUES_MAX || self.bytes > bytes_max
+        })
     }
 
     /// Returns the number of bytes spliced in at or after `position`.
     #[inline]
     pub fn len_from(&self, position: usize) -> usize {
-        let following = self.0.iter().filter(|(at, _)| *at >= position);
+        let following = self
+            .values
+            .iter()
+            .rev()
+            .take_while(|(at, _)| *at >= position);
         following.map(|(_, bytes)| bytes.len()).sum()
     }
 
     /// Drops the values at or after `position`.
     pub fn truncate(&mut self, position: usize) {
-        self.0.retain(|(at, _)| *at < position);
+        self.bytes -= self.len_from(position);
+        self.values.retain(|(at, _)| *at < position);
     }
 
     /// Splits `out` at `start` and returns the tail with its spliced values copied in.
     pub fn split_off(&mut self, out: &mut Vec<u8>, start: usize) -> Vec<u8> {
         let (mut tail, mut from) = (Vec::new(), start);
-        for (at, bytes) in self.0.iter().filter(|(at, _)| *at >= start) {
+        for (at, bytes) in self.values.iter().filter(|(at, _)| *at >= start) {
             tail.extend_from_slice(&out[from..*at]);
             tail.extend_from_slice(bytes);
             from = *at;
@@ -75,6 +100,6 @@ impl SplicedValues {
     /// Removes and returns all values in order.
     #[inline]
     pub fn take(&mut self) -> Vec<(usize, SharedBytes)> {
-        std::mem::take(&mut self.0)
+        std::mem::take(self).values
     }
 }

@@ -20,7 +20,7 @@ use crate::work::Repeats;
 use crate::{Call, CommandResult};
 
 /// Values of at least this many bytes are shared with connections instead of copied.
-const SHARE_THRESHOLD: usize = 64 * 1024;
+const SHARE_THRESHOLD: usize = 16 * 1024;
 
 fn get(call: &mut Call<'_>) -> CommandResult {
     let string = match call.keys.get_without_thawing(call.args.at(1)) {

@@ -152,7 +152,7 @@ impl Engine {
                 // `spliced` holds large values that the replies reference instead of copying.
                 None if out.len() > flush_at
                     || self.core.registries.outgoing.memory() > messages_max
-                    || !session.spliced.is_empty() =>
+                    || session.spliced.is_full(flush_at - out.len()) =>
                 {
                     return Progress {
                         done: i + 1,

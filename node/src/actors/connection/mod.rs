@@ -31,6 +31,7 @@ pub(super) mod outbox;
 mod pause;
 mod probe_error;
 mod relocation;
+mod remainder;
 mod replies;
 mod reservation;
 pub(super) mod scratch;
@@ -259,6 +260,9 @@ impl ConnectionActor {
         if self.exceeds_query_limit() {
             return Read::Closed;
         }
+        if self.state == State::Reading && self.is_authenticated() && self.has_short_remainder() {
+            return self.read_behind_remainder(ctx, task);
+        }
         match self.read_more(task) {
             Poll::Pending => Read::Pending,
             Poll::Ready(Ok(0)) => Read::Eof,
@@ -310,9 +314,7 @@ impl ConnectionActor {
             Poll::Ready(Ok(bytes)) if bytes.is_empty() => Read::Eof,
             Poll::Ready(Ok(bytes)) => {
                 self.count_read(bytes.len());
-                let used = self.execute(&bytes, &mut scratch, ctx);
-                self.query_buf.extend_from_slice(&bytes[used..]);
-                self.start_large_arg();
+                self.execute_read(&bytes, &mut scratch, ctx);
                 Read::Bytes
             }
         };

@@ -16,7 +16,7 @@ const CHUNK_SIZE: usize = 16 * 1024;
 /// Bytes that a connection may write before it yields.
 const WRITE_MAX: usize = 1 << 20;
 /// Maximum number of slices in a vectored write.
-const PARTS_MAX: usize = 32;
+const PARTS_MAX: usize = 48;
 
 /// A piece of queued output.
 #[derive(Debug)]
@@ -162,6 +162,10 @@ impl Outbox {
             match part {
                 _ if part_sent == part.len() => {}
                 Part::Borrowed(bytes) => self.enqueue(&bytes[part_sent..]),
+                // The framing between shared values would take a chunk and a write each.
+                Part::Owned(Chunk::Shared(value)) if value.len() < 4 * CHUNK_SIZE => {
+                    self.enqueue(&value[part_sent..])
+                }
                 Part::Owned(chunk) => {
                     if part_sent > 0 {
                         // A partly written chunk is always the first in the queue.
@@ -195,21 +199,18 @@ impl Outbox {
         Some(written)
     }
 
-    fn enqueue(&mut self, bytes: &[u8]) {
-        if bytes.is_empty() {
-            return;
-        }
+    fn enqueue(&mut self, mut bytes: &[u8]) {
         self.unsent += bytes.len();
-        match self.chunks.back_mut() {
-            Some(Chunk::Owned(last)) if last.capacity() - last.len() >= bytes.len() => {
-                last.extend_from_slice(bytes);
-            }
-            _ => {
-                let mut chunk = Vec::with_capacity(bytes.len().max(CHUNK_SIZE));
-                chunk.extend_from_slice(bytes);
-                self.memory += chunk.capacity();
-                self.chunks.push_back(Chunk::Owned(chunk));
-            }
+        if let Some(Chunk::Owned(last)) = self.chunks.back_mut() {
+            let (fitting, rest) = bytes.split_at(bytes.len().min(last.capacity() - last.len()));
+            last.extend_from_slice(fitting);
+            bytes = rest;
+        }
+        if !bytes.is_empty() {
+            let mut chunk = Vec::with_capacity(bytes.len().max(CHUNK_SIZE));
+            chunk.extend_from_slice(bytes);
+            self.memory += chunk.capacity();
+            self.chunks.push_back(Chunk::Owned(chunk));
         }
     }
 
@@ -300,6 +301,16 @@ mod tests {
                 assert_eq!(given, &all.as_bytes()[from..end], "{from}, {max_len}");
             }
         }
+    }
+
+    #[test]
+    fn framing_between_values_takes_no_extra_chunks() {
+        let mut outbox = Outbox::default();
+        for _ in 0..100 {
+            outbox.enqueue(b"\r\n$16384\r\n");
+            outbox.enqueue(&[0; CHUNK_SIZE]);
+        }
+        assert!(outbox.memory() < outbox.len() + CHUNK_SIZE);
     }
 
     #[test]

@@ -131,7 +131,11 @@ impl Compounds<'_> {
             earlier_bytes,
         );
         let words = args.from(0).map(<[u8]>::to_vec).collect();
-        self.suspend(execution, words, session, out.split_off(reply_start));
+        let replies = session.spliced.split_off(out, reply_start);
+        if let Some(run) = &mut execution.script {
+            run.reply_start = replies.len();
+        }
+        self.suspend(execution, words, session, replies);
         Some(Wait::Completion)
     }
 
@@ -215,11 +219,18 @@ impl Compounds<'_> {
             return;
         }
         self.core.keyspace.finish_command(db, args);
-        self.record_queued(&queued, execution, session, out.len() - reply_start);
+        let spliced = session.spliced.len_from(reply_start);
+        self.record_queued(
+            &queued,
+            execution,
+            session,
+            out.len() - reply_start + spliced,
+        );
         // The rest of the transaction still runs, but its replies are not kept.
-        if client_memory_limit(&self.core.params)
-            .is_some_and(|limit| reply_start > limit.saturating_add(REPLY_FLUSH_BYTES))
-            && !session.no_evict
+        if client_memory_limit(&self.core.params).is_some_and(|limit| {
+            reply_start + session.spliced.bytes() - spliced
+                > limit.saturating_add(REPLY_FLUSH_BYTES)
+        }) && !session.no_evict
             && !self.core.keyspace.origin.is_replay()
         {
             self.core.node.clients.evict(&session.client);
@@ -363,9 +374,12 @@ impl Compounds<'_> {
                 is_killed: false,
             });
         }
+        let mut session = session.clone();
+        // These belong to earlier requests, whose replies the connection sends now.
+        session.spliced.truncate(0);
         self.core.suspended = Some(Box::new(SuspendedExecution {
             execution,
-            session: session.clone(),
+            session,
             out,
             now_ms: self.core.keyspace.now_ms,
             ack_epoch: self
@@ -419,6 +433,7 @@ impl Compounds<'_> {
             return;
         }
         self.core.scripting.running = None;
+        *out = session.spliced.split_off(out, 0);
         record_completion(self.core, client, out);
         self.core.keyspace.changes.end_transaction();
         self.core.set_now(now_ms);

@@ -44,6 +44,11 @@ impl RingSocket {
         let mut state = self.ring.0.borrow_mut();
         let slot = state.slot(self.index);
         if let Some(chunk) = slot.inbox.pop_front() {
+            if chunk.len() == BUFFER_SIZE
+                && slot.first().is_some_and(|next| next.len() == BUFFER_SIZE)
+            {
+                slot.direct_reads = DIRECT_READS;
+            }
             return Poll::Ready(Ok(Bytes::Ring(chunk)));
         }
         if let Some(code) = slot.send_error {
@@ -61,12 +66,10 @@ impl RingSocket {
             }
             return Poll::Pending;
         }
-        // Read at most one buffer. If a large request starts here, the caller reads the rest into its final allocation.
-        let length = buf.len().min(BUFFER_SIZE);
-        let buf = &mut buf[..length];
+        let length = buf.len();
         let read = |mut socket: &Socket| socket.read(buf);
         let received = ready!(state.poll_direct(self.index, length, read))?;
-        if received < length {
+        if received < length.min(BUFFER_SIZE) {
             state.slot(self.index).direct_reads -= 1;
         }
         Poll::Ready(Ok(Bytes::Borrowed(&buf[..received])))

@@ -12,7 +12,7 @@ use std::ffi::{CStr, c_char, c_long, c_void};
 
 use almandine_engine::node::Allocator;
 use almandine_engine::process::memory::Counting;
-use almandine_platform::process::disable_huge_pages;
+use almandine_platform::process::allow_huge_pages;
 use libmimalloc_sys as mimalloc;
 
 /// Alignment that mimalloc guarantees for every block.
@@ -77,7 +77,9 @@ const PURGE_DELAY_MS: c_long = 10_000;
 /// Configures the allocator. Must be called before any thread is spawned.
 pub fn configure(disable_thp: bool) {
     set_purge_delay();
-    if disable_thp && let Err(error) = disable_huge_pages() {
+    if let Err(error) = allow_huge_pages(!disable_thp)
+        && disable_thp
+    {
         tracing::warn!(
             "Failed to disable transparent huge pages, which may cause latency spikes: {error}"
         );

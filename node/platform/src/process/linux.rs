@@ -15,6 +15,8 @@ use crate::check;
 ///
 /// A static glibc is made to ignore `nsswitch.conf`. It would load the host's NSS modules, and those of systemd crash it.
 pub fn prepare() {
+    // Huge pages would round up what is allocated before `disable-thp` is known. Applying that parameter reports a failure.
+    let _ = allow_huge_pages(false);
     #[cfg(target_env = "gnu")]
     if cfg!(target_feature = "crt-static") {
         unsafe extern "C" {
@@ -30,12 +32,22 @@ pub fn prepare() {
     }
 }
 
-/// Disables transparent huge pages for this process. The kernel zeroes an entire huge page on first touch. On a VM
+/// Sets whether this process may get transparent huge pages. The kernel zeroes an entire huge page on first touch. On a VM
 /// whose host must first back that memory, this stalls all clients for milliseconds when a table grows or a large
 /// argument arrives.
-pub fn disable_huge_pages() -> io::Result<()> {
+pub fn allow_huge_pages(are_allowed: bool) -> io::Result<()> {
     // SAFETY: the call only affects future page faults and does not modify memory.
-    check(unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, 1, 0, 0, 0) } == 0)
+    check(
+        unsafe {
+            libc::prctl(
+                libc::PR_SET_THP_DISABLE,
+                libc::c_ulong::from(!are_allowed),
+                0,
+                0,
+                0,
+            )
+        } == 0,
+    )
 }
 
 impl CpuTime {

@@ -91,7 +91,7 @@ pub fn total_memory() -> Option<u64> {
 pub fn disable_wakeup_preemption() {}
 
 /// There are no transparent huge pages.
-pub fn disable_huge_pages() -> io::Result<()> {
+pub fn allow_huge_pages(_: bool) -> io::Result<()> {
     Ok(())
 }
 

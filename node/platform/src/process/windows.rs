@@ -169,7 +169,7 @@ pub fn segfault() -> ! {
 pub fn disable_wakeup_preemption() {}
 
 /// There are no transparent huge pages.
-pub fn disable_huge_pages() -> io::Result<()> {
+pub fn allow_huge_pages(_: bool) -> io::Result<()> {
     Ok(())
 }
 

@@ -1,12 +1,14 @@
 //! A plain or TLS stream for replication, MIGRATE, the cluster bus and the Sentinel port.
 
 use std::io::{self, ErrorKind};
-use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll, Waker, ready};
 
-use almandine_platform::net::{OwnedSocket, duplicate, register_stream, socket_id};
+use almandine_platform::net::{
+    OwnedSocket, duplicate, register_stream, set_receive_threshold, socket_id,
+};
 use almandine_tls::Session;
-use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf, Ready};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, Interest, ReadBuf, Ready};
 use tokio::net::TcpStream;
 
 /// The first byte of a TLS connection.
@@ -52,6 +54,11 @@ impl Stream {
         self.session.is_some()
     }
 
+    /// Makes the stream readable only with this many bytes, or at its end, where the system supports that.
+    pub(super) fn wake_at(&self, bytes: usize) -> io::Result<()> {
+        set_receive_threshold(&self.socket, bytes)
+    }
+
     /// Waits until the stream is readable or, if `writes` is set, writable.
     pub(super) async fn ready(&mut self, writes: bool) -> io::Result<Ready> {
         let interest = match writes {
@@ -69,7 +76,7 @@ impl Stream {
     pub(super) fn try_read(&mut self, into: &mut Vec<u8>) -> io::Result<usize> {
         let Stream { socket, session } = self;
         let Some(session) = session else {
-            return socket.try_read_buf(into);
+            return read_available(socket, into);
         };
         let take = |bytes: &[u8]| {
             into.extend_from_slice(bytes);
@@ -93,6 +100,11 @@ impl Stream {
             Some(session) => session.write(bytes, |records| self.socket.try_write(records)),
         }
     }
+}
+
+/// Unlike `try_read_buf`, this takes a short read as the end of the input, which saves the read that would find none.
+fn read_available(socket: &mut TcpStream, into: &mut Vec<u8>) -> io::Result<usize> {
+    nonblocking(pin!(socket.read_buf(into)).poll(&mut Context::from_waker(Waker::noop())))
 }
 
 /// Appends the available input to `into`.

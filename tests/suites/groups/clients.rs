@@ -145,3 +145,21 @@ fn unconfirmed_write_on_demoted_primary_gets_no_reply() {
         assert_eq!(group.call_ok(promoted, "GET a"), Value::bulk("2"));
     }
 }
+
+/// Reading a key would make the replicas apply each write at once, so the test counts the keys.
+#[test]
+fn the_end_of_a_fast_stream_reaches_unused_replicas() {
+    let (group, primary) = group(3, &[]);
+    let mut client = group.client(primary);
+    for burst in 0..10 {
+        for batch in 0..10 {
+            let set = |key| vec!["INCR".to_owned(), format!("{burst}:{batch}:{key}")];
+            client
+                .pipeline(&Vec::from_iter((0..30).map(set)))
+                .expect("replies");
+        }
+        for number in 0..3 {
+            wait_for_reply(&group, number, "DBSIZE", &Value::Integer(300 * (burst + 1)));
+        }
+    }
+}

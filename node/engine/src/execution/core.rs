@@ -361,6 +361,16 @@ impl Core {
         self.report_new_dataset();
     }
 
+    /// Returns the sum of `keyspace_hits` and `keyspace_misses`, or `None` while clients wait for changes or messages.
+    pub fn reads_without_waiters(&mut self) -> Option<u64> {
+        self.stats.collect_lookups(&mut self.keyspace.dbs);
+        let registries = &self.registries;
+        (registries.blocked.is_empty()
+            && registries.tracking.is_empty()
+            && registries.pubsub.borrow().is_empty())
+        .then_some(self.stats.keyspace.hits + self.stats.keyspace.misses)
+    }
+
     /// Whether any client is in MONITOR.
     #[inline]
     pub fn has_monitors(&self) -> bool {

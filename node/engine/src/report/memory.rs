@@ -64,7 +64,8 @@ impl Memory {
         let (used, exempt) = node.journal.used_and_exempt();
         source.stats.update_peak(used, source.now_ms);
         let used = used as u64;
-        let clients = [node.clients.all(), node.clients.entries()].concat();
+        let mut clients = node.clients.all();
+        clients.extend(node.clients.entries());
         let usage = clients
             .iter()
             .map(|client| client.memory(&client.profile()));

@@ -31,6 +31,29 @@ pub fn set_keepalive(stream: &TcpStream, times: TcpKeepalive, probes: u32) -> io
     SockRef::from(stream).set_tcp_keepalive(&times.with_retries(probes))
 }
 
+/// Reports the socket as readable only with this many bytes, or at its end. Only Linux reports the waiting bytes when the
+/// threshold is lowered again, so macOS ignores it.
+pub fn set_receive_threshold(stream: &TcpStream, bytes: usize) -> io::Result<()> {
+    if !cfg!(target_os = "linux") {
+        return Ok(());
+    }
+    let (value, length) = (
+        bytes as libc::c_int,
+        size_of::<libc::c_int>() as libc::socklen_t,
+    );
+    // SAFETY: the call reads `length` bytes of `value`.
+    let result = unsafe {
+        libc::setsockopt(
+            stream.as_raw_fd(),
+            libc::SOL_SOCKET,
+            libc::SO_RCVLOWAT,
+            (&raw const value).cast(),
+            length,
+        )
+    };
+    crate::check(result == 0)
+}
+
 /// Makes a connect to a closed port fail at the first refusal, as it always does on Unix.
 pub fn fail_on_first_refusal(_: &TcpSocket) {}
 

@@ -52,6 +52,11 @@ pub fn set_keepalive(stream: &TcpStream, times: TcpKeepalive, probes: u32) -> io
         .or_else(|_| socket.set_tcp_keepalive(&times))
 }
 
+/// Windows reports every byte at once.
+pub fn set_receive_threshold(_: &TcpStream, _: usize) -> io::Result<()> {
+    Ok(())
+}
+
 /// Windows otherwise repeats a refused SYN for 2 s. A lost SYN is not repeated either.
 pub fn fail_on_first_refusal(socket: &TcpSocket) {
     // `TCP_INITIAL_RTO_UNSPECIFIED_RTT` and `TCP_INITIAL_RTO_NO_SYN_RETRANSMISSIONS` of mstcpip.h.

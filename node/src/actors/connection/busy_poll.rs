@@ -5,7 +5,10 @@
 //! example because the client needs the same core, the next attempt backs off exponentially.
 
 use std::cell::Cell;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+use almandine_engine::node::Node;
 
 use super::ConnectionActor;
 use super::workers::Worker;
@@ -17,6 +20,8 @@ const STREAK_MIN: u32 = 16;
 /// Before polling starts, a request is on time within this multiple of the timeout, because the gap between requests
 /// still includes the thread's wake-up.
 const WARMUP_FACTOR: u32 = 4;
+/// In durable mode the gap between requests includes a second round trip, to the replicas.
+const DURABLE_FACTOR: u32 = 2;
 /// Maximum number of requests between attempts.
 const BACKOFF_MAX: u32 = 4096;
 
@@ -83,22 +88,27 @@ impl ConnectionActor {
     #[inline]
     pub(super) fn update_busy_poll(&self, at: Instant) {
         let mut streak = STREAK.get();
-        let timeout = || Duration::from_micros(self.node.params().busy_poll_us);
+        let timeout = || {
+            let factor = if self.node.journal.awaits_replicas() {
+                DURABLE_FACTOR
+            } else {
+                1
+            };
+            Duration::from_micros(self.node.params().busy_poll_us) * factor
+        };
         streak.record(self.client.id, at, timeout);
         STREAK.set(streak);
-        // Polling would take the CPU from replicas on the same host, which have just been woken by the write.
         if streak.polls_until().is_some()
-            && !self.node.replication.has_replicas()
             && let Some(permit) = &self.permit
             && !IS_POLLING.replace(true)
         {
-            task::spawn(poll(permit.worker().clone()));
+            task::spawn(poll(self.node.clone(), permit.worker().clone()));
         }
     }
 }
 
 /// Spins the event loop. Iterations without a request do not count toward the worker's load.
-async fn poll(worker: Worker) {
+async fn poll(node: Arc<Node>, worker: Worker) {
     let mut now = Instant::now();
     while let Some(deadline) = STREAK
         .get()
@@ -109,6 +119,10 @@ async fn poll(worker: Worker) {
         let started = std::mem::replace(&mut now, Instant::now());
         if STREAK.get().deadline == Some(deadline) {
             worker.count_polling(now.min(deadline) - started);
+            // A write may have woken a replica on the same CPU.
+            if node.replication.has_replicas() {
+                std::thread::yield_now();
+            }
         }
     }
     IS_POLLING.set(false);

@@ -44,11 +44,30 @@ struct Waiting {
     has_waiters: WaiterFlag,
     /// [`TICK`]s since the start.
     clock: u64,
+    /// Set once the gate runs.
+    node: Option<Arc<Node>>,
 }
 
 impl Waiting {
     fn is_empty(&self) -> bool {
         self.list.is_empty() && self.broadcasts.is_empty()
+    }
+
+    /// Wakes the connections whose barriers are resolved.
+    fn release(&mut self, node: &Node) {
+        let (durability, journal) = (node.params().durability(), &node.journal);
+        while let Some(first) = self.list.front()
+            && journal.reply_status(durability, first.barrier) != ReplyStatus::Pending
+            && let Some(first) = self.list.pop_front()
+        {
+            first.waker.wake();
+        }
+        if !self.broadcasts.is_empty() || self.broadcasts.discarded > 0 {
+            self.release_broadcasts(node);
+        }
+        if self.is_empty() {
+            self.has_waiters.set(false);
+        }
     }
 
     fn release_broadcasts(&mut self, node: &Node) {
@@ -161,9 +180,25 @@ impl ReplyGates {
     pub fn notify(&self) {
         let gates = self.0.get().into_iter().flatten();
         for gate in gates.filter(|gate| gate.has_waiters.get()) {
-            gate.gate.do_send(Advanced);
+            if !release_if_local(&gate.has_waiters) {
+                gate.gate.do_send(Advanced);
+            }
         }
     }
+}
+
+/// Does the work of `Advanced` if `flag` belongs to this thread's gate, which saves a single writer two turns of the event loop.
+fn release_if_local(flag: &WaiterFlag) -> bool {
+    let released = WAITING.try_with(|waiting| {
+        let mut waiting = waiting.try_borrow_mut().ok()?;
+        let node = waiting
+            .node
+            .clone()
+            .filter(|_| Arc::ptr_eq(&waiting.has_waiters.0, &flag.0))?;
+        waiting.release(&node);
+        Some(())
+    });
+    released == Ok(Some(()))
 }
 
 /// Wakes the waiting connections of one worker.
@@ -221,6 +256,7 @@ impl Actor for ReplyGateActor {
         ctx.set_mailbox_capacity(MAILBOX);
         WAITING.with_borrow_mut(|waiting| {
             waiting.has_waiters = self.has_waiters.clone();
+            waiting.node = Some(self.node.clone());
             waiting.has_waiters.set(!waiting.is_empty());
         });
         // Only members of a cluster or group wait for replicas.
@@ -234,18 +270,6 @@ impl Handler<Advanced> for ReplyGateActor {
     type Result = ();
 
     fn handle(&mut self, _: Advanced, _: &mut Context<Self>) {
-        let (durability, journal) = (self.node.params().durability(), &self.node.journal);
-        WAITING.with_borrow_mut(|waiting| {
-            while let Some(first) = waiting.list.front()
-                && journal.reply_status(durability, first.barrier) != ReplyStatus::Pending
-                && let Some(first) = waiting.list.pop_front()
-            {
-                first.waker.wake();
-            }
-            waiting.release_broadcasts(&self.node);
-            if waiting.is_empty() {
-                waiting.has_waiters.set(false);
-            }
-        });
+        WAITING.with_borrow_mut(|waiting| waiting.release(&self.node));
     }
 }

@@ -30,8 +30,10 @@ pub(super) struct Local {
     pub(super) engine: RefCell<Engine>,
     pub(super) node: Arc<Node>,
     pub(super) shared: Arc<Shared>,
-    /// Whether a journal flush is scheduled.
-    is_flush_scheduled: Cell<bool>,
+    /// The batches that the scheduled journal flush covers.
+    unflushed_batches: Cell<u32>,
+    /// The number of consecutive flushes that had a single batch.
+    lone_flushes: Cell<u32>,
     /// Whether the `Engine` was borrowed since its last tick; notifying `used` wakes the tick timer of an idle thread.
     pub(super) was_used: Cell<bool>,
     pub(super) used: Notify,
@@ -62,6 +64,10 @@ const BATCH_WINDOW: Duration = Duration::from_micros(200);
 /// Collecting also ends after this many event loop iterations without a write. One is not enough, because with io_uring
 /// an iteration may pass between a request's arrival and its execution.
 const QUIET_TURNS: u32 = 2;
+/// After this many flushes of one batch each, there is probably one writer, for which collecting is only a delay. It is
+/// then tried once in [`LONE_RECHECK`] flushes.
+const LONE_FLUSHES: u32 = 4;
+const LONE_RECHECK: u32 = 64;
 
 thread_local! {
     /// Set on the command thread.
@@ -102,7 +108,8 @@ impl LocalEngine {
             engine: RefCell::new(engine),
             node,
             shared,
-            is_flush_scheduled: Cell::new(false),
+            unflushed_batches: Cell::new(0),
+            lone_flushes: Cell::new(0),
             was_used: Cell::new(true),
             used: Notify::new(),
             no_script: Notify::new(),
@@ -151,6 +158,11 @@ impl LocalEngine {
         });
         session.client.active_ms.store(now.ms, Ordering::Relaxed);
         (step, written.or(observed))
+    }
+
+    /// Returns how many keys clients have read, or `None` while some wait for changes or messages.
+    pub fn reads_without_waiters(&self) -> Option<u64> {
+        self.0.engine.borrow_mut().core.reads_without_waiters()
     }
 
     /// Removes the state of a closed connection.
@@ -206,10 +218,29 @@ impl LocalEngine {
         (outcome, barriers)
     }
 
+    /// Runs `work`, and flushes its writes at once instead of in a later task. For writes that arrive in batches already.
+    pub fn flushing<T>(&self, work: impl FnOnce() -> T) -> T {
+        let scheduled = self.0.unflushed_batches.get();
+        if scheduled > 0 {
+            return work();
+        }
+        self.0.unflushed_batches.set(1);
+        let outcome = work();
+        if self.0.unflushed_batches.take() > 1 {
+            self.0.write();
+        }
+        outcome
+    }
+
     /// Schedules a journal flush for after the ready connections have run. If the flush would wake another thread or a
     /// replica, it also waits for connections that become ready meanwhile, because larger batches are cheaper.
     fn schedule_flush(&self) {
-        if !self.0.is_flush_scheduled.replace(true) {
+        if self
+            .0
+            .unflushed_batches
+            .replace(self.0.unflushed_batches.get() + 1)
+            == 0
+        {
             task::spawn(self.0.clone().flush_journal());
         }
     }
@@ -219,11 +250,16 @@ impl Local {
     async fn flush_journal(self: Rc<Self>) {
         let has_replicas = self.node.replication.has_replicas();
         if !has_replicas && self.write_directly() {
-            self.is_flush_scheduled.set(false);
+            self.unflushed_batches.set(0);
             return self.node.journal.wake_readers();
         }
-        self.collect_writes().await;
-        self.is_flush_scheduled.set(false);
+        let lone = self.lone_flushes.get();
+        if lone < LONE_FLUSHES || lone.is_multiple_of(LONE_RECHECK) {
+            self.collect_writes().await;
+        }
+        let is_lone = self.unflushed_batches.take() == 1;
+        self.lone_flushes
+            .set(if is_lone { lone.wrapping_add(1) } else { 0 });
         if self.node.journal.awaits_replicas() {
             // The replica links run first, so that the replicas work while the AOF is written.
             self.node.journal.wake_readers();

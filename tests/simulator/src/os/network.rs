@@ -36,6 +36,8 @@ pub(super) struct Socket {
     pub(super) send_timeout: Option<Duration>,
     /// The idle time before a keepalive probe.
     pub(super) keepalive: Option<Duration>,
+    /// Fewer bytes than this do not make the socket readable.
+    pub(super) receive_threshold: usize,
     /// The connections that a listener has yet to accept.
     backlog: VecDeque<SocketId>,
     in_flight: VecDeque<Segment>,
@@ -185,7 +187,7 @@ impl Network {
         let socket = &self.sockets[id];
         let when = |applies: bool, events| if applies { events } else { 0 };
         when(
-            !socket.received.is_empty() || !socket.backlog.is_empty(),
+            socket.received.len() >= socket.receive_threshold.max(1) || !socket.backlog.is_empty(),
             EPOLLIN,
         ) | when(socket.has_received_finish, EPOLLIN | EPOLLRDHUP)
             | when(

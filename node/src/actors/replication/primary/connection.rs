@@ -130,7 +130,7 @@ impl Connection {
 
     /// Sends a request.
     pub(super) async fn request(&mut self, args: &[&[u8]]) -> Result<(), LinkError> {
-        let mut bytes = Vec::new();
+        let mut bytes = Vec::with_capacity(128);
         write_request(args.iter().copied(), &mut bytes);
         self.send(&bytes).await
     }
@@ -144,7 +144,14 @@ impl Connection {
     /// Sends bytes.
     pub(super) async fn send(&mut self, bytes: &[u8]) -> Result<(), LinkError> {
         bump(&self.client.bytes_out, bytes.len() as u64);
-        let sent = timeout(self.io_timeout, self.stream.write_all(bytes)).await;
+        // An acknowledgement fits into the socket, and needs no timer.
+        let accepted = match self.stream.try_write(bytes) {
+            Ok(count) if count == bytes.len() => return Ok(()),
+            Ok(count) => count,
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => 0,
+            Err(error) => return Err(error.into()),
+        };
+        let sent = timeout(self.io_timeout, self.stream.write_all(&bytes[accepted..])).await;
         Ok(sent.map_err(|_| LinkError::Timeout)??)
     }
 
@@ -173,6 +180,11 @@ impl Connection {
         if count > 2 * READ_SIZE {
             self.unread.shrink_to(READ_SIZE);
         }
+    }
+
+    /// See [`Stream::wake_at`].
+    pub(super) fn wake_at(&self, bytes: usize) -> io::Result<()> {
+        self.stream.wake_at(bytes)
     }
 
     /// Appends to `unread`. This method is cancel safe.

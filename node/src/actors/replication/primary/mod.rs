@@ -13,6 +13,7 @@
 //! Before a resync, writes that the primary lacks are saved to a file (quarantined) and, if possible, undone by
 //! truncating and reloading the AOF (a rewind). `machine.rs` orders these steps, and `retry.rs` the attempts.
 
+mod coalescing;
 mod comparison;
 mod connection;
 mod full_resync;

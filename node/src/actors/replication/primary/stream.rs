@@ -3,6 +3,7 @@
 
 use std::convert::Infallible;
 use std::future::poll_fn;
+use std::io::ErrorKind;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
@@ -10,9 +11,11 @@ use almandine_engine::execution::Requests;
 use almandine_engine::process::moment::Moment;
 use almandine_engine::replication::verification::Answer;
 use almandine_engine::replication::{Incompatibility, Standing};
+use almandine_protocol::number::Itoa;
 use almandine_protocol::{Batch, Limits, Parser};
 use tokio::time::{MissedTickBehavior, interval};
 
+use super::coalescing::Coalescer;
 use super::connection::Connection;
 use super::probes::Prober;
 use super::{Link, LinkError, tier};
@@ -31,18 +34,48 @@ pub(super) async fn replicate(
     target_offset: u64,
     mut prober: Prober<'_>,
 ) -> Result<Infallible, LinkError> {
+    let Err(error) = apply_and_acknowledge(link, connection, target_offset, &mut prober).await;
+    // A send can notice the primary's death while its last writes are still in the socket.
+    if matches!(&error, LinkError::Io(error) if matches!(error.kind(), ErrorKind::BrokenPipe | ErrorKind::ConnectionReset))
+    {
+        let mut parser = Parser::default();
+        let mut batch = Batch::default();
+        while !link.local.has_suspended_script() && connection.read().await.is_ok() {
+            apply(link, connection, &mut parser, &mut batch, &mut prober).await?;
+        }
+    }
+    Err(error)
+}
+
+async fn apply_and_acknowledge(
+    link: &Link,
+    connection: &mut Connection,
+    target_offset: u64,
+    prober: &mut Prober<'_>,
+) -> Result<Infallible, LinkError> {
     let mut target_offset = Some(target_offset);
     let (mut parser, mut batch) = (Parser::default(), Batch::default());
     let mut last_read = Instant::now();
     let mut clock = interval(ACK_INTERVAL);
     clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut coalescer = Coalescer::new();
     let mut acked = acknowledge(link, connection, prober.standing()).await?;
     loop {
         let is_awaited = link.node.primary_awaits_acks();
         // Applying the stream aborts a busy script, which is justified only if the primary's clients would wait for it.
         let is_held = !is_awaited && link.local.has_suspended_script();
-        let wants_acknowledgement =
-            !is_held && apply(link, connection, &mut parser, &mut batch, &mut prober).await?;
+        let Applied {
+            requests,
+            wants_acknowledgement,
+        } = match is_held {
+            true => Applied::default(),
+            false => apply(link, connection, &mut parser, &mut batch, prober).await?,
+        };
+        if is_awaited || wants_acknowledgement {
+            coalescer.record_demand();
+        } else if requests > 0 && target_offset.is_none() {
+            coalescer.after_read(link, connection, last_read, requests)?;
+        }
         if target_offset
             .take_if(|target_offset| {
                 link.node.journal.offset() >= *target_offset && !prober.is_unproven()
@@ -67,6 +100,7 @@ pub(super) async fn replicate(
                 last_read = Instant::now();
                 link.record_activity();
             }
+            () = coalescer.elapsed(), if coalescer.is_collecting() => coalescer.end_window(connection)?,
             () = prober.hot_keys_due() => {}
             () = link.ack_requested.notified() => {
                 prober.accept_requests()?;
@@ -103,17 +137,22 @@ async fn wait_durable_past(link: &Link, acked: u64) {
     .await;
 }
 
-/// Applies all complete requests, and compares the answer to a probe at its position among them. Returns whether an
-/// acknowledgement is due.
+#[derive(Default)]
+struct Applied {
+    requests: usize,
+    wants_acknowledgement: bool,
+}
+
+/// Applies all complete requests, and compares the answer to a probe at its position among them.
 async fn apply(
     link: &Link,
     connection: &mut Connection,
     parser: &mut Parser,
     batch: &mut Batch,
     prober: &mut Prober<'_>,
-) -> Result<bool, LinkError> {
-    let mut wants_acknowledgement = false;
-    loop {
+) -> Result<Applied, LinkError> {
+    let mut done = Applied::default();
+    while !connection.unread.is_empty() {
         batch.clear();
         let parsed = parser.parse(&connection.unread, &Limits::STREAM, batch);
         let Some(last) = batch.requests.last() else {
@@ -128,7 +167,7 @@ async fn apply(
             })?;
             connection.unread.drain(..skipped);
             if skipped == 0 {
-                return Ok(wants_acknowledgement);
+                break;
             }
             continue;
         };
@@ -153,22 +192,26 @@ async fn apply(
             *parser = Parser::default();
         }
         if !batch.requests.is_empty() {
-            let applied = link.local.if_role_unchanged(link.role_epoch, |shard| {
-                let applied = shard.apply_stream(Moment::now(), Requests { buffer, batch });
-                applied.map_err(ReplicaError::Refused)
+            let applied = link.local.flushing(|| {
+                link.local.if_role_unchanged(link.role_epoch, |shard| {
+                    let applied = shard.apply_stream(Moment::now(), Requests { buffer, batch });
+                    applied.map_err(ReplicaError::Refused)
+                })
             });
             if applied.is_err() {
                 tier::replace_damaged(link)?;
             }
-            wants_acknowledgement |= applied?.wants_ack;
+            done.wants_acknowledgement |= applied?.wants_ack;
+            done.requests += batch.requests.len();
         }
         if let Some((_, payload)) = answer {
             let before = prober.standing();
             prober.receive(&payload).await?;
-            wants_acknowledgement |= prober.standing() != before;
+            done.wants_acknowledgement |= prober.standing() != before;
         }
         connection.consume(used);
     }
+    Ok(done)
 }
 
 /// Returns the index and the payload of the answer to a probe.
@@ -187,9 +230,12 @@ async fn acknowledge(
         true => link.node.locally_durable_offset(),
         false => link.node.journal.offset(),
     };
-    let offset = (acked + 1000 * u64::from(Bug::EarlyAcknowledgement.is_planted())).to_string();
-    let mut args: Vec<&[u8]> = vec![b"REPLCONF", b"ACK", offset.as_bytes()];
-    let synced = link.node.journal.synced_offset().unwrap_or(0).to_string();
+    let mut digits = [Itoa::new(); 2];
+    let [offset, synced] = &mut digits;
+    let offset = offset.format(acked + 1000 * u64::from(Bug::EarlyAcknowledgement.is_planted()));
+    let mut args: Vec<&[u8]> = Vec::with_capacity(8);
+    args.extend([b"REPLCONF", b"ACK".as_slice(), offset.as_bytes()]);
+    let synced = synced.format(link.node.journal.synced_offset().unwrap_or(0));
     if link.node.params().appendonly {
         args.extend([b"FACK".as_slice(), synced.as_bytes()]);
     }

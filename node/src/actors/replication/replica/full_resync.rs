@@ -10,11 +10,10 @@ use actix::{Addr, Context, Handler};
 use almandine_engine::execution::snapshot::Purpose;
 use almandine_engine::journal::Id;
 use almandine_engine::replication::{ReplicaState, SyncKind};
-use almandine_protocol::Parser;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
 use super::lag::StreamSource;
-use super::stream::{process_acks, read, wait_for_journal, write};
+use super::stream::{AckParser, process_acks, read, wait_for_journal, write};
 use super::unsent::{UnsentSnapshot, VOLUME_INTERVAL};
 use super::{Link, LinkError, ReplicaLinkActor};
 use crate::actors::shard::ShardActor;
@@ -84,7 +83,7 @@ struct FullResync {
     shard: Addr<ShardActor>,
     stage: Stage,
     unsent: UnsentSnapshot,
-    parser: Parser,
+    parser: AckParser,
     is_acknowledged: bool,
     clock: Interval,
     /// When data was last sent or received.
@@ -111,7 +110,7 @@ impl FullResync {
             shard: link.shard.clone(),
             stage: Stage::Queued,
             unsent: UnsentSnapshot::new(snapshot, link.shard.clone()),
-            parser: Parser::default(),
+            parser: AckParser::default(),
             is_acknowledged: false,
             clock,
             last_io: Instant::now(),

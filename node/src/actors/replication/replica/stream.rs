@@ -51,7 +51,7 @@ pub(super) async fn send(
         bytes: std::mem::take(&mut link.unsent),
         ..Outgoing::default()
     };
-    let mut parser = Parser::default();
+    let mut parser = AckParser::default();
     let mut clock = interval(CHECK_INTERVAL);
     clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
     process_acks(link, &mut parser)?;
@@ -200,13 +200,19 @@ pub(super) fn read(link: &mut Link) -> Result<(), LinkError> {
     }
 }
 
+#[derive(Default)]
+pub(super) struct AckParser {
+    parser: Parser,
+    batch: Batch,
+}
+
 /// Processes the acknowledgements and probes in the input, and returns whether it had an acknowledgement.
 /// Other commands are ignored.
-pub(super) fn process_acks(link: &mut Link, parser: &mut Parser) -> Result<bool, LinkError> {
-    let (mut batch, mut acknowledged) = (Batch::default(), false);
-    loop {
+pub(super) fn process_acks(link: &mut Link, parser: &mut AckParser) -> Result<bool, LinkError> {
+    let (AckParser { parser, batch }, mut acknowledged) = (parser, false);
+    while !link.unread.is_empty() {
         batch.clear();
-        let parsed = parser.parse(&link.unread, &Limits::default(), &mut batch);
+        let parsed = parser.parse(&link.unread, &Limits::default(), batch);
         for i in 0..batch.requests.len() {
             let (buffer, spans) = batch.slices(&link.unread, i);
             let args = Args::new(buffer, spans);

@@ -169,8 +169,13 @@ replace! {
             (SOL_SOCKET, libc::SO_RCVTIMEO) => socket.receive_timeout = timeout(),
             (libc::IPPROTO_TCP, libc::TCP_KEEPIDLE) => socket.keepalive = Some(Duration::from_secs(*value.cast::<c_int>() as u64)),
             (SOL_SOCKET, libc::SO_SNDTIMEO) => socket.send_timeout = timeout(),
+            (SOL_SOCKET, libc::SO_RCVLOWAT) => socket.receive_threshold = *value.cast::<c_int>() as usize,
             _ => {}
         })?;
+        if (level, option) == (SOL_SOCKET, libc::SO_RCVLOWAT) {
+            let id = id(fd)?;
+            with(|kernel| kernel.network.changed.push(id));
+        }
         Ok(0)
     }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use almandine_tests::bench::{
     Case, Pinning, ServerSet, ServerSpec, Transport, endpoint, files, latency, long_tail, memory,
-    mixed, replicated, slow, throughput, tier, unpipelined, vectors,
+    mixed, report, slow, throughput, tier, unpipelined, vectors,
 };
 use almandine_tests::flags::Flags;
 
@@ -18,7 +18,7 @@ use almandine_tests::flags::Flags;
 type Failure = String;
 
 const HELP: &str = "\
-cargo bench -p almandine-tests -- [throughput|long-tail|mixed|unpipelined|memory|latency|slow|files|full-resync|replicated|endpoint|vectors|tier|tls] [--server NAME=PROGRAM ARG...]... [--server-cpu 1] [--client-cpu 0] [--seed N]
+cargo bench -p almandine-tests -- [throughput|long-tail|mixed|unpipelined|memory|latency|slow|files|full-resync|report|endpoint|vectors|tier|tls] [--server NAME=PROGRAM ARG...]... [--server-cpu 1] [--client-cpu 0] [--seed N]
     Without --server, runs Almandine (the program `almandine`, built automatically) and the installed reference servers.
     throughput (the default): requests/s and server CPU per request
         [--commands ping,set,get,incr,lpush,hset,zadd,mset] [--pipelines 1,16,64] [--sizes 16,1024] [--keys 1000000]
@@ -44,11 +44,13 @@ cargo bench -p almandine-tests -- [throughput|long-tail|mixed|unpipelined|memory
     slow: KEYS, FLUSHALL, a large value [--keys 5000000] [--value-bytes 100000000]
     files: BGSAVE under load, and startup from RDB and AOF; takes the same flags as latency
     full-resync: full resync of a replica [--keys 1000000] [--value-bytes 1000]
-    replicated: SET with two replicas and an AOF, async and durable; stale reads on a replica [--rounds 3] [--seconds 1]
+    report: writes and latency with two replicas, CPU time, recovery and clusters. It takes about 30 minutes and 16 GB.
+        [--rounds 7] [--seconds 1] [--scale 1] [--sections Writes,Latency,CPU,Recovery,Clusters]
+        --write yes replaces the results in docs/performance.md, and the chart of the README.
     endpoint: GET and SET through the endpoint, HAProxy and twemproxy, and directly [--rounds 3] [--seconds 1]
     vectors: VSIM and VADD speed, and recall [--elements 100000] [--dimensions 384] [--searches 500]
     tier: uniform and Zipf GET and SET of 4 KiB values, beside fio. --cgroup DIR is a cgroup with a memory limit
-        [--keys 500000] [--seconds 10]; docs/tier.md has the flags of the servers.
+        [--keys 500000] [--seconds 10]; docs/reference/tier.md has the flags of the servers.
     tls: server CPU per request, and latency during other clients' handshakes, for all installed servers with TLS
 ";
 
@@ -148,7 +150,7 @@ fn run_benchmark(
             flags.finish()?;
             files::full_resync(&specs, pinning, keys, value_bytes, progress)
         }
-        "replicated" => rounds(flags).map(|(count, time)| replicated::run(&specs, count, time))?,
+        "report" => return run_report(flags, &specs, pinning),
         "endpoint" => rounds(flags).map(|(count, time)| endpoint::run(count, time))?,
         "vectors" => {
             let plan = vectors_plan(flags)?;
@@ -160,6 +162,27 @@ fn run_benchmark(
         other => return Err(format!("unknown benchmark {other}\n{HELP}")),
     };
     text.map_err(|error| error.to_string())
+}
+
+fn run_report(mut flags: Flags, specs: &[ServerSpec], pinning: Pinning) -> Result<String, Failure> {
+    let plan = report::Plan {
+        rounds: flags.value("rounds", 7)?,
+        time: Duration::from_secs_f64(flags.value("seconds", 1.0)?),
+        scale: flags.value("scale", 1.0)?,
+        pinning,
+        sections: flags.list("sections", "")?,
+    };
+    let writes = flags.value("write", "no".to_owned())? == "yes";
+    flags.finish()?;
+    if writes && !plan.sections.is_empty() {
+        return Err("--write needs all sections".to_owned());
+    }
+    let report = report::run(specs, &plan, |table| eprintln!("{table}"))
+        .map_err(|error| error.to_string())?;
+    if writes {
+        report.write().map_err(|error| error.to_string())?;
+    }
+    Ok(report.tables)
 }
 
 /// Returns the number of rounds, and the duration of each.

@@ -9,6 +9,7 @@ use almandine_probe::free_port;
 
 use super::Failure;
 use super::load::{Load, ReplyShape, Requests, Transport, apply};
+use super::replicated::LOADS;
 use super::table::{Table, median, per_second};
 use crate::cluster::{Cluster, ClusterMode, Plan};
 use crate::process::{BackgroundProcess, Directory, Tool, wait_until};
@@ -16,8 +17,6 @@ use crate::resp::{Client, encode_request};
 use crate::sys;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// Clients and pipeline depth.
-const LOADS: [(usize, usize); 3] = [(1, 1), (50, 1), (50, 16)];
 const KEYS: usize = 100_000;
 const VALUE: &str = "0123456789abcdef";
 const WITNESS: usize = 2;

@@ -14,7 +14,8 @@
 //!   memory.rs       bytes per key
 //!   slow.rs         slow commands and their effect on other clients
 //!   files.rs        snapshots under load, startup from RDB and AOF, full resyncs
-//!   replicated.rs   write throughput and replica staleness with two replicas
+//!   report/         the manual's results: replicas, latency, recovery and clusters
+//!   replicated.rs   a primary with two replicas
 //!   endpoint.rs     the endpoint, beside a direct connection and two proxies
 //!   vectors.rs      latency and recall of vector set searches
 //!   tier.rs         more data than memory, beside fio
@@ -36,7 +37,8 @@ pub mod long_tail;
 pub mod memory;
 pub mod mixed;
 mod noise;
-pub mod replicated;
+mod replicated;
+pub mod report;
 mod servers;
 pub mod slow;
 mod table;

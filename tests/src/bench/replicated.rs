@@ -1,54 +1,87 @@
-//! SET on a primary with two replicas and an AOF on all three. The servers and the load generator are not pinned to
-//! CPUs.
-//!
-//! Redis and Valkey then get `WAIT 2 0` after each pipeline, which is their closest equivalent.
+//! A primary with two replicas and an AOF on all three. The servers and the load generator are not pinned to CPUs.
 
-use std::time::Duration;
+use std::fmt;
+use std::time::{Duration, Instant};
 
 use super::Failure;
 use super::load::{Load, ReplyShape, Requests, Transport, apply};
 use super::servers::ServerSpec;
-use super::table::{Table, median, per_second};
 use crate::cluster::{Cluster, ClusterMode, Plan};
 use crate::process::{ServerProcess, wait_until};
-use crate::resp::encode_request;
+use crate::resp::{Client, encode_request, info_field};
+use crate::scaling::pause;
 use crate::sys;
 
-const TIMEOUT: Duration = Duration::from_secs(60);
-const AOF: [&str; 4] = ["--appendonly", "yes", "--save", ""];
-/// Clients and pipeline depth of each row.
-const LOADS: [(usize, usize); 3] = [(1, 1), (50, 1), (50, 16)];
+const TIMEOUT: Duration = Duration::from_secs(300);
+/// Clients and pipeline depth.
+pub(super) const LOADS: [(usize, usize); 3] = [(1, 1), (50, 1), (50, 16)];
 const KEYS: usize = 100_000;
-/// Number of read-after-write checks on a replica.
-const READS: usize = 2000;
+/// For this long after its voters or its primary have changed, a group waits for leases before a failover.
+const SETTLE_TIME: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Setting {
+    Async,
+    /// Redis and Valkey get `WAIT 2 0` after each pipeline, which is their closest equivalent.
+    Durable,
+    AlwaysFsync,
+}
+
+impl Setting {
+    pub(super) const ALL: [Setting; 3] = [Setting::Async, Setting::Durable, Setting::AlwaysFsync];
+}
+
+impl fmt::Display for Setting {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Setting::Async => "async",
+            Setting::Durable => "durable",
+            Setting::AlwaysFsync => "appendfsync always",
+        })
+    }
+}
 
 enum Servers {
     /// Almandine nodes, which choose their own primary.
     Group(Cluster),
-    /// The primary is first.
     Replicated(Vec<ServerProcess>),
 }
 
-struct Deployment {
-    name: String,
+pub(super) struct Deployment {
     servers: Servers,
-    sends_wait: bool,
+    setting: Setting,
 }
 
 impl Deployment {
-    fn builder(spec: &ServerSpec, ack_mode: &str) -> Result<Deployment, Failure> {
+    pub(super) fn start(spec: &ServerSpec, setting: Setting) -> Result<Deployment, Failure> {
+        let fsync = if setting == Setting::AlwaysFsync {
+            "always"
+        } else {
+            "everysec"
+        };
+        let files = ["--appendonly", "yes", "--appendfsync", fsync, "--save", ""];
         let servers = if spec.is_ours() {
-            let plan = Plan::new().mode(ClusterMode::Group).args(&AOF);
-            let group = plan.args(&["--ack-mode", ack_mode]).start(3);
-            group.meet(1, 0);
-            group.meet(2, 0);
+            let ack_mode = if setting == Setting::Durable {
+                "durable"
+            } else {
+                "async"
+            };
+            let plan = Plan::new()
+                .server(spec.server.clone())
+                .mode(ClusterMode::Group);
+            let mut group = plan.args(&files).args(&["--ack-mode", ack_mode]).start(3);
+            group.allow_warning("WARN");
+            (1..3).for_each(|node| group.meet(node, 0));
             Servers::Group(group)
         } else {
-            let builder = spec
-                .builder
-                .clone()
-                .args(AOF)
-                .args(["--repl-diskless-sync-delay", "0"]);
+            // The larger backlog lets a replica that restarts under load continue without a full resync.
+            let replication = [
+                "--repl-diskless-sync-delay",
+                "0",
+                "--repl-backlog-size",
+                "64mb",
+            ];
+            let builder = spec.builder.clone().args(files).args(replication);
             let primary = builder.clone().run()?;
             let builder = builder.args([
                 "--replicaof",
@@ -57,41 +90,61 @@ impl Deployment {
             ]);
             Servers::Replicated(vec![primary, builder.clone().run()?, builder.run()?])
         };
-        let is_durable = ack_mode == "durable";
-        let deployment = Deployment {
-            name: format!("{} {ack_mode}", spec.name),
-            servers,
-            sends_wait: is_durable && !spec.is_ours(),
-        };
-        let is_ready = wait_until(TIMEOUT, || {
-            let info = info(deployment.servers()[0]);
-            let waits = !(is_durable && spec.is_ours()) || info.contains("insync_replicas:2");
-            waits && info.matches("state=online").count() == 2
+        let deployment = Deployment { servers, setting };
+        deployment.await_replicas().map(|()| deployment)
+    }
+
+    fn servers(&self) -> Vec<&ServerProcess> {
+        match &self.servers {
+            Servers::Group(group) => (0..3).map(|it| group.node(it)).collect(),
+            Servers::Replicated(servers) => servers.iter().collect(),
+        }
+    }
+
+    fn primary_index(&self) -> usize {
+        let is_primary = |it: &&ServerProcess| field(it, "role") == "master";
+        self.servers().iter().position(is_primary).unwrap_or(0)
+    }
+
+    pub(super) fn primary(&self) -> &ServerProcess {
+        self.servers()[self.primary_index()]
+    }
+
+    fn sends_wait(&self) -> bool {
+        self.setting == Setting::Durable && matches!(self.servers, Servers::Replicated(_))
+    }
+
+    fn wait(&self, condition: impl Fn() -> bool) -> Result<(), Failure> {
+        let holds = wait_until(TIMEOUT, || {
+            pause(Duration::from_millis(20));
+            condition()
         });
-        is_ready.then_some(deployment).ok_or_else(|| {
-            format!("{}: timed out waiting for the replicas to sync", spec.name).into()
+        holds
+            .then_some(())
+            .ok_or("the servers have not become ready".into())
+    }
+
+    fn await_replicas(&self) -> Result<(), Failure> {
+        self.wait(|| {
+            let is_up = |it: &&&ServerProcess| {
+                field(it, "master_link_status") == "up" && field(it, "loading") == "0"
+            };
+            self.servers().iter().filter(is_up).count() == 2
+                && (self.setting != Setting::Durable
+                    || self.sends_wait()
+                    || field(self.primary(), "insync_replicas") == "2")
         })
     }
 
-    /// Returns the servers, primary first.
-    fn servers(&self) -> Vec<&ServerProcess> {
-        let mut servers: Vec<&ServerProcess> = match &self.servers {
-            Servers::Group(group) => (0..3).map(|it| group.node(it)).collect(),
-            Servers::Replicated(servers) => servers.iter().collect(),
-        };
-        servers.sort_by_cached_key(|it| !info(it).contains("role:master"));
-        servers
-    }
-
-    /// Returns SETs per second and the CPU time per SET over all three servers, in microseconds.
-    fn measure(
+    /// Returns SETs per second, and the CPU time per SET over all three servers in microseconds.
+    pub(super) fn measure(
         &self,
         (clients, pipeline): (usize, usize),
         time: Duration,
-    ) -> Result<(f64, f64), Failure> {
+    ) -> Result<[f64; 2], Failure> {
         let reply = ReplyShape {
             first: b'+',
-            lines: pipeline + usize::from(self.sends_wait),
+            lines: pipeline + usize::from(self.sends_wait()),
         };
         let requests = Requests::encode(KEYS / pipeline, reply, true, |bytes, batch| {
             for number in batch * pipeline..(batch + 1) * pipeline {
@@ -100,82 +153,103 @@ impl Deployment {
                     bytes,
                 );
             }
-            if self.sends_wait {
+            if self.sends_wait() {
                 encode_request(&["WAIT", "2", "0"], bytes);
             }
         });
-        let servers = self.servers();
+        let (servers, primary) = (self.servers(), self.primary());
         let cpu = || {
             servers
                 .iter()
                 .map(|it| sys::cpu_time(it.pid()))
                 .sum::<Result<Duration, _>>()
         };
-        let (load, before) = (
-            Load {
-                clients,
-                pipeline: 1,
-                warm_up: Duration::ZERO,
-                measured: time,
-            },
-            cpu()?,
-        );
-        let sample = apply(load, &requests, servers[0], Transport::Tcp)?;
-        let sets = sample.requests as f64 * pipeline as f64;
-        Ok((
+        let load = Load {
+            clients,
+            pipeline: 1,
+            warm_up: Duration::ZERO,
+            measured: time,
+        };
+        let before = cpu()?;
+        let sample = apply(load, &requests, primary, Transport::Tcp)?;
+        let spent = (cpu()? - before).as_secs_f64() * 1e6;
+        // A rewrite must not run into the next server's turn.
+        self.await_rewrites()?;
+        Ok([
             sample.rate() * pipeline as f64,
-            (cpu()? - before).as_secs_f64() * 1e6 / sets,
-        ))
+            spent / (sample.requests as f64 * pipeline as f64),
+        ])
     }
 
-    /// Returns the percentage of replica reads that miss the preceding write.
-    fn stale_percent(&self) -> Result<f64, Failure> {
-        let servers = self.servers();
-        let (mut writer, mut reader, mut stale) = (servers[0].client(), servers[2].client(), 0);
-        for number in 0..READS {
-            writer.line(&format!("SET fresh {number}"))?;
-            stale += usize::from(reader.line("GET fresh")?.text() != Some(number.to_string()));
+    fn await_rewrites(&self) -> Result<(), Failure> {
+        let is_idle = |it: &&ServerProcess| {
+            ["aof_rewrite_in_progress", "aof_rewrite_scheduled"]
+                .iter()
+                .all(|name| field(it, name) == "0")
+        };
+        self.wait(|| self.servers().iter().all(is_idle))
+    }
+
+    /// Leaves every server with a snapshot as its AOF.
+    pub(super) fn rewrite_aofs(&self) -> Result<(), Failure> {
+        self.primary().client().line("WAIT 2 15000")?;
+        for server in self.servers() {
+            self.await_rewrites()?;
+            server.client().line("BGREWRITEAOF")?;
         }
-        Ok(stale as f64 * 100.0 / READS as f64)
+        self.await_rewrites()
     }
-}
 
-fn info(server: &ServerProcess) -> String {
-    let reply = server.client().line("INFO replication");
-    reply.ok().and_then(|it| it.text()).unwrap_or_default()
-}
-
-/// Measures every server in both modes, interleaved, and returns a table of medians.
-///
-/// # Errors
-/// Fails if a server fails.
-pub fn run(specs: &[ServerSpec], rounds: usize, time: Duration) -> Result<String, Failure> {
-    let modes = ["async", "durable"].into_iter();
-    let all = modes.flat_map(|mode| specs.iter().map(move |it| Deployment::builder(it, mode)));
-    let all = all.collect::<Result<Vec<_>, _>>()?;
-    let mut table = Table::new(["clients, pipeline", "server", "SET/s", "us CPU/SET"]);
-    for load in LOADS {
-        let mut samples = vec![Vec::new(); all.len()];
-        for _ in 0..rounds {
-            for (deployment, samples) in all.iter().zip(&mut samples) {
-                samples.push(deployment.measure(load, time)?);
+    /// Kills and starts a replica, and waits until it is in sync.
+    pub(super) fn restart_replica(&mut self) -> Result<(), Failure> {
+        let replica = (self.primary_index() + 1) % 3;
+        match &mut self.servers {
+            Servers::Group(group) => {
+                group.kill(replica);
+                group.restart(replica)?;
             }
+            Servers::Replicated(servers) => servers[replica].restart(&[]),
         }
-        for (deployment, samples) in all.iter().zip(samples) {
-            table.row([
-                format!("{}, {}", load.0, load.1),
-                deployment.name.clone(),
-                per_second(median(samples.iter().map(|it| it.0))),
-                format!("{:.1}", median(samples.iter().map(|it| it.1))),
-            ]);
-        }
+        self.await_replicas()
     }
-    let mut stale = Table::new(["server", "stale replica reads, %"]);
-    for deployment in all.iter().filter(|it| !it.sends_wait) {
-        stale.row([
-            deployment.name.clone(),
-            format!("{:.2}", deployment.stale_percent()?),
-        ]);
+
+    /// Kills the primary, and returns the time until a replica has accepted a write. Returns `None` for a peer.
+    pub(super) fn fail_over(&mut self) -> Result<Option<Duration>, Failure> {
+        let primary = self.primary_index();
+        let Servers::Group(group) = &mut self.servers else {
+            return Ok(None);
+        };
+        pause(SETTLE_TIME);
+        let connect = |node| group.client((primary + node) % 3);
+        let mut clients: [Client; 2] = [connect(1), connect(2)];
+        let started = Instant::now();
+        group.signal(primary, libc::SIGKILL);
+        let is_accepted = wait_until(TIMEOUT, || {
+            clients
+                .iter_mut()
+                .zip(1..)
+                .any(|(client, node)| match client.line("INCR probe") {
+                    Ok(reply) => !reply.is_error(),
+                    // A promoted node closes its clients.
+                    Err(_) => {
+                        *client = connect(node);
+                        client
+                            .line("INCR probe")
+                            .is_ok_and(|reply| !reply.is_error())
+                    }
+                })
+        });
+        let gap = is_accepted
+            .then(|| started.elapsed())
+            .ok_or("no replica was promoted")?;
+        group.kill(primary);
+        group.restart(primary)?;
+        self.await_replicas().map(|()| Some(gap))
     }
-    Ok(format!("{}\n{}", table.text(), stale.text()))
+}
+
+fn field(server: &ServerProcess, name: &str) -> String {
+    let reply = server.client().line("INFO replication persistence");
+    let info = reply.ok().and_then(|it| it.text()).unwrap_or_default();
+    info_field(&info, name).unwrap_or_default().to_owned()
 }

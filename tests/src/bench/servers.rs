@@ -17,6 +17,8 @@ pub struct ServerSpec {
     /// The name shown in tables.
     pub name: String,
     pub(super) builder: ServerBuilder,
+    /// The program, without the arguments.
+    pub(super) server: Server,
 }
 
 impl ServerSpec {
@@ -30,7 +32,8 @@ impl ServerSpec {
     fn new(name: &str, server: Server) -> ServerSpec {
         ServerSpec {
             name: name.to_owned(),
-            builder: ServerBuilder::new(server).production_thread_placement(),
+            builder: ServerBuilder::new(server.clone()).production_thread_placement(),
+            server,
         }
     }
 
@@ -61,11 +64,10 @@ impl FromStr for ServerSpec {
             Some("almandine") => Server::Almandine,
             Some(program) => Server::at(program),
         };
+        let spec = ServerSpec::new(name, server);
         Ok(ServerSpec {
-            name: name.to_owned(),
-            builder: ServerBuilder::new(server)
-                .production_thread_placement()
-                .args(words),
+            builder: spec.builder.args(words),
+            ..spec
         })
     }
 }

@@ -25,7 +25,7 @@ impl Dataset {
     }
 
     #[track_caller]
-    pub(super) fn write_sized(
+    pub(crate) fn write_sized(
         cluster: &Cluster,
         prefix: &'static str,
         megabytes: usize,

@@ -28,7 +28,7 @@ impl Plan {
 
     /// Like [`Plan::start_shards`], without the health checks, which Redis does not support.
     #[track_caller]
-    pub(super) fn assign_shards(self, shards: usize, replicas: usize) -> Cluster {
+    pub(crate) fn assign_shards(self, shards: usize, replicas: usize) -> Cluster {
         let count = shards * (1 + replicas);
         let cluster = self.start(count);
         (1..count).for_each(|number| cluster.meet(number, 0));

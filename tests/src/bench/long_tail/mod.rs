@@ -70,13 +70,7 @@ pub fn run(
     let mut rows = Vec::new();
     for family in plan.selected_families()? {
         progress(family.name);
-        let mut loaded = Vec::new();
-        for instance in &servers.instances {
-            let result = family.load(&mut instance.server.client(), plan.seed);
-            let placeholders = if_supported(instance, result)
-                .map_err(|error| format!("{}: {error}", family.name))?;
-            loaded.extend(placeholders.map(|it| (instance, it)));
-        }
+        let loaded = load(servers, &family, plan)?;
         for case in &family.cases {
             let samples =
                 measure(&loaded, case, plan).map_err(|error| format!("{}: {error}", case.name))?;
@@ -87,6 +81,33 @@ pub fn run(
         }
     }
     Ok(report(servers, rows))
+}
+
+/// Returns the CPU time of each server in each round, for the first selected case.
+pub(super) fn first_case(servers: &ServerSet, plan: &Plan) -> Result<Vec<Vec<f64>>, Failure> {
+    let families = plan.selected_families()?;
+    let samples = measure(
+        &load(servers, &families[0], plan)?,
+        &families[0].cases[0],
+        plan,
+    )?;
+    Ok(samples.into_iter().map(|it| it.cpu).collect())
+}
+
+/// Loads the family's data into the servers that support it.
+fn load<'a, 'b>(
+    servers: &'a ServerSet,
+    family: &'b Family<'b>,
+    plan: &Plan,
+) -> Result<Vec<(&'a Instance, Placeholders<'b>)>, Failure> {
+    let mut loaded = Vec::new();
+    for instance in &servers.instances {
+        let result = family.load(&mut instance.server.client(), plan.seed);
+        let placeholders =
+            if_supported(instance, result).map_err(|error| format!("{}: {error}", family.name))?;
+        loaded.extend(placeholders.map(|it| (instance, it)));
+    }
+    Ok(loaded)
 }
 
 /// Returns `None` if a peer lacks a command. Any other error aborts the benchmark.

@@ -45,6 +45,36 @@ pub fn run(
     Ok(format!("{cache}\n{queue}"))
 }
 
+/// Returns the CPU time of each server alone in each round, for the cache and for the job queue.
+pub(super) fn samples(
+    specs: &[ServerSpec],
+    pinning: Pinning,
+    rounds: usize,
+    seed: u64,
+) -> Result<[Vec<Vec<f64>>; 2], Failure> {
+    let cache = measure::<cache::Cache>(specs, pinning, false, rounds, seed)?;
+    let cache = Vec::from_iter(cache.into_iter().map(|it| it.primary.cpu));
+    let queue = measure::<queue::Queue>(specs, pinning, false, rounds, seed)?;
+    Ok([cache, queue.into_iter().map(|it| it.primary.cpu).collect()])
+}
+
+fn measure<W: Workload>(
+    specs: &[ServerSpec],
+    pinning: Pinning,
+    is_replicated: bool,
+    rounds: usize,
+    seed: u64,
+) -> Result<Vec<Deployment<W>>, Failure> {
+    let start = |spec| Deployment::<W>::start(spec, pinning, is_replicated, seed);
+    let mut all = specs.iter().map(start).collect::<Result<Vec<_>, _>>()?;
+    for round in 0..rounds {
+        for position in 0..specs.len() {
+            all[(position + round) % specs.len()].sample()?;
+        }
+    }
+    Ok(all)
+}
+
 fn compare<W: Workload>(
     specs: &[ServerSpec],
     pinning: Pinning,
@@ -60,13 +90,7 @@ fn compare<W: Workload>(
         "outcome",
     ]);
     for (setup, is_replicated) in [("alone", false), ("AOF, replica", true)] {
-        let start = |spec| Deployment::<W>::start(spec, pinning, is_replicated, seed);
-        let mut all = specs.iter().map(start).collect::<Result<Vec<_>, _>>()?;
-        for round in 0..rounds {
-            for position in 0..specs.len() {
-                all[(position + round) % specs.len()].sample()?;
-            }
-        }
+        let all = measure::<W>(specs, pinning, is_replicated, rounds, seed)?;
         let peers = specs.iter().zip(&all).filter(|(spec, _)| !spec.is_ours());
         let best = peers
             .map(|(_, it)| it.primary.median_cpu())

@@ -37,7 +37,7 @@ def repeat(name, increment):
         try:
             value = increment()
             report(f"{name} {number if value == number + 1 else f'counted {value} after {number}'}")
-        except Exception as error:
+        except Exception as error:  # noqa: BLE001 - the test fails on any exception that an application would see
             report(f"{name} {error!r}")
         time.sleep(0.005)
 

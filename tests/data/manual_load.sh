@@ -1,4 +1,3 @@
-# shellcheck shell=bash
 # A write load for the setup lines of the manual; see suites/manual.rs.
 
 # Writes new keys through the given ports, and lists those that were acknowledged in the file `acknowledged`.
@@ -11,7 +10,6 @@ start_load() {
       for port; do
         [ -e .stop ] && exit 0
         keys=("{load-$port-$round}"{1..20})
-        # shellcheck disable=SC2046 # Each key and value is a separate argument.
         reply=$(timeout 5 redis-cli -c -p "$port" MSET $(printf '%s value ' "${keys[@]}") 2>&1)
         [ "$reply" = OK ] && echo "${keys[*]}" >>acknowledged
         sleep 0.02
@@ -45,33 +43,7 @@ verify() {
 
 # Separates independent examples on one page: stops their nodes, and enters a new directory.
 reset_examples() {
-  # shellcheck disable=SC2046 # Each process ID is a separate argument.
   kill -9 $(jobs -p) 2>/dev/null || true
   wait
-  mkdir "$1" && cd "$1" || exit
-}
-
-# Starts nodes from the configuration file $1 on the given ports, and waits until all are healthy.
-start_nodes() {
-  local file=$1 port
-  shift
-  printf '%s\n' 'cluster-seeds 127.0.0.1:7001 127.0.0.1:7002 127.0.0.1:7003' \
-    'ack-mode durable' 'appendonly yes' 'logfile log' 'pidfile pid' >>"$file"
-  for port; do
-    mkdir "$port"
-    almandine "$file" --port "$port" --dir "$port" &
-  done
-  for port; do almandine status -n "$port" --wait 60 >/dev/null; done
-}
-
-# Starts the group of docs/guides/replication-groups.md.
-example_group() {
-  echo 'replication-group mymaster' >group.conf
-  start_nodes group.conf 7001 7002 7003
-}
-
-# Starts the cluster of docs/guides/cluster.md.
-example_cluster() {
-  printf '%s\n' 'cluster-enabled yes' 'cluster-primaries 2' 'cluster-replicas 1' >cluster.conf
-  start_nodes cluster.conf 7001 7002 7003 7004
+  mkdir "$1" && cd "$1"
 }

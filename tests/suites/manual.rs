@@ -30,7 +30,10 @@ trap 'echo "failed: $BASH_COMMAND" >&2' ERR
 
 const PAGES_AT_ONCE: usize = 5;
 const PAGE_TIMEOUT: Duration = Duration::from_secs(240);
-const LOAD: &str = include_str!("../data/manual_load.sh");
+const FUNCTIONS: &str = concat!(
+    include_str!("../data/manual_load.sh"),
+    include_str!("../data/manual_nodes.sh")
+);
 
 /// The shell commands of one page.
 #[derive(Default)]
@@ -81,7 +84,7 @@ fn run_page(unshare: &Tool, page: &Path) {
     symlink(build::almandine(), dir.path(".bin/almandine")).expect("a link to the binary");
     fs::write(
         dir.path(".page"),
-        PRELUDE.to_owned() + LOAD + &commands(page).run,
+        PRELUDE.to_owned() + FUNCTIONS + &commands(page).run,
     )
     .expect("a new file");
     let run = unshare

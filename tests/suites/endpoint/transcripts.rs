@@ -87,6 +87,10 @@ fn start_group() -> Deployment {
     let mut group = Deployment::group(durable(&["--ack-mode", "async", "--appendonly", "no"]));
     // The transcripts provoke warnings of many kinds. Errors and panics still fail the test.
     group.nodes.allow_warning("WARN");
+    // The requests of a peer's rehearsal would appear in the primary's slow log, statistics and client list.
+    for node in [group.replica(0), group.witness] {
+        group.nodes.call_ok(node, "DEBUG PAUSE-CRON 1");
+    }
     group
 }
 

@@ -9,6 +9,7 @@ mod peers;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use actix::{Actor, AsyncContext, Context, Handler, Message, WrapFuture};
@@ -107,7 +108,9 @@ async fn run(node: Arc<Node>, handshakes: Handshakes, requested: Arc<Notify>) {
         };
         node.rehearsals.finish(Outcome { number, defects });
         sleep(INTERVAL_MIN).await;
-        let _: Result<(), _> = timeout(interval, requested.notified()).await;
+        while timeout(interval, requested.notified()).await.is_err()
+            && node.debug_flags.cron_is_off.load(Ordering::Relaxed)
+        {}
     }
 }
 

@@ -10,7 +10,7 @@ use crate::failover::{DataState, Position};
 use crate::history::{History, Id};
 use crate::id::{ClusterId, NodeId, ShardId};
 use crate::switches::{Rule, test_disables};
-use crate::topology::{Shard, Topology};
+use crate::topology::{MirrorState, Shard, Topology};
 
 /// Where a node's data comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -202,6 +202,8 @@ pub enum SyncingNode {
     Member,
     /// The primary of a group that replicates from a server outside it.
     GroupPrimary,
+    /// The primary of a shard of a standby site.
+    Mirror(MirrorState),
     Standalone,
 }
 
@@ -216,14 +218,20 @@ pub enum Safeguard {
 
 impl SyncingNode {
     /// Chooses the safeguard. `is_requested` is true only for the first sync after an operator has named the server.
-    pub fn safeguard(self, is_requested: bool) -> Safeguard {
+    pub fn safeguard(self, is_requested: bool, divergence: Divergence) -> Safeguard {
         match self {
+            SyncingNode::Mirror(state)
+                if state != MirrorState::Syncing && divergence == Divergence::Dataset =>
+            {
+                Safeguard::Refuse
+            }
             SyncingNode::GroupPrimary if !is_requested => Safeguard::Refuse,
             SyncingNode::Standalone if is_requested => Safeguard::Discard,
             // Sentinel and Redis's other tools expect a standalone replica to follow its primary unconditionally.
-            SyncingNode::Member | SyncingNode::GroupPrimary | SyncingNode::Standalone => {
-                Safeguard::Quarantine
-            }
+            SyncingNode::Member
+            | SyncingNode::GroupPrimary
+            | SyncingNode::Mirror(_)
+            | SyncingNode::Standalone => Safeguard::Quarantine,
         }
     }
 }

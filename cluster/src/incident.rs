@@ -5,6 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::failover::Cause;
+use crate::topology::{SiteCause, SiteRole};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Incident {
@@ -37,6 +38,8 @@ pub enum Event {
     },
     /// The process did not run, as on a suspended or overloaded host.
     Pause { node: String, took_ms: u64 },
+    /// The role of the whole deployment has changed.
+    Site { role: SiteRole, cause: SiteCause },
 }
 
 impl Incident {
@@ -87,6 +90,19 @@ impl fmt::Display for Event {
                 Some(count) => write!(f, "{node} quarantined {count} command(s) in {file}"),
                 None => write!(f, "{node} quarantined {bytes} bytes of keys in {file}"),
             },
+            Event::Site { role, cause } => f.write_str(match (cause, role) {
+                (SiteCause::Follow, SiteRole::Standby) => "This site became a standby",
+                (SiteCause::Follow, _) => "A standby began to follow this site",
+                (SiteCause::Switch, SiteRole::Standby) => {
+                    "This site became the standby in a planned switch"
+                }
+                (SiteCause::Switch, _) => "This site became active in a planned switch",
+                (SiteCause::Promote, SiteRole::Standby) => {
+                    "This site became the standby, because the other site was promoted"
+                }
+                (SiteCause::Promote, _) => "An operator promoted this site",
+                (SiteCause::Detach, _) => "An operator ended the pairing with the other site",
+            }),
             Event::Pause { node, took_ms } => write!(
                 f,
                 "{node} did not run for {took_ms} ms: it was suspended, or its host was overloaded"

@@ -19,6 +19,7 @@
 //!   dataset.rs      which data a node holds, and what it must back up before a resync
 //!   history.rs      replication IDs
 //!   switchover.rs   FAILOVER in a replication group
+//!   site/           a standby site: pairing, lag and planned switches
 //!   duplicates.rs   two processes with one node ID
 //! ```
 //!
@@ -44,6 +45,7 @@ pub mod planner;
 mod raft;
 pub mod record;
 pub mod refusal;
+pub mod site;
 pub mod slot;
 pub mod switches;
 pub mod switchover;

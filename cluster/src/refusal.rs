@@ -6,6 +6,7 @@ use std::fmt;
 
 use crate::id::{NodeId, ShardId};
 use crate::slot::Slot;
+use crate::topology::SiteRefusal;
 
 /// Why a change failed, or why its outcome is unknown. Never stored or sent to another node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,6 +52,8 @@ pub enum Refusal {
     SettingsTooLarge(usize),
     /// The given node may run a release that is too old to decode the log.
     NeedsUpgrade(NodeId),
+    /// The change conflicts with the pairing of two sites.
+    Site(SiteRefusal),
 
     // Members
     /// The node is not a member, or is a witness, which clients cannot see.

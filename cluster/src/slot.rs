@@ -228,6 +228,18 @@ impl SlotSet {
         }
     }
 
+    #[must_use]
+    pub fn without(&self, other: &SlotSet) -> SlotSet {
+        let mut rest = self.clone();
+        rest.subtract(other);
+        rest
+    }
+
+    #[must_use]
+    pub fn intersection(&self, other: &SlotSet) -> SlotSet {
+        self.without(&self.without(other))
+    }
+
     /// Iterates in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = Slot> {
         let words = (0..).step_by(64).zip(self.words());

@@ -37,8 +37,10 @@ impl ClusterVersion {
     pub const ENDPOINT: ClusterVersion = ClusterVersion(11);
     /// Changes the tags of bus frames, and adds no log entries.
     pub const BLAKE3: ClusterVersion = ClusterVersion(12);
+    /// Adds the log entries of standby sites.
+    pub const SITES: ClusterVersion = ClusterVersion(13);
     /// The highest version that this release supports.
-    pub const SUPPORTED: ClusterVersion = ClusterVersion::BLAKE3;
+    pub const SUPPORTED: ClusterVersion = ClusterVersion::SITES;
 }
 
 impl Default for ClusterVersion {

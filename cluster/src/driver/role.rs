@@ -10,7 +10,7 @@ pub enum DataRole {
     Primary {
         epoch: u64,
     },
-    /// The primary of a replication group, replicating from an external server.
+    /// The primary of a shard, replicating from an external server.
     ExternalReplica(SyncSource),
     Replica(SyncSource),
     /// No role is assigned yet.
@@ -28,7 +28,8 @@ impl DataRole {
     fn differs_only_in_epoch(&self, other: &DataRole) -> bool {
         match (self, other) {
             (DataRole::Primary { .. }, DataRole::Primary { .. }) => true,
-            (DataRole::Replica(old), DataRole::Replica(new)) => {
+            (DataRole::Replica(old), DataRole::Replica(new))
+            | (DataRole::ExternalReplica(old), DataRole::ExternalReplica(new)) => {
                 (&old.host, old.port) == (&new.host, new.port)
             }
             _ => false,

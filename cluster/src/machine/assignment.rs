@@ -32,7 +32,14 @@ impl Machine {
             // A node that is joining a group would lose new writes in its first sync. A node without slots was removed
             // from its group, and has only a stale copy of the group's data.
             let is_joining = self.local.is_joining() || self.local.is_newly_admitted();
-            return match self.identity().group.is_some() && (is_joining || shard.slots.is_empty()) {
+            let is_outside_group =
+                self.identity().group.is_some() && (is_joining || shard.slots.is_empty());
+            let awaits_counterpart = topology.standby().is_some()
+                && shard.external_primary.is_none()
+                && role
+                    .and_then(Role::shard)
+                    .is_some_and(|id| topology.holds_data(id));
+            return match is_outside_group || awaits_counterpart {
                 true => Assignment::Standby,
                 false => Assignment::Primary {
                     epoch,

@@ -189,7 +189,7 @@ pub fn plan<'a>(
         plan: Plan::default(),
     };
     let unowned = SLOTS - shards.iter().map(|shard| shard.slots).sum::<usize>();
-    if (1..SLOTS).contains(&unowned) {
+    if (1..SLOTS).contains(&unowned) && topology.standby().is_none() {
         // After CLUSTER DELSLOTS, a shard that looks unused may have the only keys of those slots.
         planner.report_blocker(format!(
             "{unowned} slot(s) have no owner; assign them with CLUSTER ADDSLOTS"
@@ -202,7 +202,11 @@ pub fn plan<'a>(
     for shard in &kept {
         planner.improve_shard(shard);
     }
-    planner.balance_slots(&kept, &surplus);
+    if !topology.has_fixed_slots() {
+        planner.balance_slots(&kept, &surplus);
+    } else if topology.standby().is_none() {
+        planner.report_step("wait for the sites to switch roles".to_owned());
+    }
     planner.report_votes(facts);
     planner.finish()
 }
@@ -262,7 +266,11 @@ impl<'a> Planner<'a> {
     }
 
     fn shard_count(&self) -> usize {
-        self.goal.layout.primaries.into()
+        let shards = self.topology.shards().keys();
+        match self.topology.standby() {
+            Some(_) => shards.filter(|&&id| self.topology.holds_data(id)).count(),
+            None => self.goal.layout.primaries.into(),
+        }
     }
 
     fn report_step(&mut self, step: String) {

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::ClientAddress;
 use super::{
     Address, EmptyShardPolicy, ExternalPrimary, GoalChange, InSync, MigrationChange, Role,
-    SettingsUpdate, Shard, Topology,
+    SettingsUpdate, Shard, SiteChange, Topology,
 };
 use crate::id::{NodeId, ShardId};
 use crate::refusal::Refusal;
@@ -96,6 +96,12 @@ pub enum Change {
         node: NodeId,
         address: ClientAddress,
     },
+    /// Changes the pairing with another site, if its epoch is still `epoch`.
+    Site {
+        epoch: Option<u64>,
+        change: Box<SiteChange>,
+        at_ms: u64,
+    },
 }
 
 impl Change {
@@ -109,6 +115,7 @@ impl Change {
                 .fold(ClusterVersion::MANAGED, Ord::max),
             Change::Migration { .. } | Change::Goal { .. } => ClusterVersion::MANAGED,
             Change::SetClientAddress { .. } => ClusterVersion::CLIENT_ADDRESSES,
+            Change::Site { .. } => ClusterVersion::SITES,
             _ => ClusterVersion::BASE,
         }
     }
@@ -166,7 +173,13 @@ impl Topology {
     /// Applies a change atomically.
     pub fn apply(&mut self, change: &Change) -> Result<Applied, Refusal> {
         self.require_no_migration(change)?;
+        self.check_site_allows(change)?;
         match change {
+            Change::Site {
+                epoch,
+                change,
+                at_ms,
+            } => self.change_site(*epoch, change, *at_ms),
             Change::Migration { change, at_ms } => self.change_migration(change, *at_ms),
             Change::Goal { change, at_ms } => self.change_goal(change, *at_ms),
             Change::Settings(update) => self.update_settings(update),

@@ -138,11 +138,11 @@ impl Topology {
         })
     }
 
-    /// Whether `node` is a primary that the planner wants to use, and whose keys all belong to the slots of other shards.
+    /// Whether `node` is a primary that the planner or a standby site wants to use, and whose keys all belong to the slots of other shards.
     /// Pausing the planner, as a takeover does, keeps such keys in place.
     pub fn must_be_empty(&self, node: NodeId) -> bool {
-        self.goal()
-            .is_some_and(|goal| !goal.is_paused && !goal.draining.contains(&node))
+        let is_wanted = |goal: &Goal| !goal.is_paused && !goal.draining.contains(&node);
+        (self.standby().is_some() || self.goal().is_some_and(is_wanted))
             && matches!(self.role(node), Some(Role::Primary(shard)) if !self.may_have_keys(shard))
             && self.has_all_slots()
     }

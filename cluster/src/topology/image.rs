@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Layout, Managed, Member, RaftId, Shard, Topology};
+use super::{Layout, Managed, Member, RaftId, Shard, Site, Topology};
 use crate::id::{ClusterId, NodeId, ShardId};
 
 /// The fields of a [`Topology`], not checked yet.
@@ -23,11 +23,13 @@ pub(super) struct SerializedTopology {
     /// Atomic slot migrations, the target set with CLUSTER LAYOUT, and cluster-wide settings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     managed: Option<Managed>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    site: Option<Box<Site>>,
 }
 
 impl From<Topology> for SerializedTopology {
     fn from(topology: Topology) -> SerializedTopology {
-        let managed = Some(topology.managed).filter(|it| *it != Managed::default());
+        let mut managed = Some(topology.managed).filter(|it| *it != Managed::default());
         SerializedTopology {
             cluster: topology.cluster,
             current_epoch: topology.current_epoch,
@@ -36,6 +38,7 @@ impl From<Topology> for SerializedTopology {
             shards: topology.shards,
             departed: topology.departed,
             layout: Some(topology.layout).filter(|it| it.is_some() || managed.is_some()),
+            site: managed.as_mut().and_then(|managed| managed.site.take()),
             managed,
         }
     }
@@ -45,6 +48,8 @@ impl TryFrom<SerializedTopology> for Topology {
     type Error = String;
 
     fn try_from(image: SerializedTopology) -> Result<Topology, String> {
+        let mut managed = image.managed.unwrap_or_default();
+        managed.site = image.site;
         let topology = Topology {
             cluster: image.cluster,
             current_epoch: image.current_epoch,
@@ -53,7 +58,7 @@ impl TryFrom<SerializedTopology> for Topology {
             shards: image.shards,
             departed: image.departed,
             layout: image.layout.flatten(),
-            managed: image.managed.unwrap_or_default(),
+            managed,
         };
         topology.check()?;
         Ok(topology)

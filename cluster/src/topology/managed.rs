@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{ClientAddress, Goal, Migrations, Settings, Topology};
+use super::{ClientAddress, Goal, Migrations, Settings, Site, Topology};
 use crate::id::NodeId;
 use crate::version::ClusterVersion;
 
@@ -23,6 +23,9 @@ pub(super) struct Managed {
     /// Empty before [`ClusterVersion::CLIENT_ADDRESSES`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) client_addresses: BTreeMap<NodeId, ClientAddress>,
+    /// Serialized after this struct, whose last field is optional.
+    #[serde(skip)]
+    pub(super) site: Option<Box<Site>>,
 }
 
 impl Topology {
@@ -40,6 +43,8 @@ impl Topology {
     /// without a quorum may have discarded committed entries.
     pub(crate) fn suspend_resharding(&mut self) {
         self.managed.migrations.abandon();
+        // A standby may have seen the revisions of the discarded entries.
+        self.raise_slot_revision(1 << 32);
         if let Some(goal) = &mut self.managed.goal {
             goal.is_paused = true;
             self.managed.goal_revision += 1;

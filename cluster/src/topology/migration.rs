@@ -254,11 +254,12 @@ impl Topology {
         &self.managed.migrations
     }
 
-    /// Whether the shard owns slots or is importing some. Only such shards fail over automatically.
+    /// Whether the shard owns slots, is importing some, or mirrors another site's. Only such shards fail over automatically.
     pub fn holds_data(&self, id: ShardId) -> bool {
         self.shards
             .get(&id)
             .is_some_and(|shard| !shard.slots.is_empty())
+            || self.is_mirror(id)
             || self
                 .migrations()
                 .active

@@ -17,6 +17,7 @@ mod pairing;
 mod roster;
 mod settings;
 mod shard;
+mod site;
 mod slots;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -42,6 +43,10 @@ pub use settings::{
     Setting, SettingKey, SettingKind, SettingValue, Settings, SettingsDigest, SettingsUpdate,
 };
 pub use shard::{ExternalPrimary, Shard};
+pub use site::{
+    Claim, MirrorState, Pair, PeerKind, PeerNode, Site, SiteCause, SiteChange, SiteRefusal,
+    SiteRole, Switch, SwitchStage,
+};
 pub use slots::{EmptyShardPolicy, SlotOperation};
 
 use crate::id::{ClusterId, NodeId, ShardId};
@@ -355,6 +360,9 @@ impl Topology {
     /// Removes a shard that has no members left.
     fn remove_shard(&mut self, shard: ShardId) {
         self.shards.remove(&shard);
+        if let Some(site) = &mut self.managed.site {
+            site.pairs.remove(&shard);
+        }
         for other in self.shards.values_mut() {
             other.clear_migrations_with(shard);
         }

@@ -234,6 +234,10 @@ impl Topology {
             return Err(Refusal::StaleSettings);
         }
         settings.check_size(update)?;
+        // A standby copies the active site's settings again after a local change.
+        if let Some(site) = &mut self.managed.site {
+            site.copied_revision = None;
+        }
         let settings = Arc::make_mut(&mut self.managed.settings);
         settings.revision += 1;
         let revision = settings.revision;

@@ -1,6 +1,7 @@
 //! One primary with its replicas and slots.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
@@ -30,14 +31,14 @@ pub struct Shard {
     /// the shard gets a slot.
     #[serde(default)]
     pub holds_copy: bool,
-    /// The external server that a replication group replicates from; its primary then accepts no writes. Omitted if
+    /// The external server that the shard replicates from; its primary then accepts no writes. Omitted if
     /// `None`, for compatibility with earlier releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub external_primary: Option<ExternalPrimary>,
 }
 
-/// A Redis, Valkey or standalone server outside the group.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// The address of a server outside the deployment.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ExternalPrimary {
     /// A hostname or IP address.
     pub host: String,
@@ -47,6 +48,28 @@ pub struct ExternalPrimary {
 impl ExternalPrimary {
     /// Maximum length of `host` in bytes.
     pub const HOST_MAX: usize = 255;
+
+    pub fn is_host(text: &str) -> bool {
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._:".contains(&byte);
+        (1..=Self::HOST_MAX).contains(&text.len()) && text.bytes().all(is_allowed)
+    }
+
+    /// Parses `host:port`. An IPv6 address may be in brackets.
+    pub fn parse(text: &str) -> Option<ExternalPrimary> {
+        let (host, port) = text.rsplit_once(':')?;
+        let host = host.trim_matches(['[', ']']).to_owned();
+        let port = port.parse().ok().filter(|&port| port > 0)?;
+        Self::is_host(&host).then_some(ExternalPrimary { host, port })
+    }
+}
+
+impl fmt::Display for ExternalPrimary {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.host.contains(':') {
+            true => write!(f, "[{}]:{}", self.host, self.port),
+            false => write!(f, "{}:{}", self.host, self.port),
+        }
+    }
 }
 
 impl Shard {
@@ -63,6 +86,12 @@ impl Shard {
             holds_copy: false,
             external_primary: None,
         }
+    }
+
+    /// Returns the slots that are not leaving key by key.
+    pub fn stable_slots(&self) -> SlotSet {
+        self.slots
+            .without(&self.migrating.keys().copied().collect())
     }
 
     /// Adds slots and clears their IMPORTING state.

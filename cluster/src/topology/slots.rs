@@ -92,6 +92,7 @@ impl Topology {
         if let Some(shard) = self.shards.get_mut(&to) {
             shard.add_slots(slots);
         }
+        self.raise_slot_revision(u64::from(!slots.is_empty()));
     }
 
     /// Assigns all slots to the node's shard. Does nothing unless the node is a primary.

@@ -23,6 +23,7 @@
 //! | `ReplicationActor` | worker 0 | the replication links | the process exits |
 //! | `PrimaryLinkActor` | worker 0 | the connection to the primary | it is restarted |
 //! | `ReplicaLinkActor` | worker 0 | the connection to one replica | the replica reconnects |
+//! | `SiteActor` | worker 0 | the polls of the other site | the process exits |
 //! | `MetaStoreActor` | dedicated | the cluster metadata on disk | the process exits |
 //! | `FailureDetectorActor` | config | heartbeats and leases | the process exits |
 //! | `BusActor` | config | the cluster bus links | the process exits |
@@ -57,6 +58,8 @@ pub mod reply_gate;
 pub mod search;
 pub mod sentinel;
 pub mod shard;
+mod site;
+mod site_link;
 mod stream;
 pub(crate) mod task;
 mod tier;

@@ -1,4 +1,4 @@
-//! TLS for blocking clients that are not nodes.
+//! TLS for the subcommands, and for the links to another site.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -6,9 +6,9 @@ use std::sync::Arc;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
-use crate::TlsConfigError;
 use crate::files::PemReader;
 use crate::peers::CaVerifier;
+use crate::{Session, TlsConfigError};
 
 /// The paths of a client's PEM files.
 #[derive(Debug, Clone, Copy)]
@@ -79,6 +79,14 @@ impl ClientTls {
             config: Arc::new(config),
             server_name,
         })
+    }
+
+    /// Creates a session for a non-blocking connection to `host`.
+    ///
+    /// # Errors
+    /// Fails if rustls cannot create the session.
+    pub fn dial(&self, host: &str) -> io::Result<Session> {
+        Session::dial(self.config.clone(), host).map_err(io::Error::other)
     }
 
     /// Encrypts a connection to `host`. The handshake runs on first use.

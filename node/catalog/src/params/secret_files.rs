@@ -14,7 +14,7 @@ pub struct SecretFiles(Vec<(&'static str, Vec<Vec<u8>>)>);
 
 impl Params {
     fn secret_sources(&self) -> impl Iterator<Item = Source<'_>> {
-        let all: [Source<'_>; 5] = [
+        let all: [Source<'_>; 6] = [
             ("requirepass", &self.requirepass_file, None),
             (
                 "requirepass-accepted",
@@ -22,6 +22,7 @@ impl Params {
                 Some(self.requirepass.as_bytes()),
             ),
             ("masterauth", &self.masterauth_file, None),
+            ("standby-password", &self.standby_password_file, None),
             ("cluster-secret", &self.cluster_secret_file, None),
             (
                 "cluster-secret-accepted",

@@ -294,8 +294,16 @@ parameters! {
         min_replicas_to_write | "min-slaves-to-write": u32 = "0", Int::new(0, I32), Live, Works, "Reject writes unless at least this many replicas are within `min-replicas-max-lag`. 0 disables the check.";
         min_replicas_max_lag | "min-slaves-max-lag": u32 = "10", Int::new(0, I32), Live, Works, "Maximum lag in seconds for a replica to count towards `min-replicas-to-write`. 0 disables the check.";
         propagation_error_behavior: &'static str = "ignore", Choice(&["ignore", "panic", "panic-on-replicas"]), Live, Inert("a replicated command that fails always closes the replication link"), "Action to take when a command from the primary or the AOF fails.";
-        repl_compression: &'static str = "no", Choice(&["no", "yes", "lz4", "zstd"]), Live, Inert("the replication stream is never compressed"), "Compression algorithm for the replication stream.";
+        repl_compression: &'static str = "no", Choice(&["no", "yes", "lz4", "zstd"]), Live, Inert("only the link to a standby site is compressed"), "Compression algorithm for the replication stream.";
         repl_throttling_enabled: bool = "no", YesNo, Live, Inert("write throttling for lagging replicas is not configurable"), "Throttle writes while replicas lag.";
+        standby_user: String = "", Text::ANY, Live, Works, "ACL user that this node authenticates as at the other site. Empty means the default user.";
+        standby_password: Bytes = "", AnyBytes, Live, Works, "Password with which this node authenticates at the other site. Empty sends no password.";
+        standby_password_file: String = "", Text::ANY, Startup, Works, "File that overrides `standby-password`. Changes apply without a restart.";
+        standby_sentinel_password: Bytes = "", AnyBytes, Live, Works, "Password of the Sentinels through which a standby finds its source.";
+        standby_tls: bool = "no", YesNo, Live, Works, "Connect to the TLS ports of the other site.";
+        standby_tls_ca_cert_file: String = "", Text::ANY, Live, Works, "CAs that sign the certificates of the other site. Empty trusts those of the operating system, and checks the host name.";
+        standby_tls_cert_file: String = "", Text::ANY, Live, Works, "Client certificate that this node presents to the other site. Empty presents none.";
+        standby_tls_key_file: String = "", Text::ANY, Live, Works, "Private key of `standby-tls-cert-file`.";
     }
     "Cluster" {
         replication_group: String = "", GroupName, Startup, Works, "Name of the replication group to join: one primary and its replicas with automatic failover, which clients use like a standalone server. Given without a value, the name is `mymaster`. Empty means no group.";

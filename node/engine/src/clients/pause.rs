@@ -21,6 +21,10 @@ pub enum Purpose {
     Shutdown,
     /// The node has been designated primary but may not accept writes yet.
     Promotion,
+    /// This site is handing its role to the other one.
+    SiteSwitch,
+    /// The other site may have been promoted.
+    SiteCheck,
     /// The node has loaded its data, but the cluster has not assigned it a role yet.
     Startup,
 }

@@ -6,6 +6,7 @@
 
 use almandine_catalog::CommandError;
 use almandine_cluster::refusal::Refusal;
+use almandine_cluster::topology::SiteRefusal;
 use almandine_cluster::view::{Down, Redirection, Target};
 
 use crate::clients::Client;
@@ -55,6 +56,8 @@ pub(crate) fn refusal_error(refusal: Refusal) -> CommandError {
         StaleSettings => "TRYAGAIN The cluster-wide settings were changed concurrently".into(),
         SettingsTooLarge(bytes) => format!("ERR The cluster-wide settings would exceed {bytes} bytes"),
         NeedsUpgrade(node) => format!("ERR Node {node} is down or runs a release without this feature; start, upgrade or forget it first"),
+        Site(refusal @ (SiteRefusal::Switching | SiteRefusal::Stale)) => format!("TRYAGAIN {refusal}"),
+        Site(refusal) => format!("ERR {refusal}"),
         SlotBusy(slot) => format!("ERR Slot {slot} is already busy"),
         SlotUnassigned(slot) => format!("ERR Slot {slot} is already unassigned"),
         SlotRepeated(slot) => format!("ERR Slot {slot} specified multiple times"),

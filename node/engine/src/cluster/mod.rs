@@ -28,7 +28,10 @@ use almandine_cluster::duplicates::ProcessId;
 use almandine_cluster::failover::{Availability, FailoverRecord, HandoverState};
 use almandine_cluster::id::{NodeId, ShardId};
 use almandine_cluster::machine::Voters;
-use almandine_cluster::topology::{SettingsDigest, Shard, Topology};
+use almandine_cluster::site::SiteStatus;
+use almandine_cluster::topology::{
+    MirrorState, Pair, Role, SettingsDigest, Shard, SwitchStage, Topology,
+};
 use almandine_cluster::version::ClusterVersion;
 use almandine_cluster::view::{EndpointType, Link, Peer, Routing, View};
 use arc_swap::ArcSwap;
@@ -54,6 +57,7 @@ pub struct Cluster {
     pub detector: Published<DetectorStatus>,
     pub config: Published<ConfigStatus>,
     pub settings: Published<SettingsStatus>,
+    pub site: Published<SiteStatus>,
     /// Set by the engine. Bootstrap decisions cannot wait for a busy command thread.
     holds_keys: AtomicBool,
     /// How many FAILOVER commands the command thread has sent to `ConfigActor`.
@@ -183,7 +187,46 @@ impl Failovers {
     }
 }
 
+/// Whether a shard has reported that the standby has its last write before a switch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DrainState {
+    Unconfirmed,
+    Confirmed,
+}
+
 impl ClusterView {
+    pub fn shard_id(&self) -> Option<ShardId> {
+        self.topology.role(self.myself).and_then(Role::shard)
+    }
+
+    fn pair(&self) -> Option<&Pair> {
+        self.topology.site()?.pairs.get(&self.shard_id()?)
+    }
+
+    /// Returns the other site's shard that this node's is paired with.
+    pub fn counterpart(&self) -> Option<ShardId> {
+        self.pair().map(|pair| pair.peer)
+    }
+
+    /// Returns `None` unless this node is a primary that replicates from the active site.
+    pub fn mirror_state(&self) -> Option<MirrorState> {
+        self.pair()
+            .filter(|_| self.replicates_external())
+            .map(|pair| pair.state)
+    }
+
+    /// Returns `None` unless a switch has stopped the writes of this node's shard.
+    pub fn drain_state(&self) -> Option<DrainState> {
+        let switch = &self.topology.site()?.switch;
+        let shard = self
+            .shard_id()
+            .filter(|&shard| self.topology.holds_data(shard))?;
+        (switch.stage == SwitchStage::Draining).then(|| match switch.confirmed.contains(&shard) {
+            true => DrainState::Confirmed,
+            false => DrainState::Unconfirmed,
+        })
+    }
+
     /// Whether this node is a spare that must quarantine its keys.
     pub fn must_be_empty(&self) -> bool {
         self.is_current && self.topology.must_be_empty(self.myself)
@@ -195,7 +238,7 @@ impl ClusterView {
         self.topology.shards().get(&shard)
     }
 
-    /// Returns whether this node is the primary of a replication group that replicates from an external server.
+    /// Returns whether this node is the primary of a shard that replicates from an external server.
     pub fn replicates_external(&self) -> bool {
         self.topology.is_primary(self.myself)
             && self
@@ -235,6 +278,7 @@ impl Cluster {
             detector: Published::default(),
             config: Published::default(),
             settings: Published::default(),
+            site: Published::default(),
             holds_keys: AtomicBool::new(false),
             lease_until_ms: AtomicU64::new(0),
             switchovers_requested: AtomicU64::new(0),

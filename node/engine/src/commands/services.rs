@@ -7,6 +7,8 @@ use std::sync::Arc;
 
 use almandine_acl::Accounts;
 use almandine_catalog::params::Params;
+use almandine_cluster::site::Report;
+use almandine_cluster::topology::Change;
 use almandine_datatypes::{Heap, Memory};
 use almandine_storage::Value;
 use almandine_tls::{Credentials, TlsConfigError};
@@ -14,7 +16,7 @@ use almandine_tls::{Credentials, TlsConfigError};
 use super::NodeCall;
 use crate::clients::Clients;
 use crate::clients::pause::Pause;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, ClusterView};
 use crate::journal::Journal;
 use crate::node::effects::EffectSink;
 use crate::node::file_locks::FileLocks;
@@ -61,6 +63,15 @@ impl<'a> Services<'a> {
     /// The sink for effects: work that needs a socket, file or thread and is done by actors.
     pub(crate) fn effects(self) -> &'a EffectSink {
         &self.0.effects
+    }
+
+    pub(crate) fn site_report(self, view: &ClusterView) -> Report {
+        self.0.site_report(view)
+    }
+
+    /// See [`Node::propose`].
+    pub(crate) fn propose(self, change: Change) {
+        self.0.propose(change);
     }
 
     pub(crate) fn rehearsals(self) -> &'a Rehearsals {

@@ -43,6 +43,7 @@ mod routing;
 mod script_journal;
 pub mod search;
 mod settings;
+mod site;
 pub mod slot_transfer;
 pub mod snapshot;
 pub mod tick;
@@ -83,6 +84,7 @@ pub struct Engine {
     settings: settings::AppliedSettings,
     search: search::SearchTurns,
     cluster_waiters: cluster_wait::ClusterWaiters,
+    site: site::SiteStream,
     replica_stream: replica_stream::ReplicaStream,
     round_buffers: round::RoundBuffers,
 
@@ -99,6 +101,8 @@ impl Engine {
     pub fn new(node: Arc<Node>, pubsub: Rc<RefCell<Subscriptions>>, seed: u64) -> Self {
         let mut core = Core::new(node, pubsub, seed);
         core.follow_search_view();
+        let mut site = site::SiteStream::default();
+        site.refresh(&core);
         Engine {
             core,
             expiry: Default::default(),
@@ -109,6 +113,7 @@ impl Engine {
             settings: Default::default(),
             search: Default::default(),
             cluster_waiters: Default::default(),
+            site,
             replica_stream: Default::default(),
             round_buffers: Default::default(),
             restrictions: Default::default(),
@@ -137,6 +142,7 @@ impl Engine {
         }
         let before = cluster.refresh(node.cluster.as_ref(), node.mode().is_cluster());
         self.core.follow_search_view();
+        self.site.refresh(&self.core);
         self.read_batch_state(now);
         before.inspect(|before| self.apply_cluster_view(before));
         self.settings.apply_settings(&mut self.core);
@@ -183,6 +189,8 @@ impl Engine {
         }
         if is_replica {
             self.stop_buffering_writes();
+        } else if self.site.is_marker_due {
+            self.site.journal_marker(&mut self.core);
         }
     }
 

@@ -77,6 +77,9 @@ impl Compounds<'_> {
         session: &mut Session,
         out: &mut Vec<u8>,
     ) -> Result<(), ReplayError> {
+        if is_slot_notice(args) {
+            return Ok(());
+        }
         let command = table::entry(id);
         let db = session.db;
         out.clear();
@@ -122,8 +125,19 @@ fn replay_error(core: &Core, args: Args<'_>, reason: &[u8]) -> ReplayError {
     ReplayError::new(args, reason)
 }
 
+/// Whether the request tells the replicas of a Redis or Valkey cluster about a slot migration. It changes no key.
+#[inline]
+fn is_slot_notice(args: Args<'_>) -> bool {
+    args.is(0, "cluster") && (args.is(1, "syncslots") || args.is(1, "setslot"))
+}
+
 /// Looks up the command and checks its arity.
 fn resolve(args: Args<'_>) -> Result<CommandId, CommandError> {
+    if is_slot_notice(args) {
+        return table::index()
+            .find_canonical(b"cluster|setslot")
+            .ok_or(CommandError::SYNTAX);
+    }
     let id = table::index().resolve_with_original_names(args)?;
     index::check_arity(table::entry(id), args.len())?;
     Ok(id)

@@ -1,11 +1,19 @@
 //! Role changes that happen outside a command: those that the cluster commits, and the later steps of FAILOVER.
 
+use std::sync::Arc;
+
 use super::{Core, Engine};
 use crate::clients::pause::{PauseScope, Purpose};
+use crate::cluster::ClusterView;
 use crate::node::role::{RoleChange, RoleMessage};
 use crate::replication::{Failover, Step};
 
 impl Core {
+    /// Returns the view of the current batch.
+    pub fn cluster_view(&self) -> Option<Arc<ClusterView>> {
+        self.cluster.cluster_view().cloned()
+    }
+
     /// Advances a pending FAILOVER: switches over once the target has caught up, or aborts on timeout.
     pub fn advance_failover(&mut self) {
         let replication = &self.node.replication;
@@ -77,5 +85,6 @@ impl Engine {
         self.replica_stream.forget_reads();
         self.abort_pending_full_resync();
         self.core.role_change().apply(message);
+        self.site.refresh(&self.core);
     }
 }

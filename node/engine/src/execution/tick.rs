@@ -65,7 +65,7 @@ impl Engine {
             && !self.core.has_suspended_script()
             && (self.expiry.is_expiring()
                 || self.compaction.is_running()
-                || self.slot_transfers.is_trimming(&self.core)
+                || (self.slot_transfers.is_trimming(&self.core) && !self.site.is_marker_due)
                 || !self.core.registries.vector_searches.is_empty())
     }
 
@@ -78,7 +78,9 @@ impl Engine {
         if self.expiry.is_expiring() {
             self.expiry.expire_slice(&mut self.core);
         }
-        self.slot_transfers.delete_unowned_keys(&mut self.core);
+        if !self.site.is_marker_due {
+            self.slot_transfers.delete_unowned_keys(&mut self.core);
+        }
         self.compaction.compact_slice(&mut self.core);
     }
 

@@ -57,6 +57,8 @@ pub enum Effect {
     DriveFailover,
     /// The cluster view has changed: publish the resulting events to Sentinel clients.
     GroupViewChanged,
+    /// Poll the other site without waiting for the next regular poll.
+    PollSite,
     /// Move keys to another server. The result goes to
     /// `Engine::finish_migration`.
     Migrate(Migrate),

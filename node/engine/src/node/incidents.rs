@@ -6,6 +6,7 @@ use std::sync::Arc;
 use almandine_cluster::failover::FailoverRecord;
 use almandine_cluster::id::NodeId;
 use almandine_cluster::incident::{Event, Incident};
+use almandine_cluster::topology::Site;
 use arc_swap::ArcSwap;
 
 use super::Node;
@@ -88,6 +89,16 @@ impl Node {
         self.record_own(|node| Event::Pause { node, took_ms });
     }
 
+    pub fn record_site_role(&self, site: &Site) {
+        let event = Event::Site {
+            role: site.role,
+            cause: site.cause,
+        };
+        if self.record(site.changed_ms, event.clone()) {
+            tracing::info!(site_epoch = site.epoch, "{event}");
+        }
+    }
+
     fn record_own(&self, event: impl FnOnce(String) -> Event) {
         if let Some(cluster) = &self.cluster {
             let myself = self.address_of(cluster.cluster_view().myself);
@@ -95,10 +106,13 @@ impl Node {
         }
     }
 
-    fn record(&self, at_ms: u64, event: Event) {
-        if self.incidents.add(&Incident { at_ms, event }) {
+    /// Returns whether the incident is new.
+    fn record(&self, at_ms: u64, event: Event) -> bool {
+        let is_new = self.incidents.add(&Incident { at_ms, event });
+        if is_new {
             self.effects.emit(Effect::SaveHistory);
         }
+        is_new
     }
 
     /// Names a member by its address, and a former one by its ID.

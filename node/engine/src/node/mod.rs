@@ -9,6 +9,7 @@ mod progress;
 pub mod rehearsals;
 pub mod role;
 pub(crate) mod role_state;
+mod site;
 pub mod tier;
 
 use std::path::PathBuf;

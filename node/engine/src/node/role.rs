@@ -1,17 +1,15 @@
 //! Role changes: promotion, demotion and switchover. Triggered by REPLICAOF, FAILOVER and cluster decisions.
 
 use almandine_catalog::params::Params;
-use almandine_cluster::machine;
 use almandine_cluster::topology::{Change, ExternalPrimary};
 use almandine_protocol::Reply;
 use almandine_storage::{Databases, Rng};
 use tracing::info;
 
 use super::Node;
-use super::effects::{ClusterRequest, Effect, NO_TICKET, PersistenceRequest};
+use super::effects::{Effect, PersistenceRequest};
 use crate::clients::pause::{FOREVER_MS, PauseScope, Purpose};
 use crate::clients::session::ReplyMode;
-use crate::cluster::change::ClusterChange;
 use crate::journal::{Changes, Id};
 use crate::registries::ClientRegistries;
 use crate::replication::{Failover, Plan, Upstream};
@@ -138,15 +136,11 @@ impl RoleChange<'_> {
             return;
         };
         let node = cluster.cluster_view().myself;
-        let change = Change::SetExternalPrimary {
+        self.node.replication.set_source_group(None);
+        self.node.propose(Change::SetExternalPrimary {
             node,
             external_primary,
-        };
-        let request = ClusterRequest {
-            ticket: NO_TICKET,
-            change: ClusterChange::Proposals(vec![machine::Proposal::Change(change)]),
-        };
-        self.node.effects.emit(Effect::ChangeCluster(request));
+        });
     }
 
     pub(crate) fn clear_failover(&mut self) -> Failover {

@@ -36,14 +36,17 @@ impl RoleState {
                 ..RoleState::default()
             };
         };
-        let lacks_lease = !(is_primary && cluster.may_act_as_primary(node.uptime_ms_at(now.at)));
+        let has_lease = cluster.may_act_as_primary(node.uptime_ms_at(now.at));
+        let lacks_lease = !(is_primary && has_lease);
         let is_too_few = |count| count < params.min_insync as usize;
         RoleState {
             status,
             lacks_replicas: lacks_replicas
                 || (is_primary && view.in_sync_count.is_some_and(is_too_few)),
             lacks_lease,
-            is_fenced: lacks_lease && view.routing.owns_slots(),
+            is_fenced: lacks_lease
+                && view.routing.owns_slots()
+                && !(has_lease && view.mirror_state().is_some()),
             rejects_writes: lacks_lease
                 && is_primary
                 && !state.is_cluster()

@@ -116,6 +116,10 @@ impl Search {
         update_for(catalog, known, stored)
     }
 
+    pub(crate) fn update_from_journal(&self, stored: &Settings) -> SettingsUpdate {
+        self.update_for(&self.journalled, stored)
+    }
+
     /// Returns the definitions for a snapshot.
     pub(crate) fn encode(&self) -> Vec<u8> {
         self.indexes.catalog().encode()

@@ -69,7 +69,7 @@ impl Health {
 }
 
 /// Client libraries split an INFO value that has a comma or an equals sign.
-fn field_text(text: &str) -> String {
+pub(super) fn field_text(text: &str) -> String {
     let safe = text.chars().take(TEXT_MAX).map(|it| match it {
         ',' => ';',
         _ if it == '=' || it.is_control() => ' ',

@@ -26,6 +26,7 @@ pub mod replication;
 pub mod search;
 pub mod server;
 pub mod settings;
+pub mod site;
 pub mod tier;
 pub mod tls;
 

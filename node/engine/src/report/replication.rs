@@ -6,6 +6,7 @@ use almandine_cluster::topology::{Role, Topology};
 
 use super::Shared;
 use super::fields::{Fields, Value};
+use super::site::SiteInfo;
 use crate::cluster::{Cluster, ClusterView};
 use crate::journal::Journal;
 use crate::node::Node;
@@ -38,6 +39,7 @@ pub struct Replication {
     pub group: Option<Group>,
     /// In cluster mode, the equivalent of [`Group::state`].
     pub shard_state: Option<&'static str>,
+    pub site: Option<SiteInfo>,
     pub stream: Stream,
     /// `replica-priority`
     pub priority: u32,
@@ -152,6 +154,7 @@ impl Replication {
             shard_state: cluster_view
                 .filter(|_| node.mode().is_cluster())
                 .and_then(|view| member_state(node, view)),
+            site: cluster_view.and_then(|view| SiteInfo::collect(node, view)),
             stream: Stream::new(&node.journal, params.repl_backlog_size),
             priority: params.replica_priority,
             is_read_only: params.replica_read_only,
@@ -169,6 +172,9 @@ impl Replication {
         out.number("connected_slaves", self.replicas.len() as u64);
         if let Some(good) = self.good_replicas {
             out.number("min_slaves_good_slaves", good);
+        }
+        if let Some(site) = &self.site {
+            site.fields(out);
         }
         if let Some(state) = self.shard_state {
             out.text("shard_state", state);

@@ -138,6 +138,16 @@ impl Journal {
         self.confirmed.fetch_max(offset, Ordering::AcqRel) < offset
     }
 
+    /// Keeps the confirmations of a replaced stream from counting for later writes at the same offsets.
+    pub(super) fn unconfirm_after(&self, offset: u64) {
+        let lower =
+            |confirmed: u64| (confirmed != NO_ACKS_REQUIRED).then_some(confirmed.min(offset));
+        // It fails if replies do not wait for replicas.
+        let _ = self
+            .confirmed
+            .fetch_update(Ordering::AcqRel, Ordering::Acquire, lower);
+    }
+
     /// Returns the confirmed offset, or `None` if replies do not wait for replicas.
     pub fn confirmed(&self) -> Option<u64> {
         let confirmed = self.confirmed.load(Ordering::Acquire);

@@ -445,6 +445,7 @@ impl Journal {
         self.next_checkpoint.store(offset, Ordering::Relaxed);
         self.update_sent(&inner);
         self.files.restart();
+        self.unconfirm_after(offset);
         self.publish_history(&inner);
         for mark in [
             &self.offset,

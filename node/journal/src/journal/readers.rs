@@ -169,7 +169,7 @@ impl Journal {
             .count()
     }
 
-    /// Marks a reader whose socket is full as lagging. Replies do not wait for it until it catches up.
+    /// Marks a reader whose socket is full, or that is a standby site, as lagging. Replies do not wait for it until it catches up.
     pub fn mark_lagging(&self, reader: u64) {
         let mut inner = self.lock();
         if let Some(reader) = inner.readers.by_id.get_mut(&reader) {

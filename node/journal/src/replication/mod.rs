@@ -35,9 +35,9 @@ pub use failover::{Failover, Plan, Step};
 pub use grace::{AckGracePeriod, Tick};
 pub use rdb_framing::RdbFraming;
 pub use replica::{
-    RdbContents, ReplconfOptions, Replica, ReplicaState, Standing, SyncKind, SyncRequest,
+    RdbContents, Reader, ReplconfOptions, Replica, ReplicaState, Standing, SyncKind, SyncRequest,
 };
-pub use upstream::{Incompatibility, LinkState, Upstream};
+pub use upstream::{Incompatibility, LinkState, SourceGroup, Upstream};
 
 /// How long a replica that has disconnected is expected back.
 const RECONNECT_WINDOW: Duration = Duration::from_secs(600);
@@ -81,6 +81,7 @@ struct State {
     /// deliberately neither persisted nor replicated: after a restart or a failover, the server at that address may no
     /// longer have the data that the operator meant.
     consent: Option<(String, u16)>,
+    source_group: Option<SourceGroup>,
 }
 
 /// The fields of [`Upstream`] that change too often to publish a snapshot each time.
@@ -186,6 +187,14 @@ impl Replication {
 
     pub fn clear_consent(&self) {
         self.state.update(|state| state.consent = None);
+    }
+
+    pub fn source_group(&self) -> Option<SourceGroup> {
+        self.state.get().source_group.clone()
+    }
+
+    pub fn set_source_group(&self, group: Option<SourceGroup>) {
+        self.state.update(|state| state.source_group = group);
     }
 
     fn set_role(&self, is_replica: bool) {
@@ -296,7 +305,7 @@ impl Replication {
             .store(self.has_replicas(), Ordering::Release);
     }
 
-    /// All links other than recorders and downloads, oldest first.
+    /// All links other than recorders, standbys and downloads, oldest first.
     pub fn replicas(&self) -> Vec<Arc<Replica>> {
         let mut links = self.replicas_and_downloads();
         links.retain(|link| !link.is_download());
@@ -314,9 +323,16 @@ impl Replication {
         let links = &self.state.get().replicas;
         links
             .values()
-            .filter(|it| !it.is_recorder)
+            .filter(|it| it.reader == Reader::Replica)
             .cloned()
             .collect()
+    }
+
+    /// Returns the state of the latest link to a standby site.
+    pub fn standby_state(&self) -> Option<ReplicaState> {
+        let links = &self.state.get().replicas;
+        let latest = links.values().rfind(|link| link.reader == Reader::Standby);
+        latest.map(|link| link.state())
     }
 
     /// Stops sending new writes on every link.

@@ -39,6 +39,17 @@ impl Standing {
     }
 }
 
+/// Who receives the stream. Only a replica counts as a copy of the data.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Reader {
+    #[default]
+    Replica,
+    /// A continuous backup, which has sent `capa recorder`.
+    Recorder,
+    /// A standby site, which has sent CLUSTER SITELINK ATTACH.
+    Standby,
+}
+
 /// An attached replica. Updated by its link; read by INFO, ROLE and WAIT.
 #[derive(Debug)]
 pub struct Replica {
@@ -49,8 +60,7 @@ pub struct Replica {
     pub port: u16,
     /// The announced cluster node ID, if any.
     pub node: Option<NodeId>,
-    /// Whether the link feeds a backup. It receives the stream, but does not count as a copy of the data.
-    pub is_recorder: bool,
+    pub reader: Reader,
     /// Whether the client is a tool that will never acknowledge anything: it has sent `rdb-only`, or SYNC.
     pub is_tool: bool,
     state: AtomicU8,
@@ -79,8 +89,7 @@ pub struct ReplconfOptions {
     pub capa_psync2: bool,
     /// `capa probes`: compares its data with this node's.
     pub capa_probes: bool,
-    /// `capa recorder`: see [`Replica::is_recorder`].
-    pub is_recorder: bool,
+    pub reader: Reader,
     /// `node-id`
     pub node: Option<NodeId>,
     /// `rdb-only`: wants the snapshot without the stream.
@@ -159,7 +168,7 @@ impl Replica {
             ip,
             port,
             node,
-            is_recorder: false,
+            reader: Reader::Replica,
             is_tool: false,
             state: AtomicU8::new(ReplicaState::Waiting as u8),
             standing: AtomicU8::new(Standing::Accepted as u8),
@@ -207,7 +216,7 @@ impl Replica {
     }
 
     fn is_online_copy(&self) -> bool {
-        self.state() == ReplicaState::Online && !self.is_recorder
+        self.state() == ReplicaState::Online && self.reader == Reader::Replica
     }
 
     pub fn set_state(&self, state: ReplicaState) {

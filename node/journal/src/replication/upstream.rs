@@ -1,5 +1,7 @@
 //! A replica's primary and the state of the link to it.
 
+use almandine_cluster::id::ClusterId;
+use almandine_cluster::topology::ExternalPrimary;
 use almandine_resources::progress::Progress;
 
 /// The link state, as in ROLE.
@@ -48,8 +50,33 @@ pub struct Upstream {
     pub failure: Option<(String, i64)>,
     /// Whether this node refuses to sync, because the primary lacks some of its data.
     pub is_refused: bool,
+    /// Why the primary of a standby's shard has stopped applying the stream.
+    pub hold: Option<&'static str>,
     /// The name of a client that has requested a switchover, until the link has passed it to the primary.
     pub switchover_client: Option<Vec<u8>>,
+}
+
+/// The group of the server that this group follows with REPLICAOF, as in the reply to `REPLCONF members`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SourceGroup {
+    pub cluster: ClusterId,
+    /// The primary comes first.
+    pub members: Vec<ExternalPrimary>,
+}
+
+impl SourceGroup {
+    pub fn encode(&self) -> String {
+        let members = Vec::from_iter(self.members.iter().map(ToString::to_string));
+        format!("{} {}", self.cluster, members.join(" "))
+    }
+
+    pub fn parse(line: &str) -> Option<SourceGroup> {
+        let mut words = line.split(' ');
+        Some(SourceGroup {
+            cluster: words.next()?.parse().ok()?,
+            members: words.map(ExternalPrimary::parse).collect::<Option<_>>()?,
+        })
+    }
 }
 
 impl std::fmt::Display for Incompatibility {
@@ -88,6 +115,7 @@ impl Upstream {
             attempts: (0, 0),
             failure: None,
             is_refused: false,
+            hold: None,
             switchover_client: None,
         }
     }
@@ -116,6 +144,7 @@ impl Upstream {
             self.transfer.0 = None;
             self.is_refused = false;
         }
+        self.hold = None;
         self.state = state;
     }
 }

@@ -60,11 +60,13 @@ pub(super) fn health_sample(node: &Node) -> HealthSample {
     });
     // A slow command is not a loss of contact, although it blocks the thread that reads the replicas' acknowledgements.
     let is_finishing = node.is_slow_command_computing();
+    // A primary that follows another server turns its replicas away while it rewinds or catches up.
+    let is_resyncing = node.replication.role_status().is_link_down;
     HealthSample {
         impairment: node
             .impairment(STALL_THRESHOLD_MS)
             .filter(|_| !is_finishing),
-        has_replica_contact: has_replica_contact || is_finishing,
+        has_replica_contact: has_replica_contact || is_finishing || is_resyncing,
         writes: node.persistence.changes(),
         holds_keys: node
             .cluster

@@ -147,6 +147,15 @@ impl Handshakes {
     /// See [`Handshakes::accept_client`].
     pub(super) async fn dial(&self, stream: TcpStream, host: &str) -> io::Result<Stream> {
         let session = self.credentials()?.dial(host).map_err(io::Error::other)?;
+        self.dial_with(stream, session).await
+    }
+
+    /// Like [`Handshakes::dial`], with other credentials than the node's.
+    pub(super) async fn dial_with(
+        &self,
+        stream: TcpStream,
+        session: Session,
+    ) -> io::Result<Stream> {
         let established = self
             .run_handshake(stream.into_std()?.into(), session, TIMEOUT)
             .await?;

@@ -24,13 +24,10 @@ use std::time::Duration;
 
 use actix::{Actor, Addr, Context, Handler, Message};
 use almandine_cluster::id::NodeId;
-use almandine_cluster::machine::Proposal;
 use almandine_cluster::topology::{Attempt, Change, MigrationChange, MigrationPhase};
 use almandine_engine::cluster::ClusterView;
-use almandine_engine::cluster::change::ClusterChange;
 use almandine_engine::execution::slot_transfer::{TransferError, TransferStep};
 use almandine_engine::node::Node;
-use almandine_engine::node::effects::{ClusterRequest, Effect, NO_TICKET};
 use almandine_engine::process::moment::now_ms;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -171,17 +168,8 @@ impl Transfers {
     }
 
     fn propose(&self, change: MigrationChange) {
-        let proposal = Proposal::Change(Change::Migration {
-            change,
-            at_ms: now_ms().unsigned_abs(),
-        });
-        let change = ClusterChange::Proposals(vec![proposal]);
-        self.node
-            .effects
-            .emit(Effect::ChangeCluster(ClusterRequest {
-                ticket: NO_TICKET,
-                change,
-            }));
+        let at_ms = now_ms().unsigned_abs();
+        self.node.propose(Change::Migration { change, at_ms });
     }
 
     /// Runs one step of a transfer on the command thread, without retrying.

@@ -25,6 +25,7 @@ use crate::actors::sentinel::messages::GroupViewChanged;
 use crate::actors::shard::ShardActor;
 use crate::actors::shard::messages::Flushed;
 use crate::actors::shard::search::Inquire;
+use crate::actors::site::{PollSite, SiteActor};
 use crate::actors::task;
 
 /// The actors that carry out effects. `NodeActor` sets each address once, as it starts the actor.
@@ -44,6 +45,7 @@ pub(super) struct Addresses {
     pub(super) sentinel: OnceLock<Addr<SentinelActor>>,
     pub(super) rehearsal: OnceLock<Addr<RehearsalActor>>,
     /// Set only in a cluster or group.
+    pub(super) site: OnceLock<Addr<SiteActor>>,
     pub(super) history: OnceLock<Addr<HistoryActor>>,
 }
 
@@ -94,6 +96,7 @@ impl Addresses {
             }
             Effect::DriveFailover => send_to(&self.replication, |to| to.do_send(FailOver)),
             Effect::GroupViewChanged => send_to(&self.sentinel, |to| to.do_send(GroupViewChanged)),
+            Effect::PollSite => send_to(&self.site, |to| to.do_send(PollSite)),
             Effect::Migrate(request) => {
                 send_to(&self.replication, |to| to.do_send(MoveKeys(request)))
             }

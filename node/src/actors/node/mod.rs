@@ -48,6 +48,7 @@ use super::sentinel::SentinelActor;
 use super::shard::ShardActor;
 use super::shard::link::ShardLink;
 use super::shard::messages::{Load, Serve};
+use super::site::{self, SiteActor};
 use super::tier::TierActor;
 use crate::actors::connection::workers::Worker;
 use crate::actors::shard::messages::Recovered;
@@ -291,6 +292,16 @@ impl NodeActor {
         let (node, gates) = (self.node.clone(), self.all_gates.clone());
         let (handshakes, detector) = (self.handshakes(me), self.detector.clone());
         let (shard, persistence) = (shard.clone(), persistence.clone());
+        if node.cluster.is_some() {
+            site::pause_if_active(&node);
+            let (node, handshakes) = (node.clone(), handshakes.clone());
+            let exit_guard = ExitGuard::new(Child::Site, me.clone().recipient());
+            let actor = SiteActor::start_in_arbiter(thread, |_| {
+                SiteActor::new(node, handshakes, exit_guard)
+            });
+            register(&self.addresses.site, &actor);
+            actor.do_send(site::PollSite);
+        }
         let exit_guard = ExitGuard::new(Child::Replication, me.clone().recipient());
         let actor = ReplicationActor::start_in_arbiter(thread, move |_| {
             ReplicationActor::new(

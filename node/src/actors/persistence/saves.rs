@@ -79,6 +79,13 @@ impl Persistence {
     fn has_absent_replica(&self) -> bool {
         let replication = &self.node.replication;
         let view = self.node.cluster.as_ref().map(|it| it.cluster_view());
+        let is_source = view
+            .as_ref()
+            .is_some_and(|view| view.counterpart().is_some())
+            && !replication.is_replica();
+        if is_source && replication.standby_state().is_none() {
+            return true;
+        }
         let is_complete = view.is_some_and(|view| {
             let shard = view.topology.member(view.myself).map(|it| it.shard);
             let members = shard.map_or(0, |it| view.topology.replicas(it).count());

@@ -122,7 +122,8 @@ async fn check_source(
         .own_shard()?
         .external_primary
         .as_ref()
-        .filter(|_| is_successor)?;
+        // Every node of a standby polls the other site.
+        .filter(|_| is_successor && view.topology.site().is_none())?;
     let link = rehearse_source(node, handshakes, (&source.host, source.port));
     let outcome = timeout(TIMEOUT, link).await;
     let reason = outcome.unwrap_or_else(|_| Err(NO_REPLY.to_owned())).err()?;

@@ -14,6 +14,7 @@
 //! The links share the command thread so that a write crosses no thread between a client's socket and a replica's keys.
 //! They leave all disk I/O to other threads.
 
+mod compression;
 mod disk;
 pub mod messages;
 mod migrate_command;
@@ -137,12 +138,14 @@ impl ReplicationActor {
         self.node.wake_journal_consumers();
     }
 
-    /// Returns whether writes are paused so that another member can be promoted at the current offset. Anything
+    /// Returns whether writes are paused so that another member or site can be promoted at the current offset. Anything
     /// appended now would make this node diverge. A standalone node's FAILOVER (`is_failing_over`) uses the same pause
     /// but does not count.
     fn is_handing_over(&self) -> bool {
-        let is_paused = self.node.pause.is_active(Purpose::Failover, now_ms());
-        is_paused && !self.node.replication.is_failing_over()
+        let is_paused = |purpose| self.node.pause.is_active(purpose, now_ms());
+        (is_paused(Purpose::Failover) && !self.node.replication.is_failing_over())
+            || is_paused(Purpose::SiteSwitch)
+            || is_paused(Purpose::SiteCheck)
     }
 
     fn request_acks(&mut self) {

@@ -318,6 +318,8 @@ pub enum DiscardMode {
     Always,
     /// Proceed only if there are no keys.
     IfEmpty,
+    /// Like `Always`, and the role stays until `InstallDataset` or `CancelFullResync`.
+    BeforeMirrorLoad,
 }
 
 /// Replaces the dataset with the primary's snapshot. Sent by `PrimaryLinkActor`.

@@ -32,6 +32,7 @@ use almandine_engine::clients::session::Session;
 use almandine_engine::execution::Engine;
 use almandine_engine::execution::loader::{self, Loader};
 use almandine_engine::node::Node;
+use almandine_engine::node::role::RoleMessage;
 use almandine_engine::process::moment::Moment;
 use almandine_engine::replication::Tick;
 use almandine_engine::report::CommandThreadReport;
@@ -78,6 +79,9 @@ pub struct ShardActor {
     snapshots: Snapshots,
     /// Set while the AOF is reloaded after a rewind, which truncates writes that the primary never received.
     rewinding: Option<rewind::Rewinding>,
+    /// Set while a standby's primary loads a complete snapshot in place of its data. The role changes in it wait, because
+    /// one would leave the shard empty, possibly for good.
+    deferred_roles: Option<Vec<RoleMessage>>,
     last_tick: Tick,
     graph_cache: Rc<graph_cache::Signals>,
     /// `NodeActor`, which is notified when loading completes.
@@ -109,6 +113,7 @@ impl ShardActor {
             loader: None,
             snapshots: Snapshots::default(),
             rewinding: None,
+            deferred_roles: None,
             graph_cache: Rc::default(),
             root,
             _exit_guard: exit_guard,

@@ -51,6 +51,12 @@ impl ShardActor {
         }
     }
 
+    fn apply_deferred_roles(&mut self) {
+        for message in self.deferred_roles.take().unwrap_or_default() {
+            self.change_role(&message);
+        }
+    }
+
     /// Checks that replacing the data loses no write: `preserved` is the offset up to which every write is on the
     /// primary or copied to the `quarantine/` directory. A standalone node needs no such proof.
     pub(super) fn check_preserved(&self, preserved: Option<Preserved>) -> Result<(), ReplicaError> {
@@ -111,14 +117,18 @@ impl Handler<DiscardDataset> for ShardActor {
         }: DiscardDataset,
         _: &mut Context<Self>,
     ) -> Self::Result {
-        self.engine.if_role_unchanged(role_epoch, |engine| {
+        let is_discarded = self.engine.if_role_unchanged(role_epoch, |engine| {
             self.check_preserved(preserved)?;
-            let may_discard = mode == DiscardMode::Always || engine.core.keyspace.key_count() == 0;
+            let may_discard = mode != DiscardMode::IfEmpty || engine.core.keyspace.key_count() == 0;
             if may_discard {
                 engine.clear_for_full_resync();
             }
             Ok(may_discard)
-        })
+        })?;
+        if is_discarded && mode == DiscardMode::BeforeMirrorLoad {
+            self.deferred_roles = Some(Vec::new());
+        }
+        Ok(is_discarded)
     }
 }
 
@@ -139,7 +149,9 @@ impl Handler<InstallDataset> for ShardActor {
             engine.start_batch(Moment::now());
             engine.install_full_resync(*dataset);
             Ok(())
-        })
+        })?;
+        self.apply_deferred_roles();
+        Ok(())
     }
 }
 
@@ -155,7 +167,9 @@ impl Handler<CancelFullResync> for ShardActor {
             engine.start_batch(Moment::now());
             engine.abort_full_resync();
             Ok(())
-        })
+        })?;
+        self.apply_deferred_roles();
+        Ok(())
     }
 }
 
@@ -200,6 +214,9 @@ impl Handler<ChangeRole> for ShardActor {
     type Result = ();
 
     fn handle(&mut self, ChangeRole(message): ChangeRole, _: &mut Context<Self>) {
+        if let Some(deferred) = &mut self.deferred_roles {
+            return deferred.push(message);
+        }
         // The node is reloading its AOF to undo writes that the primary never received. A promotion waits for that.
         if let Some(rewinding) = &mut self.rewinding {
             rewinding.defers_promotion = message == RoleMessage::BecomePrimary;

@@ -366,6 +366,8 @@ const SUBCOMMANDS: &[Command] = &[
         entry("cluster|setslot", -4, MUTATION, slots::setslot),
     ),
     settings::COMMAND,
+    super::site::SITELINK,
+    super::site::STANDBY,
     since(
         "7.0.0",
         documented(

@@ -12,6 +12,7 @@ pub(super) mod migration;
 mod quarantine;
 mod scan;
 mod show;
+mod site;
 mod slots;
 #[cfg(test)]
 mod tests;

@@ -32,7 +32,11 @@ pub(super) fn failover(call: &mut NodeCall<'_>) -> CommandResult {
         return Err(CommandError::new("ERR FAILOVER already in progress."));
     }
     let replication = call.services.replication();
-    if replication.is_replica() {
+    let is_mirror = call
+        .cluster
+        .cluster_view()
+        .is_some_and(|view| view.mirror_state().is_some());
+    if replication.is_replica() && !is_mirror {
         return Err(CommandError::new(
             "ERR FAILOVER is not valid when server is a replica.",
         ));
@@ -66,6 +70,7 @@ pub(super) fn failover(call: &mut NodeCall<'_>) -> CommandResult {
             "ERR FAILOVER requires connected replicas.",
         ));
     }
+    group::require_no_site(call)?;
     call.role_change().start_failover(plan);
     call.services.effects().emit(Effect::DriveFailover);
     call.reply.ok();

@@ -14,14 +14,14 @@ use std::net::IpAddr;
 use almandine_catalog::CommandError;
 use almandine_cluster::failover::HandoverState;
 use almandine_cluster::id::NodeId;
-use almandine_cluster::topology::{Change, ExternalPrimary, Topology};
+use almandine_cluster::topology::{Change, ExternalPrimary, Site, SiteRefusal, Topology};
 
 use crate::cluster::Cluster;
 use crate::cluster::change::{ClusterChange, Force};
 use crate::cluster::errors::refusal_error;
 use crate::commands::{CommandResult, NodeCall};
 use crate::node::effects::{Effect, SwitchoverRequest};
-use crate::replication::Plan;
+use crate::replication::{Plan, SourceGroup};
 
 const NO_GROUP: CommandError =
     CommandError::new("ERR This instance is not a member of a replication group");
@@ -61,6 +61,9 @@ pub(super) fn replicaof(call: &mut NodeCall<'_>, target: Option<ExternalPrimary>
             {
                 replication.give_consent(&target.host, target.port);
             }
+            if current != target.as_ref() {
+                replication.set_source_group(None);
+            }
             let change = Change::SetExternalPrimary {
                 node,
                 external_primary: target,
@@ -88,6 +91,39 @@ pub(super) fn replicaof(call: &mut NodeCall<'_>, target: Option<ExternalPrimary>
             "ERR The replication group manages this node's primary. Run REPLICAOF on the group's primary instead",
         )),
     }
+}
+
+/// Refuses a role change that would bypass the pairing with another site.
+pub(super) fn require_no_site(call: &NodeCall<'_>) -> CommandResult {
+    match call.cluster.topology().and_then(Topology::site) {
+        Some(_) => Err(refusal_error(SiteRefusal::Paired.into())),
+        None => Ok(()),
+    }
+}
+
+/// Handles `REPLCONF members`, with which a group that follows this one learns where to look after a failover.
+pub(super) fn reply_members(call: &mut NodeCall<'_>) -> CommandResult {
+    let view = call.cluster.cluster_view().ok_or(NO_GROUP)?;
+    let (id, shard) = view.shard_id().zip(view.own_shard()).ok_or(NO_GROUP)?;
+    let replicas = view.topology.replicas(id).map(|(_, member)| member);
+    let members = view
+        .topology
+        .member(shard.primary)
+        .into_iter()
+        .chain(replicas)
+        .filter_map(|member| {
+            let port = member.address.port_for(call.session.client.tls.is_some());
+            Some(ExternalPrimary {
+                host: member.address.ip?.to_string(),
+                port,
+            })
+        });
+    let group = SourceGroup {
+        cluster: view.topology.cluster,
+        members: members.take(Site::SEEDS_MAX).collect(),
+    };
+    call.reply.simple(&group.encode());
+    Ok(())
 }
 
 fn member_at(topology: &Topology, endpoint: &ExternalPrimary) -> Option<NodeId> {

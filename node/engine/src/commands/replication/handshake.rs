@@ -9,10 +9,12 @@ use almandine_protocol::number;
 use crate::commands::{CommandResult, NodeCall};
 use crate::journal::{History, Id};
 use crate::node::role::RoleMessage;
-use crate::replication::{RdbContents, ReplconfOptions, SyncKind, SyncRequest};
+use crate::replication::{LinkState, RdbContents, Reader, ReplconfOptions, SyncKind, SyncRequest};
 
 /// Length limit in bytes for the address that a replica announces.
 const ADDRESS_MAX: usize = 256;
+/// See [`may_catch_up`].
+const CATCH_UP_MS: i64 = 2000;
 
 pub(super) fn replconf(call: &mut NodeCall<'_>) -> CommandResult {
     if call.args.len().is_multiple_of(2) {
@@ -30,6 +32,9 @@ pub(super) fn replconf(call: &mut NodeCall<'_>) -> CommandResult {
     }
     if call.args.is(1, "cluster-id") {
         return super::backup::reply_cluster_id(call);
+    }
+    if call.args.is(1, "members") && call.services.mode().is_in_group() {
+        return super::group::reply_members(call);
     }
     if call.args.is(1, "home") {
         return super::backup::reply_home(call);
@@ -81,10 +86,33 @@ fn reply_common_offset(call: &mut NodeCall<'_>) -> CommandResult {
         .history()
         .common_offset(journal.offset(), &theirs, end)
     {
+        Some(offset) if offset < end && offset == journal.offset() && may_catch_up(call) => {
+            return Err(CommandError::new(
+                "NOMASTERLINK This node is behind its replica, and has yet to catch up with the active site",
+            ));
+        }
         Some(offset) => call.reply.simple(&offset.to_string()),
         None => call.reply.simple("none"),
     }
     Ok(())
+}
+
+/// Whether this is a standby's primary that may be about to receive what a replica has beyond its offset.
+fn may_catch_up(call: &NodeCall<'_>) -> bool {
+    let upstream = call
+        .services
+        .replication()
+        .upstream()
+        .filter(|_| is_mirror(call));
+    upstream.is_some_and(|link| {
+        link.state != LinkState::Connected || call.now_ms - link.since_ms < CATCH_UP_MS
+    })
+}
+
+fn is_mirror(call: &NodeCall<'_>) -> bool {
+    call.cluster
+        .cluster_view()
+        .is_some_and(|view| view.mirror_state().is_some())
 }
 
 /// Handles `REPLCONF aof-offset`, with which a replica checks that its own AOF is not the only one with its data.
@@ -141,7 +169,9 @@ fn record_option(call: &mut NodeCall<'_>, i: usize) -> CommandResult {
         options.capa_eof |= value.eq_ignore_ascii_case(b"eof");
         options.capa_psync2 |= value.eq_ignore_ascii_case(b"psync2");
         options.capa_probes |= is_probes(value);
-        options.is_recorder |= value.eq_ignore_ascii_case(b"recorder");
+        if value.eq_ignore_ascii_case(b"recorder") {
+            options.reader = Reader::Recorder;
+        }
         options.reads_redis_rdb |= value.eq_ignore_ascii_case(b"rdb-redis");
     } else if args.is(i, "node-id") && call.services.cluster().is_some() {
         let name = std::str::from_utf8(value).ok();
@@ -232,6 +262,7 @@ fn take_over(call: &mut NodeCall<'_>, id: Option<Id>) -> CommandResult {
             "ERR PSYNC FAILOVER can't be sent to a replica of a replication group.",
         ));
     }
+    super::group::require_no_site(call)?;
     tracing::info!("Accepted failover request; this node is now a primary");
     let mut change = call.role_change();
     change.apply(&RoleMessage::BecomePrimary);
@@ -248,7 +279,7 @@ pub(super) fn check_may_serve_replicas(call: &NodeCall<'_>) -> CommandResult {
         ));
     }
     let replication = call.services.replication();
-    // A group that refuses its source may hold the only copy for a long time, and must keep its replicas in sync.
+    // A standby, or a group that refuses its source, may hold the only copy for a long time, and must keep its replicas in sync.
     let is_refusing = replication
         .upstream()
         .is_some_and(|upstream| upstream.is_refused);
@@ -259,7 +290,8 @@ pub(super) fn check_may_serve_replicas(call: &NodeCall<'_>) -> CommandResult {
             .cluster
             .cluster_view()
             .is_some_and(|view| view.replicates_external());
-    let keeps_own_data = (is_refusing || is_group_backup) && !replication.is_flushed_for_resync();
+    let keeps_own_data =
+        (is_refusing || is_group_backup || is_mirror(call)) && !replication.is_flushed_for_resync();
     if replication.role_status().is_link_down && !keeps_own_data {
         return Err(CommandError::new(
             "NOMASTERLINK Can't SYNC while not connected with my master",

@@ -249,8 +249,7 @@ impl Engine {
     pub fn unload(&mut self) {
         self.abort_script();
         self.core.node.persistence.set_loading(true);
-        self.core.node.replication.set_flushed_for_resync(true);
-        self.core.set_dataset_complete(false);
+        self.core.mark_flushed();
         self.core.phase = Phase::Loading;
         forwarded::restart(&mut self.core, None);
         self.core.clear_databases();
@@ -280,15 +279,7 @@ impl Engine {
     /// changed.
     pub fn clear_for_full_resync(&mut self) {
         self.abort_script();
-        // Marking the dataset incomplete would get a replica with the old data promoted. Skip that if the group
-        // replicates from a server outside it, because the old data is then discarded on purpose.
-        let cluster_view = self.core.cluster.cluster_view();
-        let is_discarded =
-            cluster_view.is_some_and(|cluster_view| cluster_view.replicates_external());
-        self.core.node.replication.set_flushed_for_resync(true);
-        if !is_discarded {
-            self.core.set_dataset_complete(false);
-        }
+        self.core.mark_flushed();
         self.core.phase = Phase::Emptied;
         let after = self.core.node.journal.offset() + 1;
         forwarded::restart(&mut self.core, Some(after));
@@ -342,6 +333,19 @@ impl Engine {
 }
 
 impl Core {
+    fn mark_flushed(&self) {
+        self.node.replication.set_flushed_for_resync(true);
+        // Marking the dataset incomplete would get a replica with the old data promoted. Skip that if the shard
+        // replicates from an external server, because the old data is then discarded on purpose.
+        if !self
+            .cluster
+            .cluster_view()
+            .is_some_and(|view| view.replicates_external())
+        {
+            self.set_dataset_complete(false);
+        }
+    }
+
     fn clear_databases(&mut self) {
         let empty = self.node.empty_databases(self.keyspace.rng.bits());
         self.replace_databases(empty);

@@ -1,14 +1,12 @@
 //! Connects a cluster's index definitions in the Raft log with the files and streams that also carry them.
 
-use almandine_cluster::machine::Proposal;
+use almandine_cluster::slot::Slot;
 use almandine_cluster::topology::Change;
 use almandine_cluster::view::State;
 use tracing::warn;
 
-use crate::cluster::change::ClusterChange;
 use crate::execution::Core;
 use crate::execution::admission::Writer;
-use crate::node::effects::{ClusterRequest, Effect, NO_TICKET};
 
 const PROPOSAL_INTERVAL_MS: u64 = 1000;
 const WARNING_INTERVAL_MS: u64 = 60_000;
@@ -44,12 +42,31 @@ pub(super) fn propose_loaded(core: &Core, next_ms: &mut u64) {
                  start this node without cluster mode and drop some"
             );
         }
-        let change = ClusterChange::Proposals(vec![Proposal::Change(Change::Settings(update))]);
-        core.node
-            .effects
-            .emit(Effect::ChangeCluster(ClusterRequest {
-                ticket: NO_TICKET,
-                change,
-            }));
+        core.node.propose(Change::Settings(update));
+    }
+    propose_replicated(core, next_ms);
+}
+
+/// Gives the standby of a Redis cluster the indexes in the stream of its first slot's shard.
+fn propose_replicated(core: &Core, next_ms: &mut u64) {
+    if let Some(view) = core.cluster.cluster_mode_view()
+        && view
+            .topology
+            .standby()
+            .is_some_and(|site| site.peer.is_foreign())
+        && Slot::all()
+            .next()
+            .is_some_and(|first| view.routing.owns(first))
+        && core.has_valid_dataset()
+        && core.node.uptime_ms() >= *next_ms
+    {
+        *next_ms = core.node.uptime_ms() + PROPOSAL_INTERVAL_MS;
+        let update = core
+            .registries
+            .search
+            .update_from_journal(view.topology.settings());
+        if update.entries.keys().any(|key| key.kind.is_search()) {
+            core.node.propose(Change::Settings(update));
+        }
     }
 }

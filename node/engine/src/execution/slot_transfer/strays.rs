@@ -78,6 +78,15 @@ impl SlotTransfers {
         });
         let mut slots = incoming(migrations, shard, new.collect(), &[]);
         slots.extend(self.strays.slots.iter().filter(|&it| hidden.contains(it)));
+        // A standby may be promoted halfway through an import, which can hold the only copy of recent writes. The keys of
+        // a shard that it has stopped mirroring are all elsewhere.
+        if view.topology.standby().is_some() {
+            slots = if view.topology.is_mirror(shard) {
+                hidden
+            } else {
+                SlotSet::default()
+            };
+        }
         // A spare that gets a role may receive writes that its export lacks.
         let export = self.strays.export.as_ref();
         let is_outdated = export.is_some_and(|it| it.empties_spare) && !view.must_be_empty();
@@ -121,7 +130,12 @@ impl SlotTransfers {
     /// Fails if the keys have changed since the first chunk, or if this node is not a primary.
     pub fn export_strays(&mut self, core: &mut Core, is_first: bool) -> TransferStep<Chunk> {
         let view = core.cluster.cluster_mode_view();
-        if !view.is_some_and(|view| view.topology.is_primary(view.myself)) {
+        if !view.is_some_and(|view| {
+            view.topology.is_primary(view.myself)
+                && !view
+                    .shard_id()
+                    .is_some_and(|shard| view.topology.is_mirror(shard))
+        }) {
             return Err(TransferError::temporary("this node is a replica"));
         }
         let empties_spare = view.is_some_and(|view| view.must_be_empty())

@@ -447,16 +447,26 @@ impl ClusterDriver {
         self.log_plan(&previous);
         self.schedule_primary_notices(&previous);
         self.warn_of_lost_settings(&previous);
-        self.pause_during_promotion();
+        self.pause_during_promotion(&previous);
         self.publish();
+        if previous.last_site() != self.topology.last_site() {
+            self.node.effects.emit(EngineEffect::PollSite);
+        }
         self.drive(Input::Changed(self.topology.clone()));
         self.postpone_export();
     }
 
     /// Pauses writes on a replica that has just been promoted, because the voters have yet to grant its lease.
-    fn pause_during_promotion(&self) {
+    fn pause_during_promotion(&self, previous: &Topology) {
         let is_primary = self.topology.is_primary(self.myself);
-        if is_primary && matches!(self.driver.role(), Some(DataRole::Replica(_))) {
+        let is_promoted = match self.driver.role() {
+            Some(DataRole::Replica(_)) => true,
+            Some(DataRole::ExternalReplica(_)) => {
+                previous.standby().is_some() && self.topology.standby().is_none()
+            }
+            _ => false,
+        };
+        if is_primary && is_promoted {
             let (now_ms, pause) = (now_ms(), &self.node.pause);
             let until_ms = now_ms.saturating_add(PROMOTION_PAUSE_MS);
             pause.start(Purpose::Promotion, until_ms, PauseScope::Writers, now_ms);

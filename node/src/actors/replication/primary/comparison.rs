@@ -30,6 +30,7 @@ impl Comparison {
         primary: &Primary,
     ) -> Result<Comparison, LinkError> {
         let node = match &link.node.cluster {
+            _ if let Some(state) = primary.mirror => SyncingNode::Mirror(state),
             None => SyncingNode::Standalone,
             Some(cluster) if cluster.cluster_view().primary().is_some() => SyncingNode::Member,
             Some(_) => SyncingNode::GroupPrimary,
@@ -44,6 +45,11 @@ impl Comparison {
         let reported = if !journal.is_enabled() {
             // Writes have not advanced the offset, so the histories cannot be compared.
             Some(Divergence::Dataset)
+        } else if let Some((theirs, offset)) = primary.mirror.and(primary.position.as_ref()) {
+            Some(Divergence::of(
+                end,
+                theirs.common_offset(*offset, &history, end),
+            ))
         } else if node == SyncingNode::Standalone && !primary.answers_probes {
             // Other servers see only the requests that a Redis replica sends.
             None

@@ -1,6 +1,7 @@
 //! The socket to the primary, read as lines during the handshake and as bytes afterwards. It appears in CLIENT LIST and
 //! can be closed with CLIENT KILL.
 
+use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -11,32 +12,53 @@ use almandine_engine::clients::{Client, Identity, Peer};
 use almandine_engine::node::Node;
 use almandine_engine::stats::bump;
 use almandine_platform::net::{set_keepalive, socket_id};
-use almandine_protocol::write_request;
+use almandine_protocol::{Value, decode, write_request};
 use socket2::TcpKeepalive;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Notify;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::LinkError;
 use crate::actors::connection::ActorMailbox;
 use crate::actors::connection::messages::{Deliver, Kill};
 use crate::actors::dial::connect;
 use crate::actors::handshake::Handshakes;
+use crate::actors::replication::compression::Decompressor;
+use crate::actors::site_link;
 use crate::actors::stream::Stream;
 
 /// The maximum length of a handshake line in bytes.
 const LINE_MAX: usize = 4096;
 /// The buffer space for one read, in bytes.
 const READ_SIZE: usize = 256 << 10;
+/// The most bytes that are received while the stream is held, and the longest reply in the handshake.
+const AHEAD_MAX: usize = 64 << 20;
+const REPLY_MAX: usize = 1 << 20;
 /// The largest values that Linux accepts.
 const KEEPALIVE_PROBES: u32 = 127;
 const KEEPALIVE_MAX_S: u32 = 32_767;
+
+const SITE_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Selects the TLS settings.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Target {
+    Primary,
+    OtherSite,
+}
 
 /// A connection to the primary.
 pub(super) struct Connection {
     stream: Stream,
     /// Bytes received but not yet consumed.
     pub(super) unread: Vec<u8>,
+    /// Bytes after `unread` that arrived while the stream was held, and their number.
+    ahead: (VecDeque<Vec<u8>>, usize),
+    /// Counts all bytes, after decompression.
+    received: u64,
+    /// Whether the primary compresses its reply to PSYNC.
+    pub(super) is_compressed: bool,
+    decompressor: Option<Decompressor>,
     io_timeout: Duration,
     client: Arc<Client>,
     node: Arc<Node>,
@@ -68,10 +90,15 @@ impl Handler<Deliver> for KillListener {
 
 impl Connection {
     /// Connects to the current primary, and lists the connection among the clients.
-    pub(super) async fn open(node: &Arc<Node>, handshakes: &Handshakes) -> Result<Self, LinkError> {
+    pub(super) async fn open(
+        node: &Arc<Node>,
+        handshakes: &Handshakes,
+        target: Target,
+    ) -> Result<Self, LinkError> {
         let upstream = node.replication.upstream();
         let upstream = upstream.ok_or(LinkError::RoleChanged)?;
-        let connection = Self::dial(node, handshakes, (&upstream.host, upstream.port)).await?;
+        let connection =
+            Self::dial_target(node, handshakes, (&upstream.host, upstream.port), target).await?;
         connection.client.profile().peer = Peer::Primary;
         node.clients.add(connection.client.clone());
         Ok(connection)
@@ -83,9 +110,24 @@ impl Connection {
         handshakes: &Handshakes,
         address: (&str, u16),
     ) -> Result<Self, LinkError> {
+        Self::dial_target(node, handshakes, address, Target::Primary).await
+    }
+
+    async fn dial_target(
+        node: &Arc<Node>,
+        handshakes: &Handshakes,
+        address: (&str, u16),
+        target: Target,
+    ) -> Result<Self, LinkError> {
         let params = node.params();
         let io_timeout = Duration::from_secs(u64::from(params.repl_timeout));
-        let stream = timeout(io_timeout, connect(address, &params.bind_source_addr)).await;
+        // The kernel's retries would delay the link for long after a site has returned.
+        let limit = if target == Target::OtherSite {
+            SITE_CONNECT_TIMEOUT
+        } else {
+            io_timeout
+        };
+        let stream = timeout(limit, connect(address, &params.bind_source_addr)).await;
         let stream = stream.map_err(|_| LinkError::Timeout)??;
         stream.set_nodelay(true)?;
         // This node only reads during a resync, so it would not notice that the primary's host has restarted and
@@ -110,6 +152,9 @@ impl Connection {
             worker: 0,
         };
         let stream = match params.tls_replication {
+            _ if target == Target::OtherSite => {
+                site_link::secure(node, handshakes, stream, address.0).await?
+            }
             true => {
                 let established = timeout(io_timeout, handshakes.dial(stream, address.0)).await;
                 established.map_err(|_| LinkError::Timeout)??
@@ -120,6 +165,10 @@ impl Connection {
         Ok(Connection {
             stream,
             unread: Vec::new(),
+            ahead: Default::default(),
+            received: 0,
+            is_compressed: false,
+            decompressor: None,
             io_timeout,
             client,
             node: node.clone(),
@@ -187,15 +236,100 @@ impl Connection {
         self.stream.wake_at(bytes)
     }
 
+    /// Sends a request whose reply may have several lines.
+    pub(super) async fn query(&mut self, args: &[&[u8]]) -> Result<Value, LinkError> {
+        self.request(args).await?;
+        while self.unread.len() < REPLY_MAX {
+            if let Some((reply, length)) = decode(&self.unread).map_err(io::Error::other)? {
+                self.consume(length);
+                return Ok(reply);
+            }
+            timeout(self.io_timeout, self.read())
+                .await
+                .map_err(|_| LinkError::Timeout)??;
+        }
+        Err(LinkError::Refused("the reply is too long".into()))
+    }
+
+    /// Decompresses the reply to PSYNC and all that follows it, unless it is an error.
+    pub(super) async fn start_decompressing(&mut self) -> Result<(), LinkError> {
+        timeout(self.io_timeout, self.read())
+            .await
+            .map_err(|_| LinkError::Timeout)??;
+        if self.unread.first() != Some(&b'-') {
+            self.decompressor = Some(Decompressor::new(std::mem::take(&mut self.unread))?);
+        }
+        Ok(())
+    }
+
+    pub(super) fn received(&self) -> u64 {
+        self.received
+    }
+
+    /// Returns the position of the first unread byte.
+    pub(super) fn consumed(&self) -> u64 {
+        self.received - (self.unread.len() + self.ahead.1) as u64
+    }
+
+    /// Receives for `time`, without adding to `unread`, which would make consuming it slow.
+    pub(super) async fn read_ahead(&mut self, time: Duration) -> Result<(), LinkError> {
+        self.wake_at(1)?;
+        let mut elapsed = std::pin::pin!(sleep(time));
+        loop {
+            let count = tokio::select! {
+                biased;
+                () = &mut elapsed => return Ok(()),
+                count = self.receive(), if self.ahead.1 < AHEAD_MAX => count?,
+            };
+            let bytes = self.unread.drain(self.unread.len() - count..);
+            match self
+                .ahead
+                .0
+                .back_mut()
+                .filter(|last| last.len() < READ_SIZE)
+            {
+                Some(last) => last.extend(bytes),
+                None => self.ahead.0.push_back(bytes.collect()),
+            }
+            self.ahead.1 += count;
+        }
+    }
+
     /// Appends to `unread`. This method is cancel safe.
     pub(super) async fn read(&mut self) -> Result<usize, LinkError> {
-        if self.unread.capacity() - self.unread.len() < READ_SIZE / 2 {
-            self.unread.reserve(READ_SIZE);
-        }
+        let Some(bytes) = self.ahead.0.pop_front() else {
+            return self.receive().await;
+        };
+        self.ahead.1 -= bytes.len();
+        self.unread.extend_from_slice(&bytes);
+        Ok(bytes.len())
+    }
+
+    async fn receive(&mut self) -> Result<usize, LinkError> {
+        make_room(&mut self.unread);
+        let count = loop {
+            let Some(decompressor) = &mut self.decompressor else {
+                break self.read_socket().await?;
+            };
+            match decompressor.decompress(&mut self.unread)? {
+                0 => make_room(&mut decompressor.input),
+                count => break count,
+            }
+            self.read_socket().await?;
+        };
+        self.received += count as u64;
+        Ok(count)
+    }
+
+    async fn read_socket(&mut self) -> Result<usize, LinkError> {
+        let buffer = self
+            .decompressor
+            .as_mut()
+            .map_or(&mut self.unread, |decompressor| &mut decompressor.input);
         let count = tokio::select! {
             biased;
             () = self.killed.notified() => return Err(LinkError::Killed),
-            count = self.stream.read_buf(&mut self.unread) => count?,
+            count = self.stream.read_buf(buffer) => count?,
         };
         if count == 0 {
             return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
@@ -204,6 +338,12 @@ impl Connection {
         let counters = &self.node.replication.counters;
         counters.received.fetch_add(count as u64, Ordering::Relaxed);
         Ok(count)
+    }
+}
+
+fn make_room(buffer: &mut Vec<u8>) {
+    if buffer.capacity() - buffer.len() < READ_SIZE / 2 {
+        buffer.reserve(READ_SIZE);
     }
 }
 

@@ -54,6 +54,7 @@ pub(super) async fn receive(
     connection: &mut Connection,
     (history, offset): (History, u64),
     mut preserved: Preserved,
+    is_mirror: bool,
 ) -> Result<(), LinkError> {
     link.set_state(LinkState::Sync);
     if Bug::EarlyPosition.is_planted() {
@@ -75,11 +76,20 @@ pub(super) async fn receive(
         start: StartPosition { offset, db: 0 },
         file: TempFile::new(&link.node),
         loaded: None,
+        discard_mode: if is_mirror {
+            DiscardMode::BeforeMirrorLoad
+        } else {
+            DiscardMode::Always
+        },
     };
     let node = &link.node;
     let is_healing =
         node.replication.verification.key_counts_differ() && node.params().quarantine_max_bytes > 0;
-    let mode = node.params().repl_diskless_load;
+    let mode = match node.params().repl_diskless_load {
+        // The active site may be lost during the transfer.
+        "flush-before-load" if is_mirror => "disabled",
+        mode => mode,
+    };
     let is_empty = mode == "disabled" && !link.shard.send(HasData).await?;
     let uses_tier = node.tier.as_ref().is_some_and(|tier| tier.store.is_used());
     let mut machine = Replacement::default();
@@ -112,6 +122,7 @@ struct Resync {
     start: StartPosition,
     file: TempFile,
     loaded: Option<Loaded>,
+    discard_mode: DiscardMode,
 }
 
 impl Resync {
@@ -137,7 +148,7 @@ impl Resync {
         let link = &self.link;
         let role_epoch = link.role_epoch;
         match step {
-            LocalStep::Discard => return self.discard_dataset(DiscardMode::Always).await,
+            LocalStep::Discard => return self.discard_dataset(self.discard_mode).await,
             LocalStep::LoadFile => {
                 let work = Work::Load(self.file.path.clone());
                 self.loaded = LoaderThread::spawn(work, &link.node)?.join().await?;

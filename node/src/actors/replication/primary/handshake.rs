@@ -2,17 +2,20 @@
 
 use std::sync::Arc;
 
+use almandine_cluster::dataset::{Divergence, SyncingNode};
+use almandine_cluster::topology::MirrorState;
 use almandine_engine::cluster::ClusterView;
 use almandine_engine::journal::{History, Id};
 use almandine_engine::node::Node;
 use tracing::info;
 
 use super::LinkError;
+use super::comparison::Comparison;
 use super::connection::Connection;
 
 /// The newest Valkey version whose RDB files this node reads. Unless it is announced, Valkey 9 writes the format of
 /// version 8, which cannot hold field TTLs, and the full resync of such data fails.
-const VALKEY_VERSION: &[u8] = b"9.2.0";
+pub(super) const VALKEY_VERSION: &[u8] = b"9.2.0";
 
 /// The error for an unknown REPLCONF option.
 pub(super) const UNKNOWN_OPTION: &str = "-ERR Unrecognized REPLCONF option";
@@ -33,6 +36,8 @@ pub(super) struct Primary {
     pub(super) position: Option<(History, u64)>,
     pub(super) answers_probes: bool,
     pub(super) lists_hot_keys: bool,
+    /// Set if the primary is at the active site.
+    pub(super) mirror: Option<MirrorState>,
 }
 
 /// Describes this replica.
@@ -78,10 +83,19 @@ pub(super) async fn perform(
         Some(cluster) => identify(connection, &cluster.cluster_view()).await?,
         None => None,
     };
+    if answers_probes
+        && node
+            .cluster
+            .as_ref()
+            .is_some_and(|cluster| cluster.cluster_view().replicates_external())
+    {
+        super::source_group::learn(connection, node).await?;
+    }
     Ok(Primary {
         position,
         answers_probes,
         lists_hot_keys,
+        mirror: None,
     })
 }
 
@@ -137,12 +151,18 @@ pub(super) fn refusal(command: &str, line: &str) -> LinkError {
 
 /// The replication ID to send with PSYNC. A node that restarts as a primary gets a new ID that no other node knows, so
 /// an earlier ID is used if nothing was written since.
-pub(super) fn resumable_id(node: &Node, primary: Option<&History>) -> Id {
+pub(super) fn resumable_id(node: &Node, comparison: &Comparison) -> Id {
     let (own, offset) = (node.journal.history(), node.journal.offset());
-    match primary {
+    match &comparison.primary_history {
         // The dataset was discarded, so the offset no longer describes it.
         _ if node.replication.is_flushed_for_resync() => own.id(),
         Some(primary) => own.resumable_id(offset, primary).unwrap_or(own.id()),
+        // The source has said that it has this group's whole stream.
+        None if (comparison.node, comparison.reported)
+            == (SyncingNode::GroupPrimary, Some(Divergence::None)) =>
+        {
+            own.id_of_last_write(offset)
+        }
         // Without the primary's offset, a member could not tell when a partial resync has caught up, so it does not try
         // an earlier ID.
         None if node.cluster.is_some() => own.id(),
@@ -173,6 +193,9 @@ pub(super) async fn psync(
         words.push(b"FAILOVER");
     }
     connection.request(&words).await?;
+    if connection.is_compressed {
+        connection.start_decompressing().await?;
+    }
     parse(&connection.line().await?)
 }
 

@@ -100,7 +100,7 @@ async fn save(link: &Link) -> Result<(), LinkError> {
         let admitted = link.healing_space.admit(&link.node).await;
         admitted.map_err(LinkError::Quarantine)?;
     }
-    quarantine::preserve_differing(link).await?;
+    quarantine::preserve_dataset(link).await?;
     if link.node.params().quarantine_max_bytes == 0 {
         return Ok(());
     }

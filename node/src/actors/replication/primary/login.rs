@@ -8,7 +8,7 @@ use almandine_engine::acl::member;
 use almandine_engine::node::Node;
 
 use super::LinkError;
-use super::connection::Connection;
+use super::connection::{Connection, Target};
 use crate::actors::handshake::Handshakes;
 use crate::actors::listener::{CLAIM, FULL};
 
@@ -17,11 +17,11 @@ pub(super) async fn connect(
     node: &Arc<Node>,
     handshakes: &Handshakes,
 ) -> Result<Connection, LinkError> {
-    let mut connection = Connection::open(node, handshakes).await?;
+    let mut connection = Connection::open(node, handshakes, Target::Primary).await?;
     let mut pong = connection.call(&[b"PING"]).await?;
     // Other servers do not know the claim, so it is sent only when it is needed.
     if pong == FULL.trim_end() {
-        connection = Connection::open(node, handshakes).await?;
+        connection = Connection::open(node, handshakes, Target::Primary).await?;
         connection.send(CLAIM).await?;
         pong = connection.line().await?;
     }

@@ -16,6 +16,7 @@
 mod coalescing;
 mod comparison;
 mod connection;
+mod error;
 mod full_resync;
 mod full_volume;
 mod handshake;
@@ -23,12 +24,15 @@ mod healing;
 mod load;
 mod login;
 mod machine;
+mod mirror;
 mod probes;
 mod process;
 mod quarantine;
 pub(super) mod rehearsal;
 mod retry;
 mod rewind;
+mod site_handshake;
+mod source_group;
 mod stream;
 mod tier;
 
@@ -37,27 +41,26 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
-use std::{fmt, io};
 
 use actix::{
-    Actor, ActorContext, ActorFutureExt, Addr, AsyncContext, Context, Handler, MailboxError,
-    Message, WrapFuture,
+    Actor, ActorContext, ActorFutureExt, Addr, AsyncContext, Context, Handler, Message, WrapFuture,
 };
-use almandine_cluster::dataset::Divergence;
 use almandine_cluster::driver::DetectorInput;
+use almandine_cluster::topology::{MirrorState, SiteChange};
 use almandine_engine::journal::{History, Id};
 use almandine_engine::node::Node;
 use almandine_engine::node::effects::Effect as NodeEffect;
 use almandine_engine::process::moment::now_ms;
-use almandine_engine::replication::verification::Malformed;
-use almandine_engine::replication::{Failover, Incompatibility, LinkState};
+use almandine_engine::replication::{Failover, LinkState};
 use tokio::sync::Notify;
 use tracing::{error, info, warn};
 
 use self::comparison::Comparison;
 use self::connection::Connection;
-use self::handshake::PsyncReply;
+use self::error::LinkError;
+use self::handshake::{Primary, PsyncReply};
 use self::machine::{Attempt, Effect, Event};
+use self::mirror::Mirror;
 use self::probes::{Checks, Prober};
 use self::retry::{Report, Retry};
 use crate::actors::exit_guard::{Child, ExitGuard};
@@ -71,7 +74,7 @@ use crate::actors::replication::messages::{
 };
 use crate::actors::shard::ShardActor;
 use crate::actors::shard::handle::LocalEngine;
-use crate::actors::shard::messages::{ContinueStream, EndFailover, ReplicaError};
+use crate::actors::shard::messages::{ContinueStream, EndFailover};
 
 /// Part of the error that a primary returns for PSYNC FAILOVER.
 const ALREADY_PRIMARY: &str = "can't be sent to a master";
@@ -125,119 +128,6 @@ enum Handover {
     Done,
 }
 
-/// The reason that a connection attempt ended.
-#[derive(Debug)]
-pub(super) enum LinkError {
-    /// The connection failed.
-    Io(io::Error),
-    /// Nothing was received within `repl-timeout`.
-    Timeout,
-    /// The primary is temporarily unable to serve replicas.
-    NotReady(String),
-    /// The primary sent an error or an unexpected reply.
-    Refused(String),
-    /// The primary rejects the credentials, or needs some.
-    Unauthorized(String),
-    /// The stream or snapshot contains a command or key that this node cannot apply.
-    Incompatible(Incompatibility),
-    /// The snapshot could not be stored.
-    Disk(io::Error),
-    /// Unreplicated writes could not be quarantined.
-    Quarantine(io::Error),
-    /// A sync from this external server would discard data, and no operator has agreed to that.
-    LacksData(Divergence),
-    /// The server at the primary's address is another node, or no member at all.
-    WrongNode(String),
-    /// The local data changed after it was compared with the primary's history, so a resync could discard writes that
-    /// have not been quarantined.
-    Unpreserved,
-    /// The node has rewound its stream and may still be reloading the AOF.
-    Rewinding,
-    /// The data differs from the primary's, and must be quarantined before the full resync that is due.
-    Differs,
-    /// The resync that was to end a mismatch does not fit on the volume.
-    HealingPostponed,
-    /// Closed by CLIENT KILL.
-    Killed,
-    /// The role has changed.
-    RoleChanged,
-    /// The node is shutting down.
-    ShuttingDown,
-}
-
-impl fmt::Display for LinkError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            LinkError::Io(error) => write!(f, "{error}"),
-            LinkError::Timeout => write!(f, "timeout: no data nor PING received"),
-            LinkError::NotReady(reply) => write!(f, "the primary is not ready: {reply}"),
-            LinkError::Refused(reply) => write!(f, "unexpected reply: {reply}"),
-            LinkError::Unauthorized(reply) => write!(
-                f,
-                "authentication failed; check masterauth and masteruser: {reply}"
-            ),
-            LinkError::Incompatible(cause) => {
-                write!(f, "the primary's data is incompatible: {cause}")
-            }
-            LinkError::Disk(error) => write!(f, "cannot store the snapshot: {error}"),
-            LinkError::Quarantine(error) => {
-                write!(f, "cannot quarantine unreplicated writes: {error}")
-            }
-            LinkError::WrongNode(reply) => write!(
-                f,
-                "the server at the primary's address is not the primary: {reply}"
-            ),
-            LinkError::LacksData(divergence) => {
-                match divergence {
-                    Divergence::Suffix { from } => write!(
-                        f,
-                        "the primary lacks this group's writes after offset {from}"
-                    )?,
-                    _ => write!(f, "the primary's history is unrelated to this group's data")?,
-                }
-                f.write_str("; run REPLICAOF NO ONE to keep the data, or repeat REPLICAOF host port to quarantine and replace it")
-            }
-            LinkError::Unpreserved => write!(f, "the local data changed during the handshake"),
-            LinkError::Rewinding => write!(f, "the node is rewinding its data"),
-            LinkError::Differs => {
-                write!(f, "the differing data is quarantined before a full resync")
-            }
-            LinkError::HealingPostponed => write!(f, "the resync is postponed"),
-            LinkError::Killed => write!(f, "the connection was killed"),
-            LinkError::RoleChanged => write!(f, "the role has changed"),
-            LinkError::ShuttingDown => write!(f, "the node is shutting down"),
-        }
-    }
-}
-
-impl From<io::Error> for LinkError {
-    fn from(error: io::Error) -> Self {
-        LinkError::Io(error)
-    }
-}
-
-impl From<Malformed> for LinkError {
-    fn from(error: Malformed) -> Self {
-        LinkError::Refused(error.to_string())
-    }
-}
-
-impl From<MailboxError> for LinkError {
-    fn from(_: MailboxError) -> Self {
-        LinkError::ShuttingDown
-    }
-}
-
-impl From<ReplicaError> for LinkError {
-    fn from(error: ReplicaError) -> Self {
-        match error {
-            ReplicaError::RoleChanged => LinkError::RoleChanged,
-            ReplicaError::Unpreserved => LinkError::Unpreserved,
-            ReplicaError::Refused(cause) => LinkError::Incompatible(cause),
-        }
-    }
-}
-
 impl PrimaryLinkActor {
     /// Creates a link that connects once it is started.
     pub(super) fn new(parent: &ReplicationActor, supervisor: Addr<ReplicationActor>) -> Self {
@@ -284,16 +174,43 @@ impl Link {
                 Report::Failure { is_new } => self.report_failure(&reason, delay, is_new),
             }
             match reason {
-                LinkError::LacksData(_) => self.wait_for_consent(delay).await,
+                LinkError::LacksData(..) => self.wait_for_consent(delay).await,
                 _ => tokio::time::sleep(delay).await,
             }
+            source_group::relocate(self).await;
         }
     }
 
     async fn wait_for_consent(&self, timeout: Duration) {
         let started = Instant::now();
+        let mut proposed: Option<Instant> = None;
         while started.elapsed() < timeout && !self.node.replication.has_consent() {
+            let view = self
+                .node
+                .cluster
+                .as_ref()
+                .map(|cluster| cluster.cluster_view());
+            match view
+                .as_ref()
+                .and_then(|view| Some((view, view.mirror_state()?)))
+            {
+                Some((_, MirrorState::Syncing)) => return,
+                Some((view, MirrorState::Synced))
+                    if proposed.is_none_or(|at| at.elapsed().as_secs() > 0) =>
+                {
+                    proposed = Some(Instant::now());
+                    mirror::propose(&self.node, view, SiteChange::Refuse { node: view.myself });
+                }
+                _ => {}
+            }
             tokio::time::sleep(CONSENT_POLL).await;
+        }
+    }
+
+    fn report_hold(&self, reason: Option<&'static str>) {
+        let replication = &self.node.replication;
+        if replication.role_epoch() == self.role_epoch {
+            replication.update_upstream(|upstream| upstream.hold = reason);
         }
     }
 
@@ -313,9 +230,26 @@ impl Link {
             if replication.role_epoch() == self.role_epoch {
                 let next_ms = now_ms() + next_attempt_s as i64 * 1000;
                 upstream.failure = Some((reason.to_string(), next_ms));
-                upstream.is_refused = matches!(reason, LinkError::LacksData(_));
+                upstream.is_refused = matches!(reason, LinkError::LacksData(..));
             }
         });
+    }
+
+    async fn connect(&self) -> Result<(Connection, Primary), LinkError> {
+        // The role follows the view a moment later. Until then this link leads to the other site.
+        let view = self
+            .node
+            .cluster
+            .as_ref()
+            .map(|cluster| cluster.cluster_view());
+        if view.is_some_and(|view| view.topology.site().is_some() && view.primary().is_none()) {
+            return Err(LinkError::NotReady("the role is changing".to_owned()));
+        }
+        let mut connection = login::connect(&self.node, &self.handshakes).await?;
+        self.set_state(LinkState::Handshake);
+        let primary = handshake::perform(&mut connection, &self.node).await?;
+        process::confirm(&mut connection, &self.node).await?;
+        Ok((connection, primary))
     }
 
     /// Connects, syncs and replicates until an error occurs.
@@ -324,23 +258,27 @@ impl Link {
             return Err(LinkError::Rewinding);
         }
         self.set_state(LinkState::Connecting);
-        let mut connection = login::connect(&self.node, &self.handshakes).await?;
-        self.set_state(LinkState::Handshake);
-        let primary = handshake::perform(&mut connection, &self.node).await?;
-        process::confirm(&mut connection, &self.node).await?;
+        let mirror = Mirror::of(self);
+        let (mut connection, primary) = match mirror {
+            Some(_) => site_handshake::perform(self).await?,
+            None => self.connect().await?,
+        };
         let comparison = Comparison::request(self, &mut connection, &primary).await?;
-        let snapshot_offset = self.sync(&mut connection, &comparison).await?;
+        let snapshot_offset = self
+            .sync(&mut connection, &comparison, mirror.as_ref())
+            .await?;
         let primary_offset = primary.position.map(|(_, offset)| offset);
         let target_offset = snapshot_offset.or(primary_offset).unwrap_or(0);
         let is_proven = snapshot_offset.is_some();
         let checks = match (primary.answers_probes, primary_offset) {
             (false, _) => Checks::Unsupported,
-            (true, None) => Checks::OnRequest,
-            (true, Some(_)) => Checks::KeyCounts { is_proven },
+            (true, Some(_)) if mirror.is_none() => Checks::KeyCounts { is_proven },
+            (true, _) => Checks::OnRequest,
         };
         let prober = Prober::new(self, checks, primary.lists_hot_keys);
         let history = self.node.journal.history();
-        let Err(error) = stream::replicate(self, &mut connection, target_offset, prober).await;
+        let Err(error) =
+            stream::replicate(self, &mut connection, target_offset, prober, mirror).await;
         self.interrupted_history
             .replace(matches!(error, LinkError::Incompatible(_)).then_some(history));
         Err(error)
@@ -351,6 +289,7 @@ impl Link {
         self: &Rc<Self>,
         connection: &mut Connection,
         comparison: &Comparison,
+        mirror: Option<&Mirror<'_>>,
     ) -> Result<Option<u64>, LinkError> {
         let verification = &self.node.replication.verification;
         let primary = comparison.primary_history.as_ref();
@@ -371,7 +310,7 @@ impl Link {
                 Effect::Rewind(preserved, offset) => {
                     Event::Rewound(rewind::rewind(self, preserved, offset).await?)
                 }
-                Effect::Psync => Event::Replied(self.psync(connection, primary).await?),
+                Effect::Psync => Event::Replied(self.psync(connection, comparison).await?),
                 Effect::CheckMismatch => Event::MismatchChecked(verification.request_resync()),
                 Effect::PartialResync(id) => {
                     self.resume(id, primary.cloned()).await?;
@@ -379,9 +318,17 @@ impl Link {
                     return Ok(None);
                 }
                 Effect::FullResync(preserved, history, offset) => {
+                    if let Some(mirror) = mirror {
+                        mirror.check_snapshot(connection).await?;
+                    }
                     info!(id = %history.id(), offset, "Full resync from master");
-                    let received =
-                        full_resync::receive(self, connection, (history, offset), preserved);
+                    let received = full_resync::receive(
+                        self,
+                        connection,
+                        (history, offset),
+                        preserved,
+                        mirror.is_some(),
+                    );
                     if let Err(error) = received.await {
                         return Err(healing::abandon(self, error).await);
                     }
@@ -441,10 +388,10 @@ impl Link {
     async fn psync(
         &self,
         connection: &mut Connection,
-        primary: Option<&History>,
+        comparison: &Comparison,
     ) -> Result<PsyncReply, LinkError> {
         if !matches!(self.node.replication.failover(), Failover::InProgress(..)) {
-            let id = handshake::resumable_id(&self.node, primary);
+            let id = handshake::resumable_id(&self.node, comparison);
             return handshake::psync(connection, &self.node, id, false).await;
         }
         let is_done = self.handover.get() == Handover::Done;

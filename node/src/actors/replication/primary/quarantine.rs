@@ -39,12 +39,12 @@ pub(super) async fn preserve(
     };
     match comparison
         .node
-        .safeguard(link.node.replication.has_consent())
+        .safeguard(link.node.replication.has_consent(), divergence)
     {
         _ if Bug::SkippedQuarantine.is_planted() => return Ok(preserved),
         Safeguard::Discard => return Ok(preserved),
         Safeguard::Refuse if loses_data(link, divergence).await? => {
-            return Err(LinkError::LacksData(divergence));
+            return Err(LinkError::LacksData(divergence, comparison.node));
         }
         Safeguard::Refuse | Safeguard::Quarantine => {}
     }
@@ -115,8 +115,8 @@ fn node_name(node: &Node) -> String {
     myself.unwrap_or(NodeId::new([0; 20])).to_hex()
 }
 
-/// Quarantines the entire dataset of a replica that differs from its primary, because either may be the wrong one.
-pub(super) async fn preserve_differing(link: &Link) -> Result<(), LinkError> {
+/// Quarantines the entire dataset, as when it differs from the primary's and either may be the wrong one.
+pub(super) async fn preserve_dataset(link: &Link) -> Result<(), LinkError> {
     let (node, journal) = (&link.node, &link.node.journal);
     let all = DivergentRange {
         node: node_name(node),

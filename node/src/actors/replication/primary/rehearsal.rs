@@ -73,8 +73,9 @@ pub(in crate::actors) async fn rehearse_source(
     let attempt = async {
         let mut connection = Connection::dial(node, handshakes, source).await?;
         login::authenticate(&mut connection, &node.params(), None).await?;
-        let reply = connection.call(&[b"REPLCONF", b"capa", b"eof"]).await?;
+        let reply = connection.call(&[b"REPLCONF", b"capa", b"probes"]).await?;
         match refusal("REPLCONF", &reply) {
+            _ if reply == "+PROBES" => super::source_group::learn(&mut connection, node).await,
             _ if reply.starts_with('+') => Ok(()),
             LinkError::NotReady(_) => Ok(()),
             error => Err(error),

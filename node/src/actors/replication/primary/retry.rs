@@ -37,13 +37,14 @@ impl Retry {
         let (delay, is_new) = match reason {
             LinkError::RoleChanged | LinkError::ShuttingDown => return None,
             LinkError::Incompatible(cause) => self.slow_backoff.record(&cause.reason, uptime),
-            LinkError::Disk(_) | LinkError::Quarantine(_) | LinkError::LacksData(_) => {
+            LinkError::Disk(_) | LinkError::Quarantine(_) | LinkError::LacksData(..) => {
                 self.slow_backoff.record(&text, uptime)
             }
             // These can be corrected at any moment, so attempts stay frequent.
-            LinkError::WrongNode(_) | LinkError::Unauthorized(_) => {
+            LinkError::WrongNode(_) | LinkError::Unauthorized(_) | LinkError::Site(_) => {
                 (self.backoff.next(None), is_new)
             }
+            LinkError::Postponed(_) => (DELAYS[0], is_new),
             LinkError::Rewinding => return Some((RELOAD_POLL, Report::Nothing)),
             _ if !is_new => return Some((self.backoff.next(None), Report::Nothing)),
             LinkError::NotReady(_) => return Some((self.backoff.next(None), Report::Waiting)),

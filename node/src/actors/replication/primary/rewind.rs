@@ -26,12 +26,7 @@ pub(super) async fn rewind(
     offset: u64,
 ) -> Result<bool, LinkError> {
     let node = &link.node;
-    // A group's primary would be replaced while it reloads, by a replica that still has the undone writes.
-    let is_group_primary = node
-        .cluster
-        .as_ref()
-        .is_some_and(|cluster| cluster.cluster_view().primary().is_none());
-    if is_group_primary || node.replication.is_flushed_for_resync() {
+    if node.replication.is_failing_over() || node.replication.is_flushed_for_resync() {
         return Ok(false);
     }
     let undone = undone(&node.journal, offset);

@@ -17,6 +17,7 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::coalescing::Coalescer;
 use super::connection::Connection;
+use super::mirror::Mirror;
 use super::probes::Prober;
 use super::{Link, LinkError, tier};
 use crate::actors::planted::Bug;
@@ -33,15 +34,30 @@ pub(super) async fn replicate(
     connection: &mut Connection,
     target_offset: u64,
     mut prober: Prober<'_>,
+    mut mirror: Option<Mirror<'_>>,
 ) -> Result<Infallible, LinkError> {
-    let Err(error) = apply_and_acknowledge(link, connection, target_offset, &mut prober).await;
+    if let Some(mirror) = &mut mirror {
+        mirror.start_stream(connection);
+        // Its stream may be held at once.
+        link.complete_sync()?;
+    }
+    let Err(error) =
+        apply_and_acknowledge(link, connection, target_offset, &mut prober, &mut mirror).await;
     // A send can notice the primary's death while its last writes are still in the socket.
     if matches!(&error, LinkError::Io(error) if matches!(error.kind(), ErrorKind::BrokenPipe | ErrorKind::ConnectionReset))
     {
         let mut parser = Parser::default();
         let mut batch = Batch::default();
         while !link.local.has_suspended_script() && connection.read().await.is_ok() {
-            apply(link, connection, &mut parser, &mut batch, &mut prober).await?;
+            apply(
+                link,
+                connection,
+                &mut parser,
+                &mut batch,
+                &mut prober,
+                &mut mirror,
+            )
+            .await?;
         }
     }
     Err(error)
@@ -52,8 +68,9 @@ async fn apply_and_acknowledge(
     connection: &mut Connection,
     target_offset: u64,
     prober: &mut Prober<'_>,
+    mirror: &mut Option<Mirror<'_>>,
 ) -> Result<Infallible, LinkError> {
-    let mut target_offset = Some(target_offset);
+    let mut target_offset = Some(target_offset).filter(|_| mirror.is_none());
     let (mut parser, mut batch) = (Parser::default(), Batch::default());
     let mut last_read = Instant::now();
     let mut clock = interval(ACK_INTERVAL);
@@ -61,7 +78,7 @@ async fn apply_and_acknowledge(
     let mut coalescer = Coalescer::new();
     let mut acked = acknowledge(link, connection, prober.standing()).await?;
     loop {
-        let is_awaited = link.node.primary_awaits_acks();
+        let is_awaited = mirror.is_none() && link.node.primary_awaits_acks();
         // Applying the stream aborts a busy script, which is justified only if the primary's clients would wait for it.
         let is_held = !is_awaited && link.local.has_suspended_script();
         let Applied {
@@ -69,7 +86,7 @@ async fn apply_and_acknowledge(
             wants_acknowledgement,
         } = match is_held {
             true => Applied::default(),
-            false => apply(link, connection, &mut parser, &mut batch, prober).await?,
+            false => apply(link, connection, &mut parser, &mut batch, prober, mirror).await?,
         };
         if is_awaited || wants_acknowledgement {
             coalescer.record_demand();
@@ -150,6 +167,7 @@ async fn apply(
     parser: &mut Parser,
     batch: &mut Batch,
     prober: &mut Prober<'_>,
+    mirror: &mut Option<Mirror<'_>>,
 ) -> Result<Applied, LinkError> {
     let mut done = Applied::default();
     while !connection.unread.is_empty() {
@@ -172,12 +190,24 @@ async fn apply(
             continue;
         };
         let (buffer, mut used) = (&connection.unread, last.end as usize);
+        match mirror.as_mut().and_then(|mirror| {
+            Some((
+                mirror.find_stop(Requests { buffer, batch }, connection.consumed())?,
+                mirror,
+            ))
+        }) {
+            None => {}
+            Some(((0, stop), mirror)) => {
+                mirror.pass(stop, connection).await?;
+                *parser = Parser::default();
+                continue;
+            }
+            Some(((count, _), _)) => used = shorten(batch, parser, count),
+        }
         if link.node.tier.is_some() {
             let count = tier::prepare(link, Requests { buffer, batch }).await?;
             if count < batch.requests.len() {
-                used = batch.requests[count - 1].end as usize;
-                batch.requests.truncate(count);
-                *parser = Parser::default();
+                used = shorten(batch, parser, count);
             }
         }
         let answer = if prober.awaits_answer() {
@@ -212,6 +242,13 @@ async fn apply(
         connection.consume(used);
     }
     Ok(done)
+}
+
+/// Keeps the first `count` requests, and returns their length. The others are parsed again.
+fn shorten(batch: &mut Batch, parser: &mut Parser, count: usize) -> usize {
+    batch.requests.truncate(count);
+    *parser = Parser::default();
+    batch.requests[count - 1].end as usize
 }
 
 /// Returns the index and the payload of the answer to a probe.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use almandine_engine::journal::{FileCursor, OffsetUnavailable};
+use almandine_engine::replication::Reader;
 use tracing::info;
 
 use super::spool::Spool;
@@ -115,6 +116,9 @@ impl StreamSource {
         match journal.read_next(reader, offset, max, into) {
             Ok(has_advanced) => {
                 self.spilled.take_if(|_| into.is_empty());
+                if link.replica.reader == Reader::Standby {
+                    journal.mark_lagging(reader);
+                }
                 Ok(has_advanced)
             }
             Err(OffsetUnavailable::Trimmed) => self.switch_to_aof(link, offset).map(|()| false),
@@ -153,12 +157,12 @@ impl StreamSource {
         Ok(())
     }
 
-    /// Fails if a recorder keeps replaced AOF files open whose space the next rewrite needs.
+    /// Fails if a recorder or a standby keeps replaced AOF files open whose space the next rewrite needs.
     pub(super) async fn check_volume(&self, link: &Link) -> Result<(), LinkError> {
         let cursor = self
             .aof_cursor
             .as_ref()
-            .filter(|_| link.replica.is_recorder);
+            .filter(|_| link.replica.reader != Reader::Replica);
         if cursor.is_some_and(|cursor| cursor.holds_closed_file(&link.node.journal))
             && Volume::measure(&link.node).await?.must_release(0)
         {

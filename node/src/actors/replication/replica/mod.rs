@@ -13,6 +13,7 @@
 
 mod full_resync;
 mod lag;
+mod outlet;
 mod probes;
 mod spool;
 mod stream;
@@ -31,12 +32,15 @@ use almandine_engine::clients::{Client, Peer};
 use almandine_engine::journal::{FileCursor, Id, OffsetUnavailable};
 use almandine_engine::node::Node;
 use almandine_engine::process::moment::now_ms;
-use almandine_engine::replication::{Replica, ReplicaState, Standing, SyncKind, SyncRequest};
+use almandine_engine::replication::{
+    Reader, Replica, ReplicaState, Standing, SyncKind, SyncRequest,
+};
 use almandine_engine::stats::bump;
 use tokio::sync::mpsc;
 use tracing::{info, warn};
 
 use self::lag::StreamSource;
+use self::outlet::Outlet;
 use self::probes::PendingProbe;
 use super::ReplicationActor;
 use crate::actors::connection::ActorMailbox;
@@ -68,7 +72,7 @@ pub(super) struct Link {
     shard: Addr<ShardActor>,
     replica: Arc<Replica>,
     client: Arc<Client>,
-    socket: Stream,
+    socket: Outlet,
     /// To be sent before anything else.
     unsent: Vec<u8>,
     /// Bytes received but not yet parsed.
@@ -147,7 +151,11 @@ impl ReplicaLinkActor {
         let from = from.map_or_else(|_| identity.peer.clone(), |peer| peer.ip().to_string());
         let ip = announced.ip.clone().unwrap_or(from);
         let mut replica = Replica::new(identity.id, ip, announced.port, announced.node);
-        replica.is_recorder = announced.is_recorder;
+        replica.reader = announced.reader;
+        let socket = match replica.reader {
+            Reader::Standby => Outlet::compressed(socket),
+            Reader::Replica | Reader::Recorder => Outlet::Direct(socket),
+        };
         replica.is_tool = announced.rdb_only || attach.sync_request.kind == SyncKind::Legacy;
         let replica = Arc::new(replica);
         replica.record_io(now_ms());
@@ -233,7 +241,7 @@ impl Link {
                 }
             }
         }
-        if self.replica.is_recorder {
+        if self.replica.reader == Reader::Recorder {
             // A recorder fetches its snapshots on other connections.
             self.socket.ready(true).await?;
             stream::write(

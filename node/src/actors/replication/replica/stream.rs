@@ -7,11 +7,13 @@ use std::task::Poll;
 use std::time::Duration;
 
 use almandine_catalog::Args;
+use almandine_engine::cluster::Cluster;
+use almandine_engine::execution::Engine;
 use almandine_engine::node::Node;
 use almandine_engine::process::buffers::{Account, MemoryCharge};
 use almandine_engine::process::moment::now_ms;
 use almandine_engine::replication::verification::Probe;
-use almandine_engine::replication::{Replica, Standing, SyncKind};
+use almandine_engine::replication::{Reader, Replica, Standing, SyncKind};
 use almandine_engine::stats::bump;
 use almandine_protocol::{Batch, Limits, Parser, number};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
@@ -19,6 +21,7 @@ use tracing::warn;
 
 use super::lag::StreamSource;
 use super::{Link, LinkError};
+use crate::actors::shard::handle::LocalEngine;
 use crate::actors::shard::messages::Acknowledged;
 
 /// Bytes read from the journal at a time.
@@ -55,6 +58,10 @@ pub(super) async fn send(
     let mut clock = interval(CHECK_INTERVAL);
     clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
     process_acks(link, &mut parser)?;
+    if let Some(engine) = LocalEngine::current().filter(|_| link.replica.reader == Reader::Standby)
+    {
+        engine.in_batch(Engine::repeat_site_marker);
+    }
     let mut end = link.node.journal.offset();
     loop {
         lag.spill(link, offset).await?;
@@ -294,6 +301,11 @@ fn check_limits(
     let acknowledges = link.sync_request.kind != SyncKind::Legacy;
     if acknowledges && silence_ms > i64::from(link.node.params().repl_timeout) * 1000 {
         return Err(LinkError::Timeout);
+    }
+    let is_unpaired = |cluster: &Cluster| cluster.cluster_view().topology.site().is_none();
+    if link.replica.reader == Reader::Standby && link.node.cluster.as_ref().is_some_and(is_unpaired)
+    {
+        return Err(io::Error::other("the pairing with its site has ended").into());
     }
     lag.check_limits(link, offset)
 }

@@ -11,6 +11,7 @@ use crate::cluster::errors::refusal_error;
 use crate::commands::cluster::entries::entry;
 use crate::commands::cluster::{require_cluster_mode, slot, topology};
 use crate::commands::{Command, CommandResult, NodeCall};
+use crate::journal::Origin;
 
 /// Keys per propagated UNLINK.
 const BATCH_KEYS: usize = 1024;
@@ -67,12 +68,11 @@ fn trimslots(call: &mut NodeCall<'_>) -> CommandResult {
         return Err(CommandError::new("ERR invalid number of ranges"));
     }
     let slots = parse_ranges(call, 3)?;
-    // Skip the ownership check while loading: an AOF written by Redis may contain TRIMSLOTS for a slot that this node
-    // has since regained.
+    // An AOF or a stream of Redis may contain TRIMSLOTS for a slot that this node owns at another point of it.
     let view = call
         .cluster
         .cluster_mode_view()
-        .filter(|_| !call.services.persistence().is_loading());
+        .filter(|_| !matches!(call.origin, Origin::Aof | Origin::Primary));
     if let Some(slot) = view.and_then(|view| slots.iter().find(|&slot| view.routing.owns(slot))) {
         return Err(CommandError::text(format!(
             "ERR the slot {slot} is served by this node"

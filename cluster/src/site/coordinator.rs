@@ -1,0 +1,251 @@
+//! One node's reactions to what it sees of the other site.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::lag::Lag;
+use super::switch::SwitchProgress;
+use super::{PeerShard, Sample, Sighting, pairing, settings};
+use crate::failover::Now;
+use crate::history::History;
+use crate::id::{NodeId, ShardId};
+use crate::slot::SlotSet;
+use crate::topology::{
+    Change, Claim, MirrorState, Role, Site, SiteCause, SiteChange, SiteRole, Topology,
+};
+
+/// How long a proposal may take before it is repeated.
+const PROPOSAL_MS: u64 = 300;
+
+/// The state of this node after a poll.
+#[derive(Debug, Clone, Copy)]
+pub struct Local<'a> {
+    pub topology: &'a Topology,
+    pub myself: NodeId,
+    pub now: Now,
+    pub is_leader: bool,
+    /// Whether it is a primary with a lease and a dataset.
+    pub is_acting_primary: bool,
+    /// Whether nothing is left that could write during a pause.
+    pub is_quiet: bool,
+    pub history: &'a History,
+    pub offset: u64,
+    /// The offset that would survive a failover or a power loss at this site.
+    pub stored_offset: u64,
+    pub reachable: &'a BTreeSet<NodeId>,
+}
+
+/// What a node knows about the other site. Times are on its monotonic clock.
+#[derive(Debug, Clone, Default)]
+pub struct SiteStatus {
+    /// When the last successful poll started.
+    pub contact_ms: Option<u64>,
+    /// Why the last poll failed.
+    pub error: Option<String>,
+    /// The standby has every write of this shard from before this time.
+    pub caught_up_ms: Option<u64>,
+    /// The latest sample, and when its poll started.
+    pub sample: Option<Arc<(u64, Sample)>>,
+    pub shards: Arc<Vec<PeerShard>>,
+    /// How many data nodes of an Almandine peer are unused.
+    pub spare_nodes: Option<usize>,
+    /// Why this shard does not confirm the running switch.
+    pub switch_obstacle: Option<String>,
+}
+
+#[derive(Debug, Default)]
+pub struct Coordinator {
+    pub status: SiteStatus,
+    /// The site epoch and the counterpart that the samples belong to.
+    subject: (u64, Option<ShardId>),
+    lag: Lag,
+    switch: SwitchProgress,
+    /// For a foreign source: the version of the next claim, and the sample that the stream must reach first.
+    candidate: Option<(u64, Sample)>,
+    proposed: Vec<(u64, Change)>,
+}
+
+impl Local<'_> {
+    pub(super) fn shard(&self) -> Option<ShardId> {
+        self.topology.role(self.myself).and_then(Role::shard)
+    }
+
+    pub(super) fn complete_slots(&self) -> SlotSet {
+        self.shard()
+            .map(|shard| self.topology.complete_slots(shard))
+            .unwrap_or_default()
+    }
+
+    /// The time is added last, so that repeats of a proposal are equal.
+    pub(super) fn entry(&self, change: SiteChange) -> Change {
+        self.topology.site_entry(change, 0)
+    }
+}
+
+impl Coordinator {
+    /// Handles the result of a poll that was made in the current site epoch, and returns the entries to propose.
+    pub fn step(&mut self, local: &Local<'_>, poll: Result<&Sighting, &str>) -> Vec<Change> {
+        let Some(site) = local.topology.site() else {
+            return Vec::new();
+        };
+        self.update_status(local, site, poll);
+        let mut changes = Vec::new();
+        let mut entries = Vec::new();
+        if let Ok(sighting) = poll {
+            changes.extend(
+                sighting
+                    .report
+                    .as_ref()
+                    .and_then(|report| report.reaction(local.topology)),
+            );
+            if local.is_leader && changes.is_empty() {
+                entries = lead(local, site, sighting);
+            }
+            if local.is_acting_primary && site.peer.is_foreign() {
+                let users = sighting
+                    .users
+                    .as_ref()
+                    .filter(|_| sighting.sample.is_some());
+                changes.extend(users.and_then(|lines| {
+                    settings::copy_users(local.topology.settings(), site, lines)
+                }));
+                changes.extend(self.claim(local, site, sighting));
+            }
+        }
+        changes.extend(self.switch.step(local, site, poll));
+        self.status
+            .switch_obstacle
+            .clone_from(&self.switch.obstacle);
+        entries.extend(changes.into_iter().map(|change| local.entry(change)));
+        self.proposed
+            .retain(|(at_ms, _)| local.now.ms < at_ms + PROPOSAL_MS);
+        entries.retain(|entry| self.proposed.iter().all(|(_, known)| known != entry));
+        for entry in &mut entries {
+            self.proposed.push((local.now.ms, entry.clone()));
+            if let Change::Site { at_ms, .. } = entry {
+                *at_ms = local.now.unix_ms;
+            }
+        }
+        entries
+    }
+
+    fn update_status(&mut self, local: &Local<'_>, site: &Site, poll: Result<&Sighting, &str>) {
+        let pair = local.shard().and_then(|shard| site.pairs.get(&shard));
+        let subject = (site.epoch, pair.map(|pair| pair.peer));
+        let status = &mut self.status;
+        if std::mem::replace(&mut self.subject, subject) != subject {
+            self.lag = Lag::default();
+            self.candidate = None;
+            status.caught_up_ms = None;
+            status.sample = None;
+        }
+        status.error = poll.err().map(str::to_owned);
+        if let Ok(sighting) = poll {
+            status.contact_ms = Some(sighting.at_ms);
+            status.spare_nodes = sighting.report.as_ref().map(|report| report.spare_nodes());
+            if let Some(shards) = sighting
+                .shards
+                .as_ref()
+                .filter(|shards| **shards != *status.shards)
+            {
+                status.shards = Arc::new(shards.clone());
+            }
+            if let Some(sample) = &sighting.sample {
+                status.sample = Some(Arc::new((sighting.at_ms, sample.clone())));
+                if site.is_standby() {
+                    self.lag.record(sighting.at_ms, sample.clone());
+                } else {
+                    let lag_ms = sighting
+                        .report
+                        .as_ref()
+                        .and_then(|report| report.position.as_ref()?.lag_ms);
+                    status.caught_up_ms =
+                        lag_ms.and_then(|lag_ms| local.now.ms.checked_sub(lag_ms));
+                }
+            }
+        }
+        // A source that has lost data, or is behind after a failover, does not make this copy any more recent.
+        if pair.is_some_and(|pair| pair.state == MirrorState::Synced) {
+            status.caught_up_ms = self
+                .lag
+                .advance(local.history, local.offset)
+                .or(status.caught_up_ms);
+        }
+    }
+
+    /// A foreign stream has no markers, so the shard claims the slots of a sample once it has reached that sample.
+    fn claim(&mut self, local: &Local<'_>, site: &Site, sighting: &Sighting) -> Option<SiteChange> {
+        let sample = sighting.sample.as_ref()?;
+        let is_synced = site.pairs.get(&local.shard()?)?.state == MirrorState::Synced;
+        let complete = local.complete_slots();
+        let is_needless = |sample: &Sample| is_synced && sample.slots.without(&complete).is_empty();
+        self.candidate.take_if(|(_, earlier)| {
+            earlier.slots = earlier.slots.intersection(&sample.slots);
+            is_needless(earlier) || !sample.contains(&earlier.history, earlier.offset)
+        });
+        if is_needless(sample) {
+            return None;
+        }
+        self.candidate
+            .get_or_insert_with(|| (sighting.claim_version, sample.clone()));
+        let (version, Sample { slots, .. }) = self
+            .candidate
+            .take_if(|(_, sample)| sample.is_within(local.history, local.stored_offset))?;
+        let slots = slots.without(&complete);
+        Some(SiteChange::Claim {
+            node: local.myself,
+            claim: Claim { version, slots },
+        })
+    }
+}
+
+/// Returns what the Raft leader proposes.
+fn lead(local: &Local<'_>, site: &Site, sighting: &Sighting) -> Vec<Change> {
+    if let Some(peer) = sighting.kind.clone().filter(|_| site.epoch == 0) {
+        return vec![local.entry(SiteChange::Adopt {
+            epoch: 1,
+            role: SiteRole::Standby,
+            cause: SiteCause::Follow,
+            peer,
+            pairs: [].into(),
+        })];
+    }
+    let Some(shards) = &sighting.shards else {
+        return Vec::new();
+    };
+    let mut changes = Vec::from_iter(pairing::locate(site, shards));
+    let unknown = sighting
+        .sentinels
+        .iter()
+        .filter(|sentinel| !site.seeds.contains(sentinel));
+    let seeds = Vec::from_iter(
+        site.seeds
+            .iter()
+            .chain(unknown)
+            .take(Site::SEEDS_MAX)
+            .cloned(),
+    );
+    changes.extend((seeds != site.seeds).then_some(SiteChange::SetSeeds(seeds)));
+    let report = sighting.report.as_deref();
+    let peer = report.and_then(|report| report.site.as_ref());
+    let mut pairs = Vec::new();
+    match peer {
+        Some(peer) if peer.epoch != site.epoch => {}
+        Some(standby) if !site.is_standby() => {
+            changes.extend(pairing::copy_pairs(local, site, standby))
+        }
+        _ => {
+            changes.extend(
+                report.and_then(|report| {
+                    settings::copy_from_report(local.topology.settings(), report)
+                }),
+            );
+            pairs = pairing::choose_pairs(local, site, shards);
+        }
+    }
+    changes
+        .into_iter()
+        .map(|change| local.entry(change))
+        .chain(pairs)
+        .collect()
+}

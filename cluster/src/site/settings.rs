@@ -1,0 +1,61 @@
+//! Copies the active site's users, libraries and search definitions. Parameters stay local.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Report;
+use crate::topology::{
+    SettingKey, SettingKind, SettingValue, Settings, SettingsUpdate, Site, SiteChange,
+};
+
+fn update(
+    own: &Settings,
+    mut entries: BTreeMap<SettingKey, Option<SettingValue>>,
+) -> SettingsUpdate {
+    entries.retain(|key, value| own.get(key) != value.as_ref());
+    SettingsUpdate {
+        entries,
+        ..SettingsUpdate::default()
+    }
+}
+
+/// Users that only the standby has are kept, because the active site may log in as one of them.
+pub(super) fn copy_from_report(own: &Settings, report: &Report) -> Option<SiteChange> {
+    let theirs = report.settings.as_ref()?;
+    let describes_data =
+        |key: &&SettingKey| key.kind.is_search() || key.kind == SettingKind::Library;
+    let removed = own
+        .entries
+        .keys()
+        .filter(describes_data)
+        .map(|key| (key.clone(), None));
+    let copied = theirs
+        .iter()
+        .filter(|(key, _)| !matches!(key.kind, SettingKind::Parameter | SettingKind::Option))
+        .map(|(key, value)| (key.clone(), Some(value.clone())));
+    let mut entries: BTreeMap<_, _> = removed.collect();
+    entries.extend(copied);
+    Some(SiteChange::CopySettings {
+        revision: theirs.revision,
+        update: update(own, entries),
+    })
+}
+
+/// `lines` come from ACL LIST. The default user stays local, because it holds the standby's `requirepass`.
+pub(super) fn copy_users(own: &Settings, site: &Site, lines: &[Vec<u8>]) -> Option<SiteChange> {
+    let mut entries = BTreeMap::new();
+    for line in lines {
+        let words: Vec<&[u8]> = line.splitn(3, |&byte| byte == b' ').collect();
+        let (kind, name, rules) = match words[..] {
+            [b"user", name, rules] if name != b"default" => (SettingKind::User, name, rules),
+            [b"role", name, rules] => (SettingKind::Role, name, rules),
+            _ => continue,
+        };
+        entries.insert(kind.key(name), Some(SettingValue::Defined(rules.to_vec())));
+    }
+    let users: BTreeSet<SettingKey> = entries.keys().cloned().collect();
+    let deleted = site.copied_users.difference(&users);
+    entries.extend(deleted.map(|key| (key.clone(), Some(SettingValue::Deleted))));
+    let update = update(own, entries);
+    (!update.entries.is_empty() || users != site.copied_users)
+        .then_some(SiteChange::CopyUsers { users, update })
+}

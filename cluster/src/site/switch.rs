@@ -1,0 +1,140 @@
+//! Decides when a shard confirms a stage of a switch, and when the switch is aborted.
+
+use super::foreign::Fence;
+use super::{Local, Sample, Sighting};
+use crate::topology::{Site, SiteChange, SwitchStage};
+
+/// Slot migrations must finish within this time.
+const PREPARING_MS: u64 = 30_000;
+/// The longest that writes stop for a switch that fails.
+const DRAINING_MS: u64 = 5000;
+/// The Raft leader aborts this much later than a primary, which knows the reason.
+const LEADER_DELAY_MS: u64 = 1000;
+/// Writes are stopped only if the standby has stored an offset within this time.
+const CATCH_UP_MS: u64 = 2500;
+
+#[derive(Debug, Default)]
+pub(super) struct SwitchProgress {
+    /// The site epoch, the number and the stage that the other fields refer to.
+    stage: (u64, u64, SwitchStage),
+    since_ms: u64,
+    /// The position of the active site that the standby must reach, and when it was taken.
+    target: Option<(u64, Sample)>,
+    pub(super) obstacle: Option<String>,
+}
+
+impl SwitchProgress {
+    /// `sighting` is an error if the poll has failed.
+    pub(super) fn step(
+        &mut self,
+        local: &Local<'_>,
+        site: &Site,
+        sighting: Result<&Sighting, &str>,
+    ) -> Option<SiteChange> {
+        let (number, stage) = (site.switch.number, site.switch.stage.clone());
+        let current = (site.epoch, number, stage.clone());
+        if self.stage != current {
+            *self = SwitchProgress {
+                stage: current,
+                since_ms: local.now.ms,
+                ..SwitchProgress::default()
+            };
+        }
+        self.obstacle = None;
+        let runs_here = !site.is_standby() || site.peer.is_foreign();
+        let limit_ms = match stage {
+            SwitchStage::Preparing if runs_here => PREPARING_MS,
+            SwitchStage::Preparing => PREPARING_MS + 2 * DRAINING_MS,
+            SwitchStage::Draining => DRAINING_MS,
+            SwitchStage::Idle | SwitchStage::Aborted(_) => return None,
+        };
+        let elapsed_ms = local.now.ms - self.since_ms;
+        let abort = |reason| SiteChange::AbortSwitch { number, reason };
+        if local.is_leader && elapsed_ms > limit_ms + LEADER_DELAY_MS {
+            let reason = match (sighting, runs_here) {
+                (Err(error), _) => error,
+                (Ok(_), true) => "the primary of a shard did not confirm",
+                (Ok(_), false) => "the active site did not yield",
+            };
+            return Some(abort(reason.to_owned()));
+        }
+        let shard = local
+            .shard()
+            .filter(|&shard| local.topology.holds_data(shard))?;
+        if !runs_here || !local.is_acting_primary || site.switch.confirmed.contains(&shard) {
+            return None;
+        }
+        match sighting.and_then(|sighting| self.check(local, site, sighting)) {
+            Ok(()) => Some(SiteChange::ConfirmSwitch {
+                node: local.myself,
+                number,
+                stage,
+            }),
+            Err(obstacle) => {
+                self.obstacle = Some(obstacle.to_owned());
+                let node = local.topology.label(local.myself);
+                (elapsed_ms > limit_ms).then(|| abort(format!("{node}: {obstacle}")))
+            }
+        }
+    }
+
+    fn check<'a>(
+        &mut self,
+        local: &Local<'_>,
+        site: &Site,
+        sighting: &'a Sighting,
+    ) -> Result<(), &'a str> {
+        let sample = sighting
+            .sample
+            .as_ref()
+            .ok_or("the shard has no primary at the other site")?;
+        if local.topology.has_moving_slots() || sample.slots != local.complete_slots() {
+            return Err("slots are moving, or the standby has no complete copy of them");
+        }
+        let is_draining = site.switch.stage == SwitchStage::Draining;
+        self.target
+            .take_if(|(at_ms, _)| !is_draining && local.now.ms > *at_ms + CATCH_UP_MS);
+        let has_caught_up = if site.peer.is_foreign() {
+            let fence = sighting.fence.as_ref().map(Result::as_ref).transpose();
+            let nodes = local.shard().map(|shard| site.counterpart(shard));
+            let mut shards = sighting.shards.iter().flatten();
+            if fence.map_err(String::as_str)?.copied() != Fence::needed(site)
+                || !shards.any(|shard| Some(&shard.nodes[..]) == nodes)
+            {
+                self.target = None;
+                return Err("the nodes of the source are changing");
+            }
+            // Only heartbeats and expiries follow the fence, unless slots move.
+            self.target.take_if(|(_, target)| {
+                target.slots != sample.slots || target.history != sample.history
+            });
+            let (_, target) = self
+                .target
+                .get_or_insert_with(|| (local.now.ms, sample.clone()));
+            target.is_within(local.history, local.stored_offset)
+        } else {
+            let standby = sighting
+                .report
+                .as_ref()
+                .and_then(|report| report.site.as_ref());
+            if standby.and_then(|standby| standby.copied_revision)
+                != Some(local.topology.settings().revision)
+            {
+                return Err("the standby has not copied the cluster-wide settings");
+            } else if !local.is_quiet {
+                return Err("a script or the end of a migration is still running");
+            }
+            self.target.take_if(|_| is_draining);
+            let own = || Sample {
+                history: local.history.clone(),
+                offset: local.offset,
+                slots: sample.slots.clone(),
+            };
+            let (_, target) = self.target.get_or_insert_with(|| (local.now.ms, own()));
+            sample.contains(&target.history, target.offset)
+        };
+        has_caught_up
+            .then_some(())
+            .ok_or("the standby, or one of its replicas, has not caught up")
+    }
+}

@@ -1,0 +1,124 @@
+//! A planned switch. It runs at the active site, or at the standby of a foreign source.
+//!
+//! ```text
+//!   Idle ──▶ Preparing ──every shard confirms──▶ Draining ──every shard confirms──▶ the next epoch
+//!                └────────────▶ Aborted ◀───────────┘
+//! ```
+//!
+//! Writes resume only through an entry, so the order of the log decides between an abort and the last confirmation.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use super::{MirrorState, SiteCause, SiteRefusal, SiteRole};
+use crate::id::ShardId;
+use crate::topology::Topology;
+
+/// A longer reason is truncated to this many characters.
+const REASON_MAX: usize = 400;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Switch {
+    /// Counts the attempts in this site epoch, at both sites.
+    pub number: u64,
+    pub stage: SwitchStage,
+    /// The shards that have completed the stage.
+    pub confirmed: BTreeSet<ShardId>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SwitchStage {
+    #[default]
+    Idle,
+    /// Slot migrations finish, and the standby catches up. Writes continue.
+    Preparing,
+    /// Writes have stopped, and the standby receives the last ones.
+    Draining,
+    Aborted(String),
+}
+
+impl SwitchStage {
+    pub fn name(&self) -> &'static str {
+        match self {
+            SwitchStage::Idle => "idle",
+            SwitchStage::Preparing => "preparing",
+            SwitchStage::Draining => "draining",
+            SwitchStage::Aborted(_) => "aborted",
+        }
+    }
+}
+
+impl Switch {
+    pub fn is_running(&self) -> bool {
+        matches!(self.stage, SwitchStage::Preparing | SwitchStage::Draining)
+    }
+
+    pub(super) fn start(&mut self, number: u64) {
+        if number > self.number {
+            self.enter(number, SwitchStage::Preparing);
+        }
+    }
+
+    pub(super) fn abort(&mut self, number: u64, reason: &str) {
+        if number > self.number || (number == self.number && self.is_running()) {
+            let reason = reason.chars().take(REASON_MAX).collect();
+            self.enter(number, SwitchStage::Aborted(reason));
+        }
+    }
+
+    fn enter(&mut self, number: u64, stage: SwitchStage) {
+        *self = Switch {
+            number,
+            stage,
+            confirmed: BTreeSet::new(),
+        };
+    }
+}
+
+impl Topology {
+    /// Whether any slot is being migrated, atomically or key by key.
+    pub fn has_moving_slots(&self) -> bool {
+        let mut shards = self.shards.values();
+        !self.migrations().active().is_empty()
+            || shards.any(|shard| !shard.migrating.is_empty() || !shard.importing.is_empty())
+    }
+
+    pub(super) fn confirm_switch(
+        &mut self,
+        shard: ShardId,
+        (number, stage): (u64, &SwitchStage),
+        at_ms: u64,
+    ) -> Result<(), SiteRefusal> {
+        let ids = self.shards.keys().copied();
+        let needed: BTreeSet<ShardId> = ids.filter(|&id| self.holds_data(id)).collect();
+        let is_stable = !self.has_moving_slots();
+        let owned = self.owned();
+        let site = self.site_mut()?;
+        let switch = &mut site.switch;
+        if (switch.number, &switch.stage) != (number, stage) || !switch.is_running() || !is_stable {
+            return Err(SiteRefusal::Stale);
+        }
+        switch.confirmed.insert(shard);
+        if !switch.confirmed.is_superset(&needed) {
+            return Ok(());
+        }
+        if *stage == SwitchStage::Preparing {
+            switch.enter(number, SwitchStage::Draining);
+            return Ok(());
+        }
+        let epoch = site.epoch.saturating_add(1);
+        if site.peer.is_foreign() {
+            return self.take_site_role(epoch, SiteRole::Detached, SiteCause::Switch, at_ms);
+        }
+        self.take_site_role(epoch, SiteRole::Standby, SiteCause::Switch, at_ms)?;
+        // Both sites have the same data now.
+        let site = self.site_mut()?;
+        site.claims.record(0, &owned);
+        site.pairs.retain(|id, pair| {
+            pair.state = MirrorState::Synced;
+            needed.contains(id)
+        });
+        Ok(())
+    }
+}

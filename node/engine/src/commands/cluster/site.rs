@@ -1,0 +1,187 @@
+//! CLUSTER STANDBY, with which an operator pairs two sites, and CLUSTER SITELINK, which their nodes send to each other.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use almandine_catalog::index::wrong_subcommand_syntax;
+use almandine_catalog::{CommandError, Flags};
+use almandine_cluster::site::Report;
+use almandine_cluster::topology::{ExternalPrimary, PeerKind, SiteChange, SiteRefusal};
+
+use super::entries::{MUTATION, entry};
+use super::{DISABLED, propose};
+use crate::cluster::errors::refusal_error;
+use crate::cluster::{ClusterView, DrainState};
+use crate::commands::settings::rights;
+use crate::commands::{Command, CommandResult, NodeCall};
+use crate::replication::Reader;
+
+const FLAGS: Flags = MUTATION.union(Flags::NOSCRIPT).union(Flags::NO_MULTI);
+
+pub(super) const STANDBY: Command = Command {
+    since: "8.10.0",
+    summary: "Makes this deployment the standby of another, or changes the roles of the two sites.",
+    complexity: "O(1)",
+    args: "subcommand=<FOLLOW follow=([SENTINEL name] address...)|SWITCH|PROMOTE promote=([FORCE])|DETACH>",
+    ..entry("cluster|standby", -3, FLAGS, standby)
+};
+
+pub(super) const SITELINK: Command = Command {
+    since: "8.10.0",
+    summary: "Connects the nodes of two sites. Sent by those nodes.",
+    complexity: "O(N) with N nodes",
+    args: "action [argument...]",
+    ..entry(
+        "cluster|sitelink",
+        -3,
+        FLAGS.union(Flags::LOADING).union(Flags::ALLOW_BUSY),
+        sitelink,
+    )
+};
+
+fn view(call: &NodeCall<'_>) -> Result<Arc<ClusterView>, CommandError> {
+    call.cluster.cluster_view().cloned().ok_or(DISABLED)
+}
+
+fn refuse(refusal: SiteRefusal) -> CommandError {
+    refusal_error(refusal.into())
+}
+
+fn standby(call: &mut NodeCall<'_>) -> CommandResult {
+    let topology = view(call)?.topology.clone();
+    // The other site replaces this one's keys and users.
+    rights::require(call, &["replicaof", "acl|setuser"])?;
+    let args = call.args;
+    let change = match args.len() {
+        4.. if args.is(2, "follow") => {
+            if topology.site().is_none() && call.dbs.iter().any(|db| !db.is_empty()) {
+                return Err(CommandError::new(
+                    "ERR Only an empty deployment can become a standby",
+                ));
+            }
+            parse_follow(call)?
+        }
+        3 if args.is(2, "switch") => {
+            let site = topology
+                .site()
+                .ok_or_else(|| refuse(SiteRefusal::Unpaired))?;
+            if site.switch.is_running() {
+                return Err(refuse(SiteRefusal::Switching));
+            }
+            topology.require_synced_slots().map_err(refuse)?;
+            SiteChange::StartSwitch {
+                number: site.switch.number.saturating_add(1),
+            }
+        }
+        3 if args.is(2, "promote") => SiteChange::Promote { is_forced: false },
+        4 if args.is(2, "promote") && args.is(3, "force") => {
+            SiteChange::Promote { is_forced: true }
+        }
+        3 if args.is(2, "detach") => SiteChange::Detach,
+        _ => return Err(wrong_subcommand_syntax(args)),
+    };
+    propose(
+        call,
+        topology.site_entry(change, call.now_ms.unsigned_abs()),
+    )
+}
+
+fn parse_follow(call: &NodeCall<'_>) -> Result<SiteChange, CommandError> {
+    let args = call.args;
+    let has_name = args.len() > 5 && args.is(3, "sentinel");
+    let name = || {
+        let name = str::from_utf8(args.at(4))
+            .ok()
+            .filter(|name| name.len() <= ExternalPrimary::HOST_MAX);
+        name.map(str::to_owned).ok_or(CommandError::new(
+            "ERR Invalid name of a Sentinel's primary",
+        ))
+    };
+    let seeds = args.from(if has_name { 5 } else { 3 }).map(|address| {
+        let parsed = str::from_utf8(address)
+            .ok()
+            .and_then(ExternalPrimary::parse);
+        parsed.ok_or(CommandError::new(
+            "ERR An address must have the form host:port",
+        ))
+    });
+    Ok(SiteChange::Follow {
+        seeds: seeds.collect::<Result<_, _>>()?,
+        sentinel_name: has_name.then(name).transpose()?,
+    })
+}
+
+fn sitelink(call: &mut NodeCall<'_>) -> CommandResult {
+    let view = view(call)?;
+    rights::require(call, &["psync", "acl|setuser"])?;
+    let args = call.args;
+    match args.len() {
+        4 if args.is(2, "report") => exchange_reports(call, &view),
+        6 if args.is(2, "attach") => attach(call, &view),
+        _ => Err(wrong_subcommand_syntax(args)),
+    }
+}
+
+/// A sender that is not this site's peer gets the report too, and finds the reason in it.
+fn exchange_reports(call: &mut NodeCall<'_>, view: &ClusterView) -> CommandResult {
+    let from = call.session.client.peer.parse::<SocketAddr>();
+    let from = from
+        .map(|address| address.ip().to_string())
+        .unwrap_or_default();
+    let theirs = Report::decode(call.args.at(3), &from, call.params.standby_tls);
+    let theirs = theirs.ok_or(CommandError::new("ERR Invalid report"))?;
+    let topology = &view.topology;
+    let mut report = call.services.site_report(view);
+    if theirs.check(topology, call.cluster.is_cluster()).is_ok() {
+        let entry = theirs
+            .reaction(topology)
+            .map(|change| topology.site_entry(change, call.now_ms.unsigned_abs()));
+        match (entry, topology.site()) {
+            (None, _) => {}
+            (Some(entry), Some(_)) => call.services.propose(entry),
+            (Some(_), None) if call.services.lacks_dataset() => return Err(CommandError::LOADING),
+            // A new standby should learn why it is not accepted, so its reply waits for the result.
+            (Some(entry), None) => {
+                call.cluster.propose(entry).map_err(refusal_error)?;
+                let accepted = call.cluster.topology().ok_or(DISABLED)?;
+                report = Report::of(accepted, view.endpoint_type, report.is_sharded);
+            }
+        }
+        let copied = theirs.site.and_then(|site| site.copied_revision);
+        let settings = topology.settings();
+        report.settings =
+            (theirs.wants_settings && copied < Some(settings.revision)).then(|| settings.clone());
+    }
+    call.reply.bulk(&report.encode());
+    Ok(())
+}
+
+/// `ATTACH cluster epoch shard` precedes a standby's PSYNC, and is answered with this primary's history.
+fn attach(call: &mut NodeCall<'_>, view: &ClusterView) -> CommandResult {
+    let is_named = |at: usize, name: String| call.args.at(at) == name.as_bytes();
+    let site = view.topology.site().filter(
+        |site| matches!(site.peer, PeerKind::Almandine(peer) if is_named(3, peer.to_hex())),
+    );
+    let site = site.ok_or(CommandError::new(
+        "WRONGNODE This deployment is not paired with that standby",
+    ))?;
+    // After its confirmation, a shard that has failed over must not make the standby undo any write.
+    let is_source = !site.is_standby()
+        && is_named(4, site.epoch.to_string())
+        && view
+            .shard_id()
+            .is_some_and(|shard| is_named(5, shard.to_hex()))
+        && view.drain_state() != Some(DrainState::Confirmed)
+        && !call.role.lacks_lease()
+        && !call.services.lacks_dataset();
+    if !is_source {
+        return Err(CommandError::new(
+            "MASTERDOWN This node is not the active primary of that shard",
+        ));
+    }
+    call.session.replconf.get_or_insert_default().reader = Reader::Standby;
+    let journal = call.services.journal();
+    call.reply
+        .simple(&journal.history().encode(journal.offset()));
+    Ok(())
+}

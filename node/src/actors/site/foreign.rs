@@ -1,0 +1,185 @@
+//! The requests with which a standby reads and fences a Redis or Valkey source.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use almandine_cluster::nodes_conf::{self, ParsedFile};
+use almandine_cluster::site::foreign::{self, Fence};
+use almandine_cluster::site::{Mismatch, Sample, Sighting};
+use almandine_cluster::slot::SlotSet;
+use almandine_cluster::topology::{ExternalPrimary, PeerKind, Site};
+use almandine_protocol::{Value, info_field};
+
+use super::poller::mismatch;
+use crate::actors::site_link::{Client, accept};
+
+const INFO: &[&[u8]] = &[b"INFO", b"replication"];
+
+/// Why a node is asked.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Duty {
+    /// It should be the counterpart's primary.
+    Primary,
+    Other,
+}
+
+fn unexpected() -> io::Error {
+    io::Error::other("its reply is not understood")
+}
+
+fn text(reply: Value) -> io::Result<String> {
+    accept(reply)?.text().ok_or_else(unexpected)
+}
+
+fn elements(reply: Value) -> io::Result<Vec<Value>> {
+    accept(reply)?.elements().ok_or_else(unexpected)
+}
+
+/// Reads a list of alternating names and values.
+fn fields(reply: Value) -> io::Result<BTreeMap<String, String>> {
+    let words = elements(reply)?;
+    let pairs = words.as_chunks().0.iter();
+    Ok(pairs
+        .filter_map(|[name, value]| name.text().zip(value.text()))
+        .collect())
+}
+
+pub(super) async fn identify(client: &mut Client, is_sharded: bool) -> io::Result<PeerKind> {
+    let info = text(client.call(&[b"INFO"]).await?)?;
+    if info_field(&info, "sentinel_masters").is_some() {
+        return Err(io::Error::other(
+            "it is a Sentinel; name its primary with --sentinel",
+        ));
+    }
+    // Redis before 6 has no users, and is not supported. A missing permission should show now, too.
+    read_users(client).await?;
+    match (
+        info_field(&info, "cluster_enabled") == Some("1"),
+        is_sharded,
+    ) {
+        (true, true) => Ok(PeerKind::Cluster),
+        (false, false) if info_field(&info, "role") == Some("master") => Ok(PeerKind::Server),
+        (false, false) => Err(io::Error::other("it is a replica")),
+        _ => Err(mismatch(Mismatch::Mode)),
+    }
+}
+
+pub(super) async fn read_server(
+    client: &mut Client,
+    site: &Site,
+    (to, duty): (&ExternalPrimary, Duty),
+    sighting: &mut Sighting,
+) -> io::Result<()> {
+    let (info, slots) = if site.peer == PeerKind::Cluster {
+        // The slots come first, so that the offset covers the import of all of them.
+        let [nodes, info] = client.pipeline([&[b"CLUSTER", b"NODES"], INFO]).await?;
+        (text(info)?, read_nodes(&text(nodes)?, site, to, sighting)?)
+    } else {
+        (text(client.call(INFO).await?)?, SlotSet::full())
+    };
+    let position = foreign::position(|name| info_field(&info, name));
+    if site.peer == PeerKind::Server {
+        position
+            .as_ref()
+            .ok_or_else(|| io::Error::other("it is a replica"))?;
+        sighting.shards = Some(vec![foreign::single_shard(to.clone(), Vec::new())]);
+    }
+    if duty == Duty::Primary {
+        sighting.sample = position.map(|(history, offset)| Sample {
+            history,
+            offset,
+            slots,
+        });
+    }
+    Ok(())
+}
+
+/// Returns the slots of which the answering node has all keys.
+fn read_nodes(
+    nodes: &str,
+    site: &Site,
+    from: &ExternalPrimary,
+    sighting: &mut Sighting,
+) -> io::Result<SlotSet> {
+    let ParsedFile::Foreign(conf) = nodes_conf::read(nodes).map_err(io::Error::other)? else {
+        return Err(unexpected());
+    };
+    if foreign::is_in_minority(nodes) {
+        return Err(io::Error::other("it is cut off from most of its cluster"));
+    }
+    foreign::read_cluster(site, &conf, &from.host, sighting).map_err(mismatch)?;
+    let own = &conf.nodes[&conf.myself];
+    Ok(own.slots.without(&own.migrating.keys().copied().collect()))
+}
+
+pub(super) async fn read_users(client: &mut Client) -> io::Result<Vec<Vec<u8>>> {
+    let lines = elements(client.call(&[b"ACL", b"LIST"]).await?)?;
+    Ok(lines
+        .iter()
+        .filter_map(Value::bytes)
+        .map(Vec::from)
+        .collect())
+}
+
+pub(super) async fn read_sentinel(
+    client: &mut Client,
+    name: &str,
+    sighting: &mut Sighting,
+) -> io::Result<()> {
+    let requests =
+        ["MASTER", "REPLICAS", "SENTINELS"].map(|what| ["SENTINEL", what, name].map(str::as_bytes));
+    let [primary, replicas, sentinels] = client
+        .pipeline(requests.each_ref().map(|request| &request[..]))
+        .await?;
+    let instance = |reply: Value| {
+        let fields = fields(reply).ok()?;
+        let address =
+            ExternalPrimary::parse(&format!("{}:{}", fields.get("ip")?, fields.get("port")?))?;
+        Some((address, fields.get("flags")?.contains("_down")))
+    };
+    let (primary, _) = instance(accept(primary)?).ok_or_else(unexpected)?;
+    let replicas = elements(replicas)?
+        .into_iter()
+        .filter_map(instance)
+        .collect();
+    let sentinels = elements(sentinels)?.into_iter().filter_map(instance);
+    sighting.kind = Some(PeerKind::Sentinel(name.to_owned()));
+    sighting.sentinels = sentinels.map(|(address, _)| address).collect();
+    sighting.shards = Some(vec![foreign::single_shard(primary, replicas)]);
+    Ok(())
+}
+
+pub(super) async fn set_fence(
+    client: &mut Client,
+    fence: Fence,
+    is_replica: bool,
+) -> io::Result<()> {
+    const COUNT: &str = "min-replicas-to-write";
+    let current = fields(client.call(&[b"CONFIG", b"GET", b"min-replicas-*"]).await?)?;
+    let number = |name: &str| {
+        current
+            .get(name)
+            .and_then(|value| value.parse::<u64>().ok())
+            .ok_or_else(unexpected)
+    };
+    let count = fence.applied_to(number(COUNT)?).to_string();
+    let [set, info] = client
+        .pipeline([
+            &[b"CONFIG", b"SET", COUNT.as_bytes(), count.as_bytes()],
+            INFO,
+        ])
+        .await?;
+    accept(set)?;
+    if matches!(fence, Fence::Lifted(_)) {
+        Ok(())
+    } else if number("min-replicas-max-lag")? == 0 {
+        Err(io::Error::other(
+            "it cannot be fenced while min-replicas-max-lag is 0",
+        ))
+    } else if is_replica && info_field(&text(info)?, "role") == Some("master") {
+        // It may have taken writes that the standby's source lacks.
+        Err(io::Error::other("it has just been promoted"))
+    } else {
+        Ok(())
+    }
+}

@@ -1,0 +1,265 @@
+//! Keeps this deployment in step with the other site.
+//!
+//! `NodeActor` starts `SiteActor` on the command thread of a member once the data is loaded. It owns the connections that
+//! poll the other site, and proposes what the [`Coordinator`] decides. It accepts `PollSite`. If it stops, the process
+//! exits.
+
+mod foreign;
+mod poller;
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::{Actor, AsyncContext, Context, Handler, Message, WrapFuture};
+use almandine_cluster::site::{Coordinator, Local, Sighting, SiteStatus};
+use almandine_cluster::topology::{Site, SiteRole, SwitchStage};
+use almandine_cluster::view::Verdict;
+use almandine_engine::clients::pause::{PauseScope, Purpose};
+use almandine_engine::cluster::{Cluster, ClusterView};
+use almandine_engine::execution::Engine;
+use almandine_engine::node::Node;
+use almandine_engine::node::effects::Effect;
+use almandine_engine::process::moment::now_ms;
+use tokio::sync::Notify;
+use tokio::time::{Instant, interval, sleep_until, timeout_at};
+use tracing::{info, warn};
+
+use self::poller::Poller;
+use super::exit_guard::ExitGuard;
+use super::failure_detector::inputs;
+use super::handshake::Handshakes;
+use super::shard::handle::LocalEngine;
+
+/// The intervals between polls: during a switch or on request, on primaries and the Raft leader, and on other nodes.
+const URGENT: Duration = Duration::from_millis(20);
+const USUAL: Duration = Duration::from_millis(200);
+const RARE: Duration = Duration::from_secs(1);
+/// How long writes wait after a restart, unless the other site confirms sooner that it has not been promoted.
+const CHECK_MS: i64 = 3000;
+
+/// Starts the next poll early. Sent when the view changes, and by whatever waits for a sample.
+#[derive(Debug, Message)]
+#[rtype(result = "()")]
+pub(super) struct PollSite;
+
+pub(super) struct SiteActor {
+    node: Arc<Node>,
+    handshakes: Handshakes,
+    requested: Rc<Notify>,
+    _exit_guard: ExitGuard,
+}
+
+impl SiteActor {
+    pub(super) fn new(node: Arc<Node>, handshakes: Handshakes, exit_guard: ExitGuard) -> Self {
+        SiteActor {
+            node,
+            handshakes,
+            requested: Rc::default(),
+            _exit_guard: exit_guard,
+        }
+    }
+}
+
+impl Actor for SiteActor {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Context<Self>) {
+        let task = run(
+            self.node.clone(),
+            self.handshakes.clone(),
+            self.requested.clone(),
+        );
+        ctx.spawn(task.into_actor(self));
+    }
+}
+
+impl Handler<PollSite> for SiteActor {
+    type Result = ();
+
+    fn handle(&mut self, _: PollSite, _: &mut Context<Self>) {
+        self.requested.notify_one();
+    }
+}
+
+/// Holds writes for a moment if this is an active site, which may have been replaced.
+pub(super) fn pause_if_active(node: &Node) {
+    let view = node.cluster.as_ref().map(Cluster::cluster_view);
+    if view.is_some_and(|view| view.topology.site().is_some_and(|site| !site.is_standby())) {
+        let now_ms = now_ms();
+        node.pause.start(
+            Purpose::SiteCheck,
+            now_ms + CHECK_MS,
+            PauseScope::Writers,
+            now_ms,
+        );
+    }
+}
+
+async fn run(node: Arc<Node>, handshakes: Handshakes, requested: Rc<Notify>) {
+    let cluster = node.cluster.as_ref().expect("only a member has a site");
+    loop {
+        let mut pairing = Pairing {
+            node: &node,
+            cluster,
+            engine: LocalEngine::current().expect("the actor runs on the command thread"),
+            poller: Poller::new(&node, &handshakes),
+            coordinator: Coordinator::default(),
+            stage: SwitchStage::Idle,
+        };
+        loop {
+            let started = Instant::now();
+            let Some(pause) = pairing.step().await else {
+                break;
+            };
+            sleep_until(started + URGENT).await;
+            let _: Result<(), _> = timeout_at(started + pause, requested.notified()).await;
+        }
+        drop(pairing);
+        cluster
+            .site
+            .update(|status| *status = SiteStatus::default());
+        requested.notified().await;
+    }
+}
+
+/// The state of the actor while there is another site.
+struct Pairing<'a> {
+    node: &'a Node,
+    cluster: &'a Cluster,
+    engine: LocalEngine,
+    poller: Poller<'a>,
+    coordinator: Coordinator,
+    /// As last logged.
+    stage: SwitchStage,
+}
+
+impl Pairing<'_> {
+    /// Polls once, and returns the interval until the next poll.
+    async fn step(&mut self) -> Option<Duration> {
+        let view = self.cluster.cluster_view();
+        self.node.record_site_role(view.topology.last_site()?);
+        let site = view.topology.site()?;
+        self.log_switch(site);
+        let is_acting = self.node.is_acting_primary(&view);
+        let is_switching = is_acting && site.switch.is_running();
+        if is_switching && !site.is_standby() {
+            self.node.effects.emit(Effect::RequestAcks);
+        }
+        let poll = tokio::select! {
+            biased;
+            () = hasten_switch(self.node, &self.engine), if is_switching => unreachable!("it never ends"),
+            poll = self.poller.poll(&view, site) => poll,
+        };
+        if is_acting && site.peer.is_foreign() && lacks_slots(&view, &poll) {
+            self.node.request_fsync();
+        }
+        self.decide(&view, site, poll.as_ref().map_err(String::as_str));
+        let is_leader = view.voters.leader == Some(view.myself);
+        Some(
+            if is_switching || self.node.pause.is_active(Purpose::SiteCheck, now_ms()) {
+                URGENT
+            } else if is_leader || is_acting {
+                USUAL
+            } else {
+                RARE
+            },
+        )
+    }
+
+    fn decide(&mut self, polled: &ClusterView, site: &Site, poll: Result<&Sighting, &str>) {
+        let node = self.node;
+        // The engine's own view, because its writes stop when it applies one.
+        let settle =
+            |engine: &mut Engine| (engine.settle_for_site_switch(), engine.core.cluster_view());
+        let ((is_quiet, Some(view)), _) = self.engine.in_batch(settle) else {
+            return;
+        };
+        let subject = |view: &ClusterView| {
+            view.topology
+                .site()
+                .map(|site| (site.epoch, site.changed_ms, view.counterpart()))
+        };
+        if subject(&view) != subject(polled) {
+            return;
+        }
+        let report = poll.ok().and_then(|sighting| sighting.report.as_ref());
+        let peer = report.and_then(|report| report.site.as_ref());
+        if peer.is_some_and(|peer| peer.epoch > site.epoch && peer.role == SiteRole::Active) {
+            pause_if_active(node);
+        } else if report.is_some_and(|report| report.is_current)
+            && node.pause.is_active(Purpose::SiteCheck, now_ms())
+        {
+            node.pause.end(Purpose::SiteCheck);
+        }
+        match (poll, &self.coordinator.status.error) {
+            (Err(reason), None) => warn!(reason, "Cannot reach the other site"),
+            (Ok(_), Some(_)) => info!("The other site answers again"),
+            _ => {}
+        }
+        let detector = self.cluster.detector.get();
+        let peers = detector
+            .peers
+            .iter()
+            .filter(|(_, peer)| peer.verdict == Verdict::Reachable);
+        let local = Local {
+            topology: &view.topology,
+            myself: view.myself,
+            now: inputs::now(node),
+            is_leader: view.voters.leader == Some(view.myself),
+            is_acting_primary: node.is_acting_primary(&view),
+            is_quiet,
+            history: &node.journal.history(),
+            offset: node.journal.offset(),
+            stored_offset: node.stored_offset(&view),
+            reachable: &peers
+                .map(|(&peer, _)| peer)
+                .chain([view.myself])
+                .collect::<BTreeSet<_>>(),
+        };
+        for change in self.coordinator.step(&local, poll) {
+            node.propose(change);
+        }
+        self.cluster
+            .site
+            .update(|status| status.clone_from(&self.coordinator.status));
+    }
+
+    fn log_switch(&mut self, site: &Site) {
+        if self.stage != site.switch.stage {
+            self.stage = site.switch.stage.clone();
+            match &self.stage {
+                SwitchStage::Idle => {}
+                SwitchStage::Aborted(reason) => warn!(reason, "The switch of sites was aborted"),
+                stage => info!(stage = stage.name(), "Switching sites"),
+            }
+        }
+    }
+}
+
+fn lacks_slots(view: &ClusterView, poll: &Result<Sighting, String>) -> bool {
+    let sample = poll
+        .as_ref()
+        .ok()
+        .and_then(|sighting| sighting.sample.as_ref());
+    let both = sample.zip(view.shard_id());
+    both.is_some_and(|(sample, shard)| {
+        !sample
+            .slots
+            .without(&view.topology.complete_slots(shard))
+            .is_empty()
+    })
+}
+
+/// Keeps the end of the stream from waiting for a poll to return, at either site.
+async fn hasten_switch(node: &Node, engine: &LocalEngine) {
+    let mut ticks = interval(URGENT);
+    loop {
+        ticks.tick().await;
+        match node.replication.is_replica() {
+            true => node.request_fsync(),
+            false => drop(engine.in_batch(Engine::settle_for_site_switch)),
+        }
+    }
+}

@@ -1,0 +1,243 @@
+//! Asks the other site for its state: first the counterpart's primary, and if that cannot tell, another node.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::time::Duration;
+
+use almandine_cluster::site::foreign::Fence;
+use almandine_cluster::site::{Mismatch, Report, Sighting};
+use almandine_cluster::slot::Slot;
+use almandine_cluster::topology::{ExternalPrimary, PeerKind, PeerNode, Site};
+use almandine_engine::cluster::{ClusterView, DrainState};
+use almandine_engine::node::Node;
+use almandine_protocol::Value;
+use tokio::time::timeout;
+use tracing::warn;
+
+use super::foreign::{self, Duty};
+use crate::actors::handshake::Handshakes;
+use crate::actors::site_link::{self, Client, accept};
+
+/// The limit for connecting, and again for a reply.
+const TIMEOUT: Duration = Duration::from_secs(2);
+/// The limit for a reply that may have all cluster-wide settings.
+const SETTINGS_TIMEOUT: Duration = Duration::from_secs(10);
+/// The interval at which the users of a foreign source are read.
+const USERS_INTERVAL_MS: u64 = 1000;
+
+pub(super) struct Poller<'a> {
+    node: &'a Node,
+    handshakes: &'a Handshakes,
+    /// The connections that this poll has used, and those of the previous one.
+    used: BTreeMap<ExternalPrimary, Client>,
+    idle: BTreeMap<ExternalPrimary, Client>,
+    /// Selects the other node. It advances when that fails.
+    turn: usize,
+    users_due_ms: u64,
+    /// The slotless nodes of a foreign cluster, and the result of the last change of its fence.
+    idle_nodes: Vec<PeerNode>,
+    fence: Option<Result<Fence, String>>,
+}
+
+pub(super) fn mismatch(reason: Mismatch) -> io::Error {
+    io::Error::other(reason.to_string())
+}
+
+impl<'a> Poller<'a> {
+    pub(super) fn new(node: &'a Node, handshakes: &'a Handshakes) -> Poller<'a> {
+        Poller {
+            node,
+            handshakes,
+            used: BTreeMap::new(),
+            idle: BTreeMap::new(),
+            turn: 0,
+            users_due_ms: 0,
+            idle_nodes: Vec::new(),
+            fence: None,
+        }
+    }
+
+    pub(super) async fn poll(
+        &mut self,
+        view: &ClusterView,
+        site: &Site,
+    ) -> Result<Sighting, String> {
+        self.idle = std::mem::take(&mut self.used);
+        let counterpart = view
+            .shard_id()
+            .map_or(&[][..], |shard| site.counterpart(shard));
+        let is_acting = self.node.is_acting_primary(view);
+        if site.peer.is_foreign() && is_acting && !counterpart.is_empty() {
+            self.update_fence(view, site, counterpart).await;
+        }
+        let mut sighting = Sighting {
+            at_ms: self.node.uptime_ms(),
+            claim_version: site.next_claim_version(),
+            fence: self.fence.clone(),
+            ..Sighting::default()
+        };
+        let primary = counterpart.first().map(|node| &node.address);
+        let mut result = Err("no address is known".to_owned());
+        if let Some(primary) = primary {
+            result = self
+                .ask(view, site, (primary, Duty::Primary), &mut sighting)
+                .await;
+        }
+        let others: Vec<&ExternalPrimary> = match site.peer {
+            PeerKind::Sentinel(_) => site.seeds.iter().collect(),
+            _ => site
+                .addresses()
+                .filter(|&address| Some(address) != primary)
+                .collect(),
+        };
+        if sighting.shards.is_none() && !others.is_empty() {
+            let other = others[self.turn % others.len()];
+            result = result.or(self
+                .ask(view, site, (other, Duty::Other), &mut sighting)
+                .await);
+            self.turn += usize::from(sighting.shards.is_none());
+        }
+        if sighting.shards.is_some() {
+            self.idle_nodes.clone_from(&sighting.idle_nodes);
+        }
+        result.map(|()| sighting)
+    }
+
+    async fn ask(
+        &mut self,
+        view: &ClusterView,
+        site: &Site,
+        (to, duty): (&ExternalPrimary, Duty),
+        sighting: &mut Sighting,
+    ) -> Result<(), String> {
+        let node = self.node;
+        let params = node.params();
+        if let (PeerKind::Sentinel(name), Duty::Other) = (&site.peer, duty) {
+            let login: &[&[u8]] = match params.standby_sentinel_password.as_bytes() {
+                b"" => &[],
+                password => &[b"AUTH", password],
+            };
+            let read = async |client: &mut Client| match node.mode().is_cluster() {
+                true => Err(mismatch(Mismatch::Mode)),
+                false => foreign::read_sentinel(client, name, sighting).await,
+            };
+            return self.exchange(to, login, TIMEOUT, read).await;
+        }
+        // Each node of Redis has its own users. Those of the first slot's owner count.
+        let reads_users = site.peer.is_foreign()
+            && duty == Duty::Primary
+            && Slot::all()
+                .next()
+                .is_some_and(|first| view.routing.owns(first))
+            && (sighting.at_ms >= self.users_due_ms || site.switch.is_running());
+        if reads_users {
+            self.users_due_ms = sighting.at_ms + USERS_INTERVAL_MS;
+        }
+        let awaits_settings = site.is_standby()
+            && site.copied_revision.is_none()
+            && matches!(site.peer, PeerKind::Almandine(_));
+        let read = async |client: &mut Client| {
+            if site.peer.is_foreign() {
+                foreign::read_server(client, site, (to, duty), sighting).await?;
+                if reads_users {
+                    sighting.users = Some(foreign::read_users(client).await?);
+                }
+                return Ok(());
+            }
+            let own = node.site_report(view).encode();
+            let [reply] = client
+                .pipeline([&[b"CLUSTER", b"SITELINK", b"REPORT", &own]])
+                .await?;
+            if site.peer == PeerKind::Unknown && is_unknown_command(&reply) {
+                sighting.kind = Some(foreign::identify(client, node.mode().is_cluster()).await?);
+                return Ok(());
+            }
+            let report = accept(reply)?
+                .bytes()
+                .and_then(|bytes| Report::decode(bytes, &to.host, params.standby_tls));
+            let report = report.ok_or_else(|| io::Error::other("its report is invalid"))?;
+            report
+                .check(&view.topology, node.mode().is_cluster())
+                .map_err(mismatch)?;
+            report.into_sighting(site, view.counterpart(), sighting);
+            Ok(())
+        };
+        let limit = if awaits_settings {
+            SETTINGS_TIMEOUT
+        } else {
+            TIMEOUT
+        };
+        self.exchange(to, &site_link::login(&params), limit, read)
+            .await
+    }
+
+    /// Brings the counterpart's nodes, and those that could receive its slots, into the state that the switch needs.
+    async fn update_fence(&mut self, view: &ClusterView, site: &Site, counterpart: &[PeerNode]) {
+        // A node that restarts loses its fence, so that is renewed until the shard has confirmed.
+        let renews = view.drain_state() == Some(DrainState::Unconfirmed);
+        let Some(fence) =
+            Fence::needed(site).filter(|&fence| renews || self.fence != Some(Ok(fence)))
+        else {
+            return;
+        };
+        let params = self.node.params();
+        let idle_nodes = self.idle_nodes.clone();
+        let mut result = Ok(fence);
+        for (at, peer) in counterpart
+            .iter()
+            .chain(&idle_nodes)
+            .enumerate()
+            .filter(|(_, peer)| !peer.is_failed)
+        {
+            let is_replica = (1..counterpart.len()).contains(&at);
+            let set =
+                async |client: &mut Client| foreign::set_fence(client, fence, is_replica).await;
+            let set = self
+                .exchange(&peer.address, &site_link::login(&params), TIMEOUT, set)
+                .await;
+            result = set.and(result);
+        }
+        if let (Fence::Lifted(_), Err(reason), false) =
+            (fence, &result, self.fence.as_ref() == Some(&result))
+        {
+            warn!(
+                reason,
+                "Cannot restore min-replicas-to-write on a node of the source"
+            );
+        }
+        self.fence = Some(result);
+    }
+
+    /// Runs `work` on a connection to `to`, which stays open unless it fails.
+    async fn exchange(
+        &mut self,
+        to: &ExternalPrimary,
+        login: &[&[u8]],
+        limit: Duration,
+        work: impl AsyncFnOnce(&mut Client) -> io::Result<()>,
+    ) -> Result<(), String> {
+        let attempt = async {
+            let mut client = match self.used.remove(to).or_else(|| self.idle.remove(to)) {
+                Some(client) => client,
+                None => {
+                    timeout(TIMEOUT, Client::open(self.node, self.handshakes, to, login)).await??
+                }
+            };
+            timeout(limit, work(&mut client)).await??;
+            self.used.insert(to.clone(), client);
+            Ok(())
+        };
+        attempt
+            .await
+            .map_err(|error: io::Error| format!("{to}: {error}"))
+    }
+}
+
+fn is_unknown_command(reply: &Value) -> bool {
+    let text = reply
+        .text()
+        .filter(|_| reply.is_error())
+        .unwrap_or_default()
+        .to_lowercase();
+    text.starts_with("err unknown") || text.contains("cluster support disabled")
+}

@@ -79,6 +79,8 @@ const EXTENSIONS: &[(&str, &str)] = &[
         "cluster|settings",
         "other servers have no cluster-wide settings",
     ),
+    ("cluster|sitelink", "other servers have no standby sites"),
+    ("cluster|standby", "other servers have no standby sites"),
     ("cluster|voters", "other servers have no Raft voters"),
 ];
 

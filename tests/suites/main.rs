@@ -43,6 +43,7 @@ mod renamed_commands;
 mod replication;
 mod search_frameworks;
 mod sentinel;
+mod standby;
 mod sync_errors;
 mod threads;
 mod tidy;

@@ -10,6 +10,8 @@ pub enum Bug {
     EarlyDeletion,
     EarlyAcknowledgement,
     IgnoredReceipt,
+    UnheldStream,
+    EarlyYield,
 }
 
 /// The bug of all nodes in this process.

@@ -313,6 +313,7 @@ const DEPENDENCIES: &[Dependency] = &[
             "storage/search/src/",
         ],
     ),
+    dependency("zstd", &["node/src/actors/replication/compression.rs"]),
 ];
 
 #[test]

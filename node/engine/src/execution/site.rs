@@ -2,6 +2,7 @@
 //! switch.
 
 use almandine_cluster::site::Marker;
+use almandine_cluster::topology::Site;
 
 use super::admission::Writer;
 use super::snapshot::has_postponed_clients;
@@ -45,7 +46,13 @@ impl SiteStream {
             let holds_data = view
                 .shard_id()
                 .is_some_and(|shard| view.topology.holds_data(shard));
-            holds_data && view.topology.site().is_some_and(|site| site.stops_writes())
+            // One of two voters may serve after a restart without knowing how far a switch has come.
+            let may_have_yielded = |site: &Site| !view.is_current && site.switch.is_running();
+            holds_data
+                && view
+                    .topology
+                    .site()
+                    .is_some_and(|site| site.stops_writes() || may_have_yielded(site))
         });
         if std::mem::replace(&mut self.is_stopped, is_stopped) == is_stopped {
             return;

@@ -30,6 +30,7 @@ use self::poller::Poller;
 use super::exit_guard::ExitGuard;
 use super::failure_detector::inputs;
 use super::handshake::Handshakes;
+use super::planted::Bug;
 use super::shard::handle::LocalEngine;
 
 /// The intervals between polls: during a switch or on request, on primaries and the Raft leader, and on other nodes.
@@ -211,7 +212,7 @@ impl Pairing<'_> {
             is_acting_primary: node.is_acting_primary(&view),
             is_quiet,
             history: &node.journal.history(),
-            offset: node.journal.offset(),
+            offset: node.journal.offset() * u64::from(!Bug::EarlyYield.is_planted()),
             stored_offset: node.stored_offset(&view),
             reachable: &peers
                 .map(|(&peer, _)| peer)

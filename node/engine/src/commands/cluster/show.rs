@@ -98,7 +98,11 @@ pub(super) fn info(call: &mut NodeCall<'_>) -> CommandResult {
     // Clients and tools start sending requests once they see "ok", but a primary without a lease (the Raft voters'
     // time-limited permission to serve) would reject them.
     let is_primary = cluster_view.topology.is_primary(cluster_view.myself);
-    let state = match is_primary && call.role.lacks_lease() {
+    let is_waiting = match cluster_view.mirror_state() {
+        Some(_) => call.role.is_fenced(),
+        None => is_primary && call.role.lacks_lease(),
+    };
+    let state = match is_waiting {
         true => State::Fail,
         false => cluster_view.routing.state(),
     };

@@ -78,7 +78,7 @@ impl Engine {
         let view = core.cluster.cluster_mode_view()?;
         if !core.has_valid_dataset() {
             Some("is loading its data")
-        } else if !view.topology.is_primary(view.myself) || core.role.lacks_lease() {
+        } else if !core.node.is_acting_primary(view) {
             Some("is not serving as a primary")
         } else if core.consistency.barrier.is_some() {
             Some("has unconfirmed writes")

@@ -22,6 +22,7 @@ use tracing::warn;
 
 use super::connection::Connection;
 use super::{Link, LinkError, quarantine};
+use crate::actors::planted::Bug;
 use crate::actors::task::{self, AbortOnDrop};
 
 /// How often a condition is checked, and a proposal or an acknowledgement repeated.
@@ -134,7 +135,9 @@ impl<'a> Mirror<'a> {
         match stop {
             Stop::Marker(Marker { claim, .. }, end) => {
                 self.record(&claim, connection).await?;
-                self.await_new_owners(&claim, connection).await?;
+                if !Bug::UnheldStream.is_planted() {
+                    self.await_new_owners(&claim, connection).await?;
+                }
                 self.passed = end;
             }
             Stop::Deletion => {

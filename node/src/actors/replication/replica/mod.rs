@@ -28,6 +28,7 @@ use actix::{
     Actor, ActorContext, ActorFutureExt, Addr, AsyncContext, Context, Handler, Message, Recipient,
     WrapFuture,
 };
+use almandine_cluster::topology::PeerKind;
 use almandine_engine::clients::{Client, Peer};
 use almandine_engine::journal::{FileCursor, Id, OffsetUnavailable};
 use almandine_engine::node::Node;
@@ -80,6 +81,10 @@ pub(super) struct Link {
     sync_request: SyncRequest,
     /// The replication ID that the replica was given.
     stream_id: Id,
+    /// The journal's count of ID changes when `stream_id` was last found to be current.
+    id_changes: Option<u64>,
+    /// The site that this deployment was paired with when the link opened.
+    other_site: Option<PeerKind>,
     probe: PendingProbe,
     parts: mpsc::UnboundedReceiver<SnapshotPart>,
     /// Where the command thread sends a snapshot.
@@ -173,6 +178,8 @@ impl ReplicaLinkActor {
             ReplicaLinkActor {
                 link: Some(Link {
                     stream_id: node.journal.history().id(),
+                    id_changes: None,
+                    other_site: other_site(&node),
                     probe: PendingProbe::default(),
                     node,
                     gates: parent.gates.clone(),
@@ -275,11 +282,29 @@ impl Link {
         }
     }
 
+    /// Fails once this node writes under another ID, as after a promotion. The replica would take those writes for a
+    /// divergent end of the old stream.
+    fn check_stream_id(&mut self) -> Result<(), LinkError> {
+        let journal = &self.node.journal;
+        let changes = journal.id_changes();
+        if self.id_changes.replace(changes) != Some(changes)
+            && journal.history().id() != self.stream_id
+        {
+            return Err(LinkError::HistoryChanged);
+        }
+        Ok(())
+    }
+
     fn count_sent(&self, bytes: usize) {
         bump(&self.client.bytes_out, bytes as u64);
         let counters = &self.node.replication.counters;
         counters.sent.fetch_add(bytes as u64, Ordering::Relaxed);
     }
+}
+
+fn other_site(node: &Node) -> Option<PeerKind> {
+    let view = node.cluster.as_ref()?.cluster_view();
+    view.topology.site().map(|site| site.peer.clone())
 }
 
 impl Drop for Link {

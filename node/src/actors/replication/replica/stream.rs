@@ -7,7 +7,6 @@ use std::task::Poll;
 use std::time::Duration;
 
 use almandine_catalog::Args;
-use almandine_engine::cluster::Cluster;
 use almandine_engine::execution::Engine;
 use almandine_engine::node::Node;
 use almandine_engine::process::buffers::{Account, MemoryCharge};
@@ -20,7 +19,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use tracing::warn;
 
 use super::lag::StreamSource;
-use super::{Link, LinkError};
+use super::{Link, LinkError, other_site};
 use crate::actors::shard::handle::LocalEngine;
 use crate::actors::shard::messages::Acknowledged;
 
@@ -83,6 +82,7 @@ pub(super) async fn send(
                 if lag.fill(link, offset, max, &mut outgoing.bytes).await? {
                     link.gates.notify();
                 }
+                link.check_stream_id()?;
                 offset += outgoing.bytes.len() as u64;
             }
             if outgoing.is_empty() {
@@ -302,9 +302,7 @@ fn check_limits(
     if acknowledges && silence_ms > i64::from(link.node.params().repl_timeout) * 1000 {
         return Err(LinkError::Timeout);
     }
-    let is_unpaired = |cluster: &Cluster| cluster.cluster_view().topology.site().is_none();
-    if link.replica.reader == Reader::Standby && link.node.cluster.as_ref().is_some_and(is_unpaired)
-    {
+    if link.replica.reader == Reader::Standby && other_site(&link.node) != link.other_site {
         return Err(io::Error::other("the pairing with its site has ended").into());
     }
     lag.check_limits(link, offset)

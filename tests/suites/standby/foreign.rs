@@ -1,0 +1,107 @@
+//! Moving in from Redis and Valkey.
+
+use almandine_tests::process::{Directory, Server, ServerBuilder, Tool};
+use almandine_tests::resp::Value;
+
+use super::fixture::{Site, Writer, foreign_plan, plan};
+
+/// `migrate` starts an atomic migration of the slots 6000 to 8000, from node 1 to the node that it is given.
+fn move_a_cluster(server: &Server, migrate: impl Fn(&Site, usize)) {
+    let source = Site::cluster(foreign_plan(server.clone()), 3, 1, 1);
+    let mut standby = Site::cluster(plan(), 3, 0, 1);
+    standby.allow_warning("written during a slot import");
+    (0..source.count()).for_each(|node| source.order(node, "ACL SETUSER app on >secret ~* +get"));
+    let writer = Writer::start(&[source.addresses(), standby.addresses()]);
+    standby.follow(&source.host_port(4));
+    source.await_that("the failover", || {
+        source.field(3, "role") == "master" || source.call(3, "CLUSTER FAILOVER").is_error()
+    });
+    migrate(&source, 6);
+    standby.await_that("a fourth shard", || {
+        standby.having("site_link", "up").len() == 4
+    });
+    source.converged();
+    let reshard = format!(
+        "--cluster reshard {} --cluster-from {} --cluster-to {} --cluster-slots 200 --cluster-yes",
+        source.host_port(2),
+        source.id(2),
+        source.id(3)
+    );
+    Tool::next_to(server, "redis-cli")
+        .args(reshard.split(' '))
+        .run(b"")
+        .success();
+    standby.switch();
+    standby.await_role("detached");
+    let count = writer.stop();
+    for node in 0..source.count() {
+        assert!(source.call(node, "SET key0 late").is_error());
+    }
+    // The AOF has the source's notices of the migrations.
+    standby.kill_all();
+    standby.restart_all();
+    standby.await_keys(count);
+    assert_eq!(standby.call(1, "AUTH app secret"), Value::ok());
+}
+
+#[test]
+#[ignore = "needs Redis 8"]
+fn a_redis_cluster_moves_in_through_a_failover_and_a_reshard() {
+    move_a_cluster(&Server::newest_redis(), |source, target| {
+        source.order(target, "CLUSTER MIGRATION IMPORT 6000 8000")
+    });
+}
+
+#[test]
+#[ignore = "needs Valkey"]
+fn a_valkey_cluster_moves_in_through_a_failover_and_a_reshard() {
+    move_a_cluster(&Server::valkey(), |source, target| {
+        source.order(
+            1,
+            &format!(
+                "CLUSTER MIGRATESLOTS SLOTSRANGE 6000 8000 NODE {}",
+                source.id(target)
+            ),
+        );
+    });
+}
+
+#[test]
+#[ignore = "needs Redis 7"]
+fn a_primary_under_sentinel_moves_in_through_a_failover() {
+    let redis = || ServerBuilder::new(Server::redis()).args(["--repl-diskless-sync-delay", "0"]);
+    let mut primary = redis().run().expect("Redis starts");
+    let port = primary.address().port().to_string();
+    let replica = redis()
+        .args(["--replicaof", "127.0.0.1", &port])
+        .run()
+        .expect("Redis starts");
+    let standby = Site::group(plan(), 2);
+    standby.await_that("the replica", || {
+        primary.client().line("WAIT 1 10").ok() == Some(Value::Integer(1))
+    });
+    let dir = Directory::new();
+    let file = dir.path("sentinel.conf");
+    let text = format!(
+        "sentinel monitor main 127.0.0.1 {port} 1\nsentinel down-after-milliseconds main 3000\nsentinel failover-timeout main 5000\n"
+    );
+    std::fs::write(&file, text).expect("a file");
+    let sentinel = ServerBuilder::new(Server::redis())
+        .config_file(file)
+        .dir(&dir)
+        .args(["--sentinel"])
+        .run()
+        .expect("Sentinel starts");
+    standby.follow(&format!("SENTINEL main {}", sentinel.address()));
+    primary.kill();
+    let writer = Writer::start(&[vec![replica.address()], standby.addresses()]);
+    standby.switch();
+    standby.await_keys(writer.stop());
+    assert!(
+        replica
+            .client()
+            .line("SET late 1")
+            .expect("a reply")
+            .is_error()
+    );
+}

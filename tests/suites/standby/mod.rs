@@ -1,0 +1,9 @@
+//! Two sites: a standby that follows Almandine, Redis or Valkey. The simulator covers the crash points.
+
+mod commands;
+mod endpoint;
+mod fixture;
+mod following;
+mod foreign;
+mod monitoring;
+mod roles;

@@ -6,9 +6,13 @@ use almandine_engine::replication::verification::{Cause, Mismatch};
 use almandine_engine::replication::{LinkState, Upstream};
 use almandine_engine::report::NodeReport;
 use almandine_engine::report::members::Members;
+use almandine_engine::report::site::{PeerInfo, SiteLink};
 use serde::Serialize;
 
 const LOADING: &str = "the node is loading its dataset";
+const NO_QUORUM: &str = "this node cannot reach a quorum of voters";
+const STANDBY: &str = "this site is a standby";
+const UNCONFIRMED: &str = "the other site may have been promoted";
 const OUT_OF_SYNC: &str = "this replica is not in the in-sync set";
 
 /// A health check endpoint.
@@ -27,6 +31,8 @@ pub enum HealthCheck {
     Ready,
     /// Passes if the node should get clients for its endpoint, whatever its role.
     Endpoint,
+    /// Passes on every node of the site that accepts writes.
+    Active,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -57,6 +63,11 @@ enum EffectiveRole<'a> {
         upstream: &'a Upstream,
         lag: Option<u64>,
     },
+    /// The primary of a standby's shard, which replicates from the active site.
+    Mirror {
+        upstream: &'a Upstream,
+        link: SiteLink,
+    },
     /// A node that votes but holds no data.
     Witness,
     /// A new cluster node with no peers and no slots.
@@ -70,6 +81,7 @@ impl HealthCheck {
             "/primary" => Ok(HealthCheck::Primary),
             "/replica" => parse_lag(query).map(|lag_max| HealthCheck::Replica { lag_max }),
             "/endpoint" => Ok(HealthCheck::Endpoint),
+            "/active" => Ok(HealthCheck::Active),
             "/healthz" => Ok(HealthCheck::Alive),
             "/readyz" => Ok(HealthCheck::Ready),
             _ => return None,
@@ -88,12 +100,18 @@ impl HealthCheck {
             return fail(LOADING);
         }
         if phase == Phase::ShuttingDown
-            && matches!(self, HealthCheck::Ready | HealthCheck::Endpoint)
+            && matches!(
+                self,
+                HealthCheck::Ready | HealthCheck::Endpoint | HealthCheck::Active
+            )
         {
             return fail("the node is shutting down");
         }
         if self == HealthCheck::Endpoint {
             return check_endpoint(report);
+        }
+        if self == HealthCheck::Active {
+            return check_active(report);
         }
         // An impaired node is running but unable to serve.
         if let Some(impairment) = report.impairment {
@@ -108,7 +126,10 @@ impl HealthCheck {
             // The in-sync set is the replicas that have every acknowledged write.
             Some(members) if members.is_out_of_sync => fail(OUT_OF_SYNC),
             // A rolling restart may promote this replica next.
-            Some(_) if report.awaits_indexes && report.replication.upstream.is_some() => {
+            Some(_)
+                if report.awaits_indexes
+                    && matches!(effective_role(report), EffectiveRole::Replica { .. }) =>
+            {
                 fail("this replica is rebuilding its search indexes")
             }
             // A rolling restart stops the next node once this one is ready. So after startup, readiness fails until the
@@ -125,7 +146,12 @@ impl HealthCheck {
         if let Some(mismatch) = mismatch.filter(|it| it.cause == Cause::KeyCounts) {
             return fail(describe_mismatch(mismatch));
         }
+        let is_unconfirmed = report
+            .members
+            .as_ref()
+            .is_some_and(|it| it.awaits_other_site);
         match (self, effective_role(report)) {
+            (HealthCheck::Primary, EffectiveRole::Primary) if is_unconfirmed => fail(UNCONFIRMED),
             (HealthCheck::Primary | HealthCheck::Ready, EffectiveRole::Primary) => pass("primary"),
             (HealthCheck::Ready, EffectiveRole::WithoutSlots) => pass("primary without slots"),
             (HealthCheck::Primary, EffectiveRole::WithoutSlots) => {
@@ -136,6 +162,14 @@ impl HealthCheck {
                 true => "this primary cannot accept writes yet",
                 false => "this primary is fenced: it cannot reach a quorum of voters",
             }),
+            // Without its source, a standby must stay reachable for the promotion.
+            (HealthCheck::Ready, EffectiveRole::Mirror { link, .. }) => {
+                pass(format!("primary of a standby; its link is {}", link.name()))
+            }
+            (HealthCheck::Replica { .. }, EffectiveRole::Mirror { upstream, .. }) => {
+                check_replica(upstream, None, None)
+            }
+            (_, EffectiveRole::Mirror { .. }) => fail(STANDBY),
             (HealthCheck::Ready, EffectiveRole::Witness) => pass("witness"),
             (_, EffectiveRole::Witness) => fail("this is a witness, which has no data"),
             (HealthCheck::Primary, EffectiveRole::Replica { upstream, .. }) => fail(format!(
@@ -181,8 +215,38 @@ fn check_endpoint(report: &NodeReport) -> HealthResult {
         Some(_) if report.is_stuck => fail(Impairment::Stalled.describe()),
         Some(members) if is_alone(members) => fail("this cluster node has no peers and no slots"),
         Some(members) if members.has_quorum || members.may_act_as_primary => pass("endpoint"),
-        Some(_) => fail("this node cannot reach a quorum of voters"),
+        Some(_) => fail(NO_QUORUM),
     }
+}
+
+fn check_active(report: &NodeReport) -> HealthResult {
+    let Some(members) = &report.members else {
+        return pass("standalone node");
+    };
+    let topology = &members.topology;
+    let is_serving = members.may_act_as_primary && topology.is_primary(members.myself);
+    let knows_role = is_serving || (members.has_quorum && members.is_current);
+    // An empty node knows of no other site, although it may be about to join a standby.
+    let is_new = members.shards.iter().all(|shard| shard.slots == 0)
+        || (topology.members().len() == 1 && !is_serving);
+    let is_following = topology
+        .shards()
+        .values()
+        .any(|shard| shard.external_primary.is_some());
+    match topology.site() {
+        Some(site) if site.is_standby() => fail(STANDBY),
+        _ if is_following => fail("this group replicates from another server"),
+        _ if !knows_role => fail(NO_QUORUM),
+        None if is_new => fail("this node has not joined a deployment that serves keys"),
+        None => pass("the only site"),
+        Some(_) if members.awaits_other_site => fail(UNCONFIRMED),
+        Some(_) => pass("active site"),
+    }
+}
+
+/// Returns what the node knows of the other site, while there is one.
+pub(crate) fn other_site(report: &NodeReport) -> Option<&PeerInfo> {
+    report.replication.site.as_ref()?.peer.as_ref()
 }
 
 fn describe_mismatch(mismatch: &Mismatch) -> String {
@@ -237,6 +301,14 @@ fn effective_role(report: &NodeReport) -> EffectiveRole<'_> {
     let Some(shard) = members.own_shard() else {
         return EffectiveRole::Witness;
     };
+    let link = other_site(report).and_then(|peer| peer.link);
+    if let (Some(upstream), Some(link), Some(_)) = (upstream, link, members.topology.standby()) {
+        // A quorum is enough, because `may_act_as_primary` is false during a full resync.
+        return match members.has_quorum || members.may_act_as_primary {
+            true => EffectiveRole::Mirror { upstream, link },
+            false => EffectiveRole::Fenced { has_quorum: false },
+        };
+    }
     if let Some(upstream) = upstream {
         let me = shard
             .members
@@ -366,6 +438,16 @@ mod tests {
         let cluster = node.cluster.as_ref().expect("node is in a cluster");
         cluster.set_lease(u64::MAX);
         assert_eq!(check(&node, "/primary"), (true, "primary".into()));
+    }
+
+    #[test]
+    fn active_check_needs_a_current_view_and_a_quorum() {
+        let mut report = NodeReport::collect(&member(4));
+        for (has_quorum, is_current) in [(true, true), (true, false), (false, true)] {
+            let members = report.members.as_mut().expect("node is in a cluster");
+            (members.has_quorum, members.is_current) = (has_quorum, is_current);
+            assert_eq!(check_active(&report).ok, has_quorum && is_current);
+        }
     }
 
     #[test]

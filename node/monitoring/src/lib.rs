@@ -2,11 +2,12 @@
 //!
 //! ```text
 //!   access.rs   Host header validation and authentication
-//!   health.rs   /primary  /replica  /healthz  /readyz      health checks, with a reason
+//!   health.rs   /primary  /replica  /active  /readyz ...   health checks, with a reason
 //!   metrics/    /metrics                                   compatible with redis_exporter
 //!   console/                                               health, events and the metrics of all nodes
 //!     status.rs   /status.json                             data for the console; history.rs holds recent samples
 //!     shards.rs, usage.rs                                  its parts: the nodes by shard; load, memory and keys
+//!     site.rs                                              its part about the other site
 //!     diagnosis/  /diagnosis.json                          the causes of slowness, filtered for each viewer
 //!   page.rs     /                                          the console: page.html, page.css and the scripts
 //! ```

@@ -71,6 +71,31 @@ const renderTotals = ({ shards, deployment: { nodes } }) => {
   ]);
 };
 
+/** The severity of each state of a site link, the worst first. */
+const SITE_LINKS = { refused: 'bad', down: 'bad', held: 'warn', syncing: 'warn', up: 'good' };
+const PEER_KINDS = { almandine: 'Almandine', cluster: 'Redis or Valkey cluster', sentinel: 'primary under Sentinel', server: 'single server' };
+const SWITCH_STAGES = { preparing: 'Switching roles: the standby is catching up', draining: 'Switching roles: writes wait', aborted: 'The last switch was aborted' };
+const renderSite = ({ deployment: { site, nodes } }) => {
+  byId('site-section').hidden = !site;
+  if (!site) return;
+  const tile = (name, value, note, severity) => create(
+    'div', '', create('dt', '', name), create('dd', severity && `dot ${severity}`, value), create('dd', 'note', note),
+  );
+  // A primary that does not report may have the worst link and the highest lag.
+  const links = nodes.filter((it) => it.summary?.site_link || (it.is_primary && it.slots !== 0)).map((it) => it.summary?.site_link);
+  const up = links.filter((it) => it?.state === 'up').length;
+  const worst = Object.keys(SITE_LINKS).find((state) => links.some((it) => it?.state === state) && (state !== 'up' || up === links.length));
+  const lag = Math.max(...links.map((it) => it?.lag_ms ?? Infinity));
+  patch(byId('site'), [
+    tile('This site', site.role, `${site.role === 'active' ? 'accepts writes' : 'read-only'} · site epoch ${site.epoch}`),
+    tile('Other site', site.is_peer_reachable ? 'reachable' : 'unreachable', [PEER_KINDS[site.peer_kind], site.peer].filter(Boolean).join(' at '), site.is_peer_reachable ? 'good' : 'bad'),
+    tile('Link', worst ?? 'unknown', `up in ${up} of ${pluralize(links.length, 'shard')}`, SITE_LINKS[worst]),
+    tile('Lag of the standby', Number.isFinite(lag) ? formatDuration(lag) : 'unknown', 'upper bound, in the slowest shard'),
+  ]);
+  const stage = SWITCH_STAGES[site.switch];
+  patch(byId('site-note'), stage ? [create('b', 'dot warn', stage), new Text(site.switch_problem ? ` (${site.switch_problem})` : '')] : []);
+};
+
 const charts = {
   commands: chart('commands', 10, formatCount), latency: chart('latency', 10, formatMicros), memory: chart('memory', 1024, formatBytes),
 };
@@ -124,8 +149,8 @@ const renderTransfers = ({ shards, deployment: { nodes, migrations } }) => {
   const moves = [...migrations].sort((a, b) => b.is_running - a.is_running).map((it) => item(
     `Migration of ${pluralize(it.slots, 'slot')}`, it.from, it.to, (it.slots_sent ?? 0) / it.slots, stage(it),
   ));
-  const resyncs = nodes.filter((it) => it.state === 'copying').map(({ address, shard, summary }) => item(
-    'Full resync', shards[shard].members[0].address, address, summary?.resync?.progress ?? null,
+  const resyncs = nodes.filter((it) => it.state === 'copying' || (it.summary?.site_link && it.summary.resync)).map(({ address, shard, summary }) => item(
+    'Full resync', summary?.site_link ? 'active site' : shards[shard].members[0].address, address, summary?.resync?.progress ?? null,
     summary?.resync ? `${formatBytes(summary.resync.bytes)} received` : 'running',
   ));
   byId('transfers-section').hidden = moves.length + resyncs.length === 0;
@@ -162,6 +187,7 @@ const COLUMNS = [
   { name: 'Shard', value: (it) => (it.slots === null || isSpare(it) ? null : shardIndex(it)), cell: (i) => create('span', `dot ${shardColor(i)}`, `${i + 1}`) },
   { name: 'Zone', value: (it) => it.zone },
   { name: 'Raft', value: (it) => it.vote },
+  { name: 'Site link', value: (it) => it.summary?.site_link?.state, cell: (state) => create('span', `badge ${SITE_LINKS[state] ?? 'warn'}`, state) },
   ...[
     { name: 'Slots', value: (it) => (it.is_primary ? it.slots : null), cell: formatCount },
     { name: 'Keys', value: (it) => it.summary?.keys?.all, cell: formatCount },
@@ -280,7 +306,7 @@ const render = (status) => {
   setText(byId('address'), `Served by ${withHost(node.address)}`);
   setText(byId('version'), node.version);
   setText(byId('readiness'), ready.ok ? `This node is ready: ${ready.reason}` : `This node is not ready: ${ready.reason}`);
-  for (const section of [renderOverview, renderTotals, renderTransfers, renderCharts, renderSlots, renderNodes, renderEvents]) section(status);
+  for (const section of [renderOverview, renderTotals, renderSite, renderTransfers, renderCharts, renderSlots, renderNodes, renderEvents]) section(status);
 };
 const setLinkState = (state, label) => {
   document.body.dataset.link = state;

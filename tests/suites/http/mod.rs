@@ -3,7 +3,7 @@
 mod console;
 mod diagnosis;
 mod haproxy;
-mod rules;
+pub(crate) mod rules;
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -42,10 +42,10 @@ const DASHBOARDS: &[&str] = &[
 ];
 
 #[derive(Debug)]
-struct Response {
-    status: u16,
+pub(crate) struct Response {
+    pub(crate) status: u16,
     head: String,
-    body: String,
+    pub(crate) body: String,
 }
 
 /// A node and its HTTP address.
@@ -77,13 +77,13 @@ impl HttpNode {
     }
 }
 
-fn localhost(port: u16) -> SocketAddr {
+pub(crate) fn localhost(port: u16) -> SocketAddr {
     SocketAddr::from((Ipv4Addr::LOCALHOST, port))
 }
 
 /// Sends a GET request with additional header lines.
 #[track_caller]
-fn get(http: SocketAddr, path: &str, headers: &str) -> Response {
+pub(crate) fn get(http: SocketAddr, path: &str, headers: &str) -> Response {
     let head = format!("GET {path} HTTP/1.1\r\nHost: {http}\r\nConnection: close\r\n{headers}\r\n");
     send(http, head.as_bytes())
 }
@@ -134,7 +134,7 @@ fn exchange(
 #[test]
 fn probes_report_role() {
     let (one, other) = (HttpNode::start(&[]), HttpNode::start(&[]));
-    for path in ["/primary", "/readyz", "/healthz"] {
+    for path in ["/primary", "/readyz", "/healthz", "/active"] {
         assert_eq!(one.get(path).status, 200, "{path}");
     }
     assert_eq!(one.get("/primary").body, "primary\n");
@@ -351,6 +351,7 @@ fn cluster() -> (Cluster, Vec<u16>) {
         ports.push(port);
     }
     // A node that has not joined a cluster is not ready.
+    assert_eq!(get(localhost(ports[0]), "/active", "").status, 503);
     assert_eq!(get(localhost(ports[0]), "/readyz", "").status, 503);
     cluster.call_ok(0, "CLUSTER ADDSLOTSRANGE 0 16383");
     cluster.meet(1, 0);

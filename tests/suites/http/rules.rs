@@ -37,13 +37,22 @@ fn queries(json: &Value) -> Vec<&str> {
     }
 }
 
-#[test]
-fn every_metric_of_the_rules_and_the_dashboard_is_exported() {
+/// Only a deployment with another site exports the metrics with this prefix.
+pub(crate) const SITE_METRICS: &str = "almandine_site_";
+
+/// Returns the metrics with one of `prefixes` that the rules and the dashboard use.
+pub(crate) fn used_metrics(prefixes: &[&str]) -> BTreeSet<String> {
     let text = read("alerts.yml") + &read("dashboard.json");
     let code = text.lines().filter(|line| !line.starts_with('#'));
-    let mut missing: BTreeSet<_> = code
-        .flat_map(|line| names(line, &["redis_", "almandine_"]))
-        .collect();
+    code.flat_map(|line| names(line, prefixes))
+        .map(str::to_owned)
+        .collect()
+}
+
+#[test]
+fn every_metric_of_the_rules_and_the_dashboard_is_exported() {
+    let mut missing = used_metrics(&["redis_", "almandine_"]);
+    missing.retain(|name| !name.starts_with(SITE_METRICS));
     assert!(missing.len() > 20, "{missing:?}");
     let (cluster, ports) = cluster();
     // Errors have no series before the first one.
@@ -55,7 +64,7 @@ fn every_metric_of_the_rules_and_the_dashboard_is_exported() {
             .series
             .keys()
         {
-            missing.retain(|&name| series.split('{').next() != Some(name));
+            missing.retain(|name| series.split('{').next() != Some(name.as_str()));
         }
         missing.is_empty()
     });
@@ -75,11 +84,12 @@ fn every_alert_has_a_test() {
 #[ignore = "needs promtool"]
 fn promtool_accepts_the_rules_their_tests_and_the_dashboard_queries() {
     let promtool = Tool::from_variable("PROMTOOL");
+    // The rule tests take ten seconds of CPU time, and much longer on a busy host.
     let run = |verb, file: &str| {
         promtool
             .clone()
             .args([verb, "rules", file])
-            .run(b"")
+            .run_for(10 * TIMEOUT)
             .success()
     };
     run("check", &path("alerts.yml"));

@@ -99,6 +99,10 @@ fn certificate(node: &Node, now_ms: i64) -> Option<Defect> {
 }
 
 fn source(node: &Node, view: &ClusterView) -> Option<Defect> {
+    // The `site_*` fields report a standby's link, which REPLICAOF cannot repair.
+    if view.topology.site().is_some() {
+        return None;
+    }
     let source = node.replication.upstream().filter(|it| {
         let is_linked = matches!(it.state, LinkState::Connected | LinkState::Sync);
         view.replicates_external() && !is_linked && !it.is_refused

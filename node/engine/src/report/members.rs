@@ -12,8 +12,10 @@ use almandine_cluster::view::{State, Verdict};
 
 use super::Shared;
 use super::fields::Fields;
+use crate::clients::pause::Purpose;
 use crate::cluster::bus_counters::DropReason;
 use crate::cluster::{ClusterView, Failovers, Observations};
+use crate::process::moment::now_ms;
 
 /// The cluster's members as seen by this node.
 #[derive(Debug, Clone)]
@@ -24,6 +26,10 @@ pub struct Members {
     pub may_act_as_primary: bool,
     /// Whether a majority of the voters is reachable.
     pub has_quorum: bool,
+    /// Whether `topology` has caught up with the Raft log.
+    pub is_current: bool,
+    /// Whether writes wait because the other site may have been promoted.
+    pub awaits_other_site: bool,
     /// The state of the quorum and of this node's shard.
     pub availability: Availability,
     /// Whether this node is a replica in a shard with `ack-mode durable` and is not in the in-sync set: the replicas
@@ -104,6 +110,8 @@ impl Members {
             myself: cluster_view.myself,
             may_act_as_primary,
             has_quorum: observations.detector.has_quorum,
+            is_current: cluster_view.is_current,
+            awaits_other_site: node.pause.is_active(Purpose::SiteCheck, now_ms()),
             availability: observations.detector.availability,
             is_out_of_sync: !is_primary
                 && !shared.params.witness

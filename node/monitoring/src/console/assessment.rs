@@ -7,7 +7,7 @@ use almandine_cluster::view::Verdict;
 use almandine_engine::report::NodeReport;
 use serde::Serialize;
 
-use super::NodeStatus;
+use super::{NodeStatus, site};
 use crate::console::shards::State;
 
 #[derive(Debug, Serialize)]
@@ -22,6 +22,16 @@ pub(super) struct Problem {
     health: Health,
     pub(super) text: String,
     remedy: Option<String>,
+}
+
+impl Problem {
+    pub(super) fn degraded(text: String, remedy: &str) -> Problem {
+        Problem {
+            health: Health::Degraded,
+            text,
+            remedy: Some(remedy.to_owned()),
+        }
+    }
 }
 
 const NO_QUORUM: &str = "This node cannot reach a quorum of voters, so its view may be out of date";
@@ -55,6 +65,7 @@ pub(super) fn assess(report: &NodeReport, nodes: &[NodeStatus]) -> Assessment {
             remedy: Some(ALLOW_PARTIAL.to_owned()),
         });
     }
+    problems.extend(site::problems(report, nodes));
     problems.sort_by_key(|problem| std::cmp::Reverse(problem.health));
     Assessment {
         health: problems
@@ -89,7 +100,10 @@ fn facts(report: &NodeReport, nodes: &[NodeStatus]) -> Facts {
             vitals: vitals.unwrap_or_default(),
         }
     };
-    let owned = cluster.map(|it| it.shards.iter().map(|it| it.slots as usize).sum());
+    // A standby gets its slots by syncing, and refuses the commands that assign them.
+    let owned = cluster
+        .filter(|it| it.topology.standby().is_none())
+        .map(|it| it.shards.iter().map(|it| it.slots as usize).sum());
     Facts {
         lacks_quorum: members.is_some_and(|it| !it.has_quorum),
         spare_voters: members.and_then(|it| {

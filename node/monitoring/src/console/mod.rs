@@ -6,6 +6,7 @@ mod assessment;
 pub mod diagnosis;
 mod latency;
 mod shards;
+mod site;
 pub mod status;
 pub mod summary;
 #[cfg(test)]
@@ -24,6 +25,7 @@ use serde::Serialize;
 use self::assessment::{Assessment, assess};
 use self::latency::{Histogram, Percentiles, Window};
 use self::shards::{MemberStatus, State};
+use self::site::SiteStatus;
 use self::summary::{Reply, Request, Summary};
 use self::timeline::{Event, Timeline};
 use crate::health::Phase;
@@ -60,6 +62,8 @@ struct Peer {
 pub(super) struct Deployment {
     #[serde(flatten)]
     assessment: Assessment,
+    /// `None` unless the deployment is paired with another site.
+    site: Option<SiteStatus>,
     nodes: Vec<NodeStatus>,
     migrations: Vec<Migration>,
     events: Vec<Event>,
@@ -206,6 +210,7 @@ impl Console {
         let latency = self.latency_history.iter();
         Deployment {
             assessment: assess(report, &nodes),
+            site: SiteStatus::of(report),
             migrations: members.map_or_else(Vec::new, |members| migrations(members, &nodes)),
             events: self.timeline.events(report),
             history: totals.collect(),

@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::latency::Histogram;
 use super::millis;
+use super::site::LinkSummary;
 use crate::console::diagnosis::{Challenge, Credentials};
 use crate::console::usage::{self, Keys, Load, Memory};
 use crate::health::{self, Phase};
@@ -25,7 +26,7 @@ use crate::history::History;
 /// Maximum size of a message. A reply with the complete history takes about 10 KB.
 const MESSAGE_MAX: usize = 64 << 10;
 /// Text of unbounded length is truncated to this many characters.
-const TEXT_MAX: usize = 255;
+pub(super) const TEXT_MAX: usize = 255;
 
 /// Requests a [`Reply`], or the findings for a viewer.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -77,6 +78,8 @@ pub struct Summary {
     keys: Option<Keys>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) vitals: Option<Vitals>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) site_link: Option<LinkSummary>,
 }
 
 /// A replica's progress in a full resync.
@@ -113,6 +116,7 @@ impl Summary {
             memory: report.map(usage::memory),
             keys: report.map(usage::keys),
             vitals: report.map(|it| vitals(node, it)),
+            site_link: LinkSummary::of(node),
         }
     }
 }
@@ -132,11 +136,13 @@ fn vitals(node: &NodeReport, thread: &CommandThreadReport) -> Vitals {
         has_unapplied_settings: node.settings.as_ref().is_some_and(|it| it.unapplied > 0),
         has_failed_verification: mismatch.is_some_and(|it| it.cause == Cause::Contents),
         has_healed_mismatch: node.replication.healed.is_some(),
-        refuses_source: node
-            .replication
-            .upstream
-            .as_ref()
-            .is_some_and(|upstream| upstream.is_refused),
+        // A standby reports this in `site_link`, with another remedy.
+        refuses_source: health::other_site(node).is_none()
+            && node
+                .replication
+                .upstream
+                .as_ref()
+                .is_some_and(|upstream| upstream.is_refused),
         endpoint: match &thread.clients.endpoint {
             Some(endpoint) => Some(EndpointVitals::Clients(endpoint.clients)),
             None => (!node.params.witness).then_some(EndpointVitals::Missing),

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use almandine_cluster::failover::Cause;
 use almandine_cluster::id::NodeId;
 use almandine_cluster::incident::{self, Incident};
-use almandine_cluster::topology::{Migration, MigrationPhase};
+use almandine_cluster::topology::{Migration, MigrationPhase, SiteCause};
 use almandine_engine::report::NodeReport;
 use almandine_engine::report::members::Members;
 use serde::Serialize;
@@ -124,6 +124,7 @@ fn recorded(incident: &Incident) -> Event {
                 reason: None,
                 ..
             } => Severity::Info,
+            incident::Event::Site { cause, .. } if cause != SiteCause::Promote => Severity::Info,
             _ => Severity::Warn,
         },
         text: incident.event.to_string(),

@@ -4,12 +4,14 @@
 //! ```text
 //!   exposition.rs   text encoding                        fields.rs   INFO fields exported unchanged
 //!   labelled.rs     redis_exporter metrics with labels   native.rs   failovers, acknowledgements, members
+//!   site.rs         the other site
 //! ```
 
 mod exposition;
 mod fields;
 mod labelled;
 mod native;
+mod site;
 
 use std::time::Duration;
 
@@ -45,5 +47,8 @@ pub fn render(
         labelled::write_command_thread(thread_report, node, &mut out);
     }
     native::write(node, thread_report.map(|(_, age)| age), &mut out);
+    if let Some(site) = &node.replication.site {
+        site::write(site, &mut out);
+    }
     out.finish()
 }

@@ -61,7 +61,8 @@ pub(super) async fn respond(context: &HttpContext, request: &Request, peer: IpAd
         "/diagnosis.json" => Endpoint::Diagnosis,
         "/metrics" => Endpoint::Metrics,
         _ => {
-            let line = "not found; try /, /metrics, /healthz, /readyz, /primary or /replica";
+            let line =
+                "not found; try /, /metrics, /healthz, /readyz, /active, /primary or /replica";
             return Response::line(Status::NOT_FOUND, line);
         }
     };

@@ -1,0 +1,84 @@
+//! The health checks, the metrics and the console of two sites.
+
+use std::net::SocketAddr;
+
+use almandine_probe::free_port;
+use almandine_tests::cluster::Plan;
+use serde_json::Value;
+
+use super::fixture::{Site, plan};
+use crate::http::rules::{SITE_METRICS, used_metrics};
+use crate::http::{get, localhost};
+
+/// A site of one node with an HTTP port.
+struct Monitored {
+    site: Site,
+    http: SocketAddr,
+}
+
+impl Monitored {
+    fn start(start: fn(Plan) -> Site) -> Monitored {
+        let port = free_port().expect("a free port");
+        Monitored {
+            site: start(plan().args(&["--http-port", &port.to_string()])),
+            http: localhost(port),
+        }
+    }
+
+    #[track_caller]
+    fn await_response(&self, path: &str, status: u16, text: &str) {
+        self.site
+            .await_that(&format!("{path}: {status} {text}"), || {
+                let response = get(self.http, path, "");
+                response.status == status && response.body.contains(text)
+            });
+    }
+
+    #[track_caller]
+    fn await_console(&self, role: &str, link: &str, health: &str) {
+        self.site.await_that("the console", || {
+            let body = get(self.http, "/status.json", "").body;
+            let status: Value = serde_json::from_str(&body).expect("valid JSON");
+            let deployment = &status["deployment"];
+            deployment["site"]["role"] == role
+                && deployment["nodes"][0]["summary"]["site_link"]["state"] == link
+                && deployment["health"] == health
+        });
+    }
+}
+
+fn check_loss_and_promotion(start: fn(Plan) -> Site) {
+    let (mut active, standby) = (Monitored::start(start), Monitored::start(start));
+    standby.await_response("/active", 200, "the only site");
+    standby.site.follow(&active.site.address(0).to_string());
+    active.await_response("/active", 200, "active site");
+    active.await_console("active", "up", "healthy");
+    standby.await_console("standby", "up", "healthy");
+    standby.await_response("/active", 503, "standby");
+    standby.await_response("/primary", 503, "standby");
+    standby.await_response("/replica", 200, "replica of");
+    for name in used_metrics(&[SITE_METRICS]) {
+        standby.await_response("/metrics", 200, &format!("# TYPE {name} gauge"));
+    }
+
+    active.site.kill_all();
+    standby.await_response("/readyz", 200, "its link is down");
+    standby.await_response("/metrics", 200, "\nalmandine_site_peer_reachable 0");
+    standby.await_console("standby", "down", "degraded");
+    let status = get(standby.http, "/status.json", "").body;
+    assert!(!status.contains("REPLICAOF"), "{status}");
+
+    standby.site.order(0, "CLUSTER STANDBY PROMOTE");
+    standby.await_response("/active", 200, "active site");
+    standby.await_response("/status.json", 200, "promoted this site");
+}
+
+#[test]
+fn a_standby_group_stays_ready_without_its_source_and_is_active_once_promoted() {
+    check_loss_and_promotion(|plan| Site::group(plan, 1));
+}
+
+#[test]
+fn a_standby_cluster_stays_ready_without_its_source_and_is_active_once_promoted() {
+    check_loss_and_promotion(|plan| Site::cluster(plan, 1, 0, 0));
+}

@@ -359,3 +359,88 @@ tests:
               summary: A certificate of a expires within 14 days.
               description: Replace the files and send SIGHUP. Silence this for short-lived certificates; AlmandineDefect covers them.
               runbook: docs/guides/runbooks/certificate-expiring.md
+  - interval: 1m
+    input_series:
+      - { series: 'almandine_site_peer_reachable{job="db",instance="a"}', values: 1+0x29 0+0x70 }
+      - { series: 'almandine_site_peer_reachable{job="db",instance="b"}', values: 0+0x100 }
+    alert_rule_test:
+      - { alertname: AlmandineSiteUnreachable, eval_time: 30m, exp_alerts: [] }
+      - alertname: AlmandineSiteUnreachable
+        eval_time: 31m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: db }
+            exp_annotations:
+              summary: No node of db reaches the other site.
+              description: Check that site, the network and the standby-* parameters. If the active site is lost, run almandine standby promote.
+              runbook: docs/guides/runbooks/standby-behind.md
+  - interval: 1m
+    input_series:
+      - { series: 'almandine_site_link{job="db",instance="a",state="down"}', values: 1+0x100 }
+      - { series: 'almandine_site_peer_reachable{job="db",instance="a"}', values: 0+0x29 1+0x70 }
+      - { series: 'redis_master_link_up{job="db",instance="a"}', values: 0+0x100 }
+      - { series: 'almandine_build_info{job="db",instance="a"}', values: 1+0x100 }
+    alert_rule_test:
+      - { alertname: AlmandineReplicaLinkDown, eval_time: 40m, exp_alerts: [] }
+      - { alertname: AlmandineSiteLinkDown, eval_time: 31m, exp_alerts: [] }
+      - alertname: AlmandineSiteLinkDown
+        eval_time: 32m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: db, instance: a, state: down }
+            exp_annotations:
+              summary: The shard of a has no link to the other site.
+              description: Run almandine status at the standby for the reason.
+              runbook: docs/guides/runbooks/standby-behind.md
+  - interval: 1m
+    input_series:
+      - { series: 'almandine_site_link{job="db",instance="a",state="refused"}', values: 0+0x29 1+0x70 }
+      - { series: 'almandine_site_link{job="db",instance="a",state="up"}', values: 1+0x29 0+0x70 }
+    alert_rule_test:
+      - { alertname: AlmandineSiteLinkRefused, eval_time: 30m, exp_alerts: [] }
+      - alertname: AlmandineSiteLinkRefused
+        eval_time: 31m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: db, instance: a, state: refused }
+            exp_annotations:
+              summary: The standby a has data that its source has lost.
+              description: Decide which data to keep. The standby may hold the only copy.
+              runbook: docs/guides/runbooks/standby-behind.md
+  - interval: 1m
+    input_series:
+      - { series: 'almandine_site_lag_seconds{job="db",instance="a"}', values: 0.2+0x29 45+0x70 }
+      - { series: 'almandine_site_active{job="db",instance="a"}', values: 0+0x100 }
+    alert_rule_test:
+      - { alertname: AlmandineStandbyLagging, eval_time: 34m, exp_alerts: [] }
+      - alertname: AlmandineStandbyLagging
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: db }
+            exp_annotations:
+              summary: The standby db is more than 30 seconds behind.
+              description: A promotion would lose those writes. Check the bandwidth between the sites, and the CPU and disks of the standby.
+              runbook: docs/guides/runbooks/standby-behind.md
+  - interval: 1m
+    input_series:
+      - { series: 'almandine_site_synced_slots{job="db",instance="a"}', values: 16384+0x29 8192+0x70 }
+    alert_rule_test:
+      - { alertname: AlmandineStandbyIncomplete, eval_time: 59m, exp_alerts: [] }
+      - alertname: AlmandineStandbyIncomplete
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: db }
+            exp_annotations:
+              summary: The standby db has no complete copy, so it cannot take over.
+              description: Check the progress of the sync with almandine status.
+              runbook: docs/guides/runbooks/standby-behind.md
+  - interval: 1m
+    input_series:
+      - { series: 'almandine_site_unpaired_shards{job="db",instance="a"}', values: 0+0x29 1+0x70 }
+    alert_rule_test:
+      - { alertname: AlmandineStandbyLacksShards, eval_time: 34m, exp_alerts: [] }
+      - alertname: AlmandineStandbyLacksShards
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: db }
+            exp_annotations:
+              summary: db reports a shard that has no counterpart at the standby.
+              description: Start spare nodes at the standby.
+              runbook: docs/guides/runbooks/standby-behind.md

@@ -120,7 +120,9 @@ groups:
           description: Restart or reconnect the node. If it is lost for good, run almandine remove.
           runbook: docs/guides/runbooks/node-down.md
       - alert: AlmandineReplicaLinkDown
-        expr: redis_master_link_up == 0 and on (job, instance) almandine_build_info
+        expr: |
+          redis_master_link_up == 0 and on (job, instance) almandine_build_info
+            unless on (job, instance) almandine_site_link
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -238,3 +240,53 @@ groups:
           summary: "{{ $labels.instance }} uses over 90 % of its container's memory."
           description: Lower maxmemory or raise the limit, before the kernel kills the node.
           runbook: docs/guides/runbooks/memory-full.md
+      - alert: AlmandineSiteUnreachable
+        expr: max by (namespace, job) (almandine_site_peer_reachable) == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "No node of {{ $labels.job }} reaches the other site."
+          description: Check that site, the network and the standby-* parameters. If the active site is lost, run almandine standby promote.
+          runbook: docs/guides/runbooks/standby-behind.md
+      - alert: AlmandineSiteLinkDown
+        expr: |
+          almandine_site_link{state="down"} == 1
+            unless on (namespace, job) max by (namespace, job) (almandine_site_peer_reachable) == 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "The shard of {{ $labels.instance }} has no link to the other site."
+          description: Run almandine status at the standby for the reason.
+          runbook: docs/guides/runbooks/standby-behind.md
+      - alert: AlmandineSiteLinkRefused
+        expr: almandine_site_link{state="refused"} == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The standby {{ $labels.instance }} has data that its source has lost."
+          description: Decide which data to keep. The standby may hold the only copy.
+          runbook: docs/guides/runbooks/standby-behind.md
+      - alert: AlmandineStandbyLagging
+        expr: max by (namespace, job) (almandine_site_lag_seconds and on (job, instance) almandine_site_active == 0) > 30
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The standby {{ $labels.job }} is more than 30 seconds behind."
+          description: A promotion would lose those writes. Check the bandwidth between the sites, and the CPU and disks of the standby.
+          runbook: docs/guides/runbooks/standby-behind.md
+      - alert: AlmandineStandbyIncomplete
+        expr: max by (namespace, job) (almandine_site_synced_slots) < 16384
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "The standby {{ $labels.job }} has no complete copy, so it cannot take over."
+          description: Check the progress of the sync with almandine status.
+          runbook: docs/guides/runbooks/standby-behind.md
+      - alert: AlmandineStandbyLacksShards
+        expr: min by (namespace, job) (almandine_site_unpaired_shards) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} reports a shard that has no counterpart at the standby."
+          description: Start spare nodes at the standby.
+          runbook: docs/guides/runbooks/standby-behind.md

@@ -13,6 +13,8 @@ const OPTIONS: &str = "tls.existingSecret=tls,auth.existingSecret=auth,serviceMo
     failureDomain=zone,persistence.storageClass=fast,podLabels.a=b,podAnnotations.a=b,nodeSelector.a=b,\
     tolerations[0].operator=Exists,imagePullSecrets[0].name=registry,priorityClassName=high,\
     hooks.podAnnotations.a=b,proxy.serviceAnnotations.a=b,endpoint.serviceAnnotations.a=b,\
+    standby.user=site,standby.existingSecret=site,standby.sentinelPasswordKey=sentinel,\
+    standby.tls.existingSecret=site-tls,standby.tls.clientCertificate=true,\
     serviceMonitor.labels.a=b,backup.destination=s3://b/p,\
     backup.existingSecret=cloud,backup.serviceAccountName=backup,backup.podLabels.a=b,backup.podAnnotations.a=b";
 const EXTERNAL: &str = "mode=cluster,cluster.replicas=0,external.addresses[0].ipv4=203.0.113.1,\
@@ -96,6 +98,11 @@ fn invalid_values_are_rejected() {
             "each of the 6 pods",
         ),
         ("backup.destination=/tmp", "destination"),
+        (
+            "mode=standalone,standby.from[0]=a:1",
+            "a group or a cluster",
+        ),
+        ("standby.tls.clientCertificate=true", "existingSecret"),
         ("config.port=7000", "managed by the chart"),
         ("fullnameOverride=a.b", "DNS label"),
     ] {
@@ -243,6 +250,25 @@ fn args_of(pod: &Value) -> impl Iterator<Item = &str> {
         .into_iter()
         .flatten()
         .filter_map(Value::as_str)
+}
+
+#[test]
+#[ignore = "needs Helm"]
+fn only_the_installation_makes_a_release_a_standby() {
+    let chart = Chart::find();
+    let plain = chart.render("mode=group");
+    let standby = chart.render("standby.from[0]=a:1,standby.from[1]=b:2,standby.sentinelName=m");
+    assert_eq!(plain.one("StatefulSet"), standby.one("StatefulSet"));
+    for job in ["almandine-pre-upgrade", "almandine-post-upgrade"] {
+        assert_eq!(plain.named("Job", job), standby.named("Job", job));
+    }
+    let job = standby
+        .named("Job", "almandine-post-install")
+        .expect("the Job");
+    assert_eq!(
+        Vec::from_iter(args_of(&job["spec"]["template"])).join(" "),
+        "standby follow --no-wait --from=a:1,b:2 --sentinel=m --node=almandine:6379"
+    );
 }
 
 #[test]

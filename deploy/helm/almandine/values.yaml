@@ -88,6 +88,28 @@ external:
   # make your load balancer use that address. With NodePort, give the address of a host and a distinct port.
   addresses: []
 
+# The link to another site; see docs/guides/standby.md. Both sites need the credentials of the other one.
+standby:
+  # Addresses (host:port) of the deployment that a new release follows. Only `helm install` reads this and sentinelName,
+  # so an upgrade never undoes a switch or a promotion.
+  from: []
+  # If set, `from` lists Sentinels that monitor a primary of this name.
+  sentinelName: ""
+  # The user at the other site. If empty, the default user.
+  user: ""
+  # A Secret with that user's password. If empty, no password is sent.
+  existingSecret: ""
+  passwordKey: password
+  # Its key with the password of the Sentinels, if they have one.
+  sentinelPasswordKey: ""
+  tls:
+    # Connect with TLS. Implied by existingSecret.
+    enabled: false
+    # A Secret with the other site's ca.crt. If empty, the CAs of the image are trusted.
+    existingSecret: ""
+    # Present the tls.crt and tls.key of that Secret.
+    clientCertificate: false
+
 backup:
   # An s3://, gs:// or az:// URL that only this release uses. If empty, there are no backups.
   destination: ""

@@ -18,6 +18,12 @@
 {{- if gt (int (get .Values.config "min-insync")) (int $copies) -}}
   {{- fail "config.min-insync exceeds the number of nodes in a shard, so every write would fail" -}}
 {{- end -}}
+{{- with .Values.standby -}}
+  {{- if and .from (eq $.Values.mode "standalone") }}{{ fail "standby.from needs a group or a cluster" }}{{ end -}}
+  {{- if and .sentinelName (ne $.Values.mode "group") }}{{ fail "standby.sentinelName needs mode=group" }}{{ end -}}
+  {{- if and .sentinelPasswordKey (not .existingSecret) }}{{ fail "standby.sentinelPasswordKey needs standby.existingSecret" }}{{ end -}}
+  {{- if and (.tls).clientCertificate (not (.tls).existingSecret) }}{{ fail "standby.tls.clientCertificate needs standby.tls.existingSecret" }}{{ end -}}
+{{- end -}}
 {{- $reserved := "^((tls-|endpoint-(tls-)?|http-|sentinel-|cluster-|bus-)?port|http-bind|dir|daemonize|requirepass|masterauth|replication-group|cluster(-(enabled|seeds|secret|primaries|replicas|announce-ip))?)$" -}}
 {{- range keys .Values.config -}}
   {{- if regexMatch $reserved . }}{{ fail (printf "config.%s is managed by the chart" .) }}{{ end -}}

@@ -32,6 +32,24 @@ cluster-enabled: true
 tier-dir: /tier
 tier-size: {{ replace "Gi" "gb" . }}
 {{- end }}
+{{- with .Values.standby }}
+{{- with .user }}
+standby-user: {{ quote . }}
+{{- end }}
+{{- if .existingSecret }}
+standby-password-file: /standby/{{ .passwordKey | default "password" }}
+{{- end }}
+{{- if or (.tls).enabled (.tls).existingSecret }}
+standby-tls: true
+{{- end }}
+{{- if (.tls).existingSecret }}
+standby-tls-ca-cert-file: /standby-tls/ca.crt
+{{- end }}
+{{- if (.tls).clientCertificate }}
+standby-tls-cert-file: /standby-tls/tls.crt
+standby-tls-key-file: /standby-tls/tls.key
+{{- end }}
+{{- end }}
 {{- if .Values.tls.existingSecret }}
 port: 0
 tls-port: 6379
@@ -52,6 +70,7 @@ sentinel-tls-only: true
 {{- define "almandine.pod" -}}
 {{- $name := include "almandine.name" . -}}
 {{- $hasPeers := ne .Values.mode "standalone" -}}
+{{- $standbySecrets := dict "standby" (.Values.standby).existingSecret "standby-tls" ((.Values.standby).tls).existingSecret -}}
 {{- $parameters := include "almandine.parameters" . | fromYaml -}}
 {{- range $key, $value := .Values.config }}{{ $_ := set $parameters $key $value }}{{ end -}}
 metadata:
@@ -114,6 +133,10 @@ spec:
         - name: ALMANDINE_CLUSTER_REPLICAS
           valueFrom: {configMapKeyRef: {name: {{ $name }}-layout, key: replicas}}
         {{- end }}
+        {{- with (.Values.standby).sentinelPasswordKey }}
+        - name: ALMANDINE_STANDBY_SENTINEL_PASSWORD
+          valueFrom: {secretKeyRef: {name: {{ quote $.Values.standby.existingSecret }}, key: {{ quote . }}}}
+        {{- end }}
         {{- if eq .Values.failureDomain "zone" }}
         - name: ALMANDINE_AVAILABILITY_ZONE
           valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
@@ -173,11 +196,17 @@ spec:
         - {name: tier, mountPath: /tier}
         {{- end }}
         {{- include "almandine.secretMounts" . | nindent 8 }}
+        {{- range $volume, $secret := $standbySecrets }}{{ if $secret }}
+        - {name: {{ $volume }}, mountPath: /{{ $volume }}, readOnly: true}
+        {{- end }}{{ end }}
         {{- if (.Values.external).addresses }}
         - {name: external, mountPath: /external, readOnly: true}
         {{- end }}
   volumes:
     {{- include "almandine.secretVolumes" . | nindent 4 }}
+    {{- range $volume, $secret := $standbySecrets }}{{ if $secret }}
+    - {name: {{ $volume }}, secret: {secretName: {{ quote $secret }}}}
+    {{- end }}{{ end }}
     {{- if (.Values.tier).size }}
     - name: tier
       ephemeral:

@@ -82,6 +82,12 @@ cluster drains them, and a group checks that it can do without them.
 {{- $converge := append $scale "--wait-for-missing" -}}
 {{- $after := list (append $remove "--wait-for-missing") $converge -}}
 {{- $installed := list (list "status" (print "--wait=" $timeout)) $converge -}}
+{{- /* Only the installation sets the site's role. Afterwards the Raft log owns it. */ -}}
+{{- with (.Values.standby).from -}}
+  {{- $follow := list "standby" "follow" "--no-wait" (print "--from=" (join "," .)) -}}
+  {{- with $.Values.standby.sentinelName }}{{ $follow = append $follow (print "--sentinel=" .) }}{{ end -}}
+  {{- $installed = append $installed $follow -}}
+{{- end -}}
 
 {{ include "almandine.hook" (dict "root" . "suffix" "-post-install" "phase" "Skip" "events" "post-install" "steps" $installed) }}
 ---

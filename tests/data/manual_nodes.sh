@@ -25,3 +25,16 @@ example_cluster() {
   printf '%s\n' 'cluster-enabled yes' 'cluster-primaries 2' 'cluster-replicas 1' >cluster.conf
   start_nodes cluster.conf 7001 7002 7003 7004
 }
+
+# Makes the next `almandine` command repeat after a failure, as a reader would if a busy host aborts a switch.
+repeat_if_aborted() {
+  # shellcheck disable=SC2317,SC2329 # The page calls it.
+  almandine() {
+    unset -f almandine
+    for _ in 1 2 3 4; do
+      command almandine "$@" && return
+      sleep 1
+    done
+    return 1
+  }
+}

@@ -14,7 +14,7 @@
 //!   top/          the same, live in the terminal
 //!   verify/       compares the replicas with their primaries
 //!   import/       copies another server with read commands
-//!   members/      failover, scale, rebalance, drain, remove and recover
+//!   members/      failover, scale, rebalance, drain, remove, recover and standby
 //! ```
 //!
 //! Architecture invariant: this crate is a RESP client. It holds no state that the deployment depends on, so a
@@ -40,7 +40,7 @@ mod verify;
 use std::process::ExitCode;
 
 pub use self::backup::is_backup;
-use self::members::{failover, layout, recover, remove};
+use self::members::{failover, layout, recover, remove, standby};
 pub use self::restore::{CommandLookup, RecordedCommand, check_backup};
 use self::status::history;
 
@@ -69,6 +69,9 @@ pub enum Task {
     Remove(remove::Flags),
     /// Continue after the quorum or a primary is lost for good
     Recover(recover::Flags),
+    /// Follow another site, switch roles with it, or take over from it
+    #[command(subcommand)]
+    Standby(standby::Action),
     /// Copy the data of a whole deployment into a directory or to object storage
     Backup(backup::Flags),
     /// Load a backup or RDB files into a running deployment
@@ -96,6 +99,7 @@ impl Task {
             Task::Drain(flags) => flags.common.guard(|| layout::drain(&flags)),
             Task::Remove(flags) => flags.common.guard(|| remove::run(&flags)),
             Task::Recover(flags) => flags.common.guard(|| recover::run(&flags)),
+            Task::Standby(action) => standby::run(&action),
             Task::Backup(flags) => backup::run(&flags),
             Task::Restore(flags) => restore::run(&flags, lookup),
         };

@@ -71,6 +71,12 @@ pub(crate) fn bytes(size: u64) -> String {
     indicatif::HumanBytes(size).to_string()
 }
 
+/// Formats an upper bound in milliseconds, such as `1.3 s`.
+pub(crate) fn seconds(ms: u64) -> String {
+    let tenths = ms.div_ceil(100);
+    format!("{}.{} s", tenths / 10, tenths % 10)
+}
+
 /// Formats a count of a noun that has a regular plural, such as `1,024 slots`.
 pub(crate) fn count(number: impl TryInto<u64>, noun: &str) -> String {
     let number = number.try_into().unwrap_or(u64::MAX);

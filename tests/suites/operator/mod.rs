@@ -3,7 +3,7 @@
 mod access;
 mod backup;
 mod cli;
-mod fixture;
+pub(crate) mod fixture;
 mod healing;
 mod health;
 mod history;

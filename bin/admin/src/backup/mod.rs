@@ -86,11 +86,14 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
     let deployment = Deployment::discover(&connector, &connector.seed)?;
     ensure!(
         !(flags.follow && deployment.follows_external_primary()),
-        "the group replicates from another server, so only a backup without --follow is possible"
+        "the deployment replicates from another server, so only a backup without --follow is possible"
     );
-    let is_linked = |node: &Node| node.get("master_link_status") == Some("up");
+    let is_linked = |node: &Node| {
+        node.get("master_link_status") == Some("up")
+            && node.site_link().is_none_or(|link| link == "up")
+    };
     if deployment.follows_external_primary() && !deployment.primaries().all(is_linked) {
-        output::notice("warning: the group's link to its source is down, so its data may be stale");
+        output::notice("warning: a link to the source is down, so the data may be stale");
     }
     if flags.dry_run {
         return dry_run(&connector, &deployment, &dir);

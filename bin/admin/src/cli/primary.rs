@@ -56,6 +56,10 @@ fn follow(login: Login<'_>, routing: &Routing, mut connection: Connection) -> Re
             let primary = of_group(&mut connection)?;
             return visit(login, &primary).map(|_| primary);
         }
+        // So is that of a standby cluster's shard, and only a primary has a link to the other site.
+        if info.get("site_link").is_some() {
+            return Ok(connection.address().clone());
+        }
         let (Some(host), Some(port)) = (info.get("master_host"), info.get("master_port")) else {
             return Ok(connection.address().clone());
         };

@@ -25,6 +25,12 @@ pub(crate) struct UrlOptions {
     pub(crate) db: Option<u32>,
 }
 
+impl UrlOptions {
+    pub(crate) fn has_login_or_tls(&self) -> bool {
+        self.uses_tls || self.user.is_some() || self.password.is_some()
+    }
+}
+
 impl Endpoint {
     pub(super) fn parse(text: &str) -> Result<Endpoint> {
         let (mut hosts, mut options) = (text.trim(), UrlOptions::default());

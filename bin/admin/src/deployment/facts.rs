@@ -109,7 +109,7 @@ fn node_facts(deployment: &Deployment, node: &Node) -> NodeFacts {
             has_unapplied_settings: number("settings_unapplied") > 0,
             has_failed_verification: node.get("replica_mismatch") == Some("contents"),
             has_healed_mismatch: node.get("replica_mismatch") == Some("healed"),
-            refuses_source: number("master_link_refused") == 1,
+            refuses_source: number("master_link_refused") == 1 && node.site_link().is_none(),
             endpoint: match node.number("endpoint_clients") {
                 Some(clients) => Some(EndpointVitals::Clients(clients)),
                 None => (node.info.is_ok() && node.role != Role::Witness)

@@ -5,6 +5,7 @@ mod facts;
 mod lookup;
 mod ownership;
 mod retry;
+mod site;
 mod state;
 
 use std::fmt;
@@ -18,6 +19,7 @@ use serde::Serialize;
 pub(crate) use self::discovery::optional;
 pub(crate) use self::ownership::Ownership;
 pub(crate) use self::retry::Retry;
+pub(crate) use self::site::Site;
 pub(crate) use self::state::State;
 use crate::client::{Address, Fields};
 
@@ -168,10 +170,10 @@ impl Node {
 }
 
 fn is_following(info: &Fields) -> bool {
-    info.get("group_state") == Some("following")
+    info.get("shard_state").or(info.get("group_state")) == Some("following")
 }
 
-/// Whether a primary with this INFO acts as one, or receives the stream for a group that follows another server.
+/// Whether a primary with this INFO acts as one, or receives the stream from another server or site.
 fn has_latest_data(info: &Fields) -> bool {
     info.get("role") == Some("master") || is_following(info)
 }
@@ -207,6 +209,12 @@ impl Deployment {
 
     /// Fails unless every slot belongs to a reachable node that acts as a primary.
     pub(crate) fn check_all_slots_served(&self) -> Result<()> {
+        if let Some(site) = self.standby() {
+            bail!(
+                "this site is a read-only standby; use the active site, {}",
+                site.peer()
+            );
+        }
         ensure!(
             !self.follows_external_primary(),
             "the group replicates from another server; run REPLICAOF NO ONE on its primary first"
@@ -219,8 +227,13 @@ impl Deployment {
         infos.any(is_following)
     }
 
-    /// Like [`Deployment::check_all_slots_served`], but accepts a group that replicates from another server.
+    /// Like [`Deployment::check_all_slots_served`], but accepts a standby, or a group that replicates from another server.
     pub(crate) fn check_all_slots_readable(&self) -> Result<()> {
+        let missing = self.standby().map_or(0, Site::missing_slots);
+        ensure!(
+            missing == 0,
+            "the standby has no complete copy of {missing} of {SLOTS} slots"
+        );
         for primary in self.primaries() {
             if let Err(reason) = &primary.info {
                 bail!("a primary is unreachable: {reason}");

@@ -127,6 +127,11 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
         count(loader.deployment().primaries().count(), "shard")
     ));
     line("Writes to the source during the copy may be missed. Stop them for an exact copy.");
+    if !shards.iter().any(|shard| is_garnet(&shard.info)) {
+        line(
+            "If the source allows PSYNC, `almandine standby follow` moves it without stopping them.",
+        );
+    }
     warn_of_eviction(&loader);
     let libraries = functions::read(&shards)?;
     if flags.dry_run {

@@ -5,3 +5,4 @@ pub(crate) mod layout;
 mod operation;
 pub(crate) mod recover;
 pub(crate) mod remove;
+pub(crate) mod standby;

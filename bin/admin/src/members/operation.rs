@@ -85,14 +85,19 @@ impl Operation {
     /// Starts a task that cannot work without the Raft quorum.
     pub(crate) fn start_with_quorum(flags: &CommonFlags) -> Result<Operation> {
         let mut operation = Operation::start(flags)?;
-        ensure!(
-            !operation.deployment.lacks_quorum(),
-            "the Raft quorum is lost; start the missing voters, or run `almandine recover`"
-        );
+        operation.require_quorum()?;
         // This reads a standalone deployment from its primary, which names the replicas as FAILOVER expects.
         operation.refresh()?;
         operation.deployment = operation.deployment.rehearsed(&operation.connector);
         Ok(operation)
+    }
+
+    pub(crate) fn require_quorum(&self) -> Result<()> {
+        ensure!(
+            !self.deployment.lacks_quorum(),
+            "the Raft quorum is lost; start the missing voters, or run `almandine recover`"
+        );
+        Ok(())
     }
 
     pub(crate) fn refresh(&mut self) -> Result<()> {
@@ -125,19 +130,38 @@ impl Operation {
         self.call(spare, &["CLUSTER", "REPLICATE", &primary.id])
     }
 
-    /// Commits an idempotent change through Raft. It prefers the leader, from which the next view is read.
+    /// Chooses the node for a change. It prefers the leader, from which the next view is read.
+    fn proposer(&self, args: &[&str]) -> Result<&Node> {
+        // A node cannot forget itself.
+        let nodes = self
+            .deployment
+            .nodes
+            .iter()
+            .filter(|node| node.info.is_ok() && args != ["CLUSTER", "FORGET", &node.id]);
+        nodes
+            .min_by_key(|node| (node.is_suspected, node.vote != Some(Vote::Leader)))
+            .context("no other node is reachable")
+    }
+
+    /// Commits a change through Raft, without a retry.
+    pub(crate) fn commit_once(&self, args: &[&str]) -> Result<()> {
+        self.call(self.proposer(args)?, args)
+    }
+
+    /// Commits an idempotent change through Raft.
     pub(crate) fn commit(&mut self, args: &[&str]) -> Result<()> {
+        self.commit_unless(args, |_| false)
+    }
+
+    /// Commits a change whose repeat would be refused. `is_applied` detects an attempt that has lost only its reply.
+    pub(crate) fn commit_unless(
+        &mut self,
+        args: &[&str],
+        is_applied: fn(&Deployment) -> bool,
+    ) -> Result<()> {
         let began = Instant::now();
         loop {
-            // A node cannot forget itself.
-            let nodes = self
-                .deployment
-                .nodes
-                .iter()
-                .filter(|node| node.info.is_ok() && args != ["CLUSTER", "FORGET", &node.id]);
-            let node = nodes
-                .min_by_key(|node| (node.is_suspected, node.vote != Some(Vote::Leader)))
-                .context("no other node is reachable")?;
+            let node = self.proposer(args)?;
             match self.call(node, args) {
                 Err(error)
                     if began.elapsed() < RETRY_PERIOD
@@ -149,6 +173,9 @@ impl Operation {
                 result => return result,
             }
             self.refresh()?;
+            if is_applied(&self.deployment) {
+                return Ok(());
+            }
         }
     }
 

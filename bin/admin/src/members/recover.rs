@@ -7,7 +7,7 @@ use almandine_protocol::Value;
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::client::field;
-use crate::deployment::{Deployment, Mode, Node, Role, State};
+use crate::deployment::{Deployment, Mode, Node, Role, Site, State};
 use crate::members::operation::{CommonFlags, Operation};
 use crate::output::{self, count, list};
 
@@ -62,6 +62,11 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
                     .all(|node| it.state(node) != State::Unreachable)))
     })?;
     if is_working(&operation.deployment) {
+        if let Some(error) = operation.deployment.standby().and_then(Site::peer_error) {
+            bail!(
+                "this standby is intact, but cannot reach its source: {error}\nIf the source is gone, run `almandine standby promote` to accept writes here."
+            );
+        }
         output::line("Nothing to do: every shard has a primary, and no quorum is lost.");
         return Ok(());
     }
@@ -101,16 +106,24 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
     output::line(
         "Recovered. Start new nodes, and then run `almandine remove` for dead members that are still listed.",
     );
+    if operation.deployment.standby().is_some() {
+        output::line(
+            "This site is still a standby. If its source is gone, run `almandine standby promote`.",
+        );
+    }
     Ok(())
 }
 
 /// Whether the node is accepted as a primary. It may still refuse writes for reasons that a takeover cannot fix.
 fn has_authority(deployment: &Deployment, node: &Node) -> bool {
     node.role == Role::Primary
-        && matches!(
-            deployment.state(node),
-            State::Up | State::NoReplicas | State::Impaired
-        )
+        && match deployment.state(node) {
+            State::Up | State::NoReplicas | State::Impaired => true,
+            State::Syncing | State::Differs => {
+                deployment.standby().is_some() && node.site_link().is_some()
+            }
+            _ => false,
+        }
 }
 
 fn missing_nodes(deployment: &Deployment) -> Vec<Node> {

@@ -2,6 +2,7 @@
 
 pub(crate) mod history;
 mod report;
+mod site;
 mod tolerance;
 mod warnings;
 
@@ -94,6 +95,9 @@ fn print(report: &Report) {
             "Clients of the endpoint: {}.",
             entry_nodes.join(", ")
         ));
+    }
+    if let Some(site) = &report.site {
+        output::line(format_args!("\n{site}"));
     }
     for step in &report.activity {
         output::line(format_args!("In progress: {step}"));

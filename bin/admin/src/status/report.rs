@@ -5,6 +5,7 @@ use std::fmt;
 pub(crate) use almandine_cluster::health::Health;
 use serde::Serialize;
 
+use super::site::{self, SiteReport};
 use super::tolerance::Tolerance;
 use super::warnings::{self, Severity, Warning};
 use crate::client::Address;
@@ -20,7 +21,9 @@ pub(crate) struct Report {
     pub(crate) tolerance: Tolerance,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) source: Option<Source>,
-    /// The planner's current steps.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) site: Option<SiteReport>,
+    /// The planner's current steps, and a switch of sites.
     pub(crate) activity: Vec<String>,
     /// The most severe first.
     pub(crate) warnings: Vec<Warning>,
@@ -115,11 +118,16 @@ impl Report {
             summary,
             mode: deployment.mode,
             tolerance: Tolerance::of(deployment),
-            source: deployment.primaries().find_map(Source::of),
+            source: deployment
+                .primaries()
+                .find_map(Source::of)
+                .filter(|_| deployment.site().is_none()),
+            site: deployment.site().map(SiteReport::new),
             activity: deployment
                 .plan("step")
                 .filter(|_| !is_paused)
                 .map(str::to_owned)
+                .chain(deployment.site().and_then(site::activity))
                 .collect(),
             warnings,
             nodes: deployment
@@ -150,8 +158,12 @@ fn size(deployment: &Deployment) -> String {
         .map(Node::keys)
         .sum::<Option<u64>>()
         .map(|keys| format!(", {}", count(keys, "key")));
+    let role = deployment
+        .site()
+        .map(|site| format!("{} ", site.role))
+        .unwrap_or_default();
     format!(
-        "{kind}, {running} of {} running{}",
+        "{role}{kind}, {running} of {} running{}",
         count(deployment.nodes.len(), "node"),
         keys.unwrap_or_default()
     )

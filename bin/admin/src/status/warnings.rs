@@ -111,6 +111,7 @@ pub(super) fn collect(deployment: &Deployment) -> Vec<Warning> {
         let message = "automatic failover needs three nodes".to_owned();
         checks.add(message, "Add a node. With --witness it holds no data.");
     }
+    checks.found.extend(super::site::warnings(deployment));
     checks.consistency();
     checks.zones();
     for rule in NODE_RULES {
@@ -119,6 +120,7 @@ pub(super) fn collect(deployment: &Deployment) -> Vec<Warning> {
             checks.add(format!("{} on {nodes}", rule.message), rule.remedy);
         }
     }
+    checks.found.sort_by_key(|warning| warning.severity);
     checks.found
 }
 
@@ -193,7 +195,12 @@ fn findings(deployment: &Deployment) -> Vec<Warning> {
             Subject::Slots => format!("{} {}", it.text, count(facts.unowned_slots, "slot")),
             Subject::Quorum | Subject::Defect | Subject::Deployment => it.text,
         },
-        remedy: it.remedy,
+        remedy: match it.subject {
+            Subject::Slots if deployment.standby().is_some() => {
+                "A standby receives its slots as its shards sync with the source."
+            }
+            _ => it.remedy,
+        },
     }))
 }
 
@@ -285,6 +292,7 @@ impl Checks<'_> {
         }
         let slots = || deployment.primaries().map(|node| node.slots.len());
         if deployment.layout.is_none()
+            && deployment.standby().is_none()
             && slots().max() > slots().min().map(|fewest| fewest + fewest / 4)
         {
             self.add(

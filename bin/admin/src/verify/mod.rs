@@ -73,22 +73,26 @@ fn verify(flags: &Flags) -> Result<Report> {
 #[derive(Debug, Clone, Copy)]
 struct Pair<'a> {
     replica: &'a Node,
-    primary: &'a Node,
+    /// `None` if `replica` is a standby's primary, which replicates from the active site.
+    primary: Option<&'a Node>,
 }
 
 impl Pair<'_> {
     /// Returns a key that stays the same if the two nodes swap roles.
     fn key(self) -> [String; 2] {
-        let mut ids = [self.replica.id.clone(), self.primary.id.clone()];
+        let primary = self.primary.map(|it| it.id.clone());
+        let mut ids = [self.replica.id.clone(), primary.unwrap_or_default()];
         ids.sort();
         ids
     }
 }
 
 fn pairs(deployment: &Deployment) -> impl Iterator<Item = Pair<'_>> {
-    deployment.nodes.iter().filter_map(|replica| {
-        let primary = deployment.primary_of(replica)?;
-        Some(Pair { replica, primary })
+    let crosses_sites = deployment.standby().is_some_and(|site| !site.is_foreign());
+    deployment.nodes.iter().filter_map(move |replica| {
+        let primary = deployment.primary_of(replica);
+        let is_mirror = crosses_sites && !replica.slots.is_empty();
+        (primary.is_some() || is_mirror).then_some(Pair { replica, primary })
     })
 }
 
@@ -121,7 +125,10 @@ impl Attempts {
 
     /// Makes one attempt at each pair. Returns whether all of them succeeded.
     fn compare(&mut self, connector: &Connector, pairs: &[Pair<'_>]) -> bool {
-        let keys = pairs.iter().filter_map(|pair| pair.primary.keys()).sum();
+        let keys = pairs
+            .iter()
+            .filter_map(|pair| pair.primary.unwrap_or(pair.replica).keys())
+            .sum();
         let bar = output::progress("Verifying", keys, Unit::Keys);
         let (timeout, mut is_complete) = (self.timeout, true);
         for chunk in pairs.chunks(PARALLEL_MAX) {

@@ -5,13 +5,17 @@ use std::fmt;
 use serde::Serialize;
 
 use crate::client::Address;
-use crate::deployment::Deployment;
+use crate::deployment::{Deployment, Site};
 use crate::output::{self, count, list};
 
 const REMEDY: &str = "\
 Either node may be the wrong one; nothing was changed. To keep the primary's data, run REPLCONF VERIFY RESYNC on the
 replica, which quarantines its dataset first. To keep the replica's, set replica-read-only no on it, promote it
 and resync the other nodes.";
+
+const SITE_REMEDY: &str = "\
+The sites differ; nothing was changed. To keep the active site's data, run REPLCONF VERIFY RESYNC on the standby's
+primary, which quarantines its dataset first.";
 
 /// The overall result, and the exit code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -37,12 +41,18 @@ pub(super) struct Report {
     comparisons: Vec<Comparison>,
     unverified: Vec<Unverified>,
     primaries_without_replicas: Vec<Address>,
+    /// Whether and how the other site is covered.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    site_note: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
 pub(super) struct Comparison {
     pub(super) replica: Address,
     pub(super) primary: Address,
+    /// Whether `replica` is a primary of this standby, and `primary` is at the active site.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) across_sites: bool,
     pub(super) keys: u64,
     pub(super) differing_keys: u64,
     pub(super) functions_differ: bool,
@@ -83,6 +93,14 @@ impl Report {
                 count(unverified.len(), "replica")
             );
             (Outcome::Incomplete, summary)
+        } else if deployment
+            .standby()
+            .is_some_and(|site| site.missing_slots() + site.unpaired_shards() > 0)
+        {
+            (
+                Outcome::Incomplete,
+                "the standby's copy is incomplete".to_owned(),
+            )
         } else if comparisons.is_empty() {
             (Outcome::Incomplete, "there is no replica".to_owned())
         } else {
@@ -97,6 +115,7 @@ impl Report {
             comparisons,
             unverified,
             primaries_without_replicas: alone.map(|it| it.address.clone()).collect(),
+            site_note: deployment.site().map(site_note),
         }
     }
 
@@ -119,9 +138,31 @@ impl Report {
             let primaries = list(&self.primaries_without_replicas);
             output::line(format_args!("\nNo replica to compare for {primaries}."));
         }
-        if self.result == Outcome::Differs {
-            output::line(format_args!("\n{REMEDY}"));
+        if let Some(note) = &self.site_note {
+            output::line(format_args!("\n{note}"));
         }
+        for (across_sites, remedy) in [(true, SITE_REMEDY), (false, REMEDY)] {
+            if self
+                .comparisons
+                .iter()
+                .any(|it| it.differs() && it.across_sites == across_sites)
+            {
+                output::line(format_args!("\n{remedy}"));
+            }
+        }
+    }
+}
+
+fn site_note(site: Site<'_>) -> String {
+    if !site.is_standby() {
+        format!(
+            "To compare the two sites, run `almandine verify` at the standby, {}.",
+            site.peer()
+        )
+    } else if site.is_foreign() {
+        "The source was not compared: that needs an Almandine group or cluster.".to_owned()
+    } else {
+        "The primaries of this standby count as replicas of the active site.".to_owned()
     }
 }
 

@@ -74,7 +74,11 @@ fn parse(pair: Pair<'_>, findings: &Value) -> Option<Comparison> {
     let samples = field(findings, "samples")?.clone().elements()?;
     Some(Comparison {
         replica: pair.replica.address.clone(),
-        primary: pair.primary.address.clone(),
+        primary: match pair.primary {
+            Some(primary) => primary.address.clone(),
+            None => pair.replica.get("site_peer")?.parse().ok()?,
+        },
+        across_sites: pair.primary.is_none(),
         keys: number(findings, "keys")?,
         differing_keys: number(findings, "differing-keys")?,
         functions_differ: number(findings, "functions-differ")? != 0,

@@ -46,9 +46,17 @@ impl LayoutChange {
             .map(|primary| deployment.replicas_of(primary).count())
             .collect();
         let uniform = current.first().copied().filter(|_| current.len() == 1);
-        let shards = size
-            .shards
-            .map(usize::from)
+        let mirrored = deployment.standby().map(|site| site.shards().count());
+        // With --keep, a deployment tool passes the size that it has nodes for. The surplus ones are the standby's spares.
+        ensure!(
+            !kept.is_empty()
+                || mirrored
+                    .zip(size.shards)
+                    .is_none_or(|(has, wanted)| has == usize::from(wanted)),
+            "a standby has as many shards as its source; start spare nodes here, and then scale the active site"
+        );
+        let shards = mirrored
+            .or(size.shards.map(usize::from))
             .or(declared("shards"))
             .unwrap_or(deployment.primaries().count());
         ensure!(
@@ -71,6 +79,9 @@ impl LayoutChange {
             returning: kept,
         };
         change.check(deployment)?;
+        if size.shards.is_some() && declared("shards") != Some(shards) {
+            change.check_standby(deployment)?;
+        }
         Ok(change)
     }
 
@@ -105,6 +116,31 @@ impl LayoutChange {
         }
     }
 
+    /// A standby that has no node for a new shard stops following the shards that give slots to it.
+    fn check_standby(&self, deployment: &Deployment) -> Result<()> {
+        let Some(site) = deployment
+            .site()
+            .filter(|site| self.shards > site.shards().count())
+        else {
+            return Ok(());
+        };
+        let needed = self.shards - site.shards().count() + site.unpaired_shards();
+        match site.peer_spare_nodes() {
+            Some(spares) => ensure!(
+                spares >= needed,
+                "the standby has {} for {}; at the site of {}, first start a node for each, and one for each of their replicas",
+                count(spares, "spare node"),
+                count(needed, "new shard"),
+                site.peer()
+            ),
+            None => output::notice(format_args!(
+                "warning: the standby does not answer; it will need spare nodes for {}",
+                count(needed, "new shard")
+            )),
+        }
+        Ok(())
+    }
+
     fn size(&self) -> String {
         format!(
             "{} with {} each",
@@ -126,6 +162,9 @@ impl LayoutChange {
 
     /// Estimates the slots to move, assuming that the largest shards stay.
     fn slots_to_move(&self, deployment: &Deployment) -> usize {
+        if deployment.standby().is_some() {
+            return 0;
+        }
         let mut owned: Vec<usize> = deployment
             .primaries()
             .map(|node| node.slots.len())
@@ -154,6 +193,10 @@ impl LayoutChange {
                 .primaries()
                 .any(|node| !fits(node, dataset / self.shards as u64));
         let lines = [
+            (
+                deployment.standby().is_some(),
+                "This is a standby, so its shards and slots follow the source.".to_owned(),
+            ),
             (
                 !self.leaving.is_empty(),
                 format!("Move all roles off {}.", list(&self.leaving)),
@@ -278,7 +321,7 @@ impl LayoutChange {
     fn is_reached(&self, deployment: &Deployment) -> bool {
         let has_left = |node: &Node| !deployment.by_id(&node.id).is_some_and(Node::is_in_shard);
         let has_size = || {
-            deployment.primaries().count() == self.shards
+            (deployment.primaries().count() == self.shards || deployment.standby().is_some())
                 && self.slots_to_move(deployment) == 0
                 && deployment.primaries().all(|primary| {
                     deployment.is_up(primary)

@@ -1,0 +1,109 @@
+//! `almandine standby promote`.
+
+use anyhow::{Result, ensure};
+
+use super::{paired, start, wait_until_writable};
+use crate::deployment::{Deployment, Node, Site};
+use crate::members::operation::CommonFlags;
+use crate::output::{self, count, seconds};
+
+#[derive(Debug, clap::Args)]
+pub struct Flags {
+    /// Promote even if some slots have no complete copy; their keys may be missing
+    #[arg(long)]
+    force: bool,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    yes: bool,
+    #[command(flatten)]
+    pub(super) common: CommonFlags,
+}
+
+pub(super) fn run(flags: &Flags) -> Result<()> {
+    let mut operation = start(&flags.common)?;
+    let deployment = &operation.deployment;
+    if deployment
+        .last_site()
+        .is_some_and(|site| !site.is_standby())
+    {
+        output::line("Nothing to do: this site is not a standby.");
+        return Ok(());
+    }
+    let site = paired(deployment)?;
+    print_loss(deployment, site);
+    ensure!(
+        flags.force || site.missing_slots() == 0,
+        "the copy is incomplete; wait for the sync, or pass --force to do without those keys"
+    );
+    output::line(match site.peer_kind() {
+        "almandine" => {
+            "Plan: make this site active. When the sites meet again, the other one quarantines the writes that are missing here, and follows."
+        }
+        _ => {
+            "Plan: make this site active, and end the pairing. The source is not fenced, so keep clients away from it."
+        }
+    });
+    if site.peer_error().is_none()
+        && site.silence_ms().is_some()
+        && site.with_link("refused").next().is_none()
+    {
+        output::notice(
+            "warning: the source still answers; `almandine standby switch` would lose no write",
+        );
+    }
+    if flags.common.stops_after_plan() {
+        return Ok(());
+    }
+    if !flags.yes {
+        output::confirm("Promote this site?")?;
+    }
+    let mut request = vec!["CLUSTER", "STANDBY", "PROMOTE"];
+    request.extend(flags.force.then_some("FORCE"));
+    operation.commit_unless(&request, |it| it.standby().is_none())?;
+    wait_until_writable(&mut operation)?;
+    output::line("Promoted: this site accepts writes.");
+    Ok(())
+}
+
+fn print_loss(deployment: &Deployment, site: Site<'_>) {
+    let rows = site.shards().map(|primary| {
+        let cell = |name, phrase: fn(String) -> String| {
+            worst(deployment, primary, name).map_or("unknown".to_owned(), |ms| phrase(seconds(ms)))
+        };
+        vec![
+            primary.to_string(),
+            cell("site_lag_ms", |time| format!("the last {time}")),
+            cell("site_peer_silence_ms", |time| format!("{time} ago")),
+        ]
+    });
+    output::line(output::table(
+        &[
+            "SHARD OF",
+            "WRITES THAT MAY BE LOST",
+            "SOURCE LAST ANSWERED",
+        ],
+        rows,
+    ));
+    output::line("");
+    if site.peer_error().is_some() && site.silence_ms().is_some() {
+        output::line(
+            "Both times keep growing. If the source stopped when it last answered, about their difference is lost.",
+        );
+    }
+    if site.missing_slots() > 0 {
+        output::line(format_args!(
+            "ALL KEYS may be lost in {} without a complete copy.",
+            count(site.missing_slots(), "slot")
+        ));
+    }
+}
+
+/// Returns a field of the primary or, if that is down, the highest value among the replicas that may replace it.
+fn worst(deployment: &Deployment, primary: &Node, name: &str) -> Option<u64> {
+    if primary.info.is_ok() {
+        return primary.number(name);
+    }
+    let running = deployment.replicas_of(primary).filter(|it| it.info.is_ok());
+    let values: Option<Vec<_>> = running.map(|it| it.number(name)).collect();
+    values?.into_iter().max()
+}

@@ -1,0 +1,156 @@
+//! `almandine standby switch`.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail, ensure};
+
+use super::{Progress, is_following, link_problems, paired, start, wait_until_writable};
+use crate::deployment::Site;
+use crate::interrupt;
+use crate::members::operation::{CommonFlags, Operation};
+use crate::output::{self, count, list};
+
+/// One failed poll does not make the other site unreachable.
+const CONTACT_TIME: Duration = Duration::from_secs(5);
+
+const FOREIGN_PLAN: &str = "  \
+The source stays fenced: min-replicas-to-write is raised by 1000000 on its nodes, so writes there get NOREPLICAS.
+  A restart of those nodes lifts the fence. They cannot follow this site, so there is no switch back.
+  The `default` user is not copied; set its password at this site.";
+
+#[derive(Debug, clap::Args)]
+pub struct Flags {
+    #[command(flatten)]
+    pub(super) common: CommonFlags,
+}
+
+pub(super) fn run(flags: &Flags) -> Result<()> {
+    let mut operation = start(&flags.common)?;
+    let site = paired(&operation.deployment)?;
+    let epoch = site.epoch;
+    if site.peer_error().is_some() && !site.is_switching() {
+        let began = Instant::now();
+        operation.wait_for("the other site to answer", |deployment| {
+            Ok(paired(deployment)?.peer_error().is_none() || began.elapsed() > CONTACT_TIME)
+        })?;
+    }
+    let site = paired(&operation.deployment)?;
+    ensure!(
+        site.epoch == epoch,
+        "the roles have just changed; see `almandine status`"
+    );
+    let (is_new, becomes_active) = (!site.is_switching(), site.is_standby());
+    if is_new {
+        check(site)?;
+    }
+    let (here, there) = (
+        "this site".to_owned(),
+        format!("the site of {}", site.peer()),
+    );
+    let (from, to) = if becomes_active {
+        (there, here)
+    } else {
+        (here, there)
+    };
+    output::line(match is_new {
+        true => format!(
+            "Plan: move the writes from {from} to {to}. They stop briefly, and none is lost."
+        ),
+        false => format!("Plan: wait for the running switch from {from} to {to}."),
+    });
+    if site.is_foreign() {
+        output::line(FOREIGN_PLAN);
+    }
+    if flags.common.stops_after_plan() {
+        return Ok(());
+    }
+    let fate = if site.is_foreign() {
+        "stays fenced"
+    } else {
+        "is its standby"
+    };
+    let (number, began) = (site.switch_number() + u64::from(is_new), Instant::now());
+    if is_new {
+        // A repeat after a lost reply could switch back.
+        operation.commit_once(&["CLUSTER", "STANDBY", "SWITCH"])?;
+    }
+    interrupt::explain(
+        "The switch continues; see `almandine status`. Once it is done, the same command switches back.",
+    );
+    wait_for_epoch(&mut operation, epoch, number)?;
+    match becomes_active {
+        true => wait_until_writable(&mut operation)?,
+        false => wait_for_links(&mut operation)?,
+    }
+    output::line(format_args!(
+        "Switched in {:.1} s: {to} accepts writes, and {from} {fate}.",
+        began.elapsed().as_secs_f64()
+    ));
+    Ok(())
+}
+
+/// Refuses a switch that could only time out.
+fn check(site: Site<'_>) -> Result<()> {
+    if let Some(error) = site.peer_error() {
+        let advice = match site.is_standby() {
+            true => "\nIf it is gone, run `almandine standby promote`.",
+            false => "",
+        };
+        bail!("a switch needs the other site, which is unreachable: {error}{advice}");
+    }
+    ensure!(
+        site.missing_slots() == 0,
+        "the standby has no complete copy of {}; see `almandine status`",
+        count(site.missing_slots(), "slot")
+    );
+    let refusing = list(site.with_link("refused"));
+    ensure!(
+        refusing.is_empty(),
+        "the source lacks data that is on {refusing}; see `almandine status`"
+    );
+    Ok(())
+}
+
+/// Waits until attempt `number` has ended `epoch`.
+fn wait_for_epoch(operation: &mut Operation, epoch: u64, number: u64) -> Result<()> {
+    let mut progress = Progress::new(output::spinner("Switching"));
+    operation.poll("the switch", |deployment| {
+        let site = deployment
+            .last_site()
+            .context("no node reports the state of the switch")?;
+        if site.epoch > epoch || deployment.site().is_none() {
+            ensure!(
+                site.cause() == "switch",
+                "the switch was overtaken by `almandine standby {}`; see `almandine status`",
+                site.cause()
+            );
+            return Ok(true);
+        }
+        if site.switch_number() >= number {
+            ensure!(
+                site.switch_stage() != "aborted",
+                "the switch was aborted, and the sites keep their roles: {}",
+                site.switch_problem().unwrap_or_default()
+            );
+            progress
+                .bar
+                .set_message(output::printable(site.switch_stage()));
+            progress.report(site.switch_problem().map(str::to_owned));
+        }
+        Ok(false)
+    })
+}
+
+/// A primary of the other site accepts a link only once it is active and has its lease.
+fn wait_for_links(operation: &mut Operation) -> Result<()> {
+    let mut progress = Progress::new(output::spinner("Waiting for the other site to take over"));
+    operation.poll("the other site to take over", |deployment| {
+        let site = paired(deployment)?;
+        progress.report(link_problems(site));
+        if site.peer_error().is_some() {
+            let advice = "this site has yielded; if the other one is gone, run `almandine standby promote` here";
+            progress.report([advice.to_owned()]);
+        }
+        Ok(is_following(site))
+    })
+}

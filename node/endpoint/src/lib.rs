@@ -9,6 +9,7 @@
 //! Architecture invariant: this crate has no socket, thread, clock or RNG, so the same events produce the same decisions.
 
 mod backlog;
+pub mod foreign;
 mod lane;
 mod maintenance;
 mod merge;

@@ -154,7 +154,7 @@ impl Planner<'_> {
     }
 }
 
-fn first_slot(command: &Description, args: Args<'_>) -> Option<Slot> {
+pub(crate) fn first_slot(command: &Description, args: Args<'_>) -> Option<Slot> {
     if command.has_one_key() || command.flags.contains(Flags::PUBSUB) {
         return args.get(1).map(Slot::of);
     }

@@ -298,6 +298,11 @@ impl Scatter {
             start = end;
         }
         self.buffered += start;
+        if let End::Skipped(skipped) = &end {
+            for &nth in skipped {
+                self.parts[*parts.get(nth)?].output = None;
+            }
+        }
         if let Some(&next) = parts.get(outcome.count) {
             let target = &mut self.parts[next].target;
             match (end, *target) {

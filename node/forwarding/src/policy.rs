@@ -1,7 +1,7 @@
 //! How the endpoint treats each command. Most of it follows from the command table; the exceptions are named here.
 
 use almandine_catalog::{
-    Args, CommandId, CommandIndex, Description, Flags, Group, Secrets, Traits,
+    Args, CommandError, CommandId, CommandIndex, Description, Flags, Group, Secrets, Traits,
 };
 
 bitflags::bitflags! {
@@ -102,10 +102,22 @@ impl Policies {
     /// Returns `None` for a request that every node rejects.
     #[inline]
     pub fn resolve(&self, args: Args<'_>) -> Option<(&'static Description, Policy)> {
-        let id = self.index.resolve(args).ok()?;
+        self.try_resolve(args).ok()
+    }
+
+    /// Returns the command and the policy of a request.
+    ///
+    /// # Errors
+    /// Fails if the command is unknown, or has the wrong number of arguments.
+    #[inline]
+    pub fn try_resolve(
+        &self,
+        args: Args<'_>,
+    ) -> Result<(&'static Description, Policy), CommandError> {
+        let id = self.index.resolve(args)?;
         let command = &self.index[id];
-        almandine_catalog::index::check_arity(command, args.len()).ok()?;
-        Some((command, self.get(id)))
+        almandine_catalog::index::check_arity(command, args.len())?;
+        Ok((command, self.get(id)))
     }
 
     /// Whether running the request twice could do harm.

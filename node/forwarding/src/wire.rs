@@ -200,6 +200,8 @@ pub enum End {
     Unknown,
     /// It disconnects the client.
     Close,
+    /// Like `Continue`, but these parts of the outcome have not run either. Only the adapter for Redis and Valkey reports it.
+    Skipped(Vec<usize>),
 }
 
 /// The checks that the session's requests need.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use almandine_acl::{Accounts, Login};
 use almandine_catalog::{CommandId, OwnedRequest};
+use almandine_cluster::id::NodeId;
 use almandine_datatypes::cursor::Cursors;
 pub use almandine_datatypes::{LargeRequest, SplicedValues};
 use almandine_forwarding::state::SubscriptionChange;
@@ -79,11 +80,19 @@ pub struct Session {
     pub challenge: Option<u128>,
     /// Options received with REPLCONF.
     pub replconf: Option<Box<ReplconfOptions>>,
-    /// Set by PSYNC, together with `closing`: the connection becomes a replica link.
-    pub sync_request: Option<Box<SyncRequest>>,
+    /// Set together with `closing` if the connection becomes a link.
+    pub link_request: Option<Box<LinkRequest>>,
     /// Set if the client is connected to the endpoint, on this node or another.
     pub forwarded: Option<Box<Forwarded>>,
     pub cursors: Cursors,
+}
+
+/// The link that a client's connection turns into.
+#[derive(Debug, Clone)]
+pub enum LinkRequest {
+    Replica(SyncRequest),
+    /// It carries the requests of the endpoint of this node at the other site.
+    Forwarding(NodeId),
 }
 
 /// The requests between MULTI and EXEC.
@@ -136,7 +145,7 @@ impl Session {
             restore: None,
             challenge: None,
             replconf: None,
-            sync_request: None,
+            link_request: None,
             forwarded: None,
             cursors: Cursors::default(),
         }
@@ -184,7 +193,7 @@ impl Session {
             && self.watched == 0
             && self.subscriptions == 0
             && self.tracking == TrackingMode::Off
-            && self.sync_request.is_none()
+            && self.link_request.is_none()
             && !self.closing
             && !self.client.profile().is_monitor
     }

@@ -1,23 +1,20 @@
-//! Hands the connection of a client that has sent PSYNC over to `ReplicationActor`.
+//! Hands a connection over to `ReplicationActor` after PSYNC, or to `OwnerActor` after CLUSTER SITELINK FORWARD.
 
 use std::sync::atomic::Ordering;
 use std::{io, mem};
 
 use almandine_engine::clients::Identity;
+use almandine_engine::clients::session::LinkRequest;
 use tracing::warn;
 
-use super::messages::Attach;
+use super::messages::{Attach, Forward};
 use super::socket::DetachedSocket;
 use super::{ConnectionActor, State};
 
 impl ConnectionActor {
     /// Transfers the socket with its unsent output and unparsed input.
     pub(super) fn hand_over(&mut self, detached: io::Result<DetachedSocket>) {
-        let (Some(sync_request), Some(permit)) = (self.sync_request.take(), self.permit.take())
-        else {
-            return;
-        };
-        let Some(replication) = self.shared.replication.get() else {
+        let (Some(request), Some(permit)) = (self.link_request.take(), self.permit.take()) else {
             return;
         };
         let DetachedSocket {
@@ -27,8 +24,27 @@ impl ConnectionActor {
         } = match detached {
             Ok(detached) => detached,
             Err(error) => {
-                return warn!(%error, "Cannot hand a replica's connection over to replication");
+                return warn!(%error, "Cannot hand a connection over to its link");
             }
+        };
+        let sync_request = match *request {
+            LinkRequest::Replica(sync_request) => sync_request,
+            LinkRequest::Forwarding(from) => {
+                if let Some(owner) = self.shared.owner.get() {
+                    owner.do_send(Forward {
+                        from,
+                        socket,
+                        session,
+                        unsent: self.outbox.take(),
+                        permit,
+                    });
+                }
+                // The client leaves CLIENT LIST as if it had closed.
+                return;
+            }
+        };
+        let Some(replication) = self.shared.replication.get() else {
+            return;
         };
         self.query_buf.extend_from_slice(&unread);
         let client = &self.client;
@@ -47,7 +63,7 @@ impl ConnectionActor {
             },
             profile: profile.clone(),
             permit,
-            sync_request: *sync_request,
+            sync_request,
         });
         self.state = State::HandedOver;
     }

@@ -1,6 +1,7 @@
 //! Messages to and from `ConnectionActor`.
 
 use actix::Message;
+use almandine_cluster::id::NodeId;
 use almandine_engine::clients::{AfterDelivery, Identity, Payload, Profile};
 use almandine_engine::journal::WriteBarrier;
 use almandine_engine::process::buffers::{Account, MemoryCharge};
@@ -67,4 +68,16 @@ pub struct Attach {
     pub permit: ConnectionPermit,
     /// The sync that the replica has requested.
     pub sync_request: SyncRequest,
+}
+
+/// Turns a client connection into a forwarding link from the other site. Sent to `OwnerActor` like [`Attach`].
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct Forward {
+    pub from: NodeId,
+    pub socket: OwnedSocket,
+    pub session: Option<Box<Session>>,
+    /// Replies that have not been sent yet. The peer sends nothing until it has them.
+    pub unsent: Vec<u8>,
+    pub permit: ConnectionPermit,
 }

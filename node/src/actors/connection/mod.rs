@@ -48,11 +48,10 @@ use std::task::{Context as Task, Poll, Waker, ready};
 
 use actix::{Actor, ActorContext, ActorFuture, AsyncContext, Context, Recipient};
 use almandine_engine::clients::Client;
-use almandine_engine::clients::session::Session;
+use almandine_engine::clients::session::{LinkRequest, Session};
 use almandine_engine::execution::{Progress, Requests, Stop};
 use almandine_engine::node::Node;
 use almandine_engine::process::moment::now_ms;
-use almandine_engine::replication::SyncRequest;
 use almandine_engine::stats::bump;
 use almandine_engine::stats::traffic::ThreadCounters;
 use almandine_protocol::{Limits, Parser, Reply};
@@ -91,6 +90,8 @@ pub struct Shared {
     pub workers: OnceLock<Vec<workers::Worker>>,
     /// Takes over the connections of replicas.
     pub replication: OnceLock<Recipient<messages::Attach>>,
+    /// Set if the node has an endpoint.
+    pub owner: OnceLock<Recipient<messages::Forward>>,
 }
 
 /// Serves one client.
@@ -116,8 +117,8 @@ pub struct ConnectionActor {
     held: HeldReplies,
     memory: BufferMemory,
     state: State,
-    /// Set by PSYNC. The connection becomes a replica link once all earlier replies are released.
-    sync_request: Option<Box<SyncRequest>>,
+    /// The connection becomes this link once all earlier replies are released.
+    link_request: Option<Box<LinkRequest>>,
     /// Set while a large request waits for memory.
     memory_request: Option<oneshot::Receiver<Reservation>>,
     waker: Option<Waker>,
@@ -187,7 +188,7 @@ impl ConnectionActor {
             held: HeldReplies::default(),
             memory: BufferMemory::default(),
             state: State::Reading,
-            sync_request: None,
+            link_request: None,
             memory_request: None,
             waker: None,
             pending_move: None,
@@ -218,7 +219,7 @@ impl ConnectionActor {
                     };
                     self.relocate(detached);
                 }
-                State::Closing if self.held.is_empty() && self.sync_request.is_some() => {
+                State::Closing if self.held.is_empty() && self.link_request.is_some() => {
                     let Poll::Ready(detached) = self.socket.poll_detach(task) else {
                         return Poll::Pending;
                     };
@@ -449,8 +450,8 @@ impl ConnectionActor {
             return;
         }
         let session = self.session.as_mut();
-        if let Some(request) = session.and_then(|session| session.sync_request.take()) {
-            self.sync_request = Some(request);
+        if let Some(request) = session.and_then(|session| session.link_request.take()) {
+            self.link_request = Some(request);
         }
         self.state = match progress.stop {
             Stop::Finished | Stop::OutputFull => State::Reading,

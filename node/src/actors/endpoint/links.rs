@@ -2,37 +2,46 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use actix::Addr;
-use almandine_cluster::id::NodeId;
+use almandine_cluster::topology::ExternalPrimary;
 use almandine_engine::cluster::ClusterView;
 use almandine_engine::node::Node;
 use almandine_forwarding::wire::{Hello, Request, Response, Status};
 use tokio::sync::Notify;
+use tokio::time::timeout;
 use tracing::{debug, warn};
 
 use super::router::SharedRouter;
+use super::targets::Peer;
 use crate::actors::bus::channel::{Bus, Service};
 use crate::actors::bus::messages::DialOnce;
+use crate::actors::handshake::Handshakes;
 use crate::actors::owner::transport::{self, LinkEnd};
-use crate::actors::owner::{Connect, OwnerActor, is_suspected};
+use crate::actors::owner::{Connect, OwnerActor, is_site_unreachable, is_suspected};
+use crate::actors::site_link::{self, Client, DIAL_TIMEOUT};
 use crate::actors::task::{self, AbortOnDrop};
 
 /// The delay before the next attempt to connect grows by this much, up to [`FAILURES_MAX`] times.
 const REDIAL_STEP: Duration = Duration::from_millis(10);
 const FAILURES_MAX: u32 = 30;
 
+/// Moves the messages of a link to another process.
+type Carrier = Pin<Box<dyn Future<Output = io::Result<()>>>>;
+
 pub(super) struct Links {
     node: Arc<Node>,
     own: Addr<OwnerActor>,
     pub(super) bus: Option<Bus>,
+    pub(super) handshakes: Handshakes,
     hello: Hello,
-    open: BTreeMap<NodeId, Link>,
+    open: BTreeMap<Peer, Link>,
     /// The number of consecutive failures, and the time of the next attempt.
-    failures: BTreeMap<NodeId, (u32, Instant)>,
+    failures: BTreeMap<Peer, (u32, Instant)>,
 }
 
 struct Link {
@@ -46,7 +55,13 @@ struct Link {
 }
 
 impl Links {
-    pub(super) fn new(node: Arc<Node>, own: Addr<OwnerActor>, worker: usize, origin: u64) -> Links {
+    pub(super) fn new(
+        node: Arc<Node>,
+        own: Addr<OwnerActor>,
+        handshakes: Handshakes,
+        worker: usize,
+        origin: u64,
+    ) -> Links {
         let hello = Hello {
             worker,
             origin,
@@ -56,23 +71,24 @@ impl Links {
             node,
             own,
             bus: None,
+            handshakes,
             hello,
             open: BTreeMap::new(),
             failures: BTreeMap::new(),
         }
     }
 
-    pub(super) fn status(&self, peer: NodeId) -> Option<Status> {
-        self.open.get(&peer)?.status
+    pub(super) fn status(&self, peer: &Peer) -> Option<Status> {
+        self.open.get(peer)?.status
     }
 
-    pub(super) fn answered(&self, peer: NodeId) -> u64 {
-        self.open.get(&peer).map_or(0, |link| link.answered)
+    pub(super) fn answered(&self, peer: &Peer) -> u64 {
+        self.open.get(peer).map_or(0, |link| link.answered)
     }
 
-    pub(super) fn set_status(&mut self, peer: NodeId, status: Option<Status>) {
-        self.failures.remove(&peer);
-        if let Some(link) = self.open.get_mut(&peer) {
+    pub(super) fn set_status(&mut self, peer: &Peer, status: Option<Status>) {
+        self.failures.remove(peer);
+        if let Some(link) = self.open.get_mut(peer) {
             link.status = status;
             link.answered = status.map_or(link.answered, |status| status.answered);
             link.awaits_status = false;
@@ -80,8 +96,8 @@ impl Links {
     }
 
     /// Queues a request, which leaves after the other ready connections have run.
-    pub(super) fn send(&mut self, peer: NodeId, request: Request) {
-        if let Some(link) = self.open.get_mut(&peer) {
+    pub(super) fn send(&mut self, peer: &Peer, request: Request) {
+        if let Some(link) = self.open.get_mut(peer) {
             if link.unsent.is_empty() {
                 link.has_unsent.notify_one();
             }
@@ -90,10 +106,10 @@ impl Links {
     }
 
     /// Asks a connected peer for its status.
-    pub(super) fn probe(&mut self, peer: NodeId) {
+    pub(super) fn probe(&mut self, peer: &Peer) {
         if self
             .open
-            .get_mut(&peer)
+            .get_mut(peer)
             .is_some_and(|link| !std::mem::replace(&mut link.awaits_status, true))
         {
             self.send(peer, Request::Probe);
@@ -101,41 +117,47 @@ impl Links {
     }
 
     /// Opens a link, unless there is one or the last attempt was too recent.
-    pub(super) fn connect(&mut self, peer: NodeId, view: &ClusterView, router: &SharedRouter) {
-        if self.open.contains_key(&peer)
+    pub(super) fn connect(&mut self, peer: &Peer, view: &ClusterView, router: &SharedRouter) {
+        if self.open.contains_key(peer)
             || self
                 .failures
-                .get(&peer)
+                .get(peer)
                 .is_some_and(|(_, next)| Instant::now() < *next)
         {
             return;
         }
         let (own, other) = transport::link();
-        let remote = if peer == view.myself {
-            self.own.do_send(Connect(peer, other));
-            None
-        } else if let Some((bus, to)) = self.bus.clone().zip(DialOnce::member(&view.topology, peer))
-        {
-            let node = self.node.clone();
-            Some(async move {
-                transport::carry(bus.dial(Service::Endpoint, to).await?, other, || {
-                    is_suspected(&node, peer)
-                })
-                .await
-            })
-        } else {
-            return;
+        let remote: Option<Carrier> = match *peer {
+            Peer::Member(id) if id == view.myself => {
+                self.own.do_send(Connect(id, other));
+                None
+            }
+            Peer::Member(id) => {
+                let Some((bus, to)) = self.bus.clone().zip(DialOnce::member(&view.topology, id))
+                else {
+                    return;
+                };
+                let node = self.node.clone();
+                Some(Box::pin(async move {
+                    transport::carry(bus.dial(Service::Endpoint, to).await?, other, || {
+                        is_suspected(&node, id)
+                    })
+                    .await
+                }))
+            }
+            Peer::Remote(ref to) => Some(self.dial_site(to.clone(), view, other)),
+            Peer::Foreign(_) => return,
         };
         let has_unsent = Rc::new(Notify::new());
         let _task = AbortOnDrop(task::spawn(run(
             router.clone(),
-            peer,
+            peer.clone(),
             has_unsent.clone(),
             own,
             remote,
         )));
         self.open.insert(
-            peer,
+            peer.clone(),
             Link {
                 unsent: Vec::new(),
                 has_unsent,
@@ -149,40 +171,72 @@ impl Links {
         self.send(peer, Request::Hello(self.hello));
     }
 
-    pub(super) fn on_closed(&mut self, peer: NodeId) {
-        self.open.remove(&peer);
+    fn dial_site(
+        &self,
+        to: Rc<ExternalPrimary>,
+        view: &ClusterView,
+        end: LinkEnd<Response, Request>,
+    ) -> Carrier {
+        let (node, handshakes) = (self.node.clone(), self.handshakes.clone());
+        let (cluster, myself) = (view.topology.cluster.to_hex(), view.myself.to_hex());
+        let is_first_retry = matches!(self.failures.get(&Peer::Remote(to.clone())), Some((0, _)));
+        Box::pin(async move {
+            let dial = async {
+                let params = node.params();
+                let mut client =
+                    Client::open(&node, &handshakes, &to, &site_link::login(&params)).await?;
+                client
+                    .call(&["CLUSTER", "SITELINK", "FORWARD", &cluster, &myself].map(str::as_bytes))
+                    .await?;
+                io::Result::Ok(client.into_stream())
+            };
+            let dialled = timeout(DIAL_TIMEOUT, dial)
+                .await
+                .unwrap_or_else(|late| Err(late.into()));
+            if is_first_retry && let Err(error) = &dialled {
+                warn!(primary = %to, %error, "Cannot forward requests to the other site");
+            }
+            transport::carry_between_sites(dialled?, end, || is_site_unreachable(&node)).await
+        })
+    }
+
+    pub(super) fn on_closed(&mut self, peer: &Peer) {
+        self.open.remove(peer);
         let count = self
             .failures
-            .get(&peer)
+            .get(peer)
             .map_or(0, |(count, _)| count.saturating_add(1));
         self.failures.insert(
-            peer,
+            peer.clone(),
             (
                 count,
                 Instant::now() + REDIAL_STEP * count.min(FAILURES_MAX),
             ),
         );
-        if count == FAILURES_MAX && !is_suspected(&self.node, peer) {
+        if let Peer::Member(peer) = *peer
+            && count == FAILURES_MAX
+            && !is_suspected(&self.node, peer)
+        {
             warn!(primary = %self.node.label(peer), "A primary accepts no forwarded requests. Check that it has an endpoint-port");
         }
     }
 
     /// Closes the other links, and forgets their failures.
-    pub(super) fn retain(&mut self, is_needed: impl Fn(NodeId) -> bool) {
-        self.open.retain(|&peer, _| is_needed(peer));
-        self.failures.retain(|&peer, _| is_needed(peer));
+    pub(super) fn retain(&mut self, is_needed: impl Fn(&Peer) -> bool) {
+        self.open.retain(|peer, _| is_needed(peer));
+        self.failures.retain(|peer, _| is_needed(peer));
     }
 }
 
 async fn run(
     router: SharedRouter,
-    peer: NodeId,
+    peer: Peer,
     has_unsent: Rc<Notify>,
     LinkEnd {
         sender,
         mut receiver,
     }: LinkEnd<Request, Response>,
-    remote: Option<impl Future<Output = io::Result<()>>>,
+    remote: Option<Carrier>,
 ) {
     let sending = async {
         while let Ok(permit) = sender.reserve().await {
@@ -202,7 +256,7 @@ async fn run(
     // Only this ends the link, so that every response that has arrived is handled.
     let receiving = async {
         while let Some(responses) = receiver.recv().await {
-            router.borrow_mut().dispatch(peer, responses);
+            router.borrow_mut().dispatch(&peer, responses);
         }
     };
     let forever = std::future::pending::<()>;
@@ -212,5 +266,5 @@ async fn run(
         () = async { carrying.await; forever().await } => {}
         () = receiving => {}
     }
-    router.borrow_mut().on_link_closed(peer);
+    router.borrow_mut().on_link_closed(&peer);
 }

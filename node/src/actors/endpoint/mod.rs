@@ -5,11 +5,14 @@
 //!
 //! ```text
 //!   client ◀─▶ connection.rs (a Relay) ◀─▶ router.rs ◀─▶ links.rs ◀─▶ OwnerActor, on this node or another
+//!                                           └─────▶ foreign.rs ◀─▶ the Redis or Valkey source of a standby
 //! ```
 
 mod connection;
+mod foreign;
 mod links;
 mod router;
+mod targets;
 
 use std::cell::{OnceCell, RefCell};
 use std::rc::Rc;
@@ -25,6 +28,7 @@ use super::bus::channel::Bus;
 use super::connection::Socket;
 use super::connection::workers::ConnectionPermit;
 use super::exit_guard::ExitGuard;
+use super::handshake::Handshakes;
 use super::owner::OwnerActor;
 use super::task;
 
@@ -62,9 +66,10 @@ impl EndpointActor {
         node: Arc<Node>,
         worker: usize,
         owner: Addr<OwnerActor>,
+        handshakes: Handshakes,
         exit_guard: ExitGuard,
     ) -> Self {
-        let new = || Rc::new(RefCell::new(Router::new(node, worker, owner)));
+        let new = || Rc::new(RefCell::new(Router::new(node, worker, owner, handshakes)));
         EndpointActor {
             router: ROUTER.with(|router| router.get_or_init(new).clone()),
             _exit_guard: exit_guard,
@@ -103,8 +108,11 @@ pub fn serve(
     tls: Option<Vec<String>>,
     permit: ConnectionPermit,
 ) {
-    let router = ROUTER
+    task::spawn_connection(Connection::new(router(), socket, identity, tls, permit).run());
+}
+
+fn router() -> Rc<RefCell<Router>> {
+    ROUTER
         .with(|router| router.get().cloned())
-        .expect("the actor starts before the listener");
-    task::spawn_connection(Connection::new(router, socket, identity, tls, permit).run());
+        .expect("the actor starts before the listener")
 }

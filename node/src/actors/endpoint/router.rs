@@ -9,21 +9,28 @@ use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use actix::Addr;
-use almandine_cluster::id::{NodeId, ShardId};
+use almandine_cluster::id::ShardId;
+use almandine_cluster::site::PeerShard;
 use almandine_cluster::slot::Slot;
+use almandine_cluster::topology::SiteCause;
+use almandine_endpoint::foreign::Password;
 use almandine_endpoint::{Incident, Routes};
 use almandine_engine::cluster::ClusterView;
 use almandine_engine::commands::table;
 use almandine_engine::node::Node;
+use almandine_engine::node::effects::Effect;
 use almandine_forwarding::policy::Policies;
 use almandine_forwarding::wire::{
-    self, Attach, AttachmentId, Batch, Event, Request, Response, SessionKey,
+    Attach, AttachmentId, Batch, End, Event, Request, Response, SessionKey,
 };
 use sha2::{Digest, Sha256};
 use tokio::sync::Notify;
 
 use super::Drain;
+use super::foreign::Upstream;
 use super::links::Links;
+use super::targets::{Peer, Targets};
+use crate::actors::handshake::Handshakes;
 use crate::actors::owner::OwnerActor;
 
 /// The view is polled at this interval when clients have just begun to wait, and less often later.
@@ -31,6 +38,11 @@ const POLL_MIN: Duration = Duration::from_millis(1);
 const POLL_MAX: Duration = Duration::from_millis(50);
 /// How long a former primary has to say which batches it has not run.
 const GRACE: Duration = Duration::from_millis(50);
+const REMOTE_GRACE: Duration = Duration::from_millis(250);
+/// A foreign primary gets longer, because no receipt can replace its answer.
+const FOREIGN_GRACE: Duration = Duration::from_secs(1);
+/// The least time between two requests for a poll of the other site.
+const SITE_POLL_MIN: Duration = Duration::from_millis(50);
 /// Client IDs have this bit, and no higher one, so they differ from local ones and are exact as doubles.
 const CLIENT_ID_BIT: u64 = 1 << 52;
 
@@ -41,6 +53,7 @@ pub(super) struct Inbox {
     pub(super) key: SessionKey,
     pub(super) events: RefCell<VecDeque<(AttachmentId, Event, u64)>>,
     pub(super) waker: RefCell<Waker>,
+    password: Password,
 }
 
 impl Inbox {
@@ -51,8 +64,12 @@ impl Inbox {
 
 struct Attachment {
     shard: ShardId,
-    peer: NodeId,
+    peer: Peer,
     inbox: Rc<Inbox>,
+    /// Set if the peer is foreign.
+    upstream: Option<Upstream>,
+    /// When to end it, if its peer is a former primary.
+    ends_at: Option<Instant>,
 }
 
 pub(super) struct Router {
@@ -60,7 +77,11 @@ pub(super) struct Router {
     pub(super) policies: Rc<Policies>,
     pub(super) links: Links,
     view: Arc<ClusterView>,
-    layout: Vec<(ShardId, u64)>,
+    /// The other inputs of `targets`, which matter only while there is another site.
+    peer_shards: Arc<Vec<PeerShard>>,
+    has_quorum: bool,
+    pub(super) targets: Targets,
+    site_polled_at: Instant,
     last_key: SessionKey,
     connections: BTreeMap<u64, Rc<Inbox>>,
     attachments: BTreeMap<AttachmentId, Attachment>,
@@ -74,7 +95,12 @@ pub(super) struct Router {
 }
 
 impl Router {
-    pub(super) fn new(node: Arc<Node>, worker: usize, owner: Addr<OwnerActor>) -> Router {
+    pub(super) fn new(
+        node: Arc<Node>,
+        worker: usize,
+        owner: Addr<OwnerActor>,
+        handshakes: Handshakes,
+    ) -> Router {
         let view = node
             .cluster
             .as_ref()
@@ -88,9 +114,12 @@ impl Router {
             std::array::from_fn(|at| u64::from_le_bytes(digest.as_chunks().0[at]));
         Router {
             policies: Rc::new(Policies::new(table::index(), node.mode().is_cluster())),
-            links: Links::new(node.clone(), owner, worker, origin),
+            links: Links::new(node.clone(), owner, handshakes, worker, origin),
             node,
-            layout: layout(&view),
+            peer_shards: Arc::default(),
+            has_quorum: false,
+            targets: Targets::default().next(&view.topology, &[], false),
+            site_polled_at: Instant::now(),
             view,
             last_key: SessionKey {
                 origin,
@@ -116,6 +145,7 @@ impl Router {
             key: self.last_key,
             events: RefCell::new(VecDeque::with_capacity(2)),
             waker: Waker::noop().clone().into(),
+            password: Password::default(),
         });
         self.connections.insert(inbox.key.client, inbox.clone());
         inbox
@@ -131,7 +161,7 @@ impl Router {
             .retain(|_, waiting| !waiting.remove(&inbox.key.client) || !waiting.is_empty());
         for id in attachments {
             if let Some(attachment) = self.attachments.remove(&id) {
-                self.links.send(attachment.peer, Request::Detach(id));
+                self.links.send(&attachment.peer, Request::Detach(id));
             }
         }
     }
@@ -145,14 +175,14 @@ impl Router {
         self.connections.values().for_each(|inbox| inbox.wake());
     }
 
-    pub(super) fn dispatch(&mut self, peer: NodeId, responses: Vec<Response>) {
+    pub(super) fn dispatch(&mut self, peer: &Peer, responses: impl IntoIterator<Item = Response>) {
         self.refresh_view();
         for response in responses {
             match response {
                 Response::Status(status) => {
                     self.links.set_status(peer, status);
                     let shard = status
-                        .map(|status| status.shard)
+                        .and_then(|status| self.targets.lane(status.shard))
                         .filter(|&shard| self.primary(shard).is_some());
                     let waiting = shard
                         .and_then(|shard| self.waiting.remove(&shard))
@@ -162,16 +192,44 @@ impl Router {
                         .filter_map(|id| self.connections.get(id))
                         .for_each(|inbox| inbox.wake());
                 }
-                Response::Event(id, event) => self.deliver(peer, id, event),
+                Response::Event(id, mut event) => {
+                    if let Event::Answer(answer) = &mut event
+                        && answer.end != End::Continue
+                    {
+                        self.on_refusal(peer, &mut answer.end);
+                    }
+                    self.deliver(peer, id, event);
+                }
             }
         }
     }
 
-    fn deliver(&mut self, peer: NodeId, id: AttachmentId, event: Event) {
+    fn on_refusal(&mut self, peer: &Peer, end: &mut End) {
+        self.poll_site();
+        // An owner names a shard, but the relay needs its lane.
+        if let End::Ask(slot, shard) = *end
+            && !matches!(peer, Peer::Foreign(_))
+        {
+            *end = self
+                .targets
+                .lane(shard)
+                .map_or(End::Moved(slot), |lane| End::Ask(slot, lane));
+        }
+    }
+
+    /// Makes a standby check whether the slots or the primaries of the active site have changed.
+    fn poll_site(&mut self) {
+        if self.targets.is_standby && self.site_polled_at.elapsed() >= SITE_POLL_MIN {
+            self.site_polled_at = Instant::now();
+            self.node.effects.emit(Effect::PollSite);
+        }
+    }
+
+    fn deliver(&mut self, peer: &Peer, id: AttachmentId, event: Event) {
         if let Some(Attachment { inbox, .. }) = self
             .attachments
             .get(&id)
-            .filter(|attachment| attachment.peer == peer)
+            .filter(|attachment| attachment.peer == *peer)
         {
             let is_dropped = matches!(event, Event::Dropped);
             inbox
@@ -185,8 +243,8 @@ impl Router {
         }
     }
 
-    pub(super) fn on_link_closed(&mut self, peer: NodeId) {
-        self.drop_attachments(|attachment| attachment.peer == peer);
+    pub(super) fn on_link_closed(&mut self, peer: &Peer) {
+        self.drop_attachments(|attachment| attachment.peer == *peer);
         self.links.on_closed(peer);
     }
 
@@ -195,90 +253,116 @@ impl Router {
             .attachments
             .iter()
             .filter(|(_, attachment)| is_lost(attachment));
-        for (id, peer) in Vec::from_iter(lost.map(|(&id, attachment)| (id, attachment.peer))) {
-            self.links.send(peer, Request::Detach(id));
-            self.deliver(peer, id, Event::Dropped);
+        for (id, peer) in
+            Vec::from_iter(lost.map(|(&id, attachment)| (id, attachment.peer.clone())))
+        {
+            self.links.send(&peer, Request::Detach(id));
+            self.deliver(&peer, id, Event::Dropped);
         }
     }
 
     /// Returns the shard's primary and epoch, if that node agrees.
-    fn primary(&self, id: ShardId) -> Option<(NodeId, u64)> {
-        let shard = self.view.topology.shards().get(&id)?;
-        let status = self.links.status(shard.primary)?;
-        ((status.shard, status.epoch) == (id, shard.epoch)).then_some((shard.primary, shard.epoch))
+    fn primary(&self, lane: ShardId) -> Option<(&Peer, u64)> {
+        let target = self.targets.by_lane.get(&lane)?;
+        if let Peer::Foreign(_) = target.peer {
+            return (!self.targets.is_held).then_some((&target.peer, 0));
+        }
+        let status = self.links.status(&target.peer)?;
+        (status.shard == target.shard && target.epoch.is_none_or(|epoch| epoch == status.epoch))
+            .then_some((&target.peer, status.epoch))
     }
 
-    fn refresh_view(&mut self) {
-        let Some(cluster) = self
-            .node
-            .cluster
-            .as_ref()
-            .filter(|cluster| cluster.has_changed(&self.view))
-        else {
+    pub(super) fn refresh_view(&mut self) {
+        let Some(cluster) = &self.node.cluster else {
             return;
         };
-        let before = std::mem::replace(&mut self.view, cluster.cluster_view());
-        let shards = self.view.topology.shards();
-        if before.topology.shards() == shards {
-            return;
+        let mut has_changed = cluster.has_changed(&self.view);
+        if has_changed {
+            self.view = cluster.cluster_view();
         }
-        for (id, old) in before.topology.shards() {
-            if shards.get(id).is_none_or(|new| new.primary != old.primary) {
-                self.links.probe(old.primary);
-                self.sweep_at.get_or_insert(Instant::now() + GRACE);
+        if self.view.topology.site().is_some() {
+            let (status, has_quorum) = (cluster.site.get(), cluster.detector.get().has_quorum);
+            if !Arc::ptr_eq(&status.shards, &self.peer_shards) || has_quorum != self.has_quorum {
+                (self.peer_shards, self.has_quorum) = (status.shards.clone(), has_quorum);
+                has_changed = true;
             }
         }
-        self.layout = layout(&self.view);
+        let next = has_changed.then(|| {
+            self.targets
+                .next(&self.view.topology, &self.peer_shards, self.has_quorum)
+        });
+        let Some(next) = next.filter(|next| *next != self.targets) else {
+            return;
+        };
+        self.targets = next;
+        self.retire_attachments();
+        self.sweep_at = Some(Instant::now());
+        self.needs_maintenance.notify_one();
         self.waiting.clear();
         self.connections.values().for_each(|inbox| inbox.wake());
     }
 
-    /// The primary of a shard that was dissolved still answers, so its attachments stay.
+    /// Starts the grace period of the attachments on former primaries.
+    fn retire_attachments(&mut self) {
+        // After a switch the source is known to be alive.
+        let foreign_grace = match self.view.topology.last_site().map(|site| site.cause) {
+            Some(SiteCause::Switch) => Duration::from_millis(self.node.params().endpoint_timeout),
+            _ => FOREIGN_GRACE,
+        };
+        for attachment in self.attachments.values_mut() {
+            if !self
+                .targets
+                .has_replaced(attachment.shard, &attachment.peer)
+            {
+                attachment.ends_at = None;
+            } else if let Some(upstream) = &mut attachment.upstream {
+                upstream.retire(foreign_grace);
+            } else {
+                let grace = match attachment.peer {
+                    Peer::Member(_) => GRACE,
+                    _ => REMOTE_GRACE,
+                };
+                self.links.probe(&attachment.peer);
+                attachment.ends_at.get_or_insert(Instant::now() + grace);
+            }
+        }
+    }
+
     fn sweep(&mut self) {
-        let topology = self.view.topology.clone();
-        self.drop_attachments(|attachment| {
-            topology
-                .shards()
-                .get(&attachment.shard)
-                .is_some_and(|shard| shard.primary != attachment.peer)
-        });
-        let attached: BTreeSet<NodeId> = self
+        let now = Instant::now();
+        self.drop_attachments(|attachment| attachment.ends_at.is_some_and(|at| now >= at));
+        self.sweep_at = self
             .attachments
             .values()
-            .map(|attachment| attachment.peer)
-            .collect();
-        self.links
-            .retain(|peer| topology.is_primary(peer) || attached.contains(&peer));
+            .filter_map(|attachment| attachment.ends_at)
+            .min();
+        let attached = self.attachments.values().map(|attachment| &attachment.peer);
+        let primaries = self.targets.by_lane.values().map(|target| &target.peer);
+        let needed = BTreeSet::from_iter(attached.chain(primaries).chain(&self.targets.successors));
+        self.links.retain(|peer| needed.contains(peer));
     }
 
     fn tick(&mut self, shared: &SharedRouter) {
         self.refresh_view();
-        if self.sweep_at.take_if(|at| Instant::now() >= *at).is_some() {
+        if self.sweep_at.is_some_and(|at| Instant::now() >= at) {
             self.sweep();
         }
-        for shard in self
+        if !self.waiting.is_empty() {
+            self.poll_site();
+        }
+        for target in self
             .waiting
             .keys()
-            .filter_map(|id| self.view.topology.shards().get(id))
+            .filter_map(|lane| self.targets.by_lane.get(lane))
         {
-            self.links.connect(shard.primary, &self.view, shared);
-            self.links.probe(shard.primary);
+            self.links.connect(&target.peer, &self.view, shared);
+            self.links.probe(&target.peer);
+        }
+        // Connecting takes several round trips, which should not add to the pause of a switch.
+        for peer in &self.targets.successors {
+            self.links.connect(peer, &self.view, shared);
         }
     }
-}
-
-fn layout(view: &ClusterView) -> Vec<(ShardId, u64)> {
-    let mut shards = Vec::from_iter(
-        view.topology
-            .shards()
-            .iter()
-            .filter(|(_, shard)| !shard.slots.is_empty()),
-    );
-    shards.sort_by_cached_key(|(_, shard)| shard.slots.iter().next());
-    shards
-        .into_iter()
-        .map(|(&id, shard)| (id, wire::digest(&shard.slots)))
-        .collect()
 }
 
 /// Follows the topology, and reaches the primaries that clients wait for.
@@ -309,18 +393,21 @@ impl ConnectionRoutes<'_> {
     /// If the attachment has ended, that event is already in the inbox.
     fn post(&mut self, id: AttachmentId, request: Request) {
         if let Some(attachment) = self.0.attachments.get(&id) {
-            self.0.links.send(attachment.peer, request);
+            match &attachment.upstream {
+                Some(upstream) => upstream.send(request),
+                None => self.0.links.send(&attachment.peer, request),
+            }
         }
     }
 }
 
 impl Routes for ConnectionRoutes<'_> {
     fn owner(&self, slot: Slot) -> Option<ShardId> {
-        self.0.view.routing.owner(slot).map(|owner| owner.shard)
+        self.0.targets.owner(&self.0.view, slot)
     }
 
     fn layout(&self) -> &[(ShardId, u64)] {
-        &self.0.layout
+        &self.0.targets.layout
     }
 
     fn ready(&mut self, shard: ShardId, attachment: Option<AttachmentId>) -> Option<u64> {
@@ -342,21 +429,32 @@ impl Routes for ConnectionRoutes<'_> {
                 router
                     .attachments
                     .get(&id)
-                    .is_some_and(|known| known.peer == primary)
+                    .is_some_and(|known| known.peer == *primary)
             })
             .then_some(epoch)
     }
 
     fn attach(&mut self, shard: ShardId, attach: Attach) -> AttachmentId {
-        let (peer, _) = self.0.primary(shard).expect("the shard is ready");
+        let peer = self.0.primary(shard).expect("the shard is ready").0.clone();
         self.0.last_attachment += 1;
         let id = self.0.last_attachment;
+        let upstream = match &peer {
+            Peer::Foreign(to) => Some(Upstream::open(
+                self.0,
+                id,
+                to.clone(),
+                self.1.password.clone(),
+            )),
+            _ => None,
+        };
         self.0.attachments.insert(
             id,
             Attachment {
                 shard,
                 peer,
                 inbox: self.1.clone(),
+                upstream,
+                ends_at: None,
             },
         );
         self.post(id, Request::Attach(id, Box::new(attach)));

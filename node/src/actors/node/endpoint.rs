@@ -43,11 +43,12 @@ impl NodeActor {
         let owner = OwnerActor::start_in_arbiter(self.workers[0].thread(), |_| {
             OwnerActor::new(node, guard)
         });
+        super::register(&self.connections.owner, &owner.clone().recipient());
         let endpoints = Vec::from_iter(self.workers.iter().enumerate().map(|(index, worker)| {
             let (node, guard) = parts(Child::Endpoint);
-            let owner = owner.clone();
+            let (owner, handshakes) = (owner.clone(), self.handshakes(me));
             EndpointActor::start_in_arbiter(worker.thread(), move |_| {
-                EndpointActor::new(node, index, owner, guard)
+                EndpointActor::new(node, index, owner, handshakes, guard)
             })
         }));
         self.endpoints.clone_from(&endpoints);

@@ -1,7 +1,7 @@
 //! Runs the requests that entry nodes forward, including those of this node's own endpoint.
 //!
 //! `NodeActor` starts `OwnerActor` on the command thread if the node has an endpoint. It owns the inbound links and their
-//! sessions, and accepts `Incoming` and `Connect`. If it stops, the process exits.
+//! sessions, and accepts `Incoming`, `Forward` and `Connect`. If it stops, the process exits.
 
 mod outbox;
 mod sessions;
@@ -20,18 +20,24 @@ use almandine_cluster::id::NodeId;
 use almandine_cluster::view::Verdict;
 use almandine_engine::node::Node;
 use almandine_forwarding::wire::{Hello, Request, Response};
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use tokio_util::sync::PollSender;
 use tracing::debug;
 
 use self::sessions::Sessions;
 use self::transport::LinkEnd;
 use super::bus::channel::Incoming;
+use super::connection::messages::Forward;
 use super::exit_guard::ExitGuard;
+use super::site_link::DIAL_TIMEOUT;
+use super::stream::Stream;
 use super::task;
 
 /// How often an idle link checks the node's role, and reports what has been answered.
 const TICK: Duration = Duration::from_millis(100);
+/// Bounds the table of links, since the other site names its nodes itself.
+const LINKS_MAX: usize = 16_384;
 
 /// The latest link from each worker of each node.
 type Links = Rc<RefCell<BTreeMap<(NodeId, usize), (Hello, Weak<RefCell<Sessions>>)>>>;
@@ -84,8 +90,62 @@ impl Handler<Connect> for OwnerActor {
     type Result = ();
 
     fn handle(&mut self, Connect(peer, end): Connect, _: &mut Context<Self>) {
-        task::spawn(serve(self.node.clone(), self.links.clone(), peer, end));
+        task::spawn(serve(
+            self.node.clone(),
+            self.links.clone(),
+            peer,
+            false,
+            end,
+        ));
     }
+}
+
+impl Handler<Forward> for OwnerActor {
+    type Result = ();
+
+    fn handle(&mut self, forward: Forward, _: &mut Context<Self>) {
+        let Forward {
+            from,
+            socket,
+            session,
+            unsent,
+            permit,
+        } = forward;
+        let node = self.node.clone();
+        let (own, other) = transport::link();
+        task::spawn(serve(node.clone(), self.links.clone(), from, true, own));
+        task::spawn(async move {
+            let carried = async {
+                let mut stream = BufReader::new(Stream::open(socket, session)?);
+                timeout(DIAL_TIMEOUT, stream.write_all(&unsent)).await??;
+                // The peer sends first, so that it reads no frame together with the reply.
+                timeout(DIAL_TIMEOUT, stream.fill_buf()).await??;
+                transport::carry_between_sites(stream, other, || is_site_unreachable(&node)).await
+            };
+            tokio::select! {
+                result = carried => debug!(?result, "The link from the other site has closed"),
+                () = wait_until_unpaired(&node) => {}
+            }
+            drop(permit);
+        });
+    }
+}
+
+async fn wait_until_unpaired(node: &Node) {
+    while node
+        .cluster
+        .as_ref()
+        .is_some_and(|cluster| cluster.cluster_view().topology.site().is_some())
+    {
+        sleep(TICK).await;
+    }
+}
+
+/// Whether the last poll of the other site has failed.
+pub(super) fn is_site_unreachable(node: &Node) -> bool {
+    node.cluster
+        .as_ref()
+        .is_some_and(|cluster| cluster.site.get().error.is_some())
 }
 
 /// Whether the failure detector doubts that this node can reach `peer`.
@@ -105,6 +165,7 @@ async fn serve(
     node: Arc<Node>,
     links: Links,
     peer: NodeId,
+    is_remote: bool,
     mut end: LinkEnd<Response, Request>,
 ) -> Option<()> {
     let first = end.receiver.recv().await?;
@@ -112,10 +173,15 @@ async fn serve(
         return None;
     };
     let view = node.cluster.as_ref()?.cluster_view();
-    view.topology.member(peer)?;
-    links
-        .borrow_mut()
-        .retain(|(known, _), _| view.topology.member(*known).is_some());
+    let is_member = |node| view.topology.member(node).is_some();
+    // A closed link's entry still rejects an earlier link that arrives late.
+    let keeps_closed = view.topology.site().is_some() && links.borrow().len() < LINKS_MAX;
+    links.borrow_mut().retain(|&(known, _), (_, sessions)| {
+        keeps_closed || is_member(known) || sessions.strong_count() > 0
+    });
+    if is_member(peer) == is_remote || (is_remote && links.borrow().len() >= LINKS_MAX) {
+        return None;
+    }
     drop(view);
     if let Some((earlier, sessions)) = links.borrow().get(&(peer, hello.worker)) {
         if earlier.origin == hello.origin && earlier.generation >= hello.generation {
@@ -125,7 +191,7 @@ async fn serve(
             .upgrade()
             .inspect(|sessions| sessions.borrow_mut().close());
     }
-    let sessions = Rc::new(RefCell::new(Sessions::new(node, first)));
+    let sessions = Rc::new(RefCell::new(Sessions::new(node, first, is_remote)));
     links
         .borrow_mut()
         .insert((peer, hello.worker), (hello, Rc::downgrade(&sessions)));

@@ -54,6 +54,8 @@ pub(super) struct Sessions {
     reported: Option<Option<Status>>,
     is_status_due: bool,
     is_closed: bool,
+    /// Whether the entry node belongs to the other site.
+    is_remote: bool,
 }
 
 struct Hosted {
@@ -95,7 +97,7 @@ impl Mailbox for Signaller {
 }
 
 impl Sessions {
-    pub(super) fn new(node: Arc<Node>, requests: Vec<Request>) -> Sessions {
+    pub(super) fn new(node: Arc<Node>, requests: Vec<Request>, is_remote: bool) -> Sessions {
         let (signaller, signals) = mpsc::unbounded_channel();
         Sessions {
             offset: node.journal.offset(),
@@ -113,6 +115,7 @@ impl Sessions {
             reported: None,
             is_status_due: false,
             is_closed: false,
+            is_remote,
         }
     }
 
@@ -215,7 +218,11 @@ impl Sessions {
         }
     }
 
-    fn attach(&mut self, attachment: AttachmentId, attach: Attach) {
+    fn attach(&mut self, attachment: AttachmentId, mut attach: Attach) {
+        // The other site can vouch for the certificate of a client only if the sites use TLS.
+        if self.is_remote && !self.node.params().standby_tls {
+            attach.identity.tls.iter_mut().for_each(Vec::clear);
+        }
         if self.tenure.is_none() || self.sessions.contains_key(&attachment) {
             return self.drop_session(attachment);
         }

@@ -1,6 +1,7 @@
 //! Connections to the data ports of the other site, with the credentials of the `standby-*` parameters.
 
 use std::io;
+use std::time::Duration;
 
 use almandine_catalog::params::Params;
 use almandine_cluster::topology::ExternalPrimary;
@@ -17,6 +18,8 @@ use super::stream::Stream;
 /// The largest replies are the cluster-wide settings and the nodes of a large cluster.
 const REPLIES_MAX: usize = 16 << 20;
 const READ_SIZE: usize = 4096;
+/// The limit for opening a connection that carries the requests of clients.
+pub(super) const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Starts TLS if `standby-tls` is set. The files are read for each connection, so they need no reload.
 pub(super) async fn secure(
@@ -94,6 +97,10 @@ impl Client {
             client.call(login).await?;
         }
         Ok(client)
+    }
+
+    pub(super) fn into_stream(self) -> Stream {
+        self.stream
     }
 
     pub(super) async fn call(&mut self, request: &[&[u8]]) -> io::Result<Value> {

@@ -10,6 +10,7 @@ use almandine_cluster::topology::{ExternalPrimary, PeerKind, SiteChange, SiteRef
 
 use super::entries::{MUTATION, entry};
 use super::{DISABLED, propose};
+use crate::clients::session::LinkRequest;
 use crate::cluster::errors::refusal_error;
 use crate::cluster::{ClusterView, DrainState};
 use crate::commands::settings::rights;
@@ -117,6 +118,7 @@ fn sitelink(call: &mut NodeCall<'_>) -> CommandResult {
     let args = call.args;
     match args.len() {
         4 if args.is(2, "report") => exchange_reports(call, &view),
+        5 if args.is(2, "forward") => forward(call, &view),
         6 if args.is(2, "attach") => attach(call, &view),
         _ => Err(wrong_subcommand_syntax(args)),
     }
@@ -183,5 +185,28 @@ fn attach(call: &mut NodeCall<'_>, view: &ClusterView) -> CommandResult {
     let journal = call.services.journal();
     call.reply
         .simple(&journal.history().encode(journal.offset()));
+    Ok(())
+}
+
+/// `FORWARD cluster node` turns the connection into a forwarding link. A standby accepts it too, ahead of a switch.
+fn forward(call: &mut NodeCall<'_>, view: &ClusterView) -> CommandResult {
+    let [cluster, node] = [3, 4].map(|at| String::from_utf8_lossy(call.args.at(at)));
+    let node = node
+        .parse()
+        .map_err(|_| CommandError::new("ERR Invalid node ID"))?;
+    if view.topology.site().is_none_or(|site| {
+        cluster.parse().map(PeerKind::Almandine).ok().as_ref() != Some(&site.peer)
+    }) {
+        return Err(CommandError::new(
+            "WRONGNODE This deployment is not paired with that site",
+        ));
+    } else if !call.params.has_endpoint() {
+        return Err(CommandError::new(
+            "ERR This node accepts no forwarded requests, because it has no endpoint-port",
+        ));
+    }
+    call.session.link_request = Some(Box::new(LinkRequest::Forwarding(node)));
+    call.session.closing = true;
+    call.reply.simple("OK");
     Ok(())
 }

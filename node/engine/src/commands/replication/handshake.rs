@@ -6,6 +6,7 @@ use almandine_catalog::CommandError;
 use almandine_cluster::id::NodeId;
 use almandine_protocol::number;
 
+use crate::clients::session::LinkRequest;
 use crate::commands::{CommandResult, NodeCall};
 use crate::journal::{History, Id};
 use crate::node::role::RoleMessage;
@@ -311,10 +312,10 @@ pub(super) fn check_may_serve_replicas(call: &NodeCall<'_>) -> CommandResult {
 fn attach(call: &mut NodeCall<'_>, kind: SyncKind) -> CommandResult {
     check_may_serve_replicas(call)?;
     let options = call.session.replconf.take();
-    call.session.sync_request = Some(Box::new(SyncRequest {
+    call.session.link_request = Some(Box::new(LinkRequest::Replica(SyncRequest {
         replconf: options.map_or_else(ReplconfOptions::default, |options| *options),
         kind,
-    }));
+    })));
     // Stop reading client requests. The socket stays open and is handed to the replication link.
     call.session.closing = true;
     Ok(())

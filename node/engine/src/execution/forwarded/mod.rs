@@ -11,6 +11,7 @@ use std::time::Instant;
 use almandine_acl::Access;
 use almandine_catalog::{Args, CommandError, Flags, Group, Traits};
 use almandine_cluster::id::ShardId;
+use almandine_cluster::topology::{Shard, Topology};
 use almandine_forwarding::policy::{Effects, Policies};
 use almandine_forwarding::receipts::{Lookup, Receipts};
 use almandine_forwarding::wire::{self, Answer, Batch, End, Mode, Outcome, StreamIds};
@@ -84,11 +85,21 @@ impl Forwarding {
     }
 }
 
+/// Returns the epoch that a batch for `shard` must name. It also rises when the sites change roles.
+pub fn epoch(topology: &Topology, shard: &Shard) -> u64 {
+    let changes = topology
+        .last_site()
+        .map_or(0, |site| site.epoch.saturating_sub(1));
+    shard.epoch.wrapping_add(changes)
+}
+
 impl Core {
     /// Returns the shard and its epoch if this node may run forwarded requests.
     pub fn primacy(&self) -> Option<(ShardId, u64)> {
         let view = self.cluster.cluster_view()?;
-        let is_acting = if view.replicates_external() {
+        let is_acting = if view.topology.standby().is_some() {
+            false
+        } else if view.replicates_external() {
             self.node
                 .cluster
                 .as_ref()?
@@ -99,7 +110,7 @@ impl Core {
         let id = view.topology.member(view.myself)?.shard;
         let shard = view.topology.shards().get(&id)?;
         (is_acting && self.is_serving() && shard.primary == view.myself)
-            .then_some((id, shard.epoch))
+            .then_some((id, epoch(&view.topology, shard)))
     }
 
     /// Answers a blocked batch. Returns `None` if the session must be attached again, because only the request that

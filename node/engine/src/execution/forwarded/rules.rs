@@ -65,6 +65,18 @@ pub(in crate::execution) fn check_forwarded(request: &mut Request<'_>) -> Result
     {
         return Err(Refusal::Wait);
     }
+    // The other site may accept writes before this node learns that the switch is complete, so reads wait too.
+    if core.node.pause.blocks_writes(core.keyspace.now_ms)
+        && core
+            .cluster
+            .cluster_view()
+            .is_some_and(|view| view.drain_state().is_some())
+        && (accesses_data(command)
+            || command.runs_transaction()
+            || effects.contains(Effects::SCRIPT))
+    {
+        return Err(Refusal::Wait);
+    }
     // A script without flags would otherwise fail halfway, with an error that cannot be told from its own.
     if core.role.lacks_replicas()
         && effects.contains(Effects::SCRIPT | Effects::WRITES)

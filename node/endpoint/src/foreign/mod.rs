@@ -1,0 +1,447 @@
+//! Plays the owner for one attachment on a Redis or Valkey primary, over an ordinary connection with the client's user.
+//!
+//! Each batch gets one *round*: its first requests are sent together, and their replies become the answer. The relay then
+//! sends the rest again. Such a *source* keeps no receipts, so a round of writes that loses its connection ends with
+//! [`End::Unknown`].
+
+mod blocking;
+mod pipeline;
+mod replies;
+mod session;
+mod transaction;
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use almandine_catalog::{Args, Description, OwnedRequest};
+use almandine_cluster::history::Id;
+use almandine_cluster::id::ShardId;
+use almandine_forwarding::UNCERTAIN;
+use almandine_forwarding::policy::{Effects, Placement, Policies, Policy};
+use almandine_forwarding::state::{Changes, Credentials, Options, Queue, Subscription, Watch};
+use almandine_forwarding::wire::{Access, Answer, Batch, End, Event, Extras, Mode, Outcome};
+use almandine_protocol::{Limits, Parser, Reply, ReplyDecoder, Value, Version, write_request};
+
+use self::replies::Received;
+
+/// The most requests in a round, apart from a transaction.
+const ROUND_MAX: usize = 256;
+/// The client is disconnected if the replies of a round are larger.
+const REPLIES_MAX: usize = 2 << 30;
+
+/// The client's last accepted password, which its connections to other primaries need.
+pub type Password = Rc<RefCell<Option<Vec<u8>>>>;
+
+/// What the entry node knows beyond one connection.
+pub trait Surroundings {
+    /// Returns the shard whose primary has this address, as a redirect writes it.
+    fn shard_at(&self, address: &str) -> Option<ShardId>;
+
+    /// Returns the lowest slot above `slot` that is the first of its shard.
+    fn next_first_slot(&self, slot: u64) -> Option<u64>;
+
+    /// Whether this site would accept the client too, as it must after the switch.
+    fn accepts(&self, credentials: &Credentials) -> bool;
+}
+
+pub struct Adapter {
+    policies: Rc<Policies>,
+    password: Password,
+    /// Differs between primaries, whose cursors are not interchangeable.
+    fingerprint: u64,
+    options: Options,
+    credentials: Credentials,
+    transaction: Option<Queue>,
+    remote: Remote,
+    round: Option<Round>,
+    /// Set after a refusal, which may end in the middle of the next pipeline.
+    was_refused: bool,
+    is_interrupted: bool,
+    is_spent: bool,
+    decoder: ReplyDecoder,
+    partial: Vec<u8>,
+    output: Vec<u8>,
+    events: Vec<Event>,
+}
+
+/// The state of the connection at the source.
+#[derive(Default)]
+struct Remote {
+    is_set_up: bool,
+    is_authenticated: bool,
+    is_in_multi: bool,
+    watch: Option<Watch>,
+    subscriptions: BTreeSet<Subscription>,
+}
+
+struct Round {
+    sequence: u64,
+    mode: Mode,
+    extras: Extras,
+    requests: Vec<OwnedRequest>,
+    kind: Kind,
+    writes: bool,
+    missing: usize,
+    replies: Vec<Received>,
+    bytes: usize,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    /// Brings the connection into the session's state first.
+    Setup,
+    Pipeline,
+    Check,
+    Session,
+    Subscription,
+    Exec,
+    /// A scan, with the position of its cursor.
+    Scan(usize),
+    /// A part of a blocking command's wait, other than the last.
+    Slice,
+}
+
+/// The result of a round.
+struct Verdict {
+    replies: Vec<Vec<u8>>,
+    changes: Changes,
+    end: End,
+}
+
+impl Verdict {
+    fn end(end: End) -> Verdict {
+        Verdict {
+            replies: Vec::new(),
+            changes: Changes::default(),
+            end,
+        }
+    }
+
+    fn reply(bytes: impl Into<Vec<u8>>) -> Verdict {
+        Verdict {
+            replies: vec![bytes.into()],
+            ..Verdict::end(End::Continue)
+        }
+    }
+
+    fn error(text: impl AsRef<[u8]>) -> Verdict {
+        Verdict::reply(error(text))
+    }
+}
+
+fn error(text: impl AsRef<[u8]>) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    Reply::new(&mut bytes, Version::Resp2).error(text.as_ref());
+    bytes
+}
+
+fn parse(bytes: &[u8], most: usize) -> Vec<OwnedRequest> {
+    let mut batch = almandine_protocol::Batch::default();
+    let limits = Limits {
+        batch: most,
+        ..Limits::STREAM
+    };
+    Parser::default()
+        .parse(bytes, &limits, &mut batch)
+        .expect("the relay has parsed these requests");
+    Vec::from_iter((0..batch.requests.len()).map(|request| {
+        let (buffer, spans) = batch.slices(bytes, request);
+        OwnedRequest::copy(Args::new(buffer, spans))
+    }))
+}
+
+impl Adapter {
+    pub fn new(policies: Rc<Policies>, password: Password, fingerprint: u64) -> Adapter {
+        Adapter {
+            policies,
+            password,
+            fingerprint,
+            options: Options::default(),
+            credentials: Credentials::default(),
+            transaction: None,
+            remote: Remote::default(),
+            round: None,
+            was_refused: false,
+            is_interrupted: false,
+            is_spent: false,
+            decoder: ReplyDecoder::default(),
+            partial: Vec::new(),
+            output: Vec::new(),
+            // No later owner knows this stream, and all its offsets are 0.
+            events: vec![Event::Attached(Id::new(fingerprint))],
+        }
+    }
+
+    pub fn run(&mut self, batch: Batch, around: &impl Surroundings) {
+        let mut round = Round {
+            sequence: batch.sequence,
+            mode: batch.mode,
+            extras: batch.extras.map(|extras| *extras).unwrap_or_default(),
+            requests: parse(&batch.requests, ROUND_MAX),
+            kind: Kind::Setup,
+            writes: false,
+            missing: 0,
+            replies: Vec::new(),
+            bytes: 0,
+        };
+        let verdict = self.set_up(&mut round);
+        self.proceed(round, verdict, around);
+    }
+
+    /// Closes the client once its blocking command is not waiting at the source.
+    pub fn interrupt(&mut self) {
+        self.is_interrupted = true;
+    }
+
+    /// Handles bytes from the source.
+    pub fn receive(&mut self, mut bytes: &[u8], around: &impl Surroundings) {
+        while !bytes.is_empty() && !self.is_spent {
+            let before = bytes;
+            let decoded = self.decoder.read(&mut bytes);
+            self.partial
+                .extend_from_slice(&before[..before.len() - bytes.len()]);
+            let held = self.round.as_ref().map_or(0, |round| round.bytes);
+            match decoded {
+                Ok(Ok(value)) if held + self.partial.len() <= REPLIES_MAX => {
+                    if let Some(value) = value {
+                        let bytes = std::mem::take(&mut self.partial);
+                        self.on_reply(Received { value, bytes }, around);
+                    }
+                }
+                _ => {
+                    self.events.push(Event::Closed);
+                    self.is_spent = true;
+                }
+            }
+        }
+    }
+
+    fn on_reply(&mut self, reply: Received, around: &impl Surroundings) {
+        let is_subscriber = !self.options.is_resp3 && !self.remote.subscriptions.is_empty();
+        let words = match &reply.value {
+            Value::Push(words) => &words[..],
+            Value::Array(words) if is_subscriber => words,
+            _ => &[],
+        };
+        let is_message = words
+            .first()
+            .and_then(Value::bytes)
+            .is_some_and(|word| word.ends_with(b"message"));
+        // Messages keep their order among the confirmations of subscriptions.
+        let Some(mut round) = self
+            .round
+            .take_if(|round| !is_message || round.kind == Kind::Subscription)
+        else {
+            match is_message {
+                true => self.events.push(Event::Push(0, reply.bytes.into())),
+                false => self.is_spent = true,
+            }
+            return;
+        };
+        if matches!(round.kind, Kind::Setup | Kind::Subscription) {
+            self.remote.confirm(&reply.value);
+        }
+        round.missing -= match round.kind {
+            Kind::Subscription if reply.value.is_error() => round.missing,
+            _ => usize::from(!is_message),
+        };
+        round.bytes += reply.bytes.len();
+        round.replies.push(reply);
+        self.proceed(round, None, around);
+    }
+
+    fn proceed(
+        &mut self,
+        mut round: Round,
+        mut verdict: Option<Verdict>,
+        around: &impl Surroundings,
+    ) {
+        if verdict.is_none() && round.missing == 0 {
+            verdict = self.conclude(&mut round, around);
+        }
+        match verdict {
+            Some(verdict) => self.answer(verdict, round.writes),
+            None => self.round = Some(round),
+        }
+    }
+
+    /// Handles the complete replies. Returns `None` if more requests were sent.
+    fn conclude(&mut self, round: &mut Round, around: &impl Surroundings) -> Option<Verdict> {
+        let replies = std::mem::take(&mut round.replies);
+        let refusal = replies
+            .iter()
+            .find_map(|reply| replies::refusal(&reply.value, around));
+        if round.kind != Kind::Setup {
+            self.was_refused = refusal.is_some();
+        }
+        Some(match (round.kind, refusal) {
+            (Kind::Setup, _) => {
+                return self
+                    .conclude_setup(&replies, around)
+                    .or_else(|| self.start(round, around));
+            }
+            (Kind::Pipeline, _) => self.conclude_pipeline(round, replies, around),
+            (Kind::Exec, refusal) => self.conclude_exec(&replies, refusal),
+            (_, Some(end)) => Verdict::end(end),
+            // The source checks the permissions before it rejects keys of several slots.
+            (Kind::Check, _) if replies[0].bytes.starts_with(b"-CROSSSLOT") => {
+                Verdict::end(End::Continue)
+            }
+            (Kind::Check, _) => Verdict::reply(&replies[0].bytes[..]),
+            (Kind::Session, _) => self.conclude_session(round, &replies[0]),
+            (Kind::Subscription, _) => session::conclude_subscription(&replies),
+            (Kind::Scan(at), _) => {
+                self.conclude_scan(round.requests[0].args(), at, &replies[0], around)
+            }
+            (Kind::Slice, _) => self.conclude_slice(round, &replies),
+        })
+    }
+
+    /// Sends the first requests, or answers without the source.
+    fn start(&mut self, round: &mut Round, around: &impl Surroundings) -> Option<Verdict> {
+        let Some(first) = round.requests.first().cloned() else {
+            return Some(Verdict::end(End::Continue));
+        };
+        let args = first.args();
+        let name = self.name(args);
+        if round.extras.doubt.is_some() {
+            return Some(Verdict::end(End::Unknown));
+        } else if self.transaction.is_some() && !matches!(name, "quit" | "reset") {
+            return self.continue_transaction(round);
+        }
+        let policy = match self.admit(args) {
+            Ok((_, policy)) => policy,
+            Err(reply) => return Some(Verdict::reply(reply)),
+        };
+        let writes = policy.effects.contains(Effects::WRITES);
+        if round.mode == Mode::Check {
+            round.kind = Kind::Check;
+            self.send(round, args.from(0));
+        } else if writes && round.extras.is_uncertain {
+            return Some(Verdict::error(UNCERTAIN));
+        } else if self.is_interrupted && round.extras.resume.is_some() {
+            return Some(Verdict::end(End::Close));
+        } else if policy.effects.contains(Effects::SESSION) {
+            return self.start_session(round, args, around);
+        } else if let Some(at) = replies::cursor_position(name) {
+            return self.start_scan(round, args, at);
+        } else if self.start_blocking(round, args).is_none() {
+            self.start_pipeline(round);
+        } else {
+            round.writes = writes;
+        }
+        None
+    }
+
+    /// Returns the error reply for a request that must not reach the source.
+    fn admit(&self, args: Args<'_>) -> Result<(&'static Description, Policy), Vec<u8>> {
+        let (command, policy) = self
+            .policies
+            .try_resolve(args)
+            .map_err(|reason| error(reason.text_bytes()))?;
+        let name = command.name;
+        let is_supported = match policy.effects.contains(Effects::SESSION) {
+            true => session::is_supported(name, self.policies.is_cluster),
+            false => {
+                !policy.effects.contains(Effects::UNJOURNALLED)
+                    && !name.starts_with("module|")
+                    && name != "script|debug"
+            }
+        };
+        let needs_login = !matches!(name, "quit" | "reset") && session::login(name, args).is_none();
+        Err(if needs_login && !self.remote.is_authenticated {
+            error("NOAUTH Authentication required.")
+        } else if name.starts_with("cluster") {
+            error("ERR This instance has cluster support disabled")
+        } else if policy.placement == Placement::Refused {
+            error(format!(
+                "ERR '{name}' is not available on the endpoint. Send it to the port of a node."
+            ))
+        } else if is_supported || name == "module|list" {
+            return Ok((command, policy));
+        } else {
+            error(format!(
+                "ERR '{name}' is not available while the endpoint forwards to Redis or Valkey."
+            ))
+        })
+    }
+
+    fn name(&self, args: Args<'_>) -> &'static str {
+        self.policies
+            .resolve(args)
+            .map_or("", |(command, _)| command.name)
+    }
+
+    fn send<'a>(&mut self, round: &mut Round, words: impl IntoIterator<Item = &'a [u8]>) {
+        write_request(Vec::from_iter(words).into_iter(), &mut self.output);
+        round.missing += 1;
+    }
+
+    fn answer(
+        &mut self,
+        Verdict {
+            replies,
+            changes,
+            end,
+        }: Verdict,
+        writes: bool,
+    ) {
+        let mut outcome = Outcome {
+            count: replies.len(),
+            changes: (changes != Changes::default()).then(|| Box::new(changes)),
+            ..Outcome::default()
+        };
+        for reply in replies {
+            outcome.replies.extend(reply);
+            outcome.ends.push(outcome.replies.len());
+        }
+        self.is_spent |= matches!(end, End::Unavailable | End::Close);
+        self.events.push(Event::Answer(Answer {
+            has_written: writes && outcome.count > 0,
+            outcome,
+            end,
+            offset: 0,
+            access: if self.remote.is_authenticated {
+                Access::Limited
+            } else {
+                Access::None
+            },
+        }));
+    }
+
+    /// Returns the last events. They also answer a batch that has not reached [`Adapter::run`].
+    pub fn close(mut self) -> Vec<Event> {
+        let end = if self.is_writing() {
+            End::Unknown
+        } else {
+            End::Unavailable
+        };
+        self.answer(Verdict::end(end), false);
+        self.events.push(Event::Dropped);
+        self.events
+    }
+
+    /// Takes the bytes for the source.
+    pub fn take_output(&mut self) -> Vec<u8> {
+        std::mem::take(&mut self.output)
+    }
+
+    pub fn take_events(&mut self) -> Vec<Event> {
+        std::mem::take(&mut self.events)
+    }
+
+    pub fn awaits_replies(&self) -> bool {
+        self.round.is_some()
+    }
+
+    /// Whether closing the connection now would leave a write in doubt.
+    pub fn is_writing(&self) -> bool {
+        self.round.as_ref().is_some_and(|round| round.writes)
+    }
+
+    /// Whether the connection must be closed.
+    pub fn is_spent(&self) -> bool {
+        self.is_spent
+    }
+}

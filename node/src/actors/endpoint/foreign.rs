@@ -1,0 +1,200 @@
+//! The connection of one attachment to a Redis or Valkey primary. Its [`Adapter`] makes the decisions.
+
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::time::Duration;
+
+use almandine_catalog::params::PasswordHash;
+use almandine_cluster::id::ShardId;
+use almandine_cluster::topology::ExternalPrimary;
+use almandine_endpoint::foreign::{Adapter, Password, Surroundings};
+use almandine_engine::node::Node;
+use almandine_forwarding::state::Credentials;
+use almandine_forwarding::wire::{AttachmentId, Event, Identity, Request, Response};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tracing::debug;
+
+use super::router::{Router, SharedRouter};
+use super::targets::Peer;
+use crate::actors::owner::is_site_unreachable;
+use crate::actors::site_link::{Client, DIAL_TIMEOUT};
+use crate::actors::task::{self, AbortOnDrop};
+
+/// The least time between two connections of a client to a primary that fails them.
+const REDIAL_DELAY: Duration = Duration::from_millis(100);
+const READ_SIZE: usize = 8 << 10;
+
+/// Dropping this closes the connection.
+pub(super) struct Upstream {
+    /// Bounded by the relay, which has one batch in flight.
+    requests: mpsc::UnboundedSender<Request>,
+    retire: Option<oneshot::Sender<Duration>>,
+    _task: AbortOnDrop,
+}
+
+struct Driver {
+    router: SharedRouter,
+    id: AttachmentId,
+    to: Rc<ExternalPrimary>,
+    adapter: Adapter,
+    requests: mpsc::UnboundedReceiver<Request>,
+    retired: oneshot::Receiver<Duration>,
+}
+
+impl Upstream {
+    pub(super) fn open(
+        router: &Router,
+        id: AttachmentId,
+        to: Rc<ExternalPrimary>,
+        password: Password,
+    ) -> Upstream {
+        let (sender, requests) = mpsc::unbounded_channel();
+        let (retire, retired) = oneshot::channel();
+        // The same on every entry node.
+        let fingerprint =
+            BuildHasherDefault::<DefaultHasher>::default().hash_one((&to.host, to.port));
+        let adapter = Adapter::new(router.policies.clone(), password, fingerprint);
+        let driver = Driver {
+            router: super::router(),
+            id,
+            to,
+            adapter,
+            requests,
+            retired,
+        };
+        Upstream {
+            requests: sender,
+            retire: Some(retire),
+            _task: AbortOnDrop(task::spawn(driver.run())),
+        }
+    }
+
+    pub(super) fn send(&self, request: Request) {
+        // The task removes this attachment when it ends.
+        let _ = self.requests.send(request);
+    }
+
+    /// Ends the attachment as soon as no write is in flight, or else after `grace`.
+    pub(super) fn retire(&mut self, grace: Duration) {
+        if let Some(retire) = self.retire.take() {
+            // The task may be ending already.
+            let _ = retire.send(grace);
+        }
+    }
+}
+
+impl Driver {
+    async fn run(mut self) {
+        let started = Instant::now();
+        if let Err(error) = self.serve().await {
+            debug!(%error, primary = %self.to, "A client's connection to the source has closed");
+            sleep_until(started + REDIAL_DELAY).await;
+        }
+        deliver(&self.router, self.id, &self.to, self.adapter.close());
+    }
+
+    async fn serve(&mut self) -> io::Result<()> {
+        let node = self.router.borrow().node.clone();
+        let handshakes = self.router.borrow().links.handshakes.clone();
+        let client = tokio::select! {
+            client = timeout(DIAL_TIMEOUT, Client::open(&node, &handshakes, &self.to, &[])) => client??,
+            _ = &mut self.retired => return Ok(()),
+        };
+        let (mut reader, mut writer) = tokio::io::split(client.into_stream());
+        let mut input = Vec::with_capacity(READ_SIZE);
+        let (mut output, mut written) = (Vec::new(), 0);
+        let mut deadline = None;
+        while !self.adapter.is_spent() && (deadline.is_none() || self.adapter.is_writing()) {
+            deliver(&self.router, self.id, &self.to, self.adapter.take_events());
+            if written == output.len() {
+                (output, written) = (self.adapter.take_output(), 0);
+            }
+            let silence_max = Duration::from_millis(node.params().endpoint_timeout);
+            let limit = deadline.map_or(silence_max, |at: Instant| at - Instant::now());
+            tokio::select! {
+                grace = &mut self.retired, if deadline.is_none() => deadline = Some(Instant::now() + grace.unwrap_or_default()),
+                count = writer.write(&output[written..]), if written < output.len() => written += count?,
+                count = reader.read_buf(&mut input) => {
+                    if count? == 0 {
+                        return Err(ErrorKind::UnexpectedEof.into());
+                    }
+                    self.adapter.receive(&input, &*self.router.borrow());
+                    input.clear();
+                }
+                Some(request) = self.requests.recv() => match request {
+                    Request::Attach(_, attach) if is_protected(&node, &attach.identity) => {
+                        deliver(&self.router, self.id, &self.to, vec![Event::Closed]);
+                        break;
+                    }
+                    Request::Batch(_, batch) => self.adapter.run(batch, &*self.router.borrow()),
+                    Request::Interrupt(_) => self.adapter.interrupt(),
+                    _ => {}
+                },
+                () = sleep(limit), if self.adapter.awaits_replies() => {
+                    // A slow command may take longer, as long as the source answers polls.
+                    if deadline.is_some() || is_site_unreachable(&node) {
+                        return Err(ErrorKind::TimedOut.into());
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn deliver(
+    router: &SharedRouter,
+    id: AttachmentId,
+    from: &Rc<ExternalPrimary>,
+    events: Vec<Event>,
+) {
+    let responses = events.into_iter().map(|event| Response::Event(id, event));
+    router
+        .borrow_mut()
+        .dispatch(&Peer::Foreign(from.clone()), responses);
+}
+
+/// The source sees only this node's address, so it cannot apply `protected-mode` to the client.
+fn is_protected(node: &Node, client: &Identity) -> bool {
+    let is_local = client
+        .peer
+        .parse::<SocketAddr>()
+        .is_ok_and(|peer| peer.ip().to_canonical().is_loopback());
+    !is_local && node.params().protected_mode && node.accounts.acl().allows_anonymous()
+}
+
+impl Surroundings for Router {
+    fn shard_at(&self, address: &str) -> Option<ShardId> {
+        let (host, port) = address.rsplit_once(':')?;
+        self.targets.find(|target| matches!(&target.peer, Peer::Foreign(to) if to.host == host && port.parse() == Ok(to.port)))
+    }
+
+    fn next_first_slot(&self, slot: u64) -> Option<u64> {
+        let firsts = self
+            .targets
+            .by_lane
+            .values()
+            .filter_map(|target| target.slots.iter().next());
+        firsts
+            .map(|first| first.index() as u64)
+            .filter(|&first| first > slot)
+            .min()
+    }
+
+    fn accepts(&self, credentials: &Credentials) -> bool {
+        let acl = self.node.accounts.acl();
+        let Credentials::Password { user, sha256 } = credentials else {
+            return acl.allows_anonymous();
+        };
+        let both = acl
+            .user(user)
+            .zip(PasswordHash::from_hex(sha256.as_bytes()));
+        both.is_some_and(|(user, hash)| {
+            user.is_enabled && (user.is_nopass || user.accepts_password(&hash))
+        })
+    }
+}

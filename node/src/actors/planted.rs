@@ -12,6 +12,7 @@ pub enum Bug {
     IgnoredReceipt,
     UnheldStream,
     EarlyYield,
+    UncheckedRestart,
 }
 
 /// The bug of all nodes in this process.

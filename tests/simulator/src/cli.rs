@@ -8,15 +8,18 @@ use clap::Parser;
 
 use crate::os::forks::{TOTALS, print};
 use crate::programs;
-use crate::trials::{self, Options};
+use crate::trials::{self, Options, Selection};
 
-const BUGS: [Bug; 6] = [
+const BUGS: [Bug; 9] = [
     Bug::MissingFsync,
     Bug::EarlyPosition,
     Bug::SkippedQuarantine,
     Bug::EarlyDeletion,
     Bug::EarlyAcknowledgement,
     Bug::IgnoredReceipt,
+    Bug::UnheldStream,
+    Bug::EarlyYield,
+    Bug::UncheckedRestart,
 ];
 
 /// Runs whole nodes on a simulated operating system
@@ -34,18 +37,14 @@ struct Arguments {
 #[derive(clap::Subcommand)]
 enum Task {
     /// Crash each long operation at each of its steps
-    CrashPoints {
-        /// Only the cases whose name, such as rewrite-aof/aof/durable, starts with one of these
-        #[arg(long, value_delimiter = ',', default_value = "")]
-        only: Vec<String>,
-        /// Only the points whose description contains this
-        #[arg(long, default_value = "")]
-        points: String,
-    },
+    CrashPoints(Selection),
     /// Run random faults and operator actions, one schedule for each seed from --seed on
     Schedules {
         #[arg(long, default_value_t = 1)]
         count: u64,
+        /// Run an active site and its standby
+        #[arg(long)]
+        sites: bool,
     },
 }
 
@@ -70,8 +69,8 @@ pub(crate) fn run() -> i32 {
     let started = Instant::now();
     programs::initialise();
     match task {
-        Task::CrashPoints { only, points } => trials::crash_points(options, &only, &points),
-        Task::Schedules { count } => trials::schedules(options, count),
+        Task::CrashPoints(selection) => trials::crash_points(options, &selection),
+        Task::Schedules { count, sites } => trials::schedules(options, count, sites),
     }
     let passed = TOTALS.passed.load(Ordering::Relaxed);
     let failed = TOTALS.failed.load(Ordering::Relaxed);

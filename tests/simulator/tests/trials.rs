@@ -61,6 +61,25 @@ simulations! {
         pass("schedules --count 40 --tier");
     }
 
+    // `.ci/nightly` runs all points of two sites.
+    fn a_switch_of_sites_keeps_one_writable_site_and_every_write() {
+        pass("crash-points --only site-switch/group/durable --points primary --every 4");
+        pass("crash-points --only site-switch/cluster/durable,site-loss-switch/cluster/durable --every 37");
+    }
+
+    fn a_promotion_during_a_migration_keeps_the_keys_of_the_standby() {
+        pass("crash-points --only site-loss-slow-target/cluster/durable --every 6");
+        pass("crash-points --only site-loss-cut,site-loss-key-migration/cluster/durable --points last");
+    }
+
+    fn a_site_follows_and_returns_after_a_crash() {
+        pass("crash-points --only site-follow/group/durable,site-return/group/durable --every 29");
+    }
+
+    fn random_schedules_of_two_sites_converge() {
+        pass("schedules --sites --count 8");
+    }
+
     fn a_seed_reproduces_a_run_exactly() {
         let (_, batch) = simulate("schedules --seed 10 --count 20 -v");
         let trials = Vec::from_iter(batch.lines().filter_map(|line| line.strip_prefix("ok ")));
@@ -80,6 +99,9 @@ simulations! {
             ("EarlyDeletion", "crash-points --only migration/snapshots/async --points power", "must be Present"),
             ("EarlyAcknowledgement", "crash-points --only quarantine/aof/durable --points last", "must be Present"),
             ("IgnoredReceipt", "crash-points --only endpoint-requests/none --points forwarded", "not linearizable"),
+            ("UnheldStream", "crash-points --only site-loss-cut-target/cluster/durable --points last", "the promotion has lost"),
+            ("EarlyYield", "crash-points --only site-switch-slow-stream/group/durable --points last", "must be Present"),
+            ("SkippedQuarantine", "crash-points --only site-loss-cut-source/cluster/durable --points last", "in no quarantine file"),
         ] {
             let (has_passed, output) = simulate(&format!("{line} --plant {bug}"));
             assert!(!has_passed && output.contains(symptom), "{bug}: {output}");

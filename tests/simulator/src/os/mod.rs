@@ -21,6 +21,7 @@ mod threads;
 
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use almandine_storage::Rng;
 
@@ -56,7 +57,7 @@ pub(crate) enum Process {
 pub(crate) enum Step<'a> {
     File(FileAction, &'a str),
     /// Bytes for another host, other than the test's.
-    Send(&'a [u8]),
+    Send(Option<HostId>, &'a [u8]),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -175,6 +176,16 @@ pub(crate) fn thaw(host: HostId) {
 
 pub(crate) fn partition(a: HostId, b: HostId) {
     with(|kernel| kernel.network.partition(a, b));
+}
+
+/// Sets the time that bytes take between two hosts, in addition to the usual latency.
+pub(crate) fn delay(a: HostId, b: HostId, delay: Duration) {
+    with(|kernel| kernel.network.delay(a, b, delay));
+}
+
+/// Adds `delay` to each socket from the moment that it sends `prefix`.
+pub(crate) fn congest(prefix: &'static [u8], delay: Duration) {
+    with(|kernel| kernel.network.congestion = Some((prefix, delay)));
 }
 
 /// Partitions a host from all others, except for the test's.

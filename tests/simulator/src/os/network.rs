@@ -40,8 +40,11 @@ pub(super) struct Socket {
     pub(super) receive_threshold: usize,
     /// The connections that a listener has yet to accept.
     backlog: VecDeque<SocketId>,
-    in_flight: VecDeque<Segment>,
+    /// Each with the earliest time of its arrival.
+    in_flight: VecDeque<(Duration, Segment)>,
     pub(super) received: VecDeque<u8>,
+    /// Whether it has sent the prefix of `Network::congestion`.
+    is_congested: bool,
     window_used: usize,
     has_sent_finish: bool,
     has_received_finish: bool,
@@ -55,6 +58,10 @@ pub(super) struct Network {
     listeners: BTreeMap<u16, SocketId>,
     /// Pairs of hosts between which nothing arrives, in both orders.
     partitions: BTreeSet<(HostId, HostId)>,
+    /// The additional latency between distant hosts, in both orders.
+    delays: BTreeMap<(HostId, HostId), Duration>,
+    pub(super) congestion: Option<(&'static [u8], Duration)>,
+    now: Duration,
     /// The senders whose first segment has no time of arrival yet.
     unscheduled: Vec<SocketId>,
     arrivals: BTreeSet<(Duration, SocketId)>,
@@ -124,6 +131,9 @@ impl Network {
         }
         let count = bytes.len().min(WINDOW - socket.window_used);
         socket.window_used += count;
+        socket.is_congested |= self
+            .congestion
+            .is_some_and(|(prefix, _)| bytes.starts_with(prefix));
         self.transmit(id, Segment::Data(bytes[..count].to_vec()));
         Ok(count)
     }
@@ -204,6 +214,10 @@ impl Network {
         self.partitions.extend([(a, b), (b, a)]);
     }
 
+    pub(super) fn delay(&mut self, a: HostId, b: HostId, delay: Duration) {
+        self.delays.extend([((a, b), delay), ((b, a), delay)]);
+    }
+
     /// Ends the partitions of one host.
     pub(super) fn reconnect(&mut self, host: HostId) {
         self.partitions.retain(|&(a, b)| a != host && b != host);
@@ -214,11 +228,17 @@ impl Network {
         if self.sockets[id].in_flight.is_empty() {
             self.unscheduled.push(id);
         }
-        self.sockets[id].in_flight.push_back(segment);
+        let delay = self
+            .peer_host(id)
+            .and_then(|to| self.delays.get(&(self.sockets[id].host, to)));
+        let congestion = self.congestion.filter(|_| self.sockets[id].is_congested);
+        let due = self.now + delay.copied().unwrap_or_default() + congestion.unwrap_or_default().1;
+        self.sockets[id].in_flight.push_back((due, segment));
     }
 
     /// Delivers what is due, and returns the time of the next arrival.
     pub(super) fn advance(&mut self, now: Duration, rng: &mut Rng) -> Duration {
+        self.now = now;
         while let Some(&(time, id)) = self.arrivals.first()
             && time <= now
         {
@@ -237,8 +257,10 @@ impl Network {
         }
         for id in self.unscheduled.drain(..) {
             let spread_us = if rng.below(50) == 0 { 5000 } else { 200 };
+            let first = self.sockets[id].in_flight.front();
+            let due = first.map_or(now, |(due, _)| now.max(*due));
             self.arrivals.insert((
-                now + Duration::from_micros(20 + rng.below(spread_us) as u64),
+                due + Duration::from_micros(20 + rng.below(spread_us) as u64),
                 id,
             ));
         }
@@ -265,7 +287,7 @@ impl Network {
         {
             return self.stalled.push(id);
         }
-        let Some(segment) = self.sockets[id].in_flight.pop_front() else {
+        let Some((_, segment)) = self.sockets[id].in_flight.pop_front() else {
             return;
         };
         if !self.sockets[id].in_flight.is_empty() {

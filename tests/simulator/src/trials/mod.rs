@@ -8,6 +8,7 @@
 //!   shards.rs                    waits for the nodes to settle, and checks each shard
 //!   keys.rs, churn.rs            the clients and the promises
 //!   endpoint.rs                  an application that must notice no fault
+//!   sites/                       operations and schedules for an active site and its standby
 //! ```
 
 mod churn;
@@ -21,6 +22,7 @@ mod reshapes;
 mod schedule;
 mod search;
 mod shards;
+mod sites;
 mod steps;
 mod trial;
 mod tripwire;
@@ -51,6 +53,34 @@ pub(crate) struct Options {
     verbose: u8,
 }
 
+#[derive(Debug, clap::Args)]
+pub(crate) struct Selection {
+    /// Only the cases whose name, such as rewrite-aof/aof/durable, starts with one of these
+    #[arg(long, value_delimiter = ',', default_value = "")]
+    only: Vec<String>,
+    /// Only the points whose description contains this
+    #[arg(long, default_value = "")]
+    points: String,
+    /// Only one in so many points; the seed selects the first
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
+    every: u64,
+}
+
+impl Selection {
+    fn has(&self, case: &str) -> bool {
+        self.only.iter().any(|start| case.starts_with(start))
+    }
+
+    fn trigger(&self, fault: Fault, options: Options) -> Trigger {
+        Trigger::EveryStep {
+            fault,
+            filter: self.points.clone(),
+            every: self.every,
+            first: options.seed % self.every,
+        }
+    }
+}
+
 /// Runs `test` in a new world, in a child process.
 fn simulate(
     children: &mut Children,
@@ -70,19 +100,16 @@ fn simulate(
     }
 }
 
-pub(crate) fn crash_points(options: Options, only: &[String], points: &str) {
+pub(crate) fn crash_points(options: Options, selection: &Selection) {
     let mut children = Children::default();
     for operation in OPERATIONS {
         for setting in Setting::all().filter(|&setting| (operation.applies)(setting)) {
             let case = format!("{}/{setting}", operation.name);
-            if !only.iter().any(|start| case.starts_with(start)) {
+            if !selection.has(&case) {
                 continue;
             }
             for fault in [Fault::Kill, Fault::PowerLoss(Survivors::Nothing)] {
-                let trigger = Trigger::EveryStep {
-                    fault,
-                    filter: points.to_owned(),
-                };
+                let trigger = selection.trigger(fault, options);
                 let name = format!("crash-points --seed {} --only {case}", options.seed);
                 simulate(&mut children, options, name, move || {
                     crash_at_each_step(Trial::new(setting, fault, options), operation, trigger)
@@ -90,6 +117,7 @@ pub(crate) fn crash_points(options: Options, only: &[String], points: &str) {
             }
         }
     }
+    sites::operations::crash_points(&mut children, options, selection);
     children.wait_until(0);
 }
 
@@ -113,18 +141,20 @@ fn crash_at_each_step(mut trial: Trial, operation: &Operation, trigger: Trigger)
     Ok(())
 }
 
-pub(crate) fn schedules(options: Options, count: u64) {
+pub(crate) fn schedules(options: Options, count: u64, has_sites: bool) {
     let mut children = Children::default();
     let end = options.seed.saturating_add(count);
     let mut first = options.seed;
     while first < end {
         let seed = first / SCHEDULES_PER_DEPLOYMENT;
         let seeds = first..end.min((seed + 1).saturating_mul(SCHEDULES_PER_DEPLOYMENT));
-        let name = format!("schedules --seed {first}");
+        let flag = if has_sites { " --sites" } else { "" };
+        let name = format!("schedules{flag} --seed {first}");
         first = seeds.end;
         let options = Options { seed, ..options };
-        simulate(&mut children, options, name, move || {
-            schedule::run_all(options, seeds)
+        simulate(&mut children, options, name, move || match has_sites {
+            true => sites::schedule::run_all(options, seeds),
+            false => schedule::run_all(options, seeds),
         });
     }
     children.wait_until(0);

@@ -7,7 +7,7 @@ use super::trial::{Done, Persistence, Trial};
 use almandine_tests::resp::Value;
 
 /// A primary and a replica for most slots, and the same for a small second shard.
-const TWO_SHARDS: [(&str, &str); 4] = [
+pub(super) const TWO_SHARDS: [(&str, &str); 4] = [
     ("large primary", "a"),
     ("other replica", "b"),
     ("small primary", "a"),
@@ -155,8 +155,15 @@ fn empty_spare(trial: &mut Trial) -> Done {
     })
 }
 
-/// Forms a cluster of nodes with these roles and zones. The first `shards` pairs become shards.
 fn start(trial: &mut Trial, nodes: &[(&'static str, &str)], shards: usize) -> Done {
+    form(trial, nodes, shards)?;
+    trial.store_saved_keys()?;
+    trial.start_writer();
+    Ok(())
+}
+
+/// Forms a cluster of nodes with these roles and zones. The first `shards` pairs become shards.
+pub(super) fn form(trial: &mut Trial, nodes: &[(&'static str, &str)], shards: usize) -> Done {
     for (role, zone) in nodes {
         trial.add(
             role,
@@ -189,10 +196,7 @@ fn start(trial: &mut Trial, nodes: &[(&'static str, &str)], shards: usize) -> Do
     trial.wait("the replicas", |it| {
         it.shards()
             .is_some_and(|shards| shards.iter().all(|it| it.nodes.len() == 2))
-    })?;
-    trial.store_saved_keys()?;
-    trial.start_writer();
-    Ok(())
+    })
 }
 
 fn flatten(reply: Result<Value, String>) -> String {

@@ -27,7 +27,7 @@ enum Trouble {
     Disk(Condition),
 }
 
-fn choose<T: Copy>(rng: &mut Rng, choices: &[T]) -> T {
+pub(super) fn choose<T: Copy>(rng: &mut Rng, choices: &[T]) -> T {
     choices[rng.below(choices.len())]
 }
 
@@ -132,7 +132,7 @@ fn choose_trouble(trial: &Trial, rng: &mut Rng) -> Trouble {
         &[Survivors::Nothing, Survivors::Names, Survivors::TornAppends],
     );
     let worst = match trial.fault {
-        Fault::Kill => Fault::Kill,
+        Fault::Kill | Fault::Sites(_) => trial.fault,
         Fault::PowerLoss(_) => Fault::PowerLoss(survivors),
     };
     let free = rng.below(2000);
@@ -172,8 +172,8 @@ fn strike(trial: &Trial, victim: usize, trouble: Trouble, rng: &mut Rng) {
     }
 }
 
-/// Sends a random node a command without waiting for the reply, which may be a refusal.
-fn operate(trial: &Trial, rng: &mut Rng) {
+/// Sends a random node a random command.
+pub(super) fn operate(trial: &Trial, rng: &mut Rng) {
     let migration = format!("CLUSTER MIGRATION IMPORT 0 {}", moving_slot());
     let mut lines = vec![
         "CLIENT KILL TYPE replica",
@@ -194,7 +194,11 @@ fn operate(trial: &Trial, rng: &mut Rng) {
         lines.push("FAILOVER");
     }
     let line = choose(rng, &lines).to_owned();
-    let host = &trial.nodes[rng.below(trial.nodes.len())];
+    send(&trial.nodes[rng.below(trial.nodes.len())], line);
+}
+
+/// Sends a command without waiting for the reply, which may be a refusal.
+pub(super) fn send(host: &Host, line: String) {
     os::note(host.id, &line);
     let address = host.address();
     thread::spawn(move || request(address, 0, &Vec::from_iter(line.split(' '))));

@@ -34,7 +34,10 @@ impl Trial {
         let number = |info: &str, name: &str| field(info, name).parse::<u64>().ok();
         let mut shards = Vec::new();
         let mut attached = 0;
-        for (primary, info) in infos.iter().filter(|(_, it)| field(it, "role") == "master") {
+        // The primary of a standby's shard is a replica of the other site.
+        let is_primary =
+            |info: &str| field(info, "role") == "master" || info_field(info, "site_link").is_some();
+        for (primary, info) in infos.iter().filter(|(_, it)| is_primary(it)) {
             let host = &self.nodes[*primary];
             let is_replica =
                 |it: &&(usize, String)| number(&it.1, "master_port") == Some(host.port.into());
@@ -52,7 +55,7 @@ impl Trial {
                 || (field(info, "ack_mode") == "durable"
                     && number(info, "insync_replicas") == Some(replicas.len().max(1) as u64));
             let is_serving = field(info, "loading") == "0"
-                && ["", "ok"].contains(&&*field(info, "group_state"))
+                && ["", "ok", "following"].contains(&&*field(info, "group_state"))
                 && number(info, "connected_slaves") == Some(replicas.len() as u64);
             if !(is_serving && is_confirmed && replicas.iter().all(is_synced)) {
                 return None;

@@ -1,7 +1,10 @@
 //! Names the steps of an operation, and leaves out those that cannot lead to a new state.
 
+use std::mem;
+
 use almandine_cluster::failover::Message;
 use almandine_cluster::frame::{Body, Frame};
+use almandine_cluster::site::Report;
 
 use crate::os::{FileAction, Step};
 
@@ -40,6 +43,10 @@ pub(super) struct Labeller {
     has_replaced_view: bool,
     /// The file that was last written. Further writes before any other file operation are the same step.
     last_write: Option<String>,
+    /// The state in the last report to the other site. Polls that repeat it are no steps.
+    last_report: String,
+    /// Whether the host has sent a part of its stream to the other site since its last Raft commit.
+    has_streamed: bool,
 }
 
 impl Labeller {
@@ -58,11 +65,25 @@ impl Labeller {
     pub(super) fn label(&mut self, step: Step<'_>) -> Option<String> {
         match step {
             Step::File(action, path) => self.file_step(action, path),
-            Step::Send(bytes) => Some(match message_label(bytes)? {
+            Step::Send(_, bytes) => Some(match message_label(bytes)? {
                 Sent::Bus(name) => format!("member: send {name}"),
                 Sent::Data(name) => format!("{}: send {name}", self.role),
             }),
         }
+    }
+
+    /// Names bytes for the other site.
+    pub(super) fn site_label(&mut self, bytes: &[u8]) -> Option<String> {
+        let name = if let Some(state) = reported_state(bytes) {
+            (mem::replace(&mut self.last_report, state.clone()) != state)
+                .then(|| "a new report".to_owned())?
+        } else if bytes.is_ascii() && bytes.ends_with(b"\r\n") {
+            let (Sent::Bus(name) | Sent::Data(name)) = message_label(bytes)?;
+            name
+        } else {
+            (!mem::replace(&mut self.has_streamed, true)).then(|| "the stream".to_owned())?
+        };
+        Some(format!("{}: send {name} to the other site", self.role))
     }
 
     fn file_step(&mut self, action: FileAction, path: &str) -> Option<String> {
@@ -79,6 +100,7 @@ impl Labeller {
             return None;
         }
         self.last_write = written;
+        self.has_streamed &= !path.contains("nodes.db");
         let is_directory_sync =
             action == FileAction::Fsync && (!path.contains('.') || path.ends_with(".db"));
         self.has_renamed = action == FileAction::Rename || (self.has_renamed && !is_directory_sync);
@@ -89,6 +111,18 @@ impl Labeller {
             file_label(if path.is_empty() { "." } else { path })
         ))
     }
+}
+
+/// Returns the state of the site in CLUSTER SITELINK REPORT, or in the reply to it.
+fn reported_state(bytes: &[u8]) -> Option<String> {
+    let request = b"*4\r\n$7\r\nCLUSTER\r\n$8\r\nSITELINK\r\n$6\r\nREPORT\r\n";
+    let bulk = bytes
+        .strip_prefix(request)
+        .unwrap_or(bytes)
+        .strip_prefix(b"$")?;
+    let body = bulk[memchr::memchr(b'\n', bulk)? + 1..].strip_suffix(b"\r\n")?;
+    let site = Report::decode(body, "127.0.0.1", false)?.site?;
+    Some(format!("{site:?}"))
 }
 
 /// Returns `path` without the numbers that differ between runs.

@@ -253,8 +253,13 @@ impl Trial {
             .for_each(|it| it.add_args(&["--cluster-seeds", &seeds.join(",")]));
     }
 
-    /// Starts a standalone node or a group of three, whose primary is node 0, and stores the saved keys.
     pub(super) fn start_shard(&mut self) -> Done {
+        self.form_shard()?;
+        self.store_saved_keys()
+    }
+
+    /// Starts a standalone node or a group of three, whose primary is node 0.
+    pub(super) fn form_shard(&mut self) -> Done {
         if self.setting.mode == Mode::Standalone {
             self.add("primary", &[]);
         } else {
@@ -268,7 +273,7 @@ impl Trial {
         if !self.is_primary(0) {
             self.switch_over(0)?;
         }
-        self.store_saved_keys()
+        Ok(())
     }
 
     pub(super) fn is_primary(&self, node: usize) -> bool {
@@ -305,7 +310,7 @@ impl Trial {
             .collect()
     }
 
-    fn db(&self) -> usize {
+    pub(super) fn db(&self) -> usize {
         if self.is_cluster { 0 } else { OTHER_DB }
     }
 

@@ -17,12 +17,31 @@ pub(super) enum Fault {
     Kill,
     /// All hosts stop, and lose what they had not fsynced.
     PowerLoss(Survivors),
+    Sites(Outage),
+}
+
+/// A fault of a trial with two sites.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Outage {
+    /// `kill -9` of all nodes of the site that is about to take the step.
+    Kill,
+    /// That site loses power.
+    PowerLoss,
+    /// This site loses power, whichever takes the step.
+    Loss(usize),
+    /// Nothing passes between the sites.
+    Partition,
 }
 
 #[derive(Clone)]
 pub(super) enum Trigger {
-    /// Crashes a copy of the world at each point whose description contains `filter`.
-    EveryStep { fault: Fault, filter: String },
+    /// Crashes a copy of the world at one in `every` of the points whose description contains `filter`.
+    EveryStep {
+        fault: Fault,
+        filter: String,
+        every: u64,
+        first: u64,
+    },
     /// Crashes this world after so many more steps.
     Countdown { fault: Fault, steps: usize },
 }
@@ -34,7 +53,11 @@ pub(super) struct Tripwire {
     counts: BTreeMap<String, usize>,
     /// Whether the steps with which a starting node opens its metadata store count.
     pub(super) counts_store_opening: bool,
-    /// The hosts that the crash has stopped.
+    /// How many points have matched the filter.
+    points: u64,
+    /// The nodes of each site, if the trial has two.
+    pub(super) sites: [Vec<HostId>; 2],
+    /// The hosts that the crash has stopped or disconnected.
     pub(super) crashed: Vec<HostId>,
 }
 
@@ -62,13 +85,23 @@ impl Tripwire {
         self.trigger = None;
     }
 
+    fn site_of(&self, host: HostId) -> Option<usize> {
+        self.sites.iter().position(|site| site.contains(&host))
+    }
+
     fn pass(&mut self, host: HostId, step: Step<'_>) {
+        let site = self.site_of(host);
+        let leaves_site = matches!(step, Step::Send(Some(to), _) if self.site_of(to) != site);
         let (Some(trigger), Some(labeller)) = (&mut self.trigger, self.labellers.get_mut(&host))
         else {
             return;
         };
         let follows_rename = labeller.has_renamed();
-        let Some(label) = labeller.label(step) else {
+        let label = match step {
+            Step::Send(_, bytes) if leaves_site => labeller.site_label(bytes),
+            _ => labeller.label(step),
+        };
+        let Some(label) = label else {
             return;
         };
         let fault = match trigger {
@@ -76,12 +109,21 @@ impl Tripwire {
             Trigger::Countdown { steps, .. } => return *steps -= 1,
             Trigger::EveryStep { fault, .. } => *fault,
         };
+        // The trials of one site cover the replication handshake within it.
+        let is_handshake =
+            site.is_some() && !leaves_site && label.contains("REPLCONF") && !is_routine(&label);
+        let is_bystander = label.starts_with(BYSTANDER);
+        let label = match site {
+            Some(site) => format!("site {site}, {label}"),
+            None => label,
+        };
         let count = self.counts.entry(label.clone()).or_default();
         *count += 1;
         let is_commit = label.ends_with(COMMIT);
         let is_opening = label.contains("nodes.db") && !is_commit;
         // Every member commits each Raft entry, and the control plane's simulator crashes each of them there.
-        let is_repeat = label.starts_with(BYSTANDER)
+        let is_repeat = is_bystander
+            || is_handshake
             || (is_commit && !label.contains("primary"))
             || (is_routine(&label) && *count != 1);
         if is_repeat || (is_opening && !self.counts_store_opening) {
@@ -91,9 +133,12 @@ impl Tripwire {
         let is_sync = matches!(step, Step::File(FileAction::Fsync, _));
         match fault {
             // An fsync changes nothing that survives a kill, so the next step stands for it. Of a commit, it is the only step.
-            Fault::Kill if is_sync && !is_commit => {}
+            Fault::Kill | Fault::Sites(Outage::Kill) if is_sync && !is_commit => {}
             // What a power loss leaves changes only with an fsync. Just before one, the most has been acknowledged.
             Fault::PowerLoss(_) if !is_sync => {}
+            Fault::Sites(Outage::PowerLoss) if !is_sync && !leaves_site => {}
+            // A partition has an effect only on what leaves a site, and a commit changes that.
+            Fault::Sites(Outage::Partition) if !is_commit && !leaves_site => {}
             _ => self.branch(host, &moment, follows_rename),
         }
     }
@@ -104,11 +149,21 @@ impl Tripwire {
     }
 
     fn branch(&mut self, host: HostId, moment: &str, follows_rename: bool) {
-        let Some(Trigger::EveryStep { fault, filter }) = self.trigger.clone() else {
+        let Some(Trigger::EveryStep {
+            fault,
+            filter,
+            every,
+            first,
+        }) = self.trigger.clone()
+        else {
             return;
         };
         let variants: &[_] = match fault {
             Fault::Kill => &[("kill", fault)],
+            Fault::Sites(Outage::Kill) => &[("site killed", fault)],
+            Fault::Sites(Outage::PowerLoss) => &[("site without power", fault)],
+            Fault::Sites(Outage::Loss(_)) => &[("site lost", fault)],
+            Fault::Sites(Outage::Partition) => &[("partition", fault)],
             _ if follows_rename => &[
                 ("power loss", fault),
                 (
@@ -120,7 +175,11 @@ impl Tripwire {
         };
         for (name, fault) in variants {
             let point = format!("{name} {moment}");
-            if point.contains(&filter)
+            if !point.contains(&filter) {
+                continue;
+            }
+            self.points += 1;
+            if self.points % every == first
                 && report::branch(format!("{} --points \"{point}\"", report::name())) == Side::Child
             {
                 return self.crash(host, *fault);
@@ -128,7 +187,7 @@ impl Tripwire {
         }
     }
 
-    fn crash(&mut self, host: HostId, fault: Fault) {
+    pub(super) fn crash(&mut self, host: HostId, fault: Fault) {
         self.disarm();
         match fault {
             Fault::Kill => {
@@ -138,6 +197,25 @@ impl Tripwire {
             Fault::PowerLoss(survivors) => {
                 self.crashed.extend(os::hosts());
                 os::hosts().for_each(|host| os::cut_power(host, survivors));
+            }
+            Fault::Sites(outage) => self.strike_site(host, outage),
+        }
+    }
+
+    fn strike_site(&mut self, host: HostId, outage: Outage) {
+        let site = match outage {
+            Outage::Loss(site) => site,
+            _ => self.site_of(host).expect("only nodes are running"),
+        };
+        os::note(host, &format!("{outage:?} of site {site}"));
+        for &node in &self.sites[site] {
+            self.crashed.push(node);
+            match outage {
+                Outage::Kill => os::kill(node),
+                Outage::PowerLoss | Outage::Loss(_) => os::cut_power(node, Survivors::Nothing),
+                Outage::Partition => self.sites[1 - site]
+                    .iter()
+                    .for_each(|&other| os::partition(node, other)),
             }
         }
     }

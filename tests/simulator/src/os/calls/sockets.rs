@@ -51,8 +51,9 @@ fn retry<T>(
 pub(super) fn send_bytes(fd: Fd, bytes: &[u8]) -> Outcome<usize> {
     let id = id(fd)?;
     let host = with(|kernel| kernel.threads.host());
-    if host != TEST_HOST && with(|kernel| kernel.network.peer_host(id)) != Some(TEST_HOST) {
-        kernel::announce(host, Step::Send(bytes));
+    let peer = with(|kernel| kernel.network.peer_host(id));
+    if host != TEST_HOST && peer != Some(TEST_HOST) {
+        kernel::announce(host, Step::Send(peer, bytes));
     }
     retry(
         fd,

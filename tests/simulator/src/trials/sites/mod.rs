@@ -1,0 +1,385 @@
+//! Two sites, one of which is the standby of the other.
+//!
+//! A trial consists of rounds, in each of which the roles change at most once. [`Sites::start_round`] starts the writers, and
+//! [`Sites::check_round`] waits for the sites to converge and checks what the clients have seen.
+
+mod clients;
+pub(super) mod operations;
+pub(super) mod schedule;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+use std::{fs, mem, thread};
+
+use almandine_tests::resp::info_field;
+
+use self::clients::{Repeater, Write};
+use super::host::Host;
+use super::keys::{self, Key, Promise, TAGS};
+use super::trial::{Done, Mode, Persistence, Setting, Trial};
+use super::tripwire::{self, Fault};
+use super::{Options, reshapes};
+use crate::os::{self, Survivors};
+
+/// Half of the round trip between the sites.
+const DISTANCE: Duration = Duration::from_millis(40);
+/// Long enough for each writer to try all nodes of its site.
+const WRITING: Duration = Duration::from_millis(200);
+/// An outage ends before any timeout, after a failover, or after a switch has stopped draining.
+const OUTAGES_MS: [u64; 3] = [100, 2500, 7000];
+/// The start of a replication stream between the sites, which is a Zstandard frame.
+const STREAM: &[u8] = b"\x28\xb5\x2f\xfd";
+const MODES: [Mode; 2] = [Mode::Durable, Mode::Async];
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Shape {
+    /// Three nodes at each site.
+    Group,
+    /// Two shards of two nodes at each site.
+    Cluster,
+}
+
+struct Sites {
+    sites: [Trial; 2],
+    /// The active site at the start of the round.
+    active: usize,
+    rounds: usize,
+    round: Round,
+}
+
+#[derive(Default)]
+struct Round {
+    writers: Vec<Repeater<Vec<Write>>>,
+    readers: Vec<Repeater<BTreeSet<String>>>,
+    /// The keys that were readable at the standby before its promotion.
+    seen: BTreeSet<String>,
+    is_promoted: bool,
+    /// Whether the old site may have run without learning of the promotion.
+    is_split: bool,
+    /// Whether a fault has struck that may lose acknowledged writes in async mode.
+    has_failed: bool,
+}
+
+impl Sites {
+    /// Starts two unpaired deployments. The first has the saved keys.
+    fn start(shape: Shape, mode: Mode, options: Options) -> Result<Sites, String> {
+        let setting = Setting {
+            persistence: Persistence::Aof,
+            mode,
+        };
+        let mut sites =
+            [(); 2].map(|()| Trial::new(setting, Fault::PowerLoss(Survivors::Nothing), options));
+        for site in &mut sites {
+            match shape {
+                Shape::Group => site.form_shard()?,
+                Shape::Cluster => reshapes::form(site, &reshapes::TWO_SHARDS, 2)?,
+            }
+        }
+        os::congest(STREAM, Duration::ZERO);
+        sites[0].store_saved_keys()?;
+        sites[1].promises = sites[0].promises.clone();
+        tripwire::lock().sites = sites
+            .each_ref()
+            .map(|site| site.nodes.iter().map(|it| it.id).collect());
+        let sites = Sites {
+            sites,
+            active: 0,
+            rounds: 0,
+            round: Round::default(),
+        };
+        sites.change_links(&sites.sites[0].nodes, |a, b| os::delay(a, b, DISTANCE));
+        Ok(sites)
+    }
+
+    /// Changes the links between these nodes of the active site and all nodes of the standby.
+    fn change_links(&self, nodes: &[Host], change: impl Fn(os::HostId, os::HostId)) {
+        for node in nodes {
+            self.sites[1 - self.active]
+                .nodes
+                .iter()
+                .for_each(|other| change(node.id, other.id));
+        }
+    }
+
+    fn follow(&mut self) -> Done {
+        let line = format!(
+            "CLUSTER STANDBY FOLLOW {}",
+            self.sites[0].nodes[0].address()
+        );
+        // A second FOLLOW would be an operator's consent to a resync.
+        self.sites[1].wait("FOLLOW to be accepted", |site| {
+            site.nodes
+                .iter()
+                .any(|it| it.info("replication", "site_role") == "standby")
+                || site.nodes[0].call(&line).is_ok()
+        })?;
+        self.converge().map(drop)
+    }
+
+    fn start_round(&mut self) {
+        (0..2).for_each(|site| self.start_writers(site));
+        thread::sleep(WRITING);
+    }
+
+    fn start_writers(&mut self, site: usize) {
+        let trial = &self.sites[site];
+        let kind = format!("site{site}:round{}:live", self.rounds);
+        for tag in 0..if trial.is_cluster { TAGS.len() } else { 1 } {
+            let nodes = trial.nodes.iter().map(Host::address).collect();
+            self.round.writers.push(clients::start_writer(
+                site,
+                nodes,
+                Key::new(&kind, tag, trial.db()),
+            ));
+        }
+    }
+
+    /// Reads from the standby's primaries until its promotion.
+    fn start_readers(&mut self) -> Done {
+        let standby = &mut self.sites[1 - self.active];
+        for shard in standby.settled_shards()? {
+            let primary = standby.nodes[shard.nodes[0]].address();
+            self.round
+                .readers
+                .push(clients::start_reader(primary, standby.db()));
+        }
+        Ok(())
+    }
+
+    /// Requests a switch at `site`, which must succeed.
+    fn switch(&mut self, site: usize) -> Done {
+        self.sites[site].nodes[0].call("CLUSTER STANDBY SWITCH")?;
+        match self.converge()? == self.active {
+            true => Err(format!("the switch has failed: {}", self.describe())),
+            false => Ok(()),
+        }
+    }
+
+    /// Promotes the standby without FORCE. It must then have every key that it has ever served.
+    fn promote(&mut self) -> Done {
+        tripwire::lock().crashed.clear();
+        self.round.is_promoted = true;
+        self.round.is_split = self.sites[self.active].nodes.iter().any(Host::is_started);
+        let standby = &mut self.sites[1 - self.active];
+        // The last step of a switch may come first.
+        if let Err(error) = standby.nodes[0].call("CLUSTER STANDBY PROMOTE")
+            && standby.nodes[0].info("replication", "site_role") != "active"
+        {
+            return Err(error);
+        }
+        standby.wait("the promotion", |site| {
+            site.shards()
+                .is_some_and(|shards| shards.iter().all(|it| site.is_primary(it.nodes[0])))
+        })?;
+        let seen: BTreeSet<_> = self
+            .round
+            .readers
+            .drain(..)
+            .flat_map(Repeater::stop)
+            .collect();
+        let db = standby.db();
+        let served = seen.into_iter().map(|name| Key { db, name });
+        let promised = standby
+            .promises
+            .iter()
+            .filter(|it| it.1 == Promise::Present);
+        let keys = Vec::from_iter(promised.map(|it| it.0.clone()).chain(served));
+        if let Some(key) = missing_keys(standby, &keys)?.first() {
+            return Err(format!(
+                "the promotion has lost {}, which the standby had",
+                key.name
+            ));
+        }
+        self.round.seen = keys.into_iter().map(|key| key.name).collect();
+        thread::sleep(WRITING);
+        Ok(())
+    }
+
+    /// Restarts the stopped nodes, and repairs all links.
+    fn restart(&mut self) {
+        os::congest(STREAM, Duration::ZERO);
+        for site in &mut self.sites {
+            self.round.has_failed |= !site.nodes.iter().all(Host::is_started);
+            site.restart();
+        }
+        self.change_links(&self.sites[self.active].nodes, |a, b| {
+            os::delay(a, b, DISTANCE)
+        });
+    }
+
+    fn wait(&mut self, what: &str, mut condition: impl FnMut([&Trial; 2]) -> bool) -> Done {
+        let [first, second] = &mut self.sites;
+        let done = first.wait(what, |first| condition([first, second]));
+        done.map_err(|error| format!("{error}: {}", self.describe()))
+    }
+
+    /// Waits for one active site and one synced standby, and returns the former.
+    fn converge(&mut self) -> Result<usize, String> {
+        let mut active = 0;
+        self.wait("the sites to converge", |sites| {
+            active_site(sites).map(|site| active = site).is_some()
+        })?;
+        Ok(active)
+    }
+
+    fn describe(&self) -> String {
+        let fields = [
+            "role:",
+            "master_link_status",
+            "shard_state",
+            "group_state",
+            "insync",
+            "site_role:",
+            "site_epoch",
+            "site_link",
+            "site_switch",
+            "site_synced",
+            "site_peer_error",
+        ];
+        let describe = |node: &Host| {
+            let info = node.text("INFO replication");
+            let lines = info
+                .lines()
+                .filter(|line| fields.iter().any(|it| line.starts_with(it)));
+            format!("\n  {} {}", node.port, Vec::from_iter(lines).join(" "))
+        };
+        self.sites
+            .iter()
+            .flat_map(|site| &site.nodes)
+            .map(describe)
+            .collect()
+    }
+
+    fn check_round(&mut self) -> Done {
+        self.converge()?;
+        thread::sleep(WRITING);
+        let mut round = mem::take(&mut self.round);
+        let writes = Vec::from_iter(round.writers.drain(..).flat_map(Repeater::stop));
+        let active = self.converge()?;
+        if round.is_promoted && active == self.active {
+            return Err("the promotion was undone".to_owned());
+        } else if !round.is_split {
+            clients::check_one_writable_site(&writes, active)?;
+        }
+        self.active = active;
+        self.rounds += 1;
+        self.wait("both sites to have the same slots and digests", |sites| {
+            let [first, second] = sites.map(contents);
+            first.is_some() && first == second
+        })?;
+        let keeps_writes = self.sites[0].keeps_acknowledged || !round.has_failed;
+        let mut abandoned = Vec::new();
+        for write in writes {
+            let is_kept = keeps_writes && write.acknowledged.is_some();
+            let is_abandoned = round.is_promoted && write.site != active;
+            let promise = Promise::Present
+                .or_nothing((is_kept && !is_abandoned) || round.seen.contains(&write.key.name));
+            for site in &mut self.sites {
+                site.promises.push((write.key.clone(), promise));
+            }
+            abandoned.extend((is_kept && is_abandoned).then_some(write.key));
+        }
+        for site in &mut self.sites {
+            site.check()?;
+            site.save(Persistence::Aof)?;
+        }
+        let missing = missing_keys(&mut self.sites[active], &abandoned)?;
+        check_quarantine(&self.sites[1 - active], missing)
+    }
+
+    /// Ends a trial with a switch that no fault disturbs.
+    fn check_further_switch(&mut self) -> Done {
+        self.start_round();
+        let done = self.switch(self.active).and_then(|()| self.check_round());
+        done.map_err(|error| format!("in a further switch, {error}"))
+    }
+}
+
+/// Returns the active site, if all nodes agree on it, no switch is running, and the standby is in sync.
+fn active_site(sites: [&Trial; 2]) -> Option<usize> {
+    let mut agreed = None;
+    for (index, site) in sites.iter().enumerate() {
+        for node in &site.nodes {
+            let info = node.text("INFO replication");
+            let field = |name| info_field(&info, name);
+            let active = match field("site_role")? {
+                "active" => index,
+                _ => (field("site_synced_slots")? == "16384").then_some(1 - index)?,
+            };
+            let view = (active, field("site_epoch")?.to_owned());
+            let is_steady = ["idle", "aborted"].contains(&field("site_switch")?)
+                && field("site_unpaired_shards")? == "0"
+                && field("site_link").is_none_or(|link| link == "up");
+            (is_steady && *agreed.get_or_insert_with(|| view.clone()) == view).then_some(())?;
+        }
+    }
+    sites
+        .iter()
+        .all(|site| site.shards().is_some())
+        .then_some(agreed?.0)
+}
+
+/// Returns the slots and the digest of each shard.
+fn contents(site: &Trial) -> Option<BTreeSet<String>> {
+    let shards = site.shards()?.into_iter().map(|shard| {
+        let digest = site.nodes[shard.nodes[0]].call("DEBUG DIGEST").ok()?;
+        Some(format!("{:?} {digest:?}", shard.slots))
+    });
+    shards.collect()
+}
+
+fn missing_keys(site: &mut Trial, keys: &[Key]) -> Result<Vec<Key>, String> {
+    let mut missing = Vec::new();
+    for shard in site.settled_shards()? {
+        let own = keys.iter().filter(|key| shard.owns(key)).cloned().collect();
+        missing.extend(missing_on(&site.nodes[shard.nodes[0]], own)?);
+    }
+    Ok(missing)
+}
+
+fn missing_on(node: &Host, keys: Vec<Key>) -> Result<Vec<Key>, String> {
+    let found = keys::find(&mut node.client()?, &keys)?;
+    let both = keys.into_iter().zip(found);
+    Ok(both
+        .filter_map(|(key, is_found)| (!is_found).then_some(key))
+        .collect())
+}
+
+/// Fails unless the quarantine files of `site` have the write of each key, or the key itself.
+fn check_quarantine(site: &Trial, mut keys: Vec<Key>) -> Done {
+    let folders = site
+        .nodes
+        .iter()
+        .flat_map(|node| fs::read_dir(node.path("quarantine")));
+    for path in folders.flatten().flatten().map(|entry| entry.path()) {
+        match path.extension().and_then(|it| it.to_str()) {
+            _ if keys.is_empty() => break,
+            Some("resp") => {
+                let bytes = fs::read(&path).map_err(|error| error.to_string())?;
+                // Only the write has the name as a value too; the deletion after a migration does not.
+                keys.retain(|key| {
+                    let word = format!("\n{}\r", key.name);
+                    let text = String::from_utf8_lossy(&bytes);
+                    !text
+                        .split("\n*")
+                        .any(|command| command.matches(&word).count() > 1)
+                });
+            }
+            Some("rdb") => {
+                let node = Host::for_node("scratch");
+                fs::copy(&path, node.path("dump.rdb")).map_err(|error| error.to_string())?;
+                node.start_and_connect()?;
+                keys = missing_on(&node, keys)?;
+                node.kill();
+            }
+            _ => {}
+        }
+    }
+    keys.first().map_or(Ok(()), |key| {
+        Err(format!(
+            "{} acknowledged writes, such as {}, are missing and in no quarantine file",
+            keys.len(),
+            key.name
+        ))
+    })
+}

@@ -27,6 +27,7 @@ impl ConnectionActor {
                 return warn!(%error, "Cannot hand a connection over to its link");
             }
         };
+        self.query_buf.extend_from_slice(&unread);
         let sync_request = match *request {
             LinkRequest::Replica(sync_request) => sync_request,
             LinkRequest::Forwarding(from) => {
@@ -36,6 +37,7 @@ impl ConnectionActor {
                         socket,
                         session,
                         unsent: self.outbox.take(),
+                        unread: mem::take(&mut self.query_buf),
                         permit,
                     });
                 }
@@ -46,7 +48,6 @@ impl ConnectionActor {
         let Some(replication) = self.shared.replication.get() else {
             return;
         };
-        self.query_buf.extend_from_slice(&unread);
         let client = &self.client;
         let profile = client.profile.lock();
         replication.do_send(Attach {

@@ -77,7 +77,9 @@ pub struct Forward {
     pub from: NodeId,
     pub socket: OwnedSocket,
     pub session: Option<Box<Session>>,
-    /// Replies that have not been sent yet. The peer sends nothing until it has them.
+    /// Replies that have not been sent yet.
     pub unsent: Vec<u8>,
+    /// The first frames, if the reply has left before the socket was detached.
+    pub unread: Vec<u8>,
     pub permit: ConnectionPermit,
 }

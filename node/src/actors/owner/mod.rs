@@ -20,7 +20,7 @@ use almandine_cluster::id::NodeId;
 use almandine_cluster::view::Verdict;
 use almandine_engine::node::Node;
 use almandine_forwarding::wire::{Hello, Request, Response};
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use tokio_util::sync::PollSender;
 use tracing::debug;
@@ -109,6 +109,7 @@ impl Handler<Forward> for OwnerActor {
             socket,
             session,
             unsent,
+            unread,
             permit,
         } = forward;
         let node = self.node.clone();
@@ -116,7 +117,9 @@ impl Handler<Forward> for OwnerActor {
         task::spawn(serve(node.clone(), self.links.clone(), from, true, own));
         task::spawn(async move {
             let carried = async {
-                let mut stream = BufReader::new(Stream::open(socket, session)?);
+                let (reader, writer) = tokio::io::split(Stream::open(socket, session)?);
+                let mut stream =
+                    BufReader::new(tokio::io::join(unread.as_slice().chain(reader), writer));
                 timeout(DIAL_TIMEOUT, stream.write_all(&unsent)).await??;
                 // The peer sends first, so that it reads no frame together with the reply.
                 timeout(DIAL_TIMEOUT, stream.fill_buf()).await??;

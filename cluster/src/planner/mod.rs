@@ -22,7 +22,7 @@ use crate::id::{NodeId, ShardId};
 use crate::id_generator::IdGenerator;
 use crate::machine::SMALL_VOTER_SET;
 use crate::slot::SLOTS;
-use crate::topology::{Goal, Kind, NodeLabel, PlanState, PlanStep, RaftId, Report, Topology};
+use crate::topology::{Goal, Kind, NodeLabel, PlanState, PlanStep, RaftId, Report, Site, Topology};
 
 /// A report lists at most this many steps, and as many blockers.
 const LINES_MAX: usize = 16;
@@ -202,7 +202,7 @@ pub fn plan<'a>(
     for shard in &kept {
         planner.improve_shard(shard);
     }
-    if !topology.has_fixed_slots() {
+    if !topology.site().is_some_and(Site::has_fixed_slots) {
         planner.balance_slots(&kept, &surplus);
     } else if topology.standby().is_none() {
         planner.report_step("wait for the sites to switch roles".to_owned());

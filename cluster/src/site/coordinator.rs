@@ -117,13 +117,28 @@ impl Coordinator {
             .switch_obstacle
             .clone_from(&self.switch.obstacle);
         entries.extend(changes.into_iter().map(|change| local.entry(change)));
+        self.submit(entries, local.now)
+    }
+
+    /// Aborts a switch that is overdue. Call it during a poll too, because that can take seconds.
+    pub fn tick(&mut self, topology: &Topology, now: Now) -> Vec<Change> {
+        let abort = topology
+            .site()
+            .and_then(|site| self.switch.tick(site, now.ms));
+        self.submit(
+            Vec::from_iter(abort.map(|change| topology.site_entry(change, 0))),
+            now,
+        )
+    }
+
+    fn submit(&mut self, mut entries: Vec<Change>, now: Now) -> Vec<Change> {
         self.proposed
-            .retain(|(at_ms, _)| local.now.ms < at_ms + PROPOSAL_MS);
+            .retain(|(at_ms, _)| now.ms < at_ms + PROPOSAL_MS);
         entries.retain(|entry| self.proposed.iter().all(|(_, known)| known != entry));
         for entry in &mut entries {
-            self.proposed.push((local.now.ms, entry.clone()));
+            self.proposed.push((now.ms, entry.clone()));
             if let Change::Site { at_ms, .. } = entry {
-                *at_ms = local.now.unix_ms;
+                *at_ms = now.unix_ms;
             }
         }
         entries
@@ -204,6 +219,7 @@ fn lead(local: &Local<'_>, site: &Site, sighting: &Sighting) -> Vec<Change> {
     if let Some(peer) = sighting.kind.clone().filter(|_| site.epoch == 0) {
         return vec![local.entry(SiteChange::Adopt {
             epoch: 1,
+            paired_ms: site.paired_ms,
             role: SiteRole::Standby,
             cause: SiteCause::Follow,
             peer,

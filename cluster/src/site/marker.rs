@@ -12,6 +12,8 @@ const MAGIC: &[u8] = b"ALS1";
 pub struct Marker {
     pub site_epoch: u64,
     pub claim: Claim,
+    /// Whether the claim leaves out slots that are leaving key by key, and so have no new owner yet.
+    pub has_open_slots: bool,
 }
 
 impl Marker {
@@ -21,11 +23,13 @@ impl Marker {
         let Role::Primary(shard) = topology.role(node)? else {
             return None;
         };
+        let shard = topology.shards().get(&shard)?;
         Some(Marker {
+            has_open_slots: !shard.migrating.is_empty(),
             site_epoch: site.epoch,
             claim: Claim {
                 version: site.slot_revision,
-                slots: topology.shards().get(&shard)?.stable_slots(),
+                slots: shard.stable_slots(),
             },
         })
     }

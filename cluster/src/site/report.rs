@@ -38,6 +38,7 @@ pub struct Report {
 pub struct Summary {
     pub epoch: u64,
     pub role: SiteRole,
+    paired_ms: u64,
     cause: SiteCause,
     peer: PeerKind,
     /// Maps the receiver's shards to the sender's.
@@ -81,7 +82,7 @@ impl fmt::Display for Mismatch {
                 "only a cluster can follow a cluster, and only a group a single primary"
             }
             Mismatch::Stranger => {
-                "it belongs to another deployment than the one that this site was paired with"
+                "it is another deployment, or has been paired anew; run `almandine standby detach` here to end the old pairing"
             }
             Mismatch::Taken => "it is already paired; run `almandine standby detach` there first",
             Mismatch::Detached => "it has ended the pairing, or has not recorded it yet",
@@ -133,6 +134,7 @@ impl Report {
         let site = topology.site().map(|site| Summary {
             epoch: site.epoch,
             role: site.role,
+            paired_ms: site.paired_ms,
             cause: site.cause,
             peer: site.peer.clone(),
             pairs: site
@@ -199,6 +201,9 @@ impl Report {
             return Err(Mismatch::Stranger);
         }
         let theirs = self.site.as_ref().ok_or(Mismatch::Detached)?;
+        if theirs.epoch > 0 && own.is_some_and(|site| site.paired_ms != theirs.paired_ms) {
+            return Err(Mismatch::Stranger);
+        }
         let is_known = theirs.peer == PeerKind::Almandine(topology.cluster);
         let matches = match (topology.site(), theirs.epoch) {
             (_, 0) => topology.standby().is_none(),
@@ -214,7 +219,7 @@ impl Report {
         let addresses = || self.nodes.values().map(Endpoint::address);
         let seeds = || addresses().take(Site::SEEDS_MAX).collect();
         let Some(site) = topology.site() else {
-            return Some(SiteChange::Accept {
+            return self.is_current.then(|| SiteChange::Accept {
                 cluster: self.cluster,
                 seeds: seeds(),
             });
@@ -226,6 +231,7 @@ impl Report {
                     SiteRole::Standby => SiteRole::Active,
                     SiteRole::Active | SiteRole::Detached => SiteRole::Standby,
                 },
+                paired_ms: theirs.paired_ms,
                 cause: theirs.cause,
                 peer: PeerKind::Almandine(self.cluster),
                 pairs: theirs.pairs.clone(),
@@ -239,7 +245,9 @@ impl Report {
         let is_new = number > site.switch.number;
         match &theirs.switch.stage {
             _ if theirs.epoch != site.epoch => None,
-            SwitchStage::Preparing if is_new => Some(SiteChange::StartSwitch { number }),
+            SwitchStage::Preparing if is_new && self.is_current => {
+                Some(SiteChange::StartSwitch { number })
+            }
             SwitchStage::Aborted(reason)
                 if is_new || (number == site.switch.number && site.switch.is_running()) =>
             {

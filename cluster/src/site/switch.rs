@@ -2,14 +2,14 @@
 
 use super::foreign::Fence;
 use super::{Local, Sample, Sighting};
-use crate::topology::{Site, SiteChange, SwitchStage};
+use crate::topology::{Site, SiteChange, SwitchStage, has_moving_slots};
 
 /// Slot migrations must finish within this time.
 const PREPARING_MS: u64 = 30_000;
 /// The longest that writes stop for a switch that fails.
 const DRAINING_MS: u64 = 5000;
-/// The Raft leader aborts this much later than a primary, which knows the reason.
-const LEADER_DELAY_MS: u64 = 1000;
+/// Other nodes abort this much later than a primary that knows the reason.
+const BYSTANDER_DELAY_MS: u64 = 500;
 /// Writes are stopped only if the standby has stored an offset within this time.
 const CATCH_UP_MS: u64 = 2500;
 
@@ -23,7 +23,45 @@ pub(super) struct SwitchProgress {
     pub(super) obstacle: Option<String>,
 }
 
+fn runs_here(site: &Site) -> bool {
+    !site.is_standby() || site.peer.is_foreign()
+}
+
 impl SwitchProgress {
+    /// Returns when the stage times out, if a switch is running.
+    fn deadline_ms(&mut self, site: &Site, now_ms: u64) -> Option<u64> {
+        let stage = (site.epoch, site.switch.number, site.switch.stage.clone());
+        if self.stage != stage {
+            *self = SwitchProgress {
+                stage,
+                since_ms: now_ms,
+                ..SwitchProgress::default()
+            };
+        }
+        let limit_ms = match site.switch.stage {
+            SwitchStage::Preparing if runs_here(site) => PREPARING_MS,
+            SwitchStage::Preparing => PREPARING_MS + 2 * DRAINING_MS,
+            SwitchStage::Draining => DRAINING_MS,
+            SwitchStage::Idle | SwitchStage::Aborted(_) => return None,
+        };
+        Some(self.since_ms + limit_ms)
+    }
+
+    pub(super) fn tick(&mut self, site: &Site, now_ms: u64) -> Option<SiteChange> {
+        let deadline_ms = self.deadline_ms(site, now_ms)?;
+        let (delay_ms, reason) = match &self.obstacle {
+            Some(obstacle) => (0, obstacle.as_str()),
+            None if runs_here(site) => {
+                (BYSTANDER_DELAY_MS, "the primary of a shard did not confirm")
+            }
+            None => (0, "the active site did not yield"),
+        };
+        (now_ms > deadline_ms + delay_ms).then(|| SiteChange::AbortSwitch {
+            number: site.switch.number,
+            reason: reason.to_owned(),
+        })
+    }
+
     /// `sighting` is an error if the poll has failed.
     pub(super) fn step(
         &mut self,
@@ -31,37 +69,13 @@ impl SwitchProgress {
         site: &Site,
         sighting: Result<&Sighting, &str>,
     ) -> Option<SiteChange> {
-        let (number, stage) = (site.switch.number, site.switch.stage.clone());
-        let current = (site.epoch, number, stage.clone());
-        if self.stage != current {
-            *self = SwitchProgress {
-                stage: current,
-                since_ms: local.now.ms,
-                ..SwitchProgress::default()
-            };
-        }
         self.obstacle = None;
-        let runs_here = !site.is_standby() || site.peer.is_foreign();
-        let limit_ms = match stage {
-            SwitchStage::Preparing if runs_here => PREPARING_MS,
-            SwitchStage::Preparing => PREPARING_MS + 2 * DRAINING_MS,
-            SwitchStage::Draining => DRAINING_MS,
-            SwitchStage::Idle | SwitchStage::Aborted(_) => return None,
-        };
-        let elapsed_ms = local.now.ms - self.since_ms;
-        let abort = |reason| SiteChange::AbortSwitch { number, reason };
-        if local.is_leader && elapsed_ms > limit_ms + LEADER_DELAY_MS {
-            let reason = match (sighting, runs_here) {
-                (Err(error), _) => error,
-                (Ok(_), true) => "the primary of a shard did not confirm",
-                (Ok(_), false) => "the active site did not yield",
-            };
-            return Some(abort(reason.to_owned()));
-        }
+        self.deadline_ms(site, local.now.ms)?;
+        let (number, stage) = (site.switch.number, site.switch.stage.clone());
         let shard = local
             .shard()
             .filter(|&shard| local.topology.holds_data(shard))?;
-        if !runs_here || !local.is_acting_primary || site.switch.confirmed.contains(&shard) {
+        if !runs_here(site) || !local.is_acting_primary || site.switch.confirmed.contains(&shard) {
             return None;
         }
         match sighting.and_then(|sighting| self.check(local, site, sighting)) {
@@ -71,9 +85,9 @@ impl SwitchProgress {
                 stage,
             }),
             Err(obstacle) => {
-                self.obstacle = Some(obstacle.to_owned());
                 let node = local.topology.label(local.myself);
-                (elapsed_ms > limit_ms).then(|| abort(format!("{node}: {obstacle}")))
+                self.obstacle = Some(format!("{node}: {obstacle}"));
+                None
             }
         }
     }
@@ -88,7 +102,7 @@ impl SwitchProgress {
             .sample
             .as_ref()
             .ok_or("the shard has no primary at the other site")?;
-        if local.topology.has_moving_slots() || sample.slots != local.complete_slots() {
+        if has_moving_slots(local.topology) || sample.slots != local.complete_slots() {
             return Err("slots are moving, or the standby has no complete copy of them");
         }
         let is_draining = site.switch.stage == SwitchStage::Draining;

@@ -64,7 +64,9 @@ fn apply(topology: &mut Topology, change: SiteChange) -> Result<(), Refusal> {
 }
 
 fn report(topology: &Topology) -> Report {
-    Report::of(topology, EndpointType::Ip, true)
+    let mut report = Report::of(topology, EndpointType::Ip, true);
+    report.is_current = true;
+    report
 }
 
 fn receive(topology: &mut Topology, report: &Report) {
@@ -209,10 +211,10 @@ fn a_slot_stays_with_the_latest_claim() {
         version: 3,
         slots: slots("0-7999"),
     };
-    assert_eq!(standby.slots_at_risk(shard(3), &loss), slots("8000-8191"));
+    assert_eq!(loss.slots_at_risk(&standby, shard(3)), slots("8000-8191"));
     apply(&mut standby, claim(4, 3, "8000-16383")).unwrap();
     apply(&mut standby, claim(3, 2, LOW)).unwrap();
-    assert!(standby.slots_at_risk(shard(3), &loss).is_empty());
+    assert!(loss.slots_at_risk(&standby, shard(3)).is_empty());
     assert_eq!(standby.complete_slots(shard(4)), slots("8000-16383"));
 }
 
@@ -232,6 +234,22 @@ fn a_replaced_site_is_not_promoted_before_it_has_synced() {
     assert_eq!(
         old.site().map(|site| (site.epoch, site.role)),
         Some((3, SiteRole::Active))
+    );
+}
+
+#[test]
+fn a_report_from_an_earlier_pairing_changes_no_role() {
+    let [mut active, mut standby] = paired();
+    apply(&mut standby, SiteChange::Promote { is_forced: false }).unwrap();
+    apply(&mut active, SiteChange::Detach).unwrap();
+    let accept = SiteChange::Accept {
+        cluster: standby.cluster,
+        seeds: Vec::new(),
+    };
+    active.apply(&active.site_entry(accept, 8)).unwrap();
+    assert_eq!(
+        report(&standby).check(&active, true),
+        Err(Mismatch::Stranger)
     );
 }
 

@@ -173,13 +173,14 @@ impl Topology {
     /// Applies a change atomically.
     pub fn apply(&mut self, change: &Change) -> Result<Applied, Refusal> {
         self.require_no_migration(change)?;
-        self.check_site_allows(change)?;
+        self.site()
+            .map_or(Ok(()), |site| site.check_allows(change))?;
         match change {
             Change::Site {
                 epoch,
                 change,
                 at_ms,
-            } => self.change_site(*epoch, change, *at_ms),
+            } => change.apply_to(self, *epoch, *at_ms),
             Change::Migration { change, at_ms } => self.change_migration(change, *at_ms),
             Change::Goal { change, at_ms } => self.change_goal(change, *at_ms),
             Change::Settings(update) => self.update_settings(update),

@@ -28,6 +28,14 @@ pub(super) struct Managed {
     pub(super) site: Option<Box<Site>>,
 }
 
+impl Managed {
+    pub(super) fn raise_slot_revision(&mut self, by: u64) {
+        if let Some(site) = &mut self.site {
+            site.slot_revision = site.slot_revision.saturating_add(by);
+        }
+    }
+}
+
 impl Topology {
     /// Returns the version that every member must support.
     pub fn version(&self) -> ClusterVersion {
@@ -44,7 +52,7 @@ impl Topology {
     pub(crate) fn suspend_resharding(&mut self) {
         self.managed.migrations.abandon();
         // A standby may have seen the revisions of the discarded entries.
-        self.raise_slot_revision(1 << 32);
+        self.managed.raise_slot_revision(1 << 32);
         if let Some(goal) = &mut self.managed.goal {
             goal.is_paused = true;
             self.managed.goal_revision += 1;

@@ -43,6 +43,7 @@ pub use settings::{
     Setting, SettingKey, SettingKind, SettingValue, Settings, SettingsDigest, SettingsUpdate,
 };
 pub use shard::{ExternalPrimary, Shard};
+pub(crate) use site::has_moving_slots;
 pub use site::{
     Claim, MirrorState, Pair, PeerKind, PeerNode, Site, SiteCause, SiteChange, SiteRefusal,
     SiteRole, Switch, SwitchStage,

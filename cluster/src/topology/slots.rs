@@ -92,7 +92,8 @@ impl Topology {
         if let Some(shard) = self.shards.get_mut(&to) {
             shard.add_slots(slots);
         }
-        self.raise_slot_revision(u64::from(!slots.is_empty()));
+        self.managed
+            .raise_slot_revision(u64::from(!slots.is_empty()));
     }
 
     /// Assigns all slots to the node's shard. Does nothing unless the node is a primary.

@@ -148,3 +148,20 @@ fn replicaof_finds_the_next_primary_of_a_source_group() {
     source.write("SET key1 1");
     follower.await_keys(2);
 }
+
+#[test]
+fn shards_that_exchange_slots_key_by_key_do_not_wait_for_each_other_forever() {
+    let [source, mut standby] = [(); 2].map(|()| Site::cluster(plan(), 2, 0, 0));
+    standby.allow_warning("no complete copy of these slots");
+    standby.follow(&source.host_port(0));
+    for step in ["MIGRATING", "NODE"] {
+        for (from, slot) in [(0, 1), (1, 9000)] {
+            source.order(
+                from,
+                &format!("CLUSTER SETSLOT {slot} {step} {}", source.id(1 - from)),
+            );
+        }
+    }
+    standby.await_keys(Writer::start(&[source.addresses()]).stop());
+    standby.await_sync();
+}

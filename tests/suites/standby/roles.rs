@@ -104,3 +104,48 @@ fn a_source_takes_another_standby_only_after_a_detach() {
         first.field(node, "master_link_status") == "down"
     });
 }
+
+#[test]
+fn a_standby_that_has_lost_its_copy_neither_takes_over_nor_empties_the_source() {
+    let mut source = Site::group(plan(), 1);
+    let mut standby = Site::group(plan().args(&["--appendonly", "no"]), 1);
+    source.allow_warning("history is unrelated");
+    standby.allow_warning("WARN");
+    source.write("SET key0 0");
+    standby.follow(&source.host_port(0));
+    source.kill_all();
+    standby.kill_all();
+    standby.restart_all();
+    standby.await_all("the loss", |node| {
+        standby.field(node, "site_synced_slots") == "0"
+    });
+    assert!(standby.call(0, "CLUSTER STANDBY PROMOTE").is_error());
+    standby.order(0, "CLUSTER STANDBY PROMOTE FORCE");
+    source.restart_all();
+    source.await_all("the refusal", |node| {
+        source.field(node, "site_link") == "refused"
+    });
+    source.await_keys(1);
+}
+
+#[test]
+fn a_promotion_quarantines_the_keys_of_an_unfinished_import() {
+    let [mut source, mut standby] = [(); 2].map(|()| Site::cluster(plan(), 2, 0, 0));
+    standby.allow_warning("Quarantined");
+    standby.follow(&source.host_port(0));
+    // The slot of `b` is 3300, and that of `key0` 13252.
+    source.order(
+        1,
+        &format!("CLUSTER SETSLOT 3300 IMPORTING {}", source.id(0)),
+    );
+    let mut client = source.client(1);
+    for line in ["ASKING", "SET {b}imported 1", "SET key0 0"] {
+        assert_eq!(client.line(line).expect("a reply"), Value::ok());
+    }
+    standby.await_keys(1);
+    source.kill_all();
+    standby.order(0, "CLUSTER STANDBY PROMOTE");
+    standby.await_that("the quarantine", || {
+        standby.quarantined().contains("{b}imported")
+    });
+}

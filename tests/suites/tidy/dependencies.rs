@@ -202,6 +202,7 @@ const DEPENDENCIES: &[Dependency] = &[
             "node/forwarding/src/wire.rs",
             "bin/admin/src/import/scan.rs",
             "cluster/src/raft/state.rs",
+            "cluster/src/site/",
             "node/engine/src/cluster/search.rs",
             "storage/search/src/pipeline/rows.rs",
         ],

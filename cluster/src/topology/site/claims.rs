@@ -7,12 +7,28 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::id::ShardId;
 use crate::slot::SlotSet;
+use crate::topology::Topology;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claim {
     pub version: u64,
     pub slots: SlotSet,
+}
+
+impl Claim {
+    /// Returns the slots that the counterpart of `shard` has given away by this claim, and of which no other shard of
+    /// the standby has a copy yet.
+    pub fn slots_at_risk(&self, topology: &Topology, shard: ShardId) -> SlotSet {
+        topology.standby().map_or_else(SlotSet::default, |site| {
+            let later = site.claims.since(self.version.saturating_add(1));
+            topology
+                .complete_slots(shard)
+                .without(&self.slots)
+                .without(&later)
+        })
+    }
 }
 
 /// Disjoint sets of slots, by the version of the claim that won them.

@@ -5,6 +5,7 @@
 
 mod change;
 mod claims;
+mod draft;
 mod switch;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,6 +15,7 @@ use serde::{Deserialize, Serialize};
 pub use self::change::{SiteChange, SiteRefusal};
 pub use self::claims::Claim;
 use self::claims::Claims;
+pub(crate) use self::switch::has_moving_slots;
 pub use self::switch::{Switch, SwitchStage};
 use super::{ExternalPrimary, SettingKey, Shard, Topology};
 use crate::id::{ClusterId, NodeId, ShardId};
@@ -23,6 +25,8 @@ use crate::slot::SlotSet;
 pub struct Site {
     /// 0 until a new standby has reached its source.
     pub epoch: u64,
+    /// When the source accepted the standby. It distinguishes the epochs of this pairing from those of earlier ones.
+    pub paired_ms: u64,
     pub role: SiteRole,
     /// Why, and at which Unix time, the role last changed.
     pub cause: SiteCause,
@@ -148,6 +152,7 @@ impl Site {
             role,
             cause: SiteCause::Follow,
             changed_ms: at_ms,
+            paired_ms: at_ms,
             peer,
             seeds: seeds.to_vec(),
             peer_shards: BTreeMap::new(),
@@ -192,6 +197,19 @@ impl Site {
         self.claims.since(0)
     }
 
+    /// Fails if this is a standby that lacks a complete copy of the active site's data.
+    pub fn require_synced_slots(&self) -> Result<(), SiteRefusal> {
+        match SlotSet::full().without(&self.synced_slots()).len() {
+            missing @ 1.. if self.is_standby() => Err(SiteRefusal::Unsynced(missing)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether no operator or planner may move slots.
+    pub fn has_fixed_slots(&self) -> bool {
+        self.is_standby() || self.switch.is_running()
+    }
+
     /// Returns a version that supersedes all claims so far.
     pub fn next_claim_version(&self) -> u64 {
         self.claims.latest().saturating_add(1)
@@ -225,12 +243,6 @@ impl Topology {
             .is_some_and(|site| site.pairs.contains_key(&shard))
     }
 
-    /// Whether no operator or planner may move slots.
-    pub fn has_fixed_slots(&self) -> bool {
-        self.site()
-            .is_some_and(|site| site.is_standby() || site.switch.is_running())
-    }
-
     /// Returns the slots that `shard` owns and has all keys of.
     pub fn complete_slots(&self, shard: ShardId) -> SlotSet {
         let stable = self
@@ -241,39 +253,6 @@ impl Topology {
         match self.standby() {
             Some(site) => stable.intersection(&site.synced_slots()),
             None => stable,
-        }
-    }
-
-    /// Returns the slots that the counterpart of `shard` has given away by `claim`, and of which no other shard of this
-    /// standby has a copy yet.
-    pub fn slots_at_risk(&self, shard: ShardId, claim: &Claim) -> SlotSet {
-        let Some((site, shard)) = self.standby().zip(self.shards.get(&shard)) else {
-            return SlotSet::default();
-        };
-        let later = site.claims.since(claim.version.saturating_add(1));
-        let lost = shard.slots.without(&claim.slots).without(&later);
-        lost.intersection(&site.synced_slots())
-    }
-
-    pub(super) fn raise_slot_revision(&mut self, by: u64) {
-        if let Some(site) = &mut self.managed.site {
-            site.slot_revision = site.slot_revision.saturating_add(by);
-        }
-    }
-
-    /// Points each shard of a standby at its counterpart, and hides the keys of the slots that it does not own.
-    fn reconcile_mirrors(&mut self) {
-        let Some(site) = self.managed.site.as_deref_mut() else {
-            return;
-        };
-        site.pairs.retain(|id, _| self.shards.contains_key(id));
-        for (&id, shard) in &mut self.shards {
-            let source = site.counterpart(id).first().filter(|_| site.is_standby());
-            shard.external_primary = source.map(|node| node.address.clone());
-            if site.is_standby() && site.pairs.contains_key(&id) {
-                let unowned = SlotSet::full().without(&shard.slots);
-                self.managed.migrations.mark_copied(id, &unowned);
-            }
         }
     }
 }

@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use super::draft::Draft;
 use super::{MirrorState, SiteCause, SiteRefusal, SiteRole};
 use crate::id::ShardId;
 use crate::topology::Topology;
@@ -76,25 +77,26 @@ impl Switch {
     }
 }
 
-impl Topology {
-    /// Whether any slot is being migrated, atomically or key by key.
-    pub fn has_moving_slots(&self) -> bool {
-        let mut shards = self.shards.values();
-        !self.migrations().active().is_empty()
-            || shards.any(|shard| !shard.migrating.is_empty() || !shard.importing.is_empty())
-    }
+/// Whether any slot is being migrated, atomically or key by key.
+pub(crate) fn has_moving_slots(topology: &Topology) -> bool {
+    let mut shards = topology.shards.values();
+    !topology.migrations().active().is_empty()
+        || shards.any(|shard| !shard.migrating.is_empty() || !shard.importing.is_empty())
+}
 
+impl Draft {
     pub(super) fn confirm_switch(
         &mut self,
         shard: ShardId,
         (number, stage): (u64, &SwitchStage),
         at_ms: u64,
     ) -> Result<(), SiteRefusal> {
-        let ids = self.shards.keys().copied();
-        let needed: BTreeSet<ShardId> = ids.filter(|&id| self.holds_data(id)).collect();
-        let is_stable = !self.has_moving_slots();
-        let owned = self.owned();
+        let ids = self.0.shards.keys().copied();
+        let needed: BTreeSet<ShardId> = ids.filter(|&id| self.0.holds_data(id)).collect();
+        let is_stable = !has_moving_slots(&self.0);
+        let owned = self.0.owned();
         let site = self.site_mut()?;
+        site.require_synced_slots()?;
         let switch = &mut site.switch;
         if (switch.number, &switch.stage) != (number, stage) || !switch.is_running() || !is_stable {
             return Err(SiteRefusal::Stale);
@@ -109,9 +111,9 @@ impl Topology {
         }
         let epoch = site.epoch.saturating_add(1);
         if site.peer.is_foreign() {
-            return self.take_site_role(epoch, SiteRole::Detached, SiteCause::Switch, at_ms);
+            return self.take_role(epoch, SiteRole::Detached, SiteCause::Switch, at_ms);
         }
-        self.take_site_role(epoch, SiteRole::Standby, SiteCause::Switch, at_ms)?;
+        self.take_role(epoch, SiteRole::Standby, SiteCause::Switch, at_ms)?;
         // Both sites have the same data now.
         let site = self.site_mut()?;
         site.claims.record(0, &owned);

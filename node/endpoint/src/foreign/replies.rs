@@ -159,7 +159,9 @@ impl Adapter {
                 (((position << TAG_BITS) | self.tag()) << bits) | slot
             }
             _ => {
-                return Verdict::error("ERR The cursor of the source is too large for the endpoint");
+                return Verdict::error(
+                    "ERR The cursor of the source is too large for the endpoint",
+                );
             }
         };
         let mut bytes = b"*2\r\n".to_vec();

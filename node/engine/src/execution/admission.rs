@@ -490,8 +490,7 @@ pub(super) fn check_writable(
     if core.role.lacks_replicas() {
         return Err(NO_REPLICAS);
     }
-    let is_readonly = core.role.is_replica() && core.params.replica_read_only;
-    if is_readonly || core.role.rejects_writes() {
+    if core.role.is_read_only() || core.role.rejects_writes() {
         return Err(CommandError::READ_ONLY);
     }
     Ok(())

@@ -14,6 +14,7 @@ pub(crate) struct RoleState {
     lacks_replicas: bool,
     lacks_lease: bool,
     is_fenced: bool,
+    is_read_only: bool,
     rejects_writes: bool,
 }
 
@@ -33,6 +34,7 @@ impl RoleState {
             return RoleState {
                 status,
                 lacks_replicas,
+                is_read_only: !is_primary && params.replica_read_only,
                 ..RoleState::default()
             };
         };
@@ -44,6 +46,8 @@ impl RoleState {
             lacks_replicas: lacks_replicas
                 || (is_primary && view.in_sync_count.is_some_and(is_too_few)),
             lacks_lease,
+            is_read_only: !is_primary
+                && (params.replica_read_only || view.topology.standby().is_some()),
             is_fenced: lacks_lease
                 && view.routing.owns_slots()
                 && !(has_lease && view.mirror_state().is_some()),
@@ -74,6 +78,11 @@ impl RoleState {
     #[inline]
     pub(crate) fn is_replica(&self) -> bool {
         self.status.is_replica
+    }
+
+    /// Whether this is a replica that refuses local writes. On a standby site they would look like writes to the active one.
+    pub(crate) fn is_read_only(&self) -> bool {
+        self.is_read_only
     }
 
     /// Whether this is a replica whose link to the primary is down.

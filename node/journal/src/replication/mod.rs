@@ -82,6 +82,7 @@ struct State {
     /// longer have the data that the operator meant.
     consent: Option<(String, u16)>,
     source_group: Option<SourceGroup>,
+    has_lost_copy: bool,
 }
 
 /// The fields of [`Upstream`] that change too often to publish a snapshot each time.
@@ -187,6 +188,16 @@ impl Replication {
 
     pub fn clear_consent(&self) {
         self.state.update(|state| state.consent = None);
+    }
+
+    /// Whether this primary of a standby's shard has lost data, and has not synced since.
+    pub fn has_lost_copy(&self) -> bool {
+        self.state.get().has_lost_copy
+    }
+
+    pub fn set_lost_copy(&self, has_lost_copy: bool) {
+        self.state
+            .update(|state| state.has_lost_copy = has_lost_copy);
     }
 
     pub fn source_group(&self) -> Option<SourceGroup> {

@@ -39,7 +39,7 @@ impl Standing {
     }
 }
 
-/// Who receives the stream. Only a replica counts as a copy of the data.
+/// The receiver of a stream. Only a replica counts as a copy of the data.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Reader {
     #[default]

@@ -199,7 +199,13 @@ impl ReplicationActor {
             return;
         }
         self.node.replication.stop_expecting_replicas();
-        if !params.appendonly {
+        // The other site recognizes this data by its history.
+        let is_paired = self
+            .node
+            .cluster
+            .as_ref()
+            .is_some_and(|cluster| cluster.cluster_view().topology.site().is_some());
+        if !params.appendonly && !is_paired {
             info!("Freeing the replication backlog: no replica connected within repl-backlog-ttl");
             let id = Id::new(self.node.seed ^ now_ms as u64);
             self.node.journal.disable(id);

@@ -81,6 +81,12 @@ impl Handler<AcceptData> for ShardActor {
 
     fn handle(&mut self, _: AcceptData, _: &mut Context<Self>) {
         self.node.replication.verification.clear();
+        if self.node.cluster.as_ref().is_some_and(|cluster| {
+            cluster.has_complete_dataset() == Some(false)
+                && cluster.cluster_view().mirror_state().is_some()
+        }) {
+            self.node.replication.set_lost_copy(true);
+        }
         self.engine
             .with(|engine| engine.core.set_dataset_complete(true));
     }

@@ -51,6 +51,14 @@ pub(super) async fn identify(client: &mut Client, is_sharded: bool) -> io::Resul
             "it is a Sentinel; name its primary with --sentinel",
         ));
     }
+    if ["group_state", "shard_state"]
+        .iter()
+        .any(|name| info_field(&info, name).is_some())
+    {
+        return Err(io::Error::other(
+            "it runs an earlier release of Almandine; upgrade it first",
+        ));
+    }
     // Redis before 6 has no users, and is not supported. A missing permission should show now, too.
     read_users(client).await?;
     match (

@@ -8,6 +8,7 @@ mod foreign;
 mod poller;
 
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +24,7 @@ use almandine_engine::node::Node;
 use almandine_engine::node::effects::Effect;
 use almandine_engine::process::moment::now_ms;
 use tokio::sync::Notify;
-use tokio::time::{Instant, interval, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tracing::{info, warn};
 
 use self::poller::Poller;
@@ -87,7 +88,9 @@ impl Handler<PollSite> for SiteActor {
 /// Holds writes for a moment if this is an active site, which may have been replaced.
 pub(super) fn pause_if_active(node: &Node) {
     let view = node.cluster.as_ref().map(Cluster::cluster_view);
-    if view.is_some_and(|view| view.topology.site().is_some_and(|site| !site.is_standby())) {
+    if !Bug::UncheckedRestart.is_planted()
+        && view.is_some_and(|view| view.topology.site().is_some_and(|site| !site.is_standby()))
+    {
         let now_ms = now_ms();
         node.pause.start(
             Purpose::SiteCheck,
@@ -144,20 +147,20 @@ impl Pairing<'_> {
         let site = view.topology.site()?;
         self.log_switch(site);
         let is_acting = self.node.is_acting_primary(&view);
-        let is_switching = is_acting && site.switch.is_running();
-        if is_switching && !site.is_standby() {
+        let is_leader = view.voters.leader == Some(view.myself);
+        let is_switching = (is_acting || is_leader) && site.switch.is_running();
+        if is_switching && is_acting && !site.is_standby() {
             self.node.effects.emit(Effect::RequestAcks);
         }
         let poll = tokio::select! {
             biased;
-            () = hasten_switch(self.node, &self.engine), if is_switching => unreachable!("it never ends"),
+            never = tend_switch(self.node, self.cluster, &self.engine, &mut self.coordinator), if is_switching => match never {},
             poll = self.poller.poll(&view, site) => poll,
         };
         if is_acting && site.peer.is_foreign() && lacks_slots(&view, &poll) {
             self.node.request_fsync();
         }
         self.decide(&view, site, poll.as_ref().map_err(String::as_str));
-        let is_leader = view.voters.leader == Some(view.myself);
         Some(
             if is_switching || self.node.pause.is_active(Purpose::SiteCheck, now_ms()) {
                 URGENT
@@ -253,14 +256,21 @@ fn lacks_slots(view: &ClusterView, poll: &Result<Sighting, String>) -> bool {
     })
 }
 
-/// Keeps the end of the stream from waiting for a poll to return, at either site.
-async fn hasten_switch(node: &Node, engine: &LocalEngine) {
-    let mut ticks = interval(URGENT);
+/// Keeps the end of the stream, and the timeout of a switch, from waiting for a poll to return.
+async fn tend_switch(
+    node: &Node,
+    cluster: &Cluster,
+    engine: &LocalEngine,
+    coordinator: &mut Coordinator,
+) -> Infallible {
     loop {
-        ticks.tick().await;
+        for change in coordinator.tick(&cluster.cluster_view().topology, inputs::now(node)) {
+            node.propose(change);
+        }
         match node.replication.is_replica() {
             true => node.request_fsync(),
             false => drop(engine.in_batch(Engine::settle_for_site_switch)),
         }
+        sleep(URGENT).await;
     }
 }

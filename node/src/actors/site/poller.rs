@@ -37,6 +37,8 @@ pub(super) struct Poller<'a> {
     /// The slotless nodes of a foreign cluster, and the result of the last change of its fence.
     idle_nodes: Vec<PeerNode>,
     fence: Option<Result<Fence, String>>,
+    /// The nodes that this result covers. One that had failed then may return with its fence.
+    fenced: Vec<PeerNode>,
 }
 
 pub(super) fn mismatch(reason: Mismatch) -> io::Error {
@@ -54,6 +56,7 @@ impl<'a> Poller<'a> {
             users_due_ms: 0,
             idle_nodes: Vec::new(),
             fence: None,
+            fenced: Vec::new(),
         }
     }
 
@@ -174,21 +177,16 @@ impl<'a> Poller<'a> {
     /// Brings the counterpart's nodes, and those that could receive its slots, into the state that the switch needs.
     async fn update_fence(&mut self, view: &ClusterView, site: &Site, counterpart: &[PeerNode]) {
         // A node that restarts loses its fence, so that is renewed until the shard has confirmed.
-        let renews = view.drain_state() == Some(DrainState::Unconfirmed);
+        let nodes = [counterpart, &self.idle_nodes].concat();
+        let renews = view.drain_state() == Some(DrainState::Unconfirmed) || nodes != self.fenced;
         let Some(fence) =
             Fence::needed(site).filter(|&fence| renews || self.fence != Some(Ok(fence)))
         else {
             return;
         };
         let params = self.node.params();
-        let idle_nodes = self.idle_nodes.clone();
         let mut result = Ok(fence);
-        for (at, peer) in counterpart
-            .iter()
-            .chain(&idle_nodes)
-            .enumerate()
-            .filter(|(_, peer)| !peer.is_failed)
-        {
+        for (at, peer) in nodes.iter().enumerate().filter(|(_, peer)| !peer.is_failed) {
             let is_replica = (1..counterpart.len()).contains(&at);
             let set =
                 async |client: &mut Client| foreign::set_fence(client, fence, is_replica).await;
@@ -206,6 +204,7 @@ impl<'a> Poller<'a> {
             );
         }
         self.fence = Some(result);
+        self.fenced = nodes;
     }
 
     /// Runs `work` on a connection to `to`, which stays open unless it fails.

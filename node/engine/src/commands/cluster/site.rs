@@ -69,7 +69,7 @@ fn standby(call: &mut NodeCall<'_>) -> CommandResult {
             if site.switch.is_running() {
                 return Err(refuse(SiteRefusal::Switching));
             }
-            topology.require_synced_slots().map_err(refuse)?;
+            site.require_synced_slots().map_err(refuse)?;
             SiteChange::StartSwitch {
                 number: site.switch.number.saturating_add(1),
             }
@@ -152,7 +152,8 @@ fn exchange_reports(call: &mut NodeCall<'_>, view: &ClusterView) -> CommandResul
         let copied = theirs.site.and_then(|site| site.copied_revision);
         let settings = topology.settings();
         report.settings =
-            (theirs.wants_settings && copied < Some(settings.revision)).then(|| settings.clone());
+            (theirs.wants_settings && report.is_current && copied != Some(settings.revision))
+                .then(|| settings.clone());
     }
     call.reply.bulk(&report.encode());
     Ok(())

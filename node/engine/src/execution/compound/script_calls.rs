@@ -176,8 +176,7 @@ pub(super) fn admit_script(
         ));
     }
     if !has(ScriptFlags::NO_WRITES) {
-        let is_replica = core.role.is_replica() && core.params.replica_read_only;
-        if is_replica || core.role.rejects_writes() {
+        if core.role.is_read_only() || core.role.rejects_writes() {
             return Err(CommandError::new(
                 "READONLY Can not run script with write flag on readonly replica.",
             ));

@@ -316,6 +316,14 @@ impl Engine {
     /// Resumes serving with an empty dataset after a failed full resync. If the node is promoted before another one
     /// succeeds, its stream starts with FLUSHALL.
     pub fn abort_full_resync(&mut self) {
+        // The replicas of a standby's primary still have the copy.
+        if self
+            .core
+            .cluster_view()
+            .is_some_and(|view| view.topology.site().is_some())
+        {
+            self.core.set_dataset_complete(false);
+        }
         self.core.phase = Phase::Serving;
         self.core
             .node

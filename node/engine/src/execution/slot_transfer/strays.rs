@@ -4,7 +4,7 @@
 
 use almandine_cluster::id::{MigrationId, ShardId};
 use almandine_cluster::slot::SlotSet;
-use almandine_cluster::topology::{MigrationPhase, Migrations};
+use almandine_cluster::topology::{MigrationPhase, Migrations, SiteCause};
 use almandine_storage::SlotExport;
 
 use super::SlotTransfers;
@@ -76,7 +76,19 @@ impl SlotTransfers {
         let new = new.iter().filter(|&slot| {
             !is_loaded || core.keyspace.dbs[0].tables.count_in_slot(slot.into()) > 0
         });
-        let mut slots = incoming(migrations, shard, new.collect(), &[]);
+        let new: SlotSet = new.collect();
+        let mut slots = incoming(migrations, shard, new.clone(), &[]);
+        // A restart may have come between a standby's promotion and the quarantine.
+        if let Some(site) = view
+            .topology
+            .last_site()
+            .filter(|site| !is_loaded && site.cause != SiteCause::Follow)
+        {
+            let later = migrations
+                .all()
+                .filter(|migration| migration.updated_ms > site.changed_ms);
+            slots.union_with(&later.fold(new, |rest, migration| rest.without(&migration.slots)));
+        }
         slots.extend(self.strays.slots.iter().filter(|&it| hidden.contains(it)));
         // A standby may be promoted halfway through an import, which can hold the only copy of recent writes. The keys of
         // a shard that it has stopped mirroring are all elsewhere.
@@ -108,12 +120,15 @@ impl SlotTransfers {
             return;
         };
         let strays = &mut self.strays;
-        let slots = incoming(
-            view.topology.migrations(),
-            member.shard,
-            strays.slots.clone(),
-            started,
-        );
+        let [all, unstarted] = [&[], started].map(|started| {
+            incoming(
+                view.topology.migrations(),
+                member.shard,
+                strays.slots.clone(),
+                started,
+            )
+        });
+        let slots = strays.slots.without(&all.without(&unstarted));
         if slots != strays.slots {
             *strays = Strays {
                 slots,

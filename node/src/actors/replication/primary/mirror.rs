@@ -21,7 +21,8 @@ use tokio::time::{Instant, sleep};
 use tracing::warn;
 
 use super::connection::Connection;
-use super::{Link, LinkError, quarantine};
+use super::handshake::Primary;
+use super::{Link, LinkError, quarantine, site_handshake};
 use crate::actors::planted::Bug;
 use crate::actors::task::{self, AbortOnDrop};
 
@@ -30,6 +31,8 @@ const POLL: Duration = Duration::from_millis(4);
 const REPEAT: Duration = Duration::from_millis(500);
 /// A hold that may be circular ends after this time.
 const DEADLOCK_MS: u64 = 10_000;
+/// The limit for a slot that stays MIGRATING, or has no owner. It would otherwise keep all other writes from the standby.
+const OPEN_SLOT_MS: u64 = 60_000;
 
 const AWAITS_SHARD: &str =
     "it waits for another shard to receive the slots that the source has moved";
@@ -43,6 +46,13 @@ pub(super) enum Stop {
     Deletion,
     /// A replica is about to take over at the current offset.
     Switchover,
+}
+
+/// Whether the claim that a hold waits for precedes it at the source. Such holds cannot form a cycle.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Order {
+    Causal,
+    Unknown,
 }
 
 /// The state of one connection to a counterpart.
@@ -93,6 +103,32 @@ impl<'a> Mirror<'a> {
             .ok_or_else(|| LinkError::NotReady("the site epoch has changed".to_owned()))
     }
 
+    pub(super) async fn connect(&self) -> Result<(Connection, Primary), LinkError> {
+        let node = &self.link.node;
+        while node.replication.has_lost_copy() {
+            let view = self.view()?;
+            let slots = view.topology.complete_slots(self.shard);
+            if slots.is_empty() {
+                break;
+            }
+            propose(
+                node,
+                &view,
+                SiteChange::Release {
+                    node: view.myself,
+                    slots,
+                },
+            );
+            sleep(REPEAT).await;
+        }
+        let (mut connection, primary) = site_handshake::perform(self.link).await?;
+        // Otherwise every attempt would cost the source a snapshot.
+        if self.link.is_postponed.get() {
+            self.check_snapshot(&mut connection).await?;
+        }
+        Ok((connection, primary))
+    }
+
     pub(super) fn start_stream(&mut self, connection: &Connection) {
         self.start = Some((self.link.node.journal.offset(), connection.consumed()));
     }
@@ -133,17 +169,30 @@ impl<'a> Mirror<'a> {
         connection: &mut Connection,
     ) -> Result<(), LinkError> {
         match stop {
-            Stop::Marker(Marker { claim, .. }, end) => {
+            Stop::Marker(
+                Marker {
+                    claim,
+                    has_open_slots,
+                    ..
+                },
+                end,
+            ) => {
+                let order = if has_open_slots {
+                    Order::Unknown
+                } else {
+                    Order::Causal
+                };
                 self.record(&claim, connection).await?;
                 if !Bug::UnheldStream.is_planted() {
-                    self.await_new_owners(&claim, connection).await?;
+                    self.await_new_owners(&claim, order, connection).await?;
                 }
                 self.passed = end;
             }
             Stop::Deletion => {
                 let received = connection.received();
                 let claim = self.sample_slots(connection).await?;
-                self.await_new_owners(&claim, connection).await?;
+                self.await_new_owners(&claim, Order::Unknown, connection)
+                    .await?;
                 self.passed = received;
             }
             Stop::Switchover => {
@@ -166,20 +215,16 @@ impl<'a> Mirror<'a> {
             return Ok(());
         }
         let claim = self.sample_slots(connection).await?;
-        let topology = self.view()?.topology.clone();
-        if topology.slots_at_risk(self.shard, &claim).is_empty() {
-            Ok(())
-        } else if claim
-            .slots
-            .without(&topology.complete_slots(self.shard))
-            .is_empty()
-        {
-            Err(LinkError::Postponed(AWAITS_SHARD))
-        } else {
-            // Another shard may be waiting for this one in turn.
+        let view = self.view()?;
+        let at_risk = claim.slots_at_risk(&view.topology, self.shard);
+        let waits = self.has_new_owner(&view, &at_risk) && !self.is_awaited(&view, &claim.slots);
+        self.link.is_postponed.set(waits);
+        if waits {
+            return Err(LinkError::Postponed(AWAITS_SHARD));
+        } else if !at_risk.is_empty() {
             quarantine::preserve_dataset(self.link).await?;
-            self.release(&claim, connection).await
         }
+        self.release(&claim, connection).await
     }
 
     /// Returns the counterpart's slots from a poll that starts after this call, unless the shard has nothing to lose.
@@ -249,42 +294,56 @@ impl<'a> Mirror<'a> {
         .await
     }
 
+    /// Waits until no slot is at risk, or until a source that is still alive shows that this might never happen.
     async fn await_new_owners(
         &self,
         claim: &Claim,
+        order: Order,
         connection: &mut Connection,
     ) -> Result<(), LinkError> {
-        let deadline_ms = self.link.node.uptime_ms() + DEADLOCK_MS;
+        let started_ms = self.link.node.uptime_ms();
         let has_ended = |view: &ClusterView| {
-            let at_risk = view.topology.slots_at_risk(self.shard, claim);
-            let is_stuck = |present| self.may_wait_forever(view, &at_risk, &present);
-            (at_risk.is_empty() || self.slots_sampled_after(deadline_ms).is_some_and(is_stuck))
-                .then_some(())
+            let at_risk = claim.slots_at_risk(&view.topology, self.shard);
+            let is_circular = |present: SlotSet| {
+                at_risk.without(&present).is_empty()
+                    || (order == Order::Unknown && self.is_awaited(view, &present))
+            };
+            let has_ended = at_risk.is_empty()
+                || self
+                    .slots_sampled_after(started_ms + DEADLOCK_MS)
+                    .is_some_and(is_circular)
+                || (self
+                    .slots_sampled_after(started_ms + OPEN_SLOT_MS)
+                    .is_some()
+                    && !self.has_new_owner(view, &at_risk));
+            has_ended.then_some(())
         };
         self.wait(AWAITS_SHARD, connection, has_ended).await?;
         self.release(claim, connection).await
     }
 
-    /// No other shard will claim slots that have returned or have no owner. Without markers, two shards that have exchanged
-    /// slots also wait for each other.
-    fn may_wait_forever(&self, view: &ClusterView, at_risk: &SlotSet, present: &SlotSet) -> bool {
-        let elsewhere = at_risk.without(present);
+    /// Whether another shard of the source owns one of `slots`.
+    fn has_new_owner(&self, view: &ClusterView, slots: &SlotSet) -> bool {
         let status = self.cluster.site.get();
-        status
+        let mut others = status
             .shards
             .iter()
-            .all(|shard| shard.slots.is_disjoint(&elsewhere))
-            || (self.is_foreign
-                && !present
-                    .without(&view.topology.complete_slots(self.shard))
-                    .is_empty())
+            .filter(|shard| Some(shard.id) != view.counterpart());
+        others.any(|shard| !shard.slots.is_disjoint(slots))
+    }
+
+    /// Whether another shard may wait for this one, whose counterpart now has the `present` slots.
+    fn is_awaited(&self, view: &ClusterView, present: &SlotSet) -> bool {
+        !present
+            .without(&view.topology.complete_slots(self.shard))
+            .is_empty()
     }
 
     /// Gives up the slots at risk, if there are any. The standby then refuses a promotion until it has them again.
     async fn release(&self, claim: &Claim, connection: &mut Connection) -> Result<(), LinkError> {
         let mut proposed: Option<Instant> = None;
         let is_released = |view: &ClusterView| {
-            let slots = view.topology.slots_at_risk(self.shard, claim);
+            let slots = claim.slots_at_risk(&view.topology, self.shard);
             if slots.is_empty() {
                 return Some(());
             } else if proposed.is_none() {

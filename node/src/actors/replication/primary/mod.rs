@@ -111,6 +111,8 @@ pub(super) struct Link {
     /// When the link came up.
     up_since: Cell<Option<Instant>>,
     handover: Cell<Handover>,
+    /// Whether a standby's shard needs a full resync that has had to wait.
+    is_postponed: Cell<bool>,
     healing_space: healing::Space,
     /// The history up to a command that could not be applied. The journal drops it to force a full resync, but it still
     /// shows where the data came from.
@@ -144,6 +146,7 @@ impl PrimaryLinkActor {
                 handshakes: parent.handshakes.clone(),
                 supervisor,
                 up_since: Cell::new(None),
+                is_postponed: Cell::new(false),
                 handover: Cell::new(Handover::NotSent),
                 healing_space: healing::Space::default(),
                 interrupted_history: RefCell::default(),
@@ -259,8 +262,8 @@ impl Link {
         }
         self.set_state(LinkState::Connecting);
         let mirror = Mirror::of(self);
-        let (mut connection, primary) = match mirror {
-            Some(_) => site_handshake::perform(self).await?,
+        let (mut connection, primary) = match &mirror {
+            Some(mirror) => mirror.connect().await?,
             None => self.connect().await?,
         };
         let comparison = Comparison::request(self, &mut connection, &primary).await?;
@@ -378,6 +381,7 @@ impl Link {
             shard.core.set_dataset_complete(true);
             Ok(())
         })?;
+        self.node.replication.set_lost_copy(false);
         self.set_state(LinkState::Connected);
         self.up_since.set(Some(Instant::now()));
         self.notify_detector();

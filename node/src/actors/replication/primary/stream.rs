@@ -190,19 +190,16 @@ async fn apply(
             continue;
         };
         let (buffer, mut used) = (&connection.unread, last.end as usize);
-        match mirror.as_mut().and_then(|mirror| {
-            Some((
-                mirror.find_stop(Requests { buffer, batch }, connection.consumed())?,
-                mirror,
-            ))
-        }) {
-            None => {}
-            Some(((0, stop), mirror)) => {
+        if let Some(mirror) = mirror
+            && let Some((count, stop)) =
+                mirror.find_stop(Requests { buffer, batch }, connection.consumed())
+        {
+            if count == 0 {
                 mirror.pass(stop, connection).await?;
                 *parser = Parser::default();
                 continue;
             }
-            Some(((count, _), _)) => used = shorten(batch, parser, count),
+            used = shorten(batch, parser, count);
         }
         if link.node.tier.is_some() {
             let count = tier::prepare(link, Requests { buffer, batch }).await?;
@@ -210,10 +207,9 @@ async fn apply(
                 used = shorten(batch, parser, count);
             }
         }
-        let answer = if prober.awaits_answer() {
-            find_answer(Requests { buffer, batch })
-        } else {
-            None
+        let answer = match prober.awaits_answer() {
+            true => find_answer(Requests { buffer, batch }),
+            false => None,
         };
         if let Some((index, _)) = answer {
             // The requests after the answer are parsed again.

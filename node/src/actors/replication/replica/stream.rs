@@ -57,10 +57,7 @@ pub(super) async fn send(
     let mut clock = interval(CHECK_INTERVAL);
     clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
     process_acks(link, &mut parser)?;
-    if let Some(engine) = LocalEngine::current().filter(|_| link.replica.reader == Reader::Standby)
-    {
-        engine.in_batch(Engine::repeat_site_marker);
-    }
+    greet_standby(link);
     let mut end = link.node.journal.offset();
     loop {
         lag.spill(link, offset).await?;
@@ -121,6 +118,14 @@ pub(super) async fn send(
                 lag.check_volume(link).await?;
             }
         }
+    }
+}
+
+/// Tells a standby's mirror which slots this shard owns, and how far a switch has come.
+fn greet_standby(link: &Link) {
+    if let Some(engine) = LocalEngine::current().filter(|_| link.replica.reader == Reader::Standby)
+    {
+        engine.in_batch(Engine::repeat_site_marker);
     }
 }
 

@@ -69,7 +69,7 @@ simulations! {
 
     fn a_promotion_during_a_migration_keeps_the_keys_of_the_standby() {
         pass("crash-points --only site-loss-slow-target/cluster/durable --every 6");
-        pass("crash-points --only site-loss-cut,site-loss-key-migration/cluster/durable --points last");
+        pass("crash-points --only site-loss-cut,site-loss-late-contact,site-loss-key-migration/cluster/durable --points last");
     }
 
     fn a_site_follows_and_returns_after_a_crash() {
@@ -100,6 +100,7 @@ simulations! {
             ("EarlyAcknowledgement", "crash-points --only quarantine/aof/durable --points last", "must be Present"),
             ("IgnoredReceipt", "crash-points --only endpoint-requests/none --points forwarded", "not linearizable"),
             ("UnheldStream", "crash-points --only site-loss-cut-target/cluster/durable --points last", "the promotion has lost"),
+            ("UncheckedRestart", "crash-points --only site-loss-late-contact", "both sites were writable"),
             ("EarlyYield", "crash-points --only site-switch-slow-stream/group/durable --points last", "must be Present"),
             ("SkippedQuarantine", "crash-points --only site-loss-cut-source/cluster/durable --points last", "in no quarantine file"),
         ] {

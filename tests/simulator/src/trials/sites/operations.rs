@@ -19,6 +19,8 @@ const SOURCE: Range<usize> = 0..2;
 const TARGET: Range<usize> = 2..4;
 /// The delay of a slow link. A migration takes less time.
 const SLOW: Duration = Duration::from_millis(400);
+/// Just less than the time for which a restarted site holds its writes.
+const SILENCE: Duration = Duration::from_millis(2600);
 
 struct Operation {
     name: &'static str,
@@ -131,6 +133,20 @@ const OPERATIONS: &[Operation] = &[
         ..SWITCH
     },
     LOSS,
+    // The old site has its leases again before it learns of the promotion.
+    Operation {
+        name: "site-loss-late-contact",
+        shapes: &[Shape::Group],
+        run: |_| Ok(()),
+        recover: |it| {
+            (LOSS.recover)(it)?;
+            it.change_links(&it.sites[0].nodes, os::partition);
+            thread::sleep(SILENCE);
+            it.restart();
+            Ok(())
+        },
+        ..LOSS
+    },
     Operation {
         name: "site-loss-switch",
         run: SWITCH.run,

@@ -154,6 +154,10 @@ fn clients_keep_their_connections_while_a_redis_cluster_moves_in() {
     }
     assert_eq!(keys.len(), 50);
     check(client, "MONITOR", "ERR 'monitor' is not available");
+    check(client, "MULTI", "OK");
+    check(client, "INCR 0", "QUEUED");
+    check(client, "PUBLISH news 1", "QUEUED");
+    check(client, "EXEC", "2 0");
     send(client, "BLPOP jobs 0");
     with_limited_user(&standby, || {
         under_load([0, 1].map(|node| standby.endpoint(node)), 1, |_| {
@@ -199,4 +203,30 @@ fn a_write_that_redis_refuses_is_repeated_but_one_in_doubt_is_not() {
     check(direct, "CLIENT UNPAUSE", "OK");
     expect(client, "UNCERTAIN");
     check(client, "GET n", "4");
+}
+
+#[test]
+#[ignore = "needs Redis 8"]
+fn redis_runs_no_write_that_the_client_has_not_asked_for() {
+    let source =
+        ServerBuilder::new(Server::newest_redis()).args(["--repl-diskless-sync-delay", "0"]);
+    let source = source.run().expect("Redis starts");
+    let standby = Site::group(with_endpoints(), 1);
+    standby.follow(&source.address().to_string());
+    let [direct, client] = &mut [source.address(), standby.endpoint(0)].map(connect);
+    check(client, "MULTI", "OK");
+    check(client, "INCR n", "QUEUED");
+    check(client, "EXEC XX n", "EXECABORT");
+
+    check(direct, "CONFIG SET min-replicas-to-write 9", "OK");
+    check(client, "MULTI", "OK");
+    check(client, "PUBLISH news 1", "QUEUED");
+    check(client, "EVAL redis.call('INCR','n') 0", "QUEUED");
+    check(client, "EXEC", "0 NOREPLICAS");
+    check(direct, "CONFIG SET min-replicas-to-write 0", "OK");
+
+    let http = b"POST / HTTP/1.1\r\nHost: x\r\n\r\nINCR n\r\n";
+    client.send_raw(http).expect("the request is sent");
+    assert!(client.receive().is_err());
+    check(direct, "GET n", "nil");
 }

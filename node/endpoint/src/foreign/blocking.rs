@@ -105,6 +105,10 @@ impl Adapter {
                         b"1",
                     ],
                 );
+                // ASKING covers only one command.
+                if round.extras.is_asking {
+                    self.send_words(round, &["ASKING"]);
+                }
             }
         }
         self.send(round, words.iter().map(Vec::as_slice));
@@ -118,7 +122,7 @@ impl Adapter {
             return Verdict::reply(&reply.bytes[..]);
         }
         let args = round.requests[0].args();
-        let mut tops = tops.iter();
+        let mut tops = tops.iter().filter(|top| top.bytes.starts_with(b"*"));
         let positions = args
             .from(args.len() - self.stream_count(args))
             .map(|id| match id {

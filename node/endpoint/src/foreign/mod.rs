@@ -307,6 +307,9 @@ impl Adapter {
         let name = self.name(args);
         if round.extras.doubt.is_some() {
             return Some(Verdict::end(End::Unknown));
+        } else if args.is(0, "post") || args.is(0, "host:") {
+            // The body of an HTTP request must not run as commands.
+            return Some(Verdict::end(End::Close));
         } else if self.transaction.is_some() && !matches!(name, "quit" | "reset") {
             return self.continue_transaction(round);
         }

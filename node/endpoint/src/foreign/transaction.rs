@@ -71,7 +71,8 @@ impl Adapter {
             .iter()
             .any(|request| self.policies.may_write(request.args()));
         let slots = queued.iter().filter_map(|request| {
-            first_slot(self.policies.resolve(request.args())?.0, request.args())
+            let (command, policy) = self.policies.resolve(request.args())?;
+            first_slot(command, request.args()).filter(|_| policy.placement != Placement::Home)
         });
         let watched = self.options.watch.map(|watch| watch.slot);
         let reply = if queue.is_aborted {
@@ -89,7 +90,9 @@ impl Adapter {
         } else {
             self.output.extend_from_slice(&queue.requests);
             (round.kind, round.writes, round.missing) = (Kind::Exec, writes, queued.len());
-            self.send_words(round, &["EXEC"]);
+            // Its arguments are conditions, which the source must check or reject.
+            let exec = round.requests[0].clone();
+            self.send(round, exec.args().from(0));
             return None;
         };
         Some(self.end_transaction(&reply))
@@ -100,8 +103,11 @@ impl Adapter {
         (self.remote.is_in_multi, self.remote.watch) = (false, None);
         let (last, queued) = replies.split_last().expect("EXEC was sent");
         let refusal = match &last.value {
-            // Only scripts meet the fence this late. It has then stopped all writes of the transaction.
-            Value::Array(results) => results.iter().find_map(replies::fence),
+            // Only scripts meet the fence this late. Any other write, such as PUBLISH, has then run.
+            Value::Array(results) => results
+                .iter()
+                .find_map(replies::fence)
+                .filter(|_| self.writes_only_in_scripts()),
             _ => refusal,
         };
         match (refusal, queued.iter().find(|reply| reply.value.is_error())) {
@@ -110,6 +116,14 @@ impl Adapter {
                 .end_transaction(&[b"-", replies::ABORTED.as_bytes(), &cause.bytes[1..]].concat()),
             (None, _) => self.end_transaction(&last.bytes),
         }
+    }
+
+    fn writes_only_in_scripts(&self) -> bool {
+        self.transaction
+            .iter()
+            .flat_map(|queue| parse(&queue.requests, usize::MAX))
+            .filter_map(|request| Some(self.policies.resolve(request.args())?.1.effects))
+            .all(|effects| effects.contains(Effects::SCRIPT) || !effects.contains(Effects::WRITES))
     }
 
     fn end_transaction(&mut self, reply: &[u8]) -> Verdict {

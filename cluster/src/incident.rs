@@ -101,7 +101,7 @@ impl fmt::Display for Event {
                     "This site became the standby, because the other site was promoted"
                 }
                 (SiteCause::Promote, _) => "An operator promoted this site",
-                (SiteCause::Detach, _) => "An operator ended the pairing with the other site",
+                (SiteCause::Detach, _) => "The pairing with the other site was ended",
             }),
             Event::Pause { node, took_ms } => write!(
                 f,

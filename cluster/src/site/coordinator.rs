@@ -102,10 +102,11 @@ impl Coordinator {
                 entries = lead(local, site, sighting);
             }
             if local.is_acting_primary && site.peer.is_foreign() {
-                let users = sighting
-                    .users
-                    .as_ref()
-                    .filter(|_| sighting.sample.is_some());
+                // A source that has restarted without its keys may have lost its users too.
+                let is_trusted = sighting.sample.as_ref().is_some_and(|sample| {
+                    site.synced_slots().is_empty() || sample.is_related(local.history, local.offset)
+                });
+                let users = sighting.users.as_ref().filter(|_| is_trusted);
                 changes.extend(users.and_then(|lines| {
                     settings::copy_users(local.topology.settings(), site, lines)
                 }));

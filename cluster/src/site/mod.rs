@@ -16,7 +16,7 @@ mod switch;
 mod tests;
 
 pub use self::coordinator::{Coordinator, Local, SiteStatus};
-pub use self::marker::Marker;
+pub use self::marker::{Marker, TRIM_TAG};
 pub use self::report::{Mismatch, Position, Report, Summary};
 use crate::history::History;
 use crate::id::ShardId;
@@ -68,6 +68,12 @@ impl Sample {
     fn is_within(&self, history: &History, offset: u64) -> bool {
         offset >= self.offset
             && history.common_offset(offset, &self.history, self.offset) >= Some(self.offset)
+    }
+
+    fn is_related(&self, history: &History, offset: u64) -> bool {
+        history
+            .common_offset(offset, &self.history, self.offset)
+            .is_some()
     }
 
     fn contains(&self, history: &History, offset: u64) -> bool {

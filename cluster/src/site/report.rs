@@ -82,7 +82,7 @@ impl fmt::Display for Mismatch {
                 "only a cluster can follow a cluster, and only a group a single primary"
             }
             Mismatch::Stranger => {
-                "it is another deployment, or has been paired anew; run `almandine standby detach` here to end the old pairing"
+                "it is another deployment, or has been paired again; run `almandine standby detach` here to end the old pairing"
             }
             Mismatch::Taken => "it is already paired; run `almandine standby detach` there first",
             Mismatch::Detached => "it has ended the pairing, or has not recorded it yet",

@@ -181,9 +181,14 @@ impl Site {
 
     /// Returns the contents of all quarantine files.
     pub(super) fn quarantined(&self) -> String {
-        let dirs = (0..self.count())
-            .filter_map(|node| std::fs::read_dir(self.dir(node).path("quarantine")).ok());
-        let files = dirs
+        (0..self.count())
+            .map(|node| self.files_in(node, "quarantine"))
+            .collect()
+    }
+
+    pub(super) fn files_in(&self, node: usize, dir: &str) -> String {
+        let files = std::fs::read_dir(self.dir(node).path(dir))
+            .into_iter()
             .flatten()
             .flatten()
             .flat_map(|file| std::fs::read(file.path()));

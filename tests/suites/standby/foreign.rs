@@ -105,3 +105,40 @@ fn a_primary_under_sentinel_moves_in_through_a_failover() {
             .is_error()
     );
 }
+
+#[test]
+#[ignore = "needs Redis 8"]
+fn a_source_that_has_lost_its_keys_deletes_no_users() {
+    let redis =
+        ServerBuilder::new(Server::newest_redis()).args(["--repl-diskless-sync-delay", "0"]);
+    let source = redis.run().expect("Redis starts");
+    let mut standby = Site::group(plan(), 1);
+    standby.allow_warning("history is unrelated");
+    let order = |line| {
+        assert!(
+            !source.client().line(line).expect("a reply").is_error(),
+            "{line}"
+        )
+    };
+    order("SET key0 0");
+    order("ACL SETUSER app on >secret");
+    standby.follow(&source.address().to_string());
+    standby.await_that("the user", || {
+        standby.call(0, "AUTH app secret") == Value::ok()
+    });
+    order("DEBUG CHANGE-REPL-ID");
+    order("CLIENT KILL TYPE replica");
+    order("ACL DELUSER app");
+    standby.await_that("the refusal", || standby.field(0, "site_link") == "refused");
+    order("CONFIG RESETSTAT");
+    standby.await_that("two more polls of the users", || {
+        let info = source
+            .client()
+            .line("INFO commandstats")
+            .expect("a reply")
+            .text()
+            .expect("text");
+        info.contains("acl|list:calls=") && !info.contains("acl|list:calls=1,")
+    });
+    assert_eq!(standby.call(0, "AUTH app secret"), Value::ok());
+}

@@ -76,6 +76,7 @@ fn only_an_empty_deployment_follows_and_only_a_synced_one_is_promoted() {
     assert!(refusal("CLUSTER STANDBY FOLLOW nowhere").contains("host:port"));
     standby.order(0, &follow);
     assert!(refusal("SET own 1").starts_with("READONLY"));
+    assert!(refusal("GET own").starts_with("LOADING"));
     for line in ["CLUSTER STANDBY PROMOTE", "CLUSTER STANDBY SWITCH"] {
         assert!(refusal(line).contains("no complete copy of 16384"));
     }
@@ -148,4 +149,38 @@ fn a_promotion_quarantines_the_keys_of_an_unfinished_import() {
     standby.await_that("the quarantine", || {
         standby.quarantined().contains("{b}imported")
     });
+}
+
+#[test]
+fn a_quarantine_omits_the_deletions_of_a_migration_that_the_standby_has_missed() {
+    let [mut source, mut standby] = [(); 2].map(|()| Site::cluster(plan(), 2, 0, 0));
+    source.allow_warning("Quarantined");
+    source.order(0, "MSET {b}moved 1 {b}unlinked 1");
+    standby.follow(&source.host_port(0));
+    standby.kill_all();
+    source.order(0, "UNLINK {b}unlinked");
+    source.order(
+        0,
+        &format!(
+            "CLUSTER MIGRATESLOTS SLOTSRANGE 3300 3300 NODE {}",
+            source.id(1)
+        ),
+    );
+    source.await_that("the migration", || {
+        source.call(1, "EXISTS {b}moved") == Value::Integer(1)
+    });
+    source.await_that("the trim", || {
+        source.files_in(0, "appendonlydir").contains("ALT1")
+    });
+    source.kill_all();
+    standby.restart_all();
+    standby.order(0, "CLUSTER STANDBY PROMOTE");
+    source.restart_all();
+    source.await_role("standby");
+    source.await_sync();
+    let saved = source.files_in(0, "quarantine");
+    assert!(
+        saved.contains("{b}unlinked") && !saved.contains("{b}moved"),
+        "{saved}"
+    );
 }

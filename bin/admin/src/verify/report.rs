@@ -108,13 +108,17 @@ impl Report {
             (Outcome::Equal, summary)
         };
         let primaries = deployment.primaries();
-        let alone = primaries.filter(|it| deployment.replicas_of(it).next().is_none());
+        let is_compared = |address| comparisons.iter().any(|it| it.replica == address);
+        let alone = primaries.filter(|it| {
+            deployment.replicas_of(it).next().is_none() && !is_compared(it.address.clone())
+        });
+        let primaries_without_replicas = alone.map(|it| it.address.clone()).collect();
         Report {
             result,
             summary,
             comparisons,
             unverified,
-            primaries_without_replicas: alone.map(|it| it.address.clone()).collect(),
+            primaries_without_replicas,
             site_note: deployment.site().map(site_note),
         }
     }

@@ -215,6 +215,17 @@ impl ClusterView {
             .map(|pair| pair.state)
     }
 
+    /// Whether this node belongs to a standby, and its shard has no copy of its counterpart yet.
+    pub(crate) fn awaits_first_copy(&self) -> bool {
+        self.topology.standby().is_some()
+            && self
+                .pair()
+                .is_none_or(|pair| pair.state == MirrorState::Syncing)
+            && self
+                .own_shard()
+                .is_some_and(|shard| !shard.slots.is_empty())
+    }
+
     /// Returns `None` unless a switch has stopped the writes of this node's shard.
     pub fn drain_state(&self) -> Option<DrainState> {
         let switch = &self.topology.site()?.switch;

@@ -167,6 +167,7 @@ restrictions! {
         node: |core| core.role.is_link_down(),
         check: |it| Ok(check_stale_data(&it.engine.core, it.command, it.args, it.session)?),
     }
+    { node: |core| core.cluster.cluster_view().is_some_and(|view| view.awaits_first_copy()), check: check_first_copy }
     { node: |core| core.scripting.running.is_some() || core.has_suspended_script(), check: check_busy }
     {
         node: |core| !core.is_serving(),
@@ -398,6 +399,15 @@ fn check_loading(it: &mut Request<'_>) -> Verdict {
     let scripting = &it.engine.core.scripting;
     if scripting.lacks_flag(it.command, it.args, it.session, Flags::LOADING) {
         return Err(CommandError::LOADING.into());
+    }
+    Ok(())
+}
+
+fn check_first_copy(it: &mut Request<'_>) -> Verdict {
+    if it.has_any_flag(Flags::READONLY | Flags::SCRIPT_RUNNER) {
+        return Err(
+            CommandError::new("LOADING This standby has no copy of the active site yet").into(),
+        );
     }
     Ok(())
 }

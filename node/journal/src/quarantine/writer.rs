@@ -3,11 +3,12 @@
 //! The divergent range is the end of this node's replication stream that its primary lacks.
 
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io::{self, Seek, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use almandine_catalog::Args;
+use almandine_cluster::site::TRIM_TAG;
 use almandine_storage::aof::RequestEncoder;
 use almandine_storage::disk::{Disk, RealDisk, sync_parent};
 
@@ -142,6 +143,12 @@ impl PendingFile {
         self.file.write_all(bytes)
     }
 
+    fn remove_last(&mut self, length: usize) -> io::Result<()> {
+        self.file.seek_relative(-(length as i64))?;
+        let end = self.file.stream_position()?;
+        self.file.set_len(end)
+    }
+
     fn select(&mut self, db: usize) -> io::Result<()> {
         let mut request = Vec::new();
         // The connection that replays the file starts in database 0.
@@ -162,6 +169,8 @@ impl PendingFile {
         let (mut requests, mut flushes, mut has_database) = (0, 0, false);
         let (mut splitter, mut chunk) = (RequestSplitter::default(), Vec::new());
         let mut transaction = Transaction::default();
+        // The length of the previous request, if it is an UNLINK that ends the file.
+        let mut last_written = None;
         let (mut at, mut is_parseable) = (divergent_range.from, true);
         while at < divergent_range.to {
             chunk.clear();
@@ -175,7 +184,13 @@ impl PendingFile {
             }
             let result = splitter.add(&chunk, |args, raw| {
                 let is_any = |words: &[&str]| words.iter().any(|word| args.is(0, word));
-                if is_any(&["ping", "replconf", "script"]) {
+                if let Some(length) = last_written.take()
+                    && args.is(0, "ping")
+                    && args.get(1) == Some(TRIM_TAG)
+                {
+                    self.remove_last(length)?;
+                    requests -= 1;
+                } else if is_any(&["ping", "replconf", "script"]) {
                     transaction.has_receipt |= args.is(0, "ping") && args.len() == 2;
                 } else {
                     if !std::mem::replace(&mut has_database, true) && !args.is(0, "select") {
@@ -184,6 +199,8 @@ impl PendingFile {
                     requests += u64::from(!is_any(&["select", "multi", "exec"]));
                     flushes += u64::from(args.is(0, "flushall"));
                     transaction.copy(args, raw, self)?;
+                    last_written =
+                        (args.is(0, "unlink") && transaction.bytes.is_empty()).then_some(raw.len());
                 }
                 Ok(Next::Continue)
             });

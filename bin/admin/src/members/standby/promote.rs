@@ -44,7 +44,9 @@ pub(super) fn run(flags: &Flags) -> Result<()> {
         }
     });
     if site.peer_error().is_none()
-        && site.silence_ms().is_some()
+        && site
+            .silence_ms()
+            .is_some_and(|silence_ms| silence_ms < 1500)
         && site.with_link("refused").next().is_none()
     {
         output::notice(

@@ -5,6 +5,7 @@
 //! because the keys still exist on their owner.
 
 use almandine_cluster::history::Id;
+use almandine_cluster::site::TRIM_TAG;
 use almandine_cluster::slot::{Slot, SlotSet};
 use almandine_storage::Removed;
 
@@ -126,6 +127,10 @@ fn trim_slice(core: &mut Core, trim: &mut Trim) {
     if std::mem::replace(&mut trim.flushes, db.flushes()) != db.flushes() {
         trim.cursor = 0;
     }
+    let is_paired = core
+        .cluster
+        .cluster_view()
+        .is_some_and(|view| view.topology.site().is_some());
     let (mut removed, mut count) = (Removed::default(), 0);
     while let Some(&slot) = trim.slots.last() {
         let keys = core.keyspace.dbs[0].remove_from_slot(
@@ -136,6 +141,11 @@ fn trim_slice(core: &mut Core, trim: &mut Trim) {
         );
         trim.slots.pop_if(|_| trim.cursor == 0);
         core.keyspace.changes.unlinked(&keys);
+        if is_paired && !keys.is_empty() {
+            core.keyspace
+                .changes
+                .journal_unawaited(&[b"PING", TRIM_TAG]);
+        }
         count += keys.len() as u64;
         if !keys.is_empty() && core.is_over(&slice) {
             break;

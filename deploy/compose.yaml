@@ -70,8 +70,8 @@ configs:
         mode tcp
         timeout connect 1s
         timeout check 500ms
-        timeout client 1h
-        timeout server 1h
+        timeout client 24d
+        timeout server 24d
       # The container engine's DNS server does not cache the addresses of containers.
       resolvers containers
         parse-resolv-conf

@@ -76,7 +76,7 @@ metadata:
   labels: {app.kubernetes.io/name: almandine-cluster}
   annotations:
     almandine/fixed-values: cluster
-    almandine/pod-checksum: "c45c11b85185d0ff3ebd63ff279581350de2cf25b064f62762288441d01239aa"
+    almandine/pod-checksum: "3a64540a508fb5a4363e9b34758eafc503bd0f5cb32096d078e15a58f0380634"
 spec:
   serviceName: almandine-cluster-nodes
   replicas: 6
@@ -202,8 +202,11 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: auth, mountPath: /auth, readOnly: true}
+            # For `almandine check`, since the root file system is read-only.
+            - {name: tmp, mountPath: /tmp}
       volumes:
         - {name: auth, secret: {secretName: "almandine-cluster"}}
+        - {name: tmp, emptyDir: {}}
   volumeClaimTemplates:
     - metadata: {name: data}
       spec:

@@ -77,7 +77,7 @@ metadata:
   labels: {app.kubernetes.io/name: almandine}
   annotations:
     almandine/fixed-values: group mymaster
-    almandine/pod-checksum: "49f679aa5a15c1c24fea38aca8b7a56c9d2a6b84307d23f34ff0ce6a012a01b7"
+    almandine/pod-checksum: "7e2bc661d0dfa629bf0411d52556932ee1f5c79930b0ea217528ebd5c75cc4cb"
 spec:
   serviceName: almandine-nodes
   replicas: 3
@@ -204,8 +204,11 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: auth, mountPath: /auth, readOnly: true}
+            # For `almandine check`, since the root file system is read-only.
+            - {name: tmp, mountPath: /tmp}
       volumes:
         - {name: auth, secret: {secretName: "almandine"}}
+        - {name: tmp, emptyDir: {}}
   volumeClaimTemplates:
     - metadata: {name: data}
       spec:

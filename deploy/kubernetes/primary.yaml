@@ -26,8 +26,9 @@ data:
       mode tcp
       timeout connect 1s
       timeout check 500ms
-      timeout client 1h
-      timeout server 1h
+      # About the most that HAProxy allows, for idle subscribers. TCP keepalive finds dead peers.
+      timeout client 24d
+      timeout server 24d
       option clitcpka
       option srvtcpka
     listen primary
@@ -136,7 +137,7 @@ spec:
     metadata:
       labels: {app.kubernetes.io/name: almandine-primary}
       annotations:
-        almandine/config-checksum: "5656db38b98b8e3c93ff5c6225c751e5b75c79960b9bf0449b21b8aa81a567ff"
+        almandine/config-checksum: "c172117d2dcd10244f3e1b208622108a4dceafda16be7e6fb24cc469307f0b8d"
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
@@ -148,6 +149,14 @@ spec:
         runAsUser: 65532
         seccompProfile:
           type: RuntimeDefault
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: {app.kubernetes.io/name: almandine-primary}
       containers:
         - name: haproxy
           image: "docker.io/library/haproxy:lts"

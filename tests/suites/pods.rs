@@ -11,6 +11,7 @@ const MODES: [&str; 3] = ["standalone", "group", "cluster"];
 /// Values that enable the optional parts of the templates.
 const OPTIONS: &str = "tls.existingSecret=tls,auth.existingSecret=auth,serviceMonitor.enabled=true,\
     failureDomain=zone,persistence.storageClass=fast,podLabels.a=b,podAnnotations.a=b,nodeSelector.a=b,\
+    extraVolumes[0].name=acl,extraVolumes[0].secret.secretName=acl,extraVolumeMounts[0].name=acl,extraVolumeMounts[0].mountPath=/acl,\
     tolerations[0].operator=Exists,imagePullSecrets[0].name=registry,priorityClassName=high,\
     hooks.podAnnotations.a=b,proxy.serviceAnnotations.a=b,endpoint.serviceAnnotations.a=b,\
     standby.user=site,standby.existingSecret=site,standby.sentinelPasswordKey=sentinel,\

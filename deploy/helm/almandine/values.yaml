@@ -151,6 +151,9 @@ podLabels: {}
 podAnnotations: {}
 # Replaces the default, which prefers one pod per host.
 affinity: {}
+# More volumes and their mounts, in the syntax of a pod: for example, a Secret with an ACL file.
+extraVolumes: []
+extraVolumeMounts: []
 
 # For all pods.
 nodeSelector: {}

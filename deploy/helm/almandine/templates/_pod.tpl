@@ -202,6 +202,11 @@ spec:
         {{- if (.Values.external).addresses }}
         - {name: external, mountPath: /external, readOnly: true}
         {{- end }}
+        # For `almandine check`, since the root file system is read-only.
+        - {name: tmp, mountPath: /tmp}
+        {{- with .Values.extraVolumeMounts }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
   volumes:
     {{- include "almandine.secretVolumes" . | nindent 4 }}
     {{- range $volume, $secret := $standbySecrets }}{{ if $secret }}
@@ -220,5 +225,9 @@ spec:
     {{- end }}
     {{- if (.Values.external).addresses }}
     - {name: external, configMap: {name: {{ $name }}-external}}
+    {{- end }}
+    - {name: tmp, emptyDir: {}}
+    {{- with .Values.extraVolumes }}
+    {{- toYaml . | nindent 4 }}
     {{- end }}
 {{- end -}}

@@ -9,8 +9,9 @@ defaults
   mode tcp
   timeout connect 1s
   timeout check 500ms
-  timeout client 1h
-  timeout server 1h
+  # About the most that HAProxy allows, for idle subscribers. TCP keepalive finds dead peers.
+  timeout client 24d
+  timeout server 24d
   option clitcpka
   option srvtcpka
 listen primary
@@ -82,6 +83,14 @@ spec:
         almandine/config-checksum: {{ include "almandine.haproxy" . | sha256sum | quote }}
     spec:
       {{- include "almandine.podDefaults" . | nindent 6 }}
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: {app.kubernetes.io/name: {{ $name }}-primary}
       containers:
         - name: haproxy
           image: {{ quote .Values.proxy.image }}

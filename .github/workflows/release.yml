@@ -29,11 +29,16 @@ jobs:
           grep -Fx "## $version" CHANGELOG.md
       - run: rustup default 1.95 && sudo apt-get update && sudo apt-get install -y redis-tools
       - run: deploy/package && deploy/smoke-test target/*-linux-gnu/dist/almandine
-      - name: Build the image
+      - name: Build the images
         run: |
           docker build -f deploy/Containerfile --build-arg "SOURCE_COMMIT=$GITHUB_SHA" -t "almandine:$(uname -m)" .
           docker run --rm "almandine:$(uname -m)" --version
-          docker save -o "target/package/$(uname -m).image" "almandine:$(uname -m)"
+          drop_in=almandine:drop-in-$(uname -m)
+          docker build -f deploy/drop-in/Containerfile --build-arg "MINIMAL=almandine:$(uname -m)" -t "$drop_in" deploy/drop-in
+          docker run -d --name drop-in "$drop_in" redis-server --appendonly yes
+          timeout 60 sh -c 'until docker exec drop-in redis-cli -e ping; do sleep 1; done'
+          docker stop drop-in
+          docker save -o "target/package/$(uname -m).image" "almandine:$(uname -m)" "$drop_in"
       - uses: actions/upload-artifact@v4
         with:
           name: ${{ matrix.runner }}
@@ -86,7 +91,7 @@ jobs:
         with:
           path: release
           merge-multiple: true
-      - name: Publish the image, the chart and the packages
+      - name: Publish the images, the chart and the packages
         working-directory: release
         run: |
           version=${GITHUB_REF_NAME#v} repository=ghcr.io/${GITHUB_REPOSITORY,,}
@@ -95,8 +100,11 @@ jobs:
             docker load -i $machine.image
             docker tag almandine:$machine "$repository:$version-$machine"
             docker push "$repository:$version-$machine"
+            docker tag almandine:drop-in-$machine "$repository:$version-drop-in-$machine"
+            docker push "$repository:$version-drop-in-$machine"
           done
-          docker buildx imagetools create -t "$repository:$version" "$repository:$version"-{x86_64,aarch64}
+          docker buildx imagetools create -t "$repository:$version-drop-in" -t "$repository:drop-in" "$repository:$version-drop-in"-{x86_64,aarch64}
+          docker buildx imagetools create -t "$repository:$version" -t "$repository:latest" "$repository:$version"-{x86_64,aarch64}
           sed -i "s|repository: almandine$|repository: $repository|" ../deploy/helm/almandine/values.yaml
           helm package ../deploy/helm/almandine
           sha256sum almandine* >SHA256SUMS

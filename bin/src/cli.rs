@@ -5,7 +5,7 @@ use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
 
 use almandine_catalog::Renames;
-use almandine_catalog::params::directives::{DIRECTIVES, DirectiveKind};
+use almandine_catalog::params::directives::{DIRECTIVES, DirectiveKind, is_ignored_module_param};
 use almandine_catalog::params::layers::{Account, Layers};
 use almandine_catalog::params::{Param, Params, Support, TABLE, conf};
 use almandine_engine::commands::table;
@@ -17,7 +17,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command, Subcommand as _};
 
 use crate::garnet::{MissingDir, Origin, Replacement, SettingError, Settings, Translation};
 use crate::subcommands::Subcommand;
-use crate::{garnet, mistakes};
+use crate::{aliases, garnet, mistakes};
 
 /// The configuration that a node starts with.
 #[derive(Debug)]
@@ -71,7 +71,7 @@ impl From<SettingError> for EarlyExit {
 /// # Errors
 /// Returns the message to print if help or the version was requested, or the configuration is invalid.
 pub(crate) fn parse(args: impl Iterator<Item = OsString>) -> Result<StartupConfig, EarlyExit> {
-    let args = join_flag_values(args);
+    let (args, module_params) = split_off_module_params(join_flag_values(args));
     // Only the help needs the subcommands. With them, clap would report any stray word as a subcommand.
     let matches = match node_command().try_get_matches_from(&args) {
         Err(error) if error.kind() == ErrorKind::DisplayHelp => {
@@ -82,6 +82,7 @@ pub(crate) fn parse(args: impl Iterator<Item = OsString>) -> Result<StartupConfi
     let mut settings = Settings::from_args(&args);
     let config_file = config_file(&matches, &mut settings)?;
     let mut layers = Layers::new(table::named);
+    aliases::set_defaults(&mut layers).map_err(EarlyExit::Configuration)?;
     translation(&settings, &mut layers, &matches, Origin::File).apply()?;
     let config_error = |error: &dyn std::fmt::Display| EarlyExit::Configuration(error.to_string());
     if let Some(path) = &config_file {
@@ -107,6 +108,11 @@ pub(crate) fn parse(args: impl Iterator<Item = OsString>) -> Result<StartupConfi
         translation(&settings, &mut layers, &matches, Origin::Flag),
         &matches,
     )?;
+    for name in module_params {
+        layers
+            .flag(&name, &[])
+            .map_err(|reason| usage_error(&format!("--{name}"), &reason))?;
+    }
     let (renames, accounts) = (layers.renames().clone(), layers.accounts().to_vec());
     let (mut params, mut warnings) = layers.finish().map_err(|error| config_error(&error))?;
     garnet::reconcile(&settings, &mut params, &accounts)?;
@@ -126,7 +132,7 @@ pub(crate) fn parse(args: impl Iterator<Item = OsString>) -> Result<StartupConfi
 /// Returns whether `args` are syntactically valid arguments of a node.
 pub(crate) fn accepts(args: impl Iterator<Item = OsString>) -> bool {
     node_command()
-        .try_get_matches_from(join_flag_values(args))
+        .try_get_matches_from(split_off_module_params(join_flag_values(args)).0)
         .is_ok()
 }
 
@@ -176,6 +182,19 @@ fn join_flag_values(args: impl Iterator<Item = OsString>) -> Vec<OsString> {
         }
     }
     joined
+}
+
+/// Returns the arguments for clap, and the names of the ignored module parameters, which are known only by prefix.
+fn split_off_module_params(joined: Vec<OsString>) -> (Vec<OsString>, Vec<String>) {
+    let (mut args, mut names) = (Vec::new(), Vec::new());
+    for arg in joined {
+        let text = arg.to_string_lossy();
+        match text.strip_prefix("--").and_then(|it| it.split_once('=')) {
+            Some((name, _)) if is_ignored_module_param(name) => names.push(name.to_owned()),
+            _ => args.push(arg),
+        }
+    }
+    (args, names)
 }
 
 /// Rewrites the single argument `--save 60 1` to `--save=60\01`. As in Redis, it is split like a config file line.

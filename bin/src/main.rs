@@ -1,15 +1,18 @@
 //! The `almandine` binary: parses the configuration, sets up logging and runs a node or a subcommand.
 //!
 //! ```text
-//!   arguments, environment, file ── cli.rs, garnet/ ──▶ parameters ──▶ logging.rs, pid_file.rs ──▶ almandine_node::run
+//!   arguments, environment, file ── cli.rs, garnet/ ──▶ parameters ──▶ logging/, pid_file.rs ──▶ almandine_node::run
 //!
 //!   service.rs    the Windows service        supervisor.rs  systemd and Upstart notifications
 //!   signals.rs    shutdown, log reopening    subcommands.rs the list of subcommands
 //!   drill/        failover test under load   dev/           local nodes for development
 //!   manual.rs     man pages and completions  check/         offline checks of a node's files
 //!   startup.rs    steps that check shares    mistakes.rs    advice on wrong flags and units
+//!   sentinel_conf.rs  the command line that replaces a sentinel.conf
+//!   aliases.rs    the names redis-server and redis-cli
 //! ```
 
+mod aliases;
 mod check;
 mod cli;
 mod dev;
@@ -19,6 +22,7 @@ mod logging;
 mod manual;
 mod mistakes;
 mod pid_file;
+mod sentinel_conf;
 mod service;
 mod signals;
 mod startup;
@@ -40,6 +44,7 @@ use almandine_node::actors::config::membership::Membership;
 use almandine_platform::service::{Daemon, Fork, detach};
 use tracing::{error, warn};
 
+use crate::aliases::Alias;
 use crate::cli::{EarlyExit, StartupConfig};
 use crate::logging::Log;
 use crate::pid_file::PidFile;
@@ -54,6 +59,9 @@ const DAEMON_PID_FILE: &str = "/var/run/redis.pid";
 
 fn main() -> ExitCode {
     almandine_platform::process::prepare();
+    if Alias::of_process() == Some(Alias::Client) {
+        return almandine_admin::redis_cli();
+    }
     let mut args: Vec<OsString> = std::env::args_os().skip(1).collect();
     if args.iter().take(2).eq(drill::CHILD_NODE) {
         args.drain(..2);
@@ -61,6 +69,7 @@ fn main() -> ExitCode {
     } else if let Some(code) = subcommands::dispatch(&args) {
         return code;
     }
+    aliases::extend_arguments(&mut args);
     start(args)
 }
 
@@ -99,6 +108,7 @@ fn run(config: StartupConfig) -> ExitCode {
     log_panics();
     let logs_to_terminal = log.is_on_terminal();
     let warnings = warnings.into_iter().chain(supervisor_warning);
+    let warnings = warnings.chain(aliases::warnings(&params, &users));
     for warning in warnings.chain(warning) {
         warn!("{warning}");
     }
@@ -146,7 +156,7 @@ fn maybe_daemonize(
     if !params.daemonize || supervisor.is_present() {
         return Ok(None);
     }
-    if params.logfile.is_empty() {
+    if params.logfile.is_empty() && !params.syslog_enabled {
         print_error("Logs will be discarded: daemonize is enabled but logfile is not set");
     }
     match detach() {

@@ -25,12 +25,26 @@ pub(crate) fn prepare(
     let renamed = table::rename(renames);
     assert!(renamed, "renames must precede the first lookup");
     enter_dir(params)?;
+    check_aof_access(params)?;
     acl::file::load_at_startup(params, table::index(), accounts)
 }
 
 pub(crate) fn enter_dir(params: &Params) -> Result<(), String> {
     std::env::set_current_dir(&params.dir)
         .map_err(|error| format!("Can't chdir to '{}': {error}", params.dir))
+}
+
+/// Fails if the AOF's directory cannot be entered, which the loader would take for a missing AOF.
+fn check_aof_access(params: &Params) -> Result<(), String> {
+    let dir = &params.appenddirname;
+    match Path::new(dir).join(&params.appendfilename).try_exists() {
+        Err(error) if params.appendonly && error.kind() == io::ErrorKind::PermissionDenied => {
+            Err(format!(
+                "Can't read the AOF directory '{dir}': {error}; run as its owner, or change the owner"
+            ))
+        }
+        _ => Ok(()),
+    }
 }
 
 pub(crate) fn log_file_error(params: &Params, error: &io::Error) -> String {

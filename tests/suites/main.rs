@@ -18,6 +18,7 @@ mod data_files;
 mod differential;
 mod disk_full;
 mod docs;
+mod drop_in;
 mod endpoint;
 mod failovers;
 mod files;

@@ -7,7 +7,7 @@
 //!   store/        directories and object storage
 //!   output.rs     tables, progress bars and confirmation
 //!
-//!   cli/          runs any command
+//!   cli/          runs any command, also under the name redis-cli
 //!   backup/       copies snapshots, and records the writes after them
 //!   restore/      loads a backup or RDB files
 //!   status/       health, nodes and warnings; past failovers
@@ -40,6 +40,7 @@ mod verify;
 use std::process::ExitCode;
 
 pub use self::backup::is_backup;
+pub use self::cli::redis_cli;
 use self::members::{failover, layout, recover, remove, standby};
 pub use self::restore::{CommandLookup, RecordedCommand, check_backup};
 use self::status::history;

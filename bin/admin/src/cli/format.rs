@@ -44,7 +44,7 @@ impl Format {
 }
 
 /// Returns the elements of an aggregate; those of a map alternate between names and values.
-fn elements(value: &Value) -> Option<Vec<&Value>> {
+pub(super) fn elements(value: &Value) -> Option<Vec<&Value>> {
     match value {
         Value::Array(all) | Value::Set(all) | Value::Push(all) => Some(all.iter().collect()),
         Value::Map(pairs) => Some(

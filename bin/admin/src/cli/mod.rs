@@ -1,6 +1,7 @@
 //! `almandine cli`: runs commands from the arguments, from standard input or at a prompt.
 
 mod broadcast;
+mod compatible;
 mod entry;
 mod format;
 mod manual;
@@ -17,6 +18,7 @@ use almandine_protocol::Value;
 use almandine_protocol::quoting::unquote;
 use anyhow::{Context, Result, ensure};
 
+pub use self::compatible::redis_cli;
 use self::format::Format;
 use self::prompt::Prompt;
 use self::session::{Routing, Session};

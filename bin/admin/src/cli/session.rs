@@ -8,7 +8,7 @@ use super::{STREAMING, Words, primary};
 use crate::client::{Address, Connection, Connector};
 use crate::output;
 
-const REDIRECTS_MAX: usize = 16;
+pub(super) const REDIRECTS_MAX: usize = 16;
 /// A script can return READONLY after it has written, and a flush must hit only the node that it was meant for.
 const NEVER_REPEATED: &[&str] = &["eval", "evalsha", "fcall", "exec", "flushall", "flushdb"];
 
@@ -308,7 +308,7 @@ impl Session {
     }
 }
 
-fn next_reply(connection: &mut Connection) -> Result<Value> {
+pub(super) fn next_reply(connection: &mut Connection) -> Result<Value> {
     loop {
         match connection.receive()? {
             // An invalidation is not the reply, but a subscription has no other.

@@ -6,6 +6,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use almandine_protocol::{ReplyDecoder, Value, write_request};
+use almandine_tls::ClientTls;
 use anyhow::{Context, Error, Result, bail};
 
 use super::transport::{Stage, Stream, Transport};
@@ -65,6 +66,22 @@ impl Connection {
             stage: Stage::Unused,
             first_requests: (!transport.is_other_server).then(Vec::new),
         })
+    }
+
+    /// Connects as an application would: without a login, and never in a reserved slot.
+    pub(crate) fn open_ordinary(
+        address: &Address,
+        tls: Option<ClientTls>,
+        timeout: Duration,
+    ) -> io::Result<Connection> {
+        let transport = Transport {
+            tls,
+            timeout,
+            is_other_server: false,
+        };
+        let mut connection = Connection::open(&transport, address)?;
+        connection.first_requests = None;
+        Ok(connection)
     }
 
     pub(crate) fn address(&self) -> &Address {

@@ -19,9 +19,9 @@ pub(crate) struct Endpoint {
 /// What a URL has besides its address.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct UrlOptions {
-    pub(super) uses_tls: bool,
-    pub(super) user: Option<String>,
-    pub(super) password: Option<String>,
+    pub(crate) uses_tls: bool,
+    pub(crate) user: Option<String>,
+    pub(crate) password: Option<String>,
     pub(crate) db: Option<u32>,
 }
 

@@ -238,6 +238,8 @@ bitflags::bitflags! {
         const PADS_VALUE = 1 << 14;
         /// Any node serves it, but COMMAND reports its first argument as a key. Otherwise redis-py cannot choose a node.
         const FEIGNS_KEY = 1 << 15;
+        /// May use the source or the destinations of a time series, which the request does not name.
+        const FOLLOWS_RULES = 1 << 16;
     }
 }
 
@@ -380,6 +382,7 @@ bitflags::bitflags! {
         const TOPK = 1 << 27;
         const TDIGEST = 1 << 28;
         const SEARCH = 1 << 29;
+        const TIMESERIES = 1 << 30;
     }
 }
 

@@ -13,15 +13,18 @@ pub enum Module {
     VectorSet,
     /// RediSearch.
     Search,
+    /// RedisTimeSeries.
+    TimeSeries,
 }
 
 impl Module {
     /// All modules, in the order of MODULE LIST.
-    pub const ALL: [Module; 4] = [
+    pub const ALL: [Module; 5] = [
         Module::Json,
         Module::Probabilistic,
         Module::VectorSet,
         Module::Search,
+        Module::TimeSeries,
     ];
 
     pub(crate) fn of(group: Group, acl: Acl) -> Option<Module> {
@@ -30,6 +33,7 @@ impl Module {
             Group::Module if acl.contains(Acl::JSON) => Some(Module::Json),
             Group::Module if acl.intersects(probabilistic) => Some(Module::Probabilistic),
             Group::Module if acl.contains(Acl::SEARCH) => Some(Module::Search),
+            Group::Module if acl.contains(Acl::TIMESERIES) => Some(Module::TimeSeries),
             Group::Module => Some(Module::VectorSet),
             _ => None,
         }
@@ -42,6 +46,7 @@ impl Module {
             Module::Probabilistic => "bf",
             Module::VectorSet => "vectorset",
             Module::Search => "search",
+            Module::TimeSeries => "timeseries",
         }
     }
 
@@ -51,6 +56,7 @@ impl Module {
             Module::Json | Module::Probabilistic => 80800,
             Module::VectorSet => 1,
             Module::Search => 80400,
+            Module::TimeSeries => 81000,
         }
     }
 

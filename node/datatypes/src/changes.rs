@@ -1,6 +1,7 @@
 //! Changes made by a batch of requests: writes for the journal (the stream that feeds the AOF and the replicas),
 //! touched keys for WATCH, and keyspace notifications.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
 use almandine_catalog::Args;
@@ -50,7 +51,12 @@ pub struct Changes {
     pub rewritten_count: usize,
     /// The writes of the batch, or `None` while the journal is disabled.
     pub writes: Option<WriteBuffer>,
+    /// Collected only during the export of slots.
+    pub links: Option<Links>,
 }
+
+/// For each time series that a request has named, the other keys that its rules have led to.
+pub type Links = BTreeMap<Vec<u8>, BTreeSet<Vec<u8>>>;
 
 /// Writes encoded as a Redis replication stream: RESP requests, with a SELECT whenever the database changes.
 #[derive(Debug, Default)]
@@ -107,6 +113,16 @@ impl Changes {
     pub fn touch(&mut self, db: usize, key: &[u8]) {
         if self.watched {
             self.touched.push((db, key.to_vec()));
+        }
+    }
+
+    /// Records that a command for `key` also depends on `other`.
+    pub(crate) fn follow_link(&mut self, key: &[u8], other: &[u8]) {
+        if let Some(links) = &mut self.links {
+            links
+                .entry(key.to_vec())
+                .or_default()
+                .insert(other.to_vec());
         }
     }
 

@@ -29,6 +29,7 @@ pub mod hash;
 pub mod help;
 pub mod hyperloglog;
 pub mod json;
+pub mod label_query;
 mod large_values;
 pub mod list;
 mod origin;
@@ -40,6 +41,7 @@ pub mod set;
 pub mod sorted_set;
 pub mod stream;
 pub mod string;
+pub mod time_series;
 pub mod vector;
 pub mod work;
 

@@ -47,6 +47,7 @@ macro_rules! with_collections {
             PathHash "pathhash" path_hash_mut;
             VectorSet "vectorset" vector_set_mut;
             Suggestions "trietype0" suggestions_mut;
+            TimeSeries "TSDB-TYPE" time_series_mut;
         }
     };
 }

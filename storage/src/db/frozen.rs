@@ -12,7 +12,13 @@ impl Entry {
     pub(super) fn freezes_cheaply(&self) -> bool {
         matches!(
             self.kind(),
-            Kind::Hash | Kind::Set | Kind::Zset | Kind::List | Kind::Stream | Kind::Array
+            Kind::Hash
+                | Kind::Set
+                | Kind::Zset
+                | Kind::List
+                | Kind::Stream
+                | Kind::Array
+                | Kind::TimeSeries
         )
     }
 
@@ -31,6 +37,7 @@ impl Entry {
                 value.parted().map_or(0, Parted::index_memory)
             }
             ValueRef::Array(_) => 0,
+            ValueRef::TimeSeries(series) => series.chunks().len() * size_of::<usize>(),
             _ => self.heap_memory(SIZE_SAMPLES),
         }
     }

@@ -30,6 +30,7 @@ impl KeySize {
             ValueRef::Array(it) => Some(it.len()),
             ValueRef::VectorSet(it) => Some(it.len()),
             ValueRef::Suggestions(dictionary) => Some(dictionary.len()),
+            ValueRef::TimeSeries(series) => Some(series.stored_count()),
             _ => None,
         });
         KeySize {

@@ -158,7 +158,7 @@ impl Hasher {
     }
 }
 
-/// Returns the number of bytes or elements. The dimensions of a filter or sketch are among its items instead.
+/// Returns the number of bytes or elements. The dimensions of a filter, sketch or time series are among its items instead.
 fn length(value: ValueRef<'_>) -> u64 {
     let length = match value {
         ValueRef::String(text) => text.len(),
@@ -177,6 +177,7 @@ fn length(value: ValueRef<'_>) -> u64 {
         | ValueRef::Cuckoo(_)
         | ValueRef::CountMin(_)
         | ValueRef::TopK(_)
+        | ValueRef::TimeSeries(_)
         | ValueRef::TDigest(_) => 0,
     };
     length as u64

@@ -11,6 +11,7 @@ use crate::list::End;
 use crate::probabilistic::RdbItem;
 use crate::stream::{Group, Id};
 use crate::tier::{PartError, PartReads, Waiting};
+use crate::time_series::{Field, TIME_MAX, TimeSeries};
 use crate::{Array, Json, List, StrRef, Stream, Suggestions, ValueRef, VectorSet, hyperloglog};
 
 pub(super) fn add_part(
@@ -30,6 +31,7 @@ pub(super) fn add_part(
         ValueRef::Json(json) => add_json(json, at, hasher),
         ValueRef::VectorSet(set) => add_vectors(set, at, hasher),
         ValueRef::Suggestions(dictionary) => add_suggestions(dictionary, at, hasher),
+        ValueRef::TimeSeries(series) => add_series(series, at, hasher),
         ValueRef::Bloom(it) => add_items(it.rdb_items(to_usize(at.section)), at, hasher),
         ValueRef::Cuckoo(it) => add_items(it.rdb_items(to_usize(at.section)), at, hasher),
         ValueRef::CountMin(it) => add_items(it.rdb_items(to_usize(at.section)), at, hasher),
@@ -162,6 +164,28 @@ fn add_suggestions(
         hasher.bytes(entry.text());
         hasher.number(entry.score().to_bits().into());
         hasher.bytes(entry.payload().unwrap_or_default());
+    }
+    None
+}
+
+fn add_series(series: &TimeSeries, at: &Position, hasher: &mut Hasher) -> Option<Position> {
+    if at.section == 0 {
+        for field in series.digested_fields() {
+            match field {
+                Field::Uint(number) => hasher.number(number),
+                Field::Double(number) => hasher.number(number.to_bits()),
+                Field::Text(text) => hasher.bytes(text),
+            }
+        }
+    }
+    for sample in series.range(at.index, TIME_MAX) {
+        if hasher.is_full() {
+            return Some(position(1, to_usize(sample.time)));
+        }
+        hasher.number(sample.time);
+        hasher.number(sample.value.to_bits());
+        // Samples are adjacent in memory, so they cost less than other elements.
+        hasher.cost += super::ELEMENT_COST / 8;
     }
     None
 }

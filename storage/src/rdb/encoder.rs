@@ -93,7 +93,7 @@ impl Encoder {
     /// Writes a key with its metadata and value.
     pub fn entry(&mut self, entry: StoredKey<'_>, out: &mut Vec<u8>) {
         self.key_header(entry, out);
-        self.value(entry.value, out);
+        self.value(entry.key, entry.value, out);
     }
 
     /// Writes a key's metadata, type byte and name.
@@ -120,7 +120,7 @@ impl Encoder {
     /// Writes a type byte and a value, as in DUMP payloads.
     pub(super) fn typed_value(&mut self, value: ValueRef<'_>, out: &mut Vec<u8>) {
         out.push(self.rdb_type(value));
-        self.value(value, out);
+        self.value(&[], value, out);
     }
 
     /// Returns the hash if `value` needs Valkey's field TTL encoding.
@@ -140,9 +140,12 @@ impl Encoder {
         }
     }
 
-    fn value(&mut self, value: ValueRef<'_>, out: &mut Vec<u8>) {
+    fn value(&mut self, key: &[u8], value: ValueRef<'_>, out: &mut Vec<u8>) {
         let (mut at, mut budget) = (EncodeCursor::default(), usize::MAX);
-        while !PartWriter::new(self, usize::MAX, &mut at, &mut budget, out).value(value) {
+        while !PartWriter::new(self, usize::MAX, &mut at, &mut budget, out)
+            .for_key(key)
+            .value(value)
+        {
             assert!(
                 at.missing_node.is_none(),
                 "a value is loaded before it is encoded at once"

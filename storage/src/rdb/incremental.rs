@@ -40,6 +40,8 @@ pub(crate) struct PartWriter<'a> {
     encoder: &'a mut Encoder,
     /// Strings longer than this are written uncompressed and in chunks.
     chunk_threshold: usize,
+    /// The key of the value, which a time series repeats. It is empty in a DUMP payload.
+    pub(crate) key: &'a [u8],
     /// The resume point.
     pub(crate) at: &'a mut EncodeCursor,
     /// Remaining budget in bytes.
@@ -73,10 +75,15 @@ impl<'a> PartWriter<'a> {
         PartWriter {
             encoder,
             chunk_threshold,
+            key: &[],
             at,
             budget,
             out,
         }
+    }
+
+    pub(super) fn for_key(self, key: &'a [u8]) -> Self {
+        PartWriter { key, ..self }
     }
 
     /// Writes a value without its type byte. Returns `true` once it is complete.
@@ -232,7 +239,9 @@ impl KeyEncoder for RdbKeyEncoder {
             self.encoder.key_header(entry, out);
             *budget = budget.saturating_sub(entry.key.len() + STRING_COST).max(1);
         }
-        PartWriter::new(&mut self.encoder, CHUNK_THRESHOLD, at, budget, out).value(entry.value)
+        PartWriter::new(&mut self.encoder, CHUNK_THRESHOLD, at, budget, out)
+            .for_key(entry.key)
+            .value(entry.value)
     }
 }
 

@@ -46,7 +46,8 @@ impl<I: Input> Decoder<I> {
             ("trietype0", 1) => self.suggestions(),
             ("almn-etag", 0) => self.tagged_string(),
             ("almn-zttl", 0) => self.expiring_zset(),
-            ("TSDB-TYPE", _) => Err(DecodeError::unsupported("a time series")),
+            ("TSDB-TYPE", 4..=9) => self.time_series(version),
+            ("graphdata" | "graphmeta", _) => Err(DecodeError::unsupported("a graph")),
             ("bloomfltr", _) => Err(DecodeError::unsupported("a Valkey Bloom filter")),
             _ => Err(DecodeError::unsupported(format!(
                 "a value of the module type \"{name}\" in encoding {version}"
@@ -67,20 +68,18 @@ impl<I: Input> Decoder<I> {
     pub(super) fn module_aux(&mut self) -> Result<Option<Vec<u8>>, DecodeError> {
         let (name, version) = self.module_type()?;
         let description = match name.as_str() {
-            "ft_index0" => "a search index",
-            "Vk-Search" => "a Valkey search index",
-            "scdtype00" => "a search dictionary",
-            _ => {
-                return Err(DecodeError::unsupported(format!(
-                    "data of the module type \"{name}\""
-                )));
-            }
+            "ft_index0" => Some("a search index"),
+            "Vk-Search" => Some("a Valkey search index"),
+            "scdtype00" => Some("a search dictionary"),
+            "graphdata" => Some("graph data"),
+            "GearsType" => Some("a RedisGears library"),
+            _ => None,
         };
         // Whether the block precedes or follows the keys.
         self.module_uint()?;
-        // An empty block has no items, or only a count of zero.
+        // An empty block has no items, or only a count of zero. In an unknown module, that zero might be a value.
         let mut opcode = length::read_plain(&mut self.input)?;
-        if opcode == module_opcode::UNSIGNED {
+        if opcode == module_opcode::UNSIGNED && description.is_some() {
             match length::read_plain(&mut self.input)? {
                 0 => opcode = length::read_plain(&mut self.input)?,
                 count if name == "ft_index0" => {
@@ -94,9 +93,12 @@ impl<I: Input> Decoder<I> {
                 _ => {}
             }
         }
-        match opcode {
-            module_opcode::END => Ok(None),
-            _ => Err(DecodeError::unsupported(description)),
+        match (opcode, description) {
+            (module_opcode::END, _) => Ok(None),
+            (_, Some(description)) => Err(DecodeError::unsupported(description)),
+            (_, None) => Err(DecodeError::unsupported(format!(
+                "data of the module type \"{name}\""
+            ))),
         }
     }
 

@@ -98,6 +98,8 @@ impl Entry {
             _ if value.has_parts() => false,
             // A record would lose the graph of the one and the scan cursors of the other.
             ValueRef::VectorSet(_) | ValueRef::PathHash(_) => false,
+            // Rules reach keys that a request does not name, and that nothing has read ahead.
+            ValueRef::TimeSeries(series) => !series.is_linked(),
             // Elements must expire without a read.
             ValueRef::Hash(hash) => !hash.tracks_ttls(),
             ValueRef::Set(set) => set.backing_hash().is_none(),

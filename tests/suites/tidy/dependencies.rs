@@ -101,6 +101,7 @@ const DEPENDENCIES: &[Dependency] = &[
             "storage/search/src/index/dictionary.rs",
             "storage/search/src/index/vectors/digests.rs",
             "storage/src/regex.rs",
+            "storage/src/db/label_index.rs",
             "storage/src/tier/",
             "node/engine/src/registries/outgoing.rs",
             "node/engine/src/scripting/scripts.rs",
@@ -160,6 +161,7 @@ const DEPENDENCIES: &[Dependency] = &[
         "libc",
         &["node/platform/src/", "node/src/actors/connection/io_uring/"],
     ),
+    dependency("lz4_flex", &["storage/src/rdb/"]),
     dependency("libmimalloc_sys", &["bin/allocator/src/lib.rs"]),
     dependency(
         "memchr",
@@ -193,7 +195,13 @@ const DEPENDENCIES: &[Dependency] = &[
     // Matches untrusted patterns in linear time.
     dependency("regex_automata", &["storage/src/regex.rs"]),
     dependency("jsonc_parser", &["bin/src/garnet/file.rs"]),
-    dependency("zmij", &["storage/src/json/number.rs"]),
+    dependency(
+        "zmij",
+        &[
+            "storage/src/json/number.rs",
+            "storage/src/time_series/text.rs",
+        ],
+    ),
     // A third-party client for tests.
     dependency("redis", &[]),
     dependency(
@@ -203,6 +211,7 @@ const DEPENDENCIES: &[Dependency] = &[
             "bin/admin/src/import/scan.rs",
             "cluster/src/raft/state.rs",
             "cluster/src/site/",
+            "node/engine/src/cluster/label_query.rs",
             "node/engine/src/cluster/search.rs",
             "storage/search/src/pipeline/rows.rs",
         ],
@@ -211,6 +220,7 @@ const DEPENDENCIES: &[Dependency] = &[
         "serde_bytes",
         &[
             "node/forwarding/src/",
+            "node/engine/src/cluster/label_query.rs",
             "node/engine/src/cluster/search.rs",
             "storage/search/src/",
         ],
@@ -237,6 +247,7 @@ const DEPENDENCIES: &[Dependency] = &[
             "node/src/actors/owner/transport.rs",
             "bin/admin/src/",
             "cluster/src/",
+            "node/engine/src/cluster/label_query.rs",
             "node/engine/src/cluster/search.rs",
             "storage/search/src/",
             "node/monitoring/src/",
@@ -298,7 +309,7 @@ const DEPENDENCIES: &[Dependency] = &[
             "bin/allocator/",
         ],
     ),
-    dependency("tracing_subscriber", &["bin/src/logging.rs"]),
+    dependency("tracing_subscriber", &["bin/src/logging/"]),
     dependency("dunce", &["node/platform/src/"]),
     dependency("windows_service", &["node/platform/src/"]),
     dependency("windows_sys", &["node/platform/src/"]),
@@ -314,7 +325,13 @@ const DEPENDENCIES: &[Dependency] = &[
             "storage/search/src/",
         ],
     ),
-    dependency("zstd", &["node/src/actors/replication/compression.rs"]),
+    dependency(
+        "zstd",
+        &[
+            "node/src/actors/replication/compression.rs",
+            "storage/src/rdb/",
+        ],
+    ),
 ];
 
 #[test]

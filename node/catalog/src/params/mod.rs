@@ -9,6 +9,7 @@
 //!   directives.rs    directives that are not parameters   password.rs       password hashes
 //!   layers.rs        default < file < environment < flag  rewrite.rs        CONFIG REWRITE
 //!   version.rs       the reported Redis version           sharing.rs        cluster-wide parameters
+//!   modules.rs       `loadmodule` lines                   switch.rs         keywords that mean `yes`
 //! ```
 //!
 //! Every source uses the same parser for a parameter, so CONFIG SET accepts whatever CONFIG GET prints.
@@ -22,6 +23,7 @@ pub mod enums;
 pub mod group_name;
 pub mod kind;
 pub mod layers;
+mod modules;
 pub mod node_timeout;
 mod password;
 mod probability;
@@ -29,10 +31,12 @@ pub mod rewrite;
 pub mod secret_files;
 mod sentinel_port;
 mod sharing;
+mod switch;
 mod table;
 #[cfg(test)]
 mod tests;
 pub mod text;
+mod time_series;
 mod version;
 
 use std::borrow::Cow;

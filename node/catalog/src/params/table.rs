@@ -6,6 +6,8 @@
 //! `Live` parameters can be changed by CONFIG SET, `Protected` ones only with `enable-protected-configs`, and `Startup`
 //! ones never. `Inert` parameters are accepted but ignored; `Refused` ones reject any value but the default.
 
+use almandine_storage::time_series::DuplicatePolicy;
+
 use crate::events::Class;
 use crate::params::Support;
 use crate::params::Support::{Inert, Refused, Works};
@@ -22,6 +24,8 @@ use crate::params::kind::{
 use crate::params::node_timeout::{MillisOrAuto, NodeTimeout};
 use crate::params::password::Sha256Hex;
 use crate::params::probability::Probability;
+use crate::params::switch::YesNoOr;
+use crate::params::time_series::Difference;
 use crate::params::version::{DottedVersion, RedisVersion};
 
 const I32: i64 = i32::MAX as i64;
@@ -62,9 +66,9 @@ parameters! {
         max_new_tls_connections_per_cycle: u32 = "1", Int::unsigned(1, 1000), Live, Works, "Number of new TLS connections to accept before letting pending handshakes proceed.";
         bind_source_addr: String = "", Text::ANY, Live, Works, "Source address for connections to other nodes. Empty lets the kernel choose.";
         socket_mark_id: u32 = "0", Int::unsigned(0, U32), Startup, Inert("sockets are not marked"), "Firewall mark (`SO_MARK`) for sockets. 0 sets no mark.";
-        unixsocketgroup: String = "", Text::ANY, Startup, Refused("changing the socket's group is not supported (set the group of its directory instead)"), "Group that owns the Unix socket file.";
-        mptcp: bool = "no", YesNo, Startup, Refused("Multipath TCP is not supported"), "Use Multipath TCP for client connections.";
-        rdma_port: u16 = "0", Int::new(0, 65535), Startup, Refused("RDMA is not supported"), "Port for RDMA connections. 0 disables it.";
+        unixsocketgroup: String = "", Text::ANY, Startup, Works, "Name of the group that owns the Unix socket file. Empty keeps the default group.";
+        mptcp: bool = "no", YesNo, Startup, Inert("Multipath TCP is not supported"), "Use Multipath TCP for client connections.";
+        rdma_port: u16 = "0", Int::new(0, 65535), Startup, NO_RDMA, "Port for RDMA connections. 0 disables it.";
         rdma_bind: Vec<String> = "", Addresses, Startup, NO_RDMA, "Addresses to listen on for RDMA connections.";
         rdma_rx_size: u64 = "1048576", Int::new(65536, 16_777_216), Startup, NO_RDMA, "Size of the RDMA receive buffer in bytes.";
         rdma_completion_vector: i64 = "-1", Int::new(-1, 1024), Startup, NO_RDMA, "RDMA completion vector. -1 picks one at random.";
@@ -79,7 +83,7 @@ parameters! {
     }
     "General" {
         databases ~ "max-databases": usize = "16", Int::new(1, I32), Startup, Works, "Number of databases. Cluster mode uses only database 0.";
-        threads | "io-threads": usize = "0", Int::new(0, 128), Startup, Works, "Number of worker threads that serve connections. 0 starts one per CPU.";
+        threads | "io-threads": usize = "0", Int::new(0, 256).clamped(0, 128), Startup, Works, "Number of worker threads that serve connections. 0 starts one per CPU.";
         command_threads | "shards": usize = "0", Int::new(0, 128), Startup, Works, "Upper limit on the threads that execute commands in parallel under load; at most 64 are used. 0 means `threads`.";
         thread_busy_limit: u32 = "90", Int::new(0, 100), Live, Works, "CPU utilization, in percent, at which a worker thread hands connections to the next thread, provided that a CPU has that much spare capacity. 0 distributes connections evenly, and always executes commands on `command-threads` threads (one if that is 0).";
         busy_poll_us: u64 = "100", Int::new(0, 100_000), Live, Works, "Busy-poll instead of sleeping while a thread's only active client sends requests at most this many microseconds apart. Lowers latency but occupies a full CPU. 0 disables polling.";
@@ -97,7 +101,7 @@ parameters! {
         always_show_logo: bool = "no", YesNo, Startup, Inert("there is no logo"), "Print the logo at startup.";
         set_proc_title: bool = "yes", YesNo, Startup, TITLE, "Show the server's state in the process title.";
         proc_title_template: String = "{title} {listen-addr} {server-mode}", Text::PROCESS_TITLE, Live, TITLE, "Template for the process title.";
-        locale_collate: String = "", Text::LOCALE, Live, Works, "Locale for SORT ALPHA. Only byte order is supported: empty, `C` or `POSIX`.";
+        locale_collate: String = "", Text::ANY, Live, Inert("strings are always sorted in byte order"), "Locale for SORT ALPHA.";
         ignore_warnings: String = "", Text::ANY, Live, Inert("the startup checks that it suppresses are not performed"), "Startup warnings to ignore instead of refusing to start.";
         availability_zone: String = "", Text::ANY, Live, Works, "Availability zone of this node. Raft voters are distributed across zones, then across hosts. Empty means unspecified.";
         redis_version: RedisVersion = "8.10.0", DottedVersion, Startup, Works, "Redis version reported by INFO, HELLO and scripts. Clients and tools choose features by it; the available commands do not change.";
@@ -110,12 +114,13 @@ parameters! {
     }
     "Logging" {
         loglevel ~ "log-level" ~ "logger-level": LogLevel = "notice", OneOf::ANY, Live, Works, "Log verbosity. `nothing` disables logging.";
-        log_format: LogFormat = "text", OneOf::ANY, Startup, Works, "Log format: `text` lines, or one `json` object per line. `legacy` is an alias for `text`.";
+        log_format: LogFormat = "text", OneOf::ANY, Startup, Works, "Log format: `text` lines, `logfmt` pairs, or one `json` object per line. `legacy` is an alias for `text`.";
         logfile ~ "file-logger": String = "", Text::ANY, Startup, Works, "Path of the log file, which is recreated automatically after rotation. Empty logs to standard output.";
         log_timestamp_format: &'static str = "iso8601", Choice(&["legacy", "iso8601", "milliseconds"]), Live, Inert("timestamps always use RFC 3339"), "Format of log timestamps.";
-        syslog_enabled: bool = "no", YesNo, Startup, Refused("syslog is not supported (log to standard output and let the service manager forward it)"), "Log to syslog.";
-        syslog_ident: String = "almandine", Text::ANY, Startup, Inert("syslog is not supported"), "Program name in syslog messages.";
-        syslog_facility: &'static str = "local0", Choice(&["user", "local0", "local1", "local2", "local3", "local4", "local5", "local6", "local7"]), Startup, Inert("syslog is not supported"), "Syslog facility to log to.";
+        syslog_enabled: bool = "no", YesNo, Startup, Works, "Also send the log to syslog. Messages that syslog cannot take at once are dropped there, and their number is reported later.";
+        syslog_socket: String = "/dev/log", Text::FILE_PATH, Startup, Works, "Path of the Unix datagram socket of the syslog daemon.";
+        syslog_ident: String = "almandine", Text::ANY, Startup, Works, "Program name in syslog messages.";
+        syslog_facility: &'static str = "local0", Choice(&["user", "local0", "local1", "local2", "local3", "local4", "local5", "local6", "local7"]), Startup, Works, "Syslog facility to log to.";
         crash_log_enabled: bool = "yes", YesNo, Live, Inert("a panic is always logged"), "Report crashes in the log.";
         crash_memcheck_enabled: bool = "yes", YesNo, Live, Inert("memory is not tested after a crash"), "Run a memory test after a crash.";
         hide_user_data_from_log: bool = "yes", YesNo, Live, Inert("log redaction is not configurable"), "Redact keys and values in the log.";
@@ -182,6 +187,16 @@ parameters! {
         hotkeys_sampling_percentage: u32 = "1", Int::new(1, 100), Live, NO_HOTKEYS, "Percentage of requests sampled for hot key tracking.";
         hotkeys_window_seconds: u32 = "1", Int::new(1, 300), Live, NO_HOTKEYS, "Length of the hot key tracking window in seconds.";
     }
+    "Time series" {
+        ts_retention_policy: u64 = "0", Int::new(0, I64), Live, Works, "Default retention period of a new time series, in milliseconds. 0 keeps all samples.";
+        ts_duplicate_policy: DuplicatePolicy = "block", OneOf::ANY, Live, Works, "Handling of a second sample for the same time, in a series that has no policy.";
+        ts_chunk_size_bytes: u32 = "4096", Int::new(48, 1 << 20), Live, Works, "Default chunk size of a new time series, rounded up to a multiple of 8. No chunk grows beyond 4096 bytes.";
+        ts_ignore_max_time_diff: u64 = "0", Int::new(0, I64), Live, Works, "Default time difference of IGNORE for a new time series, in milliseconds.";
+        ts_ignore_max_val_diff: f64 = "0", Difference, Live, Works, "Default value difference of IGNORE for a new time series.";
+        ts_compaction_policy: String = "", Text::ANY, Live, Refused("rules are not created automatically (use TS.CREATERULE)"), "Rules that every new time series gets.";
+        ts_encoding: &'static str = "compressed", Choice(&["compressed", "uncompressed"]), Live, Inert("samples in memory are always compressed"), "Default encoding of a new time series.";
+        ts_num_threads: u16 = "3", Int::new(1, 16), Startup, Inert("label queries run on the command thread"), "Number of threads for label queries in a cluster.";
+    }
     "Filters" {
         bf_error_rate: f64 = "0.01", Probability, Live, Works, "Default false positive rate of a new Bloom filter. Rates above 0.25 count as 0.25.";
         bf_initial_size: u64 = "100", Int::new(1, 1 << 30), Live, Works, "Default capacity of a new Bloom filter, in items.";
@@ -236,7 +251,7 @@ parameters! {
     "Snapshots" {
         save: Vec<SavePoint> = "3600 1 300 100 60 10000", SavePoints, Live, Works, "Save points, as `seconds changes` pairs: write an RDB snapshot after that many seconds if at least that many changes occurred, and on shutdown. Empty disables automatic snapshots.";
         dbfilename: String = "dump.rdb", FileName { what: "dbfilename", noun: "filename", is_required: false }, Protected, Works, "Name of the RDB snapshot file in `dir`.";
-        rdbcompression: bool = "yes", YesNo, Live, Works, "Compress strings with LZF in RDB files and DUMP payloads.";
+        rdbcompression: bool = "yes", YesNoOr(&["lzf", "lz4", "zstd"]), Live, Works, "Compress strings with LZF in RDB files and DUMP payloads. The name of any algorithm means `yes`.";
         rdbchecksum: bool = "yes", YesNo, Startup, Works, "Write a CRC64 checksum to RDB files and verify it when loading.";
         rdb_save_incremental_fsync: bool = "yes", YesNo, Live, Works, "Fsync incrementally while writing an RDB file, instead of only at the end.";
         rdb_del_sync_files: bool = "no", YesNo, Live, Inert("temporary replication files are always removed"), "Delete RDB files that were created only for replication.";
@@ -288,7 +303,7 @@ parameters! {
         repl_diskless_sync: bool = "yes", YesNo, Live, Inert("snapshots are always streamed to replicas"), "Stream the snapshot for a full resync without writing an RDB file first.";
         repl_diskless_sync_delay: u32 = "5", Int::new(0, I32), Live, Inert("a full resync never waits for more replicas"), "Seconds to wait for more replicas before starting a diskless full resync.";
         repl_diskless_sync_max_replicas: u32 = "0", Int::new(0, I32), Live, Inert("a full resync never waits for more replicas"), "Number of waiting replicas that starts a diskless full resync early. 0 always waits for the full delay.";
-        repl_diskless_load: &'static str = "disabled", Choice(&["disabled", "on-empty-db", "swapdb", "flush-before-load"]), Live, Works, "How a replica loads a full resync. `disabled` and `on-empty-db` save and verify the snapshot before replacing existing data, and load directly if there is none. `swapdb` loads directly while keeping the old data in memory. `flush-before-load` discards the old data, then loads directly.";
+        repl_diskless_load: &'static str = "disabled", Choice(&["disabled", "on-empty-db", "swapdb", "flush-before-load", "flushdb"]), Live, Works, "How a replica loads a full resync. `disabled` and `on-empty-db` save and verify the snapshot before replacing existing data, and load directly if there is none. `swapdb` loads directly while keeping the old data in memory. `flush-before-load` and `flushdb` discard the old data, then load directly.";
         repl_mptcp: bool = "no", YesNo, Startup, Inert("Multipath TCP is not supported"), "Use Multipath TCP for replication links.";
         dual_channel_replication_enabled: bool = "no", YesNo, Live, Inert("the snapshot and the replication stream share one connection"), "Send the snapshot for a full resync over a separate connection.";
         min_replicas_to_write | "min-slaves-to-write": u32 = "0", Int::new(0, I32), Live, Works, "Reject writes unless at least this many replicas are within `min-replicas-max-lag`. 0 disables the check.";
@@ -324,7 +339,7 @@ parameters! {
         cluster_stall_timeout: u64 = "7000", Int::new(0, I32), Live, Works, "Milliseconds after which a primary that is running but cannot serve requests is failed over. Never shorter than `cluster-node-timeout`. 0 disables stall detection.";
         cluster_dead_member_timeout: u64 = "300000", Int::new(0, I64), Live, Works, "Milliseconds after which an unreachable member is removed, provided that its shard has enough nodes without it. 0 disables the timeout.";
         failover_disconnect_clients: bool = "yes", YesNo, Live, Works, "Disconnect normal clients from a replica when it is promoted, so that they refresh cached roles. In cluster mode, only StackExchange.Redis clients are disconnected.";
-        cluster_ping_interval: u64 = "1000", Int::new(1, I32), Live, CLUSTER, "Interval in milliseconds between cluster bus pings.";
+        cluster_ping_interval: u64 = "1000", Int::new(0, I64), Live, CLUSTER, "Interval in milliseconds between cluster bus pings.";
         quarantine_max_bytes: u64 = "1073741824", Int::memory_from(0), Live, Works, "Size limit in bytes for `quarantine/`, which preserves data that a resync would discard. Applies separately to command files and snapshots. The oldest files are removed first, but the newest of each kind is kept. 0 disables quarantine snapshots.";
         two_node_policy: &'static str = "primary-survives", Choice(&["primary-survives", "consistent"]), Live, Works, "Behavior of a primary that restarts while the only other Raft voter is unreachable: `primary-survives` resumes serving its data; `consistent` waits for the other node.";
         ack_mode: &'static str = "async", Choice(&["async", "durable"]), Live, Works, "When a primary acknowledges a write: `async` after applying it locally, `durable` once every in-sync replica also has it. Set it on every node. Switching from `durable` to `async` requires CONFIG SET on the primary.";
@@ -352,7 +367,7 @@ parameters! {
         cluster_check_client_address: bool = "yes", YesNo, Live, Works, "Report a defect if this node cannot reach itself at an address that clients are given.";
         cluster_preferred_endpoint_type: &'static str = "ip", Choice(&["ip", "hostname", "unknown-endpoint"]), Live, Works, "Kind of node address used in redirects and CLUSTER SLOTS. `unknown-endpoint` makes clients reuse the host that they connected to.";
         cluster_compatibility_sample_ratio: u32 = "0", Int::new(0, 100), Live, CLUSTER, "Percentage of commands checked for compatibility with cluster mode. 0 disables the check.";
-        cluster_slot_stats_enabled: bool = "no", YesNo, Live, Works, "Report the execution time and the request and reply bytes of each slot in CLUSTER SLOT-STATS, excluding replication traffic. Every command is then timed individually, which lowers throughput.";
+        cluster_slot_stats_enabled: bool = "no", YesNoOr(&["cpu", "net", "mem"]), Live, Works, "Report the execution time and the request and reply bytes of each slot in CLUSTER SLOT-STATS, excluding replication traffic. Every command is then timed individually, which lowers throughput. Any list of metrics means `yes`.";
         cluster_blacklist_ttl: u64 = "60", Int::unsigned(0, I64), Live, CLUSTER, "Seconds for which a node removed with CLUSTER FORGET cannot rejoin.";
         cluster_config_save_behavior: &'static str = "sync", Choice(&["sync", "best-effort"]), Live, CLUSTER, "Whether the cluster config file must be saved synchronously or on a best-effort basis.";
         cluster_manual_failover_timeout: u64 = "5000", Int::new(1, I32), Live, CLUSTER, "Timeout for CLUSTER FAILOVER in milliseconds.";
@@ -385,7 +400,7 @@ parameters! {
         tls_client_cert_file: String = "", Text::ANY, Live, Works, "Path of the PEM certificate presented on outgoing connections. Empty uses `tls-cert-file`.";
         tls_client_key_file: String = "", Text::ANY, Live, Works, "Path of the PEM private key for `tls-client-cert-file`.";
         tls_client_key_file_pass: Bytes = "", AnyBytes, Live, Works, "Password for `tls-client-key-file`, if it is an encrypted PKCS #8 key.";
-        tls_dh_params_file: String = "", Text::ANY, Live, Refused("finite-field Diffie-Hellman is not supported"), "Path of a file of Diffie-Hellman parameters.";
+        tls_dh_params_file: String = "", Text::ANY, Live, Inert("key exchange never uses finite-field Diffie-Hellman"), "Path of a file of Diffie-Hellman parameters.";
         tls_ca_cert_file: String = "", Text::ANY, Live, Works, "Path of the PEM bundle of CA certificates used to verify clients and other nodes.";
         tls_ca_cert_dir: String = "", Text::ANY, Live, Works, "Directory of PEM CA certificates used to verify clients and other nodes.";
         tls_auth_clients: &'static str = "yes", Choice(&["no", "yes", "optional"]), Live, Works, "Require TLS clients to present a valid certificate. `optional` verifies a certificate only if one is presented.";

@@ -42,6 +42,7 @@ pub mod scripting;
 pub mod search;
 pub mod server;
 pub mod suggestions;
+mod time_series;
 pub mod transactions;
 mod vector_search;
 

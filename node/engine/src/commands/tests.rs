@@ -33,6 +33,7 @@ const TYPES: &[&str] = &[
     "CMS.INITBYDIM k %s %n;CMS.INCRBY k %w %i;CMS.MERGE k 1 k WEIGHTS %i",
     "CMS.INITBYPROB k 0.9 %p;CMS.INCRBY k %w %i",
     "FT.SUGADD k %w %f;FT.SUGADD k %i %f INCR;FT.SUGADD k %w %f PAYLOAD %w;FT.SUGDEL k %i",
+    "TS.CREATE k RETENTION %n CHUNK_SIZE 48;TS.ADD k %i %f ON_DUPLICATE SUM;TS.ADD k %r %r;TS.INCRBY k %f TIMESTAMP %i;TS.DEL k %i %i",
     "TOPK.RESERVE k %n %s %s %p;TOPK.ADD k %w %r;TOPK.INCRBY k %w %n",
     "TDIGEST.CREATE k COMPRESSION %n;TDIGEST.ADD k %f %f;TDIGEST.MERGE k 1 k COMPRESSION %n",
     "TDIGEST.CREATE k COMPRESSION %s;TDIGEST.ADD k %r %r %r %r %r %r %r %r;TDIGEST.MERGE k 2 k k",

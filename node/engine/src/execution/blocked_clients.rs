@@ -2,6 +2,7 @@
 
 use almandine_acl::Context;
 use almandine_catalog::CommandError;
+use almandine_datatypes::time_series;
 use almandine_protocol::Reply;
 use almandine_storage::Kind;
 use almandine_storage::tier::Reads;
@@ -14,7 +15,7 @@ use super::snapshot::postpone;
 use super::{Caller, Core, forwarded};
 use crate::clients::restore::RestoreLock;
 use crate::clients::session::{ReplyMode, Session};
-use crate::commands::{Services, table};
+use crate::commands::{Services, table, unreadable};
 use crate::node::effects::{Effect, PersistenceRequest};
 use crate::registries::blocking::{BlockedCommand, Waiter};
 use crate::registries::wait::{Acknowledgements, Fsync, Wait};
@@ -305,7 +306,7 @@ pub(super) fn fail_blocked(core: &mut Core, client: u64, error: &CommandError) {
     core.unblock_with_status(client, out, Some(error.code()));
 }
 
-/// Unblocks a client with a null reply, or with the current counts if it waits for acknowledgements.
+/// Unblocks a client with a null reply, or with the acknowledgements or samples that have arrived.
 pub(super) fn finish_wait(core: &mut Core, client: u64) {
     let mut out = Vec::new();
     if let Some(waiter) = core.registries.blocked.get(client) {
@@ -316,9 +317,27 @@ pub(super) fn finish_wait(core: &mut Core, client: u64) {
             return fail_blocked(core, client, &error);
         }
         let mut reply = Reply::new(&mut out, waiter.session.version);
-        match waiter.command.wait.acknowledgements() {
-            None => reply.null_array(),
-            Some(wanted) => wanted.write_reply(Services::new(&core.node), &mut reply),
+        match &waiter.command.wait {
+            Wait::Acknowledgements(wanted, _) => {
+                wanted.write_reply(Services::new(&core.node), &mut reply)
+            }
+            Wait::Samples {
+                key,
+                from,
+                max_count,
+                ..
+            } => {
+                let keys = &mut core.keyspace.dbs[waiter.session.db];
+                if let Err(error) =
+                    time_series::write_from(&mut reply, keys, key, *from, *max_count)
+                {
+                    let error = keys.take_unreadable().map_or(error, unreadable);
+                    return fail_blocked(core, client, &error);
+                }
+                core.record_expired();
+                core.notify_changes();
+            }
+            _ => reply.null_array(),
         }
     }
     core.unblock(client, out);

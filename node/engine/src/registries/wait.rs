@@ -16,6 +16,13 @@ pub enum Wait {
     },
     /// One of the streams has entries for the reader.
     Entries(Vec<Vec<u8>>, StreamWait, Deadline),
+    /// A time series has enough samples from a time on. A timeout replies with those that it has.
+    Samples {
+        key: Vec<u8>,
+        from: u64,
+        max_count: usize,
+        deadline: Deadline,
+    },
     Acknowledgements(Acknowledgements, Deadline),
     /// A background operation unblocks the client by ID.
     Completion,
@@ -32,6 +39,7 @@ impl Wait {
     pub fn keys(&self) -> &[Vec<u8>] {
         match self {
             Wait::Keys { keys, .. } | Wait::Entries(keys, ..) => keys,
+            Wait::Samples { key, .. } => std::slice::from_ref(key),
             Wait::Acknowledgements(..) | Wait::Completion => &[],
         }
     }
@@ -40,6 +48,7 @@ impl Wait {
         match *self {
             Wait::Keys { deadline: it, .. }
             | Wait::Entries(.., it)
+            | Wait::Samples { deadline: it, .. }
             | Wait::Acknowledgements(_, it) => it,
             Wait::Completion => Deadline::Never,
         }
@@ -49,6 +58,7 @@ impl Wait {
     pub fn shorten(&mut self, by_ms: u64) {
         if let Wait::Keys { deadline, .. }
         | Wait::Entries(.., deadline)
+        | Wait::Samples { deadline, .. }
         | Wait::Acknowledgements(_, deadline) = self
             && let Deadline::At(at) = deadline
         {
@@ -70,10 +80,19 @@ impl Wait {
         }
     }
 
+    /// Returns the stream IDs or the time that `$` and `+` were resolved to.
+    pub fn positions(&self) -> Vec<(u64, u64)> {
+        match self {
+            Wait::Entries(_, stream, _) => stream.after.iter().map(|id| (id.ms, id.seq)).collect(),
+            Wait::Samples { from, .. } => vec![(*from, 0)],
+            _ => Vec::new(),
+        }
+    }
+
     pub fn null_in_exec(&self) -> NullReply {
         match *self {
             Wait::Keys { in_exec, .. } => in_exec,
-            Wait::Entries(..) => NullReply::Array,
+            Wait::Entries(..) | Wait::Samples { .. } => NullReply::Array,
             Wait::Acknowledgements(..) | Wait::Completion => NullReply::Bulk,
         }
     }
@@ -82,6 +101,7 @@ impl Wait {
     pub fn should_retry(&self, found: Option<Kind>) -> bool {
         match *self {
             Wait::Keys { kind, .. } => found == Some(kind),
+            Wait::Samples { .. } => true,
             Wait::Entries(..) => found == Some(Kind::Stream) || self.wakes_on_delete(),
             Wait::Acknowledgements(..) | Wait::Completion => false,
         }
@@ -89,7 +109,8 @@ impl Wait {
 
     /// Whether deleting a key wakes the client, as it does for XREADGROUP.
     pub fn wakes_on_delete(&self) -> bool {
-        self.stream().is_some_and(|stream| stream.wakes_on_delete)
+        matches!(self, Wait::Samples { .. })
+            || self.stream().is_some_and(|stream| stream.wakes_on_delete)
     }
 
     /// Returns the time at which to retry the command even if no key has changed.

@@ -44,6 +44,7 @@ fn text(value: ValueRef<'_>) -> String {
         | ValueRef::CountMin(_)
         | ValueRef::TopK(_)
         | ValueRef::Suggestions(_)
+        | ValueRef::TimeSeries(_)
         | ValueRef::TDigest(_) => vec![format!("{value:?}")],
         ValueRef::PathHash(hash) => {
             let paths = hash.iter_from(std::ops::Bound::Unbounded);

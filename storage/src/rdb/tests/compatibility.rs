@@ -320,7 +320,7 @@ fn errors_include_cause_and_offset() {
     let mut bad_checksum = raw("REDIS0010", &[b"\xfa\x01a\x01b"]);
     let last = bad_checksum.len() - 1;
     bad_checksum[last] ^= 0x80;
-    let id = crate::rdb::module::type_id(b"TSDB-TYPE", 8).to_be_bytes();
+    let id = crate::rdb::module::type_id(b"bloomfltr", 8).to_be_bytes();
     let module = [b"\x07\x03mod\x81", &id[..]].concat();
     let nan = [b"\x05\x01z\x01\x01m".as_slice(), &f64::NAN.to_le_bytes()].concat();
     for (bytes, expected) in [
@@ -339,9 +339,8 @@ fn errors_include_cause_and_offset() {
             "unknown RDB version VALKEY083, at byte 9",
         ),
         (
-            b"VCS\x01\x01\x00\x01\x04\x22".to_vec(),
-            "whole-file compression (LZ4) is only supported by Valkey; save the file again with `rdbcompression yes`, \
-             at byte 9",
+            b"VCS\x01\x03\x00\x01\x04\x22".to_vec(),
+            "the input contains an unknown kind of compression, which Almandine does not support, at byte 0",
         ),
         (
             raw("REDIS0010", &duplicate),
@@ -353,11 +352,11 @@ fn errors_include_cause_and_offset() {
         ),
         (
             raw("REDIS0010", &[&module]),
-            "key \"mod\" is a time series, which Almandine does not support, at byte 23",
+            "key \"mod\" is a Valkey Bloom filter, which Almandine does not support, at byte 23",
         ),
         (
-            raw("REDIS0010", &[b"\xf7\x81", &id]),
-            "the input contains data of the module type \"TSDB-TYPE\", which Almandine does not support, at byte 19",
+            raw("REDIS0010", &[b"\xf7\x81", &id, b"\x02\x01\x02\x00\x00"]),
+            "the input contains data of the module type \"bloomfltr\", which Almandine does not support, at byte 22",
         ),
         (
             raw("REDIS0010", &[b"\x06\x01k"]),

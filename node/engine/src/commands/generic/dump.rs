@@ -5,7 +5,7 @@ use almandine_catalog::{
     Acl, ArgNote, Args, CommandError, Flags, Group, KeyFlags, KeySpec, ValueUse,
 };
 use almandine_storage::rdb::{self, Verify};
-use almandine_storage::{Usage, Value};
+use almandine_storage::{Usage, Value, ValueRef};
 
 use crate::commands::{Call, Command, CommandResult, NodeCall, Run};
 
@@ -28,6 +28,12 @@ pub(super) fn dump(call: &mut Call<'_>) -> CommandResult {
         return Ok(());
     };
     value.load_all(call.parts)?;
+    // As in Redis, the payload has no rules, because they belong to a pair of keys.
+    let unlinked = match value {
+        ValueRef::TimeSeries(series) => Some(series.unlinked()),
+        _ => None,
+    };
+    let value = unlinked.as_ref().map_or(value, ValueRef::TimeSeries);
     let mut payload = Vec::with_capacity(SMALL_PAYLOAD_BYTES);
     rdb::dump_for(
         call.params.rdb_target_family(),

@@ -3,7 +3,7 @@
 use almandine_catalog::databases::DatabaseSpec;
 use almandine_catalog::keys::KeyParser;
 use almandine_catalog::{
-    Acl, ArgNote, BeginSearch, FindKeys, Flags, Group, KeyFlags, KeySpec, ValueUse,
+    Acl, ArgNote, BeginSearch, FindKeys, Flags, Group, KeyFlags, KeySpec, Traits, ValueUse,
 };
 use almandine_datatypes::help;
 
@@ -310,6 +310,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Renames a key, replacing any key with the new name.",
         complexity: "O(1)",
         args: "key:key newkey:key",
+        traits: Traits::FOLLOWS_RULES,
         run: Run::Keyspace(super::rename),
         ..FAMILY
     },
@@ -326,6 +327,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Renames a key unless the new name exists.",
         complexity: "O(1)",
         args: "key:key newkey:key",
+        traits: Traits::FOLLOWS_RULES,
         run: Run::Keyspace(super::renamenx),
         ..FAMILY
     },

@@ -14,7 +14,7 @@ use almandine_catalog::events::Class;
 use almandine_datatypes::scan::{Options, ScanKind};
 use almandine_storage::glob::NameFilter;
 use almandine_storage::tier::{Cold, Reads};
-use almandine_storage::{Db, Kind, StringEncoding, ValueRef};
+use almandine_storage::{Db, Kind, StringEncoding, Value, ValueRef};
 
 pub use self::entries::COMMANDS;
 use super::{Call, CommandResult, NodeCall};
@@ -53,6 +53,9 @@ fn copy(call: &mut NodeCall<'_>) -> CommandResult {
         .changes
         .kind_before_overwrite(&mut call.dbs[target_db], target);
     if is_possible && let Some((mut value, expire_at)) = call.dbs[call.db].duplicate(source) {
+        if let Value::TimeSeries(series) = &mut value {
+            *series = series.unlinked();
+        }
         if !is_target_missing {
             value = call.dbs[target_db].inherit_etag(target, value);
             // Delete first, so that the copy starts with fresh LRU/LFU data.
@@ -218,6 +221,8 @@ fn rename_key(call: &mut Call<'_>, replaces: bool) -> Result<bool, CommandError>
     if exists && !replaces {
         return Ok(false);
     }
+    almandine_datatypes::time_series::rename_links(call, source, target)?;
+    let db = &mut *call.keys;
     let Some((mut value, expire_at)) = db.take(source) else {
         return Err(CommandError::NO_SUCH_KEY);
     };

@@ -3,6 +3,7 @@
 mod config;
 mod definitions;
 mod entries;
+pub(super) mod labels;
 pub(crate) mod peers;
 mod queries;
 mod vocabulary;
@@ -81,6 +82,8 @@ fn older_member(call: &NodeCall<'_>, version: ClusterVersion) -> Option<String> 
 pub(super) fn require_version(call: &NodeCall<'_>, version: ClusterVersion) -> CommandResult {
     let feature = if version == ClusterVersion::SEARCH {
         "search"
+    } else if version == ClusterVersion::TIME_SERIES {
+        "time series"
     } else {
         "this search feature"
     };

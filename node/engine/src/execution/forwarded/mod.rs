@@ -293,20 +293,13 @@ fn block(core: &mut Core, run: Run, client: u64) -> Step {
         .blocked
         .get(client)
         .filter(|waiter| waiter.is_cancellable());
-    Step::Blocked(waiter.map(|waiter| {
-        let ids = waiter
-            .command
-            .wait
-            .stream()
-            .into_iter()
-            .flat_map(|stream| &stream.after);
-        ids.map(|id| (id.ms, id.seq)).collect()
-    }))
+    Step::Blocked(waiter.map(|waiter| waiter.command.wait.positions()))
 }
 
 fn may_block(command: &Command, args: Args<'_>) -> bool {
     command.flags.contains(Flags::BLOCKING)
-        && (command.group != Group::Stream || (1..args.len()).any(|at| args.is(at, "block")))
+        && (!matches!(command.group, Group::Stream | Group::Module)
+            || (1..args.len()).any(|at| args.is(at, "block")))
 }
 
 fn is_queued(command: &Command, session: &Session) -> bool {

@@ -58,6 +58,7 @@ impl Class {
         let (flags, traits) = (command.flags, command.traits);
         let needs_only_keys = matches!(command.run, Run::Keyspace(_))
             && keys::has_keys(command)
+            && !traits.contains(Traits::FOLLOWS_RULES)
             && !flags.contains(Flags::ADMIN);
         let keys = match command.key_parser {
             _ if command.has_one_key() => Keys::First,

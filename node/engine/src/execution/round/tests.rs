@@ -219,6 +219,9 @@ fn random_rounds_equal_serial_execution() {
         matches!(command.run, Run::Keyspace(_))
             && keys::has_keys(command)
             && !command.flags.contains(Flags::BLOCKING)
+            && !command
+                .traits
+                .contains(almandine_catalog::Traits::FOLLOWS_RULES)
             && !RANDOM.contains(&command.name)
     });
     let (first, mut taken) = (fuzz::env_number("TEST_SEED", 1), 0);

@@ -1,8 +1,9 @@
 //! The source of a slot migration.
 
-use almandine_catalog::{Args, BeginSearch, keys};
+use almandine_catalog::{Args, BeginSearch, Traits, keys};
 use almandine_cluster::slot::{Slot, SlotSet};
 use almandine_cluster::topology::Attempt;
+use almandine_datatypes::changes::Links;
 use almandine_protocol::{Batch, Limits, Parser, write_request};
 use almandine_storage::{Db, KeyUse, SlotExport};
 
@@ -81,7 +82,7 @@ impl Export {
     /// Adds the relevant ones of the journalled `writes` to the backlog. Returns `None` if they cannot be decoded.
     ///
     /// MULTI and EXEC are dropped: no client sees the target's keys before it has them all.
-    fn forward(&mut self, db: &Db, mut writes: &[u8]) -> Option<()> {
+    fn forward(&mut self, db: &Db, links: &Links, mut writes: &[u8]) -> Option<()> {
         let mut batch = Batch::default();
         while !writes.is_empty() {
             batch.clear();
@@ -95,7 +96,7 @@ impl Export {
             batch.requests.first()?;
             for i in 0..requests.len() {
                 let encoded = writes.split_off(..requests.size(i))?;
-                if self.record(db, requests.args(i), encoded)? {
+                if self.record(db, links, requests.args(i), encoded)? {
                     self.backlog.extend_from_slice(encoded);
                 }
             }
@@ -122,7 +123,7 @@ impl Export {
     }
 
     /// Returns whether the target needs this write.
-    fn record(&mut self, db: &Db, args: Args<'_>, encoded: &[u8]) -> Option<bool> {
+    fn record(&mut self, db: &Db, links: &Links, args: Args<'_>, encoded: &[u8]) -> Option<bool> {
         let command = table::entry(table::index().resolve_with_original_names(args).ok()?);
         let mut names = Vec::new();
         keys::for_each(command, args, |key| names.extend(args.get(key.at))).ok()?;
@@ -133,6 +134,13 @@ impl Export {
         else {
             return Some(false);
         };
+        if command.traits.contains(Traits::FOLLOWS_RULES) {
+            // The target can run a rule only if it has both series.
+            names.sort_unstable();
+            names.dedup();
+            let linked = Vec::from_iter(names.iter().filter_map(|name| links.get(*name)).flatten());
+            names.extend(linked.into_iter().map(Vec::as_slice));
+        }
         let key_use = if command
             .keys
             .iter()
@@ -174,6 +182,7 @@ impl SlotTransfers {
             core.writer
                 .start_batch(&core.node.journal, &mut core.keyspace.changes);
             core.writer.start_recording();
+            core.keyspace.changes.links = Some(Links::new());
             Export {
                 attempt,
                 keys: SlotExport::new(slots.iter().map(u16::from)),
@@ -240,6 +249,7 @@ impl SlotTransfers {
     ) {
         if let Some(export) = self.export.take_if(has_ended) {
             core.writer.stop_recording();
+            core.keyspace.changes.links = None;
             core.node.lazyfree.discard(export, 0);
         }
     }
@@ -248,9 +258,19 @@ impl SlotTransfers {
     #[cold]
     pub(in crate::execution) fn forward_writes(&mut self, core: &mut Core) {
         if let Some(export) = &mut self.export {
+            let changes = &mut core.keyspace.changes;
+            let links = changes.links.get_or_insert_default();
             export.has_missed_writes |= export
-                .forward(&core.keyspace.dbs[0], &core.writer.take_recorded())
+                .forward(&core.keyspace.dbs[0], links, &core.writer.take_recorded())
                 .is_none();
+            // The writes of an open transaction are still to come.
+            if changes
+                .writes
+                .as_ref()
+                .is_none_or(|writes| writes.is_empty())
+            {
+                links.clear();
+            }
         }
     }
 }

@@ -136,6 +136,7 @@ impl Digest {
             | ValueRef::CountMin(_)
             | ValueRef::TopK(_)
             | ValueRef::Suggestions(_)
+            | ValueRef::TimeSeries(_)
             | ValueRef::TDigest(_) => {
                 let mut payload = Vec::new();
                 rdb::dump(value, Compression::None, &mut payload);
@@ -205,7 +206,7 @@ fn type_number(kind: Kind) -> u32 {
         Kind::Set => 2,
         Kind::Zset => 3,
         Kind::Hash => 4,
-        Kind::Json | Kind::VectorSet | Kind::Suggestions => 5,
+        Kind::Json | Kind::VectorSet | Kind::Suggestions | Kind::TimeSeries => 5,
         Kind::Bloom | Kind::Cuckoo | Kind::CountMin | Kind::TopK | Kind::TDigest => 5,
         Kind::Stream => 6,
         Kind::Array => 7,

@@ -1,0 +1,198 @@
+//! Filters and aggregates a range of one series.
+
+use almandine_catalog::CommandError;
+use almandine_protocol::Reply;
+use almandine_storage::TimeSeries;
+use almandine_storage::time_series::{Accumulator, Aggregation, Sample, TIME_MAX};
+use almandine_storage::work::{Budget, ELEMENT};
+
+use super::range_options::Grouping;
+use super::{RangeOptions, write_value};
+
+/// The steps for each value of an empty bucket. The size of the series bounds all other work.
+const EMPTY_STEPS: usize = 8 * ELEMENT;
+
+/// The result of a query.
+#[derive(Debug, Clone, Default)]
+pub struct Rows {
+    pub times: Vec<u64>,
+    /// `width` values for each time.
+    pub values: Vec<f64>,
+    pub width: usize,
+}
+
+impl Rows {
+    pub(super) fn of(samples: impl Iterator<Item = Sample>) -> Rows {
+        let (times, values) = samples.map(|sample| (sample.time, sample.value)).unzip();
+        Rows {
+            times,
+            values,
+            width: 1,
+        }
+    }
+
+    pub(super) fn row(&self, index: usize) -> &[f64] {
+        &self.values[index * self.width..][..self.width]
+    }
+
+    pub fn write(&self, reply: &mut Reply<'_>) {
+        let mut scratch = Vec::new();
+        reply.array(self.times.len());
+        for (index, time) in self.times.iter().enumerate() {
+            reply.array(1 + self.width);
+            reply.integer(time.cast_signed());
+            for value in self.row(index) {
+                write_value(reply, *value, &mut scratch);
+            }
+        }
+    }
+}
+
+impl RangeOptions {
+    /// Runs the query. `open_bucket` is the sample that LATEST adds.
+    pub fn run(
+        &self,
+        series: &TimeSeries,
+        open_bucket: Option<Sample>,
+        is_reverse: bool,
+        budget: &mut Budget,
+    ) -> Result<Rows, CommandError> {
+        Query {
+            options: self,
+            series,
+            kinds: self.aggregations(),
+            is_reverse,
+        }
+        .run(open_bucket, budget)
+    }
+
+    #[inline]
+    fn passes(&self, sample: &Sample) -> bool {
+        self.values
+            .is_none_or(|(min, max)| (min..=max).contains(&sample.value))
+            && self
+                .times
+                .as_ref()
+                .is_none_or(|times| times.binary_search(&sample.time).is_ok())
+    }
+}
+
+/// As in Redis Stack, a reverse query also aggregates in reverse, so its `first` is the newest sample of a bucket.
+pub(super) struct Query<'a> {
+    pub(super) options: &'a RangeOptions,
+    pub(super) series: &'a TimeSeries,
+    pub(super) kinds: &'a [Aggregation],
+    pub(super) is_reverse: bool,
+}
+
+impl Query<'_> {
+    pub(super) fn run(
+        &self,
+        open_bucket: Option<Sample>,
+        budget: &mut Budget,
+    ) -> Result<Rows, CommandError> {
+        let RangeOptions { from, to, .. } = *self.options;
+        let open_bucket = open_bucket.filter(|open| {
+            (from..=to).contains(&open.time)
+                && self.series.last().is_none_or(|last| last.time < open.time)
+        });
+        if self.is_reverse {
+            self.collect(
+                open_bucket
+                    .into_iter()
+                    .chain(self.series.reverse_range(from, to)),
+                budget,
+            )
+        } else {
+            self.collect(self.series.range(from, to).chain(open_bucket), budget)
+        }
+    }
+
+    fn limit(&self) -> usize {
+        self.options.count.unwrap_or(usize::MAX)
+    }
+
+    fn collect(
+        &self,
+        samples: impl Iterator<Item = Sample> + Clone,
+        budget: &mut Budget,
+    ) -> Result<Rows, CommandError> {
+        let samples = samples.filter(|sample| self.options.passes(sample));
+        match &self.options.grouping {
+            Some(grouping) => self.aggregate(grouping, samples, budget),
+            None => Ok(Rows::of(samples.take(self.limit()))),
+        }
+    }
+
+    /// Puts an earlier and a later item into the order of the query.
+    fn ordered<T>(&self, (earlier, later): (T, T)) -> (T, T) {
+        if self.is_reverse {
+            (later, earlier)
+        } else {
+            (earlier, later)
+        }
+    }
+
+    fn aggregate(
+        &self,
+        grouping: &Grouping,
+        mut samples: impl Iterator<Item = Sample> + Clone,
+        budget: &mut Budget,
+    ) -> Result<Rows, CommandError> {
+        let RangeOptions { from, to, .. } = *self.options;
+        // Only `twa` looks beyond a bucket, and beyond the range.
+        let interpolates = self.kinds.contains(&Aggregation::Twa);
+        let (mut previous, beyond) = if interpolates {
+            self.ordered(self.series.neighbours(from, to))
+        } else {
+            (None, None)
+        };
+        let mut ahead = samples
+            .clone()
+            .take_while(|_| interpolates)
+            .filter(Sample::is_number)
+            .peekable();
+        let mut pending = samples.next();
+        let mut adjacent = previous.map(|_| self.ordered((from, to)).0);
+        let mut rows = Rows {
+            width: self.kinds.len(),
+            ..Rows::default()
+        };
+        let mut states = Vec::with_capacity(rows.width);
+        while rows.times.len() < self.limit() {
+            let fills_gap = grouping.reports_empty && pending.or(beyond).is_some();
+            let gap = adjacent.filter(|time| fills_gap && (from..=to).contains(time));
+            let Some(time) = gap.or(pending.map(|sample| sample.time)) else {
+                break;
+            };
+            let (start, end) = grouping.buckets.around(time);
+            let is_inside = |sample: &Sample| (start..end).contains(&sample.time);
+            let edges = self.ordered((start.max(from), end.min(to)));
+            states.clear();
+            states.extend(
+                self.kinds
+                    .iter()
+                    .map(|kind| Accumulator::for_bucket(*kind, edges, previous)),
+            );
+            if pending.filter(is_inside).is_none() {
+                budget.spend(EMPTY_STEPS * rows.width)?;
+            }
+            while let Some(sample) = pending.filter(is_inside) {
+                states.iter_mut().for_each(|state| state.add(sample));
+                if sample.is_number() {
+                    previous = Some(sample);
+                }
+                pending = samples.next();
+            }
+            while ahead.next_if(is_inside).is_some() {}
+            if grouping.reports_empty || !states.iter().all(Accumulator::is_empty) {
+                let next = ahead.peek().copied().or(beyond);
+                rows.times.push((start + grouping.offset).min(TIME_MAX));
+                rows.values
+                    .extend(states.iter().map(|state| state.value_before(next)));
+            }
+            adjacent = self.ordered((start.checked_sub(1), Some(end))).1;
+        }
+        Ok(rows)
+    }
+}

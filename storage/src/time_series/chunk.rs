@@ -1,0 +1,267 @@
+//! Consecutive samples in the Gorilla encoding, with the bit layout of Redis's files.
+//!
+//! Bits are stored least significant first. Each sample after the first has two codes:
+//!
+//! ```text
+//! time    up to six 1 bits select a width; then the change of the interval, in that width
+//! value   0: unchanged | 1 0: XOR in the previous window | 1 1: leading zeros (5), width - 1 (6), XOR
+//! ```
+
+use super::Sample;
+
+const TIME_WIDTHS: [u32; 7] = [0, 5, 8, 11, 15, 32, 64];
+/// The bits that describe a new window.
+const WINDOW_BITS: u32 = 11;
+
+/// The state of the encoder or decoder after a sample.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Tail {
+    pub(super) sample: Sample,
+    pub(super) interval: u64,
+    pub(super) bits: usize,
+    pub(super) count: u32,
+    /// The zeros around the window.
+    pub(super) leading: u8,
+    pub(super) trailing: u8,
+    pub(super) has_nan: bool,
+}
+
+/// How much a chunk may hold.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Capacity {
+    pub(super) bytes: u32,
+    pub(super) samples: u32,
+}
+
+impl Capacity {
+    /// Bounds the cost of a late sample, which rewrites its chunk.
+    pub(super) const MAX: Capacity = Capacity {
+        bytes: 4096,
+        samples: u32::MAX,
+    };
+}
+
+/// At least one sample, in ascending order of time.
+#[derive(Debug, Clone)]
+pub struct Chunk {
+    pub(super) first: Sample,
+    pub(super) tail: Tail,
+    pub(super) words: Vec<u64>,
+}
+
+fn low_bits(bits: u64, width: u32) -> u64 {
+    bits & u64::MAX.unbounded_shr(64 - width)
+}
+
+fn sign_extended(bits: u64, width: u32) -> u64 {
+    let unused = 64 - width;
+    bits.unbounded_shl(unused)
+        .cast_signed()
+        .unbounded_shr(unused)
+        .cast_unsigned()
+}
+
+impl Tail {
+    fn new(sample: Sample) -> Tail {
+        Tail {
+            sample,
+            interval: 0,
+            bits: 0,
+            count: 1,
+            leading: 32,
+            trailing: 32,
+            has_nan: sample.value.is_nan(),
+        }
+    }
+
+    fn window(&self) -> u32 {
+        64 - u32::from(self.leading + self.trailing)
+    }
+
+    /// Moves on to `sample`, and returns the bits and the width of each of its fields.
+    fn encode(&mut self, sample: Sample) -> [(u64, u32); 4] {
+        let interval = sample.time - self.sample.time;
+        let change = interval.wrapping_sub(self.interval);
+        let ones = TIME_WIDTHS
+            .iter()
+            .take_while(|width| sign_extended(change, **width) != change)
+            .count();
+        let xor = sample.value.to_bits() ^ self.sample.value.to_bits();
+        let [control, value] = self.encode_xor(xor);
+        let selector = ((1 << ones) - 1, (ones as u32 + 1).min(6));
+        let fields = [selector, (change, TIME_WIDTHS[ones]), control, value];
+        self.bits += fields
+            .iter()
+            .map(|(_, width)| *width as usize)
+            .sum::<usize>();
+        self.count += 1;
+        self.has_nan |= sample.value.is_nan();
+        self.sample = sample;
+        self.interval = interval;
+        fields
+    }
+
+    fn encode_xor(&mut self, xor: u64) -> [(u64, u32); 2] {
+        if xor == 0 {
+            return [(0, 1), (0, 0)];
+        }
+        let leading = xor.leading_zeros().min(31);
+        let trailing = xor.trailing_zeros();
+        let width = 64 - leading - trailing;
+        let fits = leading >= self.leading.into() && trailing >= self.trailing.into();
+        if fits && self.window() < width + WINDOW_BITS {
+            return [(0b01, 2), (xor >> self.trailing, self.window())];
+        }
+        self.leading = leading as u8;
+        self.trailing = trailing as u8;
+        let control = 0b11 | leading << 2 | (width - 1) << 7;
+        [(control.into(), 2 + WINDOW_BITS), (xor >> trailing, width)]
+    }
+}
+
+impl Chunk {
+    pub(super) fn new(first: Sample) -> Chunk {
+        Chunk {
+            first,
+            tail: Tail::new(first),
+            words: Vec::new(),
+        }
+    }
+
+    pub fn first_time(&self) -> u64 {
+        self.first.time
+    }
+
+    pub fn last_time(&self) -> u64 {
+        self.tail.sample.time
+    }
+
+    pub fn sample_count(&self) -> usize {
+        self.tail.count as usize
+    }
+
+    pub fn memory(&self) -> usize {
+        size_of::<Chunk>() + self.words.capacity() * size_of::<u64>()
+    }
+
+    /// Writes `sample` after `tail`, which is the current or an earlier state of this chunk. Returns whether it fits.
+    pub(super) fn write_after(&mut self, tail: Tail, sample: Sample, capacity: Capacity) -> bool {
+        let mut next = tail;
+        let fields = next.encode(sample);
+        if next.bits > capacity.bytes as usize * 8 || next.count > capacity.samples {
+            return false;
+        }
+        let length = next.bits.div_ceil(64);
+        if length > self.words.capacity() {
+            // A clone has an arbitrary capacity, which doubling would take beyond the limit.
+            let words = length
+                .next_power_of_two()
+                .min(capacity.bytes.div_ceil(8) as usize);
+            self.words.reserve_exact(words - self.words.len());
+        }
+        self.words.resize(length, 0);
+        let mut at = tail.bits;
+        for (bits, width) in fields.into_iter().filter(|(_, width)| *width > 0) {
+            let (index, offset) = (at / 64, at as u32 % 64);
+            let bits = low_bits(bits, width);
+            self.words[index] = low_bits(self.words[index], offset) | bits << offset;
+            if offset + width > 64 {
+                self.words[index + 1] = bits >> (64 - offset);
+            }
+            at += width as usize;
+        }
+        self.tail = next;
+        true
+    }
+
+    /// Appends a later sample. Returns whether it fits.
+    pub(super) fn push(&mut self, sample: Sample, capacity: Capacity) -> bool {
+        self.write_after(self.tail, sample, capacity)
+    }
+
+    pub(super) fn samples(&self) -> Reader<'_> {
+        Reader::new(self.first, self.tail.count, &self.words)
+    }
+}
+
+/// Decodes samples. Damaged bits yield arbitrary samples or end the sequence early.
+#[derive(Debug, Clone)]
+pub(super) struct Reader<'a> {
+    words: &'a [u64],
+    count: u32,
+    pub(super) tail: Tail,
+}
+
+impl<'a> Reader<'a> {
+    pub(super) fn new(first: Sample, count: u32, words: &'a [u64]) -> Self {
+        Reader {
+            words,
+            count,
+            tail: Tail {
+                count: 0,
+                ..Tail::new(first)
+            },
+        }
+    }
+
+    /// Returns the next 64 bits, with zeros after the end.
+    #[inline]
+    fn peek(&self) -> u64 {
+        let word = |index: usize| u128::from(self.words.get(index).copied().unwrap_or(0));
+        let index = self.tail.bits / 64;
+        ((word(index) | word(index + 1) << 64) >> (self.tail.bits % 64)) as u64
+    }
+
+    #[inline]
+    fn read(&mut self, width: u32) -> u64 {
+        let bits = low_bits(self.peek(), width);
+        self.tail.bits += width as usize;
+        bits
+    }
+
+    #[inline]
+    fn advance(&mut self) -> Option<()> {
+        let bits = self.peek();
+        let control = if bits & 1 == 0 {
+            self.tail.bits += 1;
+            bits >> 1
+        } else {
+            let ones = bits.trailing_ones().min(6) as usize;
+            self.tail.bits += (ones + 1).min(6);
+            let change = sign_extended(self.read(TIME_WIDTHS[ones]), TIME_WIDTHS[ones]);
+            self.tail.interval = self.tail.interval.wrapping_add(change);
+            self.peek()
+        };
+        self.tail.sample.time = self.tail.sample.time.wrapping_add(self.tail.interval);
+        if control & 1 == 0 {
+            self.tail.bits += 1;
+            return Some(());
+        }
+        self.tail.bits += 2;
+        if control & 2 != 0 {
+            let leading = low_bits(control >> 2, 5) as u8;
+            self.tail.trailing = 63_u8.checked_sub(leading + low_bits(control >> 7, 6) as u8)?;
+            self.tail.leading = leading;
+            self.tail.bits += WINDOW_BITS as usize;
+        }
+        let xor = self.read(self.tail.window()) << self.tail.trailing;
+        self.tail.sample.value = f64::from_bits(self.tail.sample.value.to_bits() ^ xor);
+        Some(())
+    }
+}
+
+impl Iterator for Reader<'_> {
+    type Item = Sample;
+
+    #[inline]
+    fn next(&mut self) -> Option<Sample> {
+        if self.tail.count == self.count {
+            return None;
+        }
+        if self.tail.count > 0 {
+            self.advance()?;
+        }
+        self.tail.count += 1;
+        Some(self.tail.sample)
+    }
+}

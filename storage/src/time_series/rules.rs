@@ -1,0 +1,244 @@
+//! Rules, which aggregate a source into destinations.
+//!
+//! Both series name each other, and a rule counts only while they agree. Deleting or replacing a key therefore needs no
+//! cleanup, and the two can be restored in any order. A series only computes the [`Effects`] on its destinations.
+
+use std::mem;
+use std::sync::Arc;
+
+use super::{Accumulator, Aggregation, Buckets, Sample, TimeSeries};
+
+#[derive(Debug, Clone)]
+pub struct Rule {
+    pub destination: Arc<[u8]>,
+    pub buckets: Buckets,
+    /// The start of the bucket that `state` covers.
+    pub(super) open: Option<u64>,
+    pub(super) state: Accumulator,
+}
+
+/// A change to a destination.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub enum Update {
+    Closed(Sample),
+    Recomputed(Sample),
+    /// The samples in this inclusive range must be deleted.
+    Emptied(u64, u64),
+}
+
+/// The consequences of writes.
+#[derive(Debug, Default)]
+pub struct Effects {
+    pub updates: Vec<(Arc<[u8]>, Update)>,
+    /// The number of samples that were decoded, encoded or aggregated.
+    pub work: usize,
+}
+
+impl Rule {
+    /// Creates a rule that starts with the next sample.
+    pub fn new(destination: &[u8], kind: Aggregation, buckets: Buckets) -> Rule {
+        Rule {
+            destination: destination.into(),
+            buckets,
+            open: None,
+            state: Accumulator::new(kind),
+        }
+    }
+
+    pub fn aggregation(&self) -> Aggregation {
+        self.state.kind
+    }
+
+    /// Returns the result so far of the bucket that the destination still lacks.
+    pub fn open_bucket(&self) -> Option<Sample> {
+        let time = self.open.filter(|_| !self.state.is_empty())?;
+        Some(Sample {
+            time,
+            value: self.state.value(),
+        })
+    }
+
+    fn emit(&self, update: Update, effects: &mut Effects) {
+        effects
+            .updates
+            .push((Arc::clone(&self.destination), update));
+    }
+
+    pub(super) fn append(&mut self, sample: Sample, effects: &mut Effects) {
+        let (start, end) = self.buckets.around(sample.time);
+        if self.open != Some(start) {
+            if let Some(time) = self
+                .open
+                .filter(|open| *open < start && !self.state.is_empty())
+            {
+                let value = self
+                    .state
+                    .value_before(Some(sample).filter(Sample::is_number));
+                self.emit(Update::Closed(Sample { time, value }), effects);
+            }
+            self.open = Some(start);
+            self.state = Accumulator::for_bucket(
+                self.state.kind,
+                (start, end),
+                self.state.integral.previous,
+            );
+        }
+        self.state.add(sample);
+        effects.work += 1;
+    }
+
+    /// Aggregates the bucket of `time` again. It is the open one unless it ends before `newest`. Returns whether it has
+    /// samples.
+    fn recompute(
+        &mut self,
+        series: &TimeSeries,
+        time: u64,
+        newest: u64,
+        effects: &mut Effects,
+    ) -> bool {
+        let (start, end) = self.buckets.around(time);
+        let kind = self.state.kind;
+        let (previous, next) = if kind == Aggregation::Twa {
+            series.neighbours(start, end - 1)
+        } else {
+            (None, None)
+        };
+        let mut state = Accumulator::for_bucket(kind, (start, end), previous);
+        series
+            .range(start, end - 1)
+            .for_each(|sample| state.add(sample));
+        effects.work += series.0.samples.cost(
+            previous.map_or(start, |sample| sample.time),
+            next.map_or(end, |sample| sample.time),
+        );
+        let has_samples = !state.is_empty();
+        if newest < end {
+            self.open = has_samples.then_some(start);
+            self.state = if has_samples {
+                state
+            } else {
+                Accumulator::new(kind)
+            };
+        } else if has_samples {
+            self.emit(
+                Update::Recomputed(Sample {
+                    time: start,
+                    value: state.value_before(next),
+                }),
+                effects,
+            );
+        }
+        has_samples
+    }
+
+    /// Takes the last bucket back from the destination, after the later ones up to `newest` were deleted.
+    fn reopen(&mut self, series: &TimeSeries, newest: u64, effects: &mut Effects) {
+        let Some(last) = series.last() else { return };
+        let (start, _) = self.buckets.around(last.time);
+        let retention = series.settings().retention;
+        // Retention may have freed a part of an older bucket.
+        if (retention == 0 || newest - start <= retention)
+            && self.recompute(series, start, start, effects)
+        {
+            self.emit(Update::Emptied(start, start), effects);
+        }
+    }
+
+    fn revise(
+        &mut self,
+        series: &TimeSeries,
+        (from, to): (u64, u64),
+        newest: u64,
+        effects: &mut Effects,
+    ) {
+        let (first, first_end) = self.buckets.around(from);
+        let (last, _) = self.buckets.around(to);
+        if first_end < last {
+            self.emit(Update::Emptied(first_end, last - 1), effects);
+        }
+        for start in [Some(first), (last > first).then_some(last)]
+            .into_iter()
+            .flatten()
+        {
+            if !self.recompute(series, start, newest, effects) {
+                self.emit(Update::Emptied(start, start), effects);
+            }
+        }
+    }
+}
+
+impl TimeSeries {
+    pub fn rules(&self) -> &[Rule] {
+        &self.0.rules
+    }
+
+    pub fn rule(&self, destination: &[u8]) -> Option<&Rule> {
+        self.0
+            .rules
+            .iter()
+            .find(|rule| *rule.destination == *destination)
+    }
+
+    pub fn rules_mut(&mut self) -> &mut Vec<Rule> {
+        &mut self.0.rules
+    }
+
+    /// Adds a rule that includes the existing samples of the newest bucket.
+    pub fn resume_rule(
+        &mut self,
+        destination: &[u8],
+        kind: Aggregation,
+        duration: u64,
+        alignment: u64,
+    ) {
+        let duration = duration.clamp(1, super::TIME_MAX);
+        let mut rule = Rule::new(
+            destination,
+            kind,
+            Buckets {
+                duration,
+                alignment,
+            },
+        );
+        if let Some(last) = self.last() {
+            rule.recompute(self, last.time, last.time, &mut Effects::default());
+        }
+        self.0.rules.push(rule);
+    }
+
+    pub fn source(&self) -> Option<&[u8]> {
+        self.0.source.as_deref()
+    }
+
+    pub fn set_source(&mut self, source: Option<&[u8]>) {
+        self.0.source = source.map(Box::from);
+    }
+
+    /// Whether the series names a source or a destination.
+    pub fn is_linked(&self) -> bool {
+        self.0.source.is_some() || !self.0.rules.is_empty()
+    }
+
+    /// Returns a copy without a source and rules.
+    #[must_use]
+    pub fn unlinked(&self) -> TimeSeries {
+        let mut copy = self.clone();
+        copy.0.source = None;
+        copy.0.rules = Vec::new();
+        copy
+    }
+
+    /// Updates the rules after one sample has changed or an inclusive range was deleted. `newest` is the time of the last
+    /// sample before that.
+    pub(super) fn revise_rules(&mut self, range: (u64, u64), newest: u64, effects: &mut Effects) {
+        let mut rules = mem::take(&mut self.0.rules);
+        for rule in &mut rules {
+            let was_open = rule.open.is_some();
+            rule.revise(self, range, newest, effects);
+            if was_open && rule.open.is_none() {
+                rule.reopen(self, newest, effects);
+            }
+        }
+        self.0.rules = rules;
+    }
+}

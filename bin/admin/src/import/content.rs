@@ -11,6 +11,7 @@ use super::reader::{
     string, strings,
 };
 use super::stream::Stream;
+use super::time_series::Series;
 use crate::loader::Job;
 
 /// The number of elements in one request or reply.
@@ -31,6 +32,7 @@ pub(super) enum Kind {
     Table(Table),
     Stream,
     Json,
+    TimeSeries,
     /// A type that only DUMP can read.
     Other(String),
 }
@@ -50,7 +52,7 @@ impl Kind {
             return Kind::Json;
         }
         let tables = [Table::Hash, Table::Set, Table::Zset].map(Kind::Table);
-        let mut known = [Kind::String, Kind::List, Kind::Stream]
+        let mut known = [Kind::String, Kind::List, Kind::Stream, Kind::TimeSeries]
             .into_iter()
             .chain(tables);
         known
@@ -67,6 +69,7 @@ impl Kind {
             Kind::Table(Table::Zset) => "zset",
             Kind::Stream => "stream",
             Kind::Json => "ReJSON-RL",
+            Kind::TimeSeries => "TSDB-TYPE",
             Kind::Other(name) => name,
         }
     }
@@ -79,7 +82,7 @@ impl Kind {
             Kind::Table(Table::Set) => "SCARD",
             Kind::Table(Table::Zset) => "ZCARD",
             Kind::Stream => "XLEN",
-            Kind::Json | Kind::Other(_) => "EXISTS",
+            Kind::Json | Kind::TimeSeries | Kind::Other(_) => "EXISTS",
         }
     }
 }
@@ -257,6 +260,7 @@ pub(super) enum Content {
     Table(Table, Members),
     Stream(Stream),
     Json(Json),
+    TimeSeries(Series),
 }
 
 impl Content {
@@ -311,6 +315,7 @@ impl Content {
             }
             Content::Table(table, members) => table.write(members, job),
             Content::Stream(stream) => stream.write(job),
+            Content::TimeSeries(series) => series.write(job),
             Content::Json(json) => push(job, "JSON.SET", &[b"$".as_slice(), &json.view().text()]),
         }
         if let Some(expiry) = expiry {
@@ -347,6 +352,10 @@ impl Fetch {
             Kind::Json | Kind::Other(_) => (
                 Content::Json(Json::default()),
                 Request::new("JSON.GET", &[]),
+            ),
+            Kind::TimeSeries => (
+                Content::TimeSeries(Series::default()),
+                Request::new("TS.INFO", &[]),
             ),
             Kind::List => (Content::List(Vec::new()), list_part(0)),
             Kind::Table(table) => (Content::Table(*table, Members::new()), table.scan("0")),
@@ -452,6 +461,7 @@ impl Fetch {
             Content::Table(table, members) => {
                 table.accept(members, product, request, reply, &mut self.next)?
             }
+            Content::TimeSeries(series) => series.accept(&reply, &mut self.next)?,
             Content::Stream(stream) => stream.accept(request, reply, &mut self.next)?,
         }
         Some(())
@@ -493,7 +503,16 @@ mod tests {
     fn a_malformed_reply_fails_only_its_key() {
         for seed in 0..5000 {
             let mut rng = Rng::new(seed);
-            let kinds = ["string", "list", "hash", "set", "zset", "stream", "module"];
+            let kinds = [
+                "string",
+                "list",
+                "hash",
+                "set",
+                "zset",
+                "stream",
+                "TSDB-TYPE",
+                "module",
+            ];
             for mut fetch in kinds
                 .map(|it| Fetch::new(&Kind::named(it)))
                 .into_iter()

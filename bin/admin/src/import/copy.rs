@@ -109,6 +109,8 @@ impl Copier<'_> {
             let (small, mut rest): (Vec<_>, Vec<_>) =
                 group.into_iter().partition(|key| match key.kind {
                     Kind::Other(_) => true,
+                    // Redis's DUMP omits rules.
+                    Kind::TimeSeries => false,
                     Kind::String if source.product == Product::Garnet => false,
                     Kind::Table(Table::Zset) if self.geo.matches(&key.name) => false,
                     _ => key.size <= DUMP_BYTES_MAX,

@@ -4,7 +4,7 @@
 //!   source.rs       finds the source's primaries; scan.rs lists their keys
 //!   geo.rs          Garnet's geo indexes
 //!   reader.rs       pipelined reads from the source or the target
-//!   content.rs      values as ordinary commands read and write them; stream.rs for streams
+//!   content.rs      values as ordinary commands read and write them; also stream.rs and time_series.rs
 //!   copy.rs         the first pass
 //!   verify.rs       the second pass
 //!   functions.rs    function libraries
@@ -21,6 +21,7 @@ mod reader;
 mod scan;
 mod source;
 mod stream;
+mod time_series;
 mod verify;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -11,6 +11,7 @@ use super::geo::Geo;
 use super::reader::{Bytes, Key, Outcome, Product, Reader, groups};
 use super::scan::Cursor;
 use super::source::{Shard, SourceLink, is_garnet, key_count};
+use crate::deployment::Mode;
 use crate::loader::{Job, Loader};
 use crate::output::{self, Unit};
 use crate::time::Time;
@@ -147,6 +148,14 @@ impl Verifier<'_> {
             return Ok(());
         }
         let content = content.map_err(|error| format!("on the source, {error}"))?;
+        if self.target.server.deployment().mode == Mode::Cluster
+            && matches!(&content, Some(Content::TimeSeries(series)) if series.crosses_slots(&key.name))
+        {
+            return Err(
+                "its rule cannot run between two slots; give both keys the same hash tag"
+                    .to_owned(),
+            );
+        }
         let copied = copied.map_err(|error| format!("on the target, {error}"))?;
         if !copied
             .zip(content.as_ref())

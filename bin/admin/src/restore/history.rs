@@ -209,7 +209,7 @@ impl Stream {
                 "mset" | "msetnx" => words
                     .get(at..at + 2)
                     .map(|pair| [&words[..1], pair].concat()),
-                "json.mset" => words
+                "json.mset" | "ts.madd" => words
                     .get(at..at + 3)
                     .map(|triple| [&words[..1], triple].concat()),
                 _ => None,

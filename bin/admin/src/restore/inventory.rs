@@ -31,6 +31,8 @@ pub(super) struct Inventory {
     /// For each file, the database that its replication stream had selected.
     pub(super) stream_dbs: Vec<u32>,
     pub(super) warnings: Vec<String>,
+    /// The first time series with a rule that leads to another slot.
+    cross_slot_source: Option<Vec<u8>>,
 }
 
 impl Inventory {
@@ -99,10 +101,29 @@ impl Inventory {
         Ok(inventory)
     }
 
+    pub(super) fn warn_of_cross_slot_rules(&mut self) {
+        if let Some(key) = &self.cross_slot_source {
+            self.warnings.push(format!(
+                "rules between two slots stop in a cluster, such as that of the time series {}; \
+                 give both keys the same hash tag",
+                output::word(key)
+            ));
+        }
+    }
+
     fn add_key(&mut self, entry: &Entry<'_>, slot: Slot, now_ms: i64) {
         if entry.expire_at.is_some_and(|at| at <= now_ms) {
             self.expired += 1;
             return;
+        }
+        if self.cross_slot_source.is_none()
+            && let ValueRef::TimeSeries(series) = entry.value.as_value_ref()
+            && series
+                .rules()
+                .iter()
+                .any(|rule| Slot::of(&rule.destination) != slot)
+        {
+            self.cross_slot_source = Some(entry.key.to_vec());
         }
         let mut payload = Vec::new();
         rdb::dump(entry.value.as_value_ref(), Compression::None, &mut payload);

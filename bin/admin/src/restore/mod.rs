@@ -221,6 +221,7 @@ fn prepare(
         .transpose()?;
     if mode == Mode::Cluster {
         inventory.indexes.check_cluster_limits()?;
+        inventory.warn_of_cross_slot_rules();
     }
     // Reading the files can take minutes, in which the target may have changed.
     let mut loader = connect()?;

@@ -7,7 +7,7 @@ async function check(RESP) {
   const client = await createClient({ RESP, socket: { host: "127.0.0.1", port: Number(process.argv[2]) } }).connect();
   const { bf, cf, cms, topK, tDigest, json } = client;
   await client.flushAll();
-  deepEqual((await client.moduleList()).map((module) => module.name), ["ReJSON", "bf", "vectorset", "search"]);
+  deepEqual((await client.moduleList()).map((module) => module.name), ["ReJSON", "bf", "vectorset", "search", "timeseries"]);
 
   await bf.reserve("bloom", 0.01, 2, { EXPANSION: 4 });
   deepEqual(await bf.mAdd("bloom", ["a", "b", "c", "a"]), [true, true, true, false]);

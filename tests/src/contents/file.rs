@@ -138,6 +138,7 @@ pub(super) fn content_of(value: &Value) -> Content {
         | ValueRef::CountMin(_)
         | ValueRef::TopK(_)
         | ValueRef::Suggestions(_)
+        | ValueRef::TimeSeries(_)
         | ValueRef::TDigest(_) => {
             let mut payload = Vec::new();
             rdb::dump(value.as_value_ref(), Compression::None, &mut payload);

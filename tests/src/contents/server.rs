@@ -180,9 +180,8 @@ fn content(client: &mut Client, name: &[u8]) -> Option<Content> {
             Content::Array(elements, array_index(&ok(client, &[b"ARNEXT", name])))
         }
         "ReJSON-RL" => Content::Json(ok(client, &[b"JSON.GET", name]).text()?.into()),
-        "MBbloom--" | "MBbloomCF" | "CMSk-TYPE" | "TopK-TYPE" | "TDIS-TYPE" | "trietype0" => {
-            content_of(&restore(ok(client, &[b"DUMP", name]).bytes()?))
-        }
+        "MBbloom--" | "MBbloomCF" | "CMSk-TYPE" | "TopK-TYPE" | "TDIS-TYPE" | "trietype0"
+        | "TSDB-TYPE" => content_of(&restore(ok(client, &[b"DUMP", name]).bytes()?)),
         "pathhash" => path_hash(client, name),
         "vectorset" => vector_set(client, name),
         other => panic!("unknown key type {other}"),

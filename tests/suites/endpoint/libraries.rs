@@ -11,8 +11,15 @@ use almandine_tests::process::Tool;
 
 use super::deployment::{Deployment, Fault, durable};
 
-const NAMES: [&str; 6] = [
-    "redis-py", "celery", "ioredis", "bullmq", "jedis", "go-redis",
+const NAMES: [&str; 8] = [
+    "redis-py",
+    "celery",
+    "ioredis",
+    "bullmq",
+    "jedis",
+    "go-redis",
+    "redis-py-ts",
+    "node-redis-ts",
 ];
 
 #[derive(Debug, Default)]
@@ -50,6 +57,8 @@ fn default_clients_see_no_exception_when_the_primary_is_killed() {
     let programs = [
         Tool::python_with("celery, redis").args([folder.join("applications.py")]),
         Tool::node_with("bullmq").args([folder.join("applications.js")]),
+        Tool::python_with("redis._parsers").args([folder.join("time_series.py")]),
+        Tool::node_with("redis").args([folder.join("time_series.js")]),
         suite(Library::Jedis),
         suite(Library::GoRedis),
     ];

@@ -120,11 +120,9 @@ const CHANGES: &[(&str, &str, &str)] = &[
     ("vectors", "VADD @ VALUES 2 1 2 a", "VSETATTR @ a {}"),
     ("bloom", "BF.ADD @ a", "BF.ADD @ b"),
     ("cuckoo", "CF.ADD @ a", "CF.ADD @ b"),
-    (
-        "suggestions",
-        "FT.SUGADD @ a 1",
-        "FT.SUGADD @ a 1 PAYLOAD p",
-    ),
+    ("terms", "FT.SUGADD @ a 1", "FT.SUGADD @ a 1 PAYLOAD p"),
+    ("labels", "TS.CREATE @", "TS.ALTER @ LABELS a b"),
+    ("large-series", "*12000 TS.ADD @ # #", "TS.DEL @ 9999 9999"),
     ("top", "TOPK.RESERVE @ 3", "TOPK.ADD @ a"),
     ("digest", "TDIGEST.CREATE @", "TDIGEST.ADD @ 1"),
     (

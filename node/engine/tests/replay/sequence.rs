@@ -34,6 +34,11 @@ const LOCAL_PARAMS: &[(&str, &[&str])] = &[
     ("cf-max-iterations", &["20", "1"]),
     ("cf-expansion-factor", &["1", "0"]),
     ("cf-max-expansions", &["32", "2"]),
+    ("ts-retention-policy", &["0", "20"]),
+    ("ts-chunk-size-bytes", &["4096", "48"]),
+    ("ts-duplicate-policy", &["block", "last", "sum"]),
+    ("ts-ignore-max-time-diff", &["0", "10"]),
+    ("ts-ignore-max-val-diff", &["0", "2"]),
     ("rdb-family", &["redis", "redis", "valkey"]),
     ("notify-keyspace-events", &["", "KEAnoc"]),
 ];

@@ -27,6 +27,10 @@ const COMMANDS: &[&str] = &[
     "PEXPIRE @list #00",
     "COPY @set @copy REPLACE",
     "JSON.SET @json $ [#]",
+    "EVAL redis.pcall('TS.CREATE',KEYS[1]);redis.pcall('TS.CREATE',KEYS[2]);\
+     redis.pcall('TS.CREATERULE',KEYS[1],KEYS[2],'AGGREGATION','avg',#00) 2 @series @means",
+    "TS.ADD @series * # ON_DUPLICATE SUM",
+    "TS.INCRBY @series 0.#",
     "UNLINK @big @other",
     "EVAL redis.call('SET',KEYS[1],redis.call('TIME')[2]);redis.call('SPOP',KEYS[2]) 2 @text @set",
 ];

@@ -75,6 +75,11 @@ impl Key {
         self.name.ends_with('5')
     }
 
+    /// A tenth of the keys are time series, in which a repeated write raises the sample.
+    fn is_series(&self) -> bool {
+        self.name.ends_with('9')
+    }
+
     pub(super) fn write(&self) -> Vec<&str> {
         if self.is_list() {
             [
@@ -92,6 +97,8 @@ impl Key {
                 "PAYLOAD",
                 &self.name,
             ]
+        } else if self.is_series() {
+            vec!["TS.INCRBY", &self.name, "1", "TIMESTAMP", "5"]
         } else if self.has_etag() {
             vec!["SETWITHETAG", &self.name, &self.name]
         } else {
@@ -104,6 +111,11 @@ impl Key {
             vec!["LRANGE", &self.name, "0", "-1"]
         } else if self.is_dictionary() {
             vec!["FT.SUGGET", &self.name, "", "WITHSCORES", "WITHPAYLOADS"]
+        } else if self.is_series() {
+            // TS.GET fails for a missing key.
+            let script =
+                "return redis.call('EXISTS',KEYS[1]) == 1 and redis.call('TS.GET',KEYS[1])";
+            vec!["EVAL_RO", script, "1", &self.name]
         } else {
             vec!["GETWITHETAG", &self.name]
         }
@@ -141,6 +153,9 @@ pub(super) fn find(client: &mut Client, keys: &[Key]) -> Result<Vec<bool>, Strin
             Ok(true)
         }
         Some(entry) if key.is_dictionary() && entry == ["tea", "1", &key.name].map(Value::bulk) => {
+            Ok(true)
+        }
+        Some([Value::Integer(5), Value::Simple(value)]) if key.is_series() && value == b"1" => {
             Ok(true)
         }
         // An operation that is retried with REPLACE raises the ETag.

@@ -39,6 +39,8 @@ impl ClusterVersion {
     pub const BLAKE3: ClusterVersion = ClusterVersion(12);
     /// Adds the log entries of standby sites.
     pub const SITES: ClusterVersion = ClusterVersion(13);
+    /// Adds time series and their label queries.
+    pub const TIME_SERIES: ClusterVersion = ClusterVersion::SITES;
     /// The highest version that this release supports.
     pub const SUPPORTED: ClusterVersion = ClusterVersion::SITES;
 }

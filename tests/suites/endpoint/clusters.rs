@@ -185,6 +185,18 @@ fn a_search_covers_all_shards() {
 }
 
 #[test]
+fn a_label_query_covers_all_shards() {
+    let cluster = Deployment::cluster(durable(&[]), 2, 0);
+    let mut client = cluster.connect();
+    for shard in 0..2 {
+        let key = cluster.tag(shard);
+        client.check(&format!("TS.ADD {key} 1 21 LABELS room hall"), "1");
+    }
+    let query = "TS.MRANGE - + FILTER room=hall GROUPBY room REDUCE sum";
+    client.check_contains(query, "42");
+}
+
+#[test]
 fn the_next_request_sees_a_new_function_or_user_on_any_shard() {
     let cluster = Deployment::cluster(durable(&[]), 2, 0);
     let (mut client, key) = (cluster.connect(), cluster.tag(1));

@@ -79,12 +79,15 @@ fn users_functions_and_indexes_arrive_over_an_authenticated_link() {
         .expect("a reply");
     for key in ["a", "b"] {
         source.write(&format!("HSET {key} word hello"));
+        source.write(&format!("TS.CREATE {{{key}}} LABELS room hall"));
     }
     let await_copies = || {
         standby.await_all("the function and the index", |node| {
             standby.call(node, "FCALL_RO one 0") == Value::Integer(1)
                 && standby.call(node, "FT.SEARCH words @word:{hello} LIMIT 0 0")
                     == Value::Array(vec![Value::Integer(2)])
+                && standby.call(node, "TS.QUERYINDEX room=hall")
+                    == Value::Array(vec![Value::bulk("{a}"), Value::bulk("{b}")])
         });
     };
     await_copies();

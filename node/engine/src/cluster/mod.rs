@@ -14,6 +14,7 @@ pub mod bus_counters;
 pub mod change;
 pub mod errors;
 pub mod relay;
+pub(crate) mod label_query;
 pub mod search;
 pub mod settings;
 mod state;

@@ -13,6 +13,8 @@ use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 use tracing::warn;
 
+use super::label_query::LabelRequest;
+
 /// An encoded request for a node, which may be this one. Dropping `answer` makes the sender try again.
 #[derive(Debug)]
 pub struct Inquiry {
@@ -40,6 +42,11 @@ pub(crate) enum Subject {
     Cursor {
         words: Vec<ByteBuf>,
         is_resp3: bool,
+    },
+    /// Like `Part`, for a query of time series.
+    Labels {
+        slots: SlotSet,
+        request: LabelRequest,
     },
 }
 

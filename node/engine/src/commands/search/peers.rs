@@ -96,7 +96,11 @@ impl Peers {
     }
 
     /// Asks each shard, until all have answered for the same slot map.
-    async fn gather(self, question: Vec<u8>, deadline: Option<Instant>) -> Result<Vec<Chunks>> {
+    pub(super) async fn gather(
+        self,
+        subject: impl Fn(SlotSet) -> Subject,
+        deadline: Option<Instant>,
+    ) -> Result<Vec<Chunks>> {
         let (mut view, mut parts, mut delay, mut retry_end) =
             (self.view(), BTreeMap::new(), RETRY_MIN, deadline);
         loop {
@@ -107,18 +111,8 @@ impl Peers {
                     "CLUSTERDOWN A search needs all slots to be served".to_owned(),
                 ));
             }
-            let ask = |(node, slots): (NodeId, &SlotSet)| {
-                (
-                    node,
-                    self.send(
-                        node,
-                        Subject::Part {
-                            slots: slots.clone(),
-                            question: question.clone().into(),
-                        },
-                    ),
-                )
-            };
+            let ask =
+                |(node, slots): (NodeId, &SlotSet)| (node, self.send(node, subject(slots.clone())));
             let mut obstacle = None;
             for (node, answer) in Vec::from_iter(
                 owners(&view)
@@ -226,6 +220,10 @@ impl Shards for Peers {
     }
 
     fn ask(&self, question: Vec<u8>, deadline: Option<Instant>) -> Pending<Vec<Chunks>> {
-        Box::pin(self.clone().gather(question, deadline))
+        let subject = move |slots| Subject::Part {
+            slots,
+            question: question.clone().into(),
+        };
+        Box::pin(self.clone().gather(subject, deadline))
     }
 }

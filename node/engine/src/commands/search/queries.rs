@@ -86,7 +86,7 @@ fn suspend(call: &mut NodeCall<'_>, task: Task, owner: Owner) -> CommandResult {
 }
 
 /// Replies with the task's result, now or later.
-fn complete(call: &mut NodeCall<'_>, mut task: Task) -> CommandResult {
+pub(super) fn complete(call: &mut NodeCall<'_>, mut task: Task) -> CommandResult {
     let started = Instant::now();
     loop {
         match run(call, &mut task)? {

@@ -36,7 +36,7 @@ impl Engine {
     }
 
     /// Returns the task, or an immediate answer.
-    fn task_for(&self, PeerRequest { revision, subject }: PeerRequest) -> Result<Task, Answer> {
+    fn task_for(&mut self, PeerRequest { revision, subject }: PeerRequest) -> Result<Task, Answer> {
         let retry = |reason: &str| Answer::Retry(reason.to_owned());
         let (view, indexes) = (
             self.core
@@ -62,12 +62,24 @@ impl Engine {
             }
             (Subject::Revision, _) => return Err(Answer::Done(Vec::new())),
             (_, Some(reason)) => return Err(retry(reason)),
-            (Subject::Part { slots, .. }, _)
+            (Subject::Part { slots, .. } | Subject::Labels { slots, .. }, _)
                 if view.own_shard().is_none_or(|it| it.slots != slots) =>
             {
                 return Err(retry("has other slots"));
             }
             (Subject::Part { question, .. }, _) => indexes.answer(&question),
+            (Subject::Labels { .. }, _) if self.core.has_suspended_script() => {
+                return Err(retry("is running a script"));
+            }
+            (Subject::Labels { slots, request }, _) => {
+                let matches = request
+                    .answer(&mut self.core.keyspace.dbs, &slots)
+                    .map_err(|error| {
+                        Answer::Failed(String::from_utf8_lossy(error.text_bytes()).into())
+                    })?;
+                // As the result of a task, the answer waits for the writes that it has seen.
+                Ok(Task::new(Box::pin(async { Ok(vec![matches]) })))
+            }
         };
         task.map_err(|error| Answer::Failed(error.to_string()))
     }

@@ -36,6 +36,9 @@ const DATA_ERRORS: &[&str] = &[
     "invalid position",
     "is not equal",
     "mismatch",
+    // Time series.
+    "older than retention",
+    "beyond the series retention",
 ];
 
 /// Returns whether the data may have caused `error`. Any other error may mean that the node does not understand the command.

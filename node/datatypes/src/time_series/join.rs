@@ -29,7 +29,7 @@ pub(super) fn range(call: &mut Call<'_>, is_reverse: bool) -> CommandResult {
         let open_bucket = options.latest.then(|| links::latest(call, key)).flatten();
         let series = existing(call.keys.get_as::<TimeSeries>(key))?;
         let kinds = options.aggregations_of(index);
-        let steps = series.stored_count() * kinds.len().max(1) * size_of::<f64>();
+        let steps = series.stored_count() * kinds.len().max(1) * ELEMENT;
         if seen.insert(key) {
             budget.earn(steps);
         }

@@ -285,8 +285,9 @@ fn add_to_newest(call: &mut Call<'_>, sign: f64) -> CommandResult {
         .map_or(Some(&b"*"[..]), |rest| rest.get(0))
         .ok_or(INVALID_TIME)?
     {
-        // Before 8.10, Redis leaves the time to its replicas, whose clocks may be behind.
-        b"*" if call.origin.is_replay() => sample_time(call, b"*")?.max(last.time),
+        // Before 8.10, Redis leaves the time to its replicas, whose clocks may be behind. Replaying such a
+        // request from an AOF also moves the newest sample past the times that later requests state.
+        text if call.origin.is_replay() => sample_time(call, text)?.max(last.time),
         text => sample_time(call, text)?,
     };
     if time < last.time {

@@ -69,7 +69,10 @@ impl Db {
         let tables = self.tables.empty_like();
         let tables = mem::replace(&mut self.tables, tables);
         self.waiters.signal_flushed();
-        self.snapshot.release_tables(tables)
+        Removed {
+            labels: Some(self.labels.take()),
+            ..self.snapshot.release_tables(tables)
+        }
     }
 
     /// Returns how many times the database has been emptied or replaced.

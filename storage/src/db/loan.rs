@@ -39,6 +39,7 @@ impl Db {
         lent.rdb_version = self.rdb_version;
         lent.no_evict_count = self.no_evict_count;
         lent.field_expiry = self.field_expiry.lend();
+        lent.labels.defer_updates();
         Loan {
             groups,
             no_evict_count: self.no_evict_count,
@@ -54,6 +55,7 @@ impl Db {
         self.no_evict_count += lent.no_evict_count - loan.no_evict_count;
         self.field_expiry
             .take_back(mem::take(&mut lent.field_expiry));
+        self.labels.take_back(&mut lent.labels);
         self.hits += mem::take(&mut lent.hits);
         self.misses += mem::take(&mut lent.misses);
     }

@@ -16,6 +16,7 @@ mod field_expiry;
 mod frozen;
 mod hidden;
 mod iteration;
+mod label_index;
 mod loan;
 mod lookups;
 mod mode;
@@ -44,6 +45,7 @@ pub use export::{KeyUse, SlotExport};
 pub use field_expiry::{ExpiredFields, FieldExpiryIndex};
 pub use hidden::VisibleKeys;
 pub use iteration::Candidate;
+pub use label_index::{LabelIndex, Labelled};
 pub use loan::Loan;
 pub use lookups::{Elements, ValueType};
 pub use mode::LookupMode;
@@ -70,6 +72,7 @@ pub struct Db {
     pub mode: LookupMode,
     pub snapshot: Snapshot,
     pub field_expiry: FieldExpiryIndex,
+    pub labels: LabelIndex,
     pub waiters: Waiters,
     pub events: KeyEvents,
     hits: u64,
@@ -94,6 +97,7 @@ pub struct Db {
 pub struct Removed {
     tables: Option<Tables<Entry>>,
     entries: Vec<Entry>,
+    labels: Option<LabelIndex>,
 }
 
 /// A key's in-memory representation, for introspection commands.
@@ -156,6 +160,7 @@ impl Db {
             expire_cursor: 0,
             tracks_created: false,
             field_expiry: FieldExpiryIndex::default(),
+            labels: LabelIndex::new(seed),
             no_evict_count: 0,
             rdb_version: rdb::VERSION,
             unreadable: None,
@@ -287,11 +292,14 @@ impl Db {
         self.field_expiry.unindex_key(&mut self.tables, hash, key);
         let generation = self.snapshot.generation();
         let Some(entry) = self.tables.get_mut_hashed(hash, key) else {
+            self.labels.track(key, value.as_value_ref());
             let fresh = Entry::new(key, value, expire_at, self.initial_meta());
             return self.add(hash, key, fresh);
         };
         let had_ttl = entry.expire_at().is_some();
         let meta = self.mode.touch(entry.access()) | entry.no_evict_bit();
+        self.labels.untrack(entry);
+        self.labels.track(key, value.as_value_ref());
         *entry = Entry::new(key, value, expire_at, meta | generation);
         self.tables
             .update_ttl_flag(hash, key, had_ttl, expire_at.is_some());

@@ -10,6 +10,7 @@ impl Db {
         other.tables.set_hidden(&|slot| self.tables.is_hidden(slot));
         self.tables = other.tables;
         self.field_expiry = other.field_expiry;
+        self.labels = other.labels;
         self.no_evict_count = other.no_evict_count;
         self.rdb_version = other.rdb_version;
         self.expire_cursor = 0;

@@ -72,6 +72,7 @@ impl Db {
             return false;
         }
         self.raise_rdb_version(value.as_value_ref());
+        self.labels.track(key, value.as_value_ref());
         let encoded = self.mode.access.encode_usage(usage);
         // The current `generation` bit makes a running snapshot skip the new key.
         let meta = encoded.map_or_else(

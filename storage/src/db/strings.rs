@@ -55,6 +55,7 @@ impl Db {
             entry.set_access(meta);
             entry.set_expire_at(new);
         } else {
+            self.labels.untrack(entry);
             match entry.tagged_mut() {
                 Some(tagged) => {
                     tagged.overwrite(bytes);

@@ -432,8 +432,9 @@ impl Db {
         count
     }
 
-    /// Updates the index and the no-evict count for a removed entry.
+    /// Updates the indexes and the no-evict count for a removed entry.
     pub(super) fn untrack_entry(&mut self, entry: &Entry) {
+        self.labels.untrack(entry);
         self.no_evict_count -= isize::from(entry.is_no_evict());
         if let Some(time) = indexed_expiry(entry) {
             let hash = self.tables.hash(entry.key());

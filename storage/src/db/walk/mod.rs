@@ -495,6 +495,7 @@ impl Snapshot {
         Removed {
             tables: walk.detached,
             entries: walk.to_free,
+            labels: None,
         }
     }
 

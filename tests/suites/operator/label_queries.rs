@@ -93,7 +93,9 @@ fn the_index_matches_the_keys_after_writes_reloads_and_a_full_resync() {
         "--appendonly yes --shards 4 --threads 4",
         "--appendonly yes --tier-dir tier --tier-spill-all yes --io-uring no",
     ] {
-        let node = start_node(&Vec::from_iter(args.split(' ')));
+        let mut node = start_node(&Vec::from_iter(args.split(' ')));
+        // The replica stops first.
+        node.allow_lost_links();
         for event in ["SWAPDB 0 1", "DEBUG RELOAD", "FLUSHDB", "DEBUG LOADAOF"] {
             write_randomly(&node, &mut rng);
             check_index(&node, "writes");

@@ -169,6 +169,7 @@ const DEPENDENCIES: &[Dependency] = &[
             "protocol/src/",
             "cluster/src/slot.rs",
             "node/datatypes/src/array/search.rs",
+            "node/datatypes/src/label_query/filter.rs",
             "node/datatypes/src/vector/filter/value.rs",
             "node/lua/src/library/strings.rs",
             "storage/search/src/",

@@ -173,7 +173,7 @@ fn backup_restore_and_import_carry_rules() {
 
 #[test]
 fn import_reports_a_rule_between_slots() {
-    let (source, nodes) = (start_node(&[]), plan().start_shards(1, 0));
+    let (source, nodes) = (start_node(&[]), plan().start_shards(2, 0));
     call(
         &source,
         "TS.ADD a 1 1; TS.CREATE b; TS.CREATERULE a b AGGREGATION sum 10",
@@ -183,5 +183,5 @@ fn import_reports_a_rule_between_slots() {
         1,
         &["hash tag"],
     );
-    assert_eq!(flat(nodes.call_ok(0, "TS.GET a")), "1 1");
+    assert_eq!(flat(nodes.call_ok(1, "TS.GET a")), "1 1");
 }

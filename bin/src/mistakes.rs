@@ -9,8 +9,8 @@ use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 use crate::cli::EarlyExit;
-use crate::garnet;
 use crate::subcommands::Subcommand;
+use crate::{garnet, sentinel_conf};
 
 const FILE_FIRST: &str =
     "a configuration file is the first argument: almandine FILE [--PARAMETER VALUE...]";
@@ -95,6 +95,13 @@ pub(crate) fn unit_warnings(params: &Params) -> impl Iterator<Item = String> {
 /// Adds the likely cause to the error that `args` have caused.
 pub(crate) fn explain(exit: EarlyExit, args: &[OsString]) -> EarlyExit {
     let words = Vec::from_iter(args.iter().map(|it| it.to_str().unwrap_or_default()));
+    let is_help = matches!(&exit, EarlyExit::Usage(error) if !error.use_stderr());
+    let file = args
+        .iter()
+        .find(|it| *it != "--sentinel" && *it != "--check-config");
+    if !is_help && let Some(advice) = file.and_then(|it| sentinel_conf::advice(Path::new(it))) {
+        return EarlyExit::Configuration(advice);
+    }
     match exit {
         EarlyExit::Usage(error) if error.use_stderr() => EarlyExit::Usage(with_tip(error, &words)),
         EarlyExit::Configuration(reason) => EarlyExit::Configuration(match not_a_file(&words) {

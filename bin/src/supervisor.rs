@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use almandine_catalog::params::Supervised;
 use almandine_engine::node::Stage;
-use almandine_platform::service::{self, NotifySocket, State};
+use almandine_platform::service::{self, DatagramSocket, State};
 use tracing::warn;
 
 /// Environment variable with systemd's notification socket.
@@ -21,7 +21,7 @@ const _: () = assert!(TIMEOUT_EXTENSION.as_secs() > 2 * Stage::REPORT_INTERVAL.a
 #[derive(Debug)]
 pub(crate) enum Supervisor {
     Unsupervised,
-    Systemd(NotifySocket),
+    Systemd(DatagramSocket),
     /// Upstart, which treats SIGSTOP as the readiness signal.
     Upstart,
 }
@@ -35,7 +35,7 @@ impl Supervisor {
                 (Supervisor::Upstart, None)
             }
             Supervised::Auto | Supervised::Systemd if is_set(NOTIFY_SOCKET) => {
-                match NotifySocket::open(&env::var_os(NOTIFY_SOCKET).unwrap_or_default()) {
+                match DatagramSocket::open(&env::var_os(NOTIFY_SOCKET).unwrap_or_default()) {
                     Ok(socket) => (Supervisor::Systemd(socket), None),
                     Err(error) => {
                         let warning =

@@ -227,7 +227,7 @@ fn parameters() -> String {
         Support::Inert(why) => Some(why),
         _ => None,
     });
-    text.push_str("\n### Refused\n\nAny value other than the default is an error, because accepting it would be misleading.\n\n");
+    text.push_str("\n### Refused\n\nAny value other than the default is an error, because ignoring it would endanger data or security.\n\n");
     by_reason(&mut text, |support| match support {
         Support::Refused(why) => Some(why),
         _ => None,

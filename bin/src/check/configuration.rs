@@ -12,14 +12,14 @@ use almandine_storage::disk;
 use super::data::{self, StateCopy};
 use super::warn;
 use crate::cli::{self, EarlyExit, StartupConfig};
-use crate::startup;
+use crate::{sentinel_conf, startup};
 
 pub(super) fn check_file(path: &Path, loads_data: bool) -> Result<String, String> {
     // The prefix keeps the name from being parsed as a flag.
     match cli::parse(iter::once("--check-config".into()).chain([Path::new(".").join(path).into()]))
     {
         Ok(config) => check(path, config, loads_data),
-        Err(EarlyExit::Configuration(reason)) => Err(reason),
+        Err(EarlyExit::Configuration(reason)) => Err(sentinel_conf::advice(path).unwrap_or(reason)),
         Err(EarlyExit::Usage(error)) => Err(error.to_string()),
     }
 }

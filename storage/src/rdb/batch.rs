@@ -8,7 +8,7 @@ use std::{io, thread};
 use super::{Entry, Error, Item, Reader};
 use crate::Value;
 
-/// A batch ends after this many items, or this many bytes of the file.
+/// A batch ends after this many items, or this many bytes of the decompressed file.
 const MAX_ITEMS: usize = 1024;
 const MAX_BYTES: u64 = 1 << 20;
 /// Maximum number of batches that the decoding thread runs ahead.
@@ -108,7 +108,7 @@ fn swap_borrowed<'a, 'b>(
 
 /// A message from the [`Reader::read_ahead`] thread.
 #[derive(Debug)]
-pub enum Decoded<R> {
+pub enum Decoded<R: Read> {
     /// More items.
     Batch(Batch),
     /// End of file. The reader holds any bytes that follow it.
@@ -120,10 +120,10 @@ pub enum Decoded<R> {
 impl<R: Read> Reader<R> {
     /// Reads the next batch. Returns `None` at the end of the file.
     pub fn next_batch(&mut self) -> Result<Option<Batch>, Error> {
-        let (mut batch, start) = (Batch::default(), self.offset());
+        let (mut batch, start) = (Batch::default(), self.decoded_len());
         batch.items.reserve(MAX_ITEMS);
         batch.bytes.reserve(MAX_ITEMS * COPIED_MAX / 2);
-        while batch.items.len() < MAX_ITEMS && self.offset() - start < MAX_BYTES {
+        while batch.items.len() < MAX_ITEMS && self.decoded_len() - start < MAX_BYTES {
             let offset = self.offset();
             let Some(item) = self.next_item()? else { break };
             batch.push(offset, item);

@@ -33,8 +33,8 @@ pub enum DecodeError {
     Corrupt(&'static str),
     /// A collection without elements, which no key can hold.
     Empty,
-    /// The entire file is compressed with the named algorithm.
-    Compressed(&'static str),
+    /// The frame of a compressed file cannot be decoded.
+    Decompression(io::Error),
     /// Valid data that this server does not support, such as `a Bloom filter`.
     Unsupported(Cow<'static, str>),
     /// The type byte is not used by any known server.
@@ -104,10 +104,7 @@ impl fmt::Display for DecodeError {
             }
             DecodeError::Corrupt(description) => f.write_str(description),
             DecodeError::Empty => f.write_str("empty collection"),
-            DecodeError::Compressed(algorithm) => write!(
-                f,
-                "whole-file compression ({algorithm}) is only supported by Valkey; save the file again with `rdbcompression yes`"
-            ),
+            DecodeError::Decompression(error) => write!(f, "cannot decompress the input: {error}"),
             DecodeError::Unsupported(_) | DecodeError::UnknownType(_) => {
                 let description = self.unsupported_value().unwrap_or_default();
                 write!(f, "{description}, which Almandine does not support")

@@ -2,7 +2,7 @@
 //!
 //! Declared lengths are untrusted, so memory is allocated only as data arrives.
 
-use std::io::{self, Read};
+use std::io::{self, BufRead, Read};
 
 use super::crc64::Checksum;
 use super::error::DecodeError;
@@ -113,6 +113,30 @@ impl<R: Read> Stream<R> {
         }
     }
 
+    pub(super) fn source(&self) -> &R {
+        &self.source
+    }
+
+    /// Wraps the reader, and keeps the buffered bytes.
+    pub(super) fn map_source<S>(self, wrap: impl FnOnce(R) -> S) -> Stream<S> {
+        Stream {
+            source: wrap(self.source),
+            buffer: self.buffer,
+            start: self.start,
+            end: self.end,
+            buffer_offset: self.buffer_offset,
+            checksummed: self.checksummed,
+            checksum: self.checksum,
+            long: self.long,
+        }
+    }
+
+    /// Returns the next `count` bytes without consuming them, or fewer at the end. `count` must fit in the buffer.
+    pub(super) fn peek(&mut self, count: usize) -> io::Result<&[u8]> {
+        self.fill(count)?;
+        Ok(&self.buffer[self.start..self.end.min(self.start + count)])
+    }
+
     pub(crate) fn disable_checksum(&mut self) {
         self.checksum = None;
     }
@@ -136,9 +160,9 @@ impl<R: Read> Stream<R> {
         self.checksummed = self.start;
     }
 
-    /// Reads until `count` unconsumed bytes are buffered. `count` must fit in the buffer.
+    /// Reads until `count` unconsumed bytes are buffered or the input ends. `count` must fit in the buffer.
     #[cold]
-    fn fill(&mut self, count: usize) -> Result<(), DecodeError> {
+    fn fill(&mut self, count: usize) -> io::Result<()> {
         self.update_checksum();
         self.long = Vec::new();
         self.buffer.copy_within(self.start..self.end, 0);
@@ -146,10 +170,10 @@ impl<R: Read> Stream<R> {
         (self.end, self.start, self.checksummed) = (self.end - self.start, 0, 0);
         while self.end < count {
             match self.source.read(&mut self.buffer[self.end..]) {
-                Ok(0) => return Err(DecodeError::UnexpectedEof),
+                Ok(0) => break,
                 Ok(read) => self.end += read,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(error.into()),
+                Err(error) => return Err(error),
             }
         }
         Ok(())
@@ -198,6 +222,9 @@ impl<R: Read> Input for Stream<R> {
                 return Ok(&self.long);
             }
             self.fill(count)?;
+            if self.end < count {
+                return Err(DecodeError::UnexpectedEof);
+            }
         }
         let start = self.start;
         self.start += count;
@@ -211,6 +238,32 @@ impl<R: Read> Input for Stream<R> {
         let mut long = Vec::new();
         self.take_long(count, &mut long)?;
         Ok(long)
+    }
+}
+
+/// Lets a decompressor consume exactly its frame from a stream.
+#[derive(Debug)]
+pub(super) struct Frame<R>(pub(super) Stream<R>);
+
+impl<R: Read> BufRead for Frame<R> {
+    fn fill_buf(&mut self) -> io::Result<&[u8]> {
+        let stream = &mut self.0;
+        if stream.start == stream.end {
+            stream.fill(1)?;
+        }
+        Ok(&stream.buffer[stream.start..stream.end])
+    }
+
+    fn consume(&mut self, count: usize) {
+        self.0.start += count;
+    }
+}
+
+impl<R: Read> Read for Frame<R> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        let count = self.fill_buf()?.read(out)?;
+        self.consume(count);
+        Ok(count)
     }
 }
 

@@ -6,7 +6,7 @@
 //!
 //!   writer ── encoder ── incremental ──┐                     ┌── decoder ── reader
 //!        │                             ├─── `collection` ────┤      │
-//!     checksum                         │ (one file per type) │   input: slice, stream
+//!     checksum                         │ (one file per type) │   input: slice, stream, envelope
 //!                                  length, lzf            types: type byte dispatch
 //!                                                         ziplist, zipmap, field_ttl, template, module
 //! ```
@@ -25,6 +25,7 @@ mod crc64;
 pub(crate) mod decoder;
 mod dump;
 mod encoder;
+mod envelope;
 pub(crate) mod error;
 pub(crate) mod field_ttl;
 pub(crate) mod incremental;

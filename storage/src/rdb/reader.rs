@@ -3,6 +3,7 @@
 use std::io::Read;
 
 use super::decoder::Decoder;
+use super::envelope::{self, Contents};
 use super::error::{DecodeError, Error};
 use super::input::{Input, Stream};
 use super::length;
@@ -26,8 +27,8 @@ const COMMAND: &str = "an embedded command";
 
 /// Reads an RDB file item by item. Bytes read past its end are available from [`Reader::into_rest`].
 #[derive(Debug)]
-pub struct Reader<R> {
-    decoder: Decoder<Stream<R>>,
+pub struct Reader<R: Read> {
+    decoder: Decoder<Stream<Contents<R>>>,
     db: u64,
     key: Vec<u8>,
     /// Whether a value is being read, so that an error can name the key.
@@ -123,13 +124,15 @@ impl<R: Read> Reader<R> {
         checks: impl Into<LoadChecks>,
     ) -> Result<Self, Error> {
         let checks = checks.into();
-        let mut input = Stream::new(source);
-        let version = read_header(&mut input, checks.versions).map_err(|cause| Error {
-            offset: input.offset(),
+        let error_at = |offset, cause| Error {
+            offset,
             key: None,
             writer: None,
             cause,
-        })?;
+        };
+        let mut input = envelope::open(source).map_err(|cause| error_at(0, cause))?;
+        let version = read_header(&mut input, checks.versions)
+            .map_err(|cause| error_at(input.file_offset(), input.classify(cause)))?;
         if version.number < CHECKSUM_SINCE || checks.verify == Verify::No {
             input.disable_checksum();
         }
@@ -155,8 +158,13 @@ impl<R: Read> Reader<R> {
         self.decoder.version.number
     }
 
-    /// Returns the number of bytes consumed.
+    /// Returns the number of bytes consumed from the source.
     pub fn offset(&self) -> u64 {
+        self.decoder.input.file_offset()
+    }
+
+    /// Returns the number of bytes decoded, which differs from the offset in a compressed file.
+    pub(super) fn decoded_len(&self) -> u64 {
         self.decoder.input.offset()
     }
 
@@ -197,7 +205,7 @@ impl<R: Read> Reader<R> {
 
     /// Returns the bytes buffered past the end of the file, and the source.
     pub fn into_rest(self) -> (Vec<u8>, R) {
-        self.decoder.input.into_rest()
+        self.decoder.input.into_rest_of_file()
     }
 
     fn error(&self, cause: DecodeError) -> Error {
@@ -205,7 +213,7 @@ impl<R: Read> Reader<R> {
             offset: self.offset(),
             key: self.in_value.then(|| self.key.clone()),
             writer: self.writer.clone(),
-            cause,
+            cause: self.decoder.input.classify(cause),
         }
     }
 
@@ -237,7 +245,11 @@ impl<R: Read> Reader<R> {
                         return Ok(Record::Aux);
                     }
                 }
-                (_, opcode::END) => return self.end(),
+                (_, opcode::END) => {
+                    self.verify_checksum()?;
+                    self.decoder.input.finish_frame()?;
+                    return Ok(Record::End);
+                }
                 (Family::Redis, opcode::TEMPLATE) => self.decoder.read_template()?,
                 (Family::Valkey, opcode::COMMAND) => return Err(DecodeError::unsupported(COMMAND)),
                 (Family::Valkey, opcode::SLOT_IMPORT) => return self.slot_import(),
@@ -326,17 +338,17 @@ impl<R: Read> Reader<R> {
         Ok(Record::SlotImport { job, ranges })
     }
 
-    fn end(&mut self) -> Result<Record, DecodeError> {
+    fn verify_checksum(&mut self) -> Result<(), DecodeError> {
         if self.decoder.version.number < CHECKSUM_SINCE {
-            return Ok(Record::End);
+            return Ok(());
         }
         let computed = self.decoder.input.checksum();
         let stored = u64::from_le_bytes(self.decoder.input.array()?);
         match computed {
             // The file was written with checksums disabled.
-            _ if stored == 0 => Ok(Record::End),
+            _ if stored == 0 => Ok(()),
             Some(computed) if computed != stored => Err(DecodeError::Checksum { stored, computed }),
-            _ => Ok(Record::End),
+            _ => Ok(()),
         }
     }
 }

@@ -26,12 +26,10 @@ pub(crate) struct Version {
 
 /// Length of the file header in bytes.
 pub(crate) const HEADER_LEN: usize = 9;
-/// Magic of Valkey 9.2's whole-file compression, followed by a version and an algorithm ID.
-const COMPRESSED: &[u8] = b"VCS";
 
 /// Returns whether `start` is the start of an RDB file rather than RESP requests.
 pub fn has_magic(start: &[u8]) -> bool {
-    let magics = [b"REDIS".as_slice(), b"VALKEY", COMPRESSED];
+    let magics = [b"REDIS".as_slice(), b"VALKEY", super::envelope::MAGIC];
     magics.iter().any(|magic| start.starts_with(magic))
 }
 
@@ -59,15 +57,6 @@ impl Version {
         header: &[u8; HEADER_LEN],
         accepted: Versions,
     ) -> Result<Self, DecodeError> {
-        if header.starts_with(COMPRESSED) {
-            return Err(DecodeError::Compressed(
-                match header[COMPRESSED.len() + 1] {
-                    1 => "LZ4",
-                    2 => "Zstandard",
-                    _ => "unknown algorithm",
-                },
-            ));
-        }
         let text = std::str::from_utf8(header).map_err(|_| DecodeError::NotRdb)?;
         let (digits, family) = if let Some(digits) = text.strip_prefix("REDIS") {
             (digits, Family::Redis)

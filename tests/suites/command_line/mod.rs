@@ -2,10 +2,13 @@
 
 mod check;
 mod dev;
+mod directives;
 mod drill;
 mod garnet;
+mod logging;
 mod mistakes;
 mod process;
+mod sentinel_conf;
 mod shipped;
 mod subcommands;
 mod supervisors;
@@ -68,8 +71,8 @@ fn invalid_flag_exits_with_2() {
             "--dir: No such file or directory",
         ),
         (
-            &["--tls-dh-params-file", "dh.pem"],
-            "--tls-dh-params-file: finite-field Diffie-Hellman is not supported",
+            &["--preload-file", "a.rdb"],
+            "--preload-file: preloading is not supported",
         ),
         (&["--lua", "false"], "--lua: not supported"),
         (&["--cluster-timeout", "0"], "positive number of seconds"),

@@ -90,7 +90,7 @@ fn commands_that_write_or_move_files_are_refused_during_loading() {
 }
 
 /// A primary that sends a snapshot of 100 keys as slowly as the test wants.
-struct Primary {
+pub(super) struct Primary {
     link: TcpStream,
     unsent: Vec<u8>,
 }
@@ -98,6 +98,10 @@ struct Primary {
 impl Primary {
     /// Makes `replica` start a full resync, and sends all but the end of the snapshot.
     fn start_resync(replica: &ServerProcess) -> Primary {
+        Primary::start_resync_with(replica, snapshot(100))
+    }
+
+    pub(super) fn start_resync_with(replica: &ServerProcess, mut file: Vec<u8>) -> Primary {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let port = listener.local_addr().expect("an address").port();
         ok(
@@ -118,7 +122,6 @@ impl Primary {
                 _ => {}
             }
         }
-        let mut file = snapshot(100);
         write!(
             link,
             "+FULLRESYNC {} 0\r\n${}\r\n",
@@ -134,7 +137,7 @@ impl Primary {
         Primary { link, unsent }
     }
 
-    fn finish_resync(&mut self, replica: &ServerProcess) {
+    pub(super) fn finish_resync(&mut self, replica: &ServerProcess) {
         self.link
             .write_all(&self.unsent)
             .expect("the write to the socket succeeds");
@@ -142,7 +145,7 @@ impl Primary {
     }
 }
 
-fn replica(load: &str) -> ServerProcess {
+pub(super) fn replica(load: &str) -> ServerProcess {
     let start = ServerBuilder::new(Server::Almandine).args(["--repl-diskless-load", load]);
     let node = start.run().expect("the server starts");
     ok(&mut node.client(), "SET old 1");
@@ -176,6 +179,15 @@ fn a_replica_emptied_for_a_full_resync_keeps_its_snapshot() {
     assert!(error(&mut node.client(), "DEBUG RELOAD").starts_with("LOADING"));
     node.restart(&[]);
     assert_eq!(keys(&node), 1);
+}
+
+#[test]
+fn diskless_load_flushdb_discards_the_dataset_before_the_snapshot_arrives() {
+    let node = replica("flushdb");
+    let mut primary = Primary::start_resync(&node);
+    assert!(error(&mut node.client(), "GET old").starts_with("LOADING"));
+    primary.finish_resync(&node);
+    assert_eq!(keys(&node), 100);
 }
 
 #[test]

@@ -1,9 +1,11 @@
 //! Routine operations leave a node's snapshot, append-only file and backups intact.
 
+mod compressed;
 mod continuity;
 mod flush;
 mod loading;
 mod locks;
+mod module_blocks;
 
 use std::time::Duration;
 

@@ -443,8 +443,10 @@ impl Kind for ShutdownWords {
         if words.is_empty() {
             return Err(ParamError::not_one_of(names()));
         }
-        // Valkey's `failover` is implied: a primary always attempts a planned failover on shutdown.
-        let is_implied = |word: &&&[u8]| word.eq_ignore_ascii_case(b"failover");
+        // Valkey's `failover` and `safe` select nothing: a primary always attempts a planned failover on shutdown.
+        let is_implied = |word: &&&[u8]| {
+            word.eq_ignore_ascii_case(b"failover") || word.eq_ignore_ascii_case(b"safe")
+        };
         for word in words.iter().filter(|word| !is_implied(word)) {
             let found = Self::WORDS
                 .iter()

@@ -41,6 +41,9 @@ const THREADS: DirectiveKind =
     DirectiveKind::Ignored("every worker thread handles both reads and writes");
 const DEBUG_OPTION: DirectiveKind =
     DirectiveKind::Ignored("it is a debugging option of Redis or Valkey");
+const CLUSTER: DirectiveKind =
+    DirectiveKind::Ignored("Almandine's Raft-based cluster does not implement this setting");
+const LUA_API: DirectiveKind = DirectiveKind::Ignored("the Lua sandbox is not configurable");
 const MODULES: DirectiveKind = DirectiveKind::Ignored("it configures a module library");
 
 /// All non-parameter directives, by name.
@@ -83,70 +86,45 @@ pub static DIRECTIVES: &[(&str, DirectiveKind)] = &[
     ("rdb-key-save-delay", DEBUG_OPTION),
     ("loading-process-events-interval-bytes", DEBUG_OPTION),
     ("debug-context", DEBUG_OPTION),
+    ("cluster-message-gossip-perc", CLUSTER),
+    ("cluster-slot-migration-max-archived-tasks", CLUSTER),
+    ("cluster-slot-migration-sync-buffer-drain-timeout", CLUSTER),
+    ("lua-enable-deprecated-api", LUA_API),
+    ("lua-enable-insecure-api", LUA_API),
+    (
+        "lazyexpire-nested-arbitrary-keys",
+        DirectiveKind::Ignored("expiry inside scripts and transactions is not configurable"),
+    ),
+    (
+        "repl-rdb-channel",
+        DirectiveKind::Ignored("the snapshot and the replication stream share one connection"),
+    ),
 ];
 
-/// Parameter prefixes of the modules bundled with Redis.
-const MODULE_PREFIXES: &[&str] = &["search-", "ts-", "json-"];
-/// Libraries of Redis and Valkey whose commands are built in.
-const BUILT_IN_MODULES: &[&[u8]] = &[
-    b"redisbloom.so",
-    b"redisearch.so",
-    b"rejson.so",
-    b"librejson.so",
-    b"libjson.so",
-    b"libvalkey_bloom.so",
+/// Parameter prefixes of the modules bundled with Redis and Valkey.
+const MODULE_PREFIXES: &[&str] = &[
+    "search-",
+    "ts-",
+    "json-",
+    "search.",
+    "json.",
+    "bf.",
+    "lua.",
+    "redisgears_2.",
 ];
-/// Other modules bundled with Redis. They are safe to skip: they only add commands and types, so a client that needs
-/// one gets an error.
-const MISSING_MODULES: &[&[u8]] = &[b"redistimeseries.so"];
 
 /// Looks up a directive by its lowercase name.
 pub fn find(name: &str) -> Option<DirectiveKind> {
     let known = DIRECTIVES.iter().find(|(known, _)| *known == name);
-    let is_module_param = || {
-        MODULE_PREFIXES
-            .iter()
-            .any(|prefix| name.starts_with(prefix))
-    };
     known
         .map(|(_, directive)| *directive)
-        .or_else(|| is_module_param().then_some(MODULES))
+        .or_else(|| is_ignored_module_param(name).then_some(MODULES))
 }
 
-/// Takes `DEFAULT_DIALECT n` out of the words of a `loadmodule` line for search, and returns `n`.
-pub(super) fn take_default_dialect<'a>(words: &mut Vec<&'a [u8]>) -> Option<&'a [u8]> {
-    words
-        .first()
-        .filter(|path| path.ends_with(b"redisearch.so"))?;
-    let at = words
-        .windows(2)
-        .position(|pair| pair[0].eq_ignore_ascii_case(b"DEFAULT_DIALECT"))?;
-    words.drain(at..at + 2).next_back()
-}
-
-/// Returns the warning for ignoring `loadmodule` of a bundled module.
-///
-/// # Errors
-/// Rejects any other module, because it might enforce access control.
-pub(super) fn load_module(words: &[&[u8]]) -> Result<String, String> {
-    let path = words.first().copied().unwrap_or_default();
-    let file = path.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
-    let file_name = file.escape_ascii();
-    if BUILT_IN_MODULES.contains(&file) {
-        let arguments = match words.len() {
-            1 => "",
-            _ => "; its arguments are ignored, so set the equivalent parameters",
-        };
-        return Ok(format!(
-            "the commands of {file_name} are built in{arguments}"
-        ));
-    }
-    match MISSING_MODULES.contains(&file) {
-        true => Ok(format!(
-            "modules cannot be loaded, so the commands of {file_name} are unavailable"
-        )),
-        false => Err(format!(
-            "modules cannot be loaded; remove the line if you do not need {file_name}"
-        )),
-    }
+/// Returns whether `name` belongs to a bundled module and is not in the parameter table.
+pub fn is_ignored_module_param(name: &str) -> bool {
+    MODULE_PREFIXES
+        .iter()
+        .any(|prefix| name.starts_with(prefix))
+        && super::Params::find(name.as_bytes()).is_none()
 }

@@ -53,7 +53,7 @@ pub enum Support {
     Works,
     /// Accepted and reported for compatibility, but ignored for the given reason.
     Inert(&'static str),
-    /// Non-default values are rejected with the given reason, because ignoring them would be misleading.
+    /// Non-default values are rejected with the given reason, because ignoring them would endanger data or security.
     Refused(&'static str),
 }
 

@@ -103,12 +103,15 @@ pub enum LogFormat {
     Text,
     /// One JSON object per line.
     Json,
+    /// `name=value` pairs.
+    Logfmt,
 }
 
 impl Keywords for LogFormat {
     const KEYWORDS: &'static [(&'static str, Self)] = &[
         ("text", LogFormat::Text),
         ("json", LogFormat::Json),
+        ("logfmt", LogFormat::Logfmt),
         ("legacy", LogFormat::Text),
     ];
 }

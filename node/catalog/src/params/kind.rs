@@ -464,8 +464,6 @@ impl Text {
     pub const NODE_NAME: Text = Text(check_node_name);
     /// A template that uses only known `{variables}`.
     pub const PROCESS_TITLE: Text = Text(check_process_title);
-    /// A supported collation locale.
-    pub const LOCALE: Text = Text(check_locale);
 }
 
 fn check_address<A: FromStr>(text: &str, error: &'static str) -> Result<(), ParamError> {
@@ -590,11 +588,4 @@ fn check_process_title(text: &str) -> Result<(), ParamError> {
         rest = tail;
     }
     Ok(())
-}
-
-fn check_locale(text: &str) -> Result<(), ParamError> {
-    match text {
-        "" | "C" | "POSIX" => Ok(()),
-        _ => Err(ParamError::new("Invalid locale name")),
-    }
 }

@@ -225,8 +225,8 @@ fn compound_value_errors_match_redis() {
 
 #[test]
 fn rejects_unsupported_and_reports_inert_parameters() {
-    assert!(set("tls-dh-params-file", "dh.pem").is_err());
-    assert_eq!(set("tls-dh-params-file", ""), Ok(String::new()));
+    assert!(set("preload-file", "a.rdb").is_err());
+    assert_eq!(set("preload-file", ""), Ok(String::new()));
     let mut params = Params::default();
     params.set("ack-mode", &[b"durable"]).unwrap();
     assert!(params.resolve().is_err());

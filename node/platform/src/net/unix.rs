@@ -1,10 +1,12 @@
 //! Sockets on Linux and macOS.
 
+use std::ffi::CString;
+use std::mem::MaybeUninit;
 pub use std::os::fd::OwnedFd as OwnedSocket;
 use std::os::fd::{AsFd, AsRawFd};
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::Path;
-use std::{fs, io};
+use std::{fs, io, ptr};
 
 use socket2::{Domain, SockAddr, SockRef, Socket, TcpKeepalive, Type};
 use tokio::net::{TcpSocket, TcpStream};
@@ -62,13 +64,27 @@ pub fn fail_on_first_refusal(_: &TcpSocket) {}
 pub struct UnixListener(tokio::net::UnixListener);
 
 impl UnixListener {
-    /// Binds under a temporary name and sets `mode` before it listens, so that no client can connect with the wrong
-    /// permissions.
-    pub fn bind(path: &Path, mode: u32, backlog: i32) -> io::Result<OwnedSocket> {
+    /// Binds under a temporary name and sets `mode` and `group` before it listens, so that no client can connect with
+    /// the wrong permissions.
+    pub fn bind(
+        path: &Path,
+        mode: u32,
+        group: Option<&str>,
+        backlog: i32,
+    ) -> io::Result<OwnedSocket> {
+        let group = group.map(group_id).transpose()?;
         let private = path.with_extension(format!("{}.tmp", std::process::id()));
         let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
         socket.set_nonblocking(true)?;
         socket.bind(&SockAddr::unix(&private)?)?;
+        if group.is_some()
+            && let Err(error) = chown(&private, None, group)
+        {
+            fs::remove_file(&private)?;
+            return Err(io::Error::other(format!(
+                "cannot change its group: {error}"
+            )));
+        }
         fs::set_permissions(&private, fs::Permissions::from_mode(mode))?;
         socket.listen(backlog)?;
         fs::rename(&private, path)?;
@@ -82,5 +98,28 @@ impl UnixListener {
 
     pub async fn accept(&self) -> io::Result<Socket> {
         Ok(self.0.accept().await?.0.into_std()?.into())
+    }
+}
+
+fn group_id(name: &str) -> io::Result<u32> {
+    let text = CString::new(name)?;
+    let (mut group, mut found) = (MaybeUninit::uninit(), ptr::null_mut());
+    // Receives the names of all members.
+    let mut buffer = vec![0; 1 << 20];
+    // SAFETY: all pointers are valid during the call, and the size of the buffer is passed.
+    let code = unsafe {
+        libc::getgrnam_r(
+            text.as_ptr(),
+            group.as_mut_ptr(),
+            buffer.as_mut_ptr(),
+            buffer.len(),
+            &mut found,
+        )
+    };
+    // SAFETY: `found` is null, or points to `group`, which the call has then initialized.
+    match unsafe { found.as_ref() } {
+        Some(group) => Ok(group.gr_gid),
+        None if code == 0 => Err(io::Error::other(format!("no group is named '{name}'"))),
+        None => Err(io::Error::from_raw_os_error(code)),
     }
 }

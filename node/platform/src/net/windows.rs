@@ -90,7 +90,7 @@ pub fn fail_on_first_refusal(socket: &TcpSocket) {
 pub enum UnixListener {}
 
 impl UnixListener {
-    pub fn bind(_: &Path, _: u32, _: i32) -> io::Result<OwnedSocket> {
+    pub fn bind(_: &Path, _: u32, _: Option<&str>, _: i32) -> io::Result<OwnedSocket> {
         Err(unsupported(NO_UNIX_SOCKETS))
     }
 

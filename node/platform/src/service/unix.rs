@@ -11,11 +11,11 @@ use crate::unsupported;
 
 const WINDOWS_ONLY: &str = "this subcommand is for Windows; here, use systemd or launchd";
 
-/// A non-blocking socket for `sd_notify` messages.
+/// A non-blocking socket for messages to systemd or syslog.
 #[derive(Debug)]
-pub struct NotifySocket(UnixDatagram, SocketAddr);
+pub struct DatagramSocket(UnixDatagram, SocketAddr);
 
-impl NotifySocket {
+impl DatagramSocket {
     /// Takes a path, or `@` followed by an abstract name.
     pub fn open(name: &OsStr) -> io::Result<Self> {
         let address = match name.as_encoded_bytes().strip_prefix(b"@") {
@@ -29,7 +29,7 @@ impl NotifySocket {
         };
         let socket = UnixDatagram::unbound()?;
         socket.set_nonblocking(true)?;
-        Ok(NotifySocket(socket, address))
+        Ok(DatagramSocket(socket, address))
     }
 
     pub fn send(&self, message: &str) -> io::Result<()> {

@@ -236,11 +236,11 @@ pub fn detach() -> io::Result<Fork> {
 }
 
 #[derive(Debug)]
-pub enum NotifySocket {}
+pub enum DatagramSocket {}
 
-impl NotifySocket {
+impl DatagramSocket {
     pub fn open(_: &OsStr) -> io::Result<Self> {
-        Err(unsupported("Windows has no systemd"))
+        Err(unsupported("Windows has no Unix datagram sockets"))
     }
 
     pub fn send(&self, _: &str) -> io::Result<()> {

@@ -208,6 +208,7 @@ fn bind_unix(params: &Params) -> io::Result<OwnedSocket> {
     UnixListener::bind(
         params.unixsocket.as_ref(),
         mode,
+        Some(params.unixsocketgroup.as_str()).filter(|name| !name.is_empty()),
         i32::try_from(params.tcp_backlog).unwrap_or(i32::MAX),
     )
 }

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use crate::params::conf::{self, ConfError, Directive, Location};
 use crate::params::directives::{self, AccountKind, DirectiveKind};
+use crate::params::modules::ModuleLine;
 use crate::params::{ParamError, Params, Support, TABLE};
 use crate::{CommandNames, Renames};
 
@@ -14,6 +15,21 @@ use crate::{CommandNames, Renames};
 pub const ENV_PREFIX: &str = "ALMANDINE_";
 /// Hint appended to errors about unknown or unsupported settings.
 const REMOVE_HINT: &str = "remove this setting";
+
+const ONLY_LZF: &str = "files are written with LZF, as with 'yes'";
+const ALWAYS_STOPS: &str = "a primary attempts a switchover, and shuts down even if that fails";
+/// Keywords that are accepted but not implemented: the parameter, the keyword, and what happens instead.
+const APPROXIMATED: [(&str, &str, &str); 5] = [
+    ("rdbcompression", "lz4", ONLY_LZF),
+    ("rdbcompression", "zstd", ONLY_LZF),
+    ("shutdown-on-sigint", "safe", ALWAYS_STOPS),
+    ("shutdown-on-sigterm", "safe", ALWAYS_STOPS),
+    (
+        "cluster-slot-stats-enabled",
+        "mem",
+        "slots report CPU and network use, but not memory",
+    ),
+];
 
 /// Builds the parameters by applying each configuration source over the previous ones.
 #[derive(Debug)]
@@ -207,6 +223,7 @@ impl Layers {
                 None => Err(unknown_parameter(name)),
             };
         };
+        self.warn_of_approximations(param.name, words);
         let result = if param.name == "save" && words != [b""] {
             let is_space = |byte: &u8| *byte == b' ';
             let split = words.iter().flat_map(|word| word.split(is_space));
@@ -234,6 +251,16 @@ impl Layers {
             }
             _ => error.to_string(),
         })
+    }
+
+    fn warn_of_approximations(&mut self, name: &str, words: &[&[u8]]) {
+        for (_, keyword, instead) in APPROXIMATED.iter().filter(|it| it.0 == name) {
+            let mut words = words.iter().flat_map(|it| it.split(|byte| *byte == b' '));
+            if words.any(|word| word.eq_ignore_ascii_case(keyword.as_bytes())) {
+                self.warnings
+                    .push(format!("'{name} {keyword}' is not implemented: {instead}"));
+            }
+        }
     }
 
     /// Makes this layer's `requirepass` override the passwords in any `user default` directive from an earlier layer.
@@ -293,14 +320,17 @@ impl Layers {
             (DirectiveKind::RenameCommand, _) => return Err(ParamError::WORD_COUNT.to_string()),
             (DirectiveKind::Account(kind), words) => return self.add_account(kind, words),
             (DirectiveKind::LoadModule, words) => {
-                let mut words = words.to_vec();
-                let dialect = directives::take_default_dialect(&mut words);
-                let reason = directives::load_module(&words)?;
-                if let Some(dialect) = dialect {
+                let ModuleLine { settings, reason } = ModuleLine::parse(words)?;
+                for (param, value) in &settings {
+                    self.set(param, &[value])
+                        .map_err(|error| format!("{param}: {error}"))?;
+                }
+                if !settings.is_empty() {
+                    let params = Vec::from_iter(settings.iter().map(|it| it.0)).join("', '");
                     self.warnings.push(format!(
-                        "'{name}' sets 'search-default-dialect', and has no other effect: {reason}"
+                        "'{name}' sets '{params}', and has no other effect: {reason}"
                     ));
-                    return self.set("search-default-dialect", &[dialect]);
+                    return Ok(());
                 }
                 reason
             }

@@ -79,12 +79,12 @@ fn loadmodule_sets_the_default_dialect() {
 
 #[test]
 fn handles_non_parameter_directives() {
-    let text = "io-threads-do-reads yes\nloadmodule /usr/lib/redistimeseries.so x\nsearch-workers 4\n\
+    let text = "io-threads-do-reads yes\nloadmodule /usr/lib/redisgears.so\nsearch-workers 4\n\
                     requirepass secret\nrole r +get\nuser default on >secret ~* &* +@all\n\
                     rename-command FLUSHALL ''\nrename-command config hidden";
     let layers = from_text(text).unwrap();
     assert_eq!(layers.warnings.len(), 3);
-    assert!(layers.warnings[1].ends_with("so the commands of redistimeseries.so are unavailable"));
+    assert!(layers.warnings[1].ends_with("so the commands of redisgears.so are unavailable"));
     assert_eq!(get(&layers, "requirepass"), "secret");
     assert_eq!(layers.renames().name_of("flushall"), Some(&b""[..]));
     assert_eq!(layers.renames().name_of("config"), Some(&b"hidden"[..]));
@@ -158,10 +158,7 @@ fn invalid_line_reports_reason() {
             "loadmodule /a/auth.so",
             "remove the line if you do not need auth.so",
         ),
-        (
-            "tls-dh-params-file dh.pem",
-            "Diffie-Hellman is not supported; remove this setting",
-        ),
+        ("preload-file a.rdb", "in dir instead); remove this setting"),
     ] {
         let error = from_text(&format!("\n{text}")).unwrap_err();
         assert!(error.ends_with(reason), "{error}");

@@ -87,7 +87,8 @@ pub(super) async fn receive(
         node.replication.verification.key_counts_differ() && node.params().quarantine_max_bytes > 0;
     let mode = match node.params().repl_diskless_load {
         // The active site may be lost during the transfer.
-        "flush-before-load" if is_mirror => "disabled",
+        "flush-before-load" | "flushdb" if is_mirror => "disabled",
+        "flushdb" => "flush-before-load",
         mode => mode,
     };
     let is_empty = mode == "disabled" && !link.shard.send(HasData).await?;

@@ -1,4 +1,7 @@
-//! Logging to stdout or a file, as text or JSON, with a level that can change at runtime.
+//! Logging to stdout or a file, and optionally to syslog, with a level that can change at runtime.
+
+mod logfmt;
+mod syslog;
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, IsTerminal, Write};
@@ -14,6 +17,8 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry, reload};
 
+use self::logfmt::Logfmt;
+use self::syslog::Syslog;
 use crate::print_error;
 
 /// Handle to the installed logger.
@@ -67,12 +72,18 @@ impl Log {
             .with_writer(sink.clone());
         let lines = match params.log_format {
             LogFormat::Text => lines.boxed(),
+            LogFormat::Logfmt => lines.event_format(Logfmt).boxed(),
             LogFormat::Json => lines.json().flatten_event(true).with_target(true).boxed(),
         };
+        let (syslog, warning) = Syslog::open(params);
         tracing_subscriber::registry()
             .with(filter)
             .with(lines)
+            .with(syslog)
             .init();
+        if let Some(warning) = warning {
+            tracing::warn!("{warning}");
+        }
         Ok(Log {
             filter: handle,
             sink,

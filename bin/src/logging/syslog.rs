@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use almandine_catalog::params::Params;
-use almandine_platform::service::DatagramSocket;
+use almandine_platform::service::{DatagramSocket, SYSLOG_SOCKET};
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::fmt::FormatFields;
@@ -36,7 +36,10 @@ impl Syslog {
         if !params.syslog_enabled {
             return (None, None);
         }
-        let path = Path::new(&params.syslog_socket);
+        let path = Path::new(match params.syslog_socket.as_str() {
+            "" => SYSLOG_SOCKET,
+            path => path,
+        });
         let warning = |error| format!("Cannot reach syslog at {}: {error}", path.display());
         let socket = match DatagramSocket::open(path.as_os_str()) {
             Ok(socket) => socket,

@@ -118,7 +118,7 @@ parameters! {
         logfile ~ "file-logger": String = "", Text::ANY, Startup, Works, "Path of the log file, which is recreated automatically after rotation. Empty logs to standard output.";
         log_timestamp_format: &'static str = "iso8601", Choice(&["legacy", "iso8601", "milliseconds"]), Live, Inert("timestamps always use RFC 3339"), "Format of log timestamps.";
         syslog_enabled: bool = "no", YesNo, Startup, Works, "Also send the log to syslog. Messages that syslog cannot take at once are dropped there, and their number is reported later.";
-        syslog_socket: String = "/dev/log", Text::FILE_PATH, Startup, Works, "Path of the Unix datagram socket of the syslog daemon.";
+        syslog_socket: String = "", Text::ANY, Startup, Works, "Path of the Unix datagram socket of the syslog daemon. Empty uses the system's, which is `/dev/log` on Linux.";
         syslog_ident: String = "almandine", Text::ANY, Startup, Works, "Program name in syslog messages.";
         syslog_facility: &'static str = "local0", Choice(&["user", "local0", "local1", "local2", "local3", "local4", "local5", "local6", "local7"]), Startup, Works, "Syslog facility to log to.";
         crash_log_enabled: bool = "yes", YesNo, Live, Inert("a panic is always logged"), "Report crashes in the log.";

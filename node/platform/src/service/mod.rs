@@ -39,3 +39,9 @@ pub enum State {
     /// Must be reported again within 30 s.
     Stopping,
 }
+
+/// The usual socket of the syslog daemon.
+pub const SYSLOG_SOCKET: &str = match crate::SYSTEM {
+    crate::System::MacOs => "/var/run/syslog",
+    _ => "/dev/log",
+};

@@ -153,16 +153,19 @@ impl Rule {
     ) {
         let (first, first_end) = self.buckets.around(from);
         let (last, _) = self.buckets.around(to);
-        if first_end < last {
-            self.emit(Update::Emptied(first_end, last - 1), effects);
-        }
-        for start in [Some(first), (last > first).then_some(last)]
-            .into_iter()
-            .flatten()
-        {
-            if !self.recompute(series, start, newest, effects) {
-                self.emit(Update::Emptied(start, start), effects);
-            }
+        let keeps_first = self.recompute(series, first, newest, effects);
+        let keeps_last = match last > first {
+            true => self.recompute(series, last, newest, effects),
+            false => keeps_first,
+        };
+        // As in Redis, the range reaches from the start of the first emptied bucket to the start of the last.
+        let from = if keeps_first { first_end } else { first };
+        let to = match keeps_last {
+            true => last.checked_sub(1).map(|time| self.buckets.around(time).0),
+            false => Some(last),
+        };
+        if let Some(to) = to.filter(|to| from <= *to) {
+            self.emit(Update::Emptied(from, to), effects);
         }
     }
 }

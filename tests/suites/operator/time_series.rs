@@ -185,3 +185,57 @@ fn import_reports_a_rule_between_slots() {
     );
     assert_eq!(flat(nodes.call_ok(1, "TS.GET a")), "1 1");
 }
+
+#[test]
+fn writes_wait_while_a_source_and_its_destination_are_on_different_nodes() {
+    let nodes = plan().start_shards(2, 0);
+    create(nodes.node(0));
+    write(nodes.node(0), 0..5);
+    nodes.call_ok(
+        1,
+        &format!("CLUSTER SETSLOT {SLOT} IMPORTING {}", nodes.id(0)),
+    );
+    nodes.converged();
+    nodes.call_ok(
+        0,
+        &format!("CLUSTER SETSLOT {SLOT} MIGRATING {}", nodes.id(1)),
+    );
+    let migrate = |keys| {
+        nodes.call_ok(
+            0,
+            &format!(
+                "MIGRATE 127.0.0.1 {} {keys} 0 60000",
+                nodes.node(1).address().port()
+            ),
+        )
+    };
+    let ask = |line| {
+        let mut client = nodes.client(1);
+        client.line("ASKING").expect("a reply");
+        flat(client.line(line).expect("a reply"))
+    };
+    migrate("{b}sums1");
+    assert!(flat(nodes.call(0, "TS.ADD {b}raw1 10 1")).starts_with("TRYAGAIN"));
+    migrate("{b}raw2");
+    assert!(ask("TS.ADD {b}raw2 10 1").starts_with("TRYAGAIN"));
+    migrate("{b}sums2");
+    assert_eq!(ask("TS.ADD {b}raw2 10 1"), "10");
+    assert_eq!(ask("TS.GET {b}sums2"), "0 5");
+}
+
+#[test]
+fn an_increment_from_redis_keeps_the_time_that_it_got() {
+    let dir = Directory::new();
+    fs::write(
+        dir.path("appendonly.aof"),
+        "*3\r\n$9\r\nTS.INCRBY\r\n$1\r\nk\r\n$1\r\n1\r\n",
+    )
+    .expect("a writable directory");
+    let mut node = TestNode::start_in(&dir, &["--appendonly", "yes"]);
+    let sample = call(&node, "TS.GET k");
+    assert!(wait_until(TIMEOUT, || figure(&node, "aof_rewrites") > 0
+        && figure(&node, "aof_rewrite_in_progress") == 0));
+    node.kill();
+    node.restart(&[]);
+    assert_eq!(call(&node, "TS.GET k"), sample);
+}

@@ -21,6 +21,17 @@ fn run_creating(call: &mut NodeCall<'_>, handler: KeyHandler) -> CommandResult {
     handler(&mut call)
 }
 
+fn run_incrementing(call: &mut NodeCall<'_>, handler: KeyHandler) -> CommandResult {
+    if call.origin.is_replay() {
+        let mut rest = call
+            .args
+            .from(3)
+            .skip_while(|word| !word.eq_ignore_ascii_case(b"timestamp"));
+        call.registries.has_untimed_samples |= rest.nth(1).is_none_or(|time| time == b"*");
+    }
+    run_creating(call, handler)
+}
+
 fn read(call: &mut NodeCall<'_>) -> CommandResult {
     let key = call.args.at(1);
     let keys = &mut call.dbs[call.db];
@@ -85,7 +96,7 @@ const INCRBY: Command = Command {
     args: "key:key amount:double [TIMESTAMP timestamp] \
                [RETENTION retention:integer] [ENCODING encoding] [CHUNK_SIZE size:integer] [DUPLICATE_POLICY policy] \
                [IGNORE ignore=(time:integer difference:double)] [LABELS labels=(label value)...]",
-    run: Run::Node(|call| run_creating(call, time_series::increment)),
+    run: Run::Node(|call| run_incrementing(call, time_series::increment)),
     ..WRITER
 };
 
@@ -113,7 +124,7 @@ pub(super) const COMMANDS: &[Command] = &[
         name: "ts.decrby",
         arity: -3,
         summary: "Adds a sample that is lower than the newest by an amount.",
-        run: Run::Node(|call| run_creating(call, time_series::decrement)),
+        run: Run::Node(|call| run_incrementing(call, time_series::decrement)),
         ..INCRBY
     },
     INCRBY,

@@ -6,10 +6,30 @@ use std::time::Duration;
 use super::blocked_clients::finish_wait;
 use super::script_journal::journal_scripts;
 use super::{Core, Engine};
+use crate::node::effects::{Effect, PersistenceRequest};
 use crate::process::scheduler::{Priority, Work};
 
 /// How long a suspended script runs per tick. This is most of the tick interval.
 const SCRIPT_SLICE: Duration = Duration::from_millis(8);
+
+/// Rewrites an AOF with untimed samples, once no more of them can arrive.
+fn store_sample_times(core: &mut Core) {
+    if !core.registries.has_untimed_samples || !core.is_serving() {
+        return;
+    }
+    let may_follow_redis = match core.cluster.cluster_view() {
+        Some(view) => view
+            .own_shard()
+            .is_some_and(|shard| shard.external_primary.is_some()),
+        None => core.role.is_replica(),
+    };
+    core.registries.has_untimed_samples = may_follow_redis;
+    if !may_follow_redis && core.params.appendonly {
+        core.node
+            .effects
+            .emit(Effect::Persistence(PersistenceRequest::Rewrite));
+    }
+}
 
 impl Engine {
     /// Runs the periodic work. Called every few milliseconds.
@@ -20,6 +40,7 @@ impl Engine {
         }
         self.settings.tick_settings(&mut self.core);
         journal_scripts(&mut self.core);
+        store_sample_times(&mut self.core);
         super::forwarded::tick(&mut self.core);
         for client in self
             .core

@@ -45,6 +45,8 @@ pub struct ClientRegistries {
     pub tracking: Tracking,
     /// Keys that this replica must expire itself.
     pub local_ttls: LocalTtls,
+    /// Whether the journal has a TS.INCRBY from Redis that would get another time at the next restart.
+    pub has_untimed_samples: bool,
     /// Clients in blocking commands.
     pub blocked: Blocked,
     /// MIGRATE transfers in progress.

@@ -12,7 +12,7 @@ use almandine_cluster::frame::Publish;
 use almandine_cluster::slot::Slot;
 use almandine_cluster::view::{self, Down, Presence, Redirection};
 use almandine_protocol::Reply;
-use almandine_storage::Databases;
+use almandine_storage::{Databases, ValueRef};
 use tracing::warn;
 
 use super::{Core, Engine};
@@ -102,17 +102,29 @@ fn presence(
     args: Args<'_>,
     queued: Option<&Transaction>,
 ) -> Presence {
-    let mut names = Vec::new();
-    match queued {
-        None => for_each_routing_key(command, args, |name| names.push(name)),
-        Some(transaction) => {
-            names.extend(conditions::keys(args).map(|(_, key)| key));
-            for queued in &transaction.queued {
-                let (command, args) = (table::entry(queued.id), queued.request.args());
-                for_each_routing_key(command, args, |name| names.push(name));
+    let (mut names, mut destinations) = (Vec::new(), Vec::new());
+    let mut add = |command: &Command, args| {
+        for_each_routing_key(command, args, |name| {
+            names.push(name);
+            // A rule would skip its bucket if the destination were on the other node.
+            if command.traits.contains(Traits::FOLLOWS_RULES)
+                && command.flags.contains(Flags::WRITE)
+                && let Some(ValueRef::TimeSeries(series)) = dbs[0].view(name)
+            {
+                destinations.extend(series.rules().iter().map(|rule| rule.destination.to_vec()));
             }
+        });
+    };
+    match queued {
+        None => add(command, args),
+        Some(transaction) => {
+            for queued in &transaction.queued {
+                add(table::entry(queued.id), queued.request.args());
+            }
+            names.extend(conditions::keys(args).map(|(_, key)| key));
         }
     }
+    names.extend(destinations.iter().map(Vec::as_slice));
     let present: Vec<bool> = names.iter().map(|name| dbs[0].contains(name)).collect();
     Presence::of(names.into_iter().zip(present))
 }

@@ -37,6 +37,9 @@ const DATA_ERRORS: &[&str] = &[
     "is not equal",
     "mismatch",
     // Time series.
+    "not a tsdb key",
+    "error at upsert",
+    "key already has a",
     "older than retention",
     "beyond the series retention",
 ];

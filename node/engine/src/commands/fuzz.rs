@@ -147,6 +147,7 @@ pub(crate) const KEYSPACE: &[&str] = &[
     "FT.SUGADD suggestions abc 1 PAYLOAD p",
     "TDIGEST.CREATE tdigest",
     "TDIGEST.ADD tdigest 1 2 2",
+    "TS.ADD ts 2 1 DUPLICATE_POLICY LAST LABELS a b",
     r#"SET damaged "HYLL\x01\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x80\x7f""#,
 ];
 pub(crate) const KEYS: &[&str] = &[
@@ -170,6 +171,7 @@ pub(crate) const KEYS: &[&str] = &[
     "topk",
     "suggestions",
     "tdigest",
+    "ts",
     "json",
     "array",
     "damaged",
@@ -258,7 +260,7 @@ pub(crate) fn request(target: &Target, rng: &mut Rng) -> Vec<Vec<u8>> {
     let name = target.command.name.split('|');
     let mut words: Vec<Vec<u8>> = name.map(|word| word.as_bytes().to_vec()).collect();
     let name_len = words.len();
-    if let Some(line) = search_arguments(target.command.name).filter(|_| rng.below(4) > 0) {
+    if let Some(line) = valid_arguments(target.command.name).filter(|_| rng.below(4) > 0) {
         words.extend(line.split(' ').map(Vec::from));
     } else if rng.below(4) > 0 {
         generate_args(&target.arguments, rng, &mut words);
@@ -287,9 +289,12 @@ pub(crate) fn request(target: &Target, rng: &mut Rng) -> Vec<Vec<u8>> {
     words
 }
 
-/// Returns valid arguments for a search command, whose synopsis does not give its whole syntax.
-fn search_arguments(command: &str) -> Option<&'static str> {
-    let name = command.split_once("ft.")?.1.trim_start_matches('_');
+/// Returns valid arguments for a command of search or time series, whose synopsis does not give its whole syntax.
+fn valid_arguments(command: &str) -> Option<&'static str> {
+    let name = command
+        .split_once("ft.")
+        .map(|(_, name)| name.trim_start_matches('_'));
+    let name = name.or(command.starts_with("ts.").then_some(command))?;
     Some(match name.trim_end_matches("ifnx") {
         "create" => "j ON JSON PREFIX 1 j SCHEMA $.f AS f TEXT WEIGHT 2 $.c AS c NUMERIC",
         "alter" => "i SCHEMA ADD w VECTOR HNSW 8 TYPE INT8 DIM 1 DISTANCE_METRIC IP M 4",
@@ -298,6 +303,12 @@ fn search_arguments(command: &str) -> Option<&'static str> {
         "aggregate" => "i * LOAD 1 a GROUPBY 1 @b REDUCE QUANTILE 2 @a 1 WITHCURSOR COUNT 1",
         "hybrid" => "i SEARCH x VSIM @v $p KNN 2 K 3 COMBINE RRF 2 WINDOW 2 PARAMS 2 p 1",
         "tagvals" => "i b",
+        "ts.add" => "ts 3 1.5",
+        "ts.del" | "ts.range" => "ts 0 9",
+        "ts.revrange" => "ts 0 9 ALIGN 1 AGGREGATION twa 2 EMPTY",
+        "ts.nrange" | "ts.nrevrange" => "1 ts 0 9",
+        "ts.mget" => "WITHLABELS FILTER a=b",
+        "ts.mrange" | "ts.mrevrange" => "0 9 FILTER a=b GROUPBY a REDUCE sum",
         "info" | "aliaslist" | "dropindex" => "i",
         _ => return None,
     })

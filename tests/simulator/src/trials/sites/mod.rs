@@ -356,13 +356,14 @@ fn check_quarantine(site: &Trial, mut keys: Vec<Key>) -> Done {
             _ if keys.is_empty() => break,
             Some("resp") => {
                 let bytes = fs::read(&path).map_err(|error| error.to_string())?;
-                // Only the write has the name as a value too; the deletion after a migration does not.
+                // A write has the name as a value too, unless it is an increment. The deletion after a migration does not.
                 keys.retain(|key| {
                     let word = format!("\n{}\r", key.name);
                     let text = String::from_utf8_lossy(&bytes);
-                    !text
-                        .split("\n*")
-                        .any(|command| command.matches(&word).count() > 1)
+                    !text.split("\n*").any(|command| {
+                        command.matches(&word).count()
+                            > usize::from(!command.to_lowercase().contains("\nts.incrby\r"))
+                    })
                 });
             }
             Some("rdb") => {

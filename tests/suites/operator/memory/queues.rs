@@ -77,7 +77,8 @@ fn healthy_primary(group: &Cluster) -> usize {
 #[test]
 fn a_list_and_a_stream_keep_their_order_through_a_restart_a_resync_and_a_failover() {
     let bytes = scale("QUEUE_MIB", 100) << 20;
-    let limit = scale("QUEUE_MAXMEMORY_MIB", 48) << 20;
+    // The process, its backlog and a running load take about 53 MiB. With less, the tier counts as exhausted.
+    let limit = scale("QUEUE_MAXMEMORY_MIB", 64) << 20;
     let jobs = (bytes / JOB_BYTES).next_multiple_of(2 * BATCH);
     let args = format!(
         "--maxmemory {limit} --tier-dir tier --tier-size {} --appendonly yes",

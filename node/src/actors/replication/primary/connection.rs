@@ -32,7 +32,7 @@ const LINE_MAX: usize = 4096;
 /// The buffer space for one read, in bytes.
 const READ_SIZE: usize = 256 << 10;
 /// The most bytes that are received while the stream is held, and the longest reply in the handshake.
-const AHEAD_MAX: usize = 64 << 20;
+pub(super) const AHEAD_MAX: usize = 64 << 20;
 const REPLY_MAX: usize = 1 << 20;
 /// The largest values that Linux accepts.
 const KEEPALIVE_PROBES: u32 = 127;

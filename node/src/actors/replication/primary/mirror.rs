@@ -20,7 +20,7 @@ use almandine_engine::process::moment::now_ms;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
-use super::connection::Connection;
+use super::connection::{AHEAD_MAX, Connection};
 use super::handshake::Primary;
 use super::{Link, LinkError, quarantine, site_handshake};
 use crate::actors::planted::Bug;
@@ -38,6 +38,7 @@ const AWAITS_SHARD: &str =
     "it waits for another shard to receive the slots that the source has moved";
 const AWAITS_REPLICAS: &str = "it waits for its replicas, and for the Raft log to record its slots";
 const AWAITS_SAMPLE: &str = "it waits for the source to report its slots";
+const AWAITS_STREAM: &str = "it waits for the writes that follow a deletion at the source";
 
 /// A request that may be applied only after [`Mirror::pass`].
 pub(super) enum Stop {
@@ -188,15 +189,9 @@ impl<'a> Mirror<'a> {
                 }
                 self.passed = end;
             }
-            Stop::Deletion => {
-                let received = connection.received();
-                let claim = self.sample_slots(connection).await?;
-                self.await_new_owners(&claim, Order::Unknown, connection)
-                    .await?;
-                self.passed = received;
-            }
+            Stop::Deletion => self.passed = self.pass_deletions(connection).await?,
             Stop::Switchover => {
-                let has_ended = |_: &ClusterView| {
+                let has_ended = |_: &ClusterView, _| {
                     (!self.link.node.pause.is_active(Purpose::Failover, now_ms())).then_some(())
                 };
                 self.wait("a replica is taking over", connection, has_ended)
@@ -204,6 +199,33 @@ impl<'a> Mirror<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Returns the position up to which the deletions of a foreign source may be applied.
+    ///
+    /// A sample does not show a slot that has left and returned. Its keys are back only at the sample's offset, so the
+    /// stream must have arrived up to there. A shard that is too far behind for that gives up its slots instead.
+    async fn pass_deletions(&self, connection: &mut Connection) -> Result<u64, LinkError> {
+        let received = connection.received();
+        let (mut claim, offset) = self.sample_slots(connection).await?;
+        self.await_new_owners(&claim, Order::Unknown, connection)
+            .await?;
+        let end = connection.consumed() + offset.saturating_sub(self.link.node.journal.offset());
+        if end - connection.consumed() > AHEAD_MAX as u64 {
+            claim.slots = SlotSet::default();
+            self.release(&claim, connection).await?;
+            return Ok(received);
+        }
+        let mut progress = (0, Instant::now());
+        let has_arrived = |_: &ClusterView, position| {
+            if position >= end {
+                return Some(Ok(end.max(received)));
+            } else if position > progress.0 {
+                progress = (position, Instant::now());
+            }
+            (progress.1.elapsed() > self.link.timeout()).then_some(Err(LinkError::Timeout))
+        };
+        self.wait(AWAITS_STREAM, connection, has_arrived).await?
     }
 
     /// Checks that the snapshot which the source has started lacks no slot of which this shard has the only copy.
@@ -214,7 +236,7 @@ impl<'a> Mirror<'a> {
         if !self.link.node.mode().is_cluster() {
             return Ok(());
         }
-        let claim = self.sample_slots(connection).await?;
+        let (claim, _) = self.sample_slots(connection).await?;
         let view = self.view()?;
         let at_risk = claim.slots_at_risk(&view.topology, self.shard);
         let waits = self.has_new_owner(&view, &at_risk) && !self.is_awaited(&view, &claim.slots);
@@ -227,30 +249,29 @@ impl<'a> Mirror<'a> {
         self.release(&claim, connection).await
     }
 
-    /// Returns the counterpart's slots from a poll that starts after this call, unless the shard has nothing to lose.
-    async fn sample_slots(&self, connection: &mut Connection) -> Result<Claim, LinkError> {
+    /// Returns the counterpart's slots and offset from a poll that starts after this call, unless the shard has nothing
+    /// to lose.
+    async fn sample_slots(&self, connection: &mut Connection) -> Result<(Claim, u64), LinkError> {
         let node = &self.link.node;
         let since_ms = node.uptime_ms();
-        let sampled = |view: &ClusterView| {
+        let sampled = |view: &ClusterView, _| {
             if view.topology.complete_slots(self.shard).is_empty() && !self.is_foreign {
-                return Some(SlotSet::full());
+                return Some((SlotSet::full(), 0));
             }
-            self.slots_sampled_after(since_ms).or_else(|| {
+            self.sampled_after(since_ms).or_else(|| {
                 node.effects.emit(Effect::PollSite);
                 None
             })
         };
-        let slots = self.wait(AWAITS_SAMPLE, connection, sampled).await?;
-        Ok(Claim {
-            version: u64::MAX,
-            slots,
-        })
+        let (slots, offset) = self.wait(AWAITS_SAMPLE, connection, sampled).await?;
+        let version = u64::MAX;
+        Ok((Claim { version, slots }, offset))
     }
 
-    fn slots_sampled_after(&self, since_ms: u64) -> Option<SlotSet> {
+    fn sampled_after(&self, since_ms: u64) -> Option<(SlotSet, u64)> {
         let status = self.cluster.site.get();
         let (at_ms, sample) = status.sample.as_deref()?;
-        (*at_ms > since_ms).then(|| sample.slots.clone())
+        (*at_ms > since_ms).then(|| (sample.slots.clone(), sample.offset))
     }
 
     /// Claims the slots of a marker. Claims reach the log in the order of their markers.
@@ -288,7 +309,7 @@ impl<'a> Mirror<'a> {
         claim: &Claim,
         connection: &mut Connection,
     ) -> Result<(), LinkError> {
-        self.wait(AWAITS_REPLICAS, connection, |view| {
+        self.wait(AWAITS_REPLICAS, connection, |view, _| {
             is_recorded(view, claim).then_some(())
         })
         .await
@@ -302,19 +323,17 @@ impl<'a> Mirror<'a> {
         connection: &mut Connection,
     ) -> Result<(), LinkError> {
         let started_ms = self.link.node.uptime_ms();
-        let has_ended = |view: &ClusterView| {
+        let has_ended = |view: &ClusterView, _| {
             let at_risk = claim.slots_at_risk(&view.topology, self.shard);
-            let is_circular = |present: SlotSet| {
+            let is_circular = |(present, _): (SlotSet, u64)| {
                 at_risk.without(&present).is_empty()
                     || (order == Order::Unknown && self.is_awaited(view, &present))
             };
             let has_ended = at_risk.is_empty()
                 || self
-                    .slots_sampled_after(started_ms + DEADLOCK_MS)
+                    .sampled_after(started_ms + DEADLOCK_MS)
                     .is_some_and(is_circular)
-                || (self
-                    .slots_sampled_after(started_ms + OPEN_SLOT_MS)
-                    .is_some()
+                || (self.sampled_after(started_ms + OPEN_SLOT_MS).is_some()
                     && !self.has_new_owner(view, &at_risk));
             has_ended.then_some(())
         };
@@ -342,7 +361,7 @@ impl<'a> Mirror<'a> {
     /// Gives up the slots at risk, if there are any. The standby then refuses a promotion until it has them again.
     async fn release(&self, claim: &Claim, connection: &mut Connection) -> Result<(), LinkError> {
         let mut proposed: Option<Instant> = None;
-        let is_released = |view: &ClusterView| {
+        let is_released = |view: &ClusterView, _| {
             let slots = claim.slots_at_risk(&view.topology, self.shard);
             if slots.is_empty() {
                 return Some(());
@@ -365,18 +384,19 @@ impl<'a> Mirror<'a> {
         self.wait(AWAITS_REPLICAS, connection, is_released).await
     }
 
-    /// Waits for a result of `check`. The stream is acknowledged meanwhile, because Valkey's SETSLOT waits for that.
+    /// Waits for a result of `check`, which also gets the position that has arrived. The stream is acknowledged meanwhile,
+    /// because Valkey's SETSLOT waits for that.
     async fn wait<T>(
         &self,
         reason: &'static str,
         connection: &mut Connection,
-        mut check: impl FnMut(&ClusterView) -> Option<T>,
+        mut check: impl FnMut(&ClusterView, u64) -> Option<T>,
     ) -> Result<T, LinkError> {
         let mut sent = (connection.consumed(), Instant::now());
         let started = Instant::now();
         let mut is_reported = false;
         loop {
-            if let Some(result) = check(&*self.view()?) {
+            if let Some(result) = check(&*self.view()?, connection.received()) {
                 if is_reported {
                     self.link.report_hold(None);
                 }

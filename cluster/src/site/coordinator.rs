@@ -257,7 +257,12 @@ fn lead(local: &Local<'_>, site: &Site, sighting: &Sighting) -> Vec<Change> {
                     settings::copy_from_report(local.topology.settings(), report)
                 }),
             );
-            pairs = pairing::choose_pairs(local, site, shards);
+            // Keys without their users must not count as a complete copy.
+            if site.copied_revision.is_some()
+                || report.is_none_or(|report| report.settings.is_some())
+            {
+                pairs = pairing::choose_pairs(local, site, shards);
+            }
         }
     }
     changes

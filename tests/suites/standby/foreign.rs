@@ -1,6 +1,6 @@
 //! Moving in from Redis and Valkey.
 
-use almandine_tests::process::{Directory, Server, ServerBuilder, Tool};
+use almandine_tests::process::{Directory, Proxy, Server, ServerBuilder, Tool};
 use almandine_tests::resp::Value;
 
 use super::fixture::{Site, Writer, foreign_plan, plan};
@@ -141,4 +141,87 @@ fn a_source_that_has_lost_its_keys_deletes_no_users() {
         info.contains("acl|list:calls=") && !info.contains("acl|list:calls=1,")
     });
     assert_eq!(standby.call(0, "AUTH app secret"), Value::ok());
+}
+
+#[test]
+#[ignore = "needs Redis 8"]
+fn a_promotion_keeps_a_slot_that_left_and_returned_within_the_lag() {
+    let mut source = Site::cluster(foreign_plan(Server::newest_redis()), 2, 0, 0);
+    let mut standby = Site::cluster(plan(), 2, 0, 0);
+    standby.allow_warning("WARN");
+    let proxy = Proxy::to(source.address(1));
+    let port = proxy.address().port();
+    source.order(1, &format!("CONFIG SET cluster-announce-port {port}"));
+    source.await_all("the proxy's port", |node| {
+        let nodes = source.call(node, "CLUSTER NODES").text().expect("text");
+        nodes.contains(&format!(":{port}@"))
+    });
+    source.order(1, "SET key0 0");
+    standby.follow(&source.host_port(0));
+    standby.kill_all();
+    // The slot of `key0` is 13252, and that of `a` 15495.
+    for (from, to) in [(1, 0), (0, 1)] {
+        let set_slot = |node, state: &str, other| {
+            source.order(
+                node,
+                &format!("CLUSTER SETSLOT 13252 {state} {}", source.id(other)),
+            );
+        };
+        set_slot(to, "IMPORTING", from);
+        set_slot(from, "MIGRATING", to);
+        source.order(
+            from,
+            &format!("MIGRATE 127.0.0.1 {} key0 0 60000", source.port(to)),
+        );
+        set_slot(to, "NODE", to);
+        set_slot(from, "NODE", to);
+        source.order(1, &format!("SET a {}", "#".repeat(200_000)));
+    }
+    // The deletion arrives, and the return of the key does not.
+    proxy.hold_new_connections(|bytes, total| total > 100_000 && bytes.starts_with(b"##"));
+    standby.restart_all();
+    standby.await_that("the hold", || {
+        (0..2).any(|node| {
+            standby
+                .field(node, "site_link_problem")
+                .contains("follow a deletion")
+        })
+    });
+    source.kill_all();
+    proxy.close();
+    standby.order(0, "CLUSTER STANDBY PROMOTE");
+    standby.await_role("detached");
+    standby.await_keys(1);
+}
+
+#[test]
+#[ignore = "needs Redis 8"]
+fn a_detach_lifts_the_fence_of_an_aborted_switch() {
+    let redis =
+        ServerBuilder::new(Server::newest_redis()).args(["--repl-diskless-sync-delay", "0"]);
+    let source = redis.run().expect("Redis starts");
+    let proxy = Proxy::to(source.address());
+    let mut standby = Site::group(plan(), 1);
+    standby.allow_warning("WARN");
+    // The standby gets no reply to the request that raises the fence.
+    proxy.hold_new_connections(|bytes, _| bytes.windows(15).any(|name| name == b"min_slaves_good"));
+    standby.follow(&proxy.address().to_string());
+    let accepts_writes = || source.client().line("SET key 1").expect("a reply") == Value::ok();
+    standby.await_that("the fence", || {
+        standby.call(0, "CLUSTER STANDBY SWITCH");
+        proxy.has_paused()
+    });
+    source
+        .client()
+        .line("ACL SETUSER default -config")
+        .expect("a reply");
+    standby.order(0, "CLUSTER STANDBY DETACH");
+    proxy.close();
+    proxy.resume();
+    source
+        .client()
+        .line("ACL SETUSER default +config")
+        .expect("a reply");
+    proxy.open();
+    standby.await_that("the end of the fence", accepts_writes);
 }

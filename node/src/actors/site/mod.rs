@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use actix::{Actor, AsyncContext, Context, Handler, Message, WrapFuture};
 use almandine_cluster::site::{Coordinator, Local, Sighting, SiteStatus};
-use almandine_cluster::topology::{Site, SiteRole, SwitchStage};
+use almandine_cluster::topology::{Site, SiteCause, SiteRole, SwitchStage};
 use almandine_cluster::view::Verdict;
 use almandine_engine::clients::pause::{PauseScope, Purpose};
 use almandine_engine::cluster::{Cluster, ClusterView};
@@ -40,6 +40,8 @@ const USUAL: Duration = Duration::from_millis(200);
 const RARE: Duration = Duration::from_secs(1);
 /// How long writes wait after a restart, unless the other site confirms sooner that it has not been promoted.
 const CHECK_MS: i64 = 3000;
+/// How long a detached site tries to lift its fence. Any later, the fence may be that of another standby.
+const LIFT_TIME: Duration = Duration::from_secs(60);
 
 /// Starts the next poll early. Sent when the view changes, and by whatever waits for a sample.
 #[derive(Debug, Message)]
@@ -111,6 +113,7 @@ async fn run(node: Arc<Node>, handshakes: Handshakes, requested: Rc<Notify>) {
             poller: Poller::new(&node, &handshakes),
             coordinator: Coordinator::default(),
             stage: SwitchStage::Idle,
+            fenced_switch: None,
         };
         loop {
             let started = Instant::now();
@@ -120,10 +123,10 @@ async fn run(node: Arc<Node>, handshakes: Handshakes, requested: Rc<Notify>) {
             sleep_until(started + URGENT).await;
             let _: Result<(), _> = timeout_at(started + pause, requested.notified()).await;
         }
-        drop(pairing);
         cluster
             .site
             .update(|status| *status = SiteStatus::default());
+        pairing.end().await;
         requested.notified().await;
     }
 }
@@ -137,6 +140,8 @@ struct Pairing<'a> {
     coordinator: Coordinator,
     /// As last logged.
     stage: SwitchStage,
+    /// The number of the latest switch, if one may have fenced a foreign source.
+    fenced_switch: Option<u64>,
 }
 
 impl Pairing<'_> {
@@ -146,6 +151,8 @@ impl Pairing<'_> {
         self.node.record_site_role(view.topology.last_site()?);
         let site = view.topology.site()?;
         self.log_switch(site);
+        self.fenced_switch = (site.peer.is_foreign() && site.switch.stage != SwitchStage::Idle)
+            .then_some(site.switch.number);
         let is_acting = self.node.is_acting_primary(&view);
         let is_leader = view.voters.leader == Some(view.myself);
         let is_switching = (is_acting || is_leader) && site.switch.is_running();
@@ -170,6 +177,30 @@ impl Pairing<'_> {
                 RARE
             },
         )
+    }
+
+    /// Lifts the fence of an aborted switch, which DETACH can overtake. Replicas stay ready to take that over.
+    async fn end(mut self) {
+        let deadline = Instant::now() + LIFT_TIME;
+        while let Some(number) = self.fenced_switch
+            && Instant::now() < deadline
+        {
+            let view = self.cluster.cluster_view();
+            let site = view.topology.last_site();
+            let detached = site.filter(|site| site.cause == SiteCause::Detach);
+            let Some((site, shard)) = detached.zip(view.shard_id()) else {
+                return;
+            };
+            if self.node.is_acting_primary(&view)
+                && self
+                    .poller
+                    .lift_fence(number, site.counterpart(shard))
+                    .await
+            {
+                return;
+            }
+            sleep(USUAL).await;
+        }
     }
 
     fn decide(&mut self, polled: &ClusterView, site: &Site, poll: Result<&Sighting, &str>) {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use almandine_cluster::site::foreign::Fence;
 use almandine_cluster::site::{Mismatch, Report, Sighting};
-use almandine_cluster::slot::Slot;
+use almandine_cluster::slot::{Slot, SlotSet};
 use almandine_cluster::topology::{ExternalPrimary, PeerKind, PeerNode, Site};
 use almandine_engine::cluster::{ClusterView, DrainState};
 use almandine_engine::node::Node;
@@ -126,14 +126,15 @@ impl<'a> Poller<'a> {
             };
             return self.exchange(to, login, TIMEOUT, read).await;
         }
-        // Each node of Redis has its own users. Those of the first slot's owner count.
-        let reads_users = site.peer.is_foreign()
+        // Each node of Redis has its own users. Those of the first slot's owner count, and are copied before that slot.
+        let has_first = |slots: &SlotSet| Slot::all().take(1).all(|first| slots.contains(first));
+        let are_users_due = site.peer.is_foreign()
             && duty == Duty::Primary
-            && Slot::all()
-                .next()
-                .is_some_and(|first| view.routing.owns(first))
-            && (sighting.at_ms >= self.users_due_ms || site.switch.is_running());
-        if reads_users {
+            && node.is_acting_primary(view)
+            && (sighting.at_ms >= self.users_due_ms
+                || site.switch.is_running()
+                || !has_first(&site.synced_slots()));
+        if are_users_due {
             self.users_due_ms = sighting.at_ms + USERS_INTERVAL_MS;
         }
         let awaits_settings = site.is_standby()
@@ -142,7 +143,8 @@ impl<'a> Poller<'a> {
         let read = async |client: &mut Client| {
             if site.peer.is_foreign() {
                 foreign::read_server(client, site, (to, duty), sighting).await?;
-                if reads_users {
+                let sample = sighting.sample.as_ref();
+                if are_users_due && sample.is_some_and(|sample| has_first(&sample.slots)) {
                     sighting.users = Some(foreign::read_users(client).await?);
                 }
                 return Ok(());
@@ -179,11 +181,24 @@ impl<'a> Poller<'a> {
         // A node that restarts loses its fence, so that is renewed until the shard has confirmed.
         let nodes = [counterpart, &self.idle_nodes].concat();
         let renews = view.drain_state() == Some(DrainState::Unconfirmed) || nodes != self.fenced;
-        let Some(fence) =
+        if let Some(fence) =
             Fence::needed(site).filter(|&fence| renews || self.fence != Some(Ok(fence)))
-        else {
-            return;
-        };
+        {
+            self.set_fence(fence, counterpart).await;
+        }
+    }
+
+    /// Undoes an aborted switch of a pairing that has ended since, and returns whether that is done.
+    pub(super) async fn lift_fence(&mut self, number: u64, counterpart: &[PeerNode]) -> bool {
+        let lifted = Fence::Lifted(number);
+        if self.fence != Some(Ok(lifted)) {
+            self.set_fence(lifted, counterpart).await;
+        }
+        self.fence == Some(Ok(lifted))
+    }
+
+    async fn set_fence(&mut self, fence: Fence, counterpart: &[PeerNode]) {
+        let nodes = [counterpart, &self.idle_nodes].concat();
         let params = self.node.params();
         let mut result = Ok(fence);
         for (at, peer) in nodes.iter().enumerate().filter(|(_, peer)| !peer.is_failed) {
@@ -219,7 +234,14 @@ impl<'a> Poller<'a> {
             let mut client = match self.used.remove(to).or_else(|| self.idle.remove(to)) {
                 Some(client) => client,
                 None => {
-                    timeout(TIMEOUT, Client::open(self.node, self.handshakes, to, login)).await??
+                    let open = Client::open(self.node, self.handshakes, to, login);
+                    let opened = timeout(TIMEOUT, open).await;
+                    if opened.is_err() && self.node.params().standby_tls {
+                        return Err(io::Error::other(
+                            "timed out; check that this port accepts TLS",
+                        ));
+                    }
+                    opened??
                 }
             };
             timeout(limit, work(&mut client)).await??;

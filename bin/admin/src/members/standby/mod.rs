@@ -87,6 +87,11 @@ fn detach(flags: &DetachFlags) -> Result<()> {
         let slots = count(site.missing_slots(), "slot");
         output::line(format_args!("  This site has no complete copy of {slots}."));
     }
+    if site.is_foreign() && site.switch_stage() == "aborted" {
+        output::line(
+            "  The aborted switch may have fenced the source. If one of its nodes is unreachable now, check its min-replicas-to-write later.",
+        );
+    }
     output::line("  To pair them again, one site must be emptied.");
     if flags.common.stops_after_plan() {
         return Ok(());

@@ -156,9 +156,28 @@ fn a_quarantine_omits_the_deletions_of_a_migration_that_the_standby_has_missed()
     let [mut source, mut standby] = [(); 2].map(|()| Site::cluster(plan(), 2, 0, 0));
     source.allow_warning("Quarantined");
     source.order(0, "MSET {b}moved 1 {b}unlinked 1");
+    source.order(0, "SET {c}moved 1");
     standby.follow(&source.host_port(0));
     standby.kill_all();
     source.order(0, "UNLINK {b}unlinked");
+    // The slot of `c` moves key by key.
+    for (node, line) in [
+        (
+            1,
+            format!("CLUSTER SETSLOT 7365 IMPORTING {}", source.id(0)),
+        ),
+        (
+            0,
+            format!("CLUSTER SETSLOT 7365 MIGRATING {}", source.id(1)),
+        ),
+        (
+            0,
+            format!("MIGRATE 127.0.0.1 {} {{c}}moved 0 60000", source.port(1)),
+        ),
+        (1, format!("CLUSTER SETSLOT 7365 NODE {}", source.id(1))),
+    ] {
+        source.order(node, &line);
+    }
     source.order(
         0,
         &format!(
@@ -170,7 +189,7 @@ fn a_quarantine_omits_the_deletions_of_a_migration_that_the_standby_has_missed()
         source.call(1, "EXISTS {b}moved") == Value::Integer(1)
     });
     source.await_that("the trim", || {
-        source.files_in(0, "appendonlydir").contains("ALT1")
+        source.files_in(0, "appendonlydir").matches("ALT1").count() == 2
     });
     source.kill_all();
     standby.restart_all();
@@ -180,7 +199,7 @@ fn a_quarantine_omits_the_deletions_of_a_migration_that_the_standby_has_missed()
     source.await_sync();
     let saved = source.files_in(0, "quarantine");
     assert!(
-        saved.contains("{b}unlinked") && !saved.contains("{b}moved"),
+        saved.contains("{b}unlinked") && !saved.contains("moved"),
         "{saved}"
     );
 }

@@ -1,5 +1,7 @@
 //! The command thread's side of MIGRATE: watches the keys during the transfer and deletes them afterwards.
 
+use almandine_cluster::site::TRIM_TAG;
+use almandine_cluster::slot::Slot;
 use almandine_protocol::Reply;
 
 use super::Core;
@@ -42,7 +44,7 @@ impl Core {
                 "ERR a key was modified during the migration and now exists on both servers";
             error.get_or_insert_with(|| reason.to_owned());
         } else if !migrated.is_empty() && !migration.keeps_local_keys {
-            self.run_own(migration.db, "DEL", &migrated);
+            self.delete_migrated(migration.db, &migrated);
         }
         let mut out = Vec::new();
         if let Some(waiter) = self.registries.blocked.get(migration.client) {
@@ -52,6 +54,28 @@ impl Core {
                 None => reply.ok(),
             }
             self.unblock(migration.client, out);
+        }
+    }
+
+    fn delete_migrated(&mut self, db: usize, keys: &[&[u8]]) {
+        let count = self.keyspace.dbs[db].len();
+        self.run_own(db, "DEL", keys);
+        let paired = self
+            .cluster
+            .cluster_view()
+            .filter(|view| view.topology.site().is_some());
+        let moves_slot = paired
+            .and_then(|view| view.own_shard())
+            .is_some_and(|shard| {
+                keys.iter()
+                    .all(|key| shard.migrating.contains_key(&Slot::of(key)))
+            });
+        // Without a deletion, the tag would apply to a client's.
+        if moves_slot && self.keyspace.dbs[db].len() < count && !self.node.replication.is_replica()
+        {
+            self.keyspace
+                .changes
+                .journal_unawaited(&[b"PING", TRIM_TAG]);
         }
     }
 }

@@ -169,7 +169,7 @@ impl PendingFile {
         let (mut requests, mut flushes, mut has_database) = (0, 0, false);
         let (mut splitter, mut chunk) = (RequestSplitter::default(), Vec::new());
         let mut transaction = Transaction::default();
-        // The length of the previous request, if it is an UNLINK that ends the file.
+        // The length of the previous request, if it is a deletion that ends the file.
         let mut last_written = None;
         let (mut at, mut is_parseable) = (divergent_range.from, true);
         while at < divergent_range.to {
@@ -199,8 +199,8 @@ impl PendingFile {
                     requests += u64::from(!is_any(&["select", "multi", "exec"]));
                     flushes += u64::from(args.is(0, "flushall"));
                     transaction.copy(args, raw, self)?;
-                    last_written =
-                        (args.is(0, "unlink") && transaction.bytes.is_empty()).then_some(raw.len());
+                    last_written = (is_any(&["del", "unlink"]) && transaction.bytes.is_empty())
+                        .then_some(raw.len());
                 }
                 Ok(Next::Continue)
             });

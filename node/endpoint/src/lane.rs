@@ -16,6 +16,7 @@ use almandine_forwarding::wire::{
 use bytes::Bytes;
 
 use crate::Routes;
+use crate::messages::source_history;
 use crate::session::{Revision, Session};
 
 /// Requests for one shard.
@@ -98,6 +99,13 @@ impl Lane {
 
     pub(crate) fn attachment(&self) -> Option<AttachmentId> {
         self.attachment.as_ref().map(|attachment| attachment.id)
+    }
+
+    /// Whether it is attached to a Redis or Valkey primary.
+    pub(crate) fn is_foreign(&self) -> bool {
+        self.attachment
+            .as_ref()
+            .is_some_and(|known| known.history == Some(source_history()))
     }
 
     pub(crate) fn is_idle(&self) -> bool {

@@ -13,6 +13,7 @@ pub mod foreign;
 mod lane;
 mod maintenance;
 mod merge;
+mod messages;
 mod plan;
 mod relay;
 mod scatter;

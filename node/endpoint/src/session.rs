@@ -50,6 +50,10 @@ impl Session {
         !self.at_home.is_empty() || !self.everywhere.is_empty()
     }
 
+    pub(crate) fn has_subscription(&self, subscription: &Subscription) -> bool {
+        self.at_home.contains(subscription) || self.everywhere.contains(subscription)
+    }
+
     /// Whether only subscriber commands are allowed.
     pub(crate) fn is_subscriber(&self) -> bool {
         self.is_subscribed() && !self.options.is_resp3
@@ -124,10 +128,7 @@ impl Session {
             return;
         };
         let (kind, name) = subscription.parts();
-        let is_local = kind == Kind::Shard
-            || name == INVALIDATIONS
-            || name.starts_with(b"__key")
-            || name.starts_with(b"__subkey");
+        let is_local = kind == Kind::Shard || subscription.is_for_events();
         let set = if is_local {
             &mut self.everywhere
         } else {

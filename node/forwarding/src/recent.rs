@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use almandine_catalog::channels::Kind;
+use almandine_cluster::history::Id;
 use almandine_protocol::Reply;
 use almandine_storage::glob::Glob;
 use foldhash::HashSet;
@@ -12,10 +13,16 @@ use crate::state::Subscription;
 const BYTES_MAX: usize = 4 << 20;
 const MESSAGE_BYTES: usize = 256;
 
+/// Returns the stream that a subscriber names when it comes from a Redis or Valkey source at the switch.
+pub fn switch_history() -> Id {
+    Id::new(1)
+}
+
 #[derive(Debug, Default)]
 pub struct RecentMessages {
     messages: VecDeque<Message>,
     bytes: usize,
+    has_overflowed: bool,
 }
 
 #[derive(Debug)]
@@ -30,6 +37,7 @@ struct Message {
 impl RecentMessages {
     pub fn push(&mut self, offset: u64, kind: Kind, channel: &[u8], payload: &[u8]) {
         let size = MESSAGE_BYTES + channel.len() + payload.len();
+        self.has_overflowed |= self.bytes + size > BYTES_MAX;
         if size > BYTES_MAX {
             return;
         }
@@ -92,6 +100,11 @@ impl RecentMessages {
                 }
             }
         }
+    }
+
+    /// Whether it has every message that was pushed.
+    pub fn is_complete(&self) -> bool {
+        !self.has_overflowed
     }
 
     pub fn memory(&self) -> usize {

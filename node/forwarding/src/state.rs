@@ -103,7 +103,17 @@ pub enum SubscriptionChange {
     Cleared,
 }
 
+/// Whether a channel or pattern is for messages that servers generate. Those stay in their shard, so an entry node
+/// subscribes to it on all shards.
+pub fn is_event_channel(name: &[u8]) -> bool {
+    name.starts_with(b"__key") || name.starts_with(b"__subkey") || name == b"__redis__:invalidate"
+}
+
 impl Subscription {
+    pub fn is_for_events(&self) -> bool {
+        is_event_channel(self.parts().1)
+    }
+
     pub fn new(kind: Kind, name: &[u8]) -> Subscription {
         match kind {
             Kind::Channel => Subscription::Channel(name.to_vec()),

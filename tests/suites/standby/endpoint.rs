@@ -15,22 +15,22 @@ use super::fixture::{Site, TIMEOUT, foreign_plan, plan};
 
 const USER: &str = "ACL SETUSER app on >secret ~app* &* +@all";
 
-fn with_endpoints() -> Plan {
+pub(super) fn with_endpoints() -> Plan {
     plan().endpoints().args(&["--endpoint-timeout", "50000"])
 }
 
-fn allow_outages(mut site: Site) -> Site {
+pub(super) fn allow_outages(mut site: Site) -> Site {
     site.allow_warning("Cannot forward requests to the other site");
     site
 }
 
-fn connect(address: SocketAddr) -> Client {
+pub(super) fn connect(address: SocketAddr) -> Client {
     let mut client = Client::connect(address).expect("the port is open");
     client.timeout(TIMEOUT);
     client
 }
 
-fn show(value: &Value) -> String {
+pub(super) fn show(value: &Value) -> String {
     match value {
         Value::Array(elements) => Vec::from_iter(elements.iter().map(show)).join(" "),
         Value::Integer(number) => number.to_string(),
@@ -39,19 +39,19 @@ fn show(value: &Value) -> String {
     }
 }
 
-fn send(client: &mut Client, line: &str) {
+pub(super) fn send(client: &mut Client, line: &str) {
     let words = Vec::from_iter(line.split(' ').map(Vec::<u8>::from));
     client.send(&words).expect(line);
 }
 
 #[track_caller]
-fn expect(client: &mut Client, start: &str) {
+pub(super) fn expect(client: &mut Client, start: &str) {
     let reply = show(&client.receive().expect(start));
     assert!(reply.starts_with(start), "{reply} instead of {start}");
 }
 
 #[track_caller]
-fn check(client: &mut Client, line: &str, start: &str) {
+pub(super) fn check(client: &mut Client, line: &str, start: &str) {
     send(client, line);
     expect(client, start);
 }
@@ -222,8 +222,15 @@ fn redis_runs_no_write_that_the_client_has_not_asked_for() {
     check(client, "MULTI", "OK");
     check(client, "PUBLISH news 1", "QUEUED");
     check(client, "EVAL redis.call('INCR','n') 0", "QUEUED");
-    check(client, "EXEC", "0 NOREPLICAS");
+    send(client, "EXEC");
+    let info = |direct: &mut Client| show(&direct.line("INFO all").expect("INFO"));
+    standby.await_that("the refusal", || {
+        info(direct).contains("errorstat_NOREPLICAS")
+    });
     check(direct, "CONFIG SET min-replicas-to-write 0", "OK");
+    expect(client, "0 nil");
+    assert!(info(direct).contains("cmdstat_publish:calls=1,"));
+    check(direct, "GETDEL n", "1");
 
     let http = b"POST / HTTP/1.1\r\nHost: x\r\n\r\nINCR n\r\n";
     client.send_raw(http).expect("the request is sent");

@@ -5,5 +5,6 @@ mod endpoint;
 mod fixture;
 mod following;
 mod foreign;
+mod forwarding;
 mod monitoring;
 mod roles;

@@ -4,7 +4,7 @@ use almandine_catalog::Args;
 use almandine_forwarding::wire::{End, Event};
 use almandine_protocol::{Value, number};
 
-use super::replies::Received;
+use super::frames::Received;
 use super::{Adapter, Kind, Round, Verdict};
 
 const SLICE_MS: u64 = 250;
@@ -117,8 +117,8 @@ impl Adapter {
 
     pub(super) fn conclude_slice(&mut self, round: &Round, replies: &[Received]) -> Verdict {
         let (last, tops) = replies.split_last().expect("the command was sent");
-        let result = Some(last).filter(|last| !last.value.is_null());
-        if let Some(reply) = result.or_else(|| tops.iter().find(|top| top.value.is_error())) {
+        let result = Some(last).filter(|last| !last.is_null());
+        if let Some(reply) = result.or_else(|| tops.iter().find(|top| top.is_error())) {
             return Verdict::reply(&reply.bytes[..]);
         }
         let args = round.requests[0].args();
@@ -126,7 +126,7 @@ impl Adapter {
         let positions = args
             .from(args.len() - self.stream_count(args))
             .map(|id| match id {
-                b"$" => stream_id(first_element(first_element(&tops.next()?.value)?)?.bytes()?),
+                b"$" => stream_id(first_element(first_element(&tops.next()?.value()?)?)?.bytes()?),
                 _ => stream_id(id),
             });
         // A stream without a position is empty. The relay keeps the positions of the first slice.

@@ -5,8 +5,11 @@
 //! [`End::Unknown`].
 
 mod blocking;
+mod departure;
+mod frames;
 mod pipeline;
 mod replies;
+mod scripts;
 mod session;
 mod transaction;
 
@@ -15,20 +18,25 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use almandine_catalog::{Args, Description, OwnedRequest};
-use almandine_cluster::history::Id;
 use almandine_cluster::id::ShardId;
 use almandine_forwarding::UNCERTAIN;
 use almandine_forwarding::policy::{Effects, Placement, Policies, Policy};
 use almandine_forwarding::state::{Changes, Credentials, Options, Queue, Subscription, Watch};
-use almandine_forwarding::wire::{Access, Answer, Batch, End, Event, Extras, Mode, Outcome};
-use almandine_protocol::{Limits, Parser, Reply, ReplyDecoder, Value, Version, write_request};
+use almandine_forwarding::wire::{
+    Access, Answer, Attach, Batch, End, Event, Extras, Mode, Outcome,
+};
+use almandine_protocol::{Limits, Parser, Reply, Version, write_request};
 
-use self::replies::Received;
+use self::departure::Departure;
+use self::frames::{Frames, Received};
+use self::scripts::Scripting;
+use crate::messages::source_history;
 
 /// The most requests in a round, apart from a transaction.
 const ROUND_MAX: usize = 256;
 /// The client is disconnected if the replies of a round are larger.
 const REPLIES_MAX: usize = 2 << 30;
+const UNCONFIRMED: &str = "UNCERTAIN The connection to the source was lost after the last write, so it cannot be confirmed.";
 
 /// The client's last accepted password, which its connections to other primaries need.
 pub type Password = Rc<RefCell<Option<Vec<u8>>>>;
@@ -59,8 +67,10 @@ pub struct Adapter {
     was_refused: bool,
     is_interrupted: bool,
     is_spent: bool,
-    decoder: ReplyDecoder,
-    partial: Vec<u8>,
+    /// Whether the client's last write used an earlier connection, which WAIT does not cover.
+    has_earlier_write: bool,
+    departure: Departure,
+    frames: Frames,
     output: Vec<u8>,
     events: Vec<Event>,
 }
@@ -73,6 +83,7 @@ struct Remote {
     is_in_multi: bool,
     watch: Option<Watch>,
     subscriptions: BTreeSet<Subscription>,
+    scripting: Scripting,
 }
 
 struct Round {
@@ -82,6 +93,8 @@ struct Round {
     requests: Vec<OwnedRequest>,
     kind: Kind,
     writes: bool,
+    /// Whether a guard precedes its scripts.
+    is_guarded: bool,
     missing: usize,
     replies: Vec<Received>,
     bytes: usize,
@@ -96,6 +109,10 @@ enum Kind {
     Session,
     Subscription,
     Exec,
+    /// Finds out whether the user may run a script in a transaction.
+    Trial,
+    WrappedScript,
+    ProbedScript,
     /// A scan, with the position of its cursor.
     Scan(usize),
     /// A part of a blocking command's wait, other than the last.
@@ -165,12 +182,16 @@ impl Adapter {
             was_refused: false,
             is_interrupted: false,
             is_spent: false,
-            decoder: ReplyDecoder::default(),
-            partial: Vec::new(),
+            has_earlier_write: false,
+            departure: Departure::Unplanned,
+            frames: Frames::default(),
             output: Vec::new(),
-            // No later owner knows this stream, and all its offsets are 0.
-            events: vec![Event::Attached(Id::new(fingerprint))],
+            events: vec![Event::Attached(source_history())],
         }
+    }
+
+    pub fn attach(&mut self, attach: &Attach) {
+        self.has_earlier_write = attach.written.is_some();
     }
 
     pub fn run(&mut self, batch: Batch, around: &impl Surroundings) {
@@ -181,6 +202,7 @@ impl Adapter {
             requests: parse(&batch.requests, ROUND_MAX),
             kind: Kind::Setup,
             writes: false,
+            is_guarded: false,
             missing: 0,
             replies: Vec::new(),
             bytes: 0,
@@ -197,53 +219,43 @@ impl Adapter {
     /// Handles bytes from the source.
     pub fn receive(&mut self, mut bytes: &[u8], around: &impl Surroundings) {
         while !bytes.is_empty() && !self.is_spent {
-            let before = bytes;
-            let decoded = self.decoder.read(&mut bytes);
-            self.partial
-                .extend_from_slice(&before[..before.len() - bytes.len()]);
             let held = self.round.as_ref().map_or(0, |round| round.bytes);
-            match decoded {
-                Ok(Ok(value)) if held + self.partial.len() <= REPLIES_MAX => {
-                    if let Some(value) = value {
-                        let bytes = std::mem::take(&mut self.partial);
-                        self.on_reply(Received { value, bytes }, around);
-                    }
-                }
-                _ => {
-                    self.events.push(Event::Closed);
-                    self.is_spent = true;
-                }
+            if self.frames.feed(&mut bytes).is_none() || held + self.frames.memory() > REPLIES_MAX {
+                self.events.push(Event::Closed);
+                self.is_spent = true;
+            } else if let Some(reply) = self.frames.take() {
+                self.on_reply(reply, around);
+                self.continue_departure();
             }
         }
     }
 
+    /// Whether the source accepts only the commands of subscribers.
+    fn is_subscriber(&self) -> bool {
+        !self.options.is_resp3 && !self.remote.subscriptions.is_empty()
+    }
+
     fn on_reply(&mut self, reply: Received, around: &impl Surroundings) {
-        let is_subscriber = !self.options.is_resp3 && !self.remote.subscriptions.is_empty();
-        let words = match &reply.value {
-            Value::Push(words) => &words[..],
-            Value::Array(words) if is_subscriber => words,
-            _ => &[],
-        };
-        let is_message = words
-            .first()
-            .and_then(Value::bytes)
-            .is_some_and(|word| word.ends_with(b"message"));
+        let is_message = (reply.bytes.starts_with(b">") || self.is_subscriber())
+            && ["message\r", "pmessage\r", "smessage\r"]
+                .iter()
+                .any(|word| reply.after_lines(2).starts_with(word.as_bytes()));
         // Messages keep their order among the confirmations of subscriptions.
-        let Some(mut round) = self
-            .round
-            .take_if(|round| !is_message || round.kind == Kind::Subscription)
-        else {
-            match is_message {
-                true => self.events.push(Event::Push(0, reply.bytes.into())),
-                false => self.is_spent = true,
+        let Some(mut round) = self.round.take_if(|round| {
+            !is_message || (round.kind == Kind::Subscription && !round.replies.is_empty())
+        }) else {
+            match self.departure {
+                _ if is_message => self.events.push(Event::Push(0, reply.bytes.into())),
+                Departure::Pinged => self.departure = Departure::Drained,
+                _ => self.is_spent = true,
             }
             return;
         };
         if matches!(round.kind, Kind::Setup | Kind::Subscription) {
-            self.remote.confirm(&reply.value);
+            self.remote.confirm(&reply);
         }
         round.missing -= match round.kind {
-            Kind::Subscription if reply.value.is_error() => round.missing,
+            Kind::Subscription if reply.is_error() => round.missing,
             _ => usize::from(!is_message),
         };
         round.bytes += reply.bytes.len();
@@ -271,7 +283,7 @@ impl Adapter {
         let replies = std::mem::take(&mut round.replies);
         let refusal = replies
             .iter()
-            .find_map(|reply| replies::refusal(&reply.value, around));
+            .find_map(|reply| replies::refusal(reply, around));
         if round.kind != Kind::Setup {
             self.was_refused = refusal.is_some();
         }
@@ -282,7 +294,10 @@ impl Adapter {
                     .or_else(|| self.start(round, around));
             }
             (Kind::Pipeline, _) => self.conclude_pipeline(round, replies, around),
-            (Kind::Exec, refusal) => self.conclude_exec(&replies, refusal),
+            (Kind::Exec, refusal) => self.conclude_exec(round, &replies, refusal),
+            (Kind::Trial, _) => self.conclude_trial(round, &replies),
+            (Kind::WrappedScript, refusal) => self.conclude_wrapped(round, &replies, refusal),
+            (Kind::ProbedScript, _) => self.conclude_probed(round, &replies, around),
             (_, Some(end)) => Verdict::end(end),
             // The source checks the permissions before it rejects keys of several slots.
             (Kind::Check, _) if replies[0].bytes.starts_with(b"-CROSSSLOT") => {
@@ -327,6 +342,12 @@ impl Adapter {
             return Some(Verdict::end(End::Close));
         } else if policy.effects.contains(Effects::SESSION) {
             return self.start_session(round, args, around);
+        } else if policy.effects.contains(Effects::CONFIRMS)
+            && std::mem::take(&mut self.has_earlier_write)
+        {
+            return Some(Verdict::error(UNCONFIRMED));
+        } else if policy.effects.contains(Effects::SCRIPT) {
+            self.start_script(round, args);
         } else if let Some(at) = replies::cursor_position(name) {
             return self.start_scan(round, args, at);
         } else if self.start_blocking(round, args).is_none() {
@@ -399,6 +420,7 @@ impl Adapter {
             outcome.replies.extend(reply);
             outcome.ends.push(outcome.replies.len());
         }
+        self.has_earlier_write &= !writes || outcome.count == 0;
         self.is_spent |= matches!(end, End::Unavailable | End::Close);
         self.events.push(Event::Answer(Answer {
             has_written: writes && outcome.count > 0,
@@ -413,18 +435,6 @@ impl Adapter {
         }));
     }
 
-    /// Returns the last events. They also answer a batch that has not reached [`Adapter::run`].
-    pub fn close(mut self) -> Vec<Event> {
-        let end = if self.is_writing() {
-            End::Unknown
-        } else {
-            End::Unavailable
-        };
-        self.answer(Verdict::end(end), false);
-        self.events.push(Event::Dropped);
-        self.events
-    }
-
     /// Takes the bytes for the source.
     pub fn take_output(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.output)
@@ -436,15 +446,5 @@ impl Adapter {
 
     pub fn awaits_replies(&self) -> bool {
         self.round.is_some()
-    }
-
-    /// Whether closing the connection now would leave a write in doubt.
-    pub fn is_writing(&self) -> bool {
-        self.round.as_ref().is_some_and(|round| round.writes)
-    }
-
-    /// Whether the connection must be closed.
-    pub fn is_spent(&self) -> bool {
-        self.is_spent
     }
 }

@@ -9,7 +9,8 @@ use almandine_catalog::{Args, Flags, keys};
 use almandine_forwarding::policy::Effects;
 use almandine_forwarding::wire::{End, Mode};
 
-use super::replies::{self, Received};
+use super::frames::Received;
+use super::replies;
 use super::{Adapter, Kind, Round, Surroundings, Verdict, error};
 
 const OVERTAKEN: &str = "TRYAGAIN The source refused this request, but ran a later one. The request has not been applied.";
@@ -43,7 +44,9 @@ impl Adapter {
         };
         !self.was_refused
             && !command.flags.contains(Flags::BLOCKING)
-            && !policy.effects.intersects(Effects::SESSION | Effects::SCANS)
+            && !policy
+                .effects
+                .intersects(Effects::SESSION | Effects::SCANS | Effects::CONFIRMS)
             && (is_fenced || !policy.effects.contains(Effects::WRITES))
             && (!self.policies.is_cluster || fits_cluster())
     }
@@ -64,11 +67,8 @@ impl Adapter {
         replies: Vec<Received>,
         around: &impl Surroundings,
     ) -> Verdict {
-        let mut refusals = Vec::from_iter(
-            replies
-                .iter()
-                .map(|reply| replies::refusal(&reply.value, around)),
-        );
+        let mut refusals =
+            Vec::from_iter(replies.iter().map(|reply| replies::refusal(reply, around)));
         let accepted = refusals
             .iter()
             .take_while(|refusal| refusal.is_none())

@@ -4,11 +4,11 @@ use almandine_catalog::Args;
 use almandine_forwarding::wire::End;
 use almandine_protocol::{Reply, Value, Version, number};
 
+use super::frames::Received;
 use super::{Adapter, Kind, Round, Surroundings, Verdict};
 
 pub(super) const ABORTED: &str = "EXECABORT Transaction discarded because of: ";
 const FENCED: &str = "NOREPLICAS Not enough good replicas to write.";
-/// The code alone would also match an error that a script returns after it has written.
 const REFUSALS: [&str; 8] = [
     "CLUSTERDOWN Hash slot not served",
     "CLUSTERDOWN The cluster is down",
@@ -24,28 +24,19 @@ const REFUSALS: [&str; 8] = [
 const TAG_BITS: u32 = 12;
 const SLOT_BITS: u32 = 14;
 
-/// A reply and its encoding.
-pub(super) struct Received {
-    pub(super) value: Value,
-    pub(super) bytes: Vec<u8>,
-}
-
-fn error_text(reply: &Value) -> Option<&str> {
-    let Value::Error(text) = reply else {
-        return None;
-    };
+pub(super) fn error_text(reply: &Received) -> Option<&str> {
+    let text = reply.bytes.strip_prefix(b"-")?.trim_ascii_end();
     Some(str::from_utf8(text).ok()?.trim_start_matches(ABORTED))
 }
 
 /// Recognizes the error of `min-replicas-to-write`, which Redis 6 wraps for a script.
-pub(super) fn fence(reply: &Value) -> Option<End> {
-    let text = error_text(reply)?;
+fn fence(text: &str) -> Option<End> {
     let is_wrapped = text.starts_with("ERR Error running script") && text.contains(FENCED);
     (is_wrapped || text.starts_with(FENCED)).then(|| End::Declined(FENCED.to_owned()))
 }
 
 /// Returns how to retry a request, if `reply` says that it has not run but may succeed later or elsewhere.
-pub(super) fn refusal(reply: &Value, around: &impl Surroundings) -> Option<End> {
+pub(super) fn refusal(reply: &Received, around: &impl Surroundings) -> Option<End> {
     let text = error_text(reply)?;
     match Vec::from_iter(text.splitn(4, ' '))[..] {
         ["MOVED", slot, address] if address.contains(':') => Some(End::Moved(slot.parse().ok()?)),
@@ -59,7 +50,7 @@ pub(super) fn refusal(reply: &Value, around: &impl Surroundings) -> Option<End> 
         _ if REFUSALS.iter().any(|known| text.starts_with(known)) => {
             Some(End::Declined(text.to_owned()))
         }
-        _ => fence(reply),
+        _ => fence(text),
     }
 }
 
@@ -73,15 +64,13 @@ pub(super) fn as_standalone(name: &str, reply: &Received) -> Option<Vec<u8>> {
                     .into(),
             )
         }
-        "info" if !reply.value.is_error() => {
-            let text = reply
-                .value
-                .text()?
-                .replace("_mode:cluster", "_mode:standalone");
+        "info" if !reply.is_error() => {
+            let value = reply.value()?;
+            let text = value.text()?.replace("_mode:cluster", "_mode:standalone");
             let text = text.replace("cluster_enabled:1", "cluster_enabled:0");
             let mut bytes = Vec::new();
             let mut out = Reply::new(&mut bytes, Version::Resp3);
-            match &reply.value {
+            match &value {
                 Value::Verbatim(format, _) => out.verbatim(format, text.as_bytes()),
                 _ => out.bulk(text.as_bytes()),
             }

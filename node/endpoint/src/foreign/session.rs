@@ -13,7 +13,9 @@ use almandine_forwarding::state::{
 use almandine_forwarding::wire::End;
 use almandine_protocol::{Value, number};
 
-use super::replies::{self, Received};
+use super::frames::Received;
+use super::replies;
+use super::scripts::Scripting;
 use super::transaction::CROSS_SLOT;
 use super::{Adapter, Kind, Remote, Round, Surroundings, Verdict};
 
@@ -45,8 +47,8 @@ fn subscriber(name: &[u8]) -> Option<(ChannelKind, bool)> {
     })
 }
 
-fn confirmation(reply: &Value) -> Option<SubscriptionChange> {
-    let (Value::Array(words) | Value::Push(words)) = reply else {
+fn confirmation(reply: &Received) -> Option<SubscriptionChange> {
+    let (Value::Array(words) | Value::Push(words)) = reply.value()? else {
         return None;
     };
     let (kind, adds) = subscriber(words.first()?.bytes()?)?;
@@ -89,15 +91,12 @@ pub(super) fn conclude_subscription(replies: &[Received]) -> Verdict {
     let mut verdict = Verdict::reply(Vec::from_iter(
         replies.iter().flat_map(|reply| &reply.bytes).copied(),
     ));
-    verdict.changes.subscriptions = replies
-        .iter()
-        .filter_map(|reply| confirmation(&reply.value))
-        .collect();
+    verdict.changes.subscriptions = replies.iter().filter_map(confirmation).collect();
     verdict
 }
 
 impl Remote {
-    pub(super) fn confirm(&mut self, reply: &Value) {
+    pub(super) fn confirm(&mut self, reply: &Received) {
         match confirmation(reply) {
             Some(SubscriptionChange::Added(added)) => self.subscriptions.insert(added),
             Some(SubscriptionChange::Removed(removed)) => self.subscriptions.remove(&removed),
@@ -140,19 +139,8 @@ impl Adapter {
             self.send_words(round, &["UNWATCH"]);
             self.remote.watch = None;
         }
-        if let Some(wanted) = subscriptions.map(BTreeSet::from_iter) {
-            for subscription in &wanted ^ &self.remote.subscriptions {
-                let (kind, name) = subscription.parts();
-                for (_, add, remove) in SUBSCRIBERS.into_iter().filter(|(known, ..)| *known == kind)
-                {
-                    let command = if wanted.contains(&subscription) {
-                        add
-                    } else {
-                        remove
-                    };
-                    self.send(round, [command.as_bytes(), name]);
-                }
-            }
+        if subscriptions.is_some_and(|wanted| self.resubscribe(round, wanted).is_none()) {
+            return Some(Verdict::end(End::Close));
         }
         if round.extras.is_asking {
             self.send_words(round, &["ASKING"]);
@@ -161,6 +149,24 @@ impl Adapter {
             self.send_words(round, &["MULTI"]);
         }
         None
+    }
+
+    /// Returns `None` if an ordinary subscription would move between shards, which can lose or repeat its messages.
+    fn resubscribe(&mut self, round: &mut Round, wanted: Vec<Subscription>) -> Option<()> {
+        let wanted = BTreeSet::from_iter(wanted);
+        for subscription in &wanted ^ &self.remote.subscriptions {
+            if !subscription.is_for_events() {
+                return None;
+            }
+            let (kind, name) = subscription.parts();
+            let (_, add, remove) = SUBSCRIBERS.into_iter().find(|(known, ..)| *known == kind)?;
+            let command = match wanted.contains(&subscription) {
+                true => add,
+                false => remove,
+            };
+            self.send(round, [command.as_bytes(), name]);
+        }
+        Some(())
     }
 
     /// Returns `None` if the client has authenticated before this site became a standby, so that its password is unknown.
@@ -208,9 +214,9 @@ impl Adapter {
             let has_password = matches!(self.credentials, Credentials::Password { .. });
             replies = &replies[if has_password { 1 } else { 2 }..];
         }
-        let failure = replies.iter().find(|reply| reply.value.is_error())?;
-        let may_pass = failure.bytes.starts_with(b"-BUSY")
-            || replies::refusal(&failure.value, around).is_some();
+        let failure = replies.iter().find(|reply| reply.is_error())?;
+        let may_pass =
+            failure.bytes.starts_with(b"-BUSY") || replies::refusal(failure, around).is_some();
         Some(Verdict::end(if may_pass {
             End::Unavailable
         } else {
@@ -281,6 +287,7 @@ impl Adapter {
             lib_name, lib_ver, ..
         } = std::mem::take(&mut self.options);
         self.password.take();
+        self.remote.subscriptions.clear();
         self.remote.is_authenticated = around.accepts(&Credentials::Anonymous);
         self.is_spent = true;
         let mut verdict = Verdict::reply(b"+RESET\r\n");
@@ -301,21 +308,22 @@ impl Adapter {
         let mut verdict = Verdict::reply(
             replies::as_standalone(name, reply).unwrap_or_else(|| reply.bytes.clone()),
         );
-        if reply.value.is_error() {
+        if reply.is_error() {
             // Redis 6 applies the options of HELLO that precede an invalid one.
-            self.is_spent |= name == "hello";
+            self.is_spent |= name == "hello" && args.len() > 2;
             return verdict;
         }
         if let Some((credentials, password)) = login(name, args) {
             self.password.replace(Some(password.to_vec()));
             self.remote.is_authenticated = true;
+            self.remote.scripting = Scripting::default();
             self.credentials = credentials.clone();
             verdict.changes.credentials = Some(credentials);
         }
         let options = &mut self.options;
         match name {
             "hello" => {
-                options.is_resp3 = matches!(reply.value, Value::Map(_));
+                options.is_resp3 = reply.bytes.starts_with(b"%");
                 if let Some(name) = hello_option(args, "setname").and_then(|at| args.get(at)) {
                     options.name = name.to_vec();
                 }

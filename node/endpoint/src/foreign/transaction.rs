@@ -7,9 +7,10 @@ use almandine_forwarding::UNCERTAIN;
 use almandine_forwarding::policy::{Effects, Placement};
 use almandine_forwarding::state::{Queue, TransactionChange};
 use almandine_forwarding::wire::End;
-use almandine_protocol::{Value, write_request};
+use almandine_protocol::write_request;
 
-use super::replies::{self, Received};
+use super::frames::Received;
+use super::replies;
 use super::{Adapter, Kind, Round, Verdict, error, parse};
 use crate::plan::first_slot;
 
@@ -88,8 +89,17 @@ impl Adapter {
                 "*-1\r\n"
             })
         } else {
-            self.output.extend_from_slice(&queue.requests);
+            let requests = queue.requests.clone();
             (round.kind, round.writes, round.missing) = (Kind::Exec, writes, queued.len());
+            if let Some(guard) = self.remote.scripting.guard()
+                && queued
+                    .iter()
+                    .any(|request| self.needs_guard(request.args()))
+            {
+                round.is_guarded = true;
+                self.send_words(round, guard);
+            }
+            self.output.extend(requests);
             // Its arguments are conditions, which the source must check or reject.
             let exec = round.requests[0].clone();
             self.send(round, exec.args().from(0));
@@ -99,31 +109,30 @@ impl Adapter {
     }
 
     /// `refusal` is the first one in `replies`, and has aborted the transaction.
-    pub(super) fn conclude_exec(&mut self, replies: &[Received], refusal: Option<End>) -> Verdict {
+    pub(super) fn conclude_exec(
+        &mut self,
+        round: &Round,
+        replies: &[Received],
+        refusal: Option<End>,
+    ) -> Verdict {
         (self.remote.is_in_multi, self.remote.watch) = (false, None);
         let (last, queued) = replies.split_last().expect("EXEC was sent");
-        let refusal = match &last.value {
-            // Only scripts meet the fence this late. Any other write, such as PUBLISH, has then run.
-            Value::Array(results) => results
-                .iter()
-                .find_map(replies::fence)
-                .filter(|_| self.writes_only_in_scripts()),
-            _ => refusal,
-        };
-        match (refusal, queued.iter().find(|reply| reply.value.is_error())) {
+        if round.is_guarded
+            && self.remote.scripting.rejects_guard(&queued[0].bytes)
+            && last.is_error()
+        {
+            return Verdict::end(End::Continue);
+        } else if round.is_guarded && !last.is_error() && !last.is_null() {
+            self.remote.scripting.rejects_guard(last.after_lines(1));
+            let header = format!("*{}\r\n", queued.len() - 1);
+            return self.end_transaction(&[header.as_bytes(), last.after_lines(2)].concat());
+        }
+        match (refusal, queued.iter().find(|reply| reply.is_error())) {
             (Some(end), _) => Verdict::end(end),
-            (None, Some(cause)) if last.value.is_error() => self
+            (None, Some(cause)) if last.is_error() => self
                 .end_transaction(&[b"-", replies::ABORTED.as_bytes(), &cause.bytes[1..]].concat()),
             (None, _) => self.end_transaction(&last.bytes),
         }
-    }
-
-    fn writes_only_in_scripts(&self) -> bool {
-        self.transaction
-            .iter()
-            .flat_map(|queue| parse(&queue.requests, usize::MAX))
-            .filter_map(|request| Some(self.policies.resolve(request.args())?.1.effects))
-            .all(|effects| effects.contains(Effects::SCRIPT) || !effects.contains(Effects::WRITES))
     }
 
     fn end_transaction(&mut self, reply: &[u8]) -> Verdict {

@@ -1,9 +1,11 @@
 //! Handles what the owners send.
 
+use almandine_forwarding::state::is_event_channel;
 use almandine_forwarding::wire::{Answer, AttachmentId, End, Event, Mode};
 
 use super::{Blocked, Phase, Relay};
 use crate::lane::{Source, Work};
+use crate::messages::Message;
 use crate::stall::Stall;
 use crate::{Incident, Routes};
 
@@ -22,6 +24,13 @@ impl Relay {
             .iter()
             .position(|lane| lane.attachment() == Some(attachment));
         let Some(lane) = lane.filter(|_| !self.is_closed()) else {
+            // The source's late messages outlast their attachment. Its events are no longer about this site's keys.
+            if let Event::Push(_, bytes) = event
+                && let Some(message) =
+                    Message::parse(&bytes).filter(|it| !is_event_channel(&it.channel))
+            {
+                self.push_late(&message, &bytes);
+            }
             return;
         };
         match event {
@@ -29,12 +38,18 @@ impl Relay {
             Event::Answer(answer) => self.on_answer(lane, answer, now_ms, routes),
             Event::Push(offset, bytes) => {
                 self.lanes[lane].hear(offset);
-                let out = if self.scatter.is_some() {
-                    &mut self.deferred
-                } else {
-                    &mut self.output
-                };
-                out.extend_from_slice(&bytes);
+                self.release_events(now_ms, routes);
+                let lane = &self.lanes[lane];
+                let may_repeat = self.policies.is_cluster
+                    && self.session.listens_everywhere()
+                    && lane.is_foreign();
+                if !may_repeat
+                    || self
+                        .duplicates
+                        .admit(lane.shard, &bytes, now_ms + self.timeout_ms, routes)
+                {
+                    self.push(&bytes);
+                }
             }
             Event::Blocked(streams) => {
                 self.lanes[lane].on_blocked();
@@ -49,6 +64,36 @@ impl Relay {
             }
             Event::Dropped => self.on_lost(lane, answered, now_ms, routes),
             Event::Closed => self.phase = Phase::Closed,
+        }
+    }
+
+    fn push(&mut self, bytes: &[u8]) {
+        match self.scatter {
+            Some(_) => self.deferred.extend_from_slice(bytes),
+            None => self.output.extend_from_slice(bytes),
+        }
+    }
+
+    /// Delivers a message that was encoded for an earlier state of the session.
+    fn push_late(&mut self, message: &Message, bytes: &[u8]) {
+        if !self.is_closed() && self.session.has_subscription(&message.subscription) {
+            self.push(if self.session.options().is_resp3 {
+                b">"
+            } else {
+                b"*"
+            });
+            self.push(&bytes[1..]);
+        }
+    }
+
+    pub(super) fn release_events(&mut self, now_ms: u64, routes: &impl Routes) {
+        if self.duplicates.is_empty() {
+            return;
+        }
+        for bytes in self.duplicates.release(now_ms, routes) {
+            if let Some(message) = Message::parse(&bytes) {
+                self.push_late(&message, &bytes);
+            }
         }
     }
 

@@ -17,6 +17,7 @@ use almandine_protocol::{Limits, Reply, Version};
 use crate::backlog::Backlog;
 use crate::lane::{Client, Lane, Source, Work};
 use crate::maintenance::Maintenance;
+use crate::messages::Duplicates;
 use crate::plan::Planner;
 use crate::scatter::Scatter;
 use crate::session::Session;
@@ -57,6 +58,7 @@ pub struct Relay {
     output: Vec<u8>,
     /// Pushes that must not overtake the replies of the scatter.
     deferred: Vec<u8>,
+    duplicates: Duplicates,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -121,6 +123,7 @@ impl Relay {
             is_spreading: false,
             output: Vec::new(),
             deferred: Vec::new(),
+            duplicates: Duplicates::default(),
         }
     }
 
@@ -159,6 +162,7 @@ impl Relay {
         routes: &mut impl Routes,
     ) -> Option<u64> {
         self.timeout_ms = timeout_ms;
+        self.release_events(now_ms, routes);
         if self.is_spreading {
             self.maintain_presence(now_ms, routes);
         }
@@ -177,6 +181,7 @@ impl Relay {
             .into_iter()
             .filter_map(|stall| stall.next_ms(now_ms, timeout_ms))
             .chain(abandon_at_ms)
+            .chain(self.duplicates.next_ms())
             .min()
     }
 
@@ -457,7 +462,7 @@ impl Relay {
 
     /// Returns the bytes of the output that is not ready to be taken.
     pub fn output_bytes(&self) -> usize {
-        self.output.len() + self.deferred.len()
+        self.output.len() + self.deferred.len() + self.duplicates.waiting_bytes()
     }
 
     pub fn memory(&self) -> usize {

@@ -14,6 +14,8 @@ pub struct Forwarded {
     pub(crate) resume: Option<Resume>,
     /// The journal offset from which messages are sent again, once the subscriptions are restored.
     pub(crate) heard: Option<u64>,
+    /// Whether it is a subscriber from a Redis or Valkey source, which needs all messages since the switch.
+    pub(crate) is_from_source: bool,
     /// A failover has lost a write of this session, and no WAIT has reported that yet.
     pub(crate) has_lost_write: bool,
 }

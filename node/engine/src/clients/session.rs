@@ -92,7 +92,7 @@ pub struct Session {
 pub enum LinkRequest {
     Replica(SyncRequest),
     /// It carries the requests of the endpoint of this node at the other site.
-    Forwarding(NodeId),
+    Forwarding(NodeId, Login),
 }
 
 /// The requests between MULTI and EXEC.

@@ -4,12 +4,14 @@ use almandine_catalog::channels::Kind;
 use almandine_catalog::index::wrong_subcommand_syntax;
 use almandine_catalog::{Channels, CommandError, Flags, Group, KeyFlags, KeySpec, Traits};
 use almandine_cluster::frame::Publish;
-use almandine_forwarding::state::{Subscription, SubscriptionChange};
+use almandine_cluster::slot::Slot;
+use almandine_forwarding::state::{Subscription, SubscriptionChange, is_event_channel};
 use almandine_protocol::Reply;
 use almandine_storage::glob::{Glob, NameFilter};
 
 use super::{Command, CommandResult, NodeCall, Run};
 use crate::clients::session::ReplyMode;
+use crate::cluster::ClusterView;
 use crate::commands::help;
 
 fn subscribe(call: &mut NodeCall<'_>) -> CommandResult {
@@ -78,12 +80,35 @@ pub(crate) fn published_kind(command: &Command) -> Option<Kind> {
     (command.channels == Channels::First).then_some(kind)
 }
 
+/// Whether the clients of the endpoint get a published message from another shard. They subscribe to the channels of
+/// events on all shards, and only the owner of the lowest slot may pass on a message that reaches them all.
+pub(crate) fn is_relayed_elsewhere(view: &ClusterView, kind: Kind, channel: &[u8]) -> bool {
+    kind == Kind::Channel
+        && is_event_channel(channel)
+        && Slot::all()
+            .find_map(|slot| view.routing.owner(slot))
+            .is_some_and(|home| Some(home.shard) != view.shard_id())
+}
+
 fn send(call: &mut NodeCall<'_>, kind: Kind) -> CommandResult {
     let (channel, message) = (call.args.at(1), call.args.at(2));
     if call.cluster.cluster_view().is_some() && !call.cluster.is_cluster() {
         refuse_if_demoted(call)?;
     }
-    let receivers = call.registries.publish(kind, channel, message);
+    let is_elsewhere = call
+        .cluster
+        .cluster_view()
+        .is_some_and(|view| is_relayed_elsewhere(view, kind, channel));
+    let receivers = match is_elsewhere {
+        true => call.registries.publish_to_direct_clients(channel, message),
+        false => call.registries.publish(kind, channel, message),
+    };
+    // The source has delivered the messages in its stream.
+    if let Some(messages) = &mut call.registries.since_switch
+        && !call.origin.is_replay()
+    {
+        messages.push(0, kind, channel, message);
+    }
     call.registries.published += 1;
     // The offset orders a message only if the journal gets the message or its receipt.
     let mut is_journalled = call.session.forwarded.is_some();
@@ -110,6 +135,7 @@ fn send(call: &mut NodeCall<'_>, kind: Kind) -> CommandResult {
         is_journalled = true;
     }
     if is_journalled
+        && !is_elsewhere
         && call.changes.is_journalled()
         && !call.origin.is_replay()
         && call.params.has_endpoint()

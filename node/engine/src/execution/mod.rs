@@ -143,6 +143,7 @@ impl Engine {
         let before = cluster.refresh(node.cluster.as_ref(), node.mode().is_cluster());
         self.core.follow_search_view();
         self.site.refresh(&self.core);
+        forwarded::follow_switch(&mut self.core);
         self.read_batch_state(now);
         before.inspect(|before| self.apply_cluster_view(before));
         self.settings.apply_settings(&mut self.core);

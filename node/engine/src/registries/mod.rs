@@ -33,6 +33,7 @@ pub use self::tracking::Tracking;
 use self::vector_searches::VectorSearches;
 pub use self::watch::Watches;
 use crate::clients::restore::RestoreLock;
+use crate::journal::SampleTimes;
 
 /// Estimated bytes of the table entries for one watched key, subscription or prefix, without its name.
 const ENTRY_MEMORY: usize = 128;
@@ -45,8 +46,8 @@ pub struct ClientRegistries {
     pub tracking: Tracking,
     /// Keys that this replica must expire itself.
     pub local_ttls: LocalTtls,
-    /// Whether the journal has a TS.INCRBY from Redis that would get another time at the next restart.
-    pub has_untimed_samples: bool,
+    /// TS.INCRBY from Redis.
+    pub sample_times: SampleTimes,
     /// Clients in blocking commands.
     pub blocked: Blocked,
     /// MIGRATE transfers in progress.
@@ -54,6 +55,8 @@ pub struct ClientRegistries {
     /// Pub/sub subscriptions.
     pub pubsub: Rc<RefCell<Subscriptions>>,
     pub recent: RecentMessages,
+    /// This site's messages around the switch from a Redis or Valkey source, for the subscribers that come from there.
+    pub since_switch: Option<RecentMessages>,
     /// Counts PUBLISH and SPUBLISH.
     pub published: u64,
     /// BACKUP REPLAY.
@@ -72,6 +75,19 @@ impl ClientRegistries {
             pubsub,
             ..ClientRegistries::default()
         }
+    }
+
+    /// Like [`ClientRegistries::publish`], but leaves out the clients of the endpoint.
+    pub fn publish_to_direct_clients(&mut self, channel: &[u8], message: &[u8]) -> usize {
+        let mut receivers = 0;
+        let pubsub = self.pubsub.borrow();
+        pubsub.publish(Kind::Channel, channel, message, &mut |client, bytes| {
+            if !client.is_forwarded {
+                self.outgoing.share(client, bytes);
+                receivers += 1;
+            }
+        });
+        receivers
     }
 
     /// Publishes a message and returns the number of receivers. The current client gets it after the reply to its

@@ -30,10 +30,11 @@ impl ConnectionActor {
         self.query_buf.extend_from_slice(&unread);
         let sync_request = match *request {
             LinkRequest::Replica(sync_request) => sync_request,
-            LinkRequest::Forwarding(from) => {
+            LinkRequest::Forwarding(from, login) => {
                 if let Some(owner) = self.shared.owner.get() {
                     owner.do_send(Forward {
                         from,
+                        login,
                         socket,
                         session,
                         unsent: self.outbox.take(),

@@ -2,6 +2,7 @@
 
 use actix::Message;
 use almandine_cluster::id::NodeId;
+use almandine_engine::acl::Login;
 use almandine_engine::clients::{AfterDelivery, Identity, Payload, Profile};
 use almandine_engine::journal::WriteBarrier;
 use almandine_engine::process::buffers::{Account, MemoryCharge};
@@ -75,6 +76,7 @@ pub struct Attach {
 #[rtype(result = "()")]
 pub struct Forward {
     pub from: NodeId,
+    pub login: Login,
     pub socket: OwnedSocket,
     pub session: Option<Box<Session>>,
     /// Replies that have not been sent yet.

@@ -3,36 +3,39 @@
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use almandine_catalog::params::PasswordHash;
 use almandine_cluster::id::ShardId;
 use almandine_cluster::topology::ExternalPrimary;
-use almandine_endpoint::foreign::{Adapter, Password, Surroundings};
+use almandine_endpoint::foreign::{Adapter, Surroundings};
 use almandine_engine::node::Node;
 use almandine_forwarding::state::Credentials;
 use almandine_forwarding::wire::{AttachmentId, Event, Identity, Request, Response};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::debug;
 
-use super::router::{Router, SharedRouter};
+use super::router::{Inbox, Router, SharedRouter};
 use super::targets::Peer;
 use crate::actors::owner::is_site_unreachable;
 use crate::actors::site_link::{Client, DIAL_TIMEOUT};
+use crate::actors::stream::Stream;
 use crate::actors::task::{self, AbortOnDrop};
 
 /// The least time between two connections of a client to a primary that fails them.
 const REDIAL_DELAY: Duration = Duration::from_millis(100);
 const READ_SIZE: usize = 8 << 10;
+/// How long after the switch a subscriber still gets the messages that reach the source.
+const LINGER: Duration = Duration::from_secs(10);
 
 /// Dropping this closes the connection.
 pub(super) struct Upstream {
     /// Bounded by the relay, which has one batch in flight.
     requests: mpsc::UnboundedSender<Request>,
-    retire: Option<oneshot::Sender<Duration>>,
+    retire: Option<oneshot::Sender<(Duration, bool)>>,
     _task: AbortOnDrop,
 }
 
@@ -40,9 +43,10 @@ struct Driver {
     router: SharedRouter,
     id: AttachmentId,
     to: Rc<ExternalPrimary>,
+    inbox: Weak<Inbox>,
     adapter: Adapter,
     requests: mpsc::UnboundedReceiver<Request>,
-    retired: oneshot::Receiver<Duration>,
+    retired: oneshot::Receiver<(Duration, bool)>,
 }
 
 impl Upstream {
@@ -50,18 +54,19 @@ impl Upstream {
         router: &Router,
         id: AttachmentId,
         to: Rc<ExternalPrimary>,
-        password: Password,
+        inbox: &Rc<Inbox>,
     ) -> Upstream {
         let (sender, requests) = mpsc::unbounded_channel();
         let (retire, retired) = oneshot::channel();
         // The same on every entry node.
         let fingerprint =
             BuildHasherDefault::<DefaultHasher>::default().hash_one((&to.host, to.port));
-        let adapter = Adapter::new(router.policies.clone(), password, fingerprint);
+        let adapter = Adapter::new(router.policies.clone(), inbox.password.clone(), fingerprint);
         let driver = Driver {
             router: super::router(),
             id,
             to,
+            inbox: Rc::downgrade(inbox),
             adapter,
             requests,
             retired,
@@ -78,11 +83,11 @@ impl Upstream {
         let _ = self.requests.send(request);
     }
 
-    /// Ends the attachment as soon as no write is in flight, or else after `grace`.
-    pub(super) fn retire(&mut self, grace: Duration) {
+    /// Ends the attachment as soon as no write or message is in flight, or else after `grace`. See [`Adapter::retire`].
+    pub(super) fn retire(&mut self, grace: Duration, is_switch: bool) {
         if let Some(retire) = self.retire.take() {
             // The task may be ending already.
-            let _ = retire.send(grace);
+            let _ = retire.send((grace, is_switch));
         }
     }
 }
@@ -90,25 +95,46 @@ impl Upstream {
 impl Driver {
     async fn run(mut self) {
         let started = Instant::now();
-        if let Err(error) = self.serve().await {
+        let served = self.serve().await;
+        if let Err(error) = &served {
             debug!(%error, primary = %self.to, "A client's connection to the source has closed");
             sleep_until(started + REDIAL_DELAY).await;
         }
         deliver(&self.router, self.id, &self.to, self.adapter.close());
+        if let Ok(Some(reader)) = served
+            && self.adapter.is_handed_over()
+        {
+            // The current task ends with its attachment.
+            task::spawn(timeout(LINGER, self.linger(reader)));
+        }
     }
 
-    async fn serve(&mut self) -> io::Result<()> {
+    /// Passes on late messages, such as those of an entry node that has yet to learn of the switch.
+    async fn linger(mut self, mut reader: ReadHalf<Stream>) -> Option<()> {
+        let mut input = Vec::with_capacity(READ_SIZE);
+        while self.adapter.is_handed_over() && reader.read_buf(&mut input).await.ok()? > 0 {
+            self.adapter.receive(&input, &*self.router.borrow());
+            input.clear();
+            for event in self.adapter.take_events() {
+                self.inbox.upgrade()?.push(self.id, event, 0);
+            }
+        }
+        Some(())
+    }
+
+    /// Returns the connection if it was established.
+    async fn serve(&mut self) -> io::Result<Option<ReadHalf<Stream>>> {
         let node = self.router.borrow().node.clone();
         let handshakes = self.router.borrow().links.handshakes.clone();
         let client = tokio::select! {
             client = timeout(DIAL_TIMEOUT, Client::open(&node, &handshakes, &self.to, &[])) => client??,
-            _ = &mut self.retired => return Ok(()),
+            _ = &mut self.retired => return Ok(None),
         };
         let (mut reader, mut writer) = tokio::io::split(client.into_stream());
         let mut input = Vec::with_capacity(READ_SIZE);
         let (mut output, mut written) = (Vec::new(), 0);
         let mut deadline = None;
-        while !self.adapter.is_spent() && (deadline.is_none() || self.adapter.is_writing()) {
+        while !self.adapter.is_finished() {
             deliver(&self.router, self.id, &self.to, self.adapter.take_events());
             if written == output.len() {
                 (output, written) = (self.adapter.take_output(), 0);
@@ -116,7 +142,11 @@ impl Driver {
             let silence_max = Duration::from_millis(node.params().endpoint_timeout);
             let limit = deadline.map_or(silence_max, |at: Instant| at - Instant::now());
             tokio::select! {
-                grace = &mut self.retired, if deadline.is_none() => deadline = Some(Instant::now() + grace.unwrap_or_default()),
+                retired = &mut self.retired, if deadline.is_none() => {
+                    let (grace, is_switch) = retired.unwrap_or_default();
+                    deadline = Some(Instant::now() + grace);
+                    self.adapter.retire(is_switch);
+                }
                 count = writer.write(&output[written..]), if written < output.len() => written += count?,
                 count = reader.read_buf(&mut input) => {
                     if count? == 0 {
@@ -125,16 +155,17 @@ impl Driver {
                     self.adapter.receive(&input, &*self.router.borrow());
                     input.clear();
                 }
-                Some(request) = self.requests.recv() => match request {
+                Some(request) = self.requests.recv(), if deadline.is_none() => match request {
                     Request::Attach(_, attach) if is_protected(&node, &attach.identity) => {
                         deliver(&self.router, self.id, &self.to, vec![Event::Closed]);
                         break;
                     }
+                    Request::Attach(_, attach) => self.adapter.attach(&attach),
                     Request::Batch(_, batch) => self.adapter.run(batch, &*self.router.borrow()),
                     Request::Interrupt(_) => self.adapter.interrupt(),
                     _ => {}
                 },
-                () = sleep(limit), if self.adapter.awaits_replies() => {
+                () = sleep(limit), if deadline.is_some() || self.adapter.awaits_replies() => {
                     // A slow command may take longer, as long as the source answers polls.
                     if deadline.is_some() || is_site_unreachable(&node) {
                         return Err(ErrorKind::TimedOut.into());
@@ -142,7 +173,7 @@ impl Driver {
                 }
             }
         }
-        Ok(())
+        Ok(Some(reader))
     }
 }
 

@@ -53,10 +53,15 @@ pub(super) struct Inbox {
     pub(super) key: SessionKey,
     pub(super) events: RefCell<VecDeque<(AttachmentId, Event, u64)>>,
     pub(super) waker: RefCell<Waker>,
-    password: Password,
+    pub(super) password: Password,
 }
 
 impl Inbox {
+    pub(super) fn push(&self, id: AttachmentId, event: Event, answered: u64) {
+        self.events.borrow_mut().push_back((id, event, answered));
+        self.wake();
+    }
+
     fn wake(&self) {
         self.waker.borrow().wake_by_ref();
     }
@@ -232,11 +237,7 @@ impl Router {
             .filter(|attachment| attachment.peer == *peer)
         {
             let is_dropped = matches!(event, Event::Dropped);
-            inbox
-                .events
-                .borrow_mut()
-                .push_back((id, event, self.links.answered(peer)));
-            inbox.wake();
+            inbox.push(id, event, self.links.answered(peer));
             if is_dropped {
                 self.attachments.remove(&id);
             }
@@ -305,10 +306,13 @@ impl Router {
     /// Starts the grace period of the attachments on former primaries.
     fn retire_attachments(&mut self) {
         // After a switch the source is known to be alive.
-        let foreign_grace = match self.view.topology.last_site().map(|site| site.cause) {
-            Some(SiteCause::Switch) => Duration::from_millis(self.node.params().endpoint_timeout),
-            _ => FOREIGN_GRACE,
+        let cause = self.view.topology.last_site().map(|site| site.cause);
+        let is_switch = cause == Some(SiteCause::Switch);
+        let foreign_grace = match is_switch {
+            true => Duration::from_millis(self.node.params().endpoint_timeout),
+            false => FOREIGN_GRACE,
         };
+        let home = self.targets.layout.first().map(|(lane, _)| *lane);
         for attachment in self.attachments.values_mut() {
             if !self
                 .targets
@@ -316,7 +320,7 @@ impl Router {
             {
                 attachment.ends_at = None;
             } else if let Some(upstream) = &mut attachment.upstream {
-                upstream.retire(foreign_grace);
+                upstream.retire(foreign_grace, is_switch && home == Some(attachment.shard));
             } else {
                 let grace = match attachment.peer {
                     Peer::Member(_) => GRACE,
@@ -439,12 +443,7 @@ impl Routes for ConnectionRoutes<'_> {
         self.0.last_attachment += 1;
         let id = self.0.last_attachment;
         let upstream = match &peer {
-            Peer::Foreign(to) => Some(Upstream::open(
-                self.0,
-                id,
-                to.clone(),
-                self.1.password.clone(),
-            )),
+            Peer::Foreign(to) => Some(Upstream::open(self.0, id, to.clone(), self.1)),
             _ => None,
         };
         self.0.attachments.insert(

@@ -16,8 +16,11 @@ use std::task::{Poll, ready};
 use std::time::Duration;
 
 use actix::{Actor, Context, Handler, Message};
+use almandine_catalog::OwnedRequest;
 use almandine_cluster::id::NodeId;
 use almandine_cluster::view::Verdict;
+use almandine_engine::acl::{self, Login};
+use almandine_engine::commands::table;
 use almandine_engine::node::Node;
 use almandine_forwarding::wire::{Hello, Request, Response};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -106,6 +109,7 @@ impl Handler<Forward> for OwnerActor {
     fn handle(&mut self, forward: Forward, _: &mut Context<Self>) {
         let Forward {
             from,
+            login,
             socket,
             session,
             unsent,
@@ -128,6 +132,7 @@ impl Handler<Forward> for OwnerActor {
             tokio::select! {
                 result = carried => debug!(?result, "The link from the other site has closed"),
                 () = wait_until_unpaired(&node) => {}
+                () = wait_until_revoked(&node, login) => debug!("The user of a link from the other site has lost its access"),
             }
             drop(permit);
         });
@@ -139,6 +144,33 @@ async fn wait_until_unpaired(node: &Node) {
         .cluster
         .as_ref()
         .is_some_and(|cluster| cluster.cluster_view().topology.site().is_some())
+    {
+        sleep(TICK).await;
+    }
+}
+
+/// Returns once the link's user could not open the link again. A new password does not count, so that it can be rotated.
+async fn wait_until_revoked(node: &Node, mut login: Login) {
+    let may_run = |login: &Login, name: &str| {
+        let words = Vec::from_iter(name.split('|').map(str::as_bytes));
+        let request = OwnedRequest::new(words.into_iter());
+        table::index()
+            .find_canonical(name.as_bytes())
+            .is_some_and(|id| {
+                let request = acl::Request {
+                    id,
+                    args: request.args(),
+                    db: 0,
+                    db_count: 1,
+                };
+                login.user().check(&request).is_ok()
+            })
+    };
+    while login.refresh(&node.accounts)
+        && login.user().is_enabled
+        && ["cluster|sitelink", "psync", "acl|setuser"]
+            .iter()
+            .all(|name| may_run(&login, name))
     {
         sleep(TICK).await;
     }

@@ -206,7 +206,8 @@ fn forward(call: &mut NodeCall<'_>, view: &ClusterView) -> CommandResult {
             "ERR This node accepts no forwarded requests, because it has no endpoint-port",
         ));
     }
-    call.session.link_request = Some(Box::new(LinkRequest::Forwarding(node)));
+    let login = call.session.login.clone();
+    call.session.link_request = Some(Box::new(LinkRequest::Forwarding(node, login)));
     call.session.closing = true;
     call.reply.simple("OK");
     Ok(())

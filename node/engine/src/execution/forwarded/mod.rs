@@ -26,6 +26,8 @@ use crate::process::buffers::{Account, MemoryCharge};
 
 /// A write starts a new batch after this many bytes of replies, which its receipt would have to repeat.
 const REPLIES_BEFORE_WRITE_MAX: usize = 16 << 10;
+/// How long the subscribers of a Redis or Valkey source have to arrive after the switch.
+const SWITCH_MESSAGES_MS: u64 = 60_000;
 
 /// How a forwarded batch continues.
 #[derive(Debug)]
@@ -46,6 +48,8 @@ pub(super) struct Forwarding {
     current: Option<Run>,
     /// The batches of blocked clients.
     waiting: BTreeMap<u64, Run>,
+    /// The uptime at which the messages since the switch are dropped.
+    switch_expires_ms: Option<u64>,
     charge: MemoryCharge,
 }
 
@@ -56,6 +60,7 @@ impl Forwarding {
             receipts: Receipts::default(),
             current: None,
             waiting: BTreeMap::new(),
+            switch_expires_ms: None,
             charge: MemoryCharge::new(Account::Replication, 0),
         }
     }
@@ -433,10 +438,46 @@ pub(super) fn restart(core: &mut Core, offset: Option<u64>) {
     core.registries.recent = Default::default();
 }
 
+/// Keeps messages while this node is a primary through a switch from Redis or Valkey. That starts before the switch
+/// completes, because another shard may learn of it first, and publish.
+pub(super) fn follow_switch(core: &mut Core) {
+    let Some(view) = core.cluster.cluster_view() else {
+        return;
+    };
+    let is_primary = view
+        .own_shard()
+        .is_some_and(|shard| shard.primary == view.myself);
+    let (messages, expires_ms) = (
+        &mut core.registries.since_switch,
+        &mut core.forwarding.switch_expires_ms,
+    );
+    match view.topology.standby() {
+        Some(site) if is_primary && site.peer.is_foreign() && view.drain_state().is_some() => {
+            messages.get_or_insert_default();
+        }
+        None if is_primary && messages.is_some() => {
+            expires_ms.get_or_insert(core.node.uptime_ms() + SWITCH_MESSAGES_MS);
+        }
+        _ => (*messages, *expires_ms) = (None, None),
+    }
+}
+
 pub(super) fn tick(core: &mut Core) {
+    let expires_ms = &mut core.forwarding.switch_expires_ms;
+    if expires_ms
+        .take_if(|at| core.node.uptime_ms() >= *at)
+        .is_some()
+    {
+        core.registries.since_switch = None;
+    }
+    let kept = core
+        .registries
+        .since_switch
+        .as_ref()
+        .map_or(0, |messages| messages.memory());
     let Forwarding {
         receipts, charge, ..
     } = &mut core.forwarding;
     receipts.expire(core.keyspace.now_ms);
-    charge.set(receipts.memory() + core.registries.recent.memory());
+    charge.set(receipts.memory() + core.registries.recent.memory() + kept);
 }

@@ -7,6 +7,7 @@ use almandine_catalog::OwnedRequest;
 use almandine_catalog::channels::Kind;
 use almandine_catalog::params::PasswordHash;
 use almandine_cluster::history::History;
+use almandine_forwarding::recent::switch_history;
 use almandine_forwarding::state::SubscriptionChange;
 use almandine_forwarding::state::{
     Changes, Credentials, Options, Queue, Restore, Subscription, Tracker, TransactionChange,
@@ -75,6 +76,7 @@ impl Core {
             subscription_changes: Vec::new(),
             resume: None,
             heard: heard.map(|position| kept(position).unwrap_or(journal.offset())),
+            is_from_source: heard.is_some_and(|position| position.history == switch_history()),
             has_lost_write: written
                 .is_some_and(|position| position.offset > session.last_write_offset),
         }));
@@ -339,9 +341,19 @@ fn restore_subscriptions(
     {
         let mut missed = Vec::new();
         let mut reply = Reply::new(&mut missed, session.version);
-        core.registries
-            .recent
-            .replay(from, subscriptions, &mut reply);
+        if forwarded(session).is_from_source {
+            // A disconnect is the only way to report a gap.
+            let messages = core.registries.since_switch.as_ref();
+            messages.filter(|messages| messages.is_complete())?.replay(
+                0,
+                subscriptions,
+                &mut reply,
+            );
+        } else {
+            core.registries
+                .recent
+                .replay(from, subscriptions, &mut reply);
+        }
         // The clients that redirect to it may have returned first, and their invalidations had no receiver.
         if subscriptions.contains(&Subscription::new(Kind::Channel, tracking::CHANNEL)) {
             tracking::start_invalidation(&mut reply);

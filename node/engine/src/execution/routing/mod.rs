@@ -20,6 +20,7 @@ use crate::clients::pause::{PauseScope, Purpose};
 use crate::clients::session::{Session, Transaction};
 use crate::cluster::ClusterView;
 use crate::cluster::errors::redirection_error;
+use crate::commands::pubsub::is_relayed_elsewhere;
 use crate::commands::{Command, table};
 
 /// Maximum number of keys in one DEL.
@@ -176,8 +177,17 @@ impl Core {
             true => Kind::Shard,
             false => Kind::Channel,
         };
-        self.registries
-            .publish(kind, &publish.channel, &publish.message);
+        let Publish {
+            channel, message, ..
+        } = publish;
+        let view = self.cluster.cluster_view();
+        match view.is_some_and(|view| is_relayed_elsewhere(view, kind, channel)) {
+            true => self.registries.publish_to_direct_clients(channel, message),
+            false => self.registries.publish(kind, channel, message),
+        };
+        if let Some(messages) = &mut self.registries.since_switch {
+            messages.push(0, kind, channel, message);
+        }
     }
 
     /// Deletes the keys of a slot, and journals the deletions.

@@ -1,0 +1,167 @@
+//! A script can return any error, also after it has written, so its reply never proves a refusal.
+//!
+//! It therefore runs in a transaction: the source's refusal aborts that, while the script's own error is a result. Where
+//! no transaction is possible, it runs between two sets of *probes*, which the source refuses for the same reasons.
+
+use almandine_catalog::Args;
+use almandine_forwarding::wire::End;
+
+use super::frames::Received;
+use super::{Adapter, Kind, Round, Surroundings, Verdict, replies};
+
+/// A *guard* counts as a write, does nothing, and has a reply of one line. Without it, a script that declares no flags
+/// would run up to its first write, and could publish or catch the refusal. The second one is for Redis 6, and for users
+/// without EVAL.
+const GUARDS: [&[&str]; 2] = [
+    &["EVAL", "#!lua flags=allow-oom\nreturn 0", "0"],
+    &["SWAPDB", "none", "none"],
+];
+
+/// What the source has allowed the connection's user so far.
+#[derive(Default)]
+pub(super) struct Scripting {
+    allows_transactions: Option<bool>,
+    /// The number of guards that have proved unusable.
+    failed_guards: usize,
+    /// Set if the transaction was rejected, as for `maxmemory`. The script alone may be accepted.
+    skips_transaction: bool,
+}
+
+impl Scripting {
+    pub(super) fn guard(&self) -> Option<&'static [&'static str]> {
+        GUARDS.get(self.failed_guards).copied()
+    }
+
+    /// Moves on to the next guard, and returns true, if `reply` shows that the current one is unusable.
+    pub(super) fn rejects_guard(&mut self, reply: &[u8]) -> bool {
+        let reasons = ["-NOPERM", "-ERR unknown command", "-ERR Error compiling"];
+        let is_rejected = reasons.iter().any(|it| reply.starts_with(it.as_bytes()));
+        self.failed_guards += usize::from(is_rejected);
+        is_rejected
+    }
+}
+
+impl Adapter {
+    /// Whether the request is a script that may write without having declared it.
+    pub(super) fn needs_guard(&self, args: Args<'_>) -> bool {
+        match self.name(args) {
+            "eval" => !args.at(1).starts_with(b"#!"),
+            name => name == "evalsha",
+        }
+    }
+
+    pub(super) fn start_script(&mut self, round: &mut Round, args: Args<'_>) {
+        let guard = self
+            .remote
+            .scripting
+            .guard()
+            .filter(|_| self.needs_guard(args));
+        // EXEC would end a watch.
+        let may_wrap = !std::mem::take(&mut self.remote.scripting.skips_transaction)
+            && self.remote.watch.is_none()
+            && !self.is_subscriber();
+        round.is_guarded = guard.is_some();
+        round.kind = match self.remote.scripting.allows_transactions {
+            None if may_wrap => Kind::Trial,
+            Some(true) if may_wrap => Kind::WrappedScript,
+            _ => Kind::ProbedScript,
+        };
+        round.writes = round.kind != Kind::Trial && self.policies.may_write(args);
+        if round.kind == Kind::ProbedScript {
+            return self.send_with_probes(round, args, guard);
+        }
+        self.send_words(round, &["MULTI"]);
+        if let Some(guard) = guard {
+            self.send_words(round, guard);
+        }
+        if round.kind == Kind::WrappedScript {
+            self.send(round, args.from(0));
+        }
+        self.send_words(round, &["EXEC"]);
+    }
+
+    /// Apart from the guard, the probes use the client's command, so they need no further permission.
+    fn send_with_probes(&mut self, round: &mut Round, args: Args<'_>, guard: Option<&[&str]>) {
+        // The source checks a script's flags before its number of keys.
+        let mut probes = vec![match guard {
+            Some(guard) => Vec::from_iter(guard.iter().map(|word| word.as_bytes())),
+            None => vec![args.at(0), args.at(1), b"-1"],
+        }];
+        if self.policies.is_cluster {
+            // An empty or unknown script gets the redirect for these keys.
+            let keys = args
+                .integer(2)
+                .ok()
+                .and_then(|count| usize::try_from(count).ok());
+            let keys = args.from(3).take(keys.unwrap_or(0));
+            probes.push(
+                [args.at(0), b"", args.at(2)]
+                    .into_iter()
+                    .chain(keys)
+                    .collect(),
+            );
+        }
+        let script = Vec::from_iter(args.from(0));
+        for request in probes.iter().chain([&script]).chain(&probes) {
+            // ASKING covers only one command.
+            if round.extras.is_asking && round.missing > 0 {
+                self.send_words(round, &["ASKING"]);
+            }
+            self.send(round, request.iter().copied());
+        }
+    }
+
+    /// The trial is the transaction without the script, which would run unprotected after a rejected MULTI.
+    pub(super) fn conclude_trial(&mut self, round: &Round, replies: &[Received]) -> Verdict {
+        let scripting = &mut self.remote.scripting;
+        let exec = replies.last().expect("EXEC was sent");
+        let is_open = !replies[0].is_error();
+        let is_denied = replies::error_text(exec).is_some_and(|text| text.starts_with("NOPERM"));
+        scripting.allows_transactions = Some(is_open && !is_denied);
+        if round.is_guarded && !scripting.rejects_guard(&replies[1].bytes) {
+            scripting.rejects_guard(exec.after_lines(1));
+        }
+        Verdict::end(End::Continue)
+    }
+
+    pub(super) fn conclude_wrapped(
+        &mut self,
+        round: &Round,
+        replies: &[Received],
+        refusal: Option<End>,
+    ) -> Verdict {
+        let scripting = &mut self.remote.scripting;
+        let at = 1 + usize::from(round.is_guarded);
+        let (script, exec) = (&replies[at], &replies[at + 1]);
+        if replies[0].is_error() {
+            // The user has just lost the permission for MULTI.
+            *scripting = Scripting::default();
+            return Verdict::reply(&script.bytes[..]);
+        } else if !exec.is_error() {
+            return Verdict::reply(exec.after_lines(at));
+        }
+        let has_new_guard = round.is_guarded && scripting.rejects_guard(&replies[1].bytes);
+        scripting.skips_transaction = refusal.is_none() && !has_new_guard;
+        Verdict::end(refusal.unwrap_or(End::Continue))
+    }
+
+    pub(super) fn conclude_probed(
+        &mut self,
+        round: &Round,
+        replies: &[Received],
+        around: &impl Surroundings,
+    ) -> Verdict {
+        if round.is_guarded {
+            self.remote.scripting.rejects_guard(&replies[0].bytes);
+        }
+        let refusal = |reply| replies::refusal(reply, around);
+        let (before, rest) = replies.split_at(replies.len() / 2);
+        let is_confirmed = [before, &rest[1..]]
+            .iter()
+            .all(|probes| probes.iter().any(|reply| refusal(reply).is_some()));
+        match refusal(&rest[0]) {
+            Some(end) if is_confirmed => Verdict::end(end),
+            _ => Verdict::reply(&rest[0].bytes[..]),
+        }
+    }
+}

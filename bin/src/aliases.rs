@@ -6,6 +6,7 @@ use std::path::Path;
 
 use almandine_catalog::params::Params;
 use almandine_catalog::params::layers::Layers;
+use almandine_catalog::{REDIS_VERSION, VERSION};
 use almandine_engine::acl::AclSnapshot;
 use almandine_platform::process::argument_from_bytes;
 
@@ -28,6 +29,16 @@ impl Alias {
             _ => None,
         }
     }
+}
+
+/// Returns the name and the rest of the line that `--version` prints. Scripts parse the line of `redis-server`.
+pub(crate) fn version_line() -> (&'static str, String) {
+    let (commit, bits) = (env!("COMMIT"), usize::BITS);
+    if Alias::of_process() != Some(Alias::Server) {
+        return ("almandine", format!("{VERSION} ({commit})"));
+    }
+    let fields = format!("v={REDIS_VERSION} sha={commit}:0 bits={bits} (Almandine {VERSION})");
+    ("Redis server", fields)
 }
 
 /// A link named `redis-server` on an ordinary host changes no setting.
@@ -57,7 +68,7 @@ pub(crate) fn extend_arguments(args: &mut Vec<OsString>) {
 /// Applies the image's defaults. Call before all other layers, so that each of them overrides these.
 pub(crate) fn set_defaults(layers: &mut Layers) -> Result<(), String> {
     match is_drop_in_server() {
-        true => layers.flag("protected-mode", &[b"no"]),
+        true => layers.change_default("protected-mode", &[b"no"]),
         false => Ok(()),
     }
 }

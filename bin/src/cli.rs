@@ -246,12 +246,10 @@ fn node_command() -> Command {
 
 fn node_flags() -> Command {
     let switch = |name| Arg::new(name).long(name).action(ArgAction::SetTrue);
+    let (name, version) = aliases::version_line();
     Command::new("almandine")
-        .version(format!(
-            "{} ({})",
-            almandine_catalog::VERSION,
-            env!("COMMIT")
-        ))
+        .display_name(name)
+        .version(version)
         .override_usage(USAGE)
         .after_help(AFTER_HELP)
         .disable_version_flag(true)

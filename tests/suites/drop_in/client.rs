@@ -1,7 +1,7 @@
 //! The binary as redis-cli.
 
 use almandine_storage::Rng;
-use almandine_tests::process::{Directory, Server, TestNode, Tool, build};
+use almandine_tests::process::{Directory, Server, TestNode, Tool};
 
 use crate::operator::fixture::start_cluster;
 
@@ -9,9 +9,7 @@ use crate::operator::fixture::start_cluster;
 type Outcome = (Option<i32>, String, String);
 
 fn alias(dir: &Directory) -> Tool {
-    let path = dir.path("redis-cli");
-    std::os::unix::fs::symlink(build::almandine().canonicalize().unwrap(), &path).unwrap();
-    Tool::named("env").args([path])
+    Tool::named("env").args([super::link(dir, "redis-cli")])
 }
 
 fn run(cli: &Tool, port: u16, line: &str, input: &str) -> Outcome {

@@ -1,10 +1,18 @@
 //! The drop-in image, and the binary under the names of Redis's programs.
 
 mod client;
+mod server;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use almandine_tests::process::{Directory, Tool, build};
+
+/// Creates a symbolic link to the binary.
+fn link(dir: &Directory, name: &str) -> PathBuf {
+    let path = dir.path(name);
+    std::os::unix::fs::symlink(build::almandine().canonicalize().unwrap(), &path).unwrap();
+    path
+}
 
 #[test]
 #[ignore = "needs root, overlayfs, ip, redis-server and redis-cli"]

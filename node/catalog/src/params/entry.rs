@@ -180,12 +180,15 @@ macro_rules! parameters {
                 #[doc = $doc]
                 pub $field: $type,
             )*)*
+            /// The parameters whose default in this process is not the table's. CONFIG REWRITE always writes them.
+            pub changed_defaults: Vec<&'static str>,
         }
 
         impl Default for Params {
             fn default() -> Self {
                 Params {
                     $($($field: $crate::params::entry::default_of(&$kind, $default),)*)*
+                    changed_defaults: Vec::new(),
                 }
             }
         }

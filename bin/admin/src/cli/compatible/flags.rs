@@ -5,6 +5,7 @@ use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use almandine_catalog::{REDIS_VERSION, VERSION};
 use anyhow::Result;
 use clap::ArgAction;
 
@@ -13,7 +14,8 @@ use crate::client::Endpoint;
 
 /// Almandine's client, with the common flags of redis-cli
 #[derive(clap::Parser)]
-#[command(name = "redis-cli (Almandine)", version, args_override_self = true)]
+#[command(name = "redis-cli", args_override_self = true)]
+#[command(version = format!("{REDIS_VERSION} (Almandine {VERSION})"))]
 #[command(disable_help_flag = true, disable_version_flag = true)]
 pub(super) struct Flags {
     /// A command and its arguments, after all flags [default: read commands from standard input]

@@ -75,6 +75,15 @@ impl Layers {
         }
     }
 
+    /// Replaces the default of a parameter. Call it before applying any source.
+    ///
+    /// # Errors
+    /// Returns the reason if the value is rejected.
+    pub fn change_default(&mut self, name: &'static str, words: &[&[u8]]) -> Result<(), String> {
+        self.params.changed_defaults.push(name);
+        self.set(name, words)
+    }
+
     /// Applies the config file at `path`.
     ///
     /// # Errors

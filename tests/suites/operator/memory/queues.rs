@@ -62,23 +62,24 @@ fn drain(node: &ServerProcess, jobs: Range<u64>) {
 }
 
 fn healthy_primary(group: &Cluster) -> usize {
+    let mut last = String::new();
     // Gigabytes take longer to load than a subcommand may run.
     for _ in 0..20 {
-        if run(group.port(0), "status --wait 20")
-            .out
-            .starts_with("healthy")
-        {
+        let status = run(group.port(0), "status --wait 20");
+        if status.out.starts_with("healthy") {
             return with_role(group, "master")[0];
         }
+        last = status.out + &status.err;
+        // The test runner's timeout may come before the panic.
+        eprintln!("{last}");
     }
-    panic!("{}", group.logs())
+    panic!("{}\nThe last status:\n{last}", group.logs())
 }
 
 #[test]
 fn a_list_and_a_stream_keep_their_order_through_a_restart_a_resync_and_a_failover() {
     let bytes = scale("QUEUE_MIB", 100) << 20;
-    // The process, its backlog and a running load take about 53 MiB. With less, the tier counts as exhausted.
-    let limit = scale("QUEUE_MAXMEMORY_MIB", 64) << 20;
+    let limit = scale("QUEUE_MAXMEMORY_MIB", 48) << 20;
     let jobs = (bytes / JOB_BYTES).next_multiple_of(2 * BATCH);
     let args = format!(
         "--maxmemory {limit} --tier-dir tier --tier-size {} --appendonly yes",

@@ -3,7 +3,7 @@
 use almandine_tests::process::{Directory, TestNode};
 use almandine_tests::resp::Value;
 
-use super::{figure, ok, reply, send, start};
+use super::{figure, ok, reply, send, start, until};
 
 fn filled(policy: &str, keys: usize, bytes: usize) -> TestNode {
     let node = start(&format!(
@@ -75,4 +75,26 @@ fn the_default_size_counts_the_nodes_own_files_and_never_shrinks() {
     assert!(second > first * 5 / 4);
     std::fs::remove_file(path).expect("the file exists");
     assert_eq!(capacity(), second);
+}
+
+#[test]
+fn an_exhaustion_ends_below_the_limit_once_values_can_move() {
+    let node = start("--maxmemory 1gb --tier-dir tier --tier-size 1gb");
+    let value = "v".repeat(100_000);
+    // Hashes with TTLs never move to the tier.
+    for key in 0..600 {
+        ok(
+            &node,
+            &format!("HSETEX {key} EX 9999 FIELDS 1 field {value}"),
+        );
+    }
+    ok(&node, "CONFIG SET maxmemory 32mb");
+    until(&node, || figure(&node, "tier_exhausted") == 1);
+    // Less than a sixteenth is free, and no write exceeds the limit.
+    let limit = figure(&node, "used_memory") * 33 / 32;
+    ok(&node, &format!("CONFIG SET maxmemory {limit}"));
+    for key in 0..100 {
+        ok(&node, &format!("SET {key} {value}"));
+    }
+    until(&node, || figure(&node, "tier_exhausted") == 0);
 }

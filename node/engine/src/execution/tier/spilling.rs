@@ -119,8 +119,27 @@ pub(super) fn bound_overshoot(core: &mut Core) {
     }
 }
 
+/// Spills until memory is plentiful, which ends an exhaustion. Values can arrive or become movable without exceeding the
+/// limit, as at the end of a load, and no other search would find them.
+fn recover_from_exhaustion(core: &mut Core) {
+    let tier = core.node.tier.as_ref();
+    // Far above the limit, eviction is already searching.
+    let exhausted = tier.filter(|it| it.is_exhausted() && !is_behind(core));
+    let Some(store) = exhausted.map(|it| it.store.clone()) else {
+        return;
+    };
+    let slice = core.start_slice(Work::Eviction, Priority::Normal);
+    // `Node::spill` would end the exhaustion at the first value, however small.
+    while !has_plenty(core)
+        && core.keyspace.dbs.spill(&store) == Spill::Moved
+        && !core.is_over(&slice)
+    {}
+    core.end_slice(&slice, false);
+}
+
 pub(in crate::execution) fn tick(core: &mut Core) {
     report_changes(core);
+    recover_from_exhaustion(core);
     let Some(tier) = &core.node.tier else { return };
     tier.store.limit_loads(match core.params.maxmemory {
         0 => u64::MAX,

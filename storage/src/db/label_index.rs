@@ -117,6 +117,10 @@ impl LabelIndex {
 
     fn insert(&mut self, key: &[u8], labels: Labels) {
         let id = self.vacant.pop().unwrap_or_else(|| {
+            if self.series.len() == self.series.capacity() {
+                // Doubling would waste up to a tenth of what a small series takes.
+                self.series.reserve_exact(self.series.len() / 8 + 4);
+            }
             self.series.push(None);
             SeriesId::try_from(self.series.len() - 1).expect("fewer than 2^32 series")
         });

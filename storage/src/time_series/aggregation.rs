@@ -176,7 +176,7 @@ impl Accumulator {
     }
 
     /// Adds a sample. Only `countnan` and `countall` consider NaN.
-    #[inline]
+    #[inline(always)]
     pub fn add(&mut self, sample: Sample) {
         use Aggregation::*;
         let value = sample.value;
@@ -214,6 +214,12 @@ impl Accumulator {
                 }
                 self.integral.extend_to(sample);
             }
+        }
+    }
+
+    pub fn add_all(&mut self, samples: &[Sample]) {
+        for sample in samples {
+            self.add(*sample);
         }
     }
 

@@ -39,6 +39,10 @@ impl Capacity {
         bytes: 4096,
         samples: u32::MAX,
     };
+
+    pub(super) fn holds(self, tail: &Tail) -> bool {
+        tail.bits <= self.bytes as usize * 8 && tail.count <= self.samples
+    }
 }
 
 /// At least one sample, in ascending order of time.
@@ -49,10 +53,12 @@ pub struct Chunk {
     pub(super) words: Vec<u64>,
 }
 
+#[inline]
 fn low_bits(bits: u64, width: u32) -> u64 {
     bits & u64::MAX.unbounded_shr(64 - width)
 }
 
+#[inline]
 fn sign_extended(bits: u64, width: u32) -> u64 {
     let unused = 64 - width;
     bits.unbounded_shl(unused)
@@ -62,6 +68,7 @@ fn sign_extended(bits: u64, width: u32) -> u64 {
 }
 
 impl Tail {
+    #[inline]
     fn new(sample: Sample) -> Tail {
         Tail {
             sample,
@@ -74,8 +81,21 @@ impl Tail {
         }
     }
 
+    #[inline]
     fn window(&self) -> u32 {
         64 - u32::from(self.leading + self.trailing)
+    }
+
+    /// Returns what the codes of the next sample depend on.
+    fn context(&self) -> (u64, u64, u64, u8, u8) {
+        let Sample { time, value } = self.sample;
+        (
+            time,
+            value.to_bits(),
+            self.interval,
+            self.leading,
+            self.trailing,
+        )
     }
 
     /// Moves on to `sample`, and returns the bits and the width of each of its fields.
@@ -148,7 +168,7 @@ impl Chunk {
     pub(super) fn write_after(&mut self, tail: Tail, sample: Sample, capacity: Capacity) -> bool {
         let mut next = tail;
         let fields = next.encode(sample);
-        if next.bits > capacity.bytes as usize * 8 || next.count > capacity.samples {
+        if !capacity.holds(&next) {
             return false;
         }
         let length = next.bits.div_ceil(64);
@@ -162,16 +182,69 @@ impl Chunk {
         self.words.resize(length, 0);
         let mut at = tail.bits;
         for (bits, width) in fields.into_iter().filter(|(_, width)| *width > 0) {
-            let (index, offset) = (at / 64, at as u32 % 64);
-            let bits = low_bits(bits, width);
-            self.words[index] = low_bits(self.words[index], offset) | bits << offset;
-            if offset + width > 64 {
-                self.words[index + 1] = bits >> (64 - offset);
-            }
+            self.write_bits(at, bits, width);
             at += width as usize;
         }
         self.tail = next;
         true
+    }
+
+    #[inline]
+    fn write_bits(&mut self, at: usize, bits: u64, width: u32) {
+        let (index, offset) = (at / 64, at as u32 % 64);
+        let bits = low_bits(bits, width);
+        self.words[index] = low_bits(self.words[index], offset) | bits << offset;
+        if offset + width > 64 {
+            self.words[index + 1] = bits >> (64 - offset);
+        }
+    }
+
+    /// Returns a copy in which `sample` is inserted or replaced. Only the samples whose codes change are encoded again.
+    /// Returns `None` if the result does not fit, starts differently or may have lost its only NaN.
+    pub(super) fn spliced(&self, sample: Sample, capacity: Capacity) -> Option<Chunk> {
+        let mut reader = self.samples();
+        reader.next().filter(|first| first.time < sample.time)?;
+        let mut copy = self.clone();
+        let mut kept = reader.tail;
+        let mut next = reader.next();
+        while next.is_some_and(|known| known.time < sample.time) {
+            kept = reader.tail;
+            next = reader.next();
+        }
+        if let Some(replaced) = next.filter(|known| known.time == sample.time) {
+            replaced.is_number().then_some(())?;
+            next = reader.next();
+        }
+        kept.has_nan = self.tail.has_nan;
+        copy.write_after(kept, sample, capacity).then_some(())?;
+        while let Some(later) = next {
+            copy.push(later, capacity).then_some(())?;
+            if copy.tail.context() == reader.tail.context() {
+                copy.copy_rest(reader, self.tail);
+                break;
+            }
+            next = reader.next();
+        }
+        copy.words.shrink_to_fit();
+        capacity.holds(&copy.tail).then_some(copy)
+    }
+
+    /// Appends the unread bits of a chunk whose last state is `end`.
+    fn copy_rest(&mut self, mut reader: Reader<'_>, end: Tail) {
+        let start = self.tail.bits;
+        self.tail = Tail {
+            bits: start + end.bits - reader.tail.bits,
+            count: self.tail.count + end.count - reader.tail.count,
+            has_nan: self.tail.has_nan,
+            ..end
+        };
+        let length = self.tail.bits.div_ceil(64);
+        self.words.reserve_exact(length - self.words.len());
+        self.words.resize(length, 0);
+        for at in (start..self.tail.bits).step_by(64) {
+            let width = (self.tail.bits - at).min(64) as u32;
+            self.write_bits(at, reader.read(width), width);
+        }
     }
 
     /// Appends a later sample. Returns whether it fits.
@@ -179,6 +252,7 @@ impl Chunk {
         self.write_after(self.tail, sample, capacity)
     }
 
+    #[inline]
     pub(super) fn samples(&self) -> Reader<'_> {
         Reader::new(self.first, self.tail.count, &self.words)
     }
@@ -193,6 +267,7 @@ pub(super) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
+    #[inline]
     pub(super) fn new(first: Sample, count: u32, words: &'a [u64]) -> Self {
         Reader {
             words,
@@ -204,22 +279,31 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Returns a copy of an unused reader, without the samples before `time`.
+    pub(super) fn starting_at(&self, time: u64) -> Self {
+        let mut reader = self.clone();
+        while reader.count > 0 && reader.tail.sample.time < time {
+            reader.count = reader.advance().map_or(0, |()| reader.count - 1);
+        }
+        reader
+    }
+
     /// Returns the next 64 bits, with zeros after the end.
-    #[inline]
+    #[inline(always)]
     fn peek(&self) -> u64 {
         let word = |index: usize| u128::from(self.words.get(index).copied().unwrap_or(0));
         let index = self.tail.bits / 64;
         ((word(index) | word(index + 1) << 64) >> (self.tail.bits % 64)) as u64
     }
 
-    #[inline]
+    #[inline(always)]
     fn read(&mut self, width: u32) -> u64 {
         let bits = low_bits(self.peek(), width);
         self.tail.bits += width as usize;
         bits
     }
 
-    #[inline]
+    #[inline(always)]
     fn advance(&mut self) -> Option<()> {
         let bits = self.peek();
         let control = if bits & 1 == 0 {
@@ -253,7 +337,7 @@ impl<'a> Reader<'a> {
 impl Iterator for Reader<'_> {
     type Item = Sample;
 
-    #[inline]
+    #[inline(always)]
     fn next(&mut self) -> Option<Sample> {
         if self.tail.count == self.count {
             return None;

@@ -5,14 +5,36 @@ use std::sync::Arc;
 /// Pairs of a name and a value, in one shared allocation. Names may repeat.
 #[derive(Debug, Clone, Default, Eq)]
 pub struct Labels {
-    /// Each string follows its length, a `u32`.
+    /// The number of pairs, and then each string after its length. The numbers are in LEB128.
     bytes: Arc<[u8]>,
-    count: usize,
 }
 
+fn put_number(mut number: usize, bytes: &mut Vec<u8>) {
+    while number >= 0x80 {
+        bytes.push(number as u8 | 0x80);
+        number >>= 7;
+    }
+    bytes.push(number as u8);
+}
+
+/// Returns 0 at the end.
+#[inline]
+fn take_number(bytes: &mut &[u8]) -> usize {
+    let (mut number, mut shift) = (0, 0);
+    while let Some(&byte) = bytes.split_off_first() {
+        number |= usize::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            break;
+        }
+        shift += 7;
+    }
+    number
+}
+
+#[inline]
 fn take_string<'a>(bytes: &mut &'a [u8]) -> &'a [u8] {
-    let (length, rest) = bytes.split_first_chunk().expect("each string has a length");
-    let (string, rest) = rest.split_at(u32::from_le_bytes(*length) as usize);
+    let length = take_number(bytes);
+    let (string, rest) = bytes.split_at(length);
     *bytes = rest;
     string
 }
@@ -20,7 +42,7 @@ fn take_string<'a>(bytes: &mut &'a [u8]) -> &'a [u8] {
 impl Labels {
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&[u8], &[u8])> + Clone {
         let mut rest = &*self.bytes;
-        (0..self.count).map(move |_| (take_string(&mut rest), take_string(&mut rest)))
+        (0..take_number(&mut rest)).map(move |_| (take_string(&mut rest), take_string(&mut rest)))
     }
 
     /// Returns the first value of `name`.
@@ -31,7 +53,7 @@ impl Labels {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.count == 0
+        self.bytes.is_empty()
     }
 
     pub fn memory(&self) -> usize {
@@ -51,14 +73,19 @@ impl<'a> FromIterator<(&'a [u8], &'a [u8])> for Labels {
         let mut count = 0;
         for (name, value) in pairs {
             for string in [name, value] {
-                bytes.extend((string.len() as u32).to_le_bytes());
+                put_number(string.len(), &mut bytes);
                 bytes.extend_from_slice(string);
             }
             count += 1;
         }
+        if count == 0 {
+            return Labels::default();
+        }
+        let strings = bytes.len();
+        put_number(count, &mut bytes);
+        bytes.rotate_left(strings);
         Labels {
             bytes: bytes.into(),
-            count,
         }
     }
 }

@@ -146,6 +146,12 @@ struct Parts {
     settings: Settings,
     labels: Labels,
     samples: Samples,
+    /// Most series have none.
+    links: Option<Box<Links>>,
+}
+
+#[derive(Debug, Clone, Default)]
+struct Links {
     source: Option<Box<[u8]>>,
     rules: Vec<Rule>,
 }
@@ -156,8 +162,7 @@ impl TimeSeries {
             settings,
             labels,
             samples: Samples::default(),
-            source: None,
-            rules: Vec::new(),
+            links: None,
         }))
     }
 
@@ -234,6 +239,11 @@ impl TimeSeries {
         self.0.samples.descending(from.max(self.horizon()), to)
     }
 
+    /// Returns the most samples that reading an inclusive range decodes.
+    pub fn range_cost(&self, from: u64, to: u64) -> usize {
+        self.0.samples.cost(from.max(self.horizon()), to)
+    }
+
     /// Returns the nearest numbers before and after an inclusive range.
     pub fn neighbours(&self, from: u64, to: u64) -> (Option<Sample>, Option<Sample>) {
         let before = from
@@ -275,7 +285,7 @@ impl TimeSeries {
             self.revise_rules((sample.time, sample.time), last.time, effects);
         } else {
             self.store(sample);
-            for rule in &mut self.0.rules {
+            for rule in self.0.links.iter_mut().flat_map(|links| &mut links.rules) {
                 rule.append(sample, effects);
             }
         }
@@ -335,11 +345,12 @@ impl TimeSeries {
             .map(|chunk| chunk.memory() + SHARING_BYTES)
             .sum();
         let rules = self
-            .0
-            .rules
+            .rules()
             .iter()
             .map(|rule| size_of::<Rule>() + rule.destination.len());
         size_of::<Parts>()
+            + self.0.links.as_deref().map_or(0, size_of_val)
+            + self.0.samples.before_last.as_deref().map_or(0, size_of_val)
             + self.0.labels.memory()
             + self.source().map_or(0, <[u8]>::len)
             + rules.sum::<usize>()
@@ -351,7 +362,13 @@ impl CompactInSteps for TimeSeries {
     fn compact_step(&mut self, at: &mut Cursor, compactor: &mut Compactor) -> bool {
         let Some(shared) = self.0.samples.chunks.get_mut(at.position as usize) else {
             compactor.deque(&mut self.0.samples.chunks);
-            compactor.vec(&mut self.0.rules);
+            if let Some(links) = &mut self.0.links {
+                compactor.vec(&mut links.rules);
+                compactor.boxed(links);
+            }
+            if let Some(tail) = &mut self.0.samples.before_last {
+                compactor.boxed(tail);
+            }
             compactor.boxed(&mut self.0);
             return true;
         };

@@ -1,7 +1,9 @@
-//! Reads the RDB encoding of a series. Every sample is decoded, checked and encoded again.
+//! Reads the RDB encoding of a series. Every sample is decoded and checked.
+//!
+//! Redis Stack can lose track of a destination's newest sample, and then appends earlier ones after it. Those are merged in.
 
 use super::aggregation::Integral;
-use super::chunk::{Capacity, Reader};
+use super::chunk::{Capacity, Chunk, Reader, Tail};
 use super::samples::Samples;
 use super::writing::{NO_BUCKET, UNCOMPRESSED, VERSION_WITH_IGNORE, VERSION_WITH_NAN};
 use super::{
@@ -17,6 +19,8 @@ use crate::rdb::module::module_opcode;
 const VERSION_WITH_ALIGNMENT: u64 = 6;
 /// From this version on, only the state of `first` has a flag for an empty bucket.
 const VERSION_WITHOUT_FLAGS: u64 = 7;
+/// Samples that are out of order are merged when there are this many, which bounds their memory.
+const LATE_MAX: usize = 1 << 20;
 
 const DAMAGED_CHUNK: DecodeError = DecodeError::Corrupt("damaged time series chunk");
 const INVALID_FIELD: DecodeError = DecodeError::Corrupt("invalid time series setting or rule");
@@ -28,24 +32,11 @@ fn by_number<T: Copy>(names: &[(T, &str)], number: usize) -> Result<T, DecodeErr
         .ok_or(INVALID_FIELD)
 }
 
-fn append_chunk(
-    samples: &mut Samples,
-    chunk: impl Iterator<Item = Sample>,
-) -> Result<(), DecodeError> {
-    for (index, sample) in chunk.enumerate() {
-        if sample.time > TIME_MAX || samples.last().is_some_and(|last| last.time >= sample.time) {
-            return Err(DAMAGED_CHUNK);
-        }
-        if index == 0 || !samples.extend_chunk(sample, Capacity::MAX) {
-            samples.start_chunk(sample);
-        }
-    }
-    Ok(())
-}
-
 struct SeriesReader<'a, I: Input> {
     decoder: &'a mut Decoder<I>,
     version: u64,
+    /// The samples that have yet to be merged.
+    late: Vec<Sample>,
 }
 
 impl<I: Input> Decoder<I> {
@@ -53,6 +44,7 @@ impl<I: Input> Decoder<I> {
         let series = SeriesReader {
             decoder: self,
             version,
+            late: Vec::new(),
         }
         .series()?;
         self.expect_opcode(module_opcode::END)?;
@@ -119,9 +111,9 @@ impl<I: Input> SeriesReader<'_, I> {
             ignored_value,
         };
         let mut series = TimeSeries::new(settings, self.labels()?);
-        series.0.source = source;
+        series.set_source(source.as_deref());
         for _ in 0..self.decoder.module_uint()? {
-            series.0.rules.push(self.rule()?);
+            series.rules_mut().push(self.rule()?);
         }
         for _ in 0..self.decoder.module_uint()? {
             if is_compressed {
@@ -130,6 +122,7 @@ impl<I: Input> SeriesReader<'_, I> {
                 self.plain_chunk(&mut series.0.samples)?;
             }
         }
+        series.0.samples.merge(std::mem::take(&mut self.late));
         Ok(series)
     }
 
@@ -138,7 +131,6 @@ impl<I: Input> SeriesReader<'_, I> {
         for _ in 0..self.decoder.module_uint()? {
             let name = self.decoder.module_bytes()?;
             let value = self.decoder.module_bytes()?;
-            u32::try_from(name.len().max(value.len())).map_err(|_| INVALID_FIELD)?;
             pairs.push((name, value));
         }
         Ok(pairs
@@ -250,6 +242,27 @@ impl<I: Input> SeriesReader<'_, I> {
             .collect())
     }
 
+    fn append_chunk(
+        &mut self,
+        samples: &mut Samples,
+        chunk: impl Iterator<Item = Sample>,
+    ) -> Result<(), DecodeError> {
+        for (index, sample) in chunk.enumerate() {
+            if sample.time > TIME_MAX {
+                return Err(DAMAGED_CHUNK);
+            }
+            if samples.last().is_some_and(|last| last.time >= sample.time) {
+                self.late.push(sample);
+                if self.late.len() == LATE_MAX {
+                    samples.merge(std::mem::take(&mut self.late));
+                }
+            } else if index == 0 || !samples.extend_chunk(sample, Capacity::MAX) {
+                samples.start_chunk(sample);
+            }
+        }
+        Ok(())
+    }
+
     fn plain_chunk(&mut self, samples: &mut Samples) -> Result<(), DecodeError> {
         let [_first_time, count, size] = self.uints()?;
         let words = self.words(size)?;
@@ -258,7 +271,7 @@ impl<I: Input> SeriesReader<'_, I> {
             .0
             .get(..count as usize)
             .ok_or(DAMAGED_CHUNK)?;
-        append_chunk(
+        self.append_chunk(
             samples,
             pairs.iter().map(|&[time, bits]| Sample {
                 time,
@@ -276,20 +289,46 @@ impl<I: Input> SeriesReader<'_, I> {
             return Err(DAMAGED_CHUNK);
         }
         let count = u32::try_from(count).map_err(|_| DAMAGED_CHUNK)?;
-        let mut reader = Reader::new(
-            Sample {
-                time,
-                value: f64::from_bits(first_value),
-            },
-            count,
-            &words,
+        let first = Sample {
+            time,
+            value: f64::from_bits(first_value),
+        };
+        let reader = Reader::new(first, count, &words);
+        let (tail, is_ordered) = inspect(
+            reader.clone(),
+            samples.last().map_or(0, |last| last.time + 1),
         );
-        append_chunk(samples, &mut reader)?;
-        let tail = reader.tail;
         let ends_as_stated = count == 0
             || (tail.sample.time, tail.sample.value.to_bits()) == (last_time, last_value);
-        (ends_as_stated && tail.count == count && tail.bits as u64 == bits)
-            .then_some(())
-            .ok_or(DAMAGED_CHUNK)
+        if !ends_as_stated || tail.count != count || tail.bits as u64 != bits {
+            return Err(DAMAGED_CHUNK);
+        }
+        if count == 0 || !is_ordered || !Capacity::MAX.holds(&tail) {
+            return self.append_chunk(samples, reader);
+        }
+        // A migration restores a series in one command, for which encoding it again would take too long.
+        let mut words = words[..tail.bits.div_ceil(64)].to_vec();
+        if let Some(partial) = words.get_mut(tail.bits / 64) {
+            *partial &= (1 << (tail.bits % 64)) - 1;
+        }
+        samples.push_chunk(Chunk { first, tail, words });
+        Ok(())
     }
+}
+
+/// Decodes a chunk. Returns its last state, and whether its times are valid and ascend from `earliest` on.
+fn inspect(mut reader: Reader<'_>, mut earliest: u64) -> (Tail, bool) {
+    let (mut is_ordered, mut has_nan) = (true, false);
+    for sample in &mut reader {
+        is_ordered &= earliest <= sample.time && sample.time <= TIME_MAX;
+        has_nan |= sample.value.is_nan();
+        earliest = sample.time.wrapping_add(1);
+    }
+    (
+        Tail {
+            has_nan,
+            ..reader.tail
+        },
+        is_ordered,
+    )
 }

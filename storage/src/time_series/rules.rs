@@ -3,7 +3,6 @@
 //! Both series name each other, and a rule counts only while they agree. Deleting or replacing a key therefore needs no
 //! cleanup, and the two can be restored in any order. A series only computes the [`Effects`] on its destinations.
 
-use std::mem;
 use std::sync::Arc;
 
 use super::{Accumulator, Aggregation, Buckets, Sample, TimeSeries};
@@ -172,18 +171,17 @@ impl Rule {
 
 impl TimeSeries {
     pub fn rules(&self) -> &[Rule] {
-        &self.0.rules
+        self.0.links.as_ref().map_or(&[], |links| &links.rules)
     }
 
     pub fn rule(&self, destination: &[u8]) -> Option<&Rule> {
-        self.0
-            .rules
+        self.rules()
             .iter()
             .find(|rule| *rule.destination == *destination)
     }
 
     pub fn rules_mut(&mut self) -> &mut Vec<Rule> {
-        &mut self.0.rules
+        &mut self.0.links.get_or_insert_default().rules
     }
 
     /// Adds a rule that includes the existing samples of the newest bucket.
@@ -206,42 +204,45 @@ impl TimeSeries {
         if let Some(last) = self.last() {
             rule.recompute(self, last.time, last.time, &mut Effects::default());
         }
-        self.0.rules.push(rule);
+        self.rules_mut().push(rule);
     }
 
     pub fn source(&self) -> Option<&[u8]> {
-        self.0.source.as_deref()
+        self.0.links.as_ref()?.source.as_deref()
     }
 
     pub fn set_source(&mut self, source: Option<&[u8]>) {
-        self.0.source = source.map(Box::from);
+        if source != self.source() {
+            self.0.links.get_or_insert_default().source = source.map(Box::from);
+        }
     }
 
     /// Whether the series names a source or a destination.
     pub fn is_linked(&self) -> bool {
-        self.0.source.is_some() || !self.0.rules.is_empty()
+        self.source().is_some() || !self.rules().is_empty()
     }
 
     /// Returns a copy without a source and rules.
     #[must_use]
     pub fn unlinked(&self) -> TimeSeries {
         let mut copy = self.clone();
-        copy.0.source = None;
-        copy.0.rules = Vec::new();
+        copy.0.links = None;
         copy
     }
 
     /// Updates the rules after one sample has changed or an inclusive range was deleted. `newest` is the time of the last
     /// sample before that.
     pub(super) fn revise_rules(&mut self, range: (u64, u64), newest: u64, effects: &mut Effects) {
-        let mut rules = mem::take(&mut self.0.rules);
-        for rule in &mut rules {
+        let Some(mut links) = self.0.links.take() else {
+            return;
+        };
+        for rule in &mut links.rules {
             let was_open = rule.open.is_some();
             rule.revise(self, range, newest, effects);
             if was_open && rule.open.is_none() {
                 rule.reopen(self, newest, effects);
             }
         }
-        self.0.rules = rules;
+        self.0.links = Some(links);
     }
 }

@@ -203,3 +203,34 @@ fn values_are_written_in_the_notation_of_redis() {
         assert_eq!(out, text.as_bytes(), "{text}");
     }
 }
+
+#[test]
+fn splicing_a_chunk_gives_the_bits_of_encoding_it_again() {
+    let mut rng = Rng::new(1);
+    let mut series = TimeSeries::new(
+        Settings {
+            chunk_size: 512,
+            ..SETTINGS
+        },
+        Labels::default(),
+    );
+    for _ in 0..500 {
+        series.store(random_sample(&series, &mut rng));
+        for chunk in series.chunks() {
+            let mut encoded = Chunk::new(chunk.first);
+            for sample in chunk.samples().skip(1) {
+                assert!(encoded.push(sample, Capacity::MAX));
+            }
+            assert_eq!(chunk.words, encoded.words);
+        }
+    }
+}
+
+#[test]
+fn labels_keep_strings_and_counts_of_any_length() {
+    let text = [7; 20_000];
+    for count in [0, 1, 127, 128, 300] {
+        let pairs = (0..count).map(|length| (&text[..length], &text[..length * 64]));
+        assert!(Labels::from_iter(pairs.clone()).iter().eq(pairs));
+    }
+}

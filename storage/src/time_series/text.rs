@@ -18,6 +18,17 @@ pub fn format_value(value: f64, out: &mut Vec<u8>) {
     if magnitude < PLAIN_LIMIT && magnitude == magnitude as u64 as f64 {
         return out.extend_from_slice(itoa::Buffer::new().format(magnitude as u64).as_bytes());
     }
+    // Most measurements have few decimals. Up to 15 digits, text that reads back as the value is also its shortest.
+    let thousandths = (magnitude * 1000.0 + 0.5) as i64;
+    if (1.0..1e12).contains(&magnitude) && thousandths as f64 / 1000.0 == magnitude {
+        out.extend_from_slice(itoa::Buffer::new().format(thousandths / 1000).as_bytes());
+        let fraction = (thousandths % 1000) as u32;
+        let digit = |unit: u32| b'0' + (fraction / unit % 10) as u8;
+        out.extend_from_slice(&[b'.', digit(100), digit(10), digit(1)]);
+        let zeros =
+            usize::from(fraction.is_multiple_of(10)) + usize::from(fraction.is_multiple_of(100));
+        return out.truncate(out.len() - zeros);
+    }
     let mut buffer = zmij::Buffer::new();
     let text = buffer.format_finite(magnitude);
     if (1.0..PLAIN_LIMIT).contains(&magnitude) {

@@ -72,7 +72,7 @@ impl TimeSeries {
                 Aggregation::CountNan | Aggregation::CountAll
             ) || (rule.open.is_some() && rule.state.is_empty())
         };
-        if self.0.rules.iter().any(involves_nan) || self.chunks().any(|chunk| chunk.tail.has_nan) {
+        if self.rules().iter().any(involves_nan) || self.chunks().any(|chunk| chunk.tail.has_nan) {
             VERSION_WITH_NAN
         } else {
             VERSION_WITH_IGNORE
@@ -99,7 +99,7 @@ impl TimeSeries {
             Double(last.value),
             Uint(sample_count as u64),
             Uint(settings.policy.map_or(0, |policy| policy as u64)),
-            Uint(self.0.source.is_some().into()),
+            Uint(self.source().is_some().into()),
         ];
         out.extend(self.source().map(Text));
         out.extend([Uint(settings.ignored_time), Double(settings.ignored_value)]);
@@ -108,8 +108,8 @@ impl TimeSeries {
             self.labels()
                 .flat_map(|(name, value)| [Text(name), Text(value)]),
         );
-        out.push(Uint(self.0.rules.len() as u64));
-        for rule in &self.0.rules {
+        out.push(Uint(self.rules().len() as u64));
+        for rule in self.rules() {
             out.push(Text(&rule.destination));
             out.extend([rule.buckets.duration, rule.buckets.alignment].map(Uint));
             out.extend([rule.aggregation() as u64, rule.open.unwrap_or(NO_BUCKET)].map(Uint));

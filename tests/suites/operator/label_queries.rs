@@ -192,6 +192,29 @@ fn a_short_query_cannot_multiply_its_reply() {
 }
 
 #[test]
+fn a_query_that_could_cause_a_failover_is_refused() {
+    let node = start_node(&[]);
+    let mut client = node.client();
+    let samples = String::from_iter((0..20_000).map(|time| format!(" s {time} 1")));
+    run(
+        &mut client,
+        &format!("TS.CREATE s CHUNK_SIZE 128 LABELS l v; TS.MADD{samples}"),
+    );
+    let copies = Vec::from_iter((0..1500).map(|number| words(&format!("COPY s s{number}"))));
+    client.pipeline(&copies).expect("replies");
+    let kinds = ["max"; 16].join(",");
+    for (range, is_refused) in [("- +", true), ("0 5", false)] {
+        let reply = run(
+            &mut client,
+            &format!("TS.MRANGE {range} AGGREGATION {kinds} 20000 FILTER l=v"),
+        );
+        assert_eq!(reply.contains("work limit"), is_refused, "{range}");
+    }
+    let newest = format!("TS.MREVRANGE - + COUNT 1 AGGREGATION {kinds} 1 FILTER l=v");
+    assert!(run(&mut client, &newest).starts_with("s 19999 1"));
+}
+
+#[test]
 fn a_query_in_a_cluster_covers_each_series_once_or_fails() {
     const SUM: &str = "TS.MRANGE - + FILTER l=v GROUPBY l REDUCE sum";
     let mut nodes = plan()

@@ -1,14 +1,16 @@
 //! Time series keep their rules and open buckets in files, on replicas, in the tier and through the tools.
 
 use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::net::{TcpListener, TcpStream};
 use std::ops::Range;
 
-use almandine_tests::process::{Directory, ServerProcess, TestNode, wait_until};
+use almandine_tests::process::{Directory, ServerProcess, TestNode, wait_for, wait_until};
 use almandine_tests::resp::Value;
 use almandine_tests::scaling::Stage;
 use almandine_tests::tier::figure;
 
-use crate::operator::fixture::{TIMEOUT, digest, path, plan, port, run, start_node};
+use crate::operator::fixture::{TIMEOUT, digest, path, plan, port, run, start_group, start_node};
 use crate::operator::import::{assert_output, call, imitate, import, repeat};
 
 /// With this many, a scan meets sources and destinations in both orders.
@@ -238,4 +240,137 @@ fn an_increment_from_redis_keeps_the_time_that_it_got() {
     node.kill();
     node.restart(&[]);
     assert_eq!(call(&node, "TS.GET k"), sample);
+}
+
+/// The file has DUMP payloads of Redis Stack in hex, each with its samples in order.
+#[test]
+fn samples_that_redis_stack_has_stored_out_of_order_are_sorted() {
+    let node = start_node(&[]);
+    for line in include_str!("../../data/unordered_series.txt").lines() {
+        let (hex, samples) = line.split_once(" => ").expect("a payload and samples");
+        let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).expect("hex digits");
+        let payload = Vec::from_iter((0..hex.len()).step_by(2).map(byte));
+        let reply = node
+            .client()
+            .call(&[&b"RESTORE"[..], b"k", b"0", &payload, b"REPLACE"]);
+        assert_eq!(flat(reply.expect("a reply")), "OK");
+        assert_eq!(flat(call(&node, "TS.RANGE k - +")), samples);
+    }
+}
+
+#[test]
+fn import_finds_samples_that_are_out_of_order() {
+    let (source, target) = (start_node(&[]), start_node(&[]));
+    call(
+        &source,
+        "TS.CREATE a; TS.CREATE b; TS.CREATERULE a b AGGREGATION sum 1; TS.MADD b 1 7 b 2 7 b 3 7",
+    );
+    let unordered = imitate(&source, |args| {
+        let times: &[i64] = match args {
+            ["TS.RANGE", "b", .., "COUNT", _] => &[3, 1],
+            ["TS.RANGE", "b", ..] => &[3, 1, 2],
+            _ => return None,
+        };
+        let sample =
+            |time: &i64| Value::Array(vec![Value::Integer(*time), Value::Bulk(b"7".into())]);
+        Some(Value::Array(times.iter().map(sample).collect()))
+    });
+    assert_output(import(unordered, &target, ""), 0, &["Verified 2 keys"]);
+    assert_eq!(flat(call(&target, "TS.RANGE b - +")), "1 7 2 7 3 7");
+}
+
+const INCREMENT: &str = "*3\r\n$9\r\nTS.INCRBY\r\n$1\r\nk\r\n$1\r\n1\r\n";
+
+/// Acts as a Redis that `node` replicates from, and returns the link. The listener keeps the port from other tests.
+fn act_as_redis(node: &ServerProcess) -> (TcpStream, TcpListener) {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let port = listener.local_addr().expect("an address").port();
+    call(node, &format!("REPLICAOF 127.0.0.1 {port}"));
+    let (mut link, _) = listener.accept().expect("the node connects");
+    for line in BufReader::new(&link).lines() {
+        let reply = match line.expect("a request").as_str() {
+            "PING" => "+PONG\r\n",
+            "REPLCONF" => "-ERR Unrecognized REPLCONF option\r\n",
+            "PSYNC" => break,
+            _ => continue,
+        };
+        (&link).write_all(reply.as_bytes()).expect("an open link");
+    }
+    let rdb = golden("rdb");
+    let header = format!("+FULLRESYNC {} 100\r\n${}\r\n", "a".repeat(40), rdb.len());
+    link.write_all(&[header.as_bytes(), &rdb].concat())
+        .expect("an open link");
+    (link, listener)
+}
+
+/// Returns the samples of `k` once its newest value is `count`.
+fn wait_for_increments(node: &ServerProcess, count: usize) -> String {
+    let read = || node.client().line("TS.RANGE k - +").ok().map(flat);
+    wait_for(TIMEOUT, || {
+        read().filter(|samples| samples.ends_with(&format!(" {count}")))
+    })
+    .expect("the increments arrive")
+}
+
+#[test]
+fn increments_keep_their_times_when_a_replica_of_redis_is_killed() {
+    let mut node = start_node(&["--appendonly", "yes"]);
+    node.allow_lost_links();
+    let (mut link, _listener) = act_as_redis(&node);
+    let transaction = format!("*1\r\n$5\r\nMULTI\r\n{INCREMENT}*1\r\n$4\r\nEXEC\r\n");
+    let mut samples = String::new();
+    for count in 1..=9 {
+        link.write_all([INCREMENT, &transaction][count % 2].as_bytes())
+            .expect("an open link");
+        samples = wait_for_increments(&node, count);
+        assert!(wait_until(TIMEOUT, || figure(
+            &node,
+            "aof_rewrite_in_progress"
+        ) == 0));
+        if count == 3 {
+            call(&node, "BGREWRITEAOF");
+        }
+    }
+    let is_written = |entry: fs::DirEntry| {
+        fs::read(entry.path()).is_ok_and(|bytes| bytes.ends_with(b"last\r\n"))
+    };
+    link.write_all(b"*2\r\n$3\r\nDEL\r\n$4\r\nlast\r\n")
+        .expect("an open link");
+    let files = || fs::read_dir(node.dir().join("appendonlydir")).expect("an AOF");
+    assert!(wait_until(TIMEOUT, || files().flatten().any(is_written)));
+    for _ in 0..2 {
+        node.kill();
+        node.restart(&[]);
+        assert_eq!(wait_for_increments(&node, 9), samples);
+        // As a primary, the node moves the times into its AOF.
+        let exists = |suffix| {
+            node.dir()
+                .join(format!("appendonlydir.appendonly.aof.{suffix}"))
+                .exists()
+        };
+        assert!(wait_until(TIMEOUT, || !exists("times") && !exists("times.old")));
+    }
+}
+
+#[test]
+fn a_group_agrees_on_the_times_of_increments_after_it_leaves_redis() {
+    let nodes = start_group(2, &["--appendonly", "yes"]);
+    let (mut link, _listener) = act_as_redis(nodes.node(0));
+    link.write_all(INCREMENT.as_bytes()).expect("an open link");
+    wait_for_increments(nodes.node(1), 1);
+    // The replica applies the second increment later than its primary.
+    let mut sleeper = TcpStream::connect(nodes.node(1).address()).expect("a connection");
+    sleeper.write_all(b"PING\r\n").expect("an open connection");
+    BufReader::new(&sleeper).lines().next();
+    sleeper
+        .write_all(b"DEBUG SLEEP 0.1\r\n")
+        .expect("an open connection");
+    link.write_all(INCREMENT.as_bytes()).expect("an open link");
+    let samples = wait_for_increments(nodes.node(0), 2);
+    wait_for_increments(nodes.node(1), 2);
+    nodes.call_ok(0, "REPLICAOF NO ONE");
+    assert!(wait_until(TIMEOUT, || wait_for_increments(
+        nodes.node(1),
+        2
+    ) == samples));
 }

@@ -96,18 +96,21 @@ impl Series {
             let [time, number] = items(sample)? else {
                 return None;
             };
-            let time =
-                unsigned(time).filter(|time| value.last().is_none_or(|last| last.time < *time))?;
+            // Redis Stack can hold the samples of a destination out of order.
             value.apply(Update::Closed(Sample {
-                time,
+                time: unsigned(time)?,
                 value: parse_score(number.bytes()?)?,
             }));
         }
-        self.unread = self.unread.saturating_sub(PART as u64);
+        self.unread = self.unread.saturating_sub(samples.len() as u64);
         let unfinished = value
             .last()
             .filter(|_| samples.len() == PART && self.unread > 0);
         *next = unfinished.map(|last| samples_from(last.time + 1));
+        if next.is_none() && value.source().is_some() && std::mem::take(&mut self.unread) > 0 {
+            // Paging by time has skipped such samples.
+            *next = Some(Request::new("TS.RANGE", &["-", "+"]));
+        }
         if next.is_none() {
             for rule in &self.rules {
                 value.resume_rule(

@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use almandine_catalog::CommandError;
 use almandine_storage::db::{LabelIndex, Labelled};
 use almandine_storage::time_series::Labels;
-use almandine_storage::work::{Budget, ELEMENT, Exhausted};
+use almandine_storage::work::{Budget, ELEMENT};
+
+use super::ceiling::{CANDIDATE_STEPS, Ceiling, MATCH_STEPS};
 
 const MALFORMED: CommandError = CommandError::new("ERR TSDB: failed parsing labels");
 const UNBOUNDED: CommandError = CommandError::new("ERR TSDB: please provide at least one matcher");
@@ -88,17 +90,20 @@ impl<'a> Filter<'a> {
         &self,
         index: &LabelIndex,
         budget: &mut Budget,
-    ) -> Result<Vec<Labelled>, Exhausted> {
+        ceiling: &mut Ceiling,
+    ) -> Result<Vec<Labelled>, CommandError> {
         let mut matches = Vec::new();
-        for series in self.candidates(index, budget)? {
+        for series in self.candidates(index, budget, ceiling)? {
             let size = size_of_labels(&series.labels);
             budget.earn(size);
             budget.spend(size.saturating_mul(self.0.len()))?;
+            ceiling.spend(size.saturating_mul(self.0.len().max(1)))?;
             if self
                 .0
                 .iter()
                 .all(|condition| condition.accepts(&series.labels))
             {
+                ceiling.spend(MATCH_STEPS + series.key.len())?;
                 matches.push(series.clone());
             }
         }
@@ -111,7 +116,8 @@ impl<'a> Filter<'a> {
         &self,
         index: &'i LabelIndex,
         budget: &mut Budget,
-    ) -> Result<Vec<&'i Labelled>, Exhausted> {
+        ceiling: &mut Ceiling,
+    ) -> Result<Vec<&'i Labelled>, CommandError> {
         let lookups = self
             .0
             .iter()
@@ -126,14 +132,15 @@ impl<'a> Filter<'a> {
                 .map(|value| index.count_candidates(name, value));
             counts.sum::<usize>()
         });
+        let admit = |series| ceiling.spend(CANDIDATE_STEPS).map(|()| series);
         let Some((name, values)) = narrowest else {
-            return Ok(index.iter().collect());
+            return index.iter().map(admit).collect();
         };
-        let mut candidates = Vec::from_iter(
-            values
-                .iter()
-                .flat_map(|value| index.candidates(name, value)),
-        );
+        let mut candidates = values
+            .iter()
+            .flat_map(|value| index.candidates(name, value))
+            .map(admit)
+            .collect::<Result<Vec<_>, _>>()?;
         candidates.sort_unstable_by_key(|series| std::ptr::from_ref(*series));
         candidates.dedup_by_key(|series| std::ptr::from_ref(*series));
         Ok(candidates)

@@ -3,6 +3,7 @@
 //! A query has two steps: [`Query::read`] runs on each shard, and [`Query::write`] on the node that replies. The handler
 //! needs the user and the cluster, so it is in the engine.
 
+mod ceiling;
 mod filter;
 mod parser;
 mod reply;
@@ -11,8 +12,10 @@ use almandine_catalog::CommandError;
 use almandine_storage::db::{Labelled, ValueType};
 use almandine_storage::time_series::{Aggregation, Labels, Sample, TimeSeries};
 use almandine_storage::work::{Budget, ELEMENT};
-use almandine_storage::{Db, Kind};
+use almandine_storage::{Db, Kind, Stored};
 
+pub use self::ceiling::Ceiling;
+use self::ceiling::SAMPLE_STEPS;
 use self::filter::{Filter, size_of_labels};
 use crate::time_series::{RangeOptions, Rows, open_bucket};
 
@@ -47,11 +50,21 @@ struct Ranges<'a> {
     /// How each series is read.
     options: RangeOptions,
     reads_in_reverse: bool,
+    /// Whether no COUNT can end the reading of a range early.
+    reads_all: bool,
     /// The order and the greatest number of a group's rows.
     is_reverse: bool,
     count: usize,
     excludes_empty: bool,
     grouping: Option<Grouping<'a>>,
+}
+
+impl Ranges<'_> {
+    /// Returns the steps for reading a series, up to the row of the time `last`.
+    fn steps(&self, series: &TimeSeries, last: Option<u64>) -> usize {
+        let passes = 1 + self.options.aggregations().len();
+        self.options.cost(series, last, self.reads_in_reverse) * passes * SAMPLE_STEPS
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -76,13 +89,34 @@ impl Query<'_> {
     ) -> Result<Vec<Match>, CommandError> {
         let mut budget = Budget::default();
         let mut matches = Vec::new();
-        for Labelled { key, labels } in self.filter.select(&db.labels, &mut budget)? {
-            if !owns(&key) || db.view_stored(&key).is_none() {
-                continue;
+        let mut ceiling = Ceiling::default();
+        let mut selected = self.filter.select(&db.labels, &mut budget, &mut ceiling)?;
+        selected.retain(|series| owns(&series.key));
+        if let Output::Ranges(ranges) = &self.output
+            && ranges.reads_all
+        {
+            // A query that is certain to fail should not delay other clients first.
+            let mut forecast = ceiling.clone();
+            for Labelled { key, .. } in &selected {
+                let warm = db
+                    .view_stored(key)
+                    .and_then(Stored::warm)
+                    .and_then(TimeSeries::from_ref);
+                forecast.spend(warm.map_or(0, |series| ranges.steps(series, None)))?;
+            }
+        }
+        let reads_samples = matches!(self.output, Output::Newest { .. } | Output::Ranges(_));
+        for Labelled { key, labels } in selected {
+            match db.view_stored(&key) {
+                None => continue,
+                Some(Stored::Cold(_)) if reads_samples => ceiling.admit_cold_read()?,
+                Some(_) => {}
             }
             if let Shown::Selected(names) = self.shown {
                 let size = size_of_labels(&labels);
-                budget.spend(names.iter().map(|name| ELEMENT + name.len() + size).sum())?;
+                let steps = names.iter().map(|name| ELEMENT + name.len() + size).sum();
+                budget.spend(steps)?;
+                ceiling.spend(steps)?;
             }
             let rows = match &self.output {
                 Output::Keys | Output::Names | Output::Values(_) => None,
@@ -92,12 +126,18 @@ impl Query<'_> {
                 Output::Ranges(ranges) => {
                     read_samples(db, &key, ranges.options.latest, |series, open| {
                         let is_reverse = ranges.reads_in_reverse;
-                        ranges.options.run(series, open, is_reverse, &mut budget)
+                        let rows = ranges.options.run(series, open, is_reverse, &mut budget)?;
+                        let is_cut_short = ranges.options.count == Some(rows.times.len());
+                        let last = rows.times.last().copied().filter(|_| is_cut_short);
+                        ceiling.spend(ranges.steps(series, last))?;
+                        Ok(rows)
                     })?
                 }
             };
             let rows = rows.unwrap_or_else(|| rows_of(None));
-            matches.push(Match { key, labels, rows });
+            let series = Match { key, labels, rows };
+            ceiling.spend_on_values(&series)?;
+            matches.push(series);
         }
         Ok(matches)
     }

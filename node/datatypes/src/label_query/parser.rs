@@ -3,6 +3,7 @@
 use almandine_catalog::CommandError;
 use almandine_storage::time_series::Aggregation;
 
+use super::ceiling::TOO_MANY_VALUES;
 use super::filter::Filter;
 use super::{Grouping, Output, Query, Ranges, Shown};
 use crate::time_series::RangeOptions;
@@ -120,9 +121,14 @@ fn mrange<'a>(command: &str, words: Words<'a>) -> Result<Query<'a>, CommandError
     if reads_in_reverse != is_reverse {
         options.count = None;
     }
+    let reads_all = options.count.is_none();
+    // The query fails at this many rows, so even one series need not yield more.
+    let rows_max = TOO_MANY_VALUES.div_ceil(options.aggregations().len().max(1));
+    options.count = Some(options.count.unwrap_or(rows_max).min(rows_max));
     let ranges = Ranges {
         options,
         reads_in_reverse,
+        reads_all,
         is_reverse,
         count,
         excludes_empty,

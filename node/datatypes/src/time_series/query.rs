@@ -11,6 +11,8 @@ use super::{RangeOptions, write_value};
 
 /// The steps for each value of an empty bucket. The size of the series bounds all other work.
 const EMPTY_STEPS: usize = 8 * ELEMENT;
+/// The samples that are aggregated at a time.
+const RUN_MAX: usize = 128;
 
 /// The result of a query.
 #[derive(Debug, Clone, Default)]
@@ -66,6 +68,28 @@ impl RangeOptions {
         .run(open_bucket, budget)
     }
 
+    /// Returns the most samples that the query reads, if it stops at the row of the time `last`.
+    pub(crate) fn cost(&self, series: &TimeSeries, last: Option<u64>, is_reverse: bool) -> usize {
+        let margin = self
+            .grouping
+            .as_ref()
+            .map_or(0, |grouping| grouping.buckets.duration);
+        let (from, to) = match last {
+            Some(time) if is_reverse => (self.from.max(time.saturating_sub(margin)), self.to),
+            Some(time) => (self.from, self.to.min(time + margin)),
+            None => (self.from, self.to),
+        };
+        if !self.aggregations().contains(&Aggregation::Twa) {
+            return series.range_cost(from, to);
+        }
+        // `twa` reads twice, and as far as the nearest numbers.
+        let (before, after) = series.neighbours(from, to);
+        2 * series.range_cost(
+            before.map_or(0, |sample| sample.time),
+            after.map_or(TIME_MAX, |sample| sample.time),
+        )
+    }
+
     #[inline]
     fn passes(&self, sample: &Sample) -> bool {
         self.values
@@ -96,15 +120,28 @@ impl Query<'_> {
             (from..=to).contains(&open.time)
                 && self.series.last().is_none_or(|last| last.time < open.time)
         });
+        let is_plain =
+            open_bucket.is_none() && self.options.values.is_none() && self.options.times.is_none();
+        let passes = |sample: &Sample| self.options.passes(sample);
         if self.is_reverse {
             self.collect(
                 open_bucket
                     .into_iter()
-                    .chain(self.series.reverse_range(from, to)),
+                    .chain(self.series.reverse_range(from, to))
+                    .filter(passes),
                 budget,
             )
+        } else if is_plain {
+            // The adapters would cost as much as decoding does.
+            self.collect(self.series.range(from, to), budget)
         } else {
-            self.collect(self.series.range(from, to).chain(open_bucket), budget)
+            self.collect(
+                self.series
+                    .range(from, to)
+                    .chain(open_bucket)
+                    .filter(passes),
+                budget,
+            )
         }
     }
 
@@ -117,7 +154,6 @@ impl Query<'_> {
         samples: impl Iterator<Item = Sample> + Clone,
         budget: &mut Budget,
     ) -> Result<Rows, CommandError> {
-        let samples = samples.filter(|sample| self.options.passes(sample));
         match &self.options.grouping {
             Some(grouping) => self.aggregate(grouping, samples, budget),
             None => Ok(Rows::of(samples.take(self.limit()))),
@@ -159,6 +195,7 @@ impl Query<'_> {
             ..Rows::default()
         };
         let mut states = Vec::with_capacity(rows.width);
+        let mut run = Vec::with_capacity(RUN_MAX);
         while rows.times.len() < self.limit() {
             let fills_gap = grouping.reports_empty && pending.or(beyond).is_some();
             let gap = adjacent.filter(|time| fills_gap && (from..=to).contains(time));
@@ -177,12 +214,10 @@ impl Query<'_> {
             if pending.filter(is_inside).is_none() {
                 budget.spend(EMPTY_STEPS * rows.width)?;
             }
-            while let Some(sample) = pending.filter(is_inside) {
-                states.iter_mut().for_each(|state| state.add(sample));
-                if sample.is_number() {
-                    previous = Some(sample);
-                }
-                pending = samples.next();
+            while let Some(first) = pending.filter(is_inside) {
+                pending = read_run(first, &mut samples, is_inside, &mut run);
+                states.iter_mut().for_each(|state| state.add_all(&run));
+                previous = run.iter().copied().rfind(Sample::is_number).or(previous);
             }
             while ahead.next_if(is_inside).is_some() {}
             if grouping.reports_empty || !states.iter().all(Accumulator::is_empty) {
@@ -195,4 +230,22 @@ impl Query<'_> {
         }
         Ok(rows)
     }
+}
+
+/// Fills `run` with samples of one bucket, and returns the sample after them.
+fn read_run(
+    first: Sample,
+    rest: &mut impl Iterator<Item = Sample>,
+    is_inside: impl Fn(&Sample) -> bool,
+    run: &mut Vec<Sample>,
+) -> Option<Sample> {
+    run.clear();
+    run.push(first);
+    for sample in rest {
+        if run.len() == RUN_MAX || !is_inside(&sample) {
+            return Some(sample);
+        }
+        run.push(sample);
+    }
+    None
 }

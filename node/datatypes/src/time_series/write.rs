@@ -141,6 +141,9 @@ struct Added {
 impl Added {
     /// Journals the sample whose key is argument `at`.
     fn journal(&self, call: &mut Call<'_>, at: usize) {
+        if !call.changes.is_journalled() {
+            return;
+        }
         let mut digits = itoa::Buffer::new();
         let (key, value) = (call.args.at(at), call.args.at(at + 2));
         let time = digits.format(self.time).as_bytes();
@@ -190,7 +193,9 @@ fn add_sample(
         Refusal::MixedNan => CommandError::new("ERR TSDB: Error at upsert, the policies MIN, MAX and SUM cannot combine NaN with a number"),
     })?;
     call.keys.waiters.signal_ready(key);
-    links::update_destinations(call, key, effects);
+    if !effects.updates.is_empty() {
+        links::update_destinations(call, key, effects);
+    }
     let matters = newest.is_some_and(|newest| sample.time <= newest + settings.ignored_time);
     Ok(Added {
         time: sample.time,
@@ -199,19 +204,33 @@ fn add_sample(
     })
 }
 
+/// Creates the series of a TS.ADD if it is missing, and otherwise returns the requested policy.
+fn apply_options(call: &mut Call<'_>) -> Result<Option<DuplicatePolicy>, CommandError> {
+    let words = Words(&Vec::from_iter(call.args.from(4)));
+    match call.keys.kind(call.args.at(1)) {
+        Some(Kind::TimeSeries) => words.policy("on_duplicate"),
+        Some(_) => Err(NOT_SERIES),
+        None => {
+            insert(call, words.new_series(call)?);
+            Ok(None)
+        }
+    }
+}
+
 pub fn add(call: &mut Call<'_>) -> CommandResult {
     let key = call.args.at(1);
     let sample = parse_sample(call, 1)?;
-    let words = Words(&Vec::from_iter(call.args.from(4)));
-    let policy = match call.keys.kind(key) {
-        Some(Kind::TimeSeries) => words.policy("on_duplicate")?,
-        Some(_) => return Err(NOT_SERIES),
-        None => {
-            insert(call, words.new_series(call)?);
-            None
+    // The usual request has no options and finds its series, which takes one lookup.
+    let plain = (call.args.len() == 4)
+        .then(|| add_sample(call, key, sample, None, &mut Effects::default()));
+    let added = match plain {
+        Some(Ok(added)) => added,
+        Some(Err(error)) if error != NOT_SERIES => return Err(error),
+        _ => {
+            let policy = apply_options(call)?;
+            add_sample(call, key, sample, policy, &mut Effects::default())?
         }
     };
-    let added = add_sample(call, key, sample, policy, &mut Effects::default())?;
     if added.is_stored {
         modified(call, key, "ts.add");
         added.journal(call, 1);
@@ -285,8 +304,8 @@ fn add_to_newest(call: &mut Call<'_>, sign: f64) -> CommandResult {
         .map_or(Some(&b"*"[..]), |rest| rest.get(0))
         .ok_or(INVALID_TIME)?
     {
-        // Before 8.10, Redis leaves the time to its replicas, whose clocks may be behind. Replaying such a
-        // request from an AOF also moves the newest sample past the times that later requests state.
+        // Before 8.10, Redis leaves the time to its replicas, whose clocks may be behind. A replica that
+        // lags also moves the newest sample past the times that later requests state.
         text if call.origin.is_replay() => sample_time(call, text)?.max(last.time),
         text => sample_time(call, text)?,
     };

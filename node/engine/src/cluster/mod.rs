@@ -19,6 +19,7 @@ pub mod search;
 pub mod settings;
 mod state;
 pub mod testing;
+pub mod upgrade;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -8,28 +8,35 @@ use almandine_storage::TimeSeries;
 use super::blocking::deadline_after;
 use super::search::require_version;
 use super::{Command, CommandResult, KeyHandler, NodeCall, Run};
+use crate::journal::Origin;
 use crate::process::moment::now_ms;
 use crate::registries::wait::Wait;
 
 fn run_creating(call: &mut NodeCall<'_>, handler: KeyHandler) -> CommandResult {
+    run_at(call, handler, None)
+}
+
+/// `time` is what a replayed request gets if it states none. Our journal states every time, but Redis's stream does not.
+fn run_at(call: &mut NodeCall<'_>, handler: KeyHandler, time: Option<i64>) -> CommandResult {
     require_version(call, ClusterVersion::TIME_SERIES)?;
     let mut call = call.keys();
     if call.origin.is_replay() {
-        // Our journal states every time, but Redis's stream does not.
-        call.now_ms = now_ms();
+        call.now_ms = time.unwrap_or_else(now_ms);
     }
     handler(&mut call)
 }
 
 fn run_incrementing(call: &mut NodeCall<'_>, handler: KeyHandler) -> CommandResult {
-    if call.origin.is_replay() {
-        let mut rest = call
-            .args
-            .from(3)
-            .skip_while(|word| !word.eq_ignore_ascii_case(b"timestamp"));
-        call.registries.has_untimed_samples |= rest.nth(1).is_none_or(|time| time == b"*");
-    }
-    run_creating(call, handler)
+    let mut rest = call
+        .args
+        .from(3)
+        .skip_while(|word| !word.eq_ignore_ascii_case(b"timestamp"));
+    let is_untimed = call.origin.is_replay() && rest.nth(1).is_none_or(|time| time == b"*");
+    let time = is_untimed
+        .then(|| call.registries.sample_times.assign())
+        .flatten();
+    let is_in_journal = matches!(call.origin, Origin::Primary | Origin::Aof);
+    run_at(call, handler, time.filter(|_| is_in_journal))
 }
 
 fn read(call: &mut NodeCall<'_>) -> CommandResult {

@@ -12,19 +12,23 @@ use crate::process::scheduler::{Priority, Work};
 /// How long a suspended script runs per tick. This is most of the tick interval.
 const SCRIPT_SLICE: Duration = Duration::from_millis(8);
 
-/// Rewrites an AOF with untimed samples, once no more of them can arrive.
+/// Rewrites an AOF with untimed samples, once no more of them can arrive. Other servers can then load it too.
 fn store_sample_times(core: &mut Core) {
-    if !core.registries.has_untimed_samples || !core.is_serving() {
+    if !core.is_serving() {
         return;
     }
-    let may_follow_redis = match core.cluster.cluster_view() {
-        Some(view) => view
-            .own_shard()
-            .is_some_and(|shard| shard.external_primary.is_some()),
-        None => core.role.is_replica(),
-    };
-    core.registries.has_untimed_samples = may_follow_redis;
-    if !may_follow_redis && core.params.appendonly {
+    let times = &mut core.registries.sample_times;
+    times.prune(&core.node.journal, &core.params);
+    if !times.are_local || core.role.is_replica() {
+        return;
+    }
+    // A member's role follows its view a moment later.
+    let view = core.cluster.cluster_view();
+    if view.is_some_and(|view| view.primary().is_some() || view.replicates_external()) {
+        return;
+    }
+    times.settle(core.node.journal.offset());
+    if core.params.appendonly {
         core.node
             .effects
             .emit(Effect::Persistence(PersistenceRequest::Rewrite));

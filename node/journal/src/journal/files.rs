@@ -81,6 +81,12 @@ impl Files {
         self.retired.store(0, Ordering::Relaxed);
     }
 
+    /// Returns the offset from which a restart would replay the stream.
+    pub(super) fn replay_start(&self) -> Option<u64> {
+        let list = self.list.lock();
+        Some(list.get(self.retired.load(Ordering::Relaxed))?.start())
+    }
+
     /// Returns the start of the file that holds `offset`.
     pub(super) fn checkpoint_before(&self, offset: u64) -> Option<Checkpoint> {
         let file = self

@@ -20,6 +20,7 @@ mod checkpoints;
 mod files;
 pub mod import;
 mod readers;
+mod sample_times;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -38,6 +39,7 @@ use checkpoints::Checkpoints;
 pub use files::{AofSegment, FileCursor};
 pub use readers::OffsetUnavailable;
 use readers::Readers;
+pub use sample_times::SampleTimes;
 
 /// The stream of writes that feeds the AOF and the replicas.
 #[derive(Debug)]

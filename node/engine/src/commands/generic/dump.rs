@@ -7,6 +7,8 @@ use almandine_catalog::{
 use almandine_storage::rdb::{self, Verify};
 use almandine_storage::{Usage, Value, ValueRef};
 
+use crate::cluster::upgrade::version_for;
+use crate::commands::search::require_version;
 use crate::commands::{Call, Command, CommandResult, NodeCall, Run};
 
 const BUSY: CommandError = CommandError::new("BUSYKEY Target key name already exists.");
@@ -82,8 +84,9 @@ impl Options {
     }
 }
 
-pub(super) fn restore(call: &mut Call<'_>) -> CommandResult {
-    let (key, options) = (call.args.at(1), Options::parse(call.args)?);
+fn restore(node_call: &mut NodeCall<'_>) -> CommandResult {
+    let (key, options) = (node_call.args.at(1), Options::parse(node_call.args)?);
+    let call = node_call.keys();
     let existed = call.keys.contains(key);
     if existed && !options.replaces {
         return Err(BUSY);
@@ -95,6 +98,10 @@ pub(super) fn restore(call: &mut Call<'_>) -> CommandResult {
     let payload = call.args.at(3);
     let value = rdb::restore(payload, call.thresholds, call.rng, Verify::Yes);
     let value = value.map_err(|error| restore_error(error, key))?;
+    if let Some(version) = version_for(value.kind()) {
+        require_version(node_call, version)?;
+    }
+    let call = &mut node_call.keys();
     let expire_at = match (ttl, options.is_absolute) {
         (0, _) => None,
         (at, true) => Some(at),
@@ -115,13 +122,13 @@ pub(super) fn restore(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-/// Maps a decoding error to Redis's error text, adding detail for value types that Almandine does not support.
 /// The sender deletes its key on this reply, and that deletion may reach its disk at any moment.
 fn restore_asking(call: &mut NodeCall<'_>) -> CommandResult {
     call.services.journal().force_fsync();
-    restore(&mut call.keys())
+    restore(call)
 }
 
+/// Maps a decoding error to Redis's error text, adding detail for value types that Almandine does not support.
 fn restore_error(error: rdb::DumpError, key: &[u8]) -> CommandError {
     match error {
         rdb::DumpError::Footer(_) => BAD_FOOTER,
@@ -201,7 +208,7 @@ pub(super) const RESTORE: Command = Command {
         ArgNote::on("seconds").since("5.0.0"),
         ArgNote::on("frequency").since("5.0.0"),
     ],
-    run: Run::Keyspace(restore),
+    run: Run::Node(restore),
     ..Command::DEFAULTS
 };
 
@@ -219,7 +226,12 @@ pub(super) const RESTORE_ASKING: Command = Command {
 
 #[cfg(test)]
 mod tests {
+    use almandine_cluster::version::ClusterVersion;
+
+    use super::rdb;
+    use crate::cluster::testing::{cluster_view, node};
     use crate::commands::testing::Fixture;
+    use crate::journal::Origin;
 
     /// `10`, as Redis 7.0 and Redis 8.2 dump it.
     const TEN: &str = r#""\x00\xc0\n\n\x00n\x9fWE\x0e\xaec\xbb""#;
@@ -267,6 +279,41 @@ mod tests {
             (format!("RESTORE k {} {TEN}", i64::MAX), "0 | ".to_owned()),
         ] {
             assert_eq!(fixture.side_effects(&line), expected, "{line}");
+        }
+    }
+
+    #[test]
+    fn refuses_a_type_that_an_older_member_lacks() {
+        for (line, is_new) in [
+            ("TS.ADD k 1 1", true),
+            ("FT.SUGADD k tea 1", true),
+            ("SET k v", false),
+        ] {
+            let (mut source, mut payload) = (Fixture::new(), Vec::new());
+            source.run(line);
+            rdb::dump(
+                source.dbs[0].view(b"k").unwrap(),
+                rdb::Compression::None,
+                &mut payload,
+            );
+            for (command, origin, is_checked) in [
+                ("RESTORE", Origin::Local, true),
+                ("RESTORE-ASKING", Origin::Local, true),
+                ("RESTORE", Origin::Backup, true),
+                ("RESTORE", Origin::Primary, false),
+                ("RESTORE", Origin::Aof, false),
+            ] {
+                let mut fixture = Fixture::in_cluster(cluster_view(1));
+                let config = &fixture.node.cluster.as_ref().unwrap().config;
+                config
+                    .update(|status| status.peer_versions.insert(node(4), ClusterVersion::SEARCH));
+                fixture.origin = origin;
+                let reply =
+                    fixture.request(&[command.as_bytes(), b"k", b"0", &payload].map(Vec::from));
+                let is_refused = reply.ends_with(b"upgrade it first\r\n");
+                assert_eq!(is_refused, is_new && is_checked, "{line}, {origin:?}");
+                assert_eq!(fixture.dbs[0].contains(b"k"), !is_refused);
+            }
         }
     }
 

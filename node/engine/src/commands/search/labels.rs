@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use almandine_catalog::{Acl, CommandError, Flags, Group};
 use almandine_cluster::slot::SlotSet;
 use almandine_cluster::version::ClusterVersion;
-use almandine_datatypes::label_query::Query;
+use almandine_datatypes::label_query::{Ceiling, Query};
 use almandine_protocol::{Reply, Version};
 use almandine_search::{Chunks, Error, Task};
 
@@ -68,8 +68,12 @@ fn combine(
     version: Version,
 ) -> Result<Chunks, CommandError> {
     let (mut matches, mut out) = (Vec::new(), Vec::new());
+    let mut ceiling = Ceiling::default();
     for answer in answers.into_iter().flatten() {
-        matches.extend(decode_matches(&answer)?);
+        for series in decode_matches(&answer)? {
+            ceiling.admit(&series)?;
+            matches.push(series);
+        }
     }
     let words = request.words();
     let query = Query::parse(&request.command, &words)?;

@@ -17,6 +17,7 @@ pub use self::entries::COMMANDS;
 pub(crate) use self::entries::DROPINDEX;
 use super::settings::rights;
 use super::{CommandResult, NodeCall};
+use crate::journal::Origin;
 
 const WORDS_MAX: usize = 1 << 16;
 const BYTES_MAX: usize = 2 << 20;
@@ -58,39 +59,27 @@ fn require_top_level(call: &NodeCall<'_>) -> CommandResult {
     }
 }
 
-/// Returns a member of the cluster or group whose release lacks a version.
+/// Describes a member of the cluster or group whose release lacks a version.
 fn older_member(call: &NodeCall<'_>, version: ClusterVersion) -> Option<String> {
-    let topology = call
-        .cluster
-        .topology()
-        .filter(|topology| topology.version() < version)?;
-    let config = call.services.cluster()?.config.get();
-    let is_older = |node: &&_| {
-        config
-            .peer_versions
-            .get(*node)
-            .is_some_and(|own| *own < version)
-    };
-    Some(
-        topology
-            .label(*topology.members().keys().find(is_older)?)
-            .to_string(),
-    )
+    let topology = call.cluster.topology()?;
+    call.services.cluster()?.upgrade_obstacle(topology, version)
 }
 
 /// Refuses a write that would stop an older replica during a rolling upgrade. Libraries send those on their own.
 pub(super) fn require_version(call: &NodeCall<'_>, version: ClusterVersion) -> CommandResult {
-    let feature = if version == ClusterVersion::SEARCH {
-        "search"
-    } else if version == ClusterVersion::TIME_SERIES {
-        "time series"
-    } else {
-        "this search feature"
+    let Some(reason) = older_member(call, version) else {
+        return Ok(());
     };
-    match older_member(call, version).filter(|_| !call.origin.is_replay()) {
-        Some(member) => Err(CommandError::text(format!(
-            "ERR Node {member} runs a release without {feature}; upgrade it first"
-        ))),
-        None => Ok(()),
+    let is_from_outside = match call.origin {
+        Origin::Local | Origin::Backup => true,
+        Origin::Primary => call
+            .cluster
+            .cluster_view()
+            .is_some_and(|view| view.replicates_external()),
+        Origin::Aof | Origin::Migration => false,
+    };
+    match is_from_outside {
+        true => Err(CommandError::text(format!("ERR {reason}"))),
+        false => Ok(()),
     }
 }

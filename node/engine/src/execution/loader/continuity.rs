@@ -56,6 +56,12 @@ impl Continuity {
         self.offset
     }
 
+    /// Returns the replication offset of a position in the current file.
+    pub(super) fn offset_at(&self, position: u64) -> u64 {
+        self.offset
+            .saturating_add(position.saturating_sub(self.preamble))
+    }
+
     /// Checks that `file` starts where the previous one ended.
     pub(super) fn start_file(&mut self, file: &Segment) -> Result<(), LoadError> {
         let (mut start, expected) = (file.start_offset, self.expected.take());
@@ -107,9 +113,7 @@ impl Continuity {
 
     /// Records that the current file has `length` valid bytes.
     pub(super) fn finish_file(&mut self, length: u64) {
-        self.offset = self
-            .offset
-            .saturating_add(length.saturating_sub(self.preamble));
+        self.offset = self.offset_at(length);
         if matches!(self.starts.last(), Some(Some(_))) {
             self.expected = Some(self.offset);
         }

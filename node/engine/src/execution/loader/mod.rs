@@ -263,9 +263,18 @@ impl Loader {
         if self.manifest.as_ref().is_some_and(|it| it.base.is_none()) {
             engine.core.forwarding.receipts.load_from(0);
         }
+        // No file has been opened before the first step.
+        if self.appendonly && self.opened_bytes.end == 0 {
+            let core = &mut engine.core;
+            core.registries
+                .sample_times
+                .start_loading(&core.params)
+                .map_err(|(path, error)| LoadError::File(path, ReadError::Io(error)))?;
+        }
         while started.elapsed() < budget {
             for _ in 0..UNITS_PER_CLOCK_CHECK {
                 if !self.ensure_file_open()? {
+                    engine.core.registries.sample_times.finish_loading();
                     self.conflicts
                         .finish()
                         .map_err(|(path, error)| LoadError::File(path, ReadError::Io(error)))?;

@@ -82,6 +82,8 @@ impl Loader {
             );
         }
         for unit in units {
+            let offset = self.continuity.offset_at(unit.offset);
+            engine.core.registries.sample_times.seek(offset);
             for request in unit.requests() {
                 self.spans.clear();
                 self.spans.extend(spans(request));

@@ -114,7 +114,13 @@ impl Engine {
         self.core.keyspace.dbs.set_keeps_expired(false);
         let mut stream = mem::take(&mut self.replica_stream);
         let mut writes = WriteBuffer::default();
+        self.core.registries.sample_times.start_batch(now.ms);
         let outcome = self.apply_requests(requests, &mut stream, &mut writes);
+        let start = self.core.node.journal.offset();
+        self.core.registries.sample_times.finish_batch(
+            start..start + writes.bytes().len() as u64,
+            &self.core.params,
+        );
         if outcome.is_err() {
             // A transaction may be half applied, so change the replication ID to rule out a partial resync.
             self.core
@@ -299,6 +305,7 @@ impl Engine {
             indexes,
         } = sync;
         self.core.registries.search.replace(&indexes);
+        self.core.registries.sample_times.clear(&self.core.params);
         self.core.replace_databases(dbs);
         self.core.scripting.replace_functions(&functions);
         self.core.scripting.scripts.replace_kept(&scripts);
@@ -385,6 +392,11 @@ impl Core {
         self.is_serving() && !self.node.replication.is_flushed_for_resync()
     }
 
+    /// Whether samples from the stream got their times from this node's clock.
+    pub fn has_local_sample_times(&self) -> bool {
+        self.registries.sample_times.are_local
+    }
+
     /// Whether the node has a key, a function, or an index that only its dataset defines.
     pub fn has_data(&self) -> bool {
         let has_functions = self.scripting.functions.codes().next().is_some();
@@ -403,6 +415,10 @@ impl Core {
     fn replace_databases(&mut self, dbs: Databases) {
         let keys = self.keyspace.key_count();
         let old = self.keyspace.dbs.replace_with(dbs);
+        // During the load, this thread could search only the old databases for values to spill.
+        if let Some(tier) = &self.node.tier {
+            tier.forget_exhaustion(&mut self.keyspace.dbs);
+        }
         self.node.lazyfree.discard(old, keys);
         self.report_new_dataset();
     }

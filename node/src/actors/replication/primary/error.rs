@@ -16,6 +16,8 @@ pub(super) enum LinkError {
     Io(io::Error),
     /// Nothing was received within `repl-timeout`.
     Timeout,
+    /// This replica has closed the connection to take over its primary's sample times.
+    LocalSampleTimes,
     /// The primary is temporarily unable to serve replicas.
     NotReady(String),
     /// The primary sent an error or an unexpected reply.
@@ -57,6 +59,10 @@ impl fmt::Display for LinkError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             LinkError::Io(error) => write!(f, "{error}"),
+            LinkError::LocalSampleTimes => write!(
+                f,
+                "a full resync replaces the times that this node gave to TS.INCRBY samples"
+            ),
             LinkError::Timeout => write!(f, "timeout: no data nor PING received"),
             LinkError::NotReady(reply) => write!(f, "the primary is not ready: {reply}"),
             LinkError::Refused(reply) => write!(f, "unexpected reply: {reply}"),

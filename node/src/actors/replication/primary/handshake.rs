@@ -177,13 +177,13 @@ pub(super) fn resumable_id(node: &Node, comparison: &Comparison) -> Id {
 pub(super) async fn psync(
     connection: &mut Connection,
     node: &Arc<Node>,
-    id: Id,
+    id: Option<Id>,
     is_failover: bool,
 ) -> Result<PsyncReply, LinkError> {
     let may_resume = node.journal.is_enabled()
         && !node.replication.verification.wants_resync()
         && (is_failover || !node.has_damaged_values());
-    let (id, next) = if may_resume {
+    let (id, next) = if let Some(id) = id.filter(|_| may_resume) {
         (id.to_string(), (node.journal.offset() + 1).to_string())
     } else {
         ("?".to_owned(), "-1".to_owned())

@@ -6,14 +6,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
 
+use almandine_engine::cluster::upgrade::version_for;
 use almandine_engine::journal::import::RdbImport;
 use almandine_engine::node::Node;
 use almandine_engine::process::moment::now_ms;
 use almandine_engine::process::progress::Progress;
 use almandine_engine::replication::Incompatibility;
-use almandine_storage::rdb::Reader;
+use almandine_storage::rdb::{Item, Reader};
 use almandine_storage::tier::Overflow;
-use almandine_storage::{Databases, Rng};
+use almandine_storage::{Databases, Kind, Rng};
 use tokio::sync::mpsc;
 
 use super::LinkError;
@@ -136,6 +137,9 @@ fn validate(source: impl Read, node: &Node) -> Result<(), LinkError> {
         let Some(item) = reader.next_item().map_err(rdb_error)? else {
             return check_end(reader);
         };
+        if let Item::Entry(entry) = &item {
+            check_releases(node, entry.value.kind(), at)?;
+        }
         import
             .validate(&item, &mut empty)
             .map_err(|message| incompatible(message, at))?;
@@ -157,6 +161,11 @@ fn load(source: impl Read, node: &Arc<Node>, is_validated: bool) -> Result<Loade
         Progress::since(Instant::now()),
     );
     while let Some(batch) = reader.next_batch().map_err(rdb_error)? {
+        if !is_validated {
+            batch
+                .kinds()
+                .try_for_each(|(at, kind)| check_releases(node, kind, at))?;
+        }
         let result = import.load_batch(batch, &mut dbs);
         result.map_err(|(at, message)| incompatible(message, at))?;
         node.spill_blocking(&mut dbs, 0).map_err(LinkError::Disk)?;
@@ -175,6 +184,18 @@ fn load(source: impl Read, node: &Arc<Node>, is_validated: bool) -> Result<Loade
         indexes: import.indexes,
         scripts: import.scripts,
     })
+}
+
+/// Refuses a type from outside the deployment that one of its members could not load.
+fn check_releases(node: &Node, kind: Kind, offset: u64) -> Result<(), LinkError> {
+    let Some((version, cluster)) = version_for(kind).zip(node.cluster.as_ref()) else {
+        return Ok(());
+    };
+    let view = cluster.cluster_view();
+    match cluster.upgrade_obstacle(&view.topology, version) {
+        Some(reason) if view.replicates_external() => Err(incompatible(reason, offset)),
+        _ => Ok(()),
+    }
 }
 
 fn open<R: Read>(source: R, node: &Node) -> Result<Reader<R>, LinkError> {

@@ -31,6 +31,7 @@ mod quarantine;
 pub(super) mod rehearsal;
 mod retry;
 mod rewind;
+mod sample_times;
 mod site_handshake;
 mod source_group;
 mod stream;
@@ -114,6 +115,7 @@ pub(super) struct Link {
     /// Whether a standby's shard needs a full resync that has had to wait.
     is_postponed: Cell<bool>,
     healing_space: healing::Space,
+    sample_resync: sample_times::Resync,
     /// The history up to a command that could not be applied. The journal drops it to force a full resync, but it still
     /// shows where the data came from.
     interrupted_history: RefCell<Option<History>>,
@@ -149,6 +151,7 @@ impl PrimaryLinkActor {
                 is_postponed: Cell::new(false),
                 handover: Cell::new(Handover::NotSent),
                 healing_space: healing::Space::default(),
+                sample_resync: sample_times::Resync::default(),
                 interrupted_history: RefCell::default(),
             }),
         }
@@ -396,11 +399,14 @@ impl Link {
     ) -> Result<PsyncReply, LinkError> {
         if !matches!(self.node.replication.failover(), Failover::InProgress(..)) {
             let id = handshake::resumable_id(&self.node, comparison);
-            return handshake::psync(connection, &self.node, id, false).await;
+            let id = Some(id).filter(|_| !self.sample_resync.is_due());
+            let reply = handshake::psync(connection, &self.node, id, false).await?;
+            self.sample_resync.start();
+            return Ok(reply);
         }
         let is_done = self.handover.get() == Handover::Done;
         let id = self.node.journal.history().id();
-        let reply = handshake::psync(connection, &self.node, id, !is_done).await;
+        let reply = handshake::psync(connection, &self.node, Some(id), !is_done).await;
         let is_promoted = match &reply {
             Ok(_) => true,
             Err(LinkError::Refused(text))

@@ -47,7 +47,9 @@ impl Retry {
             LinkError::Postponed(_) => (DELAYS[0], is_new),
             LinkError::Rewinding => return Some((RELOAD_POLL, Report::Nothing)),
             _ if !is_new => return Some((self.backoff.next(None), Report::Nothing)),
-            LinkError::NotReady(_) => return Some((self.backoff.next(None), Report::Waiting)),
+            LinkError::NotReady(_) | LinkError::LocalSampleTimes => {
+                return Some((self.backoff.next(None), Report::Waiting));
+            }
             _ => return Some((self.backoff.next(uptime), Report::Lost)),
         };
         Some((delay, Report::Failure { is_new }))

@@ -134,6 +134,7 @@ async fn apply_and_acknowledge(
                     return Err(LinkError::Timeout);
                 }
                 tier::replace_damaged(link)?;
+                link.sample_resync.check(link)?;
                 prober.schedule_key_counts();
                 acked = acknowledge(link, connection, prober.standing()).await?;
             }

@@ -10,7 +10,9 @@ use almandine_tests::resp::Value;
 use almandine_tests::scaling::Stage;
 use almandine_tests::tier::figure;
 
-use crate::operator::fixture::{TIMEOUT, digest, path, plan, port, run, start_group, start_node};
+use crate::operator::fixture::{
+    TIMEOUT, digest, path, plan, port, run, start_group, start_node, with_role,
+};
 use crate::operator::import::{assert_output, call, imitate, import, repeat};
 
 /// With this many, a scan meets sources and destinations in both orders.
@@ -355,22 +357,23 @@ fn increments_keep_their_times_when_a_replica_of_redis_is_killed() {
 #[test]
 fn a_group_agrees_on_the_times_of_increments_after_it_leaves_redis() {
     let nodes = start_group(2, &["--appendonly", "yes"]);
-    let (mut link, _listener) = act_as_redis(nodes.node(0));
+    let [primary, replica] = ["master", "slave"].map(|role| with_role(&nodes, role)[0]);
+    let (mut link, _listener) = act_as_redis(nodes.node(primary));
     link.write_all(INCREMENT.as_bytes()).expect("an open link");
-    wait_for_increments(nodes.node(1), 1);
+    wait_for_increments(nodes.node(replica), 1);
     // The replica applies the second increment later than its primary.
-    let mut sleeper = TcpStream::connect(nodes.node(1).address()).expect("a connection");
+    let mut sleeper = TcpStream::connect(nodes.node(replica).address()).expect("a connection");
     sleeper.write_all(b"PING\r\n").expect("an open connection");
     BufReader::new(&sleeper).lines().next();
     sleeper
         .write_all(b"DEBUG SLEEP 0.1\r\n")
         .expect("an open connection");
     link.write_all(INCREMENT.as_bytes()).expect("an open link");
-    let samples = wait_for_increments(nodes.node(0), 2);
-    wait_for_increments(nodes.node(1), 2);
-    nodes.call_ok(0, "REPLICAOF NO ONE");
+    let samples = wait_for_increments(nodes.node(primary), 2);
+    wait_for_increments(nodes.node(replica), 2);
+    nodes.call_ok(primary, "REPLICAOF NO ONE");
     assert!(wait_until(TIMEOUT, || wait_for_increments(
-        nodes.node(1),
+        nodes.node(replica),
         2
     ) == samples));
 }

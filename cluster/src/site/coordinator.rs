@@ -44,6 +44,8 @@ pub struct SiteStatus {
     pub error: Option<String>,
     /// The standby has every write of this shard from before this time.
     pub caught_up_ms: Option<u64>,
+    /// The counterpart's config epoch at that time.
+    caught_up_epoch: Option<u64>,
     /// The latest sample, and when its poll started.
     pub sample: Option<Arc<(u64, Sample)>>,
     pub shards: Arc<Vec<PeerShard>>,
@@ -63,6 +65,15 @@ pub struct Coordinator {
     /// For a foreign source: the version of the next claim, and the sample that the stream must reach first.
     candidate: Option<(u64, Sample)>,
     proposed: Vec<(u64, Change)>,
+}
+
+impl SiteStatus {
+    /// Whether a foreign counterpart may have received slots in the part of its stream that this shard lacks.
+    pub fn may_have_imported(&self) -> bool {
+        self.sample
+            .as_deref()
+            .is_none_or(|(_, sample)| sample.config_epoch != self.caught_up_epoch)
+    }
 }
 
 impl Local<'_> {
@@ -153,6 +164,7 @@ impl Coordinator {
             self.lag = Lag::default();
             self.candidate = None;
             status.caught_up_ms = None;
+            status.caught_up_epoch = None;
             status.sample = None;
         }
         status.error = poll.err().map(str::to_owned);
@@ -181,11 +193,11 @@ impl Coordinator {
             }
         }
         // A source that has lost data, or is behind after a failover, does not make this copy any more recent.
-        if pair.is_some_and(|pair| pair.state == MirrorState::Synced) {
-            status.caught_up_ms = self
-                .lag
-                .advance(local.history, local.offset)
-                .or(status.caught_up_ms);
+        if pair.is_some_and(|pair| pair.state == MirrorState::Synced)
+            && let Some((at_ms, reached)) = self.lag.advance(local.history, local.offset)
+        {
+            status.caught_up_ms = Some(at_ms);
+            status.caught_up_epoch = reached.config_epoch;
         }
     }
 

@@ -21,13 +21,10 @@ impl Lag {
         self.pending.push_back((at_ms, sample));
     }
 
-    /// Returns the time of the latest sample that the stream has reached since the last call.
-    pub(super) fn advance(&mut self, history: &History, offset: u64) -> Option<u64> {
+    /// Returns the latest sample that the stream has reached since the last call, and its time.
+    pub(super) fn advance(&mut self, history: &History, offset: u64) -> Option<(u64, Sample)> {
         let mut samples = self.pending.iter();
         let last = samples.rposition(|(_, sample)| sample.is_within(history, offset))?;
-        self.pending
-            .drain(..=last)
-            .next_back()
-            .map(|(at_ms, _)| at_ms)
+        self.pending.drain(..=last).next_back()
     }
 }

@@ -61,6 +61,8 @@ pub struct Sample {
     pub offset: u64,
     /// The slots of which it has all keys at `offset`.
     pub slots: SlotSet,
+    /// Known for a foreign cluster, where it rises when the primary receives a slot.
+    pub config_epoch: Option<u64>,
 }
 
 impl Sample {

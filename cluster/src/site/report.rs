@@ -287,6 +287,7 @@ impl Report {
                 history,
                 offset,
                 slots: position.slots.clone(),
+                config_epoch: None,
             })
         });
         sighting.report = Some(Box::new(self));

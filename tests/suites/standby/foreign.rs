@@ -158,6 +158,13 @@ fn a_promotion_keeps_a_slot_that_left_and_returned_within_the_lag() {
     });
     source.order(1, "SET key0 0");
     standby.follow(&source.host_port(0));
+    // A deletion inside a transaction does not hold the stream of a quiet source.
+    let script = "redis.call('SET',KEYS[1],string.rep('x',9999));redis.call('DEL',KEYS[1]);redis.call('SET',KEYS[1],1)";
+    source
+        .client(1)
+        .call(&["EVAL", script, "1", "key1"])
+        .expect("a reply");
+    standby.await_keys(2);
     standby.kill_all();
     // The slot of `key0` is 13252, and that of `a` 15495.
     for (from, to) in [(1, 0), (0, 1)] {

@@ -78,12 +78,14 @@ pub(super) async fn read_server(
     (to, duty): (&ExternalPrimary, Duty),
     sighting: &mut Sighting,
 ) -> io::Result<()> {
-    let (info, slots) = if site.peer == PeerKind::Cluster {
+    let (info, slots, config_epoch) = if site.peer == PeerKind::Cluster {
         // The slots come first, so that the offset covers the import of all of them.
         let [nodes, info] = client.pipeline([&[b"CLUSTER", b"NODES"], INFO]).await?;
-        (text(info)?, read_nodes(&text(nodes)?, site, to, sighting)?)
+        let info = text(info)?;
+        let (slots, config_epoch) = read_nodes(&text(nodes)?, site, to, sighting)?;
+        (info, slots, Some(config_epoch))
     } else {
-        (text(client.call(INFO).await?)?, SlotSet::full())
+        (text(client.call(INFO).await?)?, SlotSet::full(), None)
     };
     let position = foreign::position(|name| info_field(&info, name));
     if site.peer == PeerKind::Server {
@@ -97,18 +99,19 @@ pub(super) async fn read_server(
             history,
             offset,
             slots,
+            config_epoch,
         });
     }
     Ok(())
 }
 
-/// Returns the slots of which the answering node has all keys.
+/// Returns the slots of which the answering node has all keys, and its config epoch.
 fn read_nodes(
     nodes: &str,
     site: &Site,
     from: &ExternalPrimary,
     sighting: &mut Sighting,
-) -> io::Result<SlotSet> {
+) -> io::Result<(SlotSet, u64)> {
     let ParsedFile::Foreign(conf) = nodes_conf::read(nodes).map_err(io::Error::other)? else {
         return Err(unexpected());
     };
@@ -117,7 +120,8 @@ fn read_nodes(
     }
     foreign::read_cluster(site, &conf, &from.host, sighting).map_err(mismatch)?;
     let own = &conf.nodes[&conf.myself];
-    Ok(own.slots.without(&own.migrating.keys().copied().collect()))
+    let migrating = own.migrating.keys().copied().collect();
+    Ok((own.slots.without(&migrating), own.epoch))
 }
 
 pub(super) async fn read_users(client: &mut Client) -> io::Result<Vec<Vec<u8>>> {

@@ -204,16 +204,21 @@ impl<'a> Mirror<'a> {
     /// Returns the position up to which the deletions of a foreign source may be applied.
     ///
     /// A sample does not show a slot that has left and returned. Its keys are back only at the sample's offset, so the
-    /// stream must have arrived up to there. A shard that is too far behind for that gives up its slots instead.
+    /// stream must have arrived up to there. A shard that is too far behind for that gives up its slots, if one may have
+    /// returned.
     async fn pass_deletions(&self, connection: &mut Connection) -> Result<u64, LinkError> {
         let received = connection.received();
         let (mut claim, offset) = self.sample_slots(connection).await?;
         self.await_new_owners(&claim, Order::Unknown, connection)
             .await?;
-        let end = connection.consumed() + offset.saturating_sub(self.link.node.journal.offset());
-        if end - connection.consumed() > AHEAD_MAX as u64 {
-            claim.slots = SlotSet::default();
-            self.release(&claim, connection).await?;
+        // The journal's offset would lag inside a transaction.
+        let (first, position) = self.start.expect("the stream has started");
+        let end = position + offset.saturating_sub(first);
+        if end > connection.consumed() + AHEAD_MAX as u64 {
+            if self.cluster.site.get().may_have_imported() {
+                claim.slots = SlotSet::default();
+                self.release(&claim, connection).await?;
+            }
             return Ok(received);
         }
         let mut progress = (0, Instant::now());

@@ -68,6 +68,11 @@ fn scripts_run_once(server: Server) {
         expect(client, "again");
         check(direct, "GETDEL n", "2");
     }
+    check(direct, "CONFIG SET min-replicas-to-write 9", "OK");
+    for client in &mut clients {
+        check(client, "EVAL return(redis.call('EXISTS','n')) 0", "0");
+    }
+    check(direct, "CONFIG SET min-replicas-to-write 0", "OK");
     let [client, _, watcher] = &mut clients;
     check(watcher, "MULTI", "OK");
     assert_eq!(call(watcher, &["EVAL", body, "0", FENCED]), "QUEUED");

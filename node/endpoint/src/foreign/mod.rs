@@ -51,6 +51,9 @@ pub trait Surroundings {
 
     /// Whether this site would accept the client too, as it must after the switch.
     fn accepts(&self, credentials: &Credentials) -> bool;
+
+    /// Whether the source's fence may be that of a switch, and so ends soon.
+    fn is_switching(&self) -> bool;
 }
 
 pub struct Adapter {
@@ -113,6 +116,8 @@ enum Kind {
     Trial,
     WrappedScript,
     ProbedScript,
+    /// A script whose guard was refused, in case it only reads.
+    ReadOnlyScript,
     /// A scan, with the position of its cursor.
     Scan(usize),
     /// A part of a blocking command's wait, other than the last.
@@ -296,6 +301,13 @@ impl Adapter {
             (Kind::Pipeline, _) => self.conclude_pipeline(round, replies, around),
             (Kind::Exec, refusal) => self.conclude_exec(round, &replies, refusal),
             (Kind::Trial, _) => self.conclude_trial(round, &replies),
+            (Kind::WrappedScript, _)
+                if scripts::is_guard_fenced(round, &replies) && !around.is_switching() =>
+            {
+                self.start_read_only(round);
+                return None;
+            }
+            (Kind::ReadOnlyScript, None) => scripts::conclude_read_only(&replies),
             (Kind::WrappedScript, refusal) => self.conclude_wrapped(round, &replies, refusal),
             (Kind::ProbedScript, _) => self.conclude_probed(round, &replies, around),
             (_, Some(end)) => Verdict::end(end),

@@ -8,7 +8,7 @@ use super::frames::Received;
 use super::{Adapter, Kind, Round, Surroundings, Verdict};
 
 pub(super) const ABORTED: &str = "EXECABORT Transaction discarded because of: ";
-const FENCED: &str = "NOREPLICAS Not enough good replicas to write.";
+pub(super) const FENCED: &str = "NOREPLICAS Not enough good replicas to write.";
 const REFUSALS: [&str; 8] = [
     "CLUSTERDOWN Hash slot not served",
     "CLUSTERDOWN The cluster is down",

@@ -41,6 +41,22 @@ impl Scripting {
     }
 }
 
+/// Whether `min-replicas-to-write` has rejected the guard of a wrapped script, and with it the transaction.
+pub(super) fn is_guard_fenced(round: &Round, replies: &[Received]) -> bool {
+    round.is_guarded
+        && !replies[0].is_error()
+        && replies::error_text(&replies[1]) == Some(replies::FENCED)
+}
+
+/// A script that may have failed only for being read-only waits like any write.
+pub(super) fn conclude_read_only(replies: &[Received]) -> Verdict {
+    let reply = replies.last().expect("the script was sent");
+    match replies::error_text(reply).and_then(|text| text.split(' ').next()) {
+        Some("ERR" | "NOPERM") => Verdict::end(End::Declined(replies::FENCED.to_owned())),
+        _ => Verdict::reply(&reply.bytes[..]),
+    }
+}
+
 impl Adapter {
     /// Whether the request is a script that may write without having declared it.
     pub(super) fn needs_guard(&self, args: Args<'_>) -> bool {
@@ -78,6 +94,20 @@ impl Adapter {
             self.send(round, args.from(0));
         }
         self.send_words(round, &["EXEC"]);
+    }
+
+    /// A source that lacks replicas for long must still serve the scripts that only read.
+    pub(super) fn start_read_only(&mut self, round: &mut Round) {
+        let request = round.requests[0].clone();
+        let args = request.args();
+        let name = format!("{}_ro", self.name(args));
+        round.kind = Kind::ReadOnlyScript;
+        round.writes = false;
+        if round.extras.is_asking {
+            self.send_words(round, &["ASKING"]);
+        }
+        let words = Vec::from_iter([name.as_bytes()].into_iter().chain(args.from(1)));
+        self.send(round, words);
     }
 
     /// Apart from the guard, the probes use the client's command, so they need no further permission.

@@ -25,7 +25,7 @@ impl Relay {
             .position(|lane| lane.attachment() == Some(attachment));
         let Some(lane) = lane.filter(|_| !self.is_closed()) else {
             // The source's late messages outlast their attachment. Its events are no longer about this site's keys.
-            if let Event::Push(_, bytes) = event
+            if let Event::Push(0, bytes) = event
                 && let Some(message) =
                     Message::parse(&bytes).filter(|it| !is_event_channel(&it.channel))
             {

@@ -216,6 +216,15 @@ impl Surroundings for Router {
             .min()
     }
 
+    fn is_switching(&self) -> bool {
+        self.node.cluster.as_ref().is_some_and(|cluster| {
+            let view = cluster.cluster_view();
+            view.topology
+                .standby()
+                .is_none_or(|site| site.switch.is_running())
+        })
+    }
+
     fn accepts(&self, credentials: &Credentials) -> bool {
         let acl = self.node.accounts.acl();
         let Credentials::Password { user, sha256 } = credentials else {

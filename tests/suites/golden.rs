@@ -194,6 +194,11 @@ fn groups_of_every_release_resume() {
     open_all("group");
 }
 
+#[test]
+fn a_switched_site_resumes_with_its_time_series() {
+    open_all("switched");
+}
+
 /// Cluster version 2 ("managed") adds atomic slot migration, CLUSTER LAYOUT and cluster-wide settings.
 #[test]
 fn clusters_at_version_2_resume() {

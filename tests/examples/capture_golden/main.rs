@@ -21,7 +21,7 @@ use self::nodes::{Nodes, Stop};
 /// Brings nodes of the given binary into the state that is captured.
 type Scenario = fn(&Path) -> Nodes;
 
-const SCENARIOS: [(&str, Scenario); 7] = [
+const SCENARIOS: [(&str, Scenario); 8] = [
     ("standalone", standalone),
     ("cluster", cluster),
     ("failover", failover),
@@ -29,6 +29,7 @@ const SCENARIOS: [(&str, Scenario); 7] = [
     ("group", group),
     ("managed", managed),
     ("indexed", indexed),
+    ("switched", switched),
 ];
 
 fn main() -> ExitCode {
@@ -177,5 +178,21 @@ fn indexed(binary: &Path) -> Nodes {
     nodes.wait_for(0, "INFO persistence", "aof_rewrite_in_progress:0");
     nodes.write_all_types("b", &[1]);
     nodes.expect("FT.SEARCH golden @field>0 NOCONTENT DIALECT 2 = 2 {a}hash {b}hash");
+    nodes
+}
+
+/// A site that has become active through a switch. It has received a time series by snapshot, and a sample by stream.
+fn switched(binary: &Path) -> Nodes {
+    let mut nodes = Nodes::start(binary, 2, "--appendonly yes --replication-group yes");
+    nodes.add_key(1, "TS.ADD series 1 10 LABELS room hall");
+    let source = nodes::port(1);
+    nodes.run(0, &format!("CLUSTER STANDBY FOLLOW 127.0.0.1:{source}"));
+    nodes.write(1, "a", &[0]);
+    nodes.run(1, "TS.ADD series 2 20");
+    nodes.run(0, "CLUSTER STANDBY SWITCH");
+    nodes.write(0, "b", &[1]);
+    nodes.remove_last();
+    nodes.expect("TS.RANGE series - + = 1 10 2 20");
+    nodes.expect("TS.QUERYINDEX room=hall = series");
     nodes
 }

@@ -203,6 +203,16 @@ impl Nodes {
         self.write(0, tag, replicas);
     }
 
+    /// Runs a write that creates one key on all nodes.
+    pub(crate) fn add_key(&mut self, primary: usize, line: &str) {
+        self.run(primary, line);
+        self.other_keys += 1;
+    }
+
+    pub(crate) fn remove_last(&mut self) {
+        self.nodes.pop();
+    }
+
     pub(crate) fn kill(&mut self, number: usize) {
         self.nodes[number].process.kill();
     }

@@ -6,10 +6,11 @@
 use std::cell::Cell;
 
 use almandine_cluster::topology::AckMode;
+use almandine_cluster::view::Verdict;
 
 use super::{Link, LinkError, healing};
 
-/// The seconds between the turns of two replicas. The first has left the in-sync set by then, unless it is done.
+/// The seconds between the turns of two replicas. The second has heard of the first one's resync by then.
 const TURN_SECONDS: usize = 5;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,12 +64,11 @@ impl Resync {
     }
 }
 
-/// Returns this member's position among the replicas, if its shard can accept writes without it.
+/// Returns this member's position among the replicas, if the others are linked and the shard can accept writes without it.
 fn turn(link: &Link) -> Option<usize> {
-    let (view, params) = (
-        link.node.cluster.as_ref()?.cluster_view(),
-        link.node.params(),
-    );
+    let cluster = link.node.cluster.as_ref()?;
+    let view = cluster.cluster_view();
+    let params = link.node.params();
     let shard = view
         .own_shard()
         .filter(|shard| shard.external_primary.is_none() && healing::is_enabled(&params))?;
@@ -77,10 +77,20 @@ fn turn(link: &Link) -> Option<usize> {
             .replicas(view.shard_id()?)
             .map(|(node, _)| node),
     );
+    let detector = cluster.detector.get();
+    let are_linked = replicas
+        .iter()
+        .filter(|node| **node != view.myself)
+        .all(|node| {
+            detector
+                .peers
+                .get(node)
+                .is_some_and(|peer| peer.is_linked && peer.verdict == Verdict::Reachable)
+        });
     let is_needed = shard.ack_mode == AckMode::Durable
         && shard.in_sync.len() < replicas.len().max(params.min_insync as usize);
     replicas
         .iter()
         .position(|node| *node == view.myself)
-        .filter(|_| !is_needed)
+        .filter(|_| are_linked && !is_needed)
 }

@@ -8,7 +8,7 @@ use almandine_tests::resp::{Client, Value};
 use almandine_tests::scaling::Router;
 use almandine_tests::tier::figure;
 
-use super::fixture::{TIMEOUT, plan, port, start_node};
+use super::fixture::{TIMEOUT, plan, port, start_node, wait_until_healthy};
 
 const KEYS: usize = 20;
 const WRITES: &[&str] = &[
@@ -193,7 +193,8 @@ fn a_short_query_cannot_multiply_its_reply() {
 
 #[test]
 fn a_query_that_could_cause_a_failover_is_refused() {
-    let node = start_node(&[]);
+    let node = start_node(&["--replication-group", "yes"]);
+    wait_until_healthy(port(&node), 1);
     let mut client = node.client();
     let samples = String::from_iter((0..20_000).map(|time| format!(" s {time} 1")));
     run(

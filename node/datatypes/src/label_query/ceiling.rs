@@ -9,38 +9,58 @@ use super::Match;
 use super::filter::size_of_labels;
 use crate::CommandResult;
 
-const STEPS_MAX: usize = 1 << 31;
+/// The steps per millisecond of the timeout. A shorter timeout than the default does not lower the ceiling.
+const STEPS_PER_MS: usize = 300_000;
+const TIMEOUT_MIN_MS: u64 = 7000;
 /// The steps for testing a series, and for looking up, sorting and returning a match.
 pub(super) const CANDIDATE_STEPS: usize = 128;
 pub(super) const MATCH_STEPS: usize = 1536;
 /// The steps for decoding a sample, and for each aggregation of it.
 pub(super) const SAMPLE_STEPS: usize = 5;
 const VALUE_STEPS: usize = 128;
-/// No result can have this many values.
-pub(super) const TOO_MANY_VALUES: usize = STEPS_MAX / VALUE_STEPS + 1;
-/// Steps cannot predict a disk.
-const TIER_TIMEOUT: Duration = Duration::from_secs(2);
 
 const EXCEEDED: CommandError = CommandError::new(
-    "ERR work limit exceeded: the label query covers too many series or samples; narrow its filter or range",
+    "ERR work limit exceeded: the label query covers too many series or samples; narrow its filter or range, or raise cluster-stall-timeout",
 );
 
 /// The work of one node on a part of a query.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub struct Ceiling {
+    steps_max: usize,
+    /// Steps cannot predict a disk.
+    tier_timeout: Duration,
     spent: usize,
     first_cold_read: Option<Instant>,
 }
 
 impl Ceiling {
+    /// A timeout of 0 sets no ceiling.
+    pub fn new(stall_timeout_ms: u64) -> Ceiling {
+        let timeout_ms = match stall_timeout_ms {
+            0 => u64::MAX,
+            ms => ms.max(TIMEOUT_MIN_MS),
+        };
+        Ceiling {
+            steps_max: (timeout_ms as usize).saturating_mul(STEPS_PER_MS),
+            tier_timeout: Duration::from_millis(timeout_ms / 2),
+            spent: 0,
+            first_cold_read: None,
+        }
+    }
+
+    /// Returns a number of values that no result can have.
+    pub(super) fn too_many_values(&self) -> usize {
+        self.steps_max / VALUE_STEPS + 1
+    }
+
     pub(super) fn spend(&mut self, steps: usize) -> CommandResult {
         self.spent = self.spent.saturating_add(steps);
-        (self.spent <= STEPS_MAX).then_some(()).ok_or(EXCEEDED)
+        (self.spent <= self.steps_max).then_some(()).ok_or(EXCEEDED)
     }
 
     pub(super) fn admit_cold_read(&mut self) -> CommandResult {
         let first = self.first_cold_read.get_or_insert_with(Instant::now);
-        (first.elapsed() < TIER_TIMEOUT)
+        (first.elapsed() < self.tier_timeout)
             .then_some(())
             .ok_or(EXCEEDED)
     }

@@ -83,13 +83,21 @@ pub struct Match {
 impl Query<'_> {
     /// Reads the matching series whose keys this shard `owns`.
     pub fn read(
-        &self,
+        &mut self,
         db: &mut Db,
         owns: &dyn Fn(&[u8]) -> bool,
+        mut ceiling: Ceiling,
     ) -> Result<Vec<Match>, CommandError> {
         let mut budget = Budget::default();
         let mut matches = Vec::new();
-        let mut ceiling = Ceiling::default();
+        if let Output::Ranges(ranges) = &mut self.output {
+            // The query fails at this many rows, so even one series need not yield more.
+            let options = &mut ranges.options;
+            let rows_max = ceiling
+                .too_many_values()
+                .div_ceil(options.aggregations().len().max(1));
+            options.count = Some(options.count.unwrap_or(rows_max).min(rows_max));
+        }
         let mut selected = self.filter.select(&db.labels, &mut budget, &mut ceiling)?;
         selected.retain(|series| owns(&series.key));
         if let Output::Ranges(ranges) = &self.output

@@ -3,7 +3,6 @@
 use almandine_catalog::CommandError;
 use almandine_storage::time_series::Aggregation;
 
-use super::ceiling::TOO_MANY_VALUES;
 use super::filter::Filter;
 use super::{Grouping, Output, Query, Ranges, Shown};
 use crate::time_series::RangeOptions;
@@ -122,9 +121,6 @@ fn mrange<'a>(command: &str, words: Words<'a>) -> Result<Query<'a>, CommandError
         options.count = None;
     }
     let reads_all = options.count.is_none();
-    // The query fails at this many rows, so even one series need not yield more.
-    let rows_max = TOO_MANY_VALUES.div_ceil(options.aggregations().len().max(1));
-    options.count = Some(options.count.unwrap_or(rows_max).min(rows_max));
     let ranges = Ranges {
         options,
         reads_in_reverse,

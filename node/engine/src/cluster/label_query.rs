@@ -2,7 +2,7 @@
 
 use almandine_catalog::CommandError;
 use almandine_cluster::slot::{Slot, SlotSet};
-use almandine_datatypes::label_query::{Match, Query};
+use almandine_datatypes::label_query::{Ceiling, Match, Query};
 use almandine_datatypes::time_series::Rows;
 use almandine_storage::Databases;
 use serde::{Deserialize, Serialize};
@@ -48,6 +48,7 @@ impl LabelRequest {
         &self,
         dbs: &mut Databases,
         slots: &SlotSet,
+        ceiling: Ceiling,
     ) -> Result<Vec<u8>, CommandError> {
         if self.db >= dbs.count() {
             return Err(CommandError::new(
@@ -55,8 +56,12 @@ impl LabelRequest {
             ));
         }
         let words = self.words();
-        let query = Query::parse(&self.command, &words)?;
-        let mut matches = query.read(&mut dbs[self.db], &|key| slots.contains(Slot::of(key)))?;
+        let mut query = Query::parse(&self.command, &words)?;
+        let mut matches = query.read(
+            &mut dbs[self.db],
+            &|key| slots.contains(Slot::of(key)),
+            ceiling,
+        )?;
         let series = matches
             .iter_mut()
             .map(|Match { key, labels, rows }| Series {

@@ -26,11 +26,14 @@ fn run(call: &mut NodeCall<'_>) -> CommandResult {
         )));
     }
     let words = Vec::from_iter(call.args.from(1));
-    let query = Query::parse(call.command.name, &words)?;
+    let mut query = Query::parse(call.command.name, &words)?;
+    // A standalone node cannot be failed over.
+    let member = call.cluster.cluster_view();
+    let ceiling = Ceiling::new(member.map_or(0, |_| call.params.cluster_stall_timeout));
     let (user, db) = (call.session.login.user().clone(), call.db);
     let may_read = move |key: &[u8]| user.is_unrestricted() || user.may_read_in(db, key);
     if !call.cluster.is_cluster() {
-        let matches = query.read(&mut call.dbs[db], &|_| true)?;
+        let matches = query.read(&mut call.dbs[db], &|_| true, ceiling)?;
         return query.write(matches, &may_read, &mut call.reply);
     }
     let peers = peers(call)?;
@@ -46,7 +49,7 @@ fn run(call: &mut NodeCall<'_>) -> CommandResult {
             request: request.clone(),
         };
         let answers = peers.gather(subject, deadline).await?;
-        combine(&request, answers, &may_read, version)
+        combine(&request, answers, &may_read, version, ceiling)
             .map_err(|error| Error::Cluster(String::from_utf8_lossy(error.text_bytes()).into()))
     }));
     queries::complete(call, task)
@@ -66,9 +69,9 @@ fn combine(
     answers: Vec<Chunks>,
     may_read: &dyn Fn(&[u8]) -> bool,
     version: Version,
+    mut ceiling: Ceiling,
 ) -> Result<Chunks, CommandError> {
     let (mut matches, mut out) = (Vec::new(), Vec::new());
-    let mut ceiling = Ceiling::default();
     for answer in answers.into_iter().flatten() {
         for series in decode_matches(&answer)? {
             ceiling.admit(&series)?;

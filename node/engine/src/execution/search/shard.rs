@@ -1,5 +1,6 @@
 //! Accepts the search requests of other nodes.
 
+use almandine_datatypes::label_query::Ceiling;
 use almandine_protocol::Version;
 use almandine_search::{Chunks, Task};
 use futures_channel::oneshot;
@@ -72,8 +73,9 @@ impl Engine {
                 return Err(retry("is running a script"));
             }
             (Subject::Labels { slots, request }, _) => {
+                let ceiling = Ceiling::new(self.core.params.cluster_stall_timeout);
                 let matches = request
-                    .answer(&mut self.core.keyspace.dbs, &slots)
+                    .answer(&mut self.core.keyspace.dbs, &slots, ceiling)
                     .map_err(|error| {
                         Answer::Failed(String::from_utf8_lossy(error.text_bytes()).into())
                     })?;

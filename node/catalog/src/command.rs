@@ -529,7 +529,7 @@ pub enum Group {
     Array,
     /// `pathhash`
     PathHash,
-    /// `module`: the commands of a [`Module`].
+    /// `module`: the commands of a built-in module.
     Module,
     /// `bitmap`
     Bitmap,

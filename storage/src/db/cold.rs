@@ -118,7 +118,7 @@ impl ColdKeys<'_> {
             .is_some_and(|entry| entry.cold().is_some() || entry.has_parts())
     }
 
-    /// See [`Tables::prefetch`].
+    /// See `Tables::prefetch`.
     pub fn prefetch<'k>(self, keys: impl Iterator<Item = &'k [u8]>) {
         self.0.prefetch(keys);
     }

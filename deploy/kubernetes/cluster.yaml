@@ -76,7 +76,7 @@ metadata:
   labels: {app.kubernetes.io/name: almandine-cluster}
   annotations:
     almandine/fixed-values: cluster
-    almandine/pod-checksum: "3a64540a508fb5a4363e9b34758eafc503bd0f5cb32096d078e15a58f0380634"
+    almandine/pod-checksum: "7f8641e3d8c7a1203e0924f511ff72aaab560521d7757968835fbf387c7f0874"
 spec:
   serviceName: almandine-cluster-nodes
   replicas: 6

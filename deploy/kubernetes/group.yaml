@@ -77,7 +77,7 @@ metadata:
   labels: {app.kubernetes.io/name: almandine}
   annotations:
     almandine/fixed-values: group mymaster
-    almandine/pod-checksum: "7e2bc661d0dfa629bf0411d52556932ee1f5c79930b0ea217528ebd5c75cc4cb"
+    almandine/pod-checksum: "8a5add72676e707f175a5d8382b450bf08d751b0acd2bf4da120779ea37bd082"
 spec:
   serviceName: almandine-nodes
   replicas: 3

@@ -149,7 +149,7 @@ const LINK_RULES: &[Rule] = &[
     Rule {
         severity: Severity::Note,
         message: "the stream from the source is held on",
-        remedy: "It resumes when another shard has the slots that moved. If that lasts, check the links of the other shards.",
+        remedy: "It resumes by itself. If that lasts, check the links of the other shards, and stop moving slots at the source.",
         applies: |node| node.site_link() == Some("held"),
         reason: Some("site_link_problem"),
     },

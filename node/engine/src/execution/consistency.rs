@@ -56,6 +56,9 @@ pub(super) struct Consistency {
     ack_epoch: u64,
     /// Whether the output of the batch depends on the dataset.
     output_depends_on_data: bool,
+    /// The journal offset after a standby's marker that starts this batch. Output does not wait for a marker alone,
+    /// because it may be the handshake of the very replica that would have to confirm it.
+    pub(super) marker_end: Option<u64>,
 }
 
 impl Consistency {
@@ -121,6 +124,8 @@ impl Core {
     #[inline]
     pub fn take_output_barrier(&mut self, journalled: Option<Journalled>) -> Option<WriteBarrier> {
         let output_depends_on_data = std::mem::take(&mut self.consistency.output_depends_on_data);
+        let marker_end = self.consistency.marker_end.take();
+        let journalled = journalled.filter(|it| it.is_awaited || Some(it.offset) != marker_end);
         let (journal, ack_epoch) = (&self.node.journal, self.consistency.ack_epoch);
         let must_wait = match self.consistency.is_durable_primary {
             true => output_depends_on_data || journalled.is_some(),

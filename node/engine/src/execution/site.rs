@@ -77,8 +77,15 @@ impl SiteStream {
             && !core.role.lacks_lease()
         {
             let changes = &mut core.keyspace.changes;
+            let is_first = changes
+                .writes
+                .as_ref()
+                .is_some_and(|writes| writes.bytes().is_empty());
             changes.journal_unawaited(GETACK);
             changes.journal_unawaited(&[b"PING", &marker.encode()]);
+            let writes = changes.writes.as_ref().filter(|_| is_first);
+            core.consistency.marker_end =
+                writes.map(|writes| core.node.journal.offset() + writes.bytes().len() as u64);
             self.is_marker_due = false;
         }
     }

@@ -238,7 +238,18 @@ async fn apply(
         }
         connection.consume(used);
     }
+    done.wants_acknowledgement |= done.requests > 0 && mirror.is_none() && is_leaving_source(link);
     Ok(done)
+}
+
+/// Whether a switch from Redis or Valkey waits for this replica. Their streams do not ask it to acknowledge.
+fn is_leaving_source(link: &Link) -> bool {
+    link.node.cluster.as_ref().is_some_and(|cluster| {
+        let view = cluster.cluster_view();
+        view.topology
+            .standby()
+            .is_some_and(|site| site.peer.is_foreign() && site.switch.is_running())
+    })
 }
 
 /// Keeps the first `count` requests, and returns their length. The others are parsed again.

@@ -228,7 +228,7 @@ async fn apply(
             if applied.is_err() {
                 tier::replace_damaged(link)?;
             }
-            done.wants_acknowledgement |= applied?.wants_ack;
+            done.wants_acknowledgement |= applied?.wants_ack || is_leaving_source(link);
             done.requests += batch.requests.len();
         }
         if let Some((_, payload)) = answer {
@@ -238,7 +238,6 @@ async fn apply(
         }
         connection.consume(used);
     }
-    done.wants_acknowledgement |= done.requests > 0 && mirror.is_none() && is_leaving_source(link);
     Ok(done)
 }
 

@@ -155,19 +155,28 @@ pub(super) fn write(
     let dialects = ["dialect_1", "dialect_2", "dialect_3", "dialect_4"]
         .into_iter()
         .zip(usage.queries.map(|count| Count(count.min(1))));
-    let errors = vec![
-        ("indexing failures", Count(failures)),
-        ("last indexing error", Word(last(0))),
-        ("last indexing error key", Bulk(last(1))),
-    ];
-    let names = fields.map(|field| Map(names(field)));
+    // Failures are not counted by field, but go-redis panics without the entry.
+    let statistics = fields.map(|field| {
+        let mut pairs = names(field);
+        pairs.push(errors(0, b"N/A", b"N/A"));
+        Map(pairs)
+    });
     pairs.extend([
         ("dialect_stats", Map(dialects.collect())),
-        ("Index Errors", Map(errors)),
-        ("field statistics", List(names.collect())),
+        errors(failures, last(0), last(1)),
+        ("field statistics", List(statistics.collect())),
         ("unlinked_vectors", Count(unlinked)),
     ]);
     Map(pairs).write(reply);
+}
+
+fn errors<'a>(count: usize, error: &'a [u8], key: &'a [u8]) -> (&'static str, Item<'a>) {
+    let pairs = vec![
+        ("indexing failures", Count(count)),
+        ("last indexing error", Word(error)),
+        ("last indexing error key", Bulk(key)),
+    ];
+    ("Index Errors", Map(pairs))
 }
 
 fn names(field: &Field) -> Vec<(&'static str, Item<'_>)> {

@@ -46,6 +46,8 @@ pub struct SiteStatus {
     pub caught_up_ms: Option<u64>,
     /// The counterpart's config epoch at that time.
     caught_up_epoch: Option<u64>,
+    /// When a sample last had a new slot. A migration that is undone leaves the config epoch as it was.
+    gained_ms: Option<u64>,
     /// The latest sample, and when its poll started.
     pub sample: Option<Arc<(u64, Sample)>>,
     pub shards: Arc<Vec<PeerShard>>,
@@ -70,9 +72,11 @@ pub struct Coordinator {
 impl SiteStatus {
     /// Whether a foreign counterpart may have received slots in the part of its stream that this shard lacks.
     pub fn may_have_imported(&self) -> bool {
-        self.sample
-            .as_deref()
-            .is_none_or(|(_, sample)| sample.config_epoch != self.caught_up_epoch)
+        self.gained_ms > self.caught_up_ms
+            || self
+                .sample
+                .as_deref()
+                .is_none_or(|(_, sample)| sample.config_epoch != self.caught_up_epoch)
     }
 }
 
@@ -179,6 +183,11 @@ impl Coordinator {
                 status.shards = Arc::new(shards.clone());
             }
             if let Some(sample) = &sighting.sample {
+                if let Some((_, earlier)) = status.sample.as_deref()
+                    && !sample.slots.without(&earlier.slots).is_empty()
+                {
+                    status.gained_ms = Some(sighting.at_ms);
+                }
                 status.sample = Some(Arc::new((sighting.at_ms, sample.clone())));
                 if site.is_standby() {
                     self.lag.record(sighting.at_ms, sample.clone());
@@ -209,13 +218,20 @@ impl Coordinator {
         let is_needless = |sample: &Sample| is_synced && sample.slots.without(&complete).is_empty();
         self.candidate.take_if(|(_, earlier)| {
             earlier.slots = earlier.slots.intersection(&sample.slots);
-            is_needless(earlier) || !sample.contains(&earlier.history, earlier.offset)
+            // With another config epoch, its slots may have left and returned between two polls.
+            is_needless(earlier)
+                || earlier.config_epoch != sample.config_epoch
+                || !sample.contains(&earlier.history, earlier.offset)
         });
         if is_needless(sample) {
             return None;
         }
-        self.candidate
-            .get_or_insert_with(|| (sighting.claim_version, sample.clone()));
+        // A slot that is released later needs a later sample, because its keys may be deleted after this one.
+        self.candidate.get_or_insert_with(|| {
+            let mut missing = sample.clone();
+            missing.slots.subtract(&complete);
+            (sighting.claim_version, missing)
+        });
         let (version, Sample { slots, .. }) = self
             .candidate
             .take_if(|(_, sample)| sample.is_within(local.history, local.stored_offset))?;

@@ -143,6 +143,49 @@ fn a_source_that_has_lost_its_keys_deletes_no_users() {
     assert_eq!(standby.call(0, "AUTH app secret"), Value::ok());
 }
 
+/// Moves slot 13252, with `key0`, from node 1 to node 0 and back. A large write to node 1 follows each move.
+fn move_a_slot_and_back(source: &Site) {
+    for (from, to) in [(1, 0), (0, 1)] {
+        let set_slot = |node, state: &str, other| {
+            source.order(
+                node,
+                &format!("CLUSTER SETSLOT 13252 {state} {}", source.id(other)),
+            );
+        };
+        set_slot(to, "IMPORTING", from);
+        set_slot(from, "MIGRATING", to);
+        source.order(
+            from,
+            &format!("MIGRATE 127.0.0.1 {} key0 0 60000", source.port(to)),
+        );
+        set_slot(to, "NODE", to);
+        set_slot(from, "NODE", to);
+        source.order(1, &format!("SET a {}", "#".repeat(200_000)));
+    }
+}
+
+#[test]
+#[ignore = "needs Redis 8"]
+fn a_returned_slot_is_incomplete_until_its_keys_are_back() {
+    let mut source = Site::cluster(foreign_plan(Server::newest_redis()), 2, 0, 0);
+    let mut standby = Site::cluster(plan(), 2, 0, 0);
+    standby.allow_warning("WARN");
+    source.order(1, "SET key0 0");
+    standby.follow(&source.host_port(0));
+    standby.kill_all();
+    move_a_slot_and_back(&source);
+    source.order(1, "SET key1 1");
+    standby.restart_all();
+    standby.await_keys(2);
+    let logs = standby.logs();
+    assert!(logs.contains("has caught up slots=13252-13252\n"), "{logs}");
+    standby.await_sync();
+    source.kill_all();
+    standby.order(0, "CLUSTER STANDBY PROMOTE");
+    standby.await_role("detached");
+    standby.await_keys(2);
+}
+
 #[test]
 #[ignore = "needs Redis 8"]
 fn a_promotion_keeps_a_slot_that_left_and_returned_within_the_lag() {
@@ -166,24 +209,7 @@ fn a_promotion_keeps_a_slot_that_left_and_returned_within_the_lag() {
         .expect("a reply");
     standby.await_keys(2);
     standby.kill_all();
-    // The slot of `key0` is 13252, and that of `a` 15495.
-    for (from, to) in [(1, 0), (0, 1)] {
-        let set_slot = |node, state: &str, other| {
-            source.order(
-                node,
-                &format!("CLUSTER SETSLOT 13252 {state} {}", source.id(other)),
-            );
-        };
-        set_slot(to, "IMPORTING", from);
-        set_slot(from, "MIGRATING", to);
-        source.order(
-            from,
-            &format!("MIGRATE 127.0.0.1 {} key0 0 60000", source.port(to)),
-        );
-        set_slot(to, "NODE", to);
-        set_slot(from, "NODE", to);
-        source.order(1, &format!("SET a {}", "#".repeat(200_000)));
-    }
+    move_a_slot_and_back(&source);
     // The deletion arrives, and the return of the key does not.
     proxy.hold_new_connections(|bytes, total| total > 100_000 && bytes.starts_with(b"##"));
     standby.restart_all();

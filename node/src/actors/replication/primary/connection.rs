@@ -271,6 +271,11 @@ impl Connection {
         self.received - (self.unread.len() + self.ahead.1) as u64
     }
 
+    /// Returns the bytes from [`Connection::consumed`] to [`Connection::received`], in pieces.
+    pub(super) fn buffered(&self) -> impl Iterator<Item = &[u8]> {
+        std::iter::once(&self.unread[..]).chain(self.ahead.0.iter().map(|piece| &piece[..]))
+    }
+
     /// Receives for `time`, without adding to `unread`, which would make consuming it slow.
     pub(super) async fn read_ahead(&mut self, time: Duration) -> Result<(), LinkError> {
         self.wake_at(1)?;

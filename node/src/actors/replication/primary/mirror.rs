@@ -22,7 +22,7 @@ use tracing::warn;
 
 use super::connection::{AHEAD_MAX, Connection};
 use super::handshake::Primary;
-use super::{Link, LinkError, quarantine, site_handshake};
+use super::{Link, LinkError, migrations, quarantine, site_handshake};
 use crate::actors::planted::Bug;
 use crate::actors::task::{self, AbortOnDrop};
 
@@ -147,11 +147,7 @@ impl<'a> Mirror<'a> {
             let stop = if end <= self.passed {
                 None
             } else if checks_deletions {
-                let deletes = ["del", "unlink", "trimslots"]
-                    .iter()
-                    .any(|name| args.is(0, name))
-                    || (args.is(0, "cluster") && args.is(1, "flushslot"));
-                deletes.then_some(Stop::Deletion)
+                migrations::is_deletion(args).then_some(Stop::Deletion)
             } else if args.len() == 2 && args.is(0, "ping") && !self.is_foreign {
                 let marker = Marker::decode(args.at(1))
                     .filter(|marker| marker.site_epoch == self.site_epoch);
@@ -204,8 +200,8 @@ impl<'a> Mirror<'a> {
     /// Returns the position up to which the deletions of a foreign source may be applied.
     ///
     /// A sample does not show a slot that has left and returned. Its keys are back only at the sample's offset, so the
-    /// stream must have arrived up to there. A shard that is too far behind for that gives up its slots, if one may have
-    /// returned.
+    /// stream must have arrived up to there. The shard gives up such a slot meanwhile, because it could die halfway. A
+    /// shard that is too far behind to find out gives up all its slots, if one may have returned.
     async fn pass_deletions(&self, connection: &mut Connection) -> Result<u64, LinkError> {
         let received = connection.received();
         let (mut claim, offset) = self.sample_slots(connection).await?;
@@ -230,7 +226,17 @@ impl<'a> Mirror<'a> {
             }
             (progress.1.elapsed() > self.link.timeout()).then_some(Err(LinkError::Timeout))
         };
-        self.wait(AWAITS_STREAM, connection, has_arrived).await?
+        let passed = self.wait(AWAITS_STREAM, connection, has_arrived).await??;
+        let slots = migrations::returned_slots(connection.buffered()).await;
+        if !slots.is_empty() {
+            claim.slots.subtract(&slots);
+            // This also revokes a claim that is still on its way into the log.
+            let view = self.view()?;
+            let node = view.myself;
+            propose(&self.link.node, &view, SiteChange::Release { node, slots });
+            self.release(&claim, connection).await?;
+        }
+        Ok(passed)
     }
 
     /// Checks that the snapshot which the source has started lacks no slot of which this shard has the only copy.

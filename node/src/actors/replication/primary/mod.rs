@@ -24,6 +24,7 @@ mod healing;
 mod load;
 mod login;
 mod machine;
+mod migrations;
 mod mirror;
 mod probes;
 mod process;

@@ -1,0 +1,136 @@
+//! Recognizes slot migrations in the stream of a Redis or Valkey cluster, where they look like ordinary writes.
+
+use almandine_catalog::Args;
+use almandine_cluster::slot::{Slot, SlotSet};
+use almandine_protocol::{Batch, Limits, Parser};
+
+/// Whether the request may remove keys that have moved to another shard.
+pub(super) fn is_deletion(args: Args<'_>) -> bool {
+    deletes_keys(args) || deletes_slots(args)
+}
+
+fn deletes_keys(args: Args<'_>) -> bool {
+    args.is(0, "del") || args.is(0, "unlink")
+}
+
+fn deletes_slots(args: Args<'_>) -> bool {
+    args.is(0, "trimslots") || (args.is(0, "cluster") && args.is(1, "flushslot"))
+}
+
+/// Returns at least the slots that a part of the stream deletes and then imports again.
+pub(super) async fn returned_slots(pieces: impl Iterator<Item = &[u8]>) -> SlotSet {
+    let mut moves = Moves::default();
+    let (mut parser, mut batch, mut unread) = (Parser::default(), Batch::default(), Vec::new());
+    for piece in pieces {
+        unread.extend_from_slice(piece);
+        loop {
+            batch.clear();
+            let Ok(used) = parser.parse(&unread, &Limits::STREAM, &mut batch) else {
+                return SlotSet::full();
+            };
+            for request in 0..batch.requests.len() {
+                let (buffer, spans) = batch.slices(&unread, request);
+                moves.note(Args::new(buffer, spans));
+            }
+            if used == 0 {
+                break;
+            }
+            unread.drain(..used);
+        }
+        tokio::task::yield_now().await;
+    }
+    moves.returned
+}
+
+#[derive(Default)]
+struct Moves {
+    deleted: SlotSet,
+    returned: SlotSet,
+}
+
+impl Moves {
+    fn note(&mut self, args: Args<'_>) {
+        if deletes_keys(args) {
+            for key in args.from(1) {
+                self.deleted.insert(Slot::of(key));
+            }
+        } else if deletes_slots(args) {
+            self.deleted = SlotSet::full();
+        } else if args.is(0, "cluster") && args.is(1, "syncslots") {
+            let imported = imported_slots(args).unwrap_or_else(SlotSet::full);
+            self.returned
+                .union_with(&self.deleted.intersection(&imported));
+        } else if args.is(0, "restore-asking")
+            && let Some(slot) = args.get(1).map(Slot::of)
+            && self.deleted.contains(slot)
+        {
+            self.returned.insert(slot);
+        }
+    }
+}
+
+/// Returns the slots whose atomic import a CLUSTER SYNCSLOTS announces, or `None` if its format is unknown.
+fn imported_slots(args: Args<'_>) -> Option<SlotSet> {
+    let word = |at| str::from_utf8(args.get(at)?).ok();
+    let mut ranges = Vec::new();
+    if args.is(2, "establish") {
+        // Valkey: ESTABLISH ... SLOTSRANGE first last [first last ...]
+        let start = (3..args.len()).find(|&at| args.is(at, "slotsrange"))?;
+        for at in (start + 1..args.len()).step_by(2) {
+            ranges.push(format!("{}-{}", word(at)?, word(at + 1)?));
+        }
+    } else if args.is(2, "conf") && args.is(3, "asm-task") {
+        // Redis: CONF ASM-TASK id:source:target:operation:state:ranges
+        match Vec::from_iter(word(4)?.split(':'))[..] {
+            [_, _, _, "migrate", ..] => {}
+            [_, _, _, "import", _, list] => ranges.extend(list.split(' ').map(str::to_owned)),
+            _ => return None,
+        }
+    }
+    let ranges: Option<Vec<_>> = ranges.iter().map(|it| Slot::parse_range(it)).collect();
+    Some(ranges?.into_iter().flatten().collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use almandine_protocol::write_request;
+
+    use super::*;
+
+    #[test]
+    fn only_an_import_after_a_deletion_counts_as_a_return() {
+        let only_a = SlotSet::from_iter([Slot::of(b"a")]);
+        let none = SlotSet::default();
+        let system = actix::System::new();
+        for (lines, expected) in [
+            ("DEL b a;SET b 1;RESTORE-ASKING {a}x 0 v", &only_a),
+            (
+                "UNLINK a b;CLUSTER SYNCSLOTS ESTABLISH NAME n SLOTSRANGE 0 9 15000 16000",
+                &only_a,
+            ),
+            (
+                "TRIMSLOTS RANGES 1 0 16383;CLUSTER SYNCSLOTS CONF ASM-TASK i:s:t:import:none:15495-15495",
+                &only_a,
+            ),
+            ("DEL a;CLUSTER SYNCSLOTS CONF ASM-TASK unknown", &only_a),
+            (
+                "DEL a;CLUSTER SYNCSLOTS CONF ASM-TASK i:s:t:migrate:none:0-16383",
+                &none,
+            ),
+            (
+                "RESTORE-ASKING a 0 v;DEL a;RESTORE a 0 v;CLUSTER SYNCSLOTS ACK",
+                &none,
+            ),
+        ] {
+            let mut stream = Vec::new();
+            for line in lines.split(';') {
+                let words = Vec::from_iter(line.split(' ').map(str::as_bytes));
+                write_request(words.into_iter(), &mut stream);
+            }
+            for size in 1..=stream.len() {
+                let returned = system.block_on(returned_slots(stream.chunks(size)));
+                assert_eq!(&returned, expected, "{lines} in pieces of {size}");
+            }
+        }
+    }
+}

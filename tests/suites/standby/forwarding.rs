@@ -72,21 +72,25 @@ fn scripts_run_once(server: Server) {
     for client in &mut clients {
         check(client, "EVAL return(redis.call('EXISTS','n')) 0", "0");
     }
+    check(direct, "ACL SETUSER limited -eval_ro", "OK");
+    check(&mut clients[1], "EVAL return(1) 0", "1");
+    check(&mut clients[1], &format!("{INCREMENT} n"), FENCED);
+    check(direct, LIMITED, "OK");
     check(direct, "CONFIG SET min-replicas-to-write 0", "OK");
+    for client in &mut clients {
+        let script = "EVAL redis.call('PUBLISH','c','m');return{redis.pcall('INCR','n')} 0";
+        fenced(direct, client, script);
+        expect(client, "1");
+        assert!(call(direct, &["INFO", "commandstats"]).contains("cmdstat_publish:calls=1,"));
+        check(direct, "GETDEL n", "1");
+    }
     let [client, _, watcher] = &mut clients;
     check(watcher, "MULTI", "OK");
     assert_eq!(call(watcher, &["EVAL", body, "0", FENCED]), "QUEUED");
     check(watcher, "EXEC", FENCED);
-    fenced(
-        direct,
-        client,
-        "EVAL redis.call('PUBLISH','c','m');return{redis.pcall('INCR','n')} 0",
-    );
-    expect(client, "2");
-    assert!(call(direct, &["INFO", "commandstats"]).contains("cmdstat_publish:calls=1,"));
     // A source without free memory queues no command.
     check(direct, "CONFIG SET maxmemory 1", "OK");
-    check(client, "EVAL return(redis.call('GET','n')) 0", "2");
+    check(client, "EVAL return(redis.call('GET','n')) 0", "1");
 }
 
 #[test]

@@ -21,12 +21,20 @@ pub(super) enum Departure {
     Drained,
 }
 
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Retirement {
+    #[default]
+    Abrupt,
+    /// The home shard of this site takes over after a switch.
+    Handover,
+}
+
 impl Adapter {
-    /// Prepares for [`Adapter::close`]. `is_switch` says that the home shard of this site takes over after a switch.
-    pub fn retire(&mut self, is_switch: bool) {
-        self.departure = match is_switch {
-            true => Departure::Planned,
-            false => Departure::Abrupt,
+    /// Prepares for [`Adapter::close`].
+    pub fn retire(&mut self, retirement: Retirement) {
+        self.departure = match retirement {
+            Retirement::Handover => Departure::Planned,
+            Retirement::Abrupt => Departure::Abrupt,
         };
         self.continue_departure();
     }

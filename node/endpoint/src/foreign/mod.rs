@@ -28,6 +28,7 @@ use almandine_forwarding::wire::{
 use almandine_protocol::{Limits, Parser, Reply, Version, write_request};
 
 use self::departure::Departure;
+pub use self::departure::Retirement;
 use self::frames::{Frames, Received};
 use self::scripts::Scripting;
 use crate::messages::source_history;
@@ -54,6 +55,9 @@ pub trait Surroundings {
 
     /// Whether the source's fence may be that of a switch, and so ends soon.
     fn is_switching(&self) -> bool;
+
+    /// Whether a switch has reached the stage that raises the fence.
+    fn is_draining(&self) -> bool;
 }
 
 pub struct Adapter {
@@ -115,6 +119,8 @@ enum Kind {
     /// Finds out whether the user may run a script in a transaction.
     Trial,
     WrappedScript,
+    /// The guard of a script that cannot run in a transaction.
+    Guard,
     ProbedScript,
     /// A script whose guard was refused, in case it only reads.
     ReadOnlyScript,
@@ -307,9 +313,10 @@ impl Adapter {
                 self.start_read_only(round);
                 return None;
             }
-            (Kind::ReadOnlyScript, None) => scripts::conclude_read_only(&replies),
+            (Kind::ReadOnlyScript, None) => return self.conclude_read_only(round, &replies),
             (Kind::WrappedScript, refusal) => self.conclude_wrapped(round, &replies, refusal),
-            (Kind::ProbedScript, _) => self.conclude_probed(round, &replies, around),
+            (Kind::Guard, _) => return self.conclude_guard(round, &replies[0], around),
+            (Kind::ProbedScript, _) => scripts::conclude_probed(&replies, around),
             (_, Some(end)) => Verdict::end(end),
             // The source checks the permissions before it rejects keys of several slots.
             (Kind::Check, _) if replies[0].bytes.starts_with(b"-CROSSSLOT") => {
@@ -359,7 +366,7 @@ impl Adapter {
         {
             return Some(Verdict::error(UNCONFIRMED));
         } else if policy.effects.contains(Effects::SCRIPT) {
-            self.start_script(round, args);
+            return self.start_script(round, args, around);
         } else if let Some(at) = replies::cursor_position(name) {
             return self.start_scan(round, args, at);
         } else if self.start_blocking(round, args).is_none() {

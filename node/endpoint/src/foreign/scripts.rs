@@ -1,7 +1,8 @@
 //! A script can return any error, also after it has written, so its reply never proves a refusal.
 //!
 //! It therefore runs in a transaction: the source's refusal aborts that, while the script's own error is a result. Where
-//! no transaction is possible, it runs between two sets of *probes*, which the source refuses for the same reasons.
+//! no transaction is possible, it runs between two sets of *probes*, which the source refuses only if it would not
+//! start the script.
 
 use almandine_catalog::Args;
 use almandine_forwarding::wire::End;
@@ -48,12 +49,19 @@ pub(super) fn is_guard_fenced(round: &Round, replies: &[Received]) -> bool {
         && replies::error_text(&replies[1]) == Some(replies::FENCED)
 }
 
-/// A script that may have failed only for being read-only waits like any write.
-pub(super) fn conclude_read_only(replies: &[Received]) -> Verdict {
-    let reply = replies.last().expect("the script was sent");
-    match replies::error_text(reply).and_then(|text| text.split(' ').next()) {
-        Some("ERR" | "NOPERM") => Verdict::end(End::Declined(replies::FENCED.to_owned())),
-        _ => Verdict::reply(&reply.bytes[..]),
+fn await_fence() -> Verdict {
+    Verdict::end(End::Declined(replies::FENCED.to_owned()))
+}
+
+pub(super) fn conclude_probed(replies: &[Received], around: &impl Surroundings) -> Verdict {
+    let refusal = |reply| replies::refusal(reply, around);
+    let (before, rest) = replies.split_at(replies.len() / 2);
+    let is_confirmed = [before, &rest[1..]]
+        .iter()
+        .all(|probes| probes.iter().any(|reply| refusal(reply).is_some()));
+    match refusal(&rest[0]) {
+        Some(end) if is_confirmed => Verdict::end(end),
+        _ => Verdict::reply(&rest[0].bytes[..]),
     }
 }
 
@@ -66,34 +74,49 @@ impl Adapter {
         }
     }
 
-    pub(super) fn start_script(&mut self, round: &mut Round, args: Args<'_>) {
+    /// Whether a script may run in a transaction, as far as is known. EXEC would end a watch.
+    fn may_wrap(&self) -> bool {
+        self.remote.scripting.allows_transactions != Some(false)
+            && self.remote.watch.is_none()
+            && !self.is_subscriber()
+    }
+
+    pub(super) fn start_script(
+        &mut self,
+        round: &mut Round,
+        args: Args<'_>,
+        around: &impl Surroundings,
+    ) -> Option<Verdict> {
         let guard = self
             .remote
             .scripting
             .guard()
             .filter(|_| self.needs_guard(args));
-        // EXEC would end a watch.
-        let may_wrap = !std::mem::take(&mut self.remote.scripting.skips_transaction)
-            && self.remote.watch.is_none()
-            && !self.is_subscriber();
         round.is_guarded = guard.is_some();
-        round.kind = match self.remote.scripting.allows_transactions {
-            None if may_wrap => Kind::Trial,
-            Some(true) if may_wrap => Kind::WrappedScript,
-            _ => Kind::ProbedScript,
-        };
-        round.writes = round.kind != Kind::Trial && self.policies.may_write(args);
-        if round.kind == Kind::ProbedScript {
-            return self.send_with_probes(round, args, guard);
+        if self.needs_guard(args) && around.is_draining() {
+            return Some(await_fence());
+        } else if std::mem::take(&mut self.remote.scripting.skips_transaction) || !self.may_wrap() {
+            round.kind = Kind::Guard;
+            match guard {
+                Some(guard) => self.send_words(round, guard),
+                None => self.send_with_probes(round),
+            }
+            return None;
         }
+        round.kind = match self.remote.scripting.allows_transactions {
+            None => Kind::Trial,
+            Some(_) => Kind::WrappedScript,
+        };
         self.send_words(round, &["MULTI"]);
         if let Some(guard) = guard {
             self.send_words(round, guard);
         }
         if round.kind == Kind::WrappedScript {
+            round.writes = self.policies.may_write(args);
             self.send(round, args.from(0));
         }
         self.send_words(round, &["EXEC"]);
+        None
     }
 
     /// A source that lacks replicas for long must still serve the scripts that only read.
@@ -110,13 +133,56 @@ impl Adapter {
         self.send(round, words);
     }
 
-    /// Apart from the guard, the probes use the client's command, so they need no further permission.
-    fn send_with_probes(&mut self, round: &mut Round, args: Args<'_>, guard: Option<&[&str]>) {
+    /// A script that may have failed only for being read-only waits like any write.
+    pub(super) fn conclude_read_only(
+        &mut self,
+        round: &mut Round,
+        replies: &[Received],
+    ) -> Option<Verdict> {
+        let reply = replies.last().expect("the script was sent");
+        let text = replies::error_text(reply).unwrap_or_default();
+        let lacks_command = text.starts_with("ERR unknown command")
+            || (text.starts_with("NOPERM") && text.contains("_ro'"));
+        if lacks_command && !self.may_wrap() {
+            self.send_with_probes(round);
+            return None;
+        }
+        Some(match text.split(' ').next() {
+            Some("ERR" | "NOPERM") => await_fence(),
+            _ => Verdict::reply(&reply.bytes[..]),
+        })
+    }
+
+    /// Outside a transaction, a script that meets the fence has started, and cannot be repeated. It is therefore sent only
+    /// after its guard has passed, and not while the fence is being raised.
+    pub(super) fn conclude_guard(
+        &mut self,
+        round: &mut Round,
+        reply: &Received,
+        around: &impl Surroundings,
+    ) -> Option<Verdict> {
+        if self.remote.scripting.rejects_guard(&reply.bytes) {
+            return Some(Verdict::end(End::Continue));
+        } else if around.is_draining() {
+            return Some(await_fence());
+        } else if replies::error_text(reply) == Some(replies::FENCED) && !around.is_switching() {
+            self.start_read_only(round);
+        } else if let Some(end) = replies::refusal(reply, around) {
+            return Some(Verdict::end(end));
+        } else {
+            self.send_with_probes(round);
+        }
+        None
+    }
+
+    /// The probes use the client's command, so they need no further permission.
+    fn send_with_probes(&mut self, round: &mut Round) {
+        let request = round.requests[0].clone();
+        let args = request.args();
+        round.kind = Kind::ProbedScript;
+        round.writes = self.policies.may_write(args);
         // The source checks a script's flags before its number of keys.
-        let mut probes = vec![match guard {
-            Some(guard) => Vec::from_iter(guard.iter().map(|word| word.as_bytes())),
-            None => vec![args.at(0), args.at(1), b"-1"],
-        }];
+        let mut probes = vec![vec![args.at(0), args.at(1), b"-1"]];
         if self.policies.is_cluster {
             // An empty or unknown script gets the redirect for these keys.
             let keys = args
@@ -173,25 +239,5 @@ impl Adapter {
         let has_new_guard = round.is_guarded && scripting.rejects_guard(&replies[1].bytes);
         scripting.skips_transaction = refusal.is_none() && !has_new_guard;
         Verdict::end(refusal.unwrap_or(End::Continue))
-    }
-
-    pub(super) fn conclude_probed(
-        &mut self,
-        round: &Round,
-        replies: &[Received],
-        around: &impl Surroundings,
-    ) -> Verdict {
-        if round.is_guarded {
-            self.remote.scripting.rejects_guard(&replies[0].bytes);
-        }
-        let refusal = |reply| replies::refusal(reply, around);
-        let (before, rest) = replies.split_at(replies.len() / 2);
-        let is_confirmed = [before, &rest[1..]]
-            .iter()
-            .all(|probes| probes.iter().any(|reply| refusal(reply).is_some()));
-        match refusal(&rest[0]) {
-            Some(end) if is_confirmed => Verdict::end(end),
-            _ => Verdict::reply(&rest[0].bytes[..]),
-        }
     }
 }

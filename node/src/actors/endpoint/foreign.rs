@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use almandine_catalog::params::PasswordHash;
 use almandine_cluster::id::ShardId;
-use almandine_cluster::topology::ExternalPrimary;
-use almandine_endpoint::foreign::{Adapter, Surroundings};
+use almandine_cluster::topology::{ExternalPrimary, SwitchStage};
+use almandine_endpoint::foreign::{Adapter, Retirement, Surroundings};
 use almandine_engine::node::Node;
 use almandine_forwarding::state::Credentials;
 use almandine_forwarding::wire::{AttachmentId, Event, Identity, Request, Response};
@@ -35,7 +35,7 @@ const LINGER: Duration = Duration::from_secs(10);
 pub(super) struct Upstream {
     /// Bounded by the relay, which has one batch in flight.
     requests: mpsc::UnboundedSender<Request>,
-    retire: Option<oneshot::Sender<(Duration, bool)>>,
+    retire: Option<oneshot::Sender<(Duration, Retirement)>>,
     _task: AbortOnDrop,
 }
 
@@ -46,7 +46,7 @@ struct Driver {
     inbox: Weak<Inbox>,
     adapter: Adapter,
     requests: mpsc::UnboundedReceiver<Request>,
-    retired: oneshot::Receiver<(Duration, bool)>,
+    retired: oneshot::Receiver<(Duration, Retirement)>,
 }
 
 impl Upstream {
@@ -84,10 +84,10 @@ impl Upstream {
     }
 
     /// Ends the attachment as soon as no write or message is in flight, or else after `grace`. See [`Adapter::retire`].
-    pub(super) fn retire(&mut self, grace: Duration, is_switch: bool) {
+    pub(super) fn retire(&mut self, grace: Duration, retirement: Retirement) {
         if let Some(retire) = self.retire.take() {
             // The task may be ending already.
-            let _ = retire.send((grace, is_switch));
+            let _ = retire.send((grace, retirement));
         }
     }
 }
@@ -143,9 +143,9 @@ impl Driver {
             let limit = deadline.map_or(silence_max, |at: Instant| at - Instant::now());
             tokio::select! {
                 retired = &mut self.retired, if deadline.is_none() => {
-                    let (grace, is_switch) = retired.unwrap_or_default();
+                    let (grace, retirement) = retired.unwrap_or_default();
                     deadline = Some(Instant::now() + grace);
-                    self.adapter.retire(is_switch);
+                    self.adapter.retire(retirement);
                 }
                 count = writer.write(&output[written..]), if written < output.len() => written += count?,
                 count = reader.read_buf(&mut input) => {
@@ -222,6 +222,15 @@ impl Surroundings for Router {
             view.topology
                 .standby()
                 .is_none_or(|site| site.switch.is_running())
+        })
+    }
+
+    fn is_draining(&self) -> bool {
+        self.node.cluster.as_ref().is_some_and(|cluster| {
+            let view = cluster.cluster_view();
+            view.topology
+                .standby()
+                .is_none_or(|site| site.switch.stage == SwitchStage::Draining)
         })
     }
 

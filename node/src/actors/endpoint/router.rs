@@ -13,7 +13,7 @@ use almandine_cluster::id::ShardId;
 use almandine_cluster::site::PeerShard;
 use almandine_cluster::slot::Slot;
 use almandine_cluster::topology::SiteCause;
-use almandine_endpoint::foreign::Password;
+use almandine_endpoint::foreign::{Password, Retirement};
 use almandine_endpoint::{Incident, Routes};
 use almandine_engine::cluster::ClusterView;
 use almandine_engine::commands::table;
@@ -320,7 +320,11 @@ impl Router {
             {
                 attachment.ends_at = None;
             } else if let Some(upstream) = &mut attachment.upstream {
-                upstream.retire(foreign_grace, is_switch && home == Some(attachment.shard));
+                let retirement = match is_switch && home == Some(attachment.shard) {
+                    true => Retirement::Handover,
+                    false => Retirement::Abrupt,
+                };
+                upstream.retire(foreign_grace, retirement);
             } else {
                 let grace = match attachment.peer {
                     Peer::Member(_) => GRACE,

@@ -103,7 +103,7 @@ impl SwitchProgress {
             .as_ref()
             .ok_or("the shard has no primary at the other site")?;
         if has_moving_slots(local.topology) || sample.slots != local.complete_slots() {
-            return Err("slots are moving, or the standby has no complete copy of them");
+            return Err("slots are moving or the standby has no complete copy of them");
         }
         let is_draining = site.switch.stage == SwitchStage::Draining;
         self.target
@@ -150,6 +150,6 @@ impl SwitchProgress {
         };
         has_caught_up
             .then_some(())
-            .ok_or("the standby, or one of its replicas, has not caught up")
+            .ok_or("the standby or one of its replicas has not caught up")
     }
 }

@@ -76,7 +76,7 @@ metadata:
   labels: {app.kubernetes.io/name: almandine-cluster}
   annotations:
     almandine/fixed-values: cluster
-    almandine/pod-checksum: "7f8641e3d8c7a1203e0924f511ff72aaab560521d7757968835fbf387c7f0874"
+    almandine/pod-checksum: "fcca029d18311cd7a675945a02092f2886b77896cbc1298f4873366e779e0f02"
 spec:
   serviceName: almandine-cluster-nodes
   replicas: 6
@@ -111,7 +111,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: almandine-cluster}
       containers:
         - name: almandine
-          image: "almandine:0.8.1"
+          image: "almandine:0.8.2"
           imagePullPolicy: IfNotPresent
           args:
             - --ack-mode

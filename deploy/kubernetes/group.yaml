@@ -77,7 +77,7 @@ metadata:
   labels: {app.kubernetes.io/name: almandine}
   annotations:
     almandine/fixed-values: group mymaster
-    almandine/pod-checksum: "8a5add72676e707f175a5d8382b450bf08d751b0acd2bf4da120779ea37bd082"
+    almandine/pod-checksum: "770e1fc6b07c1588dcf6fea35135da03b8b5d6e33eef8ab2c79662671a61248d"
 spec:
   serviceName: almandine-nodes
   replicas: 3
@@ -112,7 +112,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: almandine}
       containers:
         - name: almandine
-          image: "almandine:0.8.1"
+          image: "almandine:0.8.2"
           imagePullPolicy: IfNotPresent
           args:
             - --ack-mode

@@ -19,14 +19,15 @@ pub(super) struct Directories {
 }
 
 impl Directories {
-    pub(super) async fn check(&mut self, node: &Node) -> Option<Defect> {
+    pub(super) async fn check(&mut self, node: &Node, rehearsal: u64) -> Option<Defect> {
         let params = node.params();
         // A standalone cache may have no writable volume.
         if node.cluster.is_none() && !params.appendonly && params.save.is_empty() {
             return None;
         }
-        let aof = params
-            .appendonly
+        // A load that fails ends the process, which could leave the probe among the damaged files. The first
+        // rehearsal can precede the load.
+        let aof = (params.appendonly && rehearsal > 1 && !node.persistence.is_loading())
             .then(|| PathBuf::from(&params.appenddirname));
         let probe = format!("temp-probe-{}", &node.run_id[..8]);
         let root = PathBuf::from(&params.dir);

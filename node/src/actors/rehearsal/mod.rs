@@ -98,7 +98,7 @@ async fn run(node: Arc<Node>, handshakes: Handshakes, requested: Arc<Notify>) {
                 }
             }
         };
-        let (directory, with_peers) = tokio::join!(directories.check(&node), with_peers);
+        let (directory, with_peers) = tokio::join!(directories.check(&node, number), with_peers);
         let defects = Vec::from_iter(directory.into_iter().chain(with_peers));
         log.update(&defects);
         let interval = if defects.is_empty() {

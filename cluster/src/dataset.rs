@@ -85,12 +85,35 @@ pub struct Observation<'a> {
 #[derive(Debug)]
 pub struct Dataset {
     provenance: Provenance,
+    /// The replication ID of a full resync since the last observation.
+    resynced: Option<Id>,
 }
 
 impl Dataset {
     /// Continues from the record in the metadata store.
     pub fn new(provenance: Provenance) -> Dataset {
-        Dataset { provenance }
+        Dataset {
+            provenance,
+            resynced: None,
+        }
+    }
+
+    pub fn record_full_resync(&mut self, replid: Id) {
+        self.resynced = Some(replid);
+    }
+
+    /// Returns the lineage after a full resync that has brought an unrelated history, as when the primary has begun to follow
+    /// another site. The link may break before it is observed, and the data must not pass for foreign files then.
+    fn take_resynced(&mut self, shard: Option<ShardId>, history: &History) -> Option<Lineage> {
+        let replid = self.resynced.take()?;
+        match self.provenance {
+            Provenance::Synced(lineage)
+                if Some(lineage.shard) == shard && !history.has(lineage.replid) =>
+            {
+                Some(Lineage { replid, ..lineage })
+            }
+            _ => None,
+        }
     }
 
     /// Returns the status to report, and the lineage to persist if it has changed.
@@ -113,6 +136,7 @@ impl Dataset {
             // Prefer the previous replication ID: the current one may not have reached the AOF manifest yet.
             replid: (observed.history.previous()).map_or(observed.history.id(), |(id, _)| id),
         });
+        let lineage = lineage.or(self.take_resynced(id, observed.history));
         let changed = lineage.filter(|&lineage| self.provenance != Provenance::Synced(lineage));
         if let Some(lineage) = changed {
             self.provenance = Provenance::Synced(lineage);
@@ -308,6 +332,15 @@ mod tests {
         let (state, lineage) = synced(&topology).observe(node(1), &topology, observed);
         assert_eq!((state.is_complete, state.priority), (false, 0));
         assert_eq!(lineage, None);
+    }
+
+    #[test]
+    fn a_full_resync_counts_although_its_link_broke_at_once() {
+        let topology = topology();
+        let mut dataset = synced(&topology);
+        dataset.record_full_resync(Id::new(2));
+        assert!(report(&mut dataset, &topology, Activity::Idle, 2).is_complete);
+        assert!(!report(&mut dataset, &topology, Activity::Idle, 3).is_complete);
     }
 
     #[test]

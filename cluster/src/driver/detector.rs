@@ -7,6 +7,7 @@ use crate::dataset::{Dataset, Observation, Provenance};
 use crate::failover::{
     DataState, Effect, Event, Failover, LogView, Message, Now, Position, SeqNo, Settings,
 };
+use crate::history::Id;
 use crate::id::NodeId;
 use crate::machine::Machine;
 use crate::topology::{Shard, Topology};
@@ -49,6 +50,8 @@ pub enum DetectorInput {
     Event(Event),
     /// The dataset has been loaded, or the link to the primary is up or down.
     DataChanged,
+    /// A full resync has installed a dataset with this replication ID.
+    Resynced(Id),
     /// [`Effect::PauseWrites`] is in force at this replication offset.
     WritesPaused(SeqNo, u64),
 }
@@ -129,13 +132,16 @@ impl DetectorDriver {
         let Some(member) = &mut self.member else {
             return effects;
         };
+        if let DetectorInput::Resynced(replid) = input {
+            member.dataset.record_full_resync(replid);
+        }
         if !matches!(&input, DetectorInput::Event(event) if !member.depends_on_data(event)) {
             member.refresh(now, source, &mut effects);
         }
         let event = match input {
             DetectorInput::View(view) => Some(Event::LogChanged(view.log)),
             DetectorInput::Event(event) => Some(event),
-            DetectorInput::DataChanged => None,
+            DetectorInput::DataChanged | DetectorInput::Resynced(_) => None,
             DetectorInput::WritesPaused(round, offset) => {
                 let epoch = member.data.map_or(0, |it| it.position.epoch);
                 let position = Position { epoch, offset };

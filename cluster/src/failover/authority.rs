@@ -318,6 +318,12 @@ impl Lease {
         state.is_some_and(|state| state.blocked_by.is_none())
     }
 
+    /// Whether this primary has incomplete data, and has not served since its promotion or its restart.
+    pub(super) fn lacks_data_to_start(&self) -> bool {
+        let state = self.state.as_ref();
+        state.is_some_and(|state| state.blocked_by == Some(Reason::Incomplete) && !state.has_served)
+    }
+
     /// Returns the lease claim to include in pings.
     pub(super) fn claim(&self, local: &LocalView, history: &FailoverHistory) -> Option<Claim> {
         let state = self.state.as_ref()?;

@@ -21,6 +21,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::predecessor::Predecessor;
 use super::retention::Retention;
 use super::{Detector, Effect, LocalView, Message};
 use crate::id::{ClusterId, NodeId, ShardId};
@@ -69,6 +70,7 @@ pub(super) struct InSyncTracker {
     /// The cluster in which this node was a primary with slots at the last check.
     cluster: Option<ClusterId>,
     retention: Option<Retention>,
+    predecessor: Option<Predecessor>,
 }
 
 /// In-sync state of the shard for which this node is primary.
@@ -171,6 +173,18 @@ impl InSyncTracker {
         }
     }
 
+    /// Call this only if this primary has not served.
+    pub(super) fn reinstate_predecessor(&mut self, now: u64, local: &mut LocalView) {
+        if let Some(state) = &mut self.state
+            && !state.awaits_proposal(now)
+            && let Some(update) = self.predecessor.and_then(|it| it.reinstatement(local))
+        {
+            state.record_proposal(&update, now);
+            local.propose(Change::SetInSync(update));
+            self.update(now, local);
+        }
+    }
+
     /// Whether this primary refuses writes because members of the in-sync set lag.
     pub(super) fn lacks_min_insync(&self) -> bool {
         self.state
@@ -220,6 +234,8 @@ impl InSyncTracker {
             .as_ref()
             .and_then(|(id, topology)| Some((topology, topology.shards().get(id)?)));
         let (Some((topology, shard)), Some(state)) = (current, &mut self.state) else {
+            // A promotion in a replayed log says nothing about whether this node has served since.
+            self.predecessor = Predecessor::of(local).filter(|_| self.has_been_current);
             // A pending downgrade is void once this node is no longer primary.
             self.wanted.take_if(|mode| *mode == AckMode::Async);
             return;
@@ -299,7 +315,6 @@ impl InSyncTracker {
         state.record_progress(progress, is_reachable, now);
         let next = next.filter(|_| shard.ack_mode == AckMode::Durable);
         state.advance_joining(progress, next, timeout_ms, now);
-        let is_waiting = |proposal: &Proposed| now < proposal.at + PROPOSAL_MS;
         let mut replicas = state.desired_set(mode, progress, timeout_ms, now);
         let is_short = mode == AckMode::Durable && replicas.len() + 1 < local.settings().min_insync;
         let lagging = shard.in_sync.difference(&replicas).filter(|_| is_short);
@@ -313,7 +328,7 @@ impl InSyncTracker {
         }
         let differs = mode != shard.ack_mode || replicas != shard.in_sync;
         let is_due = differs || is_refused || state.must_await_all(mode);
-        if is_due && !state.proposed.as_ref().is_some_and(is_waiting) {
+        if is_due && !state.awaits_proposal(now) {
             let update = InSync {
                 shard: id,
                 expected_epoch: shard.epoch,
@@ -380,6 +395,11 @@ impl ShardSyncState {
             .take_if(|revision| is_async || *revision != shard.revision);
     }
 
+    fn awaits_proposal(&self, now: u64) -> bool {
+        let proposed = self.proposed.as_ref();
+        proposed.is_some_and(|proposal| now < proposal.at + PROPOSAL_MS)
+    }
+
     fn record_proposal(&mut self, update: &InSync, now: u64) {
         let proposal = self.proposed.get_or_insert_with(|| Proposed {
             expected_epoch: update.expected_epoch,
@@ -414,6 +434,8 @@ impl ShardSyncState {
             };
             let sample = self.lag_samples.entry(replica).or_insert(reached);
             sample.at = (sample.at + stall_ms).min(now);
+            // The stream of a primary that replicates from elsewhere can become shorter, by a rewind or a full resync.
+            sample.offset = sample.offset.min(progress.offset);
             if is_reachable(replica) && acked.is_some_and(|acked| acked >= sample.offset) {
                 *sample = reached;
             } else if progress.is_isr_timeout_extended && is_reachable(replica) && acked.is_some() {

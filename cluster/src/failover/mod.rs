@@ -10,6 +10,7 @@
 //!                       ├─ decision.rs      Raft leader: fences a failed primary, then proposes a promotion
 //!                       ├─ restart.rs       after a restart: whether another member has more data
 //!                       ├─ in_sync.rs       primary: which replicas its replies wait for
+//!                       ├─ predecessor.rs   primary: was promoted without complete data
 //!                       ├─ handover.rs      both sides of CLUSTER FAILOVER
 //!                       ├─ retention.rs     keeps the former primary promotable after it
 //!                       ├─ shutdown.rs      primary: hands over before it shuts down
@@ -45,6 +46,7 @@ mod local;
 mod message;
 mod orphans;
 mod planning;
+mod predecessor;
 mod process_exit;
 mod progress;
 mod replacement;
@@ -474,6 +476,9 @@ impl Failover {
         );
         self.lease
             .update(now.ms, &mut self.local, &self.detector, &self.grants);
+        if self.lease.lacks_data_to_start() {
+            self.in_sync.reinstate_predecessor(now.ms, &mut self.local);
+        }
         // Peers should learn promptly of new suspicions, and of claimed or released leases.
         if claim_changed || (has_changed && self.local.is_voter(self.local.id())) {
             // Suspicions are urgent only for voters, which every round reaches.

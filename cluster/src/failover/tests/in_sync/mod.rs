@@ -2,6 +2,7 @@
 
 mod lost_data;
 mod mode_changes;
+mod predecessor;
 
 use super::super::*;
 use super::plan::{ClusterShape, build_topology, node, shard};
@@ -237,6 +238,15 @@ fn a_replica_that_differs_leaves_at_once_and_cannot_join() {
     fixture.differing.clear();
     fixture.settle();
     assert_eq!(fixture.in_sync(), [1, 2]);
+}
+
+#[test]
+fn replicas_stay_in_sync_when_the_stream_becomes_shorter() {
+    let mut fixture = Fixture::durable();
+    fixture.offsets = [40; 3];
+    fixture.run(5000);
+    assert_eq!(fixture.proposed, []);
+    assert!(!fixture.failover.in_sync.lacks_min_insync());
 }
 
 #[test]

@@ -23,6 +23,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use almandine_cluster::driver::DetectorInput;
 use almandine_engine::execution::replica_stream::FullResync;
 use almandine_engine::journal::History;
 use almandine_engine::node::Node;
@@ -198,6 +199,8 @@ impl Resync {
         };
         self.link.shard.send(request).await??;
         self.link.node.replication.clear_consent();
+        self.link
+            .notify_detector(DetectorInput::Resynced(self.history.id()));
         Ok(())
     }
 }

@@ -167,7 +167,7 @@ impl Link {
             let uptime = self.up_since.take().map(|since| since.elapsed());
             self.set_state(LinkState::Connect);
             if uptime.is_some() {
-                self.notify_detector();
+                self.notify_detector(DetectorInput::DataChanged);
             }
             let Some((delay, report)) = retry.after(&reason, uptime) else {
                 return;
@@ -388,7 +388,7 @@ impl Link {
         self.node.replication.set_lost_copy(false);
         self.set_state(LinkState::Connected);
         self.up_since.set(Some(Instant::now()));
-        self.notify_detector();
+        self.notify_detector(DetectorInput::DataChanged);
         Ok(())
     }
 
@@ -434,9 +434,9 @@ impl Link {
     }
 
     /// Notifies the failure detector, because the link's state decides whether this replica can be promoted.
-    fn notify_detector(&self) {
+    fn notify_detector(&self, input: DetectorInput) {
         if let Some(detector) = self.detector.get() {
-            detector.do_send(Detect(DetectorInput::DataChanged));
+            detector.do_send(Detect(input));
         }
     }
 

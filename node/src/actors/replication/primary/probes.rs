@@ -1,6 +1,7 @@
 //! Sends a replica's probes and compares the answers with its data: the key counts when the link opens and then every
 //! second, and all keys on request. With a tier it also asks which keys are hot, because it does not see the primary's reads.
 
+use almandine_cluster::driver::DetectorInput;
 use almandine_engine::execution::Engine;
 use almandine_engine::node::effects::Effect;
 use almandine_engine::process::moment::{Moment, now_ms};
@@ -274,7 +275,7 @@ impl<'a> Prober<'a> {
 
     fn announce(&mut self) {
         self.key_counts_differ = self.verification().key_counts_differ();
-        self.link.notify_detector();
+        self.link.notify_detector(DetectorInput::DataChanged);
         self.link.node.effects.emit(Effect::VerificationChanged);
     }
 }

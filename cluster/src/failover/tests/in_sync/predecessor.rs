@@ -1,0 +1,82 @@
+//! A replica that is promoted just after it has started a full resync.
+
+use super::*;
+
+fn promote(fixture: &mut Fixture, number: usize) {
+    let promotion = Change::Promote {
+        shard: shard(0),
+        expected_epoch: fixture.topology.shards()[&shard(0)].epoch,
+        candidate: node(number),
+    };
+    fixture.topology.apply(&promotion).expect("it is in sync");
+}
+
+/// Node 1 is the primary, and the others are in sync.
+fn replica() -> Fixture {
+    let mut fixture = Fixture::durable();
+    promote(&mut fixture, 1);
+    let state = &fixture.topology.shards()[&shard(0)];
+    fixture.proposed = vec![Change::SetInSync(InSync {
+        shard: shard(0),
+        expected_epoch: state.epoch,
+        expected_revision: state.revision,
+        ack_mode: AckMode::Durable,
+        replicas: [node(0), node(2)].into(),
+    })];
+    fixture.commit();
+    fixture
+}
+
+#[test]
+fn the_former_primary_is_awaited_and_becomes_promotable() {
+    let mut fixture = replica();
+    promote(&mut fixture, 0);
+    fixture.publish();
+    assert_eq!(fixture.proposed, []);
+    fixture.finish_loading(false);
+    assert_eq!(
+        fixture.gate_effects.last(),
+        Some(&GateEffect::Await(vec![1, 2]))
+    );
+    fixture.commit();
+    assert_eq!(fixture.in_sync(), [1, 2]);
+}
+
+#[test]
+fn the_former_primary_stays_out_once_its_successor_has_served() {
+    let mut fixture = replica();
+    promote(&mut fixture, 0);
+    fixture.publish();
+    fixture.is_linked[1] = false;
+    fixture.run(5000);
+    for voter in [1, 2] {
+        let round = fixture.failover.local.seq().number;
+        fixture.failover.lease.record_grant(node(voter), round);
+    }
+    fixture.tick();
+    assert!(fixture.failover.lease.is_valid(fixture.now));
+    fixture.finish_loading(false);
+    fixture.commit();
+    assert_eq!(fixture.in_sync(), [2]);
+}
+
+#[test]
+fn the_former_primary_stays_out_if_another_may_have_served() {
+    let mut fixture = replica();
+    fixture.finish_loading(false);
+    promote(&mut fixture, 2);
+    promote(&mut fixture, 0);
+    fixture.publish();
+    assert_eq!(fixture.proposed, []);
+}
+
+#[test]
+fn a_promotion_from_before_a_restart_does_not_count() {
+    let mut fixture = replica();
+    fixture.restart(fixture.settings);
+    fixture.finish_loading(false);
+    fixture.publish_as(false);
+    promote(&mut fixture, 0);
+    fixture.publish();
+    assert_eq!(fixture.proposed, []);
+}

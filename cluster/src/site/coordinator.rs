@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::foreign::Imports;
 use super::lag::Lag;
 use super::switch::SwitchProgress;
 use super::{PeerShard, Sample, Sighting, pairing, settings};
@@ -16,6 +17,8 @@ use crate::topology::{
 
 /// How long a proposal may take before it is repeated.
 const PROPOSAL_MS: u64 = 300;
+/// In a longer gap between two samples, an operator may have started a migration and undone it.
+const GAP_MS: u64 = 1500;
 
 /// The state of this node after a poll.
 #[derive(Debug, Clone, Copy)]
@@ -44,9 +47,9 @@ pub struct SiteStatus {
     pub error: Option<String>,
     /// The standby has every write of this shard from before this time.
     pub caught_up_ms: Option<u64>,
-    /// The counterpart's config epoch at that time.
-    caught_up_epoch: Option<u64>,
-    /// When a sample last had a new slot. A migration that is undone leaves the config epoch as it was.
+    /// The counterpart's counters at that time.
+    caught_up_imports: Option<Imports>,
+    /// When a sample last had a new slot. Unlike the counters, this survives CONFIG RESETSTAT.
     gained_ms: Option<u64>,
     /// The latest sample, and when its poll started.
     pub sample: Option<Arc<(u64, Sample)>>,
@@ -76,7 +79,7 @@ impl SiteStatus {
             || self
                 .sample
                 .as_deref()
-                .is_none_or(|(_, sample)| sample.config_epoch != self.caught_up_epoch)
+                .is_none_or(|(_, sample)| sample.imports != self.caught_up_imports)
     }
 }
 
@@ -168,7 +171,7 @@ impl Coordinator {
             self.lag = Lag::default();
             self.candidate = None;
             status.caught_up_ms = None;
-            status.caught_up_epoch = None;
+            status.caught_up_imports = None;
             status.sample = None;
         }
         status.error = poll.err().map(str::to_owned);
@@ -183,10 +186,13 @@ impl Coordinator {
                 status.shards = Arc::new(shards.clone());
             }
             if let Some(sample) = &sighting.sample {
-                if let Some((_, earlier)) = status.sample.as_deref()
-                    && !sample.slots.without(&earlier.slots).is_empty()
-                {
-                    status.gained_ms = Some(sighting.at_ms);
+                if let Some((at_ms, earlier)) = status.sample.as_deref() {
+                    if !sample.slots.without(&earlier.slots).is_empty() {
+                        status.gained_ms = Some(sighting.at_ms);
+                    }
+                    if sighting.at_ms > at_ms + GAP_MS && sample.imports != earlier.imports {
+                        self.candidate = None;
+                    }
                 }
                 status.sample = Some(Arc::new((sighting.at_ms, sample.clone())));
                 if site.is_standby() {
@@ -206,7 +212,7 @@ impl Coordinator {
             && let Some((at_ms, reached)) = self.lag.advance(local.history, local.offset)
         {
             status.caught_up_ms = Some(at_ms);
-            status.caught_up_epoch = reached.config_epoch;
+            status.caught_up_imports = reached.imports;
         }
     }
 
@@ -220,7 +226,7 @@ impl Coordinator {
             earlier.slots = earlier.slots.intersection(&sample.slots);
             // With another config epoch, its slots may have left and returned between two polls.
             is_needless(earlier)
-                || earlier.config_epoch != sample.config_epoch
+                || earlier.config_epoch() != sample.config_epoch()
                 || !sample.contains(&earlier.history, earlier.offset)
         });
         if is_needless(sample) {

@@ -1,7 +1,7 @@
 //! Interprets the replies of a Redis or Valkey source.
 
 use super::{Mismatch, PeerShard, Sighting};
-use crate::history::History;
+use crate::history::{History, Id};
 use crate::id::{NodeId, ShardId};
 use crate::nodes_conf::{NodeEntry, NodesConf};
 use crate::slot::SlotSet;
@@ -34,6 +34,37 @@ impl Fence {
     /// Returns the new value of `min-replicas-to-write`.
     pub fn applied_to(self, current: u64) -> u64 {
         current % FENCE_REPLICAS + FENCE_REPLICAS * u64::from(matches!(self, Fence::Raised(_)))
+    }
+}
+
+/// The counters of a primary that change when it receives keys from another shard.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Imports {
+    pub(super) config_epoch: u64,
+    /// The keys that MIGRATE has brought. A migration that is undone leaves the config epoch as it was.
+    keys: Option<u64>,
+    /// Changes with a restart, which resets `keys`.
+    replid: Option<Id>,
+}
+
+impl Imports {
+    /// `field` reads INFO, which omits the statistics of commands that have not run.
+    pub fn new<'a>(config_epoch: u64, field: impl Fn(&str) -> Option<&'a str>) -> Imports {
+        let calls = |stats: &str| {
+            stats
+                .strip_prefix("calls=")?
+                .split(',')
+                .next()?
+                .parse()
+                .ok()
+        };
+        let keys = field("cmdstat_restore-asking").and_then(calls);
+        let replid = field("master_replid").and_then(|id| id.parse().ok());
+        Imports {
+            config_epoch,
+            keys,
+            replid,
+        }
     }
 }
 

@@ -61,11 +61,15 @@ pub struct Sample {
     pub offset: u64,
     /// The slots of which it has all keys at `offset`.
     pub slots: SlotSet,
-    /// Known for a foreign cluster, where it rises when the primary receives a slot.
-    pub config_epoch: Option<u64>,
+    /// Known for a foreign cluster.
+    pub imports: Option<foreign::Imports>,
 }
 
 impl Sample {
+    fn config_epoch(&self) -> Option<u64> {
+        self.imports.map(|imports| imports.config_epoch)
+    }
+
     /// Whether a stream that ends at `offset` has everything that was sampled.
     fn is_within(&self, history: &History, offset: u64) -> bool {
         offset >= self.offset

@@ -287,7 +287,7 @@ impl Report {
                 history,
                 offset,
                 slots: position.slots.clone(),
-                config_epoch: None,
+                imports: None,
             })
         });
         sighting.report = Some(Box::new(self));

@@ -143,7 +143,7 @@ impl SwitchProgress {
                 history: local.history.clone(),
                 offset: local.offset,
                 slots: sample.slots.clone(),
-                config_epoch: None,
+                imports: None,
             };
             let (_, target) = self.target.get_or_insert_with(|| (local.now.ms, own()));
             sample.contains(&target.history, target.offset)

@@ -188,6 +188,48 @@ fn a_returned_slot_is_incomplete_until_its_keys_are_back() {
 
 #[test]
 #[ignore = "needs Redis 8"]
+fn a_shard_that_is_far_behind_notices_an_undone_migration() {
+    let source = Site::cluster(foreign_plan(Server::newest_redis()), 2, 0, 0);
+    let mut standby = Site::cluster(plan(), 2, 0, 0);
+    standby.allow_warning("WARN");
+    source.order(1, "SET key0 0");
+    source.order(1, "SET a 0");
+    standby.follow(&source.host_port(0));
+    standby.await_all("a known lag", |node| {
+        standby.field(node, "site_lag_ms").parse::<u64>().is_ok()
+    });
+    let ids = [0, 1].map(|node| source.id(node));
+    let large_write = format!("SET a {}", "#".repeat(1 << 20));
+    let gives_up_slots_after = |name: &str, change: &dyn Fn()| {
+        // Without polls, the stream is held at the first deletion.
+        source.order(1, "ACL SETUSER default -cluster|nodes");
+        change();
+        (0..66).for_each(|_| source.order(1, &large_write));
+        source.order(1, &format!("SET a {name}"));
+        source.order(1, "ACL SETUSER default +cluster|nodes");
+        standby.await_that("the last write", || {
+            (0..2).any(|node| standby.call(node, "GETRANGE a 0 20") == Value::bulk(name))
+        });
+        standby.await_sync();
+        standby.logs().contains("until it has caught up")
+    };
+    assert!(!gives_up_slots_after("deletion", &|| source.order(1, "DEL a")));
+    assert!(gives_up_slots_after("migration", &|| {
+        source.order(0, &format!("CLUSTER SETSLOT 13252 IMPORTING {}", ids[1]));
+        source.order(1, &format!("CLUSTER SETSLOT 13252 MIGRATING {}", ids[0]));
+        for (from, to) in [(1, 0), (0, 1)] {
+            source.order(
+                from,
+                &format!("MIGRATE 127.0.0.1 {} key0 0 60000", source.port(to)),
+            );
+            source.order(from, "CLUSTER SETSLOT 13252 STABLE");
+        }
+    }));
+    standby.await_keys(1);
+}
+
+#[test]
+#[ignore = "needs Redis 8"]
 fn a_promotion_keeps_a_slot_that_left_and_returned_within_the_lag() {
     let mut source = Site::cluster(foreign_plan(Server::newest_redis()), 2, 0, 0);
     let mut standby = Site::cluster(plan(), 2, 0, 0);

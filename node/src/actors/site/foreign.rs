@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 
 use almandine_cluster::nodes_conf::{self, ParsedFile};
-use almandine_cluster::site::foreign::{self, Fence};
+use almandine_cluster::site::foreign::{self, Fence, Imports};
 use almandine_cluster::site::{Mismatch, Sample, Sighting};
 use almandine_cluster::slot::SlotSet;
 use almandine_cluster::topology::{ExternalPrimary, PeerKind, Site};
@@ -78,12 +78,17 @@ pub(super) async fn read_server(
     (to, duty): (&ExternalPrimary, Duty),
     sighting: &mut Sighting,
 ) -> io::Result<()> {
-    let (info, slots, config_epoch) = if site.peer == PeerKind::Cluster {
-        // The slots come first, so that the offset covers the import of all of them.
-        let [nodes, info] = client.pipeline([&[b"CLUSTER", b"NODES"], INFO]).await?;
-        let info = text(info)?;
+    let (info, slots, imports) = if site.peer == PeerKind::Cluster {
+        // The offset comes last, so that it covers the imports which the other replies show.
+        let [nodes, stats, info] = client
+            .pipeline([&[b"CLUSTER", b"NODES"], &[b"INFO", b"commandstats"], INFO])
+            .await?;
+        let (info, stats) = (text(info)?, text(stats)?);
         let (slots, config_epoch) = read_nodes(&text(nodes)?, site, to, sighting)?;
-        (info, slots, Some(config_epoch))
+        let imports = Imports::new(config_epoch, |name| {
+            info_field(&stats, name).or_else(|| info_field(&info, name))
+        });
+        (info, slots, Some(imports))
     } else {
         (text(client.call(INFO).await?)?, SlotSet::full(), None)
     };
@@ -99,7 +104,7 @@ pub(super) async fn read_server(
             history,
             offset,
             slots,
-            config_epoch,
+            imports,
         });
     }
     Ok(())

@@ -94,8 +94,44 @@ fn imported_slots(args: Args<'_>) -> Option<SlotSet> {
 #[cfg(test)]
 mod tests {
     use almandine_protocol::write_request;
+    use almandine_storage::Rng;
 
     use super::*;
+
+    fn encode(lines: &str) -> Vec<u8> {
+        let mut stream = Vec::new();
+        for line in lines.split(';') {
+            let words = Vec::from_iter(line.split(' ').map(str::as_bytes));
+            write_request(words.into_iter(), &mut stream);
+        }
+        stream
+    }
+
+    #[test]
+    fn an_import_with_damaged_ranges_covers_all_slots() {
+        let system = actix::System::new();
+        for seed in 0..200 {
+            let mut rng = Rng::new(seed);
+            let first = rng.below(16_384);
+            let last = first + rng.below(16_384 - first);
+            let damage = ["", "", "x", "-", "999999", ":"][rng.below(6)];
+            let notice = match rng.below(2) {
+                0 => format!("ESTABLISH SLOTSRANGE {first} {last}"),
+                _ => format!("CONF ASM-TASK i:s:t:import:none:{first}-{last}"),
+            };
+            let stream = encode(&format!("TRIMSLOTS;CLUSTER SYNCSLOTS {notice}{damage}"));
+            let returned = system.block_on(returned_slots(stream.chunks(1 + rng.below(50))));
+            let expected = if damage.is_empty() {
+                first..=last
+            } else {
+                0..=16_383
+            };
+            assert!(
+                returned.iter().map(|slot| slot.index()).eq(expected),
+                "seed {seed}"
+            );
+        }
+    }
 
     #[test]
     fn only_an_import_after_a_deletion_counts_as_a_return() {
@@ -122,11 +158,7 @@ mod tests {
                 &none,
             ),
         ] {
-            let mut stream = Vec::new();
-            for line in lines.split(';') {
-                let words = Vec::from_iter(line.split(' ').map(str::as_bytes));
-                write_request(words.into_iter(), &mut stream);
-            }
+            let stream = encode(lines);
             for size in 1..=stream.len() {
                 let returned = system.block_on(returned_slots(stream.chunks(size)));
                 assert_eq!(&returned, expected, "{lines} in pieces of {size}");

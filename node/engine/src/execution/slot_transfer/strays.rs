@@ -119,8 +119,18 @@ impl SlotTransfers {
         let Some(member) = view.topology.member(view.myself) else {
             return;
         };
+        // The keys that this site has received as a standby are no copies from an import before that.
+        let site = view
+            .topology
+            .last_site()
+            .filter(|site| site.cause != SiteCause::Follow);
+        let is_recent = |id: &MigrationId| {
+            let both = site.zip(view.topology.migrations().get(*id));
+            both.is_none_or(|(site, migration)| migration.updated_ms > site.changed_ms)
+        };
+        let started = Vec::from_iter(started.iter().copied().filter(is_recent));
         let strays = &mut self.strays;
-        let [all, unstarted] = [&[], started].map(|started| {
+        let [all, unstarted] = [&[], &started[..]].map(|started| {
             incoming(
                 view.topology.migrations(),
                 member.shard,

@@ -9,7 +9,7 @@ use almandine_catalog::params::Params;
 use almandine_cluster::id::MigrationId;
 use almandine_cluster::slot::Slot;
 use almandine_cluster::topology::{
-    Attempt, Change, Confirmed, MigrationChange, MigrationRequest, Topology,
+    Attempt, Change, Confirmed, MigrationChange, MigrationRequest, SiteChange, Topology,
 };
 use almandine_cluster::view::State;
 use almandine_protocol::{Batch, Limits, Parser};
@@ -91,9 +91,11 @@ impl Pair {
     }
 
     fn commit(&mut self, change: MigrationChange) {
-        self.topology
-            .apply(&Change::Migration { change, at_ms: 0 })
-            .expect("the change is valid");
+        self.apply(&Change::Migration { change, at_ms: 0 });
+    }
+
+    fn apply(&mut self, change: &Change) {
+        self.topology.apply(change).expect("the change is valid");
         for (engine, number) in self.engines.iter().zip(1..) {
             engine
                 .core
@@ -300,6 +302,33 @@ fn a_restarted_source_serves_nothing_until_its_attempt_has_ended() {
         pair.run(SOURCE, "INCR bar")
             .is_some_and(|reply| reply.starts_with("-MOVED"))
     );
+}
+
+#[test]
+fn a_promoted_standby_saves_its_keys_in_the_slots_of_an_earlier_import() {
+    let mut pair = Pair::new(1);
+    pair.run(SOURCE, "SET bar only-copy");
+    assert!(pair.step(ExportStage::Copying));
+    let shard = pair.topology.member(node(2)).expect("a member").shard;
+    let follow = SiteChange::Follow {
+        seeds: Vec::new(),
+        sentinel_name: None,
+    };
+    for change in [follow, SiteChange::Pair { shard, peer: shard }] {
+        pair.apply(&pair.topology.site_entry(change, 1));
+    }
+    pair.tick();
+    pair.apply(
+        &pair
+            .topology
+            .site_entry(SiteChange::Promote { is_forced: true }, 2),
+    );
+    let chunk = pair.transfer(TARGET, |it, core| {
+        it.exclude_copies_from_strays(core, &[ATTEMPT.id]);
+        it.export_strays(core, true)
+    });
+    let chunk = chunk.expect("a primary").expect("it is ready");
+    assert!(String::from_utf8_lossy(&chunk.bytes).contains("only-copy"));
 }
 
 #[test]

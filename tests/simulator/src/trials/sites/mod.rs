@@ -5,11 +5,12 @@
 
 mod clients;
 pub(super) mod operations;
+mod quarantine;
 pub(super) mod schedule;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
-use std::{fs, mem, thread};
+use std::{mem, thread};
 
 use almandine_tests::resp::info_field;
 
@@ -284,7 +285,7 @@ impl Sites {
             site.save(Persistence::Aof)?;
         }
         let missing = missing_keys(&mut self.sites[active], &abandoned)?;
-        check_quarantine(&self.sites[1 - active], missing)
+        quarantine::check(&self.sites[1 - active], &self.sites[active], missing)
     }
 
     /// Ends a trial with a switch that no fault disturbs.
@@ -343,44 +344,4 @@ fn missing_on(node: &Host, keys: Vec<Key>) -> Result<Vec<Key>, String> {
     Ok(both
         .filter_map(|(key, is_found)| (!is_found).then_some(key))
         .collect())
-}
-
-/// Fails unless the quarantine files of `site` have the write of each key, or the key itself.
-fn check_quarantine(site: &Trial, mut keys: Vec<Key>) -> Done {
-    let folders = site
-        .nodes
-        .iter()
-        .flat_map(|node| fs::read_dir(node.path("quarantine")));
-    for path in folders.flatten().flatten().map(|entry| entry.path()) {
-        match path.extension().and_then(|it| it.to_str()) {
-            _ if keys.is_empty() => break,
-            Some("resp") => {
-                let bytes = fs::read(&path).map_err(|error| error.to_string())?;
-                // A write has the name as a value too, unless it is an increment. The deletion after a migration does not.
-                keys.retain(|key| {
-                    let word = format!("\n{}\r", key.name);
-                    let text = String::from_utf8_lossy(&bytes);
-                    !text.split("\n*").any(|command| {
-                        command.matches(&word).count()
-                            > usize::from(!command.to_lowercase().contains("\nts.incrby\r"))
-                    })
-                });
-            }
-            Some("rdb") => {
-                let node = Host::for_node("scratch");
-                fs::copy(&path, node.path("dump.rdb")).map_err(|error| error.to_string())?;
-                node.start_and_connect()?;
-                keys = missing_on(&node, keys)?;
-                node.kill();
-            }
-            _ => {}
-        }
-    }
-    keys.first().map_or(Ok(()), |key| {
-        Err(format!(
-            "{} acknowledged writes, such as {}, are missing and in no quarantine file",
-            keys.len(),
-            key.name
-        ))
-    })
 }

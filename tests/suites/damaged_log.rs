@@ -149,6 +149,12 @@ fn torn_command_is_truncated() {
 }
 
 #[test]
+fn a_torn_argument_that_holds_a_reply_is_truncated() {
+    let torn = b"*2\r\n$4\r\nPING\r\n$61\r\nALR1\0\0*1\r\n$1\r\n4\r\n:1\r\n";
+    assert_truncated(200, torn.len(), |_, last| last.extend(torn));
+}
+
+#[test]
 fn torn_transaction_is_truncated() {
     let mut bytes = Vec::new();
     encode_request(&["MULTI"], &mut bytes);

@@ -178,23 +178,26 @@ impl<R: Read> RequestReader<R> {
 const MAX_CHECKED_ARGS: usize = 16;
 
 /// Returns whether a complete request starts anywhere in `bytes` after the first byte.
-pub fn contains_request(bytes: &[u8]) -> bool {
+///
+/// A torn argument can hold an array that looks like a request, such as a reply that the endpoint has journalled. An array
+/// therefore counts only if `is_command` accepts its first element.
+pub fn contains_request(bytes: &[u8], is_command: impl Fn(&[u8]) -> bool) -> bool {
     let starts = bytes.iter().enumerate().skip(1);
     let mut starts = starts.filter(|(_, byte)| **byte == b'*');
-    starts.any(|(at, _)| is_request(&bytes[at..]))
+    starts.any(|(at, _)| request_name(&bytes[at..]).is_some_and(&is_command))
 }
 
-fn is_request(mut bytes: &[u8]) -> bool {
-    let Some(count) = take_header(&mut bytes, b'*') else {
-        return false;
-    };
-    let is_complete = (0..count.min(MAX_CHECKED_ARGS)).all(|_| {
-        let length = take_header(&mut bytes, b'$');
-        let rest = length.and_then(|length| bytes.get(length..)?.strip_prefix(b"\r\n"));
-        bytes = rest.unwrap_or_default();
-        rest.is_some()
-    });
-    count > 0 && is_complete
+/// Returns the first argument, if `bytes` start with a complete request.
+fn request_name(mut bytes: &[u8]) -> Option<&[u8]> {
+    let count = take_header(&mut bytes, b'*')?;
+    let mut name = None;
+    for _ in 0..count.min(MAX_CHECKED_ARGS) {
+        let length = take_header(&mut bytes, b'$')?;
+        let (argument, rest) = bytes.split_at_checked(length)?;
+        name.get_or_insert(argument);
+        bytes = rest.strip_prefix(b"\r\n")?;
+    }
+    name
 }
 
 fn take_header(bytes: &mut &[u8], type_byte: u8) -> Option<usize> {
@@ -346,7 +349,7 @@ mod tests {
                 at: valid_len
             })
         );
-        assert!(contains_request(&text.as_bytes()[SET.len()..]));
+        assert!(contains_request(&text.as_bytes()[SET.len()..], |_| true));
     }
 
     #[test]
@@ -394,7 +397,10 @@ mod tests {
                 }),
                 "truncated at {cut}"
             );
-            assert!(!contains_request(&bytes[SET.len()..]), "truncated at {cut}");
+            assert!(
+                !contains_request(&bytes[SET.len()..], |_| true),
+                "truncated at {cut}"
+            );
         }
     }
 
@@ -413,16 +419,16 @@ mod tests {
                 "*",
             ] {
                 let tail = format!("{before}{request}\0\0");
-                assert!(contains_request(tail.as_bytes()), "{tail:?}");
+                assert!(contains_request(tail.as_bytes(), |_| true), "{tail:?}");
             }
             for cut in 0..request.len() {
                 assert!(
-                    !contains_request(&request.as_bytes()[..cut]),
+                    !contains_request(&request.as_bytes()[..cut], |_| true),
                     "{request:?} {cut}"
                 );
             }
             assert!(
-                !contains_request(request.as_bytes()),
+                !contains_request(request.as_bytes(), |_| true),
                 "a request at offset 0 is ignored"
             );
         }
@@ -434,7 +440,7 @@ mod tests {
             "\0*1\r\n$-1\r\n",
             "\0*1\r\n$18446744073709551615\r\n",
         ] {
-            assert!(!contains_request(none.as_bytes()), "{none:?}");
+            assert!(!contains_request(none.as_bytes(), |_| true), "{none:?}");
         }
     }
 

@@ -14,7 +14,7 @@ fuzz_target!(|file: &[u8]| {
             assert!(unit.requests().all(|request| !request.is_empty()));
         }
         // The result does not matter, but the call must not panic.
-        contains_request(file);
+        contains_request(file, |_| true);
         if let Ok(manifest) = Manifest::parse(file) {
             let again = Manifest::parse(manifest.to_text().as_bytes());
             assert_eq!(

@@ -103,7 +103,10 @@ fn truncated_aof_keeps_complete_units() {
         let end = complete.checked_sub(1).map_or(0, |last| aof.ends[last]);
         match tail.unwrap_or_else(|error| panic!("seed {seed}: {error}")) {
             Tail::Torn { valid_len, at } => {
-                assert!(!contains_request(&bytes[at as usize..]), "seed {seed}");
+                assert!(
+                    !contains_request(&bytes[at as usize..], |_| true),
+                    "seed {seed}"
+                );
                 // An annotation may follow the last complete unit.
                 assert!(
                     (end..=length).contains(&(valid_len as usize)),
@@ -134,7 +137,10 @@ fn hole_is_not_mistaken_for_torn_tail() {
         match tail {
             Ok(Tail::Torn { at, .. }) => {
                 found += 1;
-                assert!(contains_request(&bytes[at as usize..]), "seed {seed}");
+                assert!(
+                    contains_request(&bytes[at as usize..], |_| true),
+                    "seed {seed}"
+                );
             }
             // The hole was rejected immediately, or lies within an argument.
             Err(_) => {}

@@ -37,6 +37,7 @@ use self::files::{Files, Segment};
 use self::snapshot::SnapshotFile;
 use super::Engine;
 use crate::clients::session::Session;
+use crate::commands::table;
 use crate::journal::Origin;
 use crate::journal::{History, Id};
 use crate::node::persistence::PersistenceStatus;
@@ -380,7 +381,9 @@ impl Loader {
         let read = file.seek(SeekFrom::Start(torn_at));
         read.and_then(|_| file.take(self.read_limit - torn_at).read_to_end(&mut end))
             .map_err(io_error)?;
-        if contains_request(&end) {
+        let index = table::index();
+        let is_command = |name: &[u8]| index.find(name).or(index.find_canonical(name)).is_some();
+        if contains_request(&end, is_command) {
             return fail("complete commands follow it");
         }
         self.torn_bytes = torn_at + end.len() as u64 - valid_len;

@@ -120,9 +120,21 @@ fn await_operations(trial: &mut Trial, count: u64) -> Done {
 /// A node that has loaded a new snapshot cannot tell whether a batch ran just before it.
 fn has_lost_receipt(error: &str) -> bool {
     let log = os::log();
-    let mut after_rewrite = log.split("Background AOF rewrite finished").skip(1);
+    let mut after_rewrite = log
+        .split("Background append only file rewriting started")
+        .skip(1);
     error.contains("UNCERTAIN The primary was lost")
-        && after_rewrite.any(|it| it.contains("Loading RDB"))
+        && (after_rewrite.any(|it| it.contains("Loading RDB"))
+            || fails_over_again_to_snapshot(&log))
+}
+
+/// Whether a node took a full resync after one failover, and was promoted in the next. A request can span both.
+fn fails_over_again_to_snapshot(log: &str) -> bool {
+    let terms = Vec::from_iter(log.split(":  INFO Failover stage=serving"));
+    terms[..terms.len() - 1].iter().skip(1).any(|term| {
+        let promoted = term.rsplit(' ').next().unwrap_or_default();
+        term.contains(&format!("host {promoted}:  INFO Full resync from master"))
+    })
 }
 
 /// Checks that the application continues, and then stops it and checks its keys.

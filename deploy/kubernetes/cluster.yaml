@@ -76,7 +76,7 @@ metadata:
   labels: {app.kubernetes.io/name: almandine-cluster}
   annotations:
     almandine/fixed-values: cluster
-    almandine/pod-checksum: "fcca029d18311cd7a675945a02092f2886b77896cbc1298f4873366e779e0f02"
+    almandine/pod-checksum: "db548eb5967b0d49b75c9734f02061e0523a83c83628ef877a7d8fdfc29b9df7"
 spec:
   serviceName: almandine-cluster-nodes
   replicas: 6

@@ -77,7 +77,7 @@ metadata:
   labels: {app.kubernetes.io/name: almandine}
   annotations:
     almandine/fixed-values: group mymaster
-    almandine/pod-checksum: "770e1fc6b07c1588dcf6fea35135da03b8b5d6e33eef8ab2c79662671a61248d"
+    almandine/pod-checksum: "c63bad502b177fe1326481679f7f395dc3efeadaf595962af5b907adf0008dce"
 spec:
   serviceName: almandine-nodes
   replicas: 3

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use almandine_storage::Rng;
 
@@ -13,6 +13,9 @@ use super::tripwire::{self, Fault, Trigger};
 use super::{Options, churn, endpoint, report, reshapes};
 use crate::os::forks::Side;
 use crate::os::{self, Condition, Survivors};
+
+/// Longer than `shutdown-timeout`.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Clone, Copy)]
 enum Trouble {
@@ -163,12 +166,23 @@ fn strike(trial: &Trial, victim: usize, trouble: Trouble, rng: &mut Rng) {
             steps: rng.below(40),
         }),
         Trouble::PowerLoss(survivors) => os::cut_power(host.id, survivors),
-        // Success closes the connection without a reply.
-        Trouble::Shutdown => drop(host.call("SHUTDOWN")),
+        Trouble::Shutdown => shut_down(host),
         Trouble::Freeze => os::freeze(host.id),
         Trouble::Isolation => os::isolate(host.id),
         Trouble::Partition => os::partition(host.id, trial.nodes[rng.below(trial.nodes.len())].id),
         Trouble::Disk(condition) => os::set_disk(host.id, condition),
+    }
+}
+
+/// Success closes the connection without a reply. A primary that has handed over does that before it exits, and the exit
+/// must not fall into the next round.
+fn shut_down(host: &Host) {
+    let is_accepted = host
+        .client()
+        .is_ok_and(|mut it| it.line("SHUTDOWN").is_err());
+    let deadline = Instant::now() + EXIT_TIMEOUT;
+    while is_accepted && host.exit_code().is_none() && Instant::now() < deadline {
+        thread::sleep(Duration::from_millis(5));
     }
 }
 

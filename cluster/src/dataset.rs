@@ -35,6 +35,37 @@ pub struct Lineage {
     pub revision: u64,
     /// A replication ID in the history of the data files.
     pub replid: Id,
+    /// The replication ID of a full resync that is replacing the data files. The metadata store and those files cannot
+    /// change atomically, so files with either ID count. Stored separately, which lets earlier releases read the rest.
+    #[serde(skip)]
+    pub incoming: Option<Id>,
+}
+
+impl Provenance {
+    /// Returns [`Lineage::incoming`].
+    pub fn incoming(self) -> Option<Id> {
+        match self {
+            Provenance::Synced(lineage) => lineage.incoming,
+            Provenance::Unrecorded | Provenance::Unsynced => None,
+        }
+    }
+
+    /// Returns the lineage if it belongs to the shard that `node` is in.
+    pub fn in_shard_of(self, node: NodeId, topology: &Topology) -> Option<Lineage> {
+        let key = (topology.cluster, topology.member(node)?.shard);
+        match self {
+            Provenance::Synced(lineage) if (lineage.cluster, lineage.shard) == key => Some(lineage),
+            _ => None,
+        }
+    }
+}
+
+impl Lineage {
+    /// Returns the recorded replication ID that `history` has, if any.
+    fn id_in(self, history: &History) -> Option<Id> {
+        let mut ids = [self.replid].into_iter().chain(self.incoming);
+        ids.find(|&id| history.has(id))
+    }
 }
 
 /// How much of its data a node has in memory.
@@ -85,8 +116,8 @@ pub struct Observation<'a> {
 #[derive(Debug)]
 pub struct Dataset {
     provenance: Provenance,
-    /// The replication ID of a full resync since the last observation.
-    resynced: Option<Id>,
+    /// How many full resyncs are replacing the data. One that a role change has cancelled can overlap with the next.
+    replacements: usize,
 }
 
 impl Dataset {
@@ -94,26 +125,42 @@ impl Dataset {
     pub fn new(provenance: Provenance) -> Dataset {
         Dataset {
             provenance,
-            resynced: None,
+            replacements: 0,
         }
     }
 
-    pub fn record_full_resync(&mut self, replid: Id) {
-        self.resynced = Some(replid);
+    /// Returns the lineage to persist before a full resync with this replication ID replaces the data. Its history can be
+    /// unrelated to the old one, as when the shard has begun to follow another site.
+    pub fn begin_replacement(
+        &mut self,
+        myself: NodeId,
+        topology: &Topology,
+        replid: Id,
+    ) -> Option<Lineage> {
+        self.replacements += 1;
+        let lineage = Lineage {
+            incoming: Some(replid),
+            ..self.provenance.in_shard_of(myself, topology)?
+        };
+        self.provenance = Provenance::Synced(lineage);
+        Some(lineage)
     }
 
-    /// Returns the lineage after a full resync that has brought an unrelated history, as when the primary has begun to follow
-    /// another site. The link may break before it is observed, and the data must not pass for foreign files then.
-    fn take_resynced(&mut self, shard: Option<ShardId>, history: &History) -> Option<Lineage> {
-        let replid = self.resynced.take()?;
-        match self.provenance {
-            Provenance::Synced(lineage)
-                if Some(lineage.shard) == shard && !history.has(lineage.replid) =>
-            {
-                Some(Lineage { replid, ..lineage })
-            }
-            _ => None,
-        }
+    pub fn end_replacement(&mut self) {
+        // The node may have got a new ID, and with it a new `Dataset`, since the beginning.
+        self.replacements = self.replacements.saturating_sub(1);
+    }
+
+    /// Returns the lineage with only the replication ID that a replacement or a crash has left.
+    fn settled(&self, history: &History) -> Option<Lineage> {
+        let Provenance::Synced(lineage) = self.provenance else {
+            return None;
+        };
+        Some(Lineage {
+            replid: lineage.id_in(history).unwrap_or(lineage.replid),
+            incoming: None,
+            ..lineage
+        })
     }
 
     /// Returns the status to report, and the lineage to persist if it has changed.
@@ -135,8 +182,11 @@ impl Dataset {
             revision: shard.revision,
             // Prefer the previous replication ID: the current one may not have reached the AOF manifest yet.
             replid: (observed.history.previous()).map_or(observed.history.id(), |(id, _)| id),
+            incoming: None,
         });
-        let lineage = lineage.or(self.take_resynced(id, observed.history));
+        // During a replacement the files can still hold the old data.
+        let is_replacing = self.replacements > 0 && self.provenance.incoming().is_some();
+        let lineage = (lineage.or(self.settled(observed.history))).filter(|_| !is_replacing);
         let changed = lineage.filter(|&lineage| self.provenance != Provenance::Synced(lineage));
         if let Some(lineage) = changed {
             self.provenance = Provenance::Synced(lineage);
@@ -182,7 +232,7 @@ impl Dataset {
             Provenance::Synced(lineage) if (lineage.cluster, lineage.shard) == shard_key => {
                 let is_same_primary =
                     (lineage.primary, lineage.revision) == (shard.primary, shard.revision);
-                match (observed.history.has(lineage.replid), is_same_primary) {
+                match (lineage.id_in(observed.history).is_some(), is_same_primary) {
                     (false, _) => (at(0), false),
                     (true, true) => (at(shard.epoch), true),
                     (true, false) => (at(lineage.epoch), true),
@@ -338,9 +388,35 @@ mod tests {
     fn a_full_resync_counts_although_its_link_broke_at_once() {
         let topology = topology();
         let mut dataset = synced(&topology);
-        dataset.record_full_resync(Id::new(2));
+        dataset.begin_replacement(node(1), &topology, Id::new(2));
+        dataset.end_replacement();
         assert!(report(&mut dataset, &topology, Activity::Idle, 2).is_complete);
         assert!(!report(&mut dataset, &topology, Activity::Idle, 3).is_complete);
+    }
+
+    #[test]
+    fn a_crash_during_a_replacement_may_leave_the_old_or_the_new_files() {
+        let topology = topology();
+        let mut dataset = synced(&topology);
+        dataset.begin_replacement(node(1), &topology, Id::new(2));
+        assert!(report(&mut dataset, &topology, Activity::Serving, 2).is_complete);
+        for (left, other) in [(1, 2), (2, 1)] {
+            let mut restarted = Dataset::new(dataset.provenance);
+            assert!(report(&mut restarted, &topology, Activity::Idle, left).is_complete);
+            assert!(!report(&mut restarted, &topology, Activity::Idle, other).is_complete);
+        }
+    }
+
+    #[test]
+    fn a_snapshot_of_another_shard_does_not_count_after_a_move_back() {
+        let home = topology();
+        let (mut dataset, mut away) = (synced(&home), home.clone());
+        let (node, primary) = (node(1), node(3));
+        let moved = away.apply(&Change::Replicate { node, primary });
+        moved.expect("the replica can move to another shard");
+        dataset.begin_replacement(node, &away, Id::new(2));
+        dataset.end_replacement();
+        assert!(!report(&mut dataset, &home, Activity::Idle, 2).is_complete);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //!
 //! ```text
 //!   d             the dataset's origin and the last takeover; earlier releases ignore this key
+//!   r             the replication ID of a full resync that is replacing the data files; they ignore this one too
 //!   i             the node's identity, cluster and generation
 //!   h             Raft hard state: term, vote and commit index (protobuf)
 //!   s             snapshot: the state and membership at one index, and the compaction point
@@ -13,6 +14,7 @@ use std::collections::BTreeMap;
 
 use protobuf::Message as _;
 use raft::eraftpb::{ConfState, Entry, HardState};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::dataset::Provenance;
@@ -29,6 +31,7 @@ pub type Write = (Vec<u8>, Option<Vec<u8>>);
 pub type Records = BTreeMap<Vec<u8>, Vec<u8>>;
 
 const LOCAL_STATE: &[u8] = b"d";
+const INCOMING: &[u8] = b"r";
 const IDENTITY: &[u8] = b"i";
 const HARD_STATE: &[u8] = b"h";
 const SNAPSHOT: &[u8] = b"s";
@@ -128,18 +131,27 @@ pub(crate) fn identity_write(identity: &Identity) -> Write {
     (IDENTITY.to_vec(), Some(encode(identity)))
 }
 
-pub(crate) fn local_state_write(local_state: &LocalState) -> Write {
-    (LOCAL_STATE.to_vec(), Some(encode(local_state)))
+/// Returns the writes that change the stored local state from `old` to `new`.
+pub(crate) fn local_state_writes(old: &LocalState, new: &LocalState) -> Vec<Write> {
+    let mut writes = vec![(LOCAL_STATE.to_vec(), Some(encode(new)))];
+    let incoming = new.provenance.incoming();
+    if incoming != old.provenance.incoming() {
+        writes.push((INCOMING.to_vec(), incoming.as_ref().map(encode)));
+    }
+    writes
 }
 
 pub(crate) fn read_local_state(records: &Records) -> Result<LocalState, Damaged> {
-    let local_state = records
-        .get(LOCAL_STATE)
-        .map(|bytes| decode(bytes))
-        .transpose();
-    Ok(local_state
-        .map_err(|error| Damaged(error.0))?
-        .unwrap_or_default())
+    let mut local_state: LocalState = read_optional(records, LOCAL_STATE)?.unwrap_or_default();
+    if let Provenance::Synced(lineage) = &mut local_state.provenance {
+        lineage.incoming = read_optional(records, INCOMING)?;
+    }
+    Ok(local_state)
+}
+
+fn read_optional<T: DeserializeOwned>(records: &Records, key: &[u8]) -> Result<Option<T>, Damaged> {
+    let value = records.get(key).map(|bytes| decode(bytes)).transpose();
+    value.map_err(|error| Damaged(error.0))
 }
 
 /// Encodes a snapshot of the applied state.

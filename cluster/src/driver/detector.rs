@@ -50,8 +50,10 @@ pub enum DetectorInput {
     Event(Event),
     /// The dataset has been loaded, or the link to the primary is up or down.
     DataChanged,
-    /// A full resync has installed a dataset with this replication ID.
-    Resynced(Id),
+    /// A full resync is about to replace the dataset with one that has this replication ID.
+    ReplacementBegins(Id),
+    /// That resync has replaced the dataset and its files, or has failed.
+    ReplacementEnded,
     /// [`Effect::PauseWrites`] is in force at this replication offset.
     WritesPaused(SeqNo, u64),
 }
@@ -132,8 +134,8 @@ impl DetectorDriver {
         let Some(member) = &mut self.member else {
             return effects;
         };
-        if let DetectorInput::Resynced(replid) = input {
-            member.dataset.record_full_resync(replid);
+        if matches!(input, DetectorInput::ReplacementEnded) {
+            member.dataset.end_replacement();
         }
         if !matches!(&input, DetectorInput::Event(event) if !member.depends_on_data(event)) {
             member.refresh(now, source, &mut effects);
@@ -141,7 +143,13 @@ impl DetectorDriver {
         let event = match input {
             DetectorInput::View(view) => Some(Event::LogChanged(view.log)),
             DetectorInput::Event(event) => Some(event),
-            DetectorInput::DataChanged | DetectorInput::Resynced(_) => None,
+            DetectorInput::DataChanged | DetectorInput::ReplacementEnded => None,
+            DetectorInput::ReplacementBegins(replid) => {
+                let (dataset, view) = (&mut member.dataset, &member.view);
+                let lineage = dataset.begin_replacement(view.myself, &view.log.topology, replid);
+                effects.extend(lineage.map(Effect::Synced));
+                None
+            }
             DetectorInput::WritesPaused(round, offset) => {
                 let epoch = member.data.map_or(0, |it| it.position.epoch);
                 let position = Position { epoch, offset };
@@ -184,12 +192,15 @@ impl Member {
 
     fn refresh(&mut self, now: Now, source: &dyn DataSource, effects: &mut Vec<Effect>) {
         let NodeView { myself, log, .. } = &self.view;
+        let before = self.data.take();
         source.observe(&self.view, &mut |observation| {
             let (data, lineage) = self.dataset.observe(*myself, &log.topology, observation);
             effects.extend(lineage.map(Effect::Synced));
-            if self.data.replace(data) != Some(data) {
-                effects.extend(self.failover.handle(now, Event::DataChanged(data)));
-            }
+            self.data = Some(data);
         });
+        if self.data != before {
+            let event = self.data.map_or(Event::Reloading, Event::DataChanged);
+            effects.extend(self.failover.handle(now, event));
+        }
     }
 }

@@ -58,8 +58,8 @@ impl LocalView {
         self.data
     }
 
-    pub(super) fn set_data(&mut self, data: DataState) {
-        self.data = Some(data);
+    pub(super) fn set_data(&mut self, data: Option<DataState>) {
+        self.data = data;
     }
 
     pub(super) fn seq(&self) -> SeqNo {

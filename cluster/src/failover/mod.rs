@@ -161,6 +161,8 @@ pub enum Event {
     },
     /// The state of the local dataset. Sent once the files are loaded, and on every change.
     DataChanged(DataState),
+    /// The node has dropped its keys to load a file. It counts as loading until the next [`Event::DataChanged`].
+    Reloading,
     /// A primary's replication progress. Sampled on every tick, after all earlier effects have been applied.
     ReplicationProgress(ReplicationProgress),
     /// The node's health indicators, sampled on every tick.
@@ -370,7 +372,8 @@ impl Failover {
             }
             Event::ProcessExited { node } => self.on_process_exited(node),
             Event::ProcessReplaced { node } => self.detector.forget_reports(node),
-            Event::DataChanged(data) => self.on_data_changed(data, now),
+            Event::DataChanged(data) => self.on_data_changed(Some(data), now),
+            Event::Reloading => self.on_data_changed(None, now),
             Event::ReplicationProgress(progress) => {
                 if self.lease.can_claim() {
                     self.in_sync
@@ -435,11 +438,11 @@ impl Failover {
 
     /// Pings at once if the replication link went down, because the Raft leader waits for final offsets before it picks
     /// a replica.
-    fn on_data_changed(&mut self, data: DataState, now: Now) {
+    fn on_data_changed(&mut self, data: Option<DataState>, now: Now) {
         let was_linked = self.local.is_linked();
         self.local.set_data(data);
         self.needs_failover_check = true;
-        if was_linked && !data.is_linked {
+        if was_linked && !self.local.is_linked() {
             self.ping(Round::Urgent, now);
         }
     }

@@ -1,36 +1,41 @@
 //! Makes the former primary promotable again if its successor turns out to have no complete data.
 //!
-//! The Raft leader chooses a replica by its last heartbeat, after which that replica may have started a full resync. The
-//! promotion takes the former primary out of the in-sync set, so neither node could serve. Until the successor has served,
-//! however, no write has been acknowledged without the former primary.
+//! The Raft leader chooses a replica by its last heartbeat, after which that replica may have failed to load a snapshot or
+//! found that it differs. The promotion takes the former primary out of the in-sync set, so neither node could serve.
+//!
+//! The successor has confirmed every acknowledged write, and confirms writes only to a primary that it knows of. Until it
+//! has served, the last such primary therefore has them all, whatever else the Raft log has recorded since.
 
 use super::LocalView;
 use crate::id::{NodeId, ShardId};
-use crate::topology::{InSync, Role};
+use crate::topology::{InSync, RaftId, Role};
 
-/// The primary that this node last had as an in-sync replica.
+/// The primary that this node last had as a replica.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Predecessor {
     node: NodeId,
+    /// Changes if it is admitted again, after which it may have lost data.
+    raft_id: RaftId,
     shard: ShardId,
-    revision: u64,
 }
 
 impl Predecessor {
     pub(super) fn of(local: &LocalView) -> Option<Predecessor> {
-        let (id, node) = local.shard_and_primary()?;
-        let shard = local.shard(id)?;
-        shard.in_sync.contains(&local.id()).then_some(Predecessor {
+        let (shard, node) = local.shard_and_primary()?;
+        let raft_id = local.topology()?.member(node)?.raft_id;
+        Some(Predecessor {
             node,
-            shard: id,
-            revision: shard.revision,
+            raft_id,
+            shard,
         })
     }
 
-    /// Returns the update that adds it to the in-sync set, if this node's promotion is the shard's only change since.
+    /// Returns the update that adds it to the in-sync set, if this node has succeeded it.
     pub(super) fn reinstatement(self, local: &LocalView) -> Option<InSync> {
         let shard = local.shard(self.shard)?;
-        let is_due = (shard.primary, shard.revision) == (local.id(), self.revision + 1)
+        let is_due = shard.primary == local.id()
+            && !shard.may_promote(self.node)
+            && local.topology()?.member(self.node)?.raft_id == self.raft_id
             && local.role(self.node) == Some(Role::Replica(self.shard));
         is_due.then(|| InSync {
             shard: self.shard,

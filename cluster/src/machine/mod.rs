@@ -192,7 +192,7 @@ impl Machine {
         let mut machine = Machine::from_parts(identity, engine, options.address, ids, 2..2);
         let local = &mut machine.local;
         let mut writes = ready::base_writes(local.identity(), local.raft().log());
-        writes.push(machine.store.local_state_write(machine.local_state));
+        writes.extend(machine.store.local_state_writes(machine.local_state));
         machine.store.write(writes, local);
         let effects = machine.local.take_effects();
         (machine, effects)
@@ -270,6 +270,11 @@ impl Machine {
     /// Returns where this node's data comes from.
     pub fn provenance(&self) -> Provenance {
         self.local_state.provenance
+    }
+
+    /// Returns the provenance that a restart would find.
+    pub fn durable_provenance(&self) -> Provenance {
+        self.store.durable_provenance()
     }
 
     /// Returns the number of frames dropped since startup.

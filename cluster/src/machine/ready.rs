@@ -63,8 +63,8 @@ impl Machine {
                 let writes = self.store.compaction_writes(log, compacted);
                 self.store.write(writes, &mut self.local);
             } else if !self.store.has_local_state(&self.local_state) {
-                let write = self.store.local_state_write(self.local_state);
-                self.store.write(vec![write], &mut self.local);
+                let writes = self.store.local_state_writes(self.local_state);
+                self.store.write(writes, &mut self.local);
             } else {
                 break;
             }
@@ -153,7 +153,7 @@ impl Machine {
     ) {
         let mut writes = self.store.entry_deletions();
         writes.extend(base_writes(&identity, &log));
-        writes.push(self.store.local_state_write(self.local_state));
+        writes.extend(self.store.local_state_writes(self.local_state));
         match Engine::new(identity.raft_id, log) {
             Ok(engine) => {
                 let new_log = NewLog {

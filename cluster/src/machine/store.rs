@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use super::ready::AfterWrite;
 use super::{Effect, LocalNode};
+use crate::dataset::Provenance;
 use crate::raft::{Log, ReadyBatch};
 use crate::record::{self, LocalState, Write};
 
@@ -15,6 +16,8 @@ pub(super) struct StoreState {
     entries: Range<u64>,
     /// The local state that was last written.
     local_state: LocalState,
+    /// Its provenance as of the last write that has finished.
+    durable_provenance: Provenance,
     /// Sequence number of the latest [`Effect::Persist`].
     write_number: u64,
     /// What to do when that write is durable.
@@ -26,6 +29,7 @@ impl StoreState {
         StoreState {
             entries,
             local_state,
+            durable_provenance: local_state.provenance,
             write_number: 0,
             pending: None,
         }
@@ -58,6 +62,7 @@ impl StoreState {
 
     /// Completes the write in flight and returns its continuation.
     pub(super) fn finish_write(&mut self) -> Option<AfterWrite> {
+        self.durable_provenance = self.local_state.provenance;
         self.pending.take()
     }
 
@@ -96,10 +101,14 @@ impl StoreState {
         self.local_state == *local_state
     }
 
-    /// Returns the write that stores `local_state`.
-    pub(super) fn local_state_write(&mut self, local_state: LocalState) -> Write {
-        self.local_state = local_state;
-        record::local_state_write(&local_state)
+    /// Returns the writes that store `local_state`.
+    pub(super) fn local_state_writes(&mut self, local_state: LocalState) -> Vec<Write> {
+        let old = std::mem::replace(&mut self.local_state, local_state);
+        record::local_state_writes(&old, &local_state)
+    }
+
+    pub(super) fn durable_provenance(&self) -> Provenance {
+        self.durable_provenance
     }
 
     pub(super) fn persist(&mut self, writes: Vec<Write>, then: AfterWrite, local: &mut LocalNode) {

@@ -13,6 +13,7 @@ pub enum Bug {
     UnheldStream,
     EarlyYield,
     UncheckedRestart,
+    UnrecordedResync,
 }
 
 /// The bug of all nodes in this process.

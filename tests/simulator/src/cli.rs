@@ -10,7 +10,7 @@ use crate::os::forks::{TOTALS, print};
 use crate::programs;
 use crate::trials::{self, Options, Selection};
 
-const BUGS: [Bug; 9] = [
+const BUGS: [Bug; 10] = [
     Bug::MissingFsync,
     Bug::EarlyPosition,
     Bug::SkippedQuarantine,
@@ -20,6 +20,7 @@ const BUGS: [Bug; 9] = [
     Bug::UnheldStream,
     Bug::EarlyYield,
     Bug::UncheckedRestart,
+    Bug::UnrecordedResync,
 ];
 
 /// Runs whole nodes on a simulated operating system

@@ -74,6 +74,7 @@ simulations! {
 
     fn a_site_follows_and_returns_after_a_crash() {
         pass("crash-points --only site-follow/group/durable,site-return/group/durable --every 29");
+        pass("crash-points --only site-follow-alone/group/durable --points appendonlydir");
     }
 
     fn random_schedules_of_two_sites_converge() {
@@ -101,6 +102,7 @@ simulations! {
             ("IgnoredReceipt", "crash-points --only endpoint-requests/none --points forwarded", "not linearizable"),
             ("UnheldStream", "crash-points --only site-loss-cut-target/cluster/durable --points last", "the promotion has lost"),
             ("UncheckedRestart", "crash-points --only site-loss-late-contact", "both sites were writable"),
+            ("UnrecordedResync", "crash-points --only site-follow-alone/group/durable --points appendonlydir", "to converge"),
             ("EarlyYield", "crash-points --only site-switch-slow-stream/group/durable --points last", "must be Present"),
             ("SkippedQuarantine", "crash-points --only site-loss-cut-source/cluster/durable --points last", "in no quarantine file"),
         ] {

@@ -89,6 +89,39 @@ fn takeover_ends_the_wait_for_a_primary_that_is_gone() {
 }
 
 #[test]
+fn a_replica_that_is_promoted_while_it_loads_a_snapshot_keeps_that_snapshot() {
+    for load in ["disabled", "flush-before-load"] {
+        let mut group = with_witness(&DURABLE, &["--repl-diskless-load", load]);
+        wait_for_link(&group, 1, 0);
+        // Only a full resync brings these keys.
+        let resync = [
+            vec!["MULTI"],
+            vec!["DEBUG", "POPULATE", "500000"],
+            vec!["DEBUG", "CHANGE-REPL-ID"],
+            vec!["CLIENT", "KILL", "TYPE", "replica"],
+            vec!["EXEC"],
+        ];
+        // On a busy host the polls can miss a load, and then start another.
+        group.wait("the replica to load a snapshot", |group| {
+            if group.group_field(1, "master_link_status") == "up" {
+                group.client(0).pipeline(&resync).expect("replies");
+            }
+            let reply = group.call(1, "GET key:0").text();
+            reply.is_some_and(|it| it.starts_with("LOADING"))
+        });
+        group.kill(0);
+        group.call_ok(1, "CLUSTER FAILOVER TAKEOVER");
+        // Once from memory, and once from the AOF.
+        for _ in 0..2 {
+            wait_for_reply(&group, 1, "SET after 1", &Value::ok());
+            let found = group.call(1, "EXISTS key:0 key:499999");
+            assert_eq!(found, Value::Integer(2), "{load}\n{}", group.logs());
+            group.restart(1).expect("the server starts");
+        }
+    }
+}
+
+#[test]
 fn a_replica_stays_eligible_across_its_own_restart() {
     let mut group = with_witness(&AOF, &[]);
     wait_for_link(&group, 1, 0);

@@ -435,9 +435,9 @@ impl Detector {
             return false;
         }
         peer.reported_at = now;
+        peer.view.is_linked = report.data.is_some_and(|data| data.is_linked);
         if let Some(data) = report.data {
             peer.view.offset = data.position.offset;
-            peer.view.is_linked = data.is_linked;
             // A node that is still joining a shard reports priority 0 too.
             peer.view.declines_promotion = data.is_linked && data.priority == 0;
             peer.view.priority = data.configured_priority();

@@ -25,7 +25,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
-use almandine_cluster::dataset::Contents;
+use almandine_cluster::dataset::{Contents, Provenance};
 use almandine_cluster::duplicates::ProcessId;
 use almandine_cluster::failover::{Availability, FailoverRecord, HandoverState};
 use almandine_cluster::id::{NodeId, ShardId};
@@ -49,6 +49,8 @@ use crate::replication::Replication;
 const UNKNOWN: u8 = 0;
 const INCOMPLETE: u8 = 1;
 const COMPLETE: u8 = 2;
+/// Incomplete until the node has loaded a file that it already has.
+const RELOADING: u8 = 3;
 
 /// The current cluster view, this node's lease and its local observations of peers.
 #[derive(Debug)]
@@ -151,6 +153,8 @@ pub struct ConfigStatus {
     pub missing_seeds: Vec<String>,
     /// The digests of the connected members' settings.
     pub digests: BTreeMap<NodeId, SettingsDigest>,
+    /// What the metadata store says about the origin of the data.
+    pub provenance: Provenance,
 }
 
 /// A former primary.
@@ -382,13 +386,19 @@ impl Cluster {
         self.completeness.store(completeness, Ordering::Release);
     }
 
+    /// Makes the node count as loading, and not as having lost its data, until the next [`Cluster::set_complete`].
+    pub(crate) fn set_reloading(&self) {
+        self.completeness.store(RELOADING, Ordering::Release);
+    }
+
     /// Returns how much of its dataset the node has, or `None` until loading finishes.
     pub fn contents(&self, replication: &Replication) -> Option<Contents> {
-        Some(match self.has_complete_dataset()? {
-            true => Contents::Complete,
-            false if replication.is_flushed_for_resync() => Contents::Flushed,
-            false => Contents::Partial,
-        })
+        match self.completeness.load(Ordering::Acquire) {
+            UNKNOWN | RELOADING => None,
+            COMPLETE => Some(Contents::Complete),
+            _ if replication.is_flushed_for_resync() => Some(Contents::Flushed),
+            _ => Some(Contents::Partial),
+        }
     }
 
     /// Returns whether the node has any keys, as last reported by the command thread.

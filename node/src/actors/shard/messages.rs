@@ -319,7 +319,7 @@ pub enum DiscardMode {
     /// Proceed only if there are no keys.
     IfEmpty,
     /// Like `Always`, and the role stays until `InstallDataset` or `CancelFullResync`.
-    BeforeMirrorLoad,
+    KeepingRole,
 }
 
 /// Replaces the dataset with the primary's snapshot. Sent by `PrimaryLinkActor`.

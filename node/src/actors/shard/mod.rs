@@ -32,7 +32,6 @@ use almandine_engine::clients::session::Session;
 use almandine_engine::execution::Engine;
 use almandine_engine::execution::loader::{self, Loader};
 use almandine_engine::node::Node;
-use almandine_engine::node::role::RoleMessage;
 use almandine_engine::process::moment::Moment;
 use almandine_engine::replication::Tick;
 use almandine_engine::report::CommandThreadReport;
@@ -79,9 +78,7 @@ pub struct ShardActor {
     snapshots: Snapshots,
     /// Set while the AOF is reloaded after a rewind, which truncates writes that the primary never received.
     rewinding: Option<rewind::Rewinding>,
-    /// Set while a standby's primary loads a complete snapshot in place of its data. The role changes in it wait, because
-    /// one would leave the shard empty, possibly for good.
-    deferred_roles: Option<Vec<RoleMessage>>,
+    deferred_roles: Option<replication::DeferredRoles>,
     last_tick: Tick,
     graph_cache: Rc<graph_cache::Signals>,
     /// `NodeActor`, which is notified when loading completes.
@@ -319,6 +316,10 @@ impl Handler<ClusterReply> for ShardActor {
     type Result = ();
 
     fn handle(&mut self, ClusterReply { ticket, outcome }: ClusterReply, _: &mut Context<Self>) {
+        // A snapshot that is being loaded would bring the keys back.
+        if outcome.is_ok() && self.engine.with(|it| it.cluster_request_flushes(ticket)).0 {
+            self.apply_deferred_roles();
+        }
         self.engine
             .in_batch(|engine| engine.finish_cluster_request(ticket, outcome));
     }

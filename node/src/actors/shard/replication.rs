@@ -6,6 +6,7 @@ use std::time::Duration;
 use actix::{AsyncContext, Context, Handler};
 use almandine_engine::clients::pause::Purpose;
 use almandine_engine::execution::Engine;
+use almandine_engine::execution::replica_stream::Refill;
 use almandine_engine::node::role::RoleMessage;
 use almandine_engine::process::moment::Moment;
 
@@ -17,6 +18,15 @@ use super::messages::{
     PauseWrites, Preserved, ReplicaError, ResumeWrites, WritesPaused,
 };
 use crate::actors::pubsub::messages::Published;
+
+/// Exists while a replica or a standby's primary loads a complete snapshot in place of its data. Role changes wait,
+/// because one would leave the node empty, and the snapshot's source may be gone for good.
+#[derive(Debug)]
+pub(super) struct DeferredRoles {
+    /// Identifies the link that has received the snapshot.
+    role_epoch: u64,
+    messages: Vec<RoleMessage>,
+}
 
 impl LocalEngine {
     pub fn has_suspended_script(&self) -> bool {
@@ -51,8 +61,9 @@ impl ShardActor {
         }
     }
 
-    fn apply_deferred_roles(&mut self) {
-        for message in self.deferred_roles.take().unwrap_or_default() {
+    pub(super) fn apply_deferred_roles(&mut self) {
+        let deferred = self.deferred_roles.take();
+        for message in deferred.into_iter().flat_map(|it| it.messages) {
             self.change_role(&message);
         }
     }
@@ -80,6 +91,10 @@ impl Handler<AcceptData> for ShardActor {
     type Result = ();
 
     fn handle(&mut self, _: AcceptData, _: &mut Context<Self>) {
+        // The failure detector asks again if the data is still incomplete after the load.
+        if self.deferred_roles.is_some() || self.rewinding.is_some() {
+            return;
+        }
         self.node.replication.verification.clear();
         if self.node.cluster.as_ref().is_some_and(|cluster| {
             cluster.has_complete_dataset() == Some(false)
@@ -127,12 +142,18 @@ impl Handler<DiscardDataset> for ShardActor {
             self.check_preserved(preserved)?;
             let may_discard = mode != DiscardMode::IfEmpty || engine.core.keyspace.key_count() == 0;
             if may_discard {
-                engine.clear_for_full_resync();
+                engine.clear_for_full_resync(match mode {
+                    DiscardMode::KeepingRole => Refill::FromDisk,
+                    DiscardMode::Always | DiscardMode::IfEmpty => Refill::FromPrimary,
+                });
             }
             Ok(may_discard)
         })?;
-        if is_discarded && mode == DiscardMode::BeforeMirrorLoad {
-            self.deferred_roles = Some(Vec::new());
+        if is_discarded && mode == DiscardMode::KeepingRole {
+            self.deferred_roles = Some(DeferredRoles {
+                role_epoch,
+                messages: Vec::new(),
+            });
         }
         Ok(is_discarded)
     }
@@ -169,13 +190,15 @@ impl Handler<CancelFullResync> for ShardActor {
         CancelFullResync { role_epoch }: CancelFullResync,
         _: &mut Context<Self>,
     ) -> Self::Result {
-        self.engine.if_role_unchanged(role_epoch, |engine| {
+        let cancelled = self.engine.if_role_unchanged(role_epoch, |engine| {
             engine.start_batch(Moment::now());
             engine.abort_full_resync();
             Ok(())
-        })?;
-        self.apply_deferred_roles();
-        Ok(())
+        });
+        if (self.deferred_roles.as_ref()).is_some_and(|it| it.role_epoch == role_epoch) {
+            self.apply_deferred_roles();
+        }
+        cancelled
     }
 }
 
@@ -221,7 +244,7 @@ impl Handler<ChangeRole> for ShardActor {
 
     fn handle(&mut self, ChangeRole(message): ChangeRole, _: &mut Context<Self>) {
         if let Some(deferred) = &mut self.deferred_roles {
-            return deferred.push(message);
+            return deferred.messages.push(message);
         }
         // The node is reloading its AOF to undo writes that the primary never received. A promotion waits for that.
         if let Some(rewinding) = &mut self.rewinding {

@@ -1,4 +1,4 @@
-//! A replica that is promoted just after it has started a full resync.
+//! A replica that is promoted just after it has dropped its keys.
 
 use super::*;
 
@@ -15,16 +15,58 @@ fn promote(fixture: &mut Fixture, number: usize) {
 fn replica() -> Fixture {
     let mut fixture = Fixture::durable();
     promote(&mut fixture, 1);
+    set_in_sync(&mut fixture, &[0, 2]);
+    fixture.publish();
+    fixture
+}
+
+fn set_in_sync(fixture: &mut Fixture, numbers: &[usize]) {
     let state = &fixture.topology.shards()[&shard(0)];
-    fixture.proposed = vec![Change::SetInSync(InSync {
+    let update = Change::SetInSync(InSync {
         shard: shard(0),
         expected_epoch: state.epoch,
         expected_revision: state.revision,
         ack_mode: AckMode::Durable,
-        replicas: [node(0), node(2)].into(),
-    })];
+        replicas: numbers.iter().copied().map(node).collect(),
+    });
+    fixture.topology.apply(&update).expect("they are replicas");
+}
+
+#[test]
+fn a_successor_that_loads_a_snapshot_neither_serves_nor_gives_up_its_place() {
+    let mut fixture = replica();
+    fixture.handle(Event::Reloading);
+    promote(&mut fixture, 0);
+    fixture.publish();
+    let authority = fixture.failover.authority();
+    assert_eq!(authority, Authority::Denied(Reason::Recovering));
+    assert_eq!(fixture.proposed, []);
+    fixture.finish_loading(true);
+    assert!(fixture.failover.lease.can_claim());
+}
+
+#[test]
+fn the_successor_may_learn_of_its_joining_together_with_its_promotion() {
+    let mut fixture = replica();
+    set_in_sync(&mut fixture, &[]);
+    fixture.publish();
+    fixture.finish_loading(false);
+    set_in_sync(&mut fixture, &[0]);
+    promote(&mut fixture, 0);
+    fixture.publish();
     fixture.commit();
-    fixture
+    assert_eq!((fixture.in_sync(), fixture.proposed), (vec![1], vec![]));
+}
+
+#[test]
+fn a_primary_that_the_successor_never_saw_has_acknowledged_nothing() {
+    let mut fixture = replica();
+    fixture.finish_loading(false);
+    promote(&mut fixture, 2);
+    promote(&mut fixture, 0);
+    fixture.publish();
+    fixture.commit();
+    assert_eq!(fixture.in_sync(), [1]);
 }
 
 #[test]
@@ -63,11 +105,13 @@ fn the_former_primary_stays_out_once_its_successor_has_served() {
 #[test]
 fn the_former_primary_stays_out_if_another_may_have_served() {
     let mut fixture = replica();
-    fixture.finish_loading(false);
     promote(&mut fixture, 2);
+    fixture.publish();
+    fixture.finish_loading(false);
     promote(&mut fixture, 0);
     fixture.publish();
-    assert_eq!(fixture.proposed, []);
+    fixture.commit();
+    assert_eq!(fixture.in_sync(), [2]);
 }
 
 #[test]

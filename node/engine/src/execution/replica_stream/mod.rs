@@ -255,7 +255,7 @@ impl Engine {
     pub fn unload(&mut self) {
         self.abort_script();
         self.core.node.persistence.set_loading(true);
-        self.core.mark_flushed();
+        self.core.mark_flushed(Refill::FromDisk);
         self.core.phase = Phase::Loading;
         forwarded::restart(&mut self.core, None);
         self.core.clear_databases();
@@ -283,9 +283,9 @@ impl Engine {
 
     /// Drops all keys to free memory for a full resync. Clients get `-LOADING` meanwhile. Files on disk are not
     /// changed.
-    pub fn clear_for_full_resync(&mut self) {
+    pub fn clear_for_full_resync(&mut self, refill: Refill) {
         self.abort_script();
-        self.core.mark_flushed();
+        self.core.mark_flushed(refill);
         self.core.phase = Phase::Emptied;
         let after = self.core.node.journal.offset() + 1;
         forwarded::restart(&mut self.core, Some(after));
@@ -323,12 +323,11 @@ impl Engine {
     /// Resumes serving with an empty dataset after a failed full resync. If the node is promoted before another one
     /// succeeds, its stream starts with FLUSHALL.
     pub fn abort_full_resync(&mut self) {
-        // The replicas of a standby's primary still have the copy.
-        if self
-            .core
-            .cluster_view()
-            .is_some_and(|view| view.topology.site().is_some())
-        {
+        let cluster = self.core.node.cluster.as_ref();
+        let was_incomplete = cluster.is_some_and(|it| it.has_complete_dataset() == Some(false));
+        let view = self.core.cluster_view();
+        // A member stops counting as loading. The replicas of a standby's primary still have the copy.
+        if was_incomplete || view.is_some_and(|view| view.topology.site().is_some()) {
             self.core.set_dataset_complete(false);
         }
         self.core.phase = Phase::Serving;
@@ -347,8 +346,16 @@ impl Engine {
     }
 }
 
+/// Where the data comes from that replaces the keys which a node has dropped.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Refill {
+    /// A complete file, which the node loads whatever happens to its primary or its role.
+    FromDisk,
+    FromPrimary,
+}
+
 impl Core {
-    fn mark_flushed(&self) {
+    fn mark_flushed(&self, refill: Refill) {
         self.node.replication.set_flushed_for_resync(true);
         // Marking the dataset incomplete would get a replica with the old data promoted. Skip that if the shard
         // replicates from an external server, because the old data is then discarded on purpose.
@@ -357,7 +364,10 @@ impl Core {
             .cluster_view()
             .is_some_and(|view| view.replicates_external())
         {
-            self.set_dataset_complete(false);
+            match (&self.node.cluster, refill) {
+                (Some(cluster), Refill::FromDisk) => cluster.set_reloading(),
+                _ => self.set_dataset_complete(false),
+            }
         }
     }
 

@@ -254,7 +254,9 @@ fn full_resync_replaces_dataset() {
     fixture
         .apply("set old v;")
         .expect("apply replication stream");
-    fixture.engine.clear_for_full_resync();
+    fixture
+        .engine
+        .clear_for_full_resync(super::Refill::FromPrimary);
     assert!(fixture.run("get old").starts_with("-LOADING "));
     let mut dbs = fixture.engine.core.node.empty_databases(5);
     dbs[2].set_string(b"new", b"w", almandine_storage::Ttl::Clear);
@@ -286,7 +288,9 @@ fn promotion_after_aborted_full_resync_journals_flushall() {
         .apply("set old v;")
         .expect("apply replication stream");
     let id = fixture.engine.core.node.journal.history().id();
-    fixture.engine.clear_for_full_resync();
+    fixture
+        .engine
+        .clear_for_full_resync(super::Refill::FromPrimary);
     fixture
         .engine
         .start_batch(Moment::with_unix_ms(fixture.now_ms));

@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use almandine_cluster::driver::DetectorInput;
+use almandine_cluster::topology::AckMode;
 use almandine_engine::execution::replica_stream::FullResync;
 use almandine_engine::journal::History;
 use almandine_engine::node::Node;
@@ -35,6 +35,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use super::connection::Connection;
 use super::load::{ChunkReader, Loaded, Work};
 use super::machine::{LocalStep, Replacement, Step};
+use super::provenance::Incoming;
 use super::{Link, LinkError};
 use crate::actors::persistence::messages::{Replace, Resume, Suspend};
 use crate::actors::planted::Bug;
@@ -70,6 +71,8 @@ pub(super) async fn receive(
             .replication
             .update_upstream(|upstream| upstream.transfer.0 = Some(*length));
     }
+    let cluster = link.node.cluster.as_ref();
+    let is_member = cluster.is_some_and(|it| !it.cluster_view().replicates_external());
     let mut resync = Resync {
         link: link.clone(),
         preserved,
@@ -77,8 +80,8 @@ pub(super) async fn receive(
         start: StartPosition { offset, db: 0 },
         file: TempFile::new(&link.node),
         loaded: None,
-        discard_mode: if is_mirror {
-            DiscardMode::BeforeMirrorLoad
+        discard_mode: if is_mirror || is_member {
+            DiscardMode::KeepingRole
         } else {
             DiscardMode::Always
         },
@@ -89,6 +92,9 @@ pub(super) async fn receive(
     let mode = match node.params().repl_diskless_load {
         // The active site may be lost during the transfer.
         "flush-before-load" | "flushdb" if is_mirror => "disabled",
+        "flush-before-load" | "flushdb" | "on-empty-db" if is_member && is_durable_copy(node) => {
+            "disabled"
+        }
         "flushdb" => "flush-before-load",
         mode => mode,
     };
@@ -106,6 +112,7 @@ pub(super) async fn receive(
     }
     // A separate task: the local steps must finish even if the link stops.
     let steps = task::spawn(async move {
+        let _incoming = Incoming::record(resync.link.clone(), resync.history.id()).await;
         while let Some(step @ Step::Local(local)) = next {
             next = machine.after(step, resync.perform(local).await)?;
         }
@@ -113,6 +120,14 @@ pub(super) async fn receive(
     });
     let done = async { steps.await.map_err(|_| LinkError::ShuttingDown)? };
     wait(link, connection, done).await
+}
+
+/// Whether this member may be the only one that its durable shard can promote. Its view of the in-sync set can be outdated.
+fn is_durable_copy(node: &Node) -> bool {
+    node.cluster.as_ref().is_some_and(|cluster| {
+        let mode = cluster.cluster_view().own_shard().map(|it| it.ack_mode);
+        mode == Some(AckMode::Durable) && cluster.has_complete_dataset() == Some(true)
+    })
 }
 
 /// Carries out the steps of a [`Replacement`].
@@ -199,8 +214,6 @@ impl Resync {
         };
         self.link.shard.send(request).await??;
         self.link.node.replication.clear_consent();
-        self.link
-            .notify_detector(DetectorInput::Resynced(self.history.id()));
         Ok(())
     }
 }

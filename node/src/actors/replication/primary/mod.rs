@@ -28,6 +28,7 @@ mod migrations;
 mod mirror;
 mod probes;
 mod process;
+mod provenance;
 mod quarantine;
 pub(super) mod rehearsal;
 mod retry;

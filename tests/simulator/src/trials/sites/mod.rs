@@ -103,6 +103,11 @@ impl Sites {
     }
 
     fn follow(&mut self) -> Done {
+        self.request_follow()?;
+        self.converge().map(drop)
+    }
+
+    fn request_follow(&mut self) -> Done {
         let line = format!(
             "CLUSTER STANDBY FOLLOW {}",
             self.sites[0].nodes[0].address()
@@ -113,8 +118,7 @@ impl Sites {
                 .iter()
                 .any(|it| it.info("replication", "site_role") == "standby")
                 || site.nodes[0].call(&line).is_ok()
-        })?;
-        self.converge().map(drop)
+        })
     }
 
     fn start_round(&mut self) {

@@ -9,6 +9,7 @@ use almandine_storage::Rng;
 use super::{MODES, OUTAGES_MS, STREAM, Shape, Sites, WRITING};
 use crate::os::forks::Children;
 use crate::os::{self, HostId};
+use crate::trials::host::Host;
 use crate::trials::schedule::choose;
 use crate::trials::trial::{Done, Persistence, Trial};
 use crate::trials::tripwire::{self, Fault, Outage, Trigger};
@@ -72,24 +73,50 @@ const LOSS: Operation = Operation {
     },
 };
 
+const FOLLOW: Operation = Operation {
+    name: "site-follow",
+    prepare: |it| {
+        it.start_writers(0);
+        Ok(())
+    },
+    run: Sites::follow,
+    recover: |it| {
+        end_outage(it);
+        it.sites[1].wait("the standby to start", |site| {
+            site.nodes
+                .iter()
+                .all(|it| !it.text("INFO server").is_empty())
+        })?;
+        it.follow()
+    },
+    ..SWITCH
+};
+
 const OPERATIONS: &[Operation] = &[
+    FOLLOW,
+    // Only the standby's primary may serve, whichever files a crash leaves it.
     Operation {
-        name: "site-follow",
+        name: "site-follow-alone",
+        shapes: &[Shape::Group],
+        faults: &[Fault::Sites(Outage::Kill), Fault::Sites(Outage::PowerLoss)],
         prepare: |it| {
-            it.start_writers(0);
-            Ok(())
+            unlink_replicas(&mut it.sites[1])?;
+            (FOLLOW.prepare)(it)
         },
-        run: Sites::follow,
+        run: |it| {
+            it.request_follow()?;
+            it.sites[1].wait("the first sync", |site| {
+                site.nodes[0].info("replication", "site_synced_slots") == "16384"
+            })
+        },
         recover: |it| {
-            end_outage(it);
-            it.sites[1].wait("the standby to start", |site| {
-                site.nodes
-                    .iter()
-                    .all(|it| !it.text("INFO server").is_empty())
-            })?;
-            it.follow()
+            // A restart restores their settings.
+            it.sites[1].nodes[1..]
+                .iter()
+                .filter(|node| node.is_started())
+                .for_each(Host::kill);
+            (FOLLOW.recover)(it)
         },
-        ..SWITCH
     },
     SWITCH,
     // The report of the next epoch could overtake the last writes.
@@ -185,6 +212,18 @@ fn pair(sites: &mut Sites) -> Done {
     sites.sites[1].save(Persistence::Aof)?;
     sites.start_round();
     Ok(())
+}
+
+/// Empties the in-sync set of a group whose replicas keep running and voting.
+fn unlink_replicas(site: &mut Trial) -> Done {
+    site.nodes[0].call("CONFIG SET min-insync 1")?;
+    for replica in &site.nodes[1..] {
+        replica.call("CONFIG SET masteruser nobody masterauth wrong")?;
+    }
+    site.nodes[0].call("CLIENT KILL TYPE replica")?;
+    site.wait("the in-sync set to be empty", |site| {
+        site.nodes[0].info("replication", "insync_replicas") == "0"
+    })
 }
 
 fn slow_down(a: HostId, b: HostId) {

@@ -28,7 +28,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use almandine_cluster::dataset::{Contents, Provenance};
 use almandine_cluster::duplicates::ProcessId;
 use almandine_cluster::failover::{Availability, FailoverRecord, HandoverState};
-use almandine_cluster::id::{NodeId, ShardId};
+use almandine_cluster::id::{ClusterId, NodeId, ShardId};
 use almandine_cluster::machine::Voters;
 use almandine_cluster::site::SiteStatus;
 use almandine_cluster::topology::{
@@ -253,6 +253,11 @@ impl ClusterView {
     pub fn own_shard(&self) -> Option<&Shard> {
         let shard = self.topology.member(self.myself)?.shard;
         self.topology.shards().get(&shard)
+    }
+
+    /// Identifies this node's shard. The shard's ID alone can outlast the node's membership in the cluster.
+    pub fn shard_key(&self) -> Option<(ClusterId, ShardId)> {
+        Some((self.topology.cluster, self.shard_id()?))
     }
 
     /// Returns whether this node is the primary of a shard that replicates from an external server.

@@ -130,12 +130,6 @@ impl ClusterWaiters {
 }
 
 impl Engine {
-    /// Whether the success of this cluster request deletes all keys, as CLUSTER RESET on a replica does.
-    pub fn cluster_request_flushes(&self, ticket: u64) -> bool {
-        let pending = self.cluster_waiters.pending.get(&ticket);
-        pending.is_some_and(|pending| pending.flush_keys)
-    }
-
     /// Handles the result of a cluster request. A failure skips the client's remaining changes but does not undo
     /// earlier ones.
     pub fn finish_cluster_request(&mut self, ticket: u64, outcome: Result<Applied, Refusal>) {

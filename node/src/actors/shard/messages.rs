@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use actix::{Message, Recipient};
 use almandine_cluster::failover::SeqNo;
+use almandine_cluster::id::{ClusterId, ShardId};
 use almandine_cluster::refusal::Refusal;
 use almandine_cluster::slot::SlotSet;
 use almandine_cluster::topology::Applied;
@@ -318,8 +319,8 @@ pub enum DiscardMode {
     Always,
     /// Proceed only if there are no keys.
     IfEmpty,
-    /// Like `Always`, and the role stays until `InstallDataset` or `CancelFullResync`.
-    KeepingRole,
+    /// Like `Always`, and the role stays until `InstallDataset` or `CancelFullResync`, unless the node leaves this shard.
+    KeepingRole((ClusterId, ShardId)),
 }
 
 /// Replaces the dataset with the primary's snapshot. Sent by `PrimaryLinkActor`.

@@ -316,10 +316,6 @@ impl Handler<ClusterReply> for ShardActor {
     type Result = ();
 
     fn handle(&mut self, ClusterReply { ticket, outcome }: ClusterReply, _: &mut Context<Self>) {
-        // A snapshot that is being loaded would bring the keys back.
-        if outcome.is_ok() && self.engine.with(|it| it.cluster_request_flushes(ticket)).0 {
-            self.apply_deferred_roles();
-        }
         self.engine
             .in_batch(|engine| engine.finish_cluster_request(ticket, outcome));
     }

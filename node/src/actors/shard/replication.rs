@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use actix::{AsyncContext, Context, Handler};
+use almandine_cluster::id::{ClusterId, ShardId};
 use almandine_engine::clients::pause::Purpose;
 use almandine_engine::execution::Engine;
 use almandine_engine::execution::replica_stream::Refill;
@@ -25,6 +26,8 @@ use crate::actors::pubsub::messages::Published;
 pub(super) struct DeferredRoles {
     /// Identifies the link that has received the snapshot.
     role_epoch: u64,
+    /// The shard whose data it is.
+    shard: (ClusterId, ShardId),
     messages: Vec<RoleMessage>,
 }
 
@@ -61,7 +64,7 @@ impl ShardActor {
         }
     }
 
-    pub(super) fn apply_deferred_roles(&mut self) {
+    fn apply_deferred_roles(&mut self) {
         let deferred = self.deferred_roles.take();
         for message in deferred.into_iter().flat_map(|it| it.messages) {
             self.change_role(&message);
@@ -143,15 +146,16 @@ impl Handler<DiscardDataset> for ShardActor {
             let may_discard = mode != DiscardMode::IfEmpty || engine.core.keyspace.key_count() == 0;
             if may_discard {
                 engine.clear_for_full_resync(match mode {
-                    DiscardMode::KeepingRole => Refill::FromDisk,
+                    DiscardMode::KeepingRole(_) => Refill::FromDisk,
                     DiscardMode::Always | DiscardMode::IfEmpty => Refill::FromPrimary,
                 });
             }
             Ok(may_discard)
         })?;
-        if is_discarded && mode == DiscardMode::KeepingRole {
+        if is_discarded && let DiscardMode::KeepingRole(shard) = mode {
             self.deferred_roles = Some(DeferredRoles {
                 role_epoch,
+                shard,
                 messages: Vec::new(),
             });
         }
@@ -244,7 +248,13 @@ impl Handler<ChangeRole> for ShardActor {
 
     fn handle(&mut self, ChangeRole(message): ChangeRole, _: &mut Context<Self>) {
         if let Some(deferred) = &mut self.deferred_roles {
-            return deferred.messages.push(message);
+            deferred.messages.push(message);
+            // A node that is reset or moved must not get its former shard's keys afterwards.
+            let cluster = self.node.cluster.as_ref();
+            if cluster.and_then(|it| it.cluster_view().shard_key()) != Some(deferred.shard) {
+                self.apply_deferred_roles();
+            }
+            return;
         }
         // The node is reloading its AOF to undo writes that the primary never received. A promotion waits for that.
         if let Some(rewinding) = &mut self.rewinding {

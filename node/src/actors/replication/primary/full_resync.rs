@@ -71,8 +71,11 @@ pub(super) async fn receive(
             .replication
             .update_upstream(|upstream| upstream.transfer.0 = Some(*length));
     }
-    let cluster = link.node.cluster.as_ref();
-    let is_member = cluster.is_some_and(|it| !it.cluster_view().replicates_external());
+    let view = link.node.cluster.as_ref().map(|it| it.cluster_view());
+    let is_member = view.as_ref().is_some_and(|it| !it.replicates_external());
+    let shard = view
+        .filter(|_| is_mirror || is_member)
+        .and_then(|it| it.shard_key());
     let mut resync = Resync {
         link: link.clone(),
         preserved,
@@ -80,11 +83,7 @@ pub(super) async fn receive(
         start: StartPosition { offset, db: 0 },
         file: TempFile::new(&link.node),
         loaded: None,
-        discard_mode: if is_mirror || is_member {
-            DiscardMode::KeepingRole
-        } else {
-            DiscardMode::Always
-        },
+        discard_mode: shard.map_or(DiscardMode::Always, DiscardMode::KeepingRole),
     };
     let node = &link.node;
     let is_healing =

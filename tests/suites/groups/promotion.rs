@@ -92,30 +92,48 @@ fn takeover_ends_the_wait_for_a_primary_that_is_gone() {
 fn a_replica_that_is_promoted_while_it_loads_a_snapshot_keeps_that_snapshot() {
     for load in ["disabled", "flush-before-load"] {
         let mut group = with_witness(&DURABLE, &["--repl-diskless-load", load]);
-        wait_for_link(&group, 1, 0);
-        // Only a full resync brings these keys.
-        let resync = [
-            vec!["MULTI"],
-            vec!["DEBUG", "POPULATE", "500000"],
+        // The former primary must not take over again.
+        group.call_ok(0, "CONFIG SET replica-priority 0");
+        let mut client = group.client(0);
+        client.timeout(TIMEOUT);
+        let fill = "for i = 1, 10000 do redis.call('SET', redis.call('INCR', 'n'), i) end";
+        client
+            .pipeline(&vec![vec!["EVAL", fill, "0"]; 10])
+            .expect("replies");
+        wait_for_reply(&group, 1, "GET n", &Value::bulk("100000"));
+        group.wait("the in-sync set", |it| {
+            it.group_field(0, "insync_replicas") == "1"
+        });
+        // The timeout stands in for a Raft leader that acts on a heartbeat from before the resync.
+        let port = group.port(1).to_string();
+        let replies = client.pipeline(&[
+            vec![
+                "FAILOVER",
+                "TO",
+                "127.0.0.1",
+                &port,
+                "FORCE",
+                "TIMEOUT",
+                "4000",
+            ],
             vec!["DEBUG", "CHANGE-REPL-ID"],
             vec!["CLIENT", "KILL", "TYPE", "replica"],
-            vec!["EXEC"],
-        ];
-        // On a busy host the polls can miss a load, and then start another.
-        group.wait("the replica to load a snapshot", |group| {
-            if group.group_field(1, "master_link_status") == "up" {
-                group.client(0).pipeline(&resync).expect("replies");
-            }
-            let reply = group.call(1, "GET key:0").text();
-            reply.is_some_and(|it| it.starts_with("LOADING"))
+        ]);
+        assert_eq!(replies.expect("replies")[0], Value::ok());
+        let is_demoted = |it: &Cluster| it.group_field(0, "role") == "slave";
+        // On a busy host the promotion can come before or after the load, and must keep the keys then too.
+        group.wait("the replica to load the snapshot", |it| {
+            let reply = it.try_call(1, "GET n").ok().and_then(|it| it.text());
+            reply.is_some_and(|it| it.starts_with("LOADING")) || is_demoted(it)
         });
+        group.freeze(1);
+        group.wait("the promotion", is_demoted);
         group.kill(0);
-        group.call_ok(1, "CLUSTER FAILOVER TAKEOVER");
+        group.thaw(1);
         // Once from memory, and once from the AOF.
         for _ in 0..2 {
-            wait_for_reply(&group, 1, "SET after 1", &Value::ok());
-            let found = group.call(1, "EXISTS key:0 key:499999");
-            assert_eq!(found, Value::Integer(2), "{load}\n{}", group.logs());
+            wait_for_reply(&group, 1, "SET first 2", &Value::ok());
+            wait_for_reply(&group, 1, "DBSIZE", &Value::Integer(100_002));
             group.restart(1).expect("the server starts");
         }
     }

@@ -76,7 +76,7 @@ metadata:
   labels: {app.kubernetes.io/name: almandine-cluster}
   annotations:
     almandine/fixed-values: cluster
-    almandine/pod-checksum: "db548eb5967b0d49b75c9734f02061e0523a83c83628ef877a7d8fdfc29b9df7"
+    almandine/pod-checksum: "e70628b7eb0d260885e2d7a3ad0dcc6451f4541a2b59ba34ee765ba23c2ba479"
 spec:
   serviceName: almandine-cluster-nodes
   replicas: 6
@@ -111,7 +111,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: almandine-cluster}
       containers:
         - name: almandine
-          image: "almandine:0.8.3"
+          image: "almandine:0.8.4"
           imagePullPolicy: IfNotPresent
           args:
             - --ack-mode

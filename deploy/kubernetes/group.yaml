@@ -77,7 +77,7 @@ metadata:
   labels: {app.kubernetes.io/name: almandine}
   annotations:
     almandine/fixed-values: group mymaster
-    almandine/pod-checksum: "c63bad502b177fe1326481679f7f395dc3efeadaf595962af5b907adf0008dce"
+    almandine/pod-checksum: "d7f699bb379c669b85b281a0ec46ddb8b6a994cbd0fe891486a01e98dc154da7"
 spec:
   serviceName: almandine-nodes
   replicas: 3
@@ -112,7 +112,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: almandine}
       containers:
         - name: almandine
-          image: "almandine:0.8.3"
+          image: "almandine:0.8.4"
           imagePullPolicy: IfNotPresent
           args:
             - --ack-mode

@@ -267,13 +267,8 @@ impl Machine {
         self.local.topology()
     }
 
-    /// Returns where this node's data comes from.
+    /// Returns where this node's data comes from, as a restart would find it.
     pub fn provenance(&self) -> Provenance {
-        self.local_state.provenance
-    }
-
-    /// Returns the provenance that a restart would find.
-    pub fn durable_provenance(&self) -> Provenance {
         self.store.durable_provenance()
     }
 

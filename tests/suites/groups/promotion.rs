@@ -98,9 +98,9 @@ fn a_replica_that_is_promoted_while_it_loads_a_snapshot_keeps_that_snapshot() {
         client.timeout(TIMEOUT);
         let fill = "for i = 1, 10000 do redis.call('SET', redis.call('INCR', 'n'), i) end";
         client
-            .pipeline(&vec![vec!["EVAL", fill, "0"]; 10])
+            .pipeline(&vec![vec!["EVAL", fill, "0"]; 40])
             .expect("replies");
-        wait_for_reply(&group, 1, "GET n", &Value::bulk("100000"));
+        wait_for_reply(&group, 1, "GET n", &Value::bulk("400000"));
         group.wait("the in-sync set", |it| {
             it.group_field(0, "insync_replicas") == "1"
         });
@@ -133,7 +133,7 @@ fn a_replica_that_is_promoted_while_it_loads_a_snapshot_keeps_that_snapshot() {
         // Once from memory, and once from the AOF.
         for _ in 0..2 {
             wait_for_reply(&group, 1, "SET first 2", &Value::ok());
-            wait_for_reply(&group, 1, "DBSIZE", &Value::Integer(100_002));
+            wait_for_reply(&group, 1, "DBSIZE", &Value::Integer(400_002));
             group.restart(1).expect("the server starts");
         }
     }

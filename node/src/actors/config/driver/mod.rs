@@ -232,7 +232,7 @@ impl ClusterDriver {
     pub(super) fn persisted(&mut self, number: u64) {
         self.clock.wake();
         self.handle(Event::Persisted { number });
-        let provenance = self.machine.durable_provenance();
+        let provenance = self.machine.provenance();
         if self.shared().config.get().provenance != provenance {
             self.observe(|status| status.provenance = provenance);
         }

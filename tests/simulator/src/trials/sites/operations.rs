@@ -218,7 +218,7 @@ fn pair(sites: &mut Sites) -> Done {
 fn unlink_replicas(site: &mut Trial) -> Done {
     site.nodes[0].call("CONFIG SET min-insync 1")?;
     for replica in &site.nodes[1..] {
-        replica.call("CONFIG SET masteruser nobody masterauth wrong")?;
+        replica.call("CONFIG SET masteruser unknown masterauth wrong")?;
     }
     site.nodes[0].call("CLIENT KILL TYPE replica")?;
     site.wait("the in-sync set to be empty", |site| {

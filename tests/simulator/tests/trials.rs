@@ -75,6 +75,7 @@ simulations! {
     fn a_site_follows_and_returns_after_a_crash() {
         pass("crash-points --only site-follow/group/durable,site-return/group/durable --every 29");
         pass("crash-points --only site-follow-alone/group/durable --points appendonlydir");
+        pass("crash-points --only site-follow-alone/group/async --points incr.aof");
     }
 
     fn random_schedules_of_two_sites_converge() {

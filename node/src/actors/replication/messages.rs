@@ -8,7 +8,7 @@ use almandine_engine::node::effects::Migrate;
 #[rtype(result = "()")]
 pub struct RoleChanged;
 
-/// The primary has a new replication ID, so this node's replicas must reconnect to learn it. Sent by
+/// This node has taken its primary's replication ID in a resync, so its own replicas must reconnect. Sent by
 /// `PrimaryLinkActor`.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]

@@ -239,7 +239,12 @@ impl Handler<ReplicationIdChanged> for ReplicationActor {
     type Result = ();
 
     fn handle(&mut self, _: ReplicationIdChanged, _: &mut Context<Self>) {
-        self.disconnect_replicas();
+        // A snapshot that a tool is downloading stays valid.
+        for replica in self.node.replication.replicas().iter() {
+            if let Some(link) = self.replicas.get(&replica.id).filter(|_| !replica.is_tool) {
+                link.do_send(Disconnect);
+            }
+        }
     }
 }
 

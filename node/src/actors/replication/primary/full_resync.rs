@@ -40,6 +40,7 @@ use super::{Link, LinkError};
 use crate::actors::persistence::messages::{Replace, Resume, Suspend};
 use crate::actors::planted::Bug;
 use crate::actors::replication::disk::close_in_background;
+use crate::actors::replication::messages::ReplicationIdChanged;
 use crate::actors::shard::messages::{
     CancelFullResync, DiscardDataset, DiscardMode, HasData, InstallDataset, Preserved,
 };
@@ -213,6 +214,8 @@ impl Resync {
         };
         self.link.shard.send(request).await??;
         self.link.node.replication.clear_consent();
+        // Their links would not notice a shorter stream at once, and their old offsets would confirm its writes.
+        self.link.supervisor.do_send(ReplicationIdChanged);
         Ok(())
     }
 }

@@ -106,8 +106,11 @@ const OPERATIONS: &[Operation] = &[
         run: |it| {
             it.request_follow()?;
             it.sites[1].wait("the first sync", |site| {
-                site.nodes[0].info("replication", "site_synced_slots") == "16384"
-            })
+                site.nodes[0].info("replication", "master_link_status") == "up"
+            })?;
+            // With `everysec`, a power loss at the source now takes back writes that the standby has.
+            thread::sleep(Duration::from_secs(1));
+            Ok(())
         },
         recover: |it| {
             // A restart restores their settings.

@@ -240,8 +240,8 @@ impl Handler<ReplicationIdChanged> for ReplicationActor {
 
     fn handle(&mut self, _: ReplicationIdChanged, _: &mut Context<Self>) {
         // A snapshot that a tool is downloading stays valid.
-        for replica in self.node.replication.replicas().iter() {
-            if let Some(link) = self.replicas.get(&replica.id).filter(|_| !replica.is_tool) {
+        for (&id, link) in &self.replicas {
+            if !self.node.replication.is_download(id) {
                 link.do_send(Disconnect);
             }
         }

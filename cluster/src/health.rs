@@ -325,8 +325,8 @@ fn diagnose(node: &NodeFacts, lacks_quorum: bool) -> Option<(&'static str, &'sta
             "Start a replica, or lower min-insync or min-replicas-to-write.",
         ),
         State::Impaired => (
-            "has a failing disk or a stuck command",
-            "Check its log and its free disk space.",
+            "has a failing disk or a stuck command, or no replica reaches it",
+            "Check its log and its free disk space, and the logs of its replicas.",
         ),
         State::Unreachable => (
             "cannot be queried",

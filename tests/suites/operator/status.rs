@@ -2,10 +2,25 @@
 
 use almandine_tests::authority::CertificateAuthority;
 use almandine_tests::cluster::{ClusterMode, Plan};
+use almandine_tests::resp::Value;
 
 use crate::operator::fixture::{
     assert_refused, exit_code, join, run, start_cluster, start_group, wait_for_status, with_role,
 };
+use crate::operator::import::imitate;
+
+#[test]
+fn a_loading_node_is_asked_only_if_no_other_replies() {
+    let mut group = start_group(3, &[]);
+    let loading = imitate(group.node(0), |args| {
+        (args[0] != "INFO").then(|| Value::Error(b"LOADING Redis is loading".to_vec()))
+    });
+    let (port, line) = (group.port(1), format!("status --node {loading}"));
+    let output = run(port, &line);
+    assert!(output.out.contains("primary"), "{output:?}");
+    group.kill(1);
+    assert_refused(port, &line, "LOADING");
+}
 
 #[test]
 fn exit_code_follows_the_health_of_a_group() {

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use almandine_catalog::params::conf;
 use almandine_catalog::params::secret_files::secret_lines;
+use almandine_protocol::Value;
 use almandine_tls::{ClientFiles, ClientTls};
 use anyhow::{Context, Result, anyhow, ensure};
 
@@ -275,13 +276,17 @@ impl Connector {
         from_seed.take(self.given.len())
     }
 
-    /// Makes the first node that replies the seed. A failure is left to [`Connector::connect`], which callers retry.
+    /// Makes the first node that replies the seed. One that is loading is the last resort, because it cannot list the
+    /// members. A failure is left to [`Connector::connect`], which callers retry.
     fn choose_seed(&mut self) {
-        let mut failures = Vec::new();
+        let (mut failures, mut loading) = (Vec::new(), None);
         for address in &self.given {
             match self.probe(address) {
                 Err(error) if ErrorReply::of(&error).is_none() => {
                     failures.push(format!("{error:#}"));
+                }
+                Ok((_, Value::Error(reply))) if reply.starts_with(b"LOADING") => {
+                    loading = loading.or(Some(address));
                 }
                 _ => {
                     self.seed = address.clone();
@@ -289,15 +294,18 @@ impl Connector {
                 }
             }
         }
-        self.other_failures = failures.split_off(1);
+        match loading {
+            Some(address) => self.seed = address.clone(),
+            None => self.other_failures = failures.split_off(1),
+        }
     }
 
     /// Connects, and waits for a reply to PING, even an error.
-    fn probe(&self, address: &Address) -> Result<Connection> {
+    fn probe(&self, address: &Address) -> Result<(Connection, Value)> {
         let mut connection = self.authenticate(address)?;
         connection.request(&["PING"])?;
-        connection.receive()?;
-        Ok(connection)
+        let reply = connection.receive()?;
+        Ok((connection, reply))
     }
 
     /// Connects and authenticates. Replies have the connect timeout until [`Connection::set_timeout`] changes it.
@@ -305,7 +313,8 @@ impl Connector {
         if !self.was_unreachable() || *address != self.seed {
             return self.authenticate(address);
         }
-        self.probe(address).map_err(|error| {
+        let probed = self.probe(address).map(|(connection, _)| connection);
+        probed.map_err(|error| {
             if ErrorReply::of(&error).is_some() {
                 return error;
             }

@@ -192,9 +192,7 @@ impl Dataset {
             self.provenance = Provenance::Synced(lineage);
         }
         let (position, is_valid) = match shard {
-            Some((id, shard)) => {
-                self.position_in_shard(myself, (topology.cluster, id), shard, observed)
-            }
+            Some((_, shard)) => self.position_in_shard(myself, topology, shard, observed),
             None => (Position::default(), true),
         };
         // A node that has just joined a shard still sees its previous one, while the Raft leader already sees it as a
@@ -217,7 +215,7 @@ impl Dataset {
     fn position_in_shard(
         &self,
         myself: NodeId,
-        shard_key: (ClusterId, ShardId),
+        topology: &Topology,
         shard: &Shard,
         observed: Observation<'_>,
     ) -> (Position, bool) {
@@ -225,11 +223,9 @@ impl Dataset {
             epoch,
             offset: observed.offset,
         };
-        let is_primary = shard.primary == myself;
-        match self.provenance {
+        match self.provenance.in_shard_of(myself, topology) {
             _ if observed.contents == Contents::Flushed => (Position::default(), false),
-            Provenance::Unrecorded => (at(0), true),
-            Provenance::Synced(lineage) if (lineage.cluster, lineage.shard) == shard_key => {
+            Some(lineage) => {
                 let is_same_primary =
                     (lineage.primary, lineage.revision) == (shard.primary, shard.revision);
                 match (lineage.id_in(observed.history).is_some(), is_same_primary) {
@@ -238,9 +234,10 @@ impl Dataset {
                     (true, false) => (at(lineage.epoch), true),
                 }
             }
+            None if self.provenance == Provenance::Unrecorded => (at(0), true),
             // A primary keeps its data when it creates or joins a cluster.
-            Provenance::Synced(_) | Provenance::Unsynced if is_primary => (at(0), true),
-            Provenance::Synced(_) | Provenance::Unsynced => (Position::default(), false),
+            None if shard.primary == myself => (at(0), true),
+            None => (Position::default(), false),
         }
     }
 }

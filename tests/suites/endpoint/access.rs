@@ -28,6 +28,7 @@ fn a_forwarded_request_has_the_permissions_of_its_user_on_every_primary() {
         );
         group.fail_over(fault, 0);
     }
+    group.wait_for_witness();
     admin.check("ACL SETUSER shop -set", "OK");
     client.check_contains("SET shop:1 y", "-NOPERM");
     admin.check("ACL DELUSER shop", "1");

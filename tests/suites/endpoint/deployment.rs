@@ -229,6 +229,16 @@ impl Deployment {
             .wait("a new primary", |_| self.primary(shard) != primary);
     }
 
+    /// Waits until the witness of a group knows the current primary. Before that, a command without a receipt is in flight
+    /// during the failover, and may get UNCERTAIN.
+    #[track_caller]
+    pub(super) fn wait_for_witness(&self) {
+        let epoch = |node| self.nodes.group_field(node, "group_epoch").parse::<u64>();
+        let current = epoch(self.primary(0)).expect("an epoch");
+        self.nodes
+            .wait("the witness", |_| epoch(self.witness) == Ok(current));
+    }
+
     /// Brings the victim of a fault back as a replica.
     #[track_caller]
     pub(super) fn repair(&mut self, fault: Fault, victim: usize) {

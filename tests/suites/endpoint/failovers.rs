@@ -29,6 +29,18 @@ fn clients_of_a_data_node_notice_no_change_of_its_role() {
     }
 }
 
+#[test]
+fn a_command_without_a_receipt_succeeds_right_after_a_switchover() {
+    let mut group = Deployment::group(durable(&[]));
+    let mut client = group.connect().after(&["CONFIG SET maxmemory-samples 1"]);
+    for samples in 2..12 {
+        group.inject(Fault::Switchover, 0);
+        group.wait_for_witness();
+        client.check(&format!("CONFIG SET maxmemory-samples {samples}"), "OK");
+        group.wait_until_healthy();
+    }
+}
+
 /// Sends `requests`, lets only one of two replicas apply them, and kills the primary, which cannot have replied.
 fn lose_reply(requests: &[&str], proof: &str, applied: &str) -> (Deployment, Connection) {
     let plan = durable(&["--isr-timeout", "60000", "--ack-timeout", "60000"]);

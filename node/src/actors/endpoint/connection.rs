@@ -204,10 +204,7 @@ impl Connection {
     fn advance(&mut self, now: Moment, task: &mut Context<'_>) {
         let now_ms = self.node.uptime_ms_at(now.at);
         let mut router = self.router.borrow_mut();
-        // A foreign source does not refuse the reads that a stale view sends to it.
-        if router.targets.is_standby {
-            router.refresh_view();
-        }
+        router.refresh_before_sending();
         let drain = router.drain();
         let routes = &mut ConnectionRoutes(&mut router, &self.inbox);
         for (attachment, event, answered) in self.inbox.events.borrow_mut().drain(..) {

@@ -273,7 +273,16 @@ impl Router {
             .then_some((&target.peer, status.epoch))
     }
 
-    pub(super) fn refresh_view(&mut self) {
+    /// A stale view would send reads to a foreign source, which does not refuse them, and writes to a former primary,
+    /// where they may end in doubt.
+    pub(super) fn refresh_before_sending(&mut self) {
+        let cluster = self.node.cluster.as_ref();
+        if self.targets.is_standby || cluster.is_some_and(|it| it.has_changed(&self.view)) {
+            self.refresh_view();
+        }
+    }
+
+    fn refresh_view(&mut self) {
         let Some(cluster) = &self.node.cluster else {
             return;
         };

@@ -59,16 +59,10 @@ impl Outbox {
             .extend(event.map(|event| Response::Event(attachment, event)));
     }
 
-    /// Discards the attachment's held events, and sends `events` instead.
-    pub(super) fn end(
-        &mut self,
-        attachment: AttachmentId,
-        events: impl IntoIterator<Item = Event>,
-    ) {
+    /// Discards the attachment's held events, and sends `event` instead.
+    pub(super) fn end(&mut self, attachment: AttachmentId, event: Option<Event>) {
         self.counts.remove(&attachment);
-        events
-            .into_iter()
-            .for_each(|event| self.send(attachment, Some(event)));
+        self.send(attachment, event);
     }
 
     pub(super) fn send_status(&mut self, status: Option<Status>) {

@@ -1,6 +1,6 @@
 //! The sessions of one link. They last only while the node acts as the primary without interruption.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Waker};
@@ -50,6 +50,9 @@ pub(super) struct Sessions {
     offset: u64,
     /// The attachments with a long request, each with a journal offset before its batch.
     running: BTreeMap<AttachmentId, u64>,
+    /// The attachments that have ended in this turn. The entry node hears of them at its end, so that a batch which has
+    /// arrived meanwhile can still be refused, and is not left in doubt.
+    dropped: BTreeSet<AttachmentId>,
     /// The last status sent. `None` if the entry node waits for one.
     reported: Option<Option<Status>>,
     is_status_due: bool,
@@ -112,6 +115,7 @@ impl Sessions {
             waker: Waker::noop().clone(),
             tenure: None,
             running: BTreeMap::new(),
+            dropped: BTreeSet::new(),
             reported: None,
             is_status_due: false,
             is_closed: false,
@@ -156,6 +160,10 @@ impl Sessions {
             }
         }
         self.release();
+        // The status must come later, because it vouches for the batches of all attachments that have not ended.
+        while let Some(attachment) = self.dropped.pop_first() {
+            self.outbox.end(attachment, Some(Event::Dropped));
+        }
         self.offset = self.node.journal.offset();
         self.report_status(primacy);
         Poll::Pending
@@ -200,6 +208,9 @@ impl Sessions {
         match request {
             Request::Hello(_) | Request::Probe => self.reported = None,
             Request::Attach(attachment, attach) => self.attach(attachment, *attach),
+            Request::Batch(attachment, _) if self.dropped.contains(&attachment) => {
+                self.outbox.end(attachment, Some(not_run()));
+            }
             Request::Batch(attachment, batch) => self.run(attachment, batch),
             Request::Interrupt(attachment) => {
                 if let Some(hosted) = self.sessions.get(&attachment)
@@ -213,7 +224,7 @@ impl Sessions {
             }
             Request::Detach(attachment) => {
                 self.remove(attachment);
-                self.outbox.end(attachment, []);
+                self.outbox.end(attachment, None);
             }
         }
     }
@@ -428,20 +439,9 @@ impl Sessions {
 
     /// Makes the entry node attach the session again, here or elsewhere.
     fn drop_session(&mut self, attachment: AttachmentId) {
-        let unstarted = self
-            .remove(attachment)
-            .and_then(|hosted| hosted.waiting)
-            .map(|_| {
-                Event::Answer(Answer {
-                    outcome: Outcome::default(),
-                    end: End::Unavailable,
-                    offset: 0,
-                    has_written: false,
-                    access: Access::None,
-                })
-            });
-        self.outbox
-            .end(attachment, unstarted.into_iter().chain([Event::Dropped]));
+        let unstarted = self.remove(attachment).and_then(|hosted| hosted.waiting);
+        self.outbox.end(attachment, unstarted.map(|_| not_run()));
+        self.dropped.insert(attachment);
     }
 
     fn drop_all(&mut self) {
@@ -471,4 +471,15 @@ impl Sessions {
         }
         self.outbox.take()
     }
+}
+
+/// The answer to a batch whose session has ended before it could start.
+fn not_run() -> Event {
+    Event::Answer(Answer {
+        outcome: Outcome::default(),
+        end: End::Unavailable,
+        offset: 0,
+        has_written: false,
+        access: Access::None,
+    })
 }

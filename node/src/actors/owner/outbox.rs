@@ -53,16 +53,16 @@ impl Outbox {
         self.held.push_back(held);
     }
 
-    fn send(&mut self, attachment: AttachmentId, event: Option<Event>) {
+    /// Sends an event at once, ahead of any that are held.
+    pub(super) fn send(&mut self, attachment: AttachmentId, event: Option<Event>) {
         self.ready_bytes += event.as_ref().map_or(0, |event| size(Some(event)));
         self.ready
             .extend(event.map(|event| Response::Event(attachment, event)));
     }
 
-    /// Discards the attachment's held events, and sends `event` instead.
-    pub(super) fn end(&mut self, attachment: AttachmentId, event: Option<Event>) {
+    /// Discards the attachment's held events.
+    pub(super) fn discard(&mut self, attachment: AttachmentId) {
         self.counts.remove(&attachment);
-        self.send(attachment, event);
     }
 
     pub(super) fn send_status(&mut self, status: Option<Status>) {

@@ -1,6 +1,6 @@
 //! The sessions of one link. They last only while the node acts as the primary without interruption.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Waker};
@@ -50,9 +50,9 @@ pub(super) struct Sessions {
     offset: u64,
     /// The attachments with a long request, each with a journal offset before its batch.
     running: BTreeMap<AttachmentId, u64>,
-    /// The attachments that have ended in this turn. The entry node hears of them at its end, so that a batch which has
-    /// arrived meanwhile can still be refused, and is not left in doubt.
-    dropped: BTreeSet<AttachmentId>,
+    /// The attachments that have ended in this turn, each with the refusal of a batch that has not started. The entry node
+    /// hears of them at the end of the turn, so that a batch which is read meanwhile is not left in doubt.
+    dropped: BTreeMap<AttachmentId, Option<Event>>,
     /// The last status sent. `None` if the entry node waits for one.
     reported: Option<Option<Status>>,
     is_status_due: bool,
@@ -115,7 +115,7 @@ impl Sessions {
             waker: Waker::noop().clone(),
             tenure: None,
             running: BTreeMap::new(),
-            dropped: BTreeSet::new(),
+            dropped: BTreeMap::new(),
             reported: None,
             is_status_due: false,
             is_closed: false,
@@ -161,8 +161,8 @@ impl Sessions {
         }
         self.release();
         // The status must come later, because it vouches for the batches of all attachments that have not ended.
-        while let Some(attachment) = self.dropped.pop_first() {
-            self.outbox.end(attachment, Some(Event::Dropped));
+        if !self.dropped.is_empty() {
+            self.report_dropped();
         }
         self.offset = self.node.journal.offset();
         self.report_status(primacy);
@@ -180,6 +180,20 @@ impl Sessions {
             self.offset = self.offset.min(self.node.journal.offset());
         }
         primacy
+    }
+
+    fn report_dropped(&mut self) {
+        for request in &self.requests {
+            if let Request::Batch(attachment, _) = request
+                && let Some(refusal) = self.dropped.get_mut(attachment)
+            {
+                *refusal = Some(not_run());
+            }
+        }
+        for (attachment, refusal) in std::mem::take(&mut self.dropped) {
+            self.outbox.send(attachment, refusal);
+            self.outbox.send(attachment, Some(Event::Dropped));
+        }
     }
 
     fn report_status(&mut self, primacy: Option<(ShardId, u64)>) {
@@ -208,8 +222,8 @@ impl Sessions {
         match request {
             Request::Hello(_) | Request::Probe => self.reported = None,
             Request::Attach(attachment, attach) => self.attach(attachment, *attach),
-            Request::Batch(attachment, _) if self.dropped.contains(&attachment) => {
-                self.outbox.end(attachment, Some(not_run()));
+            Request::Batch(attachment, _) if self.dropped.contains_key(&attachment) => {
+                self.dropped.insert(attachment, Some(not_run()));
             }
             Request::Batch(attachment, batch) => self.run(attachment, batch),
             Request::Interrupt(attachment) => {
@@ -224,7 +238,7 @@ impl Sessions {
             }
             Request::Detach(attachment) => {
                 self.remove(attachment);
-                self.outbox.end(attachment, None);
+                self.outbox.discard(attachment);
             }
         }
     }
@@ -440,8 +454,9 @@ impl Sessions {
     /// Makes the entry node attach the session again, here or elsewhere.
     fn drop_session(&mut self, attachment: AttachmentId) {
         let unstarted = self.remove(attachment).and_then(|hosted| hosted.waiting);
-        self.outbox.end(attachment, unstarted.map(|_| not_run()));
-        self.dropped.insert(attachment);
+        self.outbox.discard(attachment);
+        self.dropped
+            .insert(attachment, unstarted.map(|_| not_run()));
     }
 
     fn drop_all(&mut self) {

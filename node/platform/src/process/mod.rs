@@ -53,12 +53,12 @@ mod tests {
     fn cpu_times_advance_with_work() {
         let (before, thread) = (CpuTime::of_process(), CpuTime::of_thread());
         let spent = |a: CpuTime, b: CpuTime| (b.user + b.system) - (a.user + a.system);
-        let mut rounds = 0u64;
-        while spent(before, CpuTime::of_process()) < Duration::from_millis(50) {
-            rounds = std::hint::black_box(rounds + 1);
-        }
-        if let (Some(before), Some(after)) = (thread, CpuTime::of_thread()) {
-            assert!(spent(before, after) > Duration::ZERO);
+        let started = std::time::Instant::now();
+        // Other tests advance the clock of the process too, possibly before that of this thread has ticked.
+        while spent(before, CpuTime::of_process()) < Duration::from_millis(50)
+            || (thread.zip(CpuTime::of_thread())).is_some_and(|(a, b)| spent(a, b).is_zero())
+        {
+            assert!(started.elapsed() < Duration::from_secs(60));
         }
     }
 

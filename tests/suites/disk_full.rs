@@ -6,7 +6,7 @@ use std::thread;
 use std::time::Duration;
 
 use almandine_tests::process::{Directory, Server, ServerBuilder, ServerProcess, wait_until};
-use almandine_tests::resp::{Client, Value};
+use almandine_tests::resp::{Client, Value, info_field};
 use almandine_tests::sys;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -347,4 +347,44 @@ fn recovers_from_full_disk() {
             fs::remove_file(&filler_file).expect("the ballast is there");
         });
     }
+}
+
+/// Writes `count` values of 64 KiB. Every call uses the same keys.
+fn write_values(client: &mut Client, count: u64) {
+    let value = "x".repeat(64 << 10);
+    for key in 0..count {
+        let reply = client.call(&["SET", &key.to_string(), &value]);
+        assert_eq!(reply.expect("a reply"), Value::ok());
+    }
+}
+
+/// Waits until the AOF has a base of at least `bytes`.
+#[track_caller]
+fn wait_for_base(client: &mut Client, bytes: u64) {
+    let is_rewritten = wait_until(TIMEOUT, || {
+        let info = client.call(&["INFO", "persistence"]).expect("a reply");
+        let info = info.text().expect("a string reply");
+        let size = info_field(&info, "aof_base_size").and_then(|it| it.parse().ok());
+        size >= Some(bytes)
+    });
+    assert!(is_rewritten, "no rewrite has written {bytes} bytes");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn rewrite_starts_while_the_cold_values_still_fit() {
+    let (dir, tier) = (Directory::new(), Directory::new());
+    let _volume = sys::Tmpfs::mount(&dir.path(""), 40 << 20);
+    let start = ServerBuilder::new(Server::Almandine)
+        .dir(&dir)
+        .args(["--appendonly", "yes", "--rdbcompression", "no"])
+        .args(["--tier-dir", &tier.path("").to_string_lossy()])
+        .args(["--tier-size", "64mb", "--tier-spill-all", "yes"]);
+    let node = start.run().unwrap_or_else(|error| panic!("{error}"));
+    let mut client = node.client();
+    // The data takes 12 MiB and the AOF 22 MiB, which is far below `auto-aof-rewrite-min-size`.
+    write_values(&mut client, 192);
+    write_values(&mut client, 160);
+    wait_for_base(&mut client, 12 << 20);
+    assert!(!node.log().contains("rewrite terminated with error"));
 }

@@ -17,11 +17,14 @@ use super::space::{Usage, free_space};
 use super::{DISK_FULL_GRACE, Persistence, PersistenceActor, source_text};
 
 impl Persistence {
-    /// Returns the memory that the dataset takes, approximately.
-    pub(super) fn dataset_memory(&self) -> u64 {
+    /// Returns the bytes that the dataset takes in memory and in the tier, approximately. A base holds both.
+    pub(super) fn dataset_size(&self) -> u64 {
         let (used, exempt) = self.node.journal.used_and_exempt();
         let (_, backlog) = self.node.journal.backlog();
-        used.saturating_sub(exempt + backlog + self.empty_memory) as u64
+        let (cold, buffers) = self.node.tier.as_ref().map_or((0, 0), |tier| {
+            (tier.store.counters.live.get(), tier.store.buffer_memory())
+        });
+        used.saturating_sub(exempt + backlog + buffers + self.empty_memory) as u64 + cold
     }
 
     fn usage(&self) -> Option<Usage> {
@@ -30,7 +33,7 @@ impl Persistence {
             free: free_space(Path::new(&self.node.params().appenddirname))?,
             aof: self.aof.as_ref()?.size(),
             aof_at_start,
-            memory: self.dataset_memory(),
+            dataset: self.dataset_size(),
         })
     }
 

@@ -18,16 +18,16 @@ pub(super) struct Usage {
     pub(super) aof: u64,
     /// The AOF after its last rewrite, or at startup.
     pub(super) aof_at_start: u64,
-    /// The memory of the dataset.
-    pub(super) memory: u64,
+    /// The dataset in memory and in the tier.
+    pub(super) dataset: u64,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Space {
-    /// The size of the last base, and the memory of the dataset that it was written from.
+    /// The size of the last base, and that of the dataset that it was written from.
     sample: Option<(u64, u64)>,
-    /// The memory of the dataset when the running rewrite started.
-    rewritten_memory: u64,
+    /// The size of the dataset when the running rewrite started.
+    rewritten_dataset: u64,
     /// The size of the AOF at which the free space is checked again.
     next_check: u64,
     reservation: Option<Reservation>,
@@ -45,11 +45,11 @@ struct Reservation {
 
 impl Space {
     /// Estimates the size of the next base. Until one has been written, it is assumed to be no larger than the dataset
-    /// in memory or the AOF.
+    /// or the AOF.
     fn base_size(&self, usage: Usage) -> u64 {
         match self.sample {
-            Some((base, memory)) => scale(usage.memory, base, memory),
-            None => usage.memory.min(usage.aof),
+            Some((base, dataset)) => scale(usage.dataset, base, dataset),
+            None => usage.dataset.min(usage.aof),
         }
     }
 
@@ -101,15 +101,15 @@ impl Space {
             })
     }
 
-    pub(super) fn start_rewrite(&mut self, memory: u64) {
-        self.rewritten_memory = memory;
+    pub(super) fn start_rewrite(&mut self, dataset: u64) {
+        self.rewritten_dataset = dataset;
     }
 
     /// Records that a base took `base` bytes, or at least that many if the volume filled up.
     pub(super) fn calibrate(&mut self, base: u64) {
         // The memory of a small dataset is mostly noise from buffers.
-        if self.rewritten_memory >= GAIN_MIN {
-            self.sample = Some((base, self.rewritten_memory));
+        if self.rewritten_dataset >= GAIN_MIN {
+            self.sample = Some((base, self.rewritten_dataset));
         }
     }
 
@@ -151,7 +151,7 @@ mod tests {
             free: (240 - aof_mb) * MB,
             aof: aof_mb * MB,
             aof_at_start: 80 * MB,
-            memory: 80 * MB,
+            dataset: 80 * MB,
         }
     }
 

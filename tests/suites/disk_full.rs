@@ -388,3 +388,31 @@ fn rewrite_starts_while_the_cold_values_still_fit() {
     wait_for_base(&mut client, 12 << 20);
     assert!(!node.log().contains("rewrite terminated with error"));
 }
+
+#[test]
+fn growth_before_a_restart_counts_toward_the_next_rewrite() {
+    let dir = Directory::new();
+    let start = || {
+        let start = ServerBuilder::new(Server::Almandine)
+            .dir(&dir)
+            .args(["--appendonly", "yes", "--rdbcompression", "no"])
+            .args(["--auto-aof-rewrite-min-size", "1"]);
+        start.run().unwrap_or_else(|error| panic!("{error}"))
+    };
+    let mut node = start();
+    let mut client = node.client();
+    let value = "x".repeat(1 << 20);
+    let reply = client.call(&["SET", "large", &value]);
+    assert_eq!(reply.expect("a reply"), Value::ok());
+    wait_for_base(&mut client, 1 << 20);
+    // Each run adds five eighths of the base, so only both together double the AOF.
+    write_values(&mut client, 10);
+    node.kill();
+    let node = start();
+    let mut client = node.client();
+    write_values(&mut client, 10);
+    wait_for_info(
+        &mut client,
+        &["aof_rewrites:1", "aof_last_bgrewrite_status:ok"],
+    );
+}

@@ -176,12 +176,14 @@ impl PersistenceActor {
             warn!(%error, "Cannot restore the replication backlog");
         }
         node.journal.set_aof_enabled(aof.is_some());
-        let size = aof.as_ref().map(Log::size);
-        node.persistence.lock().aof = size.map(|size| AofState {
-            size,
-            base_size: size,
-            is_disk_full: false,
-        });
+        if let Some(aof) = &aof {
+            node.persistence.lock().aof = Some(AofState {
+                size: aof.size(),
+                // The increments count as growth, or each restart would postpone the next rewrite.
+                base_size: aof.base_length()?,
+                is_disk_full: false,
+            });
+        }
         let state = Persistence {
             node,
             gates,

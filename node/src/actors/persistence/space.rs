@@ -16,7 +16,7 @@ pub(super) struct Usage {
     pub(super) free: u64,
     /// All files of the AOF.
     pub(super) aof: u64,
-    /// The AOF after its last rewrite, or at startup.
+    /// The AOF after its last rewrite, or its base file if that was before the last start.
     pub(super) aof_at_start: u64,
     /// The dataset in memory and in the tier.
     pub(super) dataset: u64,

@@ -430,6 +430,12 @@ impl<D: Disk> Log<D> {
         self.closed_files_size + self.length
     }
 
+    /// Returns the size of the base file in bytes, or 0 if there is none.
+    pub fn base_length(&self) -> Result<u64, LogError> {
+        let base = self.manifest.base.as_ref();
+        base.map_or(Ok(0), |base| self.aof_dir.length(base))
+    }
+
     /// Returns the file name prefix (`appendfilename`).
     pub fn name(&self) -> &str {
         &self.aof_dir.name

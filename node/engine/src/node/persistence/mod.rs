@@ -77,7 +77,7 @@ pub struct Job {
 pub struct AofState {
     /// Total size of the AOF files in bytes.
     pub size: u64,
-    /// Size after the last rewrite, or at startup.
+    /// Size after the last rewrite, or of the base file if that was before the last start.
     pub base_size: u64,
     /// Whether the last write failed because the disk was full.
     pub is_disk_full: bool,

@@ -4,10 +4,12 @@
 //! | length u32 | key length u32 | key | encoding u8 | state u128 | RDB type and value |
 //! ```
 //! The encoding and the state are what clients can see and the RDB form lacks. The state is the seed of a hash table, on
-//! which scan cursors depend, or the counters of a t-digest.
+//! which scan cursors depend, the counters of a t-digest, or whether a time series is `UNCOMPRESSED`. Such a series is
+//! stored compressed, as in memory, because its RDB form can be dozens of times as large.
 
 use crate::entry::Entry;
-use crate::{Rng, StringEncoding, Thresholds, Value, ValueRef, rdb};
+use crate::time_series::Settings;
+use crate::{Rng, StringEncoding, Thresholds, TimeSeries, Value, ValueRef, rdb};
 
 /// The value's RDB form determines the encoding.
 const NATURAL: u8 = 0;
@@ -44,6 +46,7 @@ pub(super) fn encode(entry: &Entry, value: ValueRef<'_>, out: &mut Vec<u8>) {
     };
     let state = match value {
         ValueRef::TDigest(it) => (it.unmerged.0 as u128) << 64 | u128::from(it.unmerged.1),
+        ValueRef::TimeSeries(series) => series.settings().is_compressed.into(),
         _ => seed.unwrap_or(0).into(),
     };
     out.clear();
@@ -52,9 +55,24 @@ pub(super) fn encode(entry: &Entry, value: ValueRef<'_>, out: &mut Vec<u8>) {
     out.extend_from_slice(entry.key());
     out.push(encoding);
     out.extend(state.to_le_bytes());
-    rdb::encode_bare(value, out);
+    match value {
+        ValueRef::TimeSeries(series) if !series.settings().is_compressed => {
+            // The copy shares the chunks.
+            let compressed = with_compression(series.clone(), true);
+            rdb::encode_bare(ValueRef::TimeSeries(&compressed), out);
+        }
+        _ => rdb::encode_bare(value, out),
+    }
     let length = out.len() as u32;
     out[..4].copy_from_slice(&length.to_le_bytes());
+}
+
+fn with_compression(mut series: TimeSeries, is_compressed: bool) -> TimeSeries {
+    series.set_settings(Settings {
+        is_compressed,
+        ..series.settings()
+    });
+    series
 }
 
 /// Returns the first record of `bytes`, and its key.
@@ -98,6 +116,9 @@ pub(super) fn decode(record: &[u8]) -> Option<Value> {
             (Value::TDigest(mut it), _) => {
                 it.unmerged = ((state >> 64) as usize, state as u64);
                 Value::TDigest(it)
+            }
+            (Value::TimeSeries(series), _) => {
+                Value::TimeSeries(with_compression(series, state != 0))
             }
             (value, _) => value,
         },

@@ -8,7 +8,9 @@ use std::path::PathBuf;
 
 use super::*;
 use crate::aof::RequestEncoder;
-use crate::{Databases, Hash, Layout, Rng, Set, Thresholds, Ttl, Zset};
+use crate::entry::Entry;
+use crate::time_series::{DuplicatePolicy, Effects, Labels, Sample, Settings};
+use crate::{Databases, Hash, Layout, Rng, Set, Thresholds, TimeSeries, Ttl, Value, Zset, rdb};
 
 struct Fixture {
     dir: PathBuf,
@@ -185,4 +187,35 @@ fn a_snapshot_keeps_a_bounded_number_of_evicted_keys() {
         db.advance_snapshot(0);
         db.is_retained_by_snapshot(&key) || !db.delete(&key)
     }));
+}
+
+#[test]
+fn a_series_takes_no_more_of_the_tier_than_of_memory_and_keeps_its_encoding() {
+    let dump = |entry: &Entry| {
+        let mut payload = Vec::new();
+        rdb::dump(entry.value().unwrap(), rdb::Compression::None, &mut payload);
+        payload
+    };
+    for is_compressed in [false, true] {
+        let settings = Settings {
+            retention: 0,
+            chunk_size: 4096,
+            is_compressed,
+            policy: None,
+            ignored_time: 0,
+            ignored_value: 0.0,
+        };
+        let mut series = TimeSeries::new(settings, Labels::default());
+        for time in 0..10_000 {
+            let sample = Sample { time, value: 1.0 };
+            let added = series.add(sample, DuplicatePolicy::Block, &mut Effects::default());
+            added.unwrap();
+        }
+        let memory = series.memory(0);
+        let entry = |value| Entry::new(b"series", value, None, Default::default());
+        let (before, mut bytes) = (entry(Value::TimeSeries(series)), Vec::new());
+        record::encode(&before, before.value().unwrap(), &mut bytes);
+        assert!(bytes.len() <= memory, "{} for {memory}", bytes.len());
+        assert!(dump(&entry(record::decode(&bytes).unwrap())) == dump(&before));
+    }
 }

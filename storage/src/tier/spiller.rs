@@ -4,10 +4,13 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
+use foldhash::HashMap;
+
 use super::cold::Contents;
 use super::{Tier, record};
 use crate::entry::Entry;
 use crate::node_deque::Ends;
+use crate::table::hashing::hash;
 use crate::{Access, Databases, Db, Kind, Rng, Value, ValueRef};
 
 /// A smaller value would free too little memory.
@@ -66,6 +69,30 @@ pub(crate) struct Spiller {
     debt: usize,
     since_cleaning: usize,
     scratch: Vec<u8>,
+    oversized: Oversized,
+}
+
+/// The values that have turned out too large for a record, although their sampled size is not. The search skips them:
+/// measuring every candidate would be slow, and choosing them again would keep it from ending.
+#[derive(Debug, Default)]
+struct Oversized {
+    /// By a hash of the database and the key. A value whose sampled size has changed gets another chance.
+    sampled_sizes: HashMap<u64, usize>,
+}
+
+impl Oversized {
+    fn insert(&mut self, db: usize, entry: &Entry) {
+        let id = hash(db as u64, entry.key());
+        self.sampled_sizes
+            .insert(id, entry.value_size(SIZE_SAMPLES));
+    }
+
+    fn contains(&self, db: usize, entry: &Entry) -> bool {
+        !self.sampled_sizes.is_empty() && {
+            let id = hash(db as u64, entry.key());
+            self.sampled_sizes.get(&id) == Some(&entry.value_size(SIZE_SAMPLES))
+        }
+    }
 }
 
 impl Entry {
@@ -88,7 +115,7 @@ impl Entry {
         parted.can_spill(Ends::Move).then_some(Portion::BusyEnds)
     }
 
-    /// Whether the value may be spilled as one record if it has at least `min` bytes.
+    /// Whether the value may be spilled as one record if it has at least `min` bytes. Its size is only sampled.
     #[inline]
     fn can_move(&self, min: usize, tier: &Tier) -> bool {
         let Some(value) = self.value() else {
@@ -107,21 +134,36 @@ impl Entry {
             _ => true,
         };
         is_movable && {
-            let size = value
-                .as_string()
-                .map_or_else(|| value.memory(SIZE_SAMPLES), |it| it.len());
-            let max = if value.kind() == Kind::String {
-                usize::MAX
-            } else {
-                COLLECTION_MAX
-            };
-            size >= min && size + self.key().len() <= max.min(tier.record_max())
+            let size = self.value_size(SIZE_SAMPLES);
+            size >= min && self.fits_record(size, tier)
         }
     }
 
-    /// Returns the bytes of the record.
+    /// Returns the bytes of the value in memory, estimated from `samples` elements (0 means all).
+    #[inline]
+    fn value_size(&self, samples: usize) -> usize {
+        self.value().map_or(0, |value| {
+            value
+                .as_string()
+                .map_or_else(|| value.memory(samples), |it| it.len())
+        })
+    }
+
+    #[inline]
+    fn fits_record(&self, value_size: usize, tier: &Tier) -> bool {
+        let max = if self.kind() == Kind::String {
+            usize::MAX
+        } else {
+            COLLECTION_MAX
+        };
+        value_size + self.key().len() <= max.min(tier.record_max())
+    }
+
+    /// Returns the bytes of the record, or `None` if the value is too large once all its elements are measured.
     fn spill(&mut self, tier: &Arc<Tier>, scratch: &mut Vec<u8>) -> Option<usize> {
-        let value = self.value()?;
+        let value = self
+            .value()
+            .filter(|_| self.fits_record(self.value_size(0), tier))?;
         record::encode(self, value, scratch);
         let contents = if matches!(value, ValueRef::Tagged(_)) {
             Contents::Tagged
@@ -193,7 +235,13 @@ impl Spiller {
                 Portion::All => db
                     .spillable_entry(&candidate.key, candidate.idleness)
                     .filter(|entry| entry.can_move(VALUE_MIN, tier))
-                    .and_then(|entry| entry.spill(tier, &mut self.scratch)),
+                    .and_then(|entry| {
+                        let moved = entry.spill(tier, &mut self.scratch);
+                        if moved.is_none() {
+                            self.oversized.insert(candidate.db, entry);
+                        }
+                        moved
+                    }),
             };
             if moved.is_some() {
                 // A long value keeps its turn, because finding it again could take an entire sweep. It may come into use.
@@ -233,7 +281,9 @@ impl Spiller {
             visits += 1;
             self.cursors[db] = dbs[db].sweep(self.cursors[db], &mut |entry, access| {
                 visits += 1;
-                if let Some(portion) = entry.movable_portion(access, tier) {
+                if let Some(portion) = entry.movable_portion(access, tier)
+                    && !self.oversized.contains(db, entry)
+                {
                     self.chosen.push(Candidate {
                         portion,
                         idleness: access.idleness(entry.access()),
@@ -268,6 +318,7 @@ impl Databases {
     /// Makes the next search thorough again. Call it while memory is plentiful.
     pub fn forget_exhaustion(&mut self) {
         self.spiller.debt = 0;
+        self.spiller.oversized = Oversized::default();
     }
 
     /// Whether a value of this idleness would stay in memory.

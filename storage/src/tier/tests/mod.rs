@@ -219,3 +219,19 @@ fn a_series_takes_no_more_of_the_tier_than_of_memory_and_keeps_its_encoding() {
         assert!(dump(&entry(record::decode(&bytes).unwrap())) == dump(&before));
     }
 }
+
+#[test]
+fn a_value_that_only_seems_small_enough_stays_in_memory_until_it_is() {
+    let (mut it, limits, mut rng) = (Fixture::new("skew"), Thresholds::default(), Rng::new(1));
+    let hash = it.dbs[0].get_or_create::<Hash>(b"h").unwrap();
+    for field in 0..2000_u32 {
+        hash.set(&field.to_le_bytes(), b"", &limits, &mut rng);
+    }
+    hash.set(b"large", &vec![0; it.tier.record_max()], &limits, &mut rng);
+    assert!(hash.memory(4) < 1 << 20, "the samples miss the large field");
+    assert!((0..100).any(|_| it.dbs.spill(&it.tier) == Spill::Exhausted));
+    assert!(!it.tier.is_used());
+    let hash = it.dbs[0].get_or_create::<Hash>(b"h").unwrap();
+    hash.remove(b"large");
+    assert!((0..100).any(|_| it.dbs.spill(&it.tier) == Spill::Moved));
+}

@@ -44,6 +44,13 @@ impl Monitor {
     pub(super) fn record_status(&mut self, node: NodeId, status: Status, now: u64) {
         self.statuses.insert(node, (status, now));
     }
+
+    pub(super) fn peer_status(&self, node: NodeId, now: u64) -> Status {
+        match self.statuses.get(&node) {
+            Some(&(status, at)) if now < at + STATUS_MS => status,
+            _ => Status::default(),
+        }
+    }
 }
 
 impl Failover {
@@ -72,10 +79,7 @@ impl Failover {
                 has_keys_at_risk: self.has_keys_at_risk(),
             };
         }
-        match self.monitor.statuses.get(&node) {
-            Some(&(status, at)) if now < at + STATUS_MS => status,
-            _ => Status::default(),
-        }
+        self.monitor.peer_status(node, now)
     }
 
     /// Whether the shard's primary serves clients. Only meaningful on voters and on members of the shard.

@@ -9,6 +9,9 @@
 //! The set in the log never shrinks below `min-insync`. Instead the primary reports the replicas that lag and refuses
 //! writes, so those replicas keep every acknowledged write and stay eligible (Kafka's eligible leader replicas).
 //!
+//! A replica does not join while it reports an impairment or waits for its [`Readmission`], unless writes are refused
+//! without it.
+//!
 //! **No acknowledged write is lost:**
 //!
 //! - The primary waits for every replica that is promotable under the committed set or under one that it has proposed.
@@ -21,17 +24,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::availability::Monitor;
 use super::predecessor::Predecessor;
+use super::readmission::{Failure, Readmission};
 use super::retention::Retention;
-use super::{Detector, Effect, LocalView, Message};
+use super::{Detector, Effect, LocalView, Message, Stage};
 use crate::id::{ClusterId, NodeId, ShardId};
 use crate::switches::{Rule, test_disables};
 use crate::topology::{AckMode, Change, InSync, Role, Shard, Topology};
 
 /// Maximum lag in bytes at which a replica may start to join the in-sync set, since writes then wait for it.
 const JOIN_LAG_MAX: u64 = 1 << 20;
-/// Backoff after a replica has failed to catch up.
-const JOIN_BACKOFF_MS: u64 = 3000;
 /// How long a proposal may take before it is made again.
 const PROPOSAL_MS: u64 = 5000;
 /// A longer gap between samples is a local stall and does not count as replica lag.
@@ -92,7 +95,9 @@ struct ShardSyncState {
     proposed: Option<Proposed>,
     /// The shard revision for which a proposal from before the restart, or from the former primary, may be in flight.
     open_revision: Option<u64>,
-    backoff_until: u64,
+    readmission: Readmission,
+    /// The last replica whose attempt to join has failed. The next one in order gets the next turn.
+    failed_last: Option<NodeId>,
     sampled_at: u64,
 }
 
@@ -261,7 +266,11 @@ impl InSyncTracker {
             local.emit(Effect::AbandonPendingWrites);
             state.awaited = None;
         }
-        state.in_sync.clone_from(in_sync);
+        let before = std::mem::replace(&mut state.in_sync, in_sync.clone());
+        // A change to async mode empties the set, which is no failure of its members.
+        for &replica in before.difference(in_sync).filter(|_| !is_async) {
+            state.record_failure(replica, Failure::Removed, now, local);
+        }
         self.update_awaited(topology, shard, local);
     }
 
@@ -288,6 +297,7 @@ impl InSyncTracker {
         now: u64,
         local: &mut LocalView,
         detector: &Detector,
+        monitor: &Monitor,
     ) {
         let Some((id, topology)) = local.own_shard() else {
             return;
@@ -297,9 +307,12 @@ impl InSyncTracker {
         };
         let is_reachable = |replica| !detector.suspects_node(replica);
         let members = topology.replicas(id).map(|(replica, _)| replica);
-        let mut out_of_sync = members.filter(|replica| !shard.in_sync.contains(replica));
-        let next =
-            out_of_sync.find(|&replica| is_reachable(replica) && keeps_up(progress, replica));
+        let candidates = members.filter(|&replica| {
+            shard.ack_mode == AckMode::Durable
+                && !shard.in_sync.contains(&replica)
+                && is_reachable(replica)
+                && keeps_up(progress, replica)
+        });
         let timeout_ms = local.settings().isr_timeout_ms;
         let mode = self.mode(shard);
         let Some(state) = &mut self.state else {
@@ -313,8 +326,7 @@ impl InSyncTracker {
         let is_refused =
             (state.proposed.iter()).any(|proposal| proposal.replicas.iter().any(has_left));
         state.record_progress(progress, is_reachable, now);
-        let next = next.filter(|_| shard.ack_mode == AckMode::Durable);
-        state.advance_joining(progress, next, timeout_ms, now);
+        state.advance_joining(progress, candidates, monitor, now, local);
         let mut replicas = state.desired_set(mode, progress, timeout_ms, now);
         let is_short = mode == AckMode::Durable && replicas.len() + 1 < local.settings().min_insync;
         let lagging = shard.in_sync.difference(&replicas).filter(|_| is_short);
@@ -356,7 +368,8 @@ impl ShardSyncState {
             joining: None,
             proposed: None,
             open_revision: None,
-            backoff_until: 0,
+            readmission: Readmission::default(),
+            failed_last: None,
             sampled_at: now,
         }
     }
@@ -454,22 +467,56 @@ impl ShardSyncState {
         in_sync.filter(|replica| !lags(replica)).copied().collect()
     }
 
-    /// Lets one replica at a time catch up, and backs off if it times out.
+    fn record_failure(
+        &mut self,
+        replica: NodeId,
+        failure: Failure,
+        now: u64,
+        local: &mut LocalView,
+    ) {
+        self.readmission.record(replica, failure, now);
+        if !self.readmission.is_due(replica, now) {
+            let reason = match failure {
+                Failure::Removed => "it has left the set repeatedly",
+                Failure::JoinFailed => "it has not caught up while writes waited for it",
+            };
+            local.log_step(Stage::ReadmissionDelayed, self.shard, replica, reason);
+        }
+    }
+
+    /// Lets one of the `candidates` at a time catch up.
     fn advance_joining(
         &mut self,
         progress: &ReplicationProgress,
-        next: Option<NodeId>,
-        timeout_ms: u64,
+        candidates: impl Iterator<Item = NodeId>,
+        monitor: &Monitor,
         now: u64,
+        local: &mut LocalView,
     ) {
         let is_proposed = self.proposed.is_some();
+        let timeout_ms = local.settings().isr_timeout_ms;
+        // While writes are refused, an attempt stalls no writer. Even an impaired replica may still confirm writes, for
+        // example if only its snapshots fail.
+        let is_needed =
+            self.in_sync.difference(&self.lagging).count() + 1 < local.settings().min_insync;
+        let is_impaired = |replica| monitor.peer_status(replica, now).impairment.is_some();
+        let has_failed = |joining: &Joining| {
+            now > joining.since + timeout_ms || (is_impaired(joining.replica) && !is_needed)
+        };
         match &mut self.joining {
-            Some(joining) if !is_proposed && now > joining.since + timeout_ms => {
-                self.joining = None;
-                self.backoff_until = now + JOIN_BACKOFF_MS;
+            Some(joining) if !is_proposed && has_failed(joining) => {
+                let replica = joining.replica;
+                (self.joining, self.failed_last) = (None, Some(replica));
+                if !is_needed {
+                    self.record_failure(replica, Failure::JoinFailed, now, local);
+                }
             }
             Some(joining) => joining.target = joining.target.or(Some(progress.offset)),
-            None if now >= self.backoff_until && !is_proposed => {
+            None if !is_proposed => {
+                let is_due = |replica| self.readmission.is_due(replica, now);
+                let next = candidates
+                    .filter(|&it| is_needed || (!is_impaired(it) && is_due(it)))
+                    .min_by_key(|&it| (is_impaired(it), Some(it) <= self.failed_last, it));
                 self.joining = next.map(|replica| Joining {
                     replica,
                     since: now,

@@ -10,6 +10,7 @@
 //!                       ├─ decision.rs      Raft leader: fences a failed primary, then proposes a promotion
 //!                       ├─ restart.rs       after a restart: whether another member has more data
 //!                       ├─ in_sync.rs       primary: which replicas its replies wait for
+//!                       ├─ readmission.rs   primary: how long a failing replica stays out of that set
 //!                       ├─ predecessor.rs   primary: was promoted without complete data
 //!                       ├─ handover.rs      both sides of CLUSTER FAILOVER
 //!                       ├─ retention.rs     keeps the former primary promotable after it
@@ -49,6 +50,7 @@ mod planning;
 mod predecessor;
 mod process_exit;
 mod progress;
+mod readmission;
 mod replacement;
 mod restart;
 mod retention;
@@ -376,8 +378,9 @@ impl Failover {
             Event::Reloading => self.on_data_changed(None, now),
             Event::ReplicationProgress(progress) => {
                 if self.lease.can_claim() {
+                    let (local, monitor) = (&mut self.local, &self.monitor);
                     self.in_sync
-                        .on_progress(&progress, now.ms, &mut self.local, &self.detector);
+                        .on_progress(&progress, now.ms, local, &self.detector, monitor);
                 }
             }
             Event::Observed(sample) => self.observe(sample, now.ms),

@@ -81,6 +81,8 @@ pub enum Stage {
     Replicating,
     /// `node` is being moved to this shard as a replica. Not part of a failover.
     ReplicaMigration,
+    /// `node` stays out of the in-sync set for a while. Not part of a failover.
+    ReadmissionDelayed,
     /// This primary cannot serve, and asks the node to take over.
     SteppingDown,
     /// The shard has no serving primary, and no node can be promoted safely.
@@ -319,6 +321,7 @@ impl Stage {
             Stage::Serving => "serving",
             Stage::Replicating => "replicating",
             Stage::ReplicaMigration => "reassigned",
+            Stage::ReadmissionDelayed => "readmission-delayed",
             Stage::SteppingDown => "stepping-down",
             Stage::Waiting => "waiting",
         }

@@ -32,6 +32,9 @@ pub(super) fn failover_step(local: &Node, step: Step) {
         Stage::SteppingDown => {
             warn!(%shard, epoch, successor = %node, reason, "This primary cannot serve; stepping down")
         }
+        Stage::ReadmissionDelayed => {
+            info!(%shard, replica = %node, reason, "Delaying a replica's return to the in-sync set")
+        }
         _ => info!(stage = %stage.name(), %shard, epoch, %node, reason, "Failover"),
     }
 }

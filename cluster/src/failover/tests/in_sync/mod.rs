@@ -3,6 +3,7 @@
 mod lost_data;
 mod mode_changes;
 mod predecessor;
+mod readmission;
 
 use super::super::*;
 use super::plan::{ClusterShape, build_topology, node, shard};
@@ -18,6 +19,8 @@ struct Fixture {
     offsets: [u64; 3],
     is_linked: [bool; 3],
     differing: BTreeSet<NodeId>,
+    /// What the heartbeats of each node report.
+    impairments: [Option<Impairment>; 3],
     /// The effects so far on the reply gate, which holds replies until writes are durable.
     gate_effects: Vec<GateEffect>,
     proposed: Vec<Change>,
@@ -74,6 +77,7 @@ impl Fixture {
             offsets: [100; 3],
             is_linked: [true; 3],
             differing: BTreeSet::new(),
+            impairments: [None; 3],
             gate_effects: Vec::new(),
             proposed: Vec::new(),
         };
@@ -162,6 +166,13 @@ impl Fixture {
             let message = pong(self.failover.local.seq(), report);
             if self.is_linked[number] {
                 let from = node(number);
+                if let impairment @ Some(_) = self.impairments[number] {
+                    let message = Message::Status(Status {
+                        impairment,
+                        ..Status::default()
+                    });
+                    self.handle(Event::Received { from, message });
+                }
                 self.handle(Event::Received { from, message });
             }
         }

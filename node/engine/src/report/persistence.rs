@@ -2,7 +2,7 @@
 
 use super::Shared;
 use super::fields::{Fields, Value};
-use crate::node::persistence::{Job, Stage, State};
+use crate::node::persistence::{AofStatus, Job, Stage, State};
 use crate::process::moment::now_ms;
 
 #[derive(Debug, Clone)]
@@ -10,6 +10,7 @@ pub struct Persistence {
     /// Whether the dataset is being loaded from disk.
     pub is_loading: bool,
     pub state: State,
+    pub aof: Option<AofStatus>,
     /// Keyspace changes since the last snapshot.
     pub unsaved: u64,
     /// Bytes pending for the AOF.
@@ -20,12 +21,17 @@ impl Persistence {
     /// Collects the section. `changes` is the number of keyspace changes since startup.
     pub fn collect(shared: Shared<'_>, changes: u64) -> Persistence {
         let status = &shared.node.persistence;
-        let state = status.lock().clone();
+        let (state, aof) = {
+            // A rewrite publishes its base under this lock.
+            let state = status.lock();
+            (state.clone(), status.aof())
+        };
         Persistence {
             is_loading: status.is_loading(),
             unsaved: changes.saturating_sub(state.saved_changes),
             unwritten: shared.node.journal.unwritten_len() as u64,
             state,
+            aof,
         }
     }
 
@@ -80,7 +86,7 @@ impl Persistence {
     }
 
     fn aof_fields(&self, out: &mut dyn Fields) {
-        let State { rewrite, aof, .. } = &self.state;
+        let (rewrite, aof) = (&self.state.rewrite, self.aof);
         let is_backup_pending =
             self.state.backup.stage == Stage::Pending && rewrite.started.is_none();
         out.numbers(&[

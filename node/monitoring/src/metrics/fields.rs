@@ -415,7 +415,10 @@ mod tests {
         let names: BTreeSet<_> = EXPORTED.iter().map(|(.., name)| name).collect();
         assert_eq!(names.len(), EXPORTED.len(), "metric names are unique");
         let mut fixture = Fixture::new();
-        fixture.node.persistence.lock().aof = Some(Default::default());
+        fixture
+            .node
+            .persistence
+            .publish_aof(Some(Default::default()));
         let info = fixture.run("info everything");
         fixture.node.replication.become_replica("h", 1, 0);
         let info = info + &fixture.run("info replication");

@@ -45,8 +45,8 @@ impl Persistence {
     /// Links the new AOF base into the backup that is waiting for it, if any.
     pub(super) fn link_base(&mut self) {
         let Some(aof) = self
-            .aof
-            .as_ref()
+            .machine
+            .files()
             .filter(|_| self.stage() == Stage::Snapshotting)
         else {
             return;
@@ -83,7 +83,7 @@ impl Persistence {
     }
 
     pub(super) fn start_sealing(&mut self, client: u64) {
-        if self.stage() != Stage::Sealing || self.aof.is_none() {
+        if self.stage() != Stage::Sealing || self.machine.files().is_none() {
             return self.reply(client, FAILED);
         }
         self.sealing_client = Some(client);
@@ -93,11 +93,11 @@ impl Persistence {
 
     /// Completes the backup when the writer reaches the offset of BACKUP SEAL.
     pub(super) fn seal(&mut self, start: StartPosition, client: u64) {
-        let rotated = match &mut self.aof {
+        let rotated = match self.machine.files_mut() {
             Some(aof) => aof.begin_increment(start).map(|_| aof.manifest().clone()),
             None => return self.reply(client, FAILED),
         };
-        publish_files(&self.node, self.aof.as_ref());
+        publish_files(&self.node, self.machine.files());
         let sealed = match rotated {
             Ok(manifest) => self.link_increments(manifest),
             Err(error) if error.is_fatal() => fatal(&error),
@@ -185,9 +185,7 @@ impl Persistence {
 
     /// Returns whether the AOF exists only for a backup.
     pub(super) fn has_temporary_aof(&self) -> bool {
-        self.aof
-            .as_ref()
-            .is_some_and(|aof| aof.name() == BACKUP_AOF_NAME)
+        self.machine.aof().is_temporary()
     }
 
     /// Removes the backup files. A running backup has already been aborted.
@@ -255,7 +253,7 @@ impl Persistence {
         if self.has_temporary_aof() {
             self.close_aof();
             self.remove_temporary_aof();
-        } else if self.aof.is_some() && !self.node.params().appendonly {
+        } else if self.machine.files().is_some() && !self.node.params().appendonly {
             self.close_aof();
         }
     }

@@ -54,7 +54,7 @@ impl Persistence {
             || self.is_space_check_due()
             || self.machine.running().is_some()
             || self.sealing_client.is_some();
-        self.aof.is_some()
+        self.machine.files().is_some()
             && !is_busy
             && self.saved_id_changes == Some(self.node.journal.id_changes())
             && self.node.params().durability() != AofDurability::Synced

@@ -9,6 +9,8 @@ use almandine_catalog::params::Params;
 use almandine_engine::node::persistence::{Job, State};
 use almandine_storage::aof::BaseFormat;
 
+use super::aof_state::{AofPurpose, AofState};
+use super::lapse::Lapse;
 use super::messages::{Replace, SnapshotWritten};
 
 /// Consecutive failures after which automatic rewrites back off, starting at one minute.
@@ -41,16 +43,6 @@ pub(super) enum Reason {
     Rewrite(BaseFormat),
 }
 
-#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Aof {
-    /// Turned off, closed or discarded.
-    #[default]
-    Absent,
-    /// It receives appends, but its first rewrite has not written the base yet.
-    Creating,
-    Open,
-}
-
 #[derive(Debug)]
 pub(super) enum Effect {
     Start(Reason),
@@ -67,6 +59,8 @@ pub(super) enum Effect {
     TruncateAof(u64),
     ReplaceAof,
     DetachAof,
+    /// Follows every change of [`AofState`].
+    PublishAof,
     Resume,
     WritePending,
 }
@@ -84,9 +78,9 @@ pub(super) struct Facts<'a> {
     pub(super) is_at_save_point: bool,
 }
 
-#[derive(Default)]
-pub(super) struct Machine {
-    aof: Aof,
+/// `F` is the handle of the AOF's files.
+pub(super) struct Machine<F> {
+    aof: AofState<F>,
     /// The snapshot that has replaced the dataset, until there is disk space to replace the AOF too.
     replacement: Option<Replace>,
     /// Suspensions that their links have not ended. Two links can overlap after a role change.
@@ -98,7 +92,18 @@ pub(super) struct Machine {
     waiting: VecDeque<u64>,
 }
 
-impl Machine {
+impl<F> Machine<F> {
+    pub(super) fn new(aof: AofState<F>) -> Self {
+        Machine {
+            aof,
+            replacement: None,
+            suspensions: 0,
+            file_epoch: 0,
+            running: None,
+            waiting: VecDeque::new(),
+        }
+    }
+
     pub(super) fn running(&self) -> Option<&Running> {
         self.running.as_ref()
     }
@@ -113,7 +118,7 @@ impl Machine {
     pub(super) fn start_due(&self, facts: &Facts<'_>) -> Vec<Effect> {
         let status = &facts.status;
         // Automatic snapshots wait for the dataset, because the command thread would refuse them.
-        let is_rewrite_due = facts.has_data && (self.needs_aof(facts) || has_grown(facts));
+        let is_rewrite_due = facts.has_data && (self.needs_aof(facts) || self.has_grown(facts));
         if !status.backup.needs_aof() && (status.rewrite.is_scheduled || is_rewrite_due) {
             // BACKUP ABORT may have just run. The rewrite must not go into the backup's temporary AOF.
             vec![
@@ -135,6 +140,20 @@ impl Machine {
         let has_waited = rewrite.ended.is_none_or(|ended| facts.now - ended > RETRY);
         let is_missing = !self.has_base() && facts.params.appendonly;
         is_missing && (rewrite.consecutive_failures == 0 || has_waited)
+    }
+
+    /// Returns whether the AOF has grown enough for an automatic rewrite.
+    fn has_grown(&self, facts: &Facts<'_>) -> bool {
+        let params = facts.params;
+        let is_allowed = may_rewrite(params, &facts.status, facts.now);
+        let Some(size) = facts.aof_size.filter(|_| is_allowed) else {
+            return false;
+        };
+        let base = self.aof.base_size().unwrap_or(0).max(1);
+        let growth = u128::from(size) * 100 / u128::from(base);
+        let is_large = size >= params.auto_aof_rewrite_min_size.max(1)
+            && growth >= u128::from(params.auto_aof_rewrite_percentage) + 100;
+        facts.is_short_of_space || (is_large && facts.disk_full_since.is_none())
     }
 
     /// Returns whether a save or rewrite is due for another reason than a save point or the growth of the AOF.
@@ -210,15 +229,46 @@ impl Machine {
         }
     }
 
-    /// Returns whether the AOF is complete.
-    pub(super) fn has_base(&self) -> bool {
-        self.aof == Aof::Open
+    pub(super) fn aof(&self) -> &AofState<F> {
+        &self.aof
     }
 
-    pub(super) fn aof_changed(&mut self, aof: Aof) {
-        let is_valid = aof != Aof::Creating || self.aof == Aof::Absent;
-        assert!(is_valid, "a new AOF would replace one that is in use");
-        self.aof = aof;
+    pub(super) fn files(&self) -> Option<&F> {
+        self.aof.files()
+    }
+
+    pub(super) fn files_mut(&mut self) -> Option<&mut F> {
+        self.aof.files_mut()
+    }
+
+    pub(super) fn lapse_mut(&mut self) -> Option<&mut Lapse> {
+        self.aof.lapse_mut()
+    }
+
+    /// Returns whether the AOF is complete.
+    pub(super) fn has_base(&self) -> bool {
+        self.aof.base_size().is_some()
+    }
+
+    pub(super) fn aof_created(&mut self, files: F, purpose: AofPurpose) -> [Effect; 1] {
+        self.change_aof(|aof| aof.created(files, purpose))
+    }
+
+    pub(super) fn base_installed(&mut self, size: u64) -> [Effect; 1] {
+        self.change_aof(|aof| aof.rebased(size))
+    }
+
+    pub(super) fn rewrite_abandoned(&mut self) -> [Effect; 1] {
+        self.change_aof(AofState::abandoned)
+    }
+
+    pub(super) fn aof_closed(&mut self, start_lapse: impl FnOnce() -> Lapse) -> [Effect; 1] {
+        self.change_aof(|aof| aof.closed(start_lapse))
+    }
+
+    fn change_aof(&mut self, change: impl FnOnce(AofState<F>) -> AofState<F>) -> [Effect; 1] {
+        self.aof = change(std::mem::take(&mut self.aof));
+        [Effect::PublishAof]
     }
 
     pub(super) fn is_suspended(&self) -> bool {
@@ -303,20 +353,6 @@ pub(super) fn may_rewrite(params: &Params, status: &State, now: Instant) -> bool
         && !status.backup.needs_aof()
 }
 
-/// Returns whether the AOF has grown enough for an automatic rewrite.
-fn has_grown(facts: &Facts<'_>) -> bool {
-    let params = facts.params;
-    let is_allowed = may_rewrite(params, &facts.status, facts.now);
-    let Some(size) = facts.aof_size.filter(|_| is_allowed) else {
-        return false;
-    };
-    let base = facts.status.aof.map_or(0, |aof| aof.base_size).max(1);
-    let growth = u128::from(size) * 100 / u128::from(base);
-    let is_large = size >= params.auto_aof_rewrite_min_size.max(1)
-        && growth >= u128::from(params.auto_aof_rewrite_percentage) + 100;
-    facts.is_short_of_space || (is_large && facts.disk_full_since.is_none())
-}
-
 /// Returns whether rewrites are backing off after repeated failures: 1, 2, 4, ... minutes, as in Redis.
 fn is_backing_off(rewrite: &Job, now: Instant) -> bool {
     let Some(beyond) = rewrite.consecutive_failures.checked_sub(FAILURES_MAX) else {
@@ -334,8 +370,12 @@ mod tests {
 
     use super::*;
 
-    fn running(reason: Reason) -> Machine {
-        let mut machine = Machine::default();
+    fn without_aof() -> Machine<()> {
+        Machine::new(AofState::default())
+    }
+
+    fn running(reason: Reason) -> Machine<()> {
+        let mut machine = without_aof();
         machine.started(Running {
             id: 1,
             reason,
@@ -376,7 +416,7 @@ mod tests {
             ..Params::default()
         };
         let mut facts = facts(&params);
-        let next = |facts: &Facts<'_>| Machine::default().start_due(facts).pop();
+        let next = |facts: &Facts<'_>| without_aof().start_due(facts).pop();
         facts.status.rewrite.consecutive_failures = 1;
         facts.status.rewrite.ended = Some(facts.now);
         assert!(matches!(
@@ -421,8 +461,10 @@ mod tests {
 
     #[test]
     fn a_pending_replacement_outlasts_a_later_suspension() {
-        let mut machine = Machine::default();
-        machine.aof_changed(Aof::Open);
+        let mut machine = Machine::new(AofState::Open {
+            files: (),
+            base_size: 0,
+        });
         machine.suspend();
         machine.journal_restarted(0, 0);
         machine.replace(Some(Replace {
@@ -440,7 +482,7 @@ mod tests {
 
     #[test]
     fn a_truncation_tolerates_an_overlapping_link_and_a_promotion() {
-        let mut machine = Machine::default();
+        let mut machine = without_aof();
         machine.suspend();
         machine.suspend();
         machine.resume();
@@ -455,14 +497,14 @@ mod tests {
     #[test]
     #[should_panic(expected = "no link has suspended")]
     fn a_truncation_needs_a_suspension() {
-        Machine::default().truncate(5, 5);
+        without_aof().truncate(5, 5);
     }
 
     #[test]
     fn only_an_aof_that_the_primary_covers_is_discarded() {
         let params = Params::default();
         let mut facts = facts(&params);
-        let machine = Machine::default();
+        let machine = without_aof();
         facts.disk_full_since = Some(facts.now);
         assert!(!machine.may_discard(&facts, 5, 5));
         facts.now += 2 * DISCARD_AFTER;

@@ -19,6 +19,7 @@
 //! Writes use group commit: everything appended during one write goes into the next, so batches grow with the load.
 //! While the actor is idle, the command thread writes small batches itself (`direct.rs`).
 
+mod aof_state;
 mod backlog;
 mod backup;
 mod direct;
@@ -46,17 +47,17 @@ use almandine_catalog::params::{AofDurability, Fsync};
 use almandine_cluster::bootstrap::BackupSlots;
 use almandine_engine::execution::loader::Recovered;
 use almandine_engine::journal::AofChunk;
-use almandine_engine::node::persistence::AofState;
+use almandine_engine::node::persistence::AofStatus;
 use almandine_engine::node::{Node, PersistenceFailure};
 use almandine_platform::process;
 use almandine_storage::aof::{Log, LogError, Rewrite};
 use almandine_storage::disk::{Disk, RealDisk};
 use tracing::{error, info, warn};
 
+use self::aof_state::AofState;
 pub(super) use self::backup::restored_slots;
 pub use self::direct::DirectWriter;
-use self::lapse::Lapse;
-use self::machine::{Aof, Effect, Machine};
+use self::machine::{Effect, Machine};
 use self::messages::{FinalSaveDone, Finish, Synced, WritePending};
 use self::snapshot_file::SnapshotFileActor;
 use self::space::Space;
@@ -97,7 +98,6 @@ enum Pace {
 struct Persistence {
     node: Arc<Node>,
     gates: Arc<ReplyGates>,
-    aof: Option<Log<RealDisk>>,
     syncer: Option<Addr<SyncActor>>,
     /// Taken from the journal and not written yet.
     buffer: Vec<u8>,
@@ -106,7 +106,7 @@ struct Persistence {
     /// When writes started to fail for lack of disk space.
     disk_full_since: Option<Instant>,
     is_syncing: bool,
-    machine: Machine,
+    machine: Machine<Log<RealDisk>>,
     /// The actor that is waiting for the final snapshot at shutdown.
     final_save: Option<Recipient<FinalSaveDone>>,
     /// A rewrite whose new incremental file has been opened.
@@ -123,8 +123,6 @@ struct Persistence {
     snapshot_thread: Arbiter,
     /// The time of the last slow append, if it was recent.
     slow_at: Option<Instant>,
-    /// Present while no complete AOF is open, apart from a backup's temporary one.
-    lapse: Option<Lapse>,
     /// The snapshot ID allocated for the latest FLUSHALL.
     flush_snapshot: u64,
     space: Space,
@@ -148,46 +146,24 @@ impl PersistenceActor {
         shard: Addr<ShardActor>,
         exit_guard: ExitGuard,
     ) -> Result<Self, LogError> {
-        let (params, empty_memory) = (node.params(), loaded.empty_memory);
-        leftovers::remove(&params);
-        let mut lapse = None;
-        let mut machine = Machine::default();
-        let mut aof = if loaded.appendonly && params.appendonly {
-            machine.aof_changed(Aof::Open);
-            Some(open::open(&node, loaded, is_complete)?)
-        } else {
-            let lapse = lapse.insert(Lapse::new(0));
-            if loaded.appendonly {
-                lapse.give_up(&params);
-            } else if loaded.keys.0 > 0 {
-                lapse.record_snapshot(0, &params);
-            }
-            None
-        };
-        let saved_id_changes = match &mut aof {
+        let empty_memory = loaded.empty_memory;
+        leftovers::remove(&node.params());
+        let mut machine = Machine::new(open::initial_state(&node, loaded, is_complete)?);
+        let saved_id_changes = match machine.files_mut() {
             Some(aof) => replace::save_initial_replication_ids(&node, aof)?,
             None => None,
         };
-        if let Some(aof) = &aof {
+        if let Some(aof) = machine.files() {
             if let Err(error) = replace::restore_backlog(&node, aof) {
                 warn!(%error, "Cannot restore the replication backlog from the AOF");
             }
+            node.journal.set_aof_enabled(true);
         } else if let Err(error) = backlog::restore(&node) {
             warn!(%error, "Cannot restore the replication backlog");
-        }
-        node.journal.set_aof_enabled(aof.is_some());
-        if let Some(aof) = &aof {
-            node.persistence.lock().aof = Some(AofState {
-                size: aof.size(),
-                // The increments count as growth, or each restart would postpone the next rewrite.
-                base_size: aof.base_length()?,
-                is_disk_full: false,
-            });
         }
         let state = Persistence {
             node,
             gates,
-            aof,
             syncer: None,
             buffer: Vec::new(),
             buffer_end: 0,
@@ -204,13 +180,13 @@ impl PersistenceActor {
             sync_thread: Arbiter::new(),
             snapshot_thread: Arbiter::new(),
             slow_at: None,
-            lapse,
             flush_snapshot: 0,
             space: Space::default(),
             is_short_of_space: false,
             held_since: None,
             empty_memory,
         };
+        state.publish_aof();
         Ok(PersistenceActor {
             state: Arc::new(Mutex::new(state)),
             is_retry_scheduled: false,
@@ -233,7 +209,10 @@ impl PersistenceActor {
 
 impl Persistence {
     /// Passes an event to the state machine and carries out its effects.
-    fn step<E: IntoIterator<Item = Effect>>(&mut self, event: impl FnOnce(&mut Machine) -> E) {
+    fn step<E: IntoIterator<Item = Effect>>(
+        &mut self,
+        event: impl FnOnce(&mut Machine<Log<RealDisk>>) -> E,
+    ) {
         for effect in event(&mut self.machine) {
             match effect {
                 Effect::Start(reason) => self.start_snapshot(reason, false),
@@ -254,6 +233,7 @@ impl Persistence {
                 Effect::ReplaceAof => self.replace(),
                 Effect::Resume => self.step(Machine::resume),
                 Effect::DetachAof => self.detach_aof(),
+                Effect::PublishAof => self.publish_aof(),
                 Effect::WritePending => self.write_pending(),
             }
         }
@@ -339,7 +319,7 @@ impl Persistence {
 
     /// Appends `count` bytes of the buffer to the AOF. Returns `false` if the disk is full; the rest is retried later.
     fn write_buffer(&mut self, count: usize) -> bool {
-        let Some(aof) = &mut self.aof else {
+        let Some(aof) = self.machine.files_mut() else {
             self.buffer.clear();
             return true;
         };
@@ -372,12 +352,28 @@ impl Persistence {
         true
     }
 
-    /// Publishes the AOF's size and status for INFO.
-    fn publish_aof_status(&self) {
-        let Some(aof) = &self.aof else { return };
-        if let Some(status) = &mut self.node.persistence.lock().aof {
-            (status.size, status.is_disk_full) = (aof.size(), self.disk_full_since.is_some());
+    /// Derives from [`AofState`] what other threads see of the AOF. Neither blocks nor locks the status.
+    fn publish_aof(&self) {
+        match self.machine.aof() {
+            AofState::Off { .. } => self.node.journal.set_aof_enabled(false),
+            // The command thread has made the journal buffer writes, from the offset of the rewrite's snapshot.
+            AofState::Creating { .. } | AofState::Temporary { .. } => {}
+            AofState::Open { .. } => self.node.journal.complete_aof(),
         }
+        self.publish_aof_status();
+        self.gates.notify();
+    }
+
+    /// The part of [`Persistence::publish_aof`] that an append can change.
+    fn publish_aof_status(&self) {
+        let aof = self.machine.aof();
+        let complete = aof.files().zip(aof.base_size());
+        let status = complete.map(|(files, base_size)| AofStatus {
+            size: files.size(),
+            base_size,
+            is_disk_full: self.disk_full_since.is_some(),
+        });
+        self.node.persistence.publish_aof(status);
     }
 
     fn advance(&self, offset: u64, is_synced: bool) {
@@ -496,7 +492,7 @@ impl Persistence {
         let params = self.node.params();
         if params.durability() == AofDurability::Synced
             && !self.machine.is_suspended()
-            && let Some(aof) = &mut self.aof
+            && let Some(aof) = self.machine.files_mut()
         {
             aof.sync().unwrap_or_else(|error| fatal(&error));
             let (written, _) = self.node.journal.aof_written_and_synced();
@@ -513,7 +509,7 @@ impl Handler<Finish> for PersistenceActor {
     fn handle(&mut self, _: Finish, _: &mut Context<Self>) {
         let me = &mut *self.state();
         me.write_pending();
-        if let Some(aof) = &mut me.aof {
+        if let Some(aof) = me.machine.files_mut() {
             info!("Calling fsync() on the AOF file.");
             aof.sync().unwrap_or_else(|error| fatal(&error));
         } else if let Err(error) = backlog::save(&me.node) {

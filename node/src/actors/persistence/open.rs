@@ -7,16 +7,36 @@ use almandine_engine::node::Node;
 use almandine_storage::aof::{Coverage, Log, LogError, StartPosition};
 use almandine_storage::disk::RealDisk;
 
+use super::aof_state::AofState;
+use super::lapse::Lapse;
 use super::replace::id_spans;
 use super::{Persistence, fatal};
 
-/// Opens the AOF of the `loaded` manifest, or creates one. A snapshot that is to become its base has already been
-/// loaded. `is_complete` says whether the files held every acknowledged write.
-pub(super) fn open(
+/// Returns the state of the AOF once the files are `loaded`.
+pub(super) fn initial_state(
     node: &Node,
     loaded: Recovered,
     is_complete: bool,
-) -> Result<Log<RealDisk>, LogError> {
+) -> Result<AofState<Log<RealDisk>>, LogError> {
+    let params = node.params();
+    if loaded.appendonly && params.appendonly {
+        let files = open(node, loaded, is_complete)?;
+        // The increments count as growth, or each restart would postpone the next rewrite.
+        let base_size = files.base_length()?;
+        return Ok(AofState::Open { files, base_size });
+    }
+    let mut lapse = Lapse::new(0);
+    if loaded.appendonly {
+        lapse.give_up(&params);
+    } else if loaded.keys.0 > 0 {
+        lapse.record_snapshot(0, &params);
+    }
+    Ok(AofState::Off { lapse })
+}
+
+/// Opens the AOF of the `loaded` manifest, or creates one. A snapshot that is to become its base has already been
+/// loaded. `is_complete` says whether the files held every acknowledged write.
+fn open(node: &Node, loaded: Recovered, is_complete: bool) -> Result<Log<RealDisk>, LogError> {
     let params = node.params();
     let (dir, name) = (Path::new(&params.appenddirname), &params.appendfilename);
     let mut manifest = loaded.manifest.unwrap_or_default();
@@ -74,13 +94,13 @@ impl Persistence {
     /// Removes the mark from an AOF that was behind, once the dataset is complete and the files hold it.
     pub(super) fn update_coverage(&mut self) {
         let is_marked = |aof: &Log<RealDisk>| aof.manifest().coverage != Coverage::Current;
-        if !self.aof.as_ref().is_some_and(is_marked) || self.coverage() != Coverage::Current {
+        if !self.machine.files().is_some_and(is_marked) || self.coverage() != Coverage::Current {
             return;
         }
         self.write_pending();
-        if let Some(aof) = &mut self.aof
-            && !self.machine.is_suspended()
+        if !self.machine.is_suspended()
             && self.disk_full_since.is_none()
+            && let Some(aof) = self.machine.files_mut()
         {
             aof.sync().unwrap_or_else(|error| fatal(&error));
             record(aof, Coverage::Current);

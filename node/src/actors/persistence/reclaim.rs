@@ -28,10 +28,10 @@ impl Persistence {
     }
 
     fn usage(&self) -> Option<Usage> {
-        let aof_at_start = self.node.persistence.lock().aof?.base_size;
+        let aof_at_start = self.machine.aof().base_size()?;
         Some(Usage {
             free: free_space(Path::new(&self.node.params().appenddirname))?,
-            aof: self.aof.as_ref()?.size(),
+            aof: self.machine.files()?.size(),
             aof_at_start,
             dataset: self.dataset_size(),
         })
@@ -55,13 +55,13 @@ impl Persistence {
 
     /// Returns whether the AOF has grown enough for [`Persistence::check_space`] to run before the next tick.
     pub(super) fn is_space_check_due(&self) -> bool {
-        let size = self.aof.as_ref().map(Log::size);
+        let size = self.machine.files().map(Log::size);
         size.is_some_and(|size| self.space.is_check_due(size))
     }
 
     /// Returns how many of the buffered bytes may be appended without taking the space of the next base.
     pub(super) fn allowance(&self) -> usize {
-        let (size, wanted) = (self.aof.as_ref().map_or(0, Log::size), self.buffer.len());
+        let (size, wanted) = (self.machine.files().map_or(0, Log::size), self.buffer.len());
         let allowed = |base_written| {
             let left = self.space.limit(base_written).saturating_sub(size);
             usize::try_from(left).map_or(wanted, |left| left.min(wanted))

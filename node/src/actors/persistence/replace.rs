@@ -24,7 +24,7 @@ impl Persistence {
         if self.saved_id_changes == Some(changes) {
             return true;
         }
-        if let Some(aof) = &mut self.aof
+        if let Some(aof) = self.machine.files_mut()
             && let Err(error) = aof.set_id_spans(id_spans(&self.node.journal.history()))
         {
             match error {
@@ -168,7 +168,7 @@ impl Handler<Replace> for PersistenceActor {
 impl Persistence {
     /// Stops appending to files that hold the previous dataset. With `appendonly yes` a rewrite replaces them next.
     pub(super) fn detach_aof(&mut self) {
-        if self.aof.is_some() {
+        if self.machine.files().is_some() {
             self.close_aof();
         }
         // A resync counts no changes, so no save point would store it. A member may also be replacing the only node whose
@@ -183,21 +183,20 @@ impl Persistence {
     /// Attempts the pending replacement of the AOF. The dataset in memory is already replaced, so this is retried while
     /// the disk is full.
     pub(super) fn replace(&mut self) {
-        let Some(Replace { base, start }) = self.machine.pending_replacement() else {
+        let Some(Replace { base, start }) = self.machine.pending_replacement().cloned() else {
             return;
         };
-        let Some(aof) = &mut self.aof else {
+        let Some(aof) = self.machine.files_mut() else {
             // `appendonly` was turned off meanwhile. If the file stays, it only takes space.
-            let _ = RealDisk.remove(base);
+            let _ = RealDisk.remove(&base);
             return self.detach_aof();
         };
-        match aof.replace(base, *start, id_spans(&self.node.journal.history())) {
+        match aof.replace(&base, start, id_spans(&self.node.journal.history())) {
             Ok(()) => {
                 remove_obsolete_files(aof);
                 // The new base must not count as growth that triggers a rewrite.
-                if let Some(status) = &mut self.node.persistence.lock().aof {
-                    (status.size, status.base_size) = (aof.size(), aof.size());
-                }
+                let size = aof.size();
+                self.step(|machine| machine.base_installed(size));
             }
             Err(LogError::Io(_, _, cause)) if is_transient(&cause) => {
                 return self.on_disk_full(&cause);
@@ -205,7 +204,7 @@ impl Persistence {
             // The dataset in memory is not in any AOF.
             Err(error) => fatal(&error),
         }
-        publish_files(&self.node, self.aof.as_ref());
+        publish_files(&self.node, self.machine.files());
         self.step(Machine::files_updated);
     }
 }

@@ -11,11 +11,11 @@ use crate::actors::shard::messages::Undone;
 
 impl Persistence {
     pub(super) fn truncate(&mut self, offset: u64) {
-        if let Some(aof) = &mut self.aof {
+        if let Some(aof) = self.machine.files_mut() {
             aof.truncate(offset).unwrap_or_else(|error| fatal(&error));
             remove_obsolete_files(aof);
         }
-        replace::publish_files(&self.node, self.aof.as_ref());
+        replace::publish_files(&self.node, self.machine.files());
         self.publish_aof_status();
         self.step(Machine::files_updated);
     }
@@ -23,7 +23,7 @@ impl Persistence {
     /// Returns whether the replication stream after `offset`, whose contents `undone` describes, can be undone. Writes
     /// are undone by truncating and reloading the AOF, so without one only heartbeats can be.
     fn can_rewind(&self, offset: u64, undone: Undone) -> bool {
-        let Some(aof) = &self.aof else {
+        let Some(aof) = self.machine.files() else {
             return undone == Undone::Heartbeats;
         };
         let is_ready = self.machine.has_base()

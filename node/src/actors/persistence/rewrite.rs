@@ -12,13 +12,13 @@ use std::path::{Path, PathBuf};
 use almandine_engine::execution::snapshot::Purpose;
 use almandine_engine::node::PersistenceFailure;
 use almandine_engine::node::file_locks::{BACKUP_AOF_NAME, DataFile};
-use almandine_engine::node::persistence::AofState;
 use almandine_storage::aof::{BaseFormat, Log, LogError, Rewrite, StartPosition, temporary_base};
 use almandine_storage::disk::{Disk, RealDisk};
 use tracing::{error, info, warn};
 
+use super::aof_state::AofPurpose;
 use super::lapse::Lapse;
-use super::machine::{Aof, Machine, Reason};
+use super::machine::{Machine, Reason};
 use super::replace::publish_files;
 use super::snapshot_file::WriteSnapshot;
 use super::{Persistence, fatal, source_text};
@@ -47,10 +47,10 @@ impl Persistence {
         let running = running.filter(|running| !running.is_cancelled);
         let running = running.map(|running| (running.reason, running.temporary.clone()));
         let Some((Reason::Rewrite(format), temporary)) = running else {
-            // The rewrite was cancelled before this point.
-            return self.disable_aof_if_missing();
+            // The rewrite was cancelled before this point. Without an AOF, the journal must stop buffering.
+            return self.publish_aof();
         };
-        let started = match &mut self.aof {
+        let started = match self.machine.files_mut() {
             Some(aof) => {
                 aof.sync().unwrap_or_else(|error| fatal(&error));
                 aof.begin_rewrite(start, format)
@@ -64,13 +64,13 @@ impl Persistence {
                 rewrite.temporary = temporary;
                 self.rewrite = Some(rewrite);
                 self.space.start_rewrite(self.dataset_size());
-                publish_files(&self.node, self.aof.as_ref());
+                publish_files(&self.node, self.machine.files());
             }
             Err(error) if error.is_fatal() => fatal(&error),
             Err(error) => {
                 let cause = source_text(&error);
                 error!(%error, cause, "Cannot start the AOF rewrite");
-                self.disable_aof_if_missing();
+                self.publish_aof();
                 self.interrupt_snapshot();
             }
         }
@@ -84,19 +84,18 @@ impl Persistence {
         let params = self.node.params();
         let dir = PathBuf::from(&params.appenddirname);
         let name = self.aof_name(&params);
-        let file = match name == BACKUP_AOF_NAME {
-            true => DataFile::BackupAof,
-            false => DataFile::Aof,
+        let (purpose, file) = match name == BACKUP_AOF_NAME {
+            true => (AofPurpose::Backup, DataFile::BackupAof),
+            false => (AofPurpose::Appendonly, DataFile::Aof),
         };
         let locked = self.node.file_locks.acquire(file, &params);
         locked.map_err(|error| LogError::Io("lock", dir.join(&name), io::Error::other(error)))?;
-        if let (DataFile::Aof, Some(lapse)) = (file, &mut self.lapse) {
+        if let (DataFile::Aof, Some(lapse)) = (file, self.machine.lapse_mut()) {
             lapse.give_up(&params);
         }
         let (mut aof, rewrite) = Log::start_fresh(&RealDisk, &dir, &name, start, format)?;
         aof.set_coverage(self.coverage())?;
-        self.machine.aof_changed(Aof::Creating);
-        self.aof = Some(aof);
+        self.step(|machine| machine.aof_created(aof, purpose));
         // The new manifest has no replication IDs yet.
         self.saved_id_changes = None;
         Ok(rewrite)
@@ -118,7 +117,7 @@ impl Persistence {
             .rewrite
             .take()
             .filter(|_| !self.node.journal.has_pending_rotation());
-        let (Some(rewrite), Some(aof)) = (rewrite, &mut self.aof) else {
+        let (Some(rewrite), Some(aof)) = (rewrite, self.machine.files_mut()) else {
             // Best effort: the next start removes it otherwise.
             let _ = RealDisk.remove(temporary);
             return self.rewrite_failed(&io::Error::other("cannot open a new incremental file"));
@@ -132,22 +131,17 @@ impl Persistence {
         }
         let size = aof.size();
         remove_obsolete_files(aof);
-        publish_files(&self.node, self.aof.as_ref());
+        publish_files(&self.node, self.machine.files());
         self.release_space();
-        if !self.has_temporary_aof() && self.lapse.take().is_some() {
-            self.node.journal.complete_aof();
-            self.clear_rebuild_error();
-            self.gates.notify();
-        }
-        self.machine.aof_changed(Aof::Open);
         info!(bytes = size, "Background AOF rewrite finished successfully");
-        let mut state = self.node.persistence.lock();
+        let (node, was_open) = (self.node.clone(), self.machine.aof().is_open());
+        // The lock makes INFO show the new base and the end of the rewrite together.
+        let mut state = node.persistence.lock();
+        self.step(|machine| machine.base_installed(size));
+        if !was_open && self.machine.aof().is_open() {
+            self.clear_rebuild_error();
+        }
         state.rewrite.finish(true);
-        state.aof = Some(AofState {
-            size,
-            base_size: size,
-            is_disk_full: self.disk_full_since.is_some(),
-        });
         drop(state);
         // A client that sees the backup advance must also see that the rewrite has finished.
         self.link_base();
@@ -166,15 +160,11 @@ impl Persistence {
         self.fail_backup("the snapshot was cancelled");
         self.rewrite = None;
         self.release_space();
+        self.step(Machine::rewrite_abandoned);
         if !self.machine.has_base() {
-            // This rewrite was to create the AOF. Its incremental file is useless without a base, so drop the AOF.
-            self.aof = None;
-            self.machine.aof_changed(Aof::Absent);
             self.remove_temporary_aof();
         }
-        publish_files(&self.node, self.aof.as_ref());
-        self.disable_aof_if_missing();
-        self.gates.notify();
+        publish_files(&self.node, self.machine.files());
     }
 
     fn release_space(&mut self) {
@@ -191,14 +181,8 @@ impl Persistence {
 
     /// Records that `dbfilename` now holds the snapshot `id`.
     pub(super) fn record_snapshot(&mut self, id: u64) {
-        if let Some(lapse) = &mut self.lapse {
+        if let Some(lapse) = self.machine.lapse_mut() {
             lapse.record_snapshot(id, &self.node.params());
-        }
-    }
-
-    fn disable_aof_if_missing(&self) {
-        if self.aof.is_none() {
-            self.node.journal.set_aof_enabled(false);
         }
     }
 
@@ -212,7 +196,7 @@ impl Persistence {
             }
         } else if self.machine.has_base() && !self.backup_needs_aof() {
             self.release_aof();
-        } else if self.aof.is_none() {
+        } else if self.machine.files().is_none() {
             self.clear_rebuild_error();
         }
     }
@@ -220,7 +204,7 @@ impl Persistence {
     /// Flushes and closes the AOF, leaving its files on disk.
     pub(super) fn close_aof(&mut self) {
         self.write_pending();
-        if let Some(aof) = &mut self.aof {
+        if let Some(aof) = self.machine.files_mut() {
             aof.sync().unwrap_or_else(|error| fatal(&error));
         }
         if self.disk_full_since.take().is_some() {
@@ -234,18 +218,17 @@ impl Persistence {
         }
         info!("AOF closed");
         self.rewrite = None;
-        self.aof = None;
-        self.machine.aof_changed(Aof::Absent);
         self.held_since = None;
         self.release_space();
-        if self.lapse.is_none() {
-            let lapse = self.lapse.insert(Lapse::new(self.node.next_snapshot_id()));
-            lapse.give_up(&self.node.params());
-        }
         publish_files(&self.node, None);
-        self.node.persistence.lock().aof = None;
-        self.node.journal.set_aof_enabled(false);
-        self.gates.notify();
+        let node = self.node.clone();
+        // The manifest is marked before any reply stops waiting for the AOF.
+        let start_lapse = || {
+            let mut lapse = Lapse::new(node.next_snapshot_id());
+            lapse.give_up(&node.params());
+            lapse
+        };
+        self.step(|machine| machine.aof_closed(start_lapse));
     }
 }
 

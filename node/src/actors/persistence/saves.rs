@@ -62,7 +62,7 @@ impl Persistence {
         Facts {
             now: Instant::now(),
             params,
-            aof_size: self.aof.as_ref().map(Log::size),
+            aof_size: self.machine.files().map(Log::size),
             disk_full_since: self.disk_full_since,
             is_short_of_space: self.is_short_of_space,
             has_data: !self.node.lacks_dataset(),

@@ -27,7 +27,7 @@ impl Persistence {
     /// Starts an fsync of everything that is written, whatever `appendfsync` says, unless one is running.
     pub(super) fn start_fsync(&mut self) {
         let (written, synced) = self.node.journal.aof_written_and_synced();
-        if let (Some(aof), Some(actor)) = (&self.aof, &self.syncer)
+        if let (Some(aof), Some(actor)) = (self.machine.files(), &self.syncer)
             && !self.is_syncing
             && !self.machine.is_suspended()
             && written != synced

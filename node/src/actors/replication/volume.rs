@@ -56,7 +56,10 @@ impl Volume {
         };
         Ok(Volume {
             free,
-            dataset: state.aof.map_or(stored, |aof| stored.min(aof.size)),
+            dataset: node
+                .persistence
+                .aof()
+                .map_or(stored, |aof| stored.min(aof.size)),
             files,
             is_saving: state.is_busy(),
             growth: 0,

@@ -436,11 +436,6 @@ impl<D: Disk> Log<D> {
         base.map_or(Ok(0), |base| self.aof_dir.length(base))
     }
 
-    /// Returns the file name prefix (`appendfilename`).
-    pub fn name(&self) -> &str {
-        &self.aof_dir.name
-    }
-
     pub fn manifest(&self) -> &Manifest {
         &self.manifest
     }

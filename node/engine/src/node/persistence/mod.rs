@@ -11,6 +11,7 @@ use almandine_catalog::params::{Params, SavePoint};
 
 pub use self::backup::{Backup, Stage};
 use crate::process::progress::Progress;
+use crate::process::published::Published;
 
 /// Delay before a failed snapshot is retried, if save points are configured.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
@@ -18,6 +19,10 @@ const RETRY_DELAY: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub struct PersistenceStatus {
     state: Mutex<State>,
+    /// `None` without a complete AOF. Written by `PersistenceActor`, or under its mutex by a direct append.
+    aof: Published<Option<AofStatus>>,
+    /// Takes the place of the size in `aof`, because a new snapshot for each append would cost too much.
+    aof_size: AtomicU64,
     /// Keyspace changes since startup, as last reported by the command thread.
     changes: AtomicU64,
     is_loading: AtomicBool,
@@ -41,8 +46,6 @@ pub struct State {
     required_after: Option<Instant>,
     /// Keys loaded from the snapshot at startup, and keys skipped as expired.
     pub loaded: (u64, u64),
-    /// `None` if the AOF is disabled.
-    pub aof: Option<AofState>,
     /// Progress in bytes while the dataset is loading.
     pub loading: Option<Progress>,
     /// BACKUP.
@@ -73,8 +76,9 @@ pub struct Job {
     pub consecutive_failures: u64,
 }
 
-#[derive(Debug, Clone, Copy, Default)]
-pub struct AofState {
+/// Status of a complete AOF.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct AofStatus {
     /// Total size of the AOF files in bytes.
     pub size: u64,
     /// Size after the last rewrite, or of the base file if that was before the last start.
@@ -125,12 +129,13 @@ impl PersistenceStatus {
                 saved_until: None,
                 required_after: None,
                 loaded: (0, 0),
-                aof: None,
                 loading: None,
                 backup: Backup::default(),
                 backed_up_ms: None,
                 recorded_ms: None,
             }),
+            aof: Published::default(),
+            aof_size: AtomicU64::new(0),
             changes: AtomicU64::new(0),
             is_loading: AtomicBool::new(false),
         }
@@ -140,6 +145,25 @@ impl PersistenceStatus {
     pub fn lock(&self) -> MutexGuard<'_, State> {
         // Each field is valid independently, so poisoning is harmless.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the status of the AOF if it is complete. Takes no lock.
+    pub fn aof(&self) -> Option<AofStatus> {
+        self.aof.get().map(|status| AofStatus {
+            size: self.aof_size.load(Ordering::Acquire),
+            ..status
+        })
+    }
+
+    /// Replaces the status of the AOF. Only its owner may call this.
+    pub fn publish_aof(&self, status: Option<AofStatus>) {
+        if let Some(status) = status {
+            self.aof_size.store(status.size, Ordering::Release);
+        }
+        let rest = status.map(|status| AofStatus { size: 0, ..status });
+        if **self.aof.get() != rest {
+            self.aof.update(|published| *published = rest);
+        }
     }
 
     /// Sets the number of keyspace changes since startup.

@@ -18,8 +18,7 @@ pub(super) async fn watch(link: &Link) -> Infallible {
         let is_full = link
             .node
             .persistence
-            .lock()
-            .aof
+            .aof()
             .is_some_and(|aof| aof.is_disk_full);
         if !is_full || link.node.cluster.is_none() || link.up_since.get().is_none() {
             continue;

@@ -53,7 +53,7 @@ fn status_names_what_a_new_deployment_waits_for() {
     for text in ["Cannot reach a seed", "little or no room"] {
         group.allow_warning(text);
     }
-    let node = join(&mut group, 0, &["--maxmemory", "25mb"]);
+    let node = join(&mut group, 0, &["--maxmemory", "1mb"]);
     wait_for_status(
         group.port(node),
         has(format!("these seeds: {}", group.host_port(0))),

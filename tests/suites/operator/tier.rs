@@ -314,7 +314,7 @@ fn garnets_log_directory_is_locked_and_keeps_its_files() {
 fn every_long_operation_works_on_more_data_than_memory() {
     let plan = Plan {
         data_mib: 192,
-        maxmemory_mib: 48,
+        maxmemory_mib: 24,
         resident_mib: 250,
         seed: almandine_tests::seed(),
     };

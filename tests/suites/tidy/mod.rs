@@ -230,8 +230,8 @@ fn collect(dir: &Path, name: &str, package: &'static str, sources: &mut Vec<Sour
         let file = path.file_name().expect("a name").to_string_lossy();
         let name = format!("{name}/{file}");
         if path.is_dir() {
-            // Nested packages are collected separately, and `target` has no sources.
-            if file != "target" && !PACKAGES.contains(&name.as_str()) {
+            // Nested packages are collected separately, `target` has no sources, and `vendor` is third-party code.
+            if file != "target" && file != "vendor" && !PACKAGES.contains(&name.as_str()) {
                 collect(&path, &name, package, sources);
             }
         } else if file.ends_with(".rs") {

@@ -30,7 +30,10 @@ const _: () = assert!(size_of::<Header<crate::entry::Entry>>() == 64);
 #[derive(Debug)]
 #[repr(align(64))]
 pub(super) struct Group<R: Record> {
+    /// One for each table, or none until the first record: those of all slots take 1.4 MiB with their sums.
     headers: Box<[Header<R>]>,
+    /// The number of tables, which is 0 if the group is held elsewhere.
+    table_count: usize,
     pub(super) totals: Totals,
     /// The counts of each table, if there are several.
     sums: Option<Box<[PrefixSums; 3]>>,
@@ -53,27 +56,54 @@ impl<R: Record> Group<R> {
 
     fn with_tables(count: usize) -> Self {
         Group {
-            headers: (0..count).map(|_| Header(None)).collect(),
+            headers: Box::default(),
+            table_count: count,
             totals: Totals::default(),
-            sums: (count > 1).then(|| Box::new([PrefixSums::ZERO; 3])),
+            sums: None,
             memory: Cell::new(None),
         }
     }
 
     #[inline]
+    fn ensure_headers(&mut self) {
+        if self.headers.is_empty() {
+            self.allocate_headers();
+        }
+    }
+
+    #[cold]
+    fn allocate_headers(&mut self) {
+        self.headers = (0..self.table_count).map(|_| Header(None)).collect();
+        self.sums = (self.table_count > 1).then(|| Box::new([PrefixSums::ZERO; 3]));
+        self.memory.set(None);
+    }
+
+    /// Whether table `index` has a header. Panics if the group is held elsewhere.
+    #[inline]
+    pub(super) fn has_header(&self, index: usize) -> bool {
+        index < self.headers.len() || {
+            assert!(index < self.table_count, "the group is held elsewhere");
+            false
+        }
+    }
+
+    #[inline]
     pub(super) fn table(&self, index: usize) -> Option<&Table<R>> {
-        self.headers[index].0.as_ref()
+        self.has_header(index)
+            .then(|| self.headers[index].0.as_ref())?
     }
 
     /// Borrows a table to modify its records, but not their number.
     #[inline]
     pub(super) fn table_mut(&mut self, index: usize) -> Option<&mut Table<R>> {
-        self.headers[index].0.as_mut()
+        self.has_header(index)
+            .then(|| self.headers[index].0.as_mut())?
     }
 
     /// Borrows a table to create, resize or remove it. The caller updates the counts.
     #[inline]
     pub(super) fn header_mut(&mut self, index: usize) -> &mut Option<Table<R>> {
+        self.ensure_headers();
         self.memory.set(None);
         &mut self.headers[index].0
     }
@@ -89,6 +119,7 @@ impl<R: Record> Group<R> {
 
     #[inline]
     pub(super) fn add(&mut self, count: Count, index: usize, delta: isize) {
+        self.ensure_headers();
         let total = &mut self.totals[count as usize];
         *total = total.wrapping_add_signed(delta);
         if let Some(sums) = &mut self.sums {

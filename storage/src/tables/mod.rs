@@ -239,6 +239,15 @@ impl<R: Record> Tables<R> {
         self.groups.get_mut(id.group)?.table_mut(id.index)
     }
 
+    /// Borrows a table to resize or remove it, without allocating anything for a group that has had no record.
+    #[inline]
+    fn existing_header(&mut self, id: TableId) -> Option<&mut Option<Table<R>>> {
+        let group = self.groups.get_mut(id.group)?;
+        group
+            .has_header(id.index)
+            .then(|| group.header_mut(id.index))
+    }
+
     #[inline]
     fn table_or_create(&mut self, id: TableId) -> &mut Table<R> {
         let header = self.groups[id.group].header_mut(id.index);
@@ -300,13 +309,14 @@ impl<R: Record> Tables<R> {
 
     /// Lets `change` remove or mark records in a table, and updates the counts. Returns `None` if there is no table.
     fn change<T>(&mut self, id: TableId, change: impl FnOnce(&mut Table<R>) -> T) -> Option<T> {
-        let header = self.groups.get_mut(id.group)?.header_mut(id.index);
+        let has_slots = self.hasher.has_slots();
+        let header = self.existing_header(id)?;
         let table = header.as_mut()?;
         let (records, marks) = (table.len(), table.marked());
         let result = change(table);
         let delta = |now: usize, before: usize| now as isize - before as isize;
         let (records, marks) = (delta(table.len(), records), delta(table.marked(), marks));
-        if table.is_empty() && self.hasher.has_slots() {
+        if table.is_empty() && has_slots {
             *header = None;
         }
         self.count(id, records, marks);
@@ -338,7 +348,7 @@ impl<R: Record> Tables<R> {
     }
 
     fn take(&mut self, id: TableId) -> Option<Table<R>> {
-        let table = self.groups[id.group].header_mut(id.index).take()?;
+        let table = self.existing_header(id)?.take()?;
         self.count(id, -(table.len() as isize), -(table.marked() as isize));
         Some(table)
     }

@@ -183,6 +183,12 @@ fn drains_marked_records_from_all_slots() {
 #[test]
 fn a_slot_has_a_table_while_it_has_keys() {
     let mut tables = Tables::new(Layout::BySlot(any_slot), 1);
+    assert!(!remove(&mut tables, b"x") && tables.take_slot(0).is_none());
+    assert_eq!(tables.memory(), GROUPS * size_of_val(&tables.groups[0]));
+    // A group keeps its headers once it has had a key.
+    for group in &mut tables.groups {
+        assert!(group.header_mut(0).is_none());
+    }
     let (empty, hash) = (tables.memory(), tables.hash(b"x"));
     assert_eq!(tables.empty_like().hash(b"x"), hash);
     (0..20_000).for_each(|n| insert(&mut tables, &key(n)));

@@ -1,4 +1,4 @@
-//! LCS: the longest common subsequence of two strings, by dynamic programming over a table of `(a+1) * (b+1)` lengths.
+//! LCS: the longest common subsequence of two strings, by dynamic programming over a table of `a * b` bits.
 
 use almandine_catalog::CommandError;
 use almandine_storage::StrRef;
@@ -44,7 +44,7 @@ pub(super) fn lcs(call: &mut Call<'_>) -> CommandResult {
         ));
     }
     let table = Table::fill(&a, &b, call.params.limits().bulk)?;
-    let length = table.at(a.len(), b.len()) as usize;
+    let length = table.length;
     if want_runs {
         reply_runs(call, &table.runs(&a, &b), length, min_length, with_lengths);
     } else if want_length {
@@ -82,10 +82,13 @@ fn reply_runs(
     reply.length(length);
 }
 
-/// `at(i, j)` = length of the longest common subsequence of the first `i` and the first `j` bytes.
+/// The way back from each pair of positions. The lengths themselves would take 32 times the memory.
 struct Table {
-    lengths: Vec<u32>,
+    /// Bit `i * width + j` is set if dropping `a[i]` leaves a longer common subsequence than dropping `b[j]`.
+    drops_from_a: Vec<u64>,
     width: usize,
+    /// The length of the longest common subsequence.
+    length: usize,
 }
 
 impl Table {
@@ -93,29 +96,40 @@ impl Table {
         if a.len() >= u32::MAX as usize - 1 || b.len() >= u32::MAX as usize - 1 {
             return Err(CommandError::new("ERR String too long for LCS"));
         }
-        let width = b.len() + 1;
-        let cells = (a.len() as u64 + 1).saturating_mul(width as u64);
+        // Redis's limit, for its table of 32-bit lengths. It also bounds the time.
+        let cells = (a.len() as u64 + 1).saturating_mul(b.len() as u64 + 1);
         if cells.saturating_mul(4) > limit {
             return Err(CommandError::new(
                 "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len",
             ));
         }
-        let mut lengths = vec![0_u32; cells as usize];
-        for i in 1..=a.len() {
-            for j in 1..width {
-                let at = i * width + j;
-                lengths[at] = if a[i - 1] == b[j - 1] {
-                    lengths[at - width - 1] + 1
+        let width = b.len();
+        let mut drops_from_a = vec![0_u64; (a.len() * width).div_ceil(64)];
+        // The lengths for each prefix of `b`, and the part of `a` that has been read.
+        let mut row = vec![0_u32; width];
+        for (i, byte) in a.iter().enumerate() {
+            let (mut diagonal, mut left) = (0, 0);
+            for (at, (other, length)) in (i * width..).zip(b.iter().zip(&mut row)) {
+                let above = *length;
+                drops_from_a[at / 64] |= u64::from(above > left) << (at % 64);
+                left = if byte == other {
+                    diagonal + 1
                 } else {
-                    lengths[at - width].max(lengths[at - 1])
+                    above.max(left)
                 };
+                (diagonal, *length) = (above, left);
             }
         }
-        Ok(Table { lengths, width })
+        Ok(Table {
+            drops_from_a,
+            width,
+            length: row.last().map_or(0, |length| *length as usize),
+        })
     }
 
-    fn at(&self, i: usize, j: usize) -> u32 {
-        self.lengths[i * self.width + j]
+    fn drops_from_a(&self, i: usize, j: usize) -> bool {
+        let at = i * self.width + j;
+        self.drops_from_a[at / 64] & (1 << (at % 64)) != 0
     }
 
     /// Returns the matching runs, from last to first.
@@ -138,7 +152,7 @@ impl Table {
                         length: 1,
                     }),
                 }
-            } else if self.at(i - 1, j) > self.at(i, j - 1) {
+            } else if self.drops_from_a(i - 1, j - 1) {
                 i -= 1;
             } else {
                 j -= 1;

@@ -25,6 +25,9 @@ impl Limits {
     pub const UNAUTHENTICATED_OUTPUT: u64 = 64 * 1024;
     /// Maximum bytes of an incomplete request before AUTH.
     pub const UNAUTHENTICATED_QUERY: usize = 1 << 20;
+    /// Output up to this size counts toward the output buffer limit only if the socket does not accept it. Redis
+    /// likewise exempts its fixed reply buffer.
+    pub const UNCHECKED_OUTPUT: usize = 16 << 10;
 
     /// The limits for a replication stream. A replica must accept whatever its primary sends.
     pub const STREAM: Limits = Limits {

@@ -3,6 +3,9 @@
 //! A [`Reply`] writes directly into the output buffer of a batch of pipelined requests, without building a tree. After
 //! an aggregate header, the caller must write exactly the declared number of elements. See the RESP specification on
 //! redis.io.
+//!
+//! A writer with a limit discards the output that exceeds it, and leaves the buffer just longer than the limit. The
+//! buffer's owner can thus tell from the length alone that the reply is incomplete and must not be sent.
 
 use crate::number::{self, Itoa};
 
@@ -34,6 +37,8 @@ impl Version {
 pub struct Reply<'a> {
     out: &'a mut Vec<u8>,
     version: Version,
+    /// The length of `out` beyond which output is discarded.
+    end: usize,
 }
 
 /// The position of a deferred aggregate header; see [`Reply::reserve`].
@@ -51,7 +56,25 @@ pub fn write_request<'a>(args: impl ExactSizeIterator<Item = &'a [u8]>, out: &mu
 impl<'a> Reply<'a> {
     /// Creates a writer that appends to `out`.
     pub fn new(out: &'a mut Vec<u8>, version: Version) -> Self {
-        Reply { out, version }
+        let end = usize::MAX;
+        Reply { out, version, end }
+    }
+
+    /// Discards output once the buffer would be longer than `end`.
+    #[must_use]
+    pub fn limited_to(self, end: usize) -> Self {
+        Reply { end, ..self }
+    }
+
+    /// Whether output has been discarded. Only [`Reply::rewind`] makes the reply usable again.
+    #[inline]
+    pub fn has_overflowed(&self) -> bool {
+        self.out.len() > self.end
+    }
+
+    /// Returns the bytes that can still be written.
+    pub fn available(&self) -> usize {
+        self.end.saturating_sub(self.out.len())
     }
 
     /// Returns a writer on the same buffer for a nested command, which may use another version (HELLO inside a
@@ -60,6 +83,7 @@ impl<'a> Reply<'a> {
         Reply {
             out: self.out,
             version,
+            end: self.end,
         }
     }
 
@@ -84,12 +108,12 @@ impl<'a> Reply<'a> {
 
     /// Appends a reply that is already encoded in this protocol version.
     pub fn encoded(&mut self, reply: &[u8]) {
-        self.out.extend_from_slice(reply);
+        self.append(reply);
     }
 
     /// Writes `+OK`.
     pub fn ok(&mut self) {
-        self.out.extend_from_slice(b"+OK\r\n");
+        self.append(b"+OK\r\n");
     }
 
     /// Writes a simple string. `text` must not contain CR or LF.
@@ -102,6 +126,9 @@ impl<'a> Reply<'a> {
     /// Writes an error that starts with its code (`ERR syntax error`). CR and LF become spaces, to prevent reply
     /// injection.
     pub fn error(&mut self, text: &[u8]) {
+        if !self.admit(text.len() + 3) {
+            return;
+        }
         self.out.push(b'-');
         self.out.extend(
             text.iter()
@@ -123,8 +150,10 @@ impl<'a> Reply<'a> {
     /// Writes a bulk string.
     pub fn bulk(&mut self, bytes: &[u8]) {
         self.count(b'$', bytes.len());
-        self.out.extend_from_slice(bytes);
-        self.out.extend_from_slice(b"\r\n");
+        if self.admit(bytes.len() + 2) {
+            self.out.extend_from_slice(bytes);
+            self.out.extend_from_slice(b"\r\n");
+        }
     }
 
     /// Writes the header and trailing CRLF of a bulk string whose payload is sent separately. Returns the payload's
@@ -132,19 +161,27 @@ impl<'a> Reply<'a> {
     pub fn bulk_framing(&mut self, length: usize) -> usize {
         self.count(b'$', length);
         let position = self.out.len();
-        self.out.extend_from_slice(b"\r\n");
+        self.append(b"\r\n");
         position
     }
 
-    /// Writes a bulk string whose `length` bytes `write` appends to the output buffer.
-    pub fn bulk_with<T>(&mut self, length: usize, write: impl FnOnce(&mut Vec<u8>) -> T) -> T {
+    /// Writes a bulk string whose `length` bytes `write` appends to the output buffer. Returns `None`, without calling
+    /// `write`, if they exceed the limit.
+    pub fn bulk_with<T>(
+        &mut self,
+        length: usize,
+        write: impl FnOnce(&mut Vec<u8>) -> T,
+    ) -> Option<T> {
         /// The next short replies must not double a buffer that holds a long one.
         const MARGIN: usize = 256;
         self.count(b'$', length);
+        if !self.admit(length) {
+            return None;
+        }
         self.out.reserve(length + MARGIN);
         let result = write(self.out);
-        self.out.extend_from_slice(b"\r\n");
-        result
+        self.append(b"\r\n");
+        Some(result)
     }
 
     /// Writes an integer as a bulk string.
@@ -176,7 +213,7 @@ impl<'a> Reply<'a> {
 
     /// Writes a null: `$-1`, or `_` in RESP3.
     pub fn null(&mut self) {
-        self.out.extend_from_slice(match self.version {
+        self.append(match self.version {
             Version::Resp2 => b"$-1\r\n",
             Version::Resp3 => b"_\r\n",
         });
@@ -184,7 +221,7 @@ impl<'a> Reply<'a> {
 
     /// Writes a null array: `*-1`, or `_` in RESP3.
     pub fn null_array(&mut self) {
-        self.out.extend_from_slice(match self.version {
+        self.append(match self.version {
             Version::Resp2 => b"*-1\r\n",
             Version::Resp3 => b"_\r\n",
         });
@@ -229,10 +266,11 @@ impl<'a> Reply<'a> {
     pub fn double(&mut self, x: f64) {
         match self.version {
             Version::Resp2 => self.bulk_double(x),
+            Version::Resp3 if self.has_overflowed() => {}
             Version::Resp3 => {
                 self.out.push(b',');
                 number::write_double(self.out, x);
-                self.out.extend_from_slice(b"\r\n");
+                self.append(b"\r\n");
             }
         }
     }
@@ -241,11 +279,7 @@ impl<'a> Reply<'a> {
     pub fn double_text(&mut self, text: &[u8]) {
         match self.version {
             Version::Resp2 => self.bulk(text),
-            Version::Resp3 => {
-                self.out.push(b',');
-                self.out.extend_from_slice(text);
-                self.out.extend_from_slice(b"\r\n");
-            }
+            Version::Resp3 => self.line(b',', text),
         }
     }
 
@@ -253,9 +287,7 @@ impl<'a> Reply<'a> {
     pub fn boolean(&mut self, value: bool) {
         match self.version {
             Version::Resp2 => self.integer(i64::from(value)),
-            Version::Resp3 => self
-                .out
-                .extend_from_slice(if value { b"#t\r\n" } else { b"#f\r\n" }),
+            Version::Resp3 => self.append(if value { b"#t\r\n" } else { b"#f\r\n" }),
         }
     }
 
@@ -265,10 +297,10 @@ impl<'a> Reply<'a> {
             Version::Resp2 => self.bulk(text),
             Version::Resp3 => {
                 self.count(b'=', text.len() + 4);
-                self.out.extend_from_slice(format);
-                self.out.push(b':');
-                self.out.extend_from_slice(text);
-                self.out.extend_from_slice(b"\r\n");
+                self.append(format);
+                self.append(b":");
+                self.append(text);
+                self.append(b"\r\n");
             }
         }
     }
@@ -318,9 +350,36 @@ impl<'a> Reply<'a> {
     }
 
     fn line(&mut self, kind: u8, text: &[u8]) {
-        self.out.push(kind);
-        self.out.extend_from_slice(text);
-        self.out.extend_from_slice(b"\r\n");
+        if self.admit(text.len() + 3) {
+            self.out.push(kind);
+            self.out.extend_from_slice(text);
+            self.out.extend_from_slice(b"\r\n");
+        }
+    }
+
+    #[inline]
+    fn append(&mut self, bytes: &[u8]) {
+        if self.admit(bytes.len()) {
+            self.out.extend_from_slice(bytes);
+        }
+    }
+
+    /// Returns whether `length` more bytes fit. If they do not, the reply has overflowed.
+    #[inline]
+    fn admit(&mut self, length: usize) -> bool {
+        let fits = self.out.len() + length <= self.end;
+        if !fits {
+            self.overflow();
+        }
+        fits
+    }
+
+    #[cold]
+    fn overflow(&mut self) {
+        if !self.has_overflowed() {
+            self.out.reserve_exact(self.available() + 1);
+            self.out.resize(self.end + 1, 0);
+        }
     }
 
     fn count(&mut self, kind: u8, n: usize) {
@@ -331,11 +390,51 @@ impl<'a> Reply<'a> {
     fn header(&mut self, kind: u8, n: i64) {
         let digit = |unit: u16| b'0' + (n as u16 / unit % 10) as u8;
         match n {
-            0..10 => self.out.extend_from_slice(&[kind, digit(1), b'\r', b'\n']),
-            10..100 => self
-                .out
-                .extend_from_slice(&[kind, digit(10), digit(1), b'\r', b'\n']),
+            0..10 => self.append(&[kind, digit(1), b'\r', b'\n']),
+            10..100 => self.append(&[kind, digit(10), digit(1), b'\r', b'\n']),
             _ => self.line(kind, Itoa::new().format(n).as_bytes()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn write_every_kind(reply: &mut Reply<'_>) {
+        let header = reply.reserve();
+        reply.ok();
+        reply.error(b"ERR text");
+        reply.integer(1234);
+        reply.bulk(b"text");
+        reply.bulk_with(2, |out| out.extend_from_slice(b"ab"));
+        reply.double(0.5);
+        reply.double_text(b"1.5");
+        reply.boolean(true);
+        reply.null();
+        reply.verbatim(b"txt", b"text");
+        reply.encoded(b":1\r\n");
+        reply.fill_array(header, 11);
+    }
+
+    #[test]
+    fn a_limited_reply_is_either_complete_or_longer_than_its_limit() {
+        for version in Version::BOTH {
+            let mut complete = Vec::new();
+            write_every_kind(&mut Reply::new(&mut complete, version));
+            for end in 0..=complete.len() {
+                let mut out = Vec::new();
+                let mut reply = Reply::new(&mut out, version).limited_to(end);
+                write_every_kind(&mut reply);
+                assert_eq!(reply.has_overflowed(), end < complete.len());
+                if reply.has_overflowed() {
+                    let position = reply.position();
+                    write_every_kind(&mut reply);
+                    assert!(reply.position() == position && position <= end + 4);
+                } else {
+                    assert_eq!(out, complete);
+                }
+            }
         }
     }
 }

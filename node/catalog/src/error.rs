@@ -23,6 +23,10 @@ impl CommandError {
     /// The node is still loading its dataset.
     pub const LOADING: CommandError =
         CommandError::new("LOADING Redis is loading the dataset in memory");
+    /// A reply, or a result from which it is computed, cannot fit the client's limits.
+    pub const REPLY_TOO_LARGE: CommandError = CommandError::new(
+        "ERR reply limit exceeded: the result is too large for client-output-buffer-limit or maxmemory-clients",
+    );
     /// Unknown or conflicting options.
     pub const SYNTAX: CommandError = CommandError::new("ERR syntax error");
     /// Not a 64-bit integer.

@@ -8,6 +8,8 @@ use almandine_protocol::Reply;
 use almandine_storage::Rng;
 use almandine_storage::work::{Budget, ELEMENT};
 
+use crate::work::check_overflow;
+
 /// The number of random elements requested.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Count {
@@ -94,8 +96,9 @@ pub(crate) fn repeat<'r>(
     Ok(())
 }
 
-/// Fails if the reply written since `start` exceeds the size limit.
+/// Fails if the reply written since `start` exceeds the size limit, or that of the client.
 pub(crate) fn check_length(reply: &Reply<'_>, start: usize) -> Result<(), CommandError> {
+    check_overflow(reply)?;
     match reply.position() - start > REPLY_MAX_BYTES {
         true => Err(REPLY_TOO_LONG),
         false => Ok(()),

@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::hash::Hash;
 
 use almandine_catalog::CommandError;
+use almandine_protocol::Reply;
 use almandine_storage::ValueRef;
 use almandine_storage::work::{Budget, ELEMENT, FACTOR};
 
@@ -60,6 +61,16 @@ pub fn traversal_steps(value: ValueRef<'_>) -> usize {
     value.memory(SAMPLES) + 2 * ELEMENT * elements
 }
 
+/// Stops a read whose reply has exceeded the client's limit. The reply no longer grows then, so a limit on its length
+/// would never end the work. A write must not call this after it has changed anything.
+#[inline]
+pub fn check_overflow(reply: &Reply<'_>) -> CommandResult {
+    match reply.has_overflowed() {
+        true => Err(CommandError::REPLY_TOO_LARGE),
+        false => Ok(()),
+    }
+}
+
 /// Bounds a reply that has a part for each name in the request. Distinct names are never refused.
 pub struct Repeats<N> {
     /// The reply's position after the last part, and the one from which names are remembered.
@@ -79,6 +90,13 @@ impl<N: Hash + Eq> Repeats<N> {
             seen: None,
             allowance: UNCHECKED_BYTES,
         }
+    }
+
+    /// Records that the part for `name` has been written to `reply`.
+    #[inline]
+    pub fn record_written(&mut self, name: N, reply: &Reply<'_>) -> CommandResult {
+        check_overflow(reply)?;
+        self.record(name, reply.position())
     }
 
     /// Records that the part for `name` ends at position `end`.

@@ -179,7 +179,13 @@ impl LuaVm {
         exchange.script_version = Version::Resp2;
         exchange.repl_targets = REPL_ALL;
         exchange.is_killed = false;
+        exchange.result_max = usize::MAX;
         cjson::reset(exchange);
+    }
+
+    /// Limits the result of the script that has been started. A [`LuaVm::result`] longer than `bytes` is incomplete.
+    pub fn limit_result(&mut self, bytes: usize) {
+        self.exchange().result_max = bytes;
     }
 
     /// Runs the script until it needs the server, finishes or reaches `deadline`.
@@ -469,7 +475,8 @@ unsafe fn run(state: State, exchange: *mut Exchange, handle: c_int, keys: usize)
         }
         let exchange = &mut *exchange;
         exchange.result.clear();
-        let mut reply = Reply::new(&mut exchange.result, exchange.client_version);
+        let mut reply = Reply::new(&mut exchange.result, exchange.client_version)
+            .limited_to(exchange.result_max);
         from_lua::write(
             state,
             &mut reply,

@@ -7,6 +7,34 @@ use super::deployment::{Deployment, Fault, durable};
 const MIB: u64 = 1 << 20;
 
 #[test]
+fn an_empty_member_leaves_a_small_maxmemory_to_keys() {
+    let plan = || durable(&["--maxmemory", "4mb"]);
+    for deployment in [Deployment::group(plan()), Deployment::cluster(plan(), 1, 1)] {
+        deployment.connect().check("SET key value", "OK");
+        for node in 0..=deployment.witness {
+            let used = deployment.number(node, "used_memory");
+            assert!(used < 4 * MIB, "node {node} uses {used} bytes");
+        }
+    }
+}
+
+#[test]
+fn the_primary_stops_a_reply_at_the_limit_and_finishes_its_transaction() {
+    let limit = ["--client-output-buffer-limit", "normal 2mb 0 0"];
+    let group = Deployment::group(durable(&limit));
+    let mut other = group.connect().after(&["SETRANGE large 1048575 x"]);
+    let mut client = group.connect().after(&["MULTI"]);
+    for line in ["GET large"; 100].into_iter().chain(["INCR n"]) {
+        client.check(line, "QUEUED");
+    }
+    client.send("EXEC");
+    client.check_closed();
+    other.check("GET n", "1");
+    let closed = "client_output_buffer_limit_disconnections";
+    assert_eq!(group.number(group.primary(0), closed), 1);
+}
+
+#[test]
 fn a_client_that_stops_reading_delays_no_other_and_holds_little_memory() {
     const REQUESTS: usize = 100;
     let group = Deployment::group(durable(&[]));

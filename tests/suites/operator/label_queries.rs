@@ -216,6 +216,34 @@ fn a_query_that_could_cause_a_failover_is_refused() {
 }
 
 #[test]
+fn a_query_in_a_cluster_is_refused_above_the_limits_of_any_node() {
+    const ALL: &str = "TS.MRANGE - + FILTER l=v";
+    const LIMIT: &str = "client-output-buffer-limit";
+    let nodes = plan().start_shards(2, 0);
+    let samples = String::from_iter((0..4000).map(|time| format!(" s {time} 1")));
+    let requests = ["TS.CREATE s LABELS l v", &format!("TS.MADD{samples}")].map(words);
+    for reply in Router::new(&nodes).pipeline(&requests) {
+        assert!(!reply.expect("a reply").is_error());
+    }
+    let owner = usize::from(run(&mut nodes.client(1), "DBSIZE") == "1");
+    let set = |node: usize, settings: &[&str]| {
+        let request = [&["CONFIG", "SET"], settings].concat();
+        assert_eq!(nodes.client(node).call(&request).ok(), Some(Value::ok()));
+    };
+    let mut client = nodes.client(1 - owner);
+    // Above the first, the samples cannot fit whatever they are. Above the second, they turn out not to.
+    for limit in ["normal 20kb 0 0", "normal 50kb 0 0"] {
+        set(1 - owner, &[LIMIT, limit]);
+        assert!(run(&mut client, ALL).contains("reply limit"), "{limit}");
+    }
+    set(1 - owner, &[LIMIT, "normal 100kb 0 0"]);
+    set(owner, &[LIMIT, "normal 20kb 0 0"]);
+    assert!(run(&mut client, ALL).ends_with("3999 1"));
+    set(owner, &["maxmemory", "100kb"]);
+    assert!(run(&mut client, ALL).contains("reply limit"));
+}
+
+#[test]
 fn a_query_in_a_cluster_covers_each_series_once_or_fails() {
     const SUM: &str = "TS.MRANGE - + FILTER l=v GROUPBY l REDUCE sum";
     let mut nodes = plan()

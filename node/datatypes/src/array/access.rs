@@ -72,7 +72,7 @@ pub(super) fn armget(call: &mut Call<'_>) -> CommandResult {
             Some(value) => call.reply.bulk(value),
             None => call.reply.null(),
         }
-        repeats.record(index, call.reply.position())?;
+        repeats.record_written(index, &call.reply)?;
     }
     Ok(())
 }

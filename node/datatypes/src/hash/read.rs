@@ -32,7 +32,7 @@ pub(super) fn hmget(call: &mut Call<'_>) -> CommandResult {
     for field in call.args.from(2) {
         let value = hash.and_then(|hash| hash.get(field));
         element::bulk_or_null(&mut call.reply, value);
-        repeats.record(field, call.reply.position())?;
+        repeats.record_written(field, &call.reply)?;
     }
     Ok(())
 }

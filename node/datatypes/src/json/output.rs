@@ -120,7 +120,8 @@ impl<'a> Output<'a> {
         let len = Printer::run(self.style, None, OUTPUT_MAX - self.size, &print)?;
         self.size += len;
         self.reply
-            .bulk_with(len, |out| Printer::run(self.style, Some(out), len, &print))?;
+            .bulk_with(len, |out| Printer::run(self.style, Some(out), len, &print))
+            .transpose()?;
         Ok(())
     }
 

@@ -142,7 +142,7 @@ pub(super) fn mget(call: &mut Call<'_>) -> CommandResult {
             }
             None => output.reply.null(),
         }
-        repeats.record(key, output.reply.position())?;
+        repeats.record_written(key, &output.reply)?;
     }
     Ok(())
 }

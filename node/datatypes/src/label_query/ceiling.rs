@@ -1,5 +1,5 @@
 //! Keeps a query well below `cluster-stall-timeout`. The ordinary work limit grows with the data, of which one filter can
-//! select all.
+//! select all. Also bounds the memory of the samples that a query has decoded.
 
 use std::time::{Duration, Instant};
 
@@ -8,6 +8,7 @@ use almandine_catalog::CommandError;
 use super::Match;
 use super::filter::size_of_labels;
 use crate::CommandResult;
+use crate::time_series::Rows;
 
 /// The steps per millisecond of the timeout. A shorter timeout than the default does not lower the ceiling.
 const STEPS_PER_MS: usize = 300_000;
@@ -31,11 +32,13 @@ pub struct Ceiling {
     tier_timeout: Duration,
     spent: usize,
     first_cold_read: Option<Instant>,
+    /// What further samples may take, by their shortest encoding in a reply.
+    sample_bytes: usize,
 }
 
 impl Ceiling {
-    /// A timeout of 0 sets no ceiling.
-    pub fn new(stall_timeout_ms: u64) -> Ceiling {
+    /// A timeout of 0 sets no ceiling on the work.
+    pub fn new(stall_timeout_ms: u64, sample_bytes: usize) -> Ceiling {
         let timeout_ms = match stall_timeout_ms {
             0 => u64::MAX,
             ms => ms.max(TIMEOUT_MIN_MS),
@@ -45,12 +48,16 @@ impl Ceiling {
             tier_timeout: Duration::from_millis(timeout_ms / 2),
             spent: 0,
             first_cold_read: None,
+            sample_bytes,
         }
     }
 
-    /// Returns a number of values that no result can have.
-    pub(super) fn too_many_values(&self) -> usize {
-        self.steps_max / VALUE_STEPS + 1
+    /// Returns a number of rows of `width` values that no result can have.
+    pub(super) fn too_many_rows(&self, width: usize) -> usize {
+        let values = self.steps_max / VALUE_STEPS + 1;
+        values
+            .div_ceil(width)
+            .min(Rows::too_many_for(self.sample_bytes, width))
     }
 
     pub(super) fn spend(&mut self, steps: usize) -> CommandResult {
@@ -66,6 +73,8 @@ impl Ceiling {
     }
 
     pub(super) fn spend_on_values(&mut self, series: &Match) -> CommandResult {
+        let left = self.sample_bytes.checked_sub(series.rows.reply_bytes_min());
+        self.sample_bytes = left.ok_or(CommandError::REPLY_TOO_LARGE)?;
         self.spend(series.rows.values.len() * VALUE_STEPS)
     }
 

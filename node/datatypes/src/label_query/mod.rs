@@ -93,10 +93,7 @@ impl Query<'_> {
         if let Output::Ranges(ranges) = &mut self.output {
             // The query fails at this many rows, so even one series need not yield more.
             let options = &mut ranges.options;
-            let rows_max = ceiling
-                .too_many_values()
-                .div_ceil(options.aggregations().len().max(1));
-            options.count = Some(options.count.unwrap_or(rows_max).min(rows_max));
+            options.stop_at(ceiling.too_many_rows(options.width()));
         }
         let mut selected = self.filter.select(&db.labels, &mut budget, &mut ceiling)?;
         selected.retain(|series| owns(&series.key));
@@ -152,8 +149,12 @@ impl Query<'_> {
 
     /// Whether [`Query::write`] uses [`Match::labels`].
     pub fn needs_labels(&self) -> bool {
-        self.shown != Shown::Nothing
-            || matches!(&self.output, Output::Ranges(ranges) if ranges.grouping.is_some())
+        self.shown != Shown::Nothing || self.is_grouped()
+    }
+
+    /// Whether the reply reduces the samples of the matches instead of listing them.
+    pub fn is_grouped(&self) -> bool {
+        matches!(&self.output, Output::Ranges(ranges) if ranges.grouping.is_some())
     }
 }
 

@@ -48,14 +48,19 @@ impl Query<'_> {
                 }
             }
             Output::Ranges(ranges) => match ranges.grouping {
-                Some(grouping) => self.write_groups(reply, ranges, grouping, &matches),
-                None => self.write_ranges(reply, ranges, matches),
+                Some(grouping) => self.write_groups(reply, ranges, grouping, &matches)?,
+                None => self.write_ranges(reply, ranges, matches)?,
             },
         }
         Ok(())
     }
 
-    fn write_ranges(&self, reply: &mut Reply<'_>, ranges: &Ranges<'_>, mut matches: Vec<Match>) {
+    fn write_ranges(
+        &self,
+        reply: &mut Reply<'_>,
+        ranges: &Ranges<'_>,
+        mut matches: Vec<Match>,
+    ) -> CommandResult {
         if ranges.excludes_empty {
             matches.retain(|series| !series.rows.times.is_empty());
         }
@@ -66,8 +71,9 @@ impl Query<'_> {
             start_series(reply, &series.key, 3);
             self.shown.write(reply, || series.labels.iter());
             write_metadata(reply, b"aggregators", &aggregations);
-            series.rows.write(reply);
+            series.rows.write(reply)?;
         }
+        Ok(())
     }
 
     fn write_groups(
@@ -76,7 +82,7 @@ impl Query<'_> {
         ranges: &Ranges<'_>,
         Grouping { label, reducer }: Grouping<'_>,
         matches: &[Match],
-    ) {
+    ) -> CommandResult {
         let mut groups = BTreeMap::<&[u8], Vec<&Match>>::new();
         for series in matches {
             if let Some(value) = series.labels.get(label) {
@@ -100,8 +106,9 @@ impl Query<'_> {
             self.shown.write(reply, || labels.iter().copied());
             write_metadata(reply, b"reducers", &[reducer.name().as_bytes()]);
             write_metadata(reply, b"sources", &keys);
-            merge(&members, ranges, reducer).write(reply);
+            merge(&members, ranges, reducer).write(reply)?;
         }
+        Ok(())
     }
 }
 

@@ -17,7 +17,7 @@ pub(super) fn write_values<'f>(
 ) -> CommandResult {
     for name in names {
         element::bulk_or_null(reply, fields.and_then(|fields| fields.get(name)));
-        repeats.record([path, name], reply.position())?;
+        repeats.record_written([path, name], reply)?;
     }
     Ok(())
 }

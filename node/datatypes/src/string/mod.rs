@@ -56,7 +56,7 @@ fn mget(call: &mut Call<'_>) -> CommandResult {
     call.for_keys(1, 1, |call, key, _| {
         if result.is_ok() {
             mget_element(call.keys, key, &mut call.reply);
-            result = repeats.record(key, call.reply.position());
+            result = repeats.record_written(key, &call.reply);
         }
     });
     result

@@ -17,11 +17,15 @@ pub(super) fn range(call: &mut Call<'_>, is_reverse: bool) -> CommandResult {
     let count = count.ok_or(CommandError::new(
         "ERR TSDB: numkeys must be a positive integer",
     ))? as usize;
-    let options = RangeOptions::parse_lists(
+    let mut options = RangeOptions::parse_lists(
         &Vec::from_iter(args.from(2 + count)),
         count,
         call.command.name,
     )?;
+    let widths = (0..count).map(|index| options.aggregations_of(index).len().max(1));
+    let width = widths.sum();
+    let too_many = Rows::too_many_for(call.reply.available(), width);
+    options.stop_at(too_many);
     let mut budget = work::budget(call);
     let mut seen = HashSet::new();
     let mut columns = Vec::new();
@@ -43,6 +47,9 @@ pub(super) fn range(call: &mut Call<'_>, is_reverse: bool) -> CommandResult {
             }
             .run(open_bucket, &mut budget)?,
         );
+        if columns[index].times.len() == too_many {
+            return Err(CommandError::REPLY_TOO_LARGE);
+        }
     }
     let mut times = Vec::from_iter(columns.iter().flat_map(|rows| &rows.times).copied());
     times.sort();
@@ -51,7 +58,9 @@ pub(super) fn range(call: &mut Call<'_>, is_reverse: bool) -> CommandResult {
         times.reverse();
     }
     times.truncate(options.count.unwrap_or(usize::MAX));
-    let width: usize = columns.iter().map(|rows| rows.width).sum();
+    if times.len() == too_many {
+        return Err(CommandError::REPLY_TOO_LARGE);
+    }
     budget.spend(times.len().saturating_mul(width * ELEMENT))?;
     write_joined(&mut call.reply, &times, &columns, width);
     Ok(())

@@ -8,11 +8,16 @@ use almandine_storage::work::{Budget, ELEMENT};
 
 use super::range_options::Grouping;
 use super::{RangeOptions, write_value};
+use crate::CommandResult;
 
 /// The steps for each value of an empty bucket. The size of the series bounds all other work.
 const EMPTY_STEPS: usize = 8 * ELEMENT;
 /// The samples that are aggregated at a time.
 const RUN_MAX: usize = 128;
+
+/// The shortest encodings, in a reply, of a row's header with its time, and of a value.
+const ROW_BYTES_MIN: usize = 8;
+const VALUE_BYTES_MIN: usize = 4;
 
 /// The result of a query.
 #[derive(Debug, Clone, Default)]
@@ -33,11 +38,26 @@ impl Rows {
         }
     }
 
+    /// Returns the smallest number of rows of `width` values that cannot fit a reply of `bytes`. A query need not read
+    /// more, which matters because a compressed sample takes less than a byte.
+    pub(crate) fn too_many_for(bytes: usize, width: usize) -> usize {
+        bytes / (ROW_BYTES_MIN + VALUE_BYTES_MIN * width) + 1
+    }
+
+    /// Returns a lower bound of the rows' size in a reply.
+    pub(crate) fn reply_bytes_min(&self) -> usize {
+        ROW_BYTES_MIN * self.times.len() + VALUE_BYTES_MIN * self.values.len()
+    }
+
     pub(super) fn row(&self, index: usize) -> &[f64] {
         &self.values[index * self.width..][..self.width]
     }
 
-    pub fn write(&self, reply: &mut Reply<'_>) {
+    /// Fails if the rows are certain to exceed the client's limit.
+    pub(crate) fn write(&self, reply: &mut Reply<'_>) -> CommandResult {
+        if self.reply_bytes_min() > reply.available() {
+            return Err(CommandError::REPLY_TOO_LARGE);
+        }
         let mut scratch = Vec::new();
         reply.array(self.times.len());
         for (index, time) in self.times.iter().enumerate() {
@@ -47,6 +67,7 @@ impl Rows {
                 write_value(reply, *value, &mut scratch);
             }
         }
+        Ok(())
     }
 }
 
@@ -66,6 +87,16 @@ impl RangeOptions {
             is_reverse,
         }
         .run(open_bucket, budget)
+    }
+
+    /// Lowers COUNT to `rows_max`.
+    pub(crate) fn stop_at(&mut self, rows_max: usize) {
+        self.count = Some(self.count.map_or(rows_max, |count| count.min(rows_max)));
+    }
+
+    /// Returns the number of values in a row.
+    pub(crate) fn width(&self) -> usize {
+        self.aggregations().len().max(1)
     }
 
     /// Returns the most samples that the query reads, if it stops at the row of the time `last`.

@@ -36,10 +36,11 @@ pub(super) fn range(call: &mut Call<'_>, is_reverse: bool) -> CommandResult {
         .flatten();
     let mut budget = work::budget(call);
     let series = existing(call.keys.get_as(key))?;
-    options?
+    let mut options = options?;
+    options.stop_at(Rows::too_many_for(call.reply.available(), options.width()));
+    options
         .run(series, open_bucket, is_reverse, &mut budget)?
-        .write(&mut call.reply);
-    Ok(())
+        .write(&mut call.reply)
 }
 
 /// The arguments of TS.READ.
@@ -129,6 +130,6 @@ pub fn write_from(
     let samples = series
         .into_iter()
         .flat_map(|series| series.range(from, TIME_MAX));
-    Rows::of(samples.take(max_count)).write(reply);
-    Ok(())
+    let count = max_count.min(Rows::too_many_for(reply.available(), 1));
+    Rows::of(samples.take(count)).write(reply)
 }

@@ -6,6 +6,7 @@
 pub mod forwarded;
 pub mod pause;
 mod payload;
+pub mod reply_limit;
 pub mod restore;
 pub mod session;
 

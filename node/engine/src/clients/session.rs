@@ -70,6 +70,8 @@ pub struct Session {
     pub large_request: Option<LargeRequest>,
     /// Zero-copy values in the replies of the current batch.
     pub spliced: SplicedValues,
+    /// The length of the output buffer beyond which the running request's reply is discarded.
+    pub reply_end: usize,
     /// Replication offset after this connection's last write batch.
     pub last_write_offset: u64,
     /// Named lists of hash fields from HIMPORT PREPARE, for which HIMPORT SET then supplies only the values.
@@ -140,6 +142,7 @@ impl Session {
             closing: false,
             large_request: None,
             spliced: SplicedValues::default(),
+            reply_end: usize::MAX,
             last_write_offset: 0,
             field_sets: None,
             restore: None,

@@ -10,12 +10,12 @@ use self::Writer::{ActiveExpiry, DropIndex, Indexes, LazyExpiry, Libraries, Migr
 use super::busy_keys::{
     may_have_busy_keys, must_wait_for_expiry, must_wait_for_keys, writes_indexed_key,
 };
-use super::client_eviction::client_memory_limit;
 use super::consistency::{ReadBarrier, check_read_barrier};
 use super::eviction::EvictionProgress;
 use super::forwarded::check_forwarded;
 use super::routing::admit_slots;
 use super::{Core, Engine};
+use crate::clients::reply_limit::client_memory_limit;
 use crate::clients::restore::RestoreLock;
 use crate::clients::session::{ReplyMode, Session, TrackingMode};
 use crate::commands::server::guard_debug;

@@ -3,16 +3,19 @@
 use almandine_acl::Context;
 use almandine_catalog::CommandError;
 use almandine_datatypes::time_series;
+use almandine_datatypes::work::check_overflow;
 use almandine_protocol::Reply;
 use almandine_storage::Kind;
 use almandine_storage::tier::Reads;
 
 use super::busy_keys::must_wait_for_keys;
 use super::consistency::accesses_data;
+use super::reply_overflow::{close_client, has_lost_reply};
 use super::requests::Requests;
 use super::slot_transfer::SlotTransfers;
 use super::snapshot::postpone;
 use super::{Caller, Core, forwarded};
+use crate::clients::reply_limit::ReplyLimit;
 use crate::clients::restore::RestoreLock;
 use crate::clients::session::{ReplyMode, Session};
 use crate::commands::{Services, table, unreadable};
@@ -213,6 +216,7 @@ impl<'a> BlockedClients<'a> {
         if needs_receipt {
             self.core.keyspace.changes.begin_transaction();
         }
+        session.reply_end = ReplyLimit::of(&self.core.params, &session).bytes();
         self.core.execute(
             Caller::Internal,
             table::entry(id),
@@ -226,6 +230,9 @@ impl<'a> BlockedClients<'a> {
         }
         let wait = self.core.pending_wait.take();
         self.core.finish_command(db, request.args());
+        if has_lost_reply(&session, &out) {
+            close_client(self.core, &session);
+        }
         if needs_receipt {
             if wait.is_none() {
                 forwarded::record_completion(self.core, client, &out);
@@ -316,7 +323,8 @@ pub(super) fn finish_wait(core: &mut Core, client: u64) {
         {
             return fail_blocked(core, client, &error);
         }
-        let mut reply = Reply::new(&mut out, waiter.session.version);
+        let limit = ReplyLimit::of(&core.params, &waiter.session);
+        let mut reply = Reply::new(&mut out, waiter.session.version).limited_to(limit.bytes());
         match &waiter.command.wait {
             Wait::Acknowledgements(wanted, _) => {
                 wanted.write_reply(Services::new(&core.node), &mut reply)
@@ -330,6 +338,7 @@ pub(super) fn finish_wait(core: &mut Core, client: u64) {
                 let keys = &mut core.keyspace.dbs[waiter.session.db];
                 if let Err(error) =
                     time_series::write_from(&mut reply, keys, key, *from, *max_count)
+                        .and_then(|()| check_overflow(&reply))
                 {
                     let error = keys.take_unreadable().map_or(error, unreadable);
                     return fail_blocked(core, client, &error);

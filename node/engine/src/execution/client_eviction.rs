@@ -6,6 +6,7 @@ use almandine_catalog::params::Params;
 
 use super::Core;
 use crate::clients::Peer;
+use crate::clients::reply_limit::client_memory_limit;
 use crate::commands::client;
 use crate::process::buffers::Account;
 use crate::registries::Delivery;
@@ -22,13 +23,6 @@ pub(super) struct ClientEviction {
     next_check_ms: i64,
     /// The excess at the start of the last batch.
     excess: usize,
-}
-
-/// Returns `maxmemory-clients` in bytes.
-#[inline]
-pub fn client_memory_limit(params: &Params) -> Option<usize> {
-    let limit = params.maxmemory_clients.to_bytes(params.maxmemory)?;
-    Some(usize::try_from(limit).unwrap_or(usize::MAX))
 }
 
 /// Returns the bytes of client buffers that client eviction is about to free: the amount above `maxmemory-clients`,

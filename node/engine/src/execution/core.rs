@@ -190,7 +190,7 @@ impl Core {
                 args,
                 large_request: session.large_request.as_ref(),
                 db: session.db,
-                reply: Reply::new(out, session.version),
+                reply: Reply::new(out, session.version).limited_to(session.reply_end),
                 spliced: &mut session.spliced,
                 parts: &mut session.parts,
                 cursors: session.cursors,
@@ -200,7 +200,12 @@ impl Core {
                 .execute(handler, request, &self.params, memory)
         } else {
             let call = self.call(command, args, session, out);
-            run_node_handler(&mut NodeCall { in_exec, ..call })
+            let reply = call.reply.limited_to(call.session.reply_end);
+            run_node_handler(&mut NodeCall {
+                in_exec,
+                reply,
+                ..call
+            })
         };
         if let Err(error) = &result {
             if session.parts.is_declined() {

@@ -12,25 +12,26 @@ use almandine_storage::tier::Reads;
 use super::Caller;
 use super::admission::{Refusal, Request, Restrictions};
 use super::blocked_clients::block;
-use super::client_eviction::client_memory_limit;
 use super::command_feeds::finish_compound;
 use super::consistency::waits_for_writes;
 use super::core::Outcome;
 use super::migrate_command::watch_migration;
 use super::prefetch::{likely_hash, likely_key};
+use super::reply_overflow::check_reply;
 use super::requests::{Progress, Requests, Stop};
 use super::routing::{refresh_subscription_count, should_await_role};
 use super::script_journal::journal_scripts;
 use super::tier::spilling;
 
 use super::{Core, Engine, cross_protocol, forwarded};
+use crate::clients::reply_limit::{ReplyLimit, client_memory_limit};
 use crate::clients::session::{Queued, ReplyMode, Session};
 use crate::commands::{Command, Run, table};
 use crate::process::moment::Moment;
 use crate::scripting::Compound;
 
 /// A batch pauses to send its replies once they exceed this size.
-pub(super) const REPLY_FLUSH_BYTES: usize = 1 << 20;
+const REPLY_FLUSH_BYTES: usize = 1 << 20;
 
 impl Engine {
     /// Starts prefetching the keys of the requests from index `first`. The earlier it is called, the less
@@ -123,7 +124,7 @@ impl Engine {
         session: &mut Session,
         out: &mut Vec<u8>,
     ) -> Progress {
-        self.restrictions = Restrictions::of_node(self).for_session(session);
+        self.refresh_rules(session);
         // Output counts toward `maxmemory-clients` once it is sent on, which is checked before the batch continues.
         let limit = client_memory_limit(&self.core.params).map(|it| it.min(REPLY_FLUSH_BYTES));
         let flush_at = out.len() + limit.unwrap_or(REPLY_FLUSH_BYTES);
@@ -170,6 +171,13 @@ impl Engine {
             done: requests.len(),
             stop: Stop::Finished,
         }
+    }
+
+    /// Reads what applies to the next requests of `session`. Only a node command can change that within a batch.
+    #[inline]
+    fn refresh_rules(&mut self, session: &Session) {
+        self.restrictions = Restrictions::of_node(self).for_session(session);
+        self.reply_max = ReplyLimit::of(&self.core.params, session).bytes();
     }
 
     /// Caches the prefetcher's key hash for request `i`. In a cluster the key is looked up more than once, and
@@ -239,6 +247,7 @@ impl Engine {
             apply_reply_mode(session, out, start);
             return None;
         }
+        session.reply_end = start.saturating_add(self.reply_max);
         let stop = if self.core.stats.meter.can_join(id, || requests.size(i)) {
             self.execute_fast_path((id, command, args), requests, i, session, out)
         } else {
@@ -252,7 +261,11 @@ impl Engine {
             spilling::spill_all(&mut self.core, session.db, command, args);
         }
         if !matches!(command.run, Run::Keyspace(_)) {
-            self.restrictions = Restrictions::of_node(self).for_session(session);
+            self.refresh_rules(session);
+        }
+        // The reply of a blocked request, such as a suspended transaction, is checked when it is complete.
+        if stop.is_none() {
+            check_reply(&mut self.core, session, out, start);
         }
         apply_reply_mode(session, out, start);
         stop.or_else(|| stop_if_closing(&mut self.core, session))
@@ -356,6 +369,10 @@ impl Engine {
             finish_compound(&mut call, is_transaction);
         }
         if !self.core.cluster.is_idle() {
+            if wait.is_none() {
+                // The reply is about to be set aside.
+                check_reply(&mut self.core, session, out, start);
+            }
             wait = self
                 .cluster_waiters
                 .submit_cluster_changes(&mut self.core, session, out, start)

@@ -192,9 +192,12 @@ impl Keyspace {
     }
 }
 
-/// Replaces the partial reply at `start` with an error.
+/// Replaces the partial reply at `start` with an error. A reply that has overflowed stays so, because its client is
+/// closed whether or not the handler has noticed.
 #[cold]
 pub(super) fn replace_reply(reply: &mut Reply<'_>, start: usize, error: &CommandError) {
-    reply.rewind(start);
-    reply.error(error.text_bytes());
+    if !reply.has_overflowed() {
+        reply.rewind(start);
+        reply.error(error.text_bytes());
+    }
 }

@@ -12,7 +12,7 @@ mod admission;
 mod authorizer;
 pub mod blocked_clients;
 mod busy_keys;
-pub mod client_eviction;
+mod client_eviction;
 mod cluster_wait;
 mod command_feeds;
 mod compaction;
@@ -32,6 +32,7 @@ pub mod migrate_command;
 mod prefetch;
 mod replay;
 pub mod replica_stream;
+mod reply_overflow;
 mod report;
 mod request_flags;
 mod requests;
@@ -90,6 +91,8 @@ pub struct Engine {
 
     /// Those that apply to the running batch.
     restrictions: admission::Restrictions,
+    /// The size of the largest reply for the running batch's client.
+    reply_max: usize,
     /// The last command that was run or refused; `None` if it was unknown.
     last_command: Option<CommandId>,
     prefetcher: Prefetcher,
@@ -117,6 +120,7 @@ impl Engine {
             replica_stream: Default::default(),
             round_buffers: Default::default(),
             restrictions: Default::default(),
+            reply_max: usize::MAX,
             last_command: Default::default(),
             prefetcher: Default::default(),
             cross_protocol: Default::default(),

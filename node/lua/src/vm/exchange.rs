@@ -100,6 +100,8 @@ pub(crate) struct Exchange {
     pub(crate) reply: Vec<u8>,
     /// The script's return value, encoded for the client.
     pub(crate) result: Vec<u8>,
+    /// The length at which `result` stops growing.
+    pub(crate) result_max: usize,
     /// Source code, a log message or an error message, depending on the step.
     pub(crate) text: Vec<u8>,
     /// Whether the script has failed.
@@ -188,6 +190,7 @@ impl Exchange {
             request: Request::default(),
             reply: Vec::new(),
             result: Vec::new(),
+            result_max: usize::MAX,
             text: Vec::new(),
             has_failed: false,
             reply_errors: ReplyErrors::default(),

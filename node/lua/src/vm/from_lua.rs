@@ -23,6 +23,10 @@ pub(crate) unsafe fn write(
 ) {
     // SAFETY: only out-of-memory errors are raised: stack space is checked, and `lua_next` gets valid keys.
     unsafe {
+        // Tables that share their elements would otherwise be traversed for ever, because the reply no longer grows.
+        if reply.has_overflowed() {
+            return ffi::lua_pop(state, 1);
+        }
         let length = raw::string(state, -1).map_or(0, <[u8]>::len);
         if reply.position() + length > Heap::of(state).limit() {
             raw::out_of_memory(state);

@@ -3,7 +3,7 @@
 
 use std::sync::atomic::Ordering;
 
-use almandine_engine::execution::client_eviction::client_memory_limit;
+use almandine_engine::clients::reply_limit::client_memory_limit;
 use almandine_engine::process::buffers::{Account, MemoryCharge};
 use almandine_protocol::Limits;
 use tracing::debug;

@@ -24,9 +24,6 @@ use crate::actors::reply_gate;
 
 /// A reply buffer larger than this many bytes is moved to the outbox instead of being copied.
 const COPY_MAX: usize = 1 << 20;
-/// Output up to this size counts toward the limit only if the socket does not accept it. Redis likewise exempts its
-/// fixed reply buffer.
-const UNCHECKED_MAX: usize = 16 << 10;
 
 impl ConnectionActor {
     /// Sends replies once `barrier` is confirmed, after any that are already held.
@@ -211,8 +208,8 @@ impl ConnectionActor {
         if self.state == State::Broken {
             return false;
         }
-        let is_over =
-            length > UNCHECKED_MAX && (1..length as u64).contains(&self.output_limit().hard);
+        let is_over = length > Limits::UNCHECKED_OUTPUT
+            && (1..length as u64).contains(&self.output_limit().hard);
         if is_over {
             self.close_over_limit(length as u64);
         }

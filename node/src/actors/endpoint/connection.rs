@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use almandine_catalog::params::Params;
 use almandine_endpoint::Relay;
+use almandine_engine::clients::reply_limit::client_memory_limit;
 use almandine_engine::clients::{AfterDelivery, Client, Identity, Mailbox, Payload};
-use almandine_engine::execution::client_eviction::client_memory_limit;
 use almandine_engine::journal::WriteBarrier;
 use almandine_engine::node::Node;
 use almandine_engine::process::buffers::{Account, MemoryCharge};

@@ -1,8 +1,9 @@
-//! Memory stays within its limit: through compaction, with a tier, and with indexes.
+//! Memory stays within its limit: through compaction, with a tier, with indexes, and while replies are built.
 
 mod compaction;
 mod indexes;
 mod queues;
+mod replies;
 mod tier;
 
 use almandine_tests::process::{ServerProcess, TestNode, wait_for};

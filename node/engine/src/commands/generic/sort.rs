@@ -7,11 +7,12 @@ use almandine_catalog::CommandError;
 use almandine_catalog::events::Class;
 use almandine_cluster::slot::Slot;
 use almandine_datatypes::work::{self, Repeats};
-use almandine_protocol::number;
+use almandine_protocol::{Reply, number};
 use almandine_storage::tier::Reads;
 use almandine_storage::work::{Budget, ELEMENT};
 use almandine_storage::{Db, Kind, List, Set, StrRef, Value, ValueRef, Zset};
 
+use crate::clients::reply_limit::ReplyLimit;
 use crate::commands::{CommandResult, NodeCall, table, unreadable};
 
 const BAD_SCORE: CommandError =
@@ -86,11 +87,17 @@ fn run(call: &mut NodeCall<'_>, query: &Query<'_>) -> CommandResult {
     let is_set = matches!(db.peek(call.args.at(1)), Some(ValueRef::Set(_)));
     budget.earn(elements.bytes.len() + LOOKUP_STEPS * elements.spans.len());
     let repeats = (!call.origin.is_replay()).then(|| Repeats::new(0));
+    // Whether a write succeeds must not depend on its client's limits.
+    let weights_max = match query.store {
+        Some(_) => usize::MAX,
+        None => ReplyLimit::of(call.params, call.session).intermediate_bytes(call.params),
+    };
     let lookups = &mut Lookups {
         db,
         budget,
         repeats,
         bytes: 0,
+        weights_max,
     };
     let mut elements = elements.slices();
     if !query.keeps_order() {
@@ -109,6 +116,8 @@ fn run(call: &mut NodeCall<'_>, query: &Query<'_>) -> CommandResult {
     let elements = apply_limit(&elements, query);
     if query.gets.is_empty() {
         output(call, query, elements.iter().copied().map(Some));
+    } else if query.store.is_none() {
+        write_gets(&mut call.reply, lookups, elements, &query.gets)?;
     } else {
         let results: Vec<_> = elements
             .iter()
@@ -123,6 +132,26 @@ fn run(call: &mut NodeCall<'_>, query: &Query<'_>) -> CommandResult {
         && let Some(list) = call.dbs[call.db].view(target)
     {
         call.changes.journal_value(target, list);
+    }
+    Ok(())
+}
+
+/// Replies with each result of GET as it is found, so that only the reply grows with them.
+fn write_gets(
+    reply: &mut Reply<'_>,
+    lookups: &mut Lookups<'_>,
+    elements: &[&[u8]],
+    patterns: &[&[u8]],
+) -> CommandResult {
+    reply.array(elements.len() * patterns.len());
+    for element in elements {
+        for pattern in patterns {
+            match lookups.resolve(pattern, element)? {
+                Some(bytes) => reply.bulk(&bytes),
+                None => reply.null(),
+            }
+            work::check_overflow(reply)?;
+        }
     }
     Ok(())
 }
@@ -291,7 +320,10 @@ fn sort_by_text(
 ) -> CommandResult {
     let mut weighted: Vec<_> = elements
         .iter()
-        .map(|element| Ok((lookups.resolve(pattern, element)?, *element)))
+        .map(|element| match lookups.resolve(pattern, element)? {
+            _ if lookups.bytes > lookups.weights_max => Err(CommandError::REPLY_TOO_LARGE),
+            weight => Ok((weight, *element)),
+        })
         .collect::<Result<_, CommandError>>()?;
     weighted.sort_by(|(a, _), (b, _)| if descending { b.cmp(a) } else { a.cmp(b) });
     for (target, (_, element)) in elements.iter_mut().zip(weighted) {
@@ -360,6 +392,8 @@ struct Lookups<'a> {
     repeats: Option<Repeats<usize>>,
     /// The length of all results.
     bytes: usize,
+    /// The limit of that length while the results are kept for sorting.
+    weights_max: usize,
 }
 
 impl Lookups<'_> {
@@ -447,6 +481,7 @@ mod tests {
                 budget: Budget::default(),
                 repeats: None,
                 bytes: 0,
+                weights_max: usize::MAX,
             };
             sort_by_number(&mut lookups, &mut sorted, None).unwrap();
             assert!(

@@ -6,11 +6,13 @@ use almandine_catalog::{Acl, CommandError, Flags, Group};
 use almandine_cluster::slot::SlotSet;
 use almandine_cluster::version::ClusterVersion;
 use almandine_datatypes::label_query::{Ceiling, Query};
-use almandine_protocol::{Reply, Version};
+use almandine_datatypes::work::check_overflow;
+use almandine_protocol::Reply;
 use almandine_search::{Chunks, Error, Task};
 
 use super::peers::Peers;
 use super::{BYTES_MAX, WORDS_MAX, queries, require_version};
+use crate::clients::reply_limit::ReplyLimit;
 use crate::cluster::label_query::{LabelRequest, decode_matches};
 use crate::cluster::search::Subject;
 use crate::commands::{Command, CommandResult, NodeCall, Run};
@@ -29,7 +31,15 @@ fn run(call: &mut NodeCall<'_>) -> CommandResult {
     let mut query = Query::parse(call.command.name, &words)?;
     // A standalone node cannot be failed over.
     let member = call.cluster.cluster_view();
-    let ceiling = Ceiling::new(member.map_or(0, |_| call.params.cluster_stall_timeout));
+    let stall_timeout = member.map_or(0, |_| call.params.cluster_stall_timeout);
+    let reply_bytes = call.reply.available();
+    let sample_bytes = match query.is_grouped() {
+        true => {
+            reply_bytes.max(ReplyLimit::of(call.params, call.session).sample_bytes(call.params))
+        }
+        false => reply_bytes,
+    };
+    let ceiling = Ceiling::new(stall_timeout, sample_bytes);
     let (user, db) = (call.session.login.user().clone(), call.db);
     let may_read = move |key: &[u8]| user.is_unrestricted() || user.may_read_in(db, key);
     if !call.cluster.is_cluster() {
@@ -49,8 +59,11 @@ fn run(call: &mut NodeCall<'_>) -> CommandResult {
             request: request.clone(),
         };
         let answers = peers.gather(subject, deadline).await?;
-        combine(&request, answers, &may_read, version, ceiling)
-            .map_err(|error| Error::Cluster(String::from_utf8_lossy(error.text_bytes()).into()))
+        let mut out = Vec::new();
+        let reply = &mut Reply::new(&mut out, version).limited_to(reply_bytes);
+        combine(&request, answers, &may_read, reply, ceiling)
+            .map_err(|error| Error::Cluster(String::from_utf8_lossy(error.text_bytes()).into()))?;
+        Ok(vec![out])
     }));
     queries::complete(call, task)
 }
@@ -68,10 +81,10 @@ fn combine(
     request: &LabelRequest,
     answers: Vec<Chunks>,
     may_read: &dyn Fn(&[u8]) -> bool,
-    version: Version,
+    reply: &mut Reply<'_>,
     mut ceiling: Ceiling,
-) -> Result<Chunks, CommandError> {
-    let (mut matches, mut out) = (Vec::new(), Vec::new());
+) -> CommandResult {
+    let mut matches = Vec::new();
     for answer in answers.into_iter().flatten() {
         for series in decode_matches(&answer)? {
             ceiling.admit(&series)?;
@@ -80,8 +93,8 @@ fn combine(
     }
     let words = request.words();
     let query = Query::parse(&request.command, &words)?;
-    query.write(matches, may_read, &mut Reply::new(&mut out, version))?;
-    Ok(vec![out])
+    query.write(matches, may_read, reply)?;
+    check_overflow(reply)
 }
 
 const QUERYINDEX: Command = Command {

@@ -6,7 +6,7 @@ use almandine_catalog::{
     Acl, Args, BeginSearch, CommandError, CommandId, FindKeys, Flags, Group, Handlers, KeyFlags,
     KeySpec, Module, docs, index, keys,
 };
-use almandine_datatypes::work::Repeats;
+use almandine_datatypes::work::{Repeats, check_overflow};
 use almandine_protocol::{Reply, Version};
 use almandine_storage::glob::Glob;
 use almandine_storage::work::Budget;
@@ -56,12 +56,13 @@ fn command_docs(call: &mut NodeCall<'_>) -> CommandResult {
         .filter_map(|name| table::index().find_full(name));
     let header = call.reply.reserve();
     let (mut pairs, mut budget) = (0, Budget::default());
-    let mut document = |command: &Command| {
+    let mut document = |command: &Command| -> CommandResult {
         let start = call.reply.position();
         call.reply.bulk(command.header().display_name().as_bytes());
         docs::write(&mut call.reply, command);
         pairs += 1;
-        budget.spend(DOCS_STEPS * (call.reply.position() - start))
+        check_overflow(&call.reply)?;
+        Ok(budget.spend(DOCS_STEPS * (call.reply.position() - start))?)
     };
     if all {
         commands().map(table::entry).try_for_each(&mut document)?;
@@ -99,7 +100,7 @@ fn command_info(call: &mut NodeCall<'_>) -> CommandResult {
             Some(id) => describe_cached(&mut call.reply, id),
             None => call.reply.null(),
         }
-        repeats.record(name.to_ascii_lowercase(), call.reply.position())?;
+        repeats.record_written(name.to_ascii_lowercase(), &call.reply)?;
     }
     Ok(())
 }

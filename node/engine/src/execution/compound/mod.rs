@@ -17,13 +17,13 @@ use almandine_protocol::{Reply, Version};
 use tracing::{debug, info, warn};
 
 use super::blocked_clients::BlockedClients;
-use super::client_eviction::client_memory_limit;
 use super::compound::script_calls::{acl_check_cmd, admit_script};
-use super::dispatch::REPLY_FLUSH_BYTES;
 use super::eviction::{Eviction, EvictionProgress};
 use super::forwarded::record_completion;
+use super::reply_overflow::{close_client, has_lost_reply};
 use super::slot_transfer::SlotTransfers;
 use super::{Caller, Core, Engine, restore};
+use crate::clients::reply_limit::ReplyLimit;
 use crate::clients::session::{Queued, Session};
 use crate::commands::table;
 use crate::process::moment::Moment;
@@ -226,16 +226,21 @@ impl Compounds<'_> {
             session,
             out.len() - reply_start + spliced,
         );
-        // The rest of the transaction still runs, but its replies are not kept.
-        if client_memory_limit(&self.core.params).is_some_and(|limit| {
-            reply_start + session.spliced.bytes() - spliced
-                > limit.saturating_add(REPLY_FLUSH_BYTES)
-        }) && !session.no_evict
-            && !self.core.keyspace.origin.is_replay()
-        {
-            self.core.node.clients.evict(&session.client);
+        self.bound_replies(session, out, reply_start);
+    }
+
+    /// Checks a transaction's replies after the one at `reply_start`. Beyond the limit the rest runs without replies.
+    fn bound_replies(&self, session: &mut Session, out: &[u8], reply_start: usize) {
+        // As outside a transaction, the last value is left to the connection, which sends it without a copy.
+        let spliced = session.spliced.bytes() - session.spliced.len_from(reply_start);
+        if out.len() + spliced > session.reply_end {
+            // No buffer is this short, not even the new one of a suspended execution.
+            session.reply_end = 0;
             session.spliced.truncate(reply_start);
-            out.truncate(reply_start);
+        } else {
+            // CLIENT NO-EVICT lifts the limit.
+            let limit = ReplyLimit::of(&self.core.params, session);
+            session.reply_end = session.reply_end.max(limit.bytes());
         }
     }
 
@@ -278,6 +283,7 @@ impl Compounds<'_> {
         }
         let mut vm = self.core.scripting.lua(script.dialect).take()?;
         vm.start(script.invocation(session.version));
+        vm.limit_result(session.reply_end);
         Some(ScriptRun {
             vm,
             queued,
@@ -325,10 +331,11 @@ impl Compounds<'_> {
                 session.client.profile().db = run.saved_session.0;
             }
             (session.db, session.version) = run.saved_session;
+            let mut reply = Reply::new(out, session.version).limited_to(session.reply_end);
             match run.vm.result() {
-                Ok(reply) => out.extend_from_slice(reply),
-                Err(_) if run.is_aborted => Reply::new(out, session.version).error(ABORTED),
-                Err(reason) => Reply::new(out, session.version).error(reason),
+                Ok(result) => reply.encoded(result),
+                Err(_) if run.is_aborted => reply.error(ABORTED),
+                Err(reason) => reply.error(reason),
             }
             if let Some(codes) = run.vm.error_codes() {
                 self.core.stats.failed_with(run.script.command, codes);
@@ -349,6 +356,7 @@ impl Compounds<'_> {
         session.is_asking = false;
         if let Some(queued) = run.queued {
             self.record_queued(&queued, execution, session, out.len() - run.reply_start);
+            self.bound_replies(session, out, run.reply_start);
         }
     }
 
@@ -421,6 +429,7 @@ impl Compounds<'_> {
             .outgoing
             .set_current_client(Some(client));
         let is_finished = self.advance_execution(execution, session, out, deadline);
+        let is_reply_lost = is_finished && has_lost_reply(session, out);
         let messages = std::mem::take(self.core.registries.outgoing.current_messages());
         self.core.registries.outgoing.set_current_client(None);
         out.extend_from_slice(&messages);
@@ -433,6 +442,9 @@ impl Compounds<'_> {
             return;
         }
         self.core.scripting.running = None;
+        if is_reply_lost {
+            close_client(self.core, session);
+        }
         *out = session.spliced.split_off(out, 0);
         record_completion(self.core, client, out);
         self.core.keyspace.changes.end_transaction();

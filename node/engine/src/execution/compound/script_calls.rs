@@ -6,6 +6,7 @@ use almandine_lua::LuaVm;
 use almandine_protocol::Reply;
 
 use super::{Compounds, ScriptRun};
+use crate::clients::reply_limit::ReplyLimit;
 use crate::clients::session::Session;
 use crate::commands::{Command, table};
 use crate::execution::admission::{check_stale_data, check_writable};
@@ -67,8 +68,22 @@ impl Compounds<'_> {
                 false => self.core.keyspace.changes.writes.take(),
             },
         );
+        // A script that has written is not stopped halfway, and a replayed one has passed the limits of its primary.
+        let reply_max = match run.has_written || self.core.keyspace.origin.is_replay() {
+            true => usize::MAX,
+            false => {
+                ReplyLimit::of(&self.core.params, session).intermediate_bytes(&self.core.params)
+            }
+        };
+        let reply_end = std::mem::replace(&mut session.reply_end, reply_max);
         self.core
             .execute(Caller::Script, command, args, session, reply);
+        session.reply_end = reply_end;
+        if reply.len() > reply_max {
+            reply.clear();
+            session.spliced.truncate(0);
+            Reply::new(reply, session.version).error(CommandError::REPLY_TOO_LARGE.text_bytes());
+        }
         // Lua needs a contiguous reply, so copy in the large values that it only references.
         if !session.spliced.is_empty() {
             let flattened = session.spliced.split_off(reply, 0);

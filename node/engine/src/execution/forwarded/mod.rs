@@ -73,6 +73,14 @@ impl Forwarding {
         }
     }
 
+    /// Notes that the reply to the running or blocked request of `client` is incomplete.
+    pub(super) fn lose_reply(&mut self, client: u64) {
+        let current = self.current.as_mut().filter(|run| run.client() == client);
+        if let Some(run) = self.waiting.get_mut(&client).or(current) {
+            run.has_lost_reply = true;
+        }
+    }
+
     /// Returns the effects of a request, which for EXEC are those of its transaction.
     fn effects(&self, id: almandine_catalog::CommandId, session: &Session) -> Effects {
         let own = self.policies.get(id).effects;
@@ -215,6 +223,9 @@ impl Engine {
         let mut run = core.forwarding.current.take().expect("it was set above");
         run.finish(core, session, out, stop);
         core.keyspace.changes.end_transaction();
+        if run.has_lost_reply {
+            run.outcome = Outcome::default();
+        }
         let end = match (run.end.take(), stop) {
             (_, Stop::Blocked) => return block(core, run, session.id()),
             (_, Stop::Closing) => End::Close,

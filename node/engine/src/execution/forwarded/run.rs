@@ -29,6 +29,8 @@ pub(super) struct Run {
     /// Why the batch ends before its next request.
     pub(super) end: Option<End>,
     pub(super) has_written: bool,
+    /// A reply has exceeded the client's limits, so neither an answer nor a receipt can carry the batch's replies.
+    pub(super) has_lost_reply: bool,
     /// The end of the requests that receipts cover.
     recorded: Mark,
     /// The end of the requests that wrote or changed the session. Later ones can run again.
@@ -59,12 +61,17 @@ impl Run {
             outcome: Outcome::default(),
             end: None,
             has_written: false,
+            has_lost_reply: false,
             recorded: Mark::default(),
             significant: Mark::default(),
             needs_receipt: false,
             may_have_changed_session: false,
             request: Current::default(),
         }
+    }
+
+    pub(super) fn client(&self) -> u64 {
+        self.key.client
     }
 
     /// Whether the current request may have taken effect in an earlier attempt.
@@ -230,6 +237,7 @@ impl Run {
         let to = self.significant;
         let from = std::mem::replace(&mut self.recorded, to);
         let is_recordable = to.bytes - from.bytes <= REPLIES_MAX
+            && !self.has_lost_reply
             && !self.request.effects.contains(Effects::PRIVATE);
         let outcome = is_recordable.then(|| Outcome {
             count: to.requests - from.requests,

@@ -17,9 +17,9 @@ use almandine_storage::{Databases, Db, KeyHasher, Layout, Loan, Waiters};
 use super::output::{Event, Output};
 use super::reply_budget::{ReplyBudget, SharedBudget};
 use super::route::{Job, JobKind, Position, Router, Timing};
+use crate::clients::reply_limit::{ReplyLimit, client_memory_limit};
 use crate::clients::session::SplicedValues;
 use crate::commands::{Memory, Run, Services, table};
-use crate::execution::client_eviction::client_memory_limit;
 use crate::execution::keyspace::KeyRequest;
 use crate::execution::prefetch::Prefetcher;
 use crate::execution::{Core, Keyspace};
@@ -46,6 +46,8 @@ pub(super) struct Context<'a> {
     observers: Vec<&'a dyn KeyFilter>,
     awaited: &'a Waiters,
     reply_budget: Option<SharedBudget>,
+    /// The limit for one reply. Only `maxmemory-clients` sets it, because an output buffer limit prevents rounds.
+    reply_max: usize,
     db: usize,
     is_journalled: bool,
 }
@@ -62,6 +64,7 @@ impl<'a> Context<'a> {
             awaited: &core.keyspace.dbs[db].waiters,
             reply_budget: client_memory_limit(&core.params)
                 .map(|limit| SharedBudget { limit, used }),
+            reply_max: ReplyLimit::of_normal_client(&core.params).bytes(),
             db,
             is_journalled: core.keyspace.changes.is_journalled(),
         }
@@ -217,12 +220,14 @@ impl Partition {
         let Run::Keyspace(handler) = command.run else {
             unreachable!("only key commands are routed");
         };
+        let start = output.replies.len();
+        let end = start.saturating_add(context.reply_max);
         let request = KeyRequest {
             command,
             args,
             large_request: None,
             db: 0,
-            reply: Reply::new(&mut output.replies, job.version),
+            reply: Reply::new(&mut output.replies, job.version).limited_to(end),
             spliced: &mut self.spliced,
             parts: &mut self.parts,
             cursors: Default::default(),
@@ -231,6 +236,11 @@ impl Partition {
         if let Err(error) = keyspace.execute(handler, request, context.params, context.memory) {
             self.events
                 .push((job.position, Event::Failed(command.name, error)));
+        }
+        if output.replies.len() > end {
+            self.reply_budget.evict(job.position.batch);
+            self.spliced.truncate(start);
+            output.replies.truncate(start);
         }
         if !self.spliced.is_empty() {
             output.spliced.extend(self.spliced.take());

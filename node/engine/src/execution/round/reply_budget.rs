@@ -33,10 +33,15 @@ impl ReplyBudget {
             let added = bytes - std::mem::replace(&mut self.counted, bytes);
             let used = shared.used.fetch_add(added, Relaxed) + added;
             if used > shared.limit && bytes - self.batch.1 > BATCH_BYTES {
-                self.evicted.push(batch);
+                self.evict(batch);
             }
         }
         self.evicted.last() != Some(&batch)
+    }
+
+    /// Gives the running `batch` no further replies, and has its client evicted.
+    pub(super) fn evict(&mut self, batch: u32) {
+        self.evicted.push(batch);
     }
 
     /// Ends the round, and returns the batches whose clients must be evicted.

@@ -329,6 +329,19 @@ fn a_round_evicts_only_the_client_whose_replies_exceed_the_limit() {
 }
 
 #[test]
+fn one_reply_above_the_client_limit_evicts_its_client_from_a_round() {
+    let mut fixture = Fixture::new(None);
+    fixture.observe(&format!("HSET h f {}", "x".repeat(1 << 20)));
+    fixture.observe("CONFIG SET maxmemory-clients 2mb");
+    let large = lines("HMGET h f f f f;INCR n");
+    let results = fixture.round(&[large, lines("HMGET h f f"), lines("GET n")], 3);
+    let evicted = [0, 1, 2].map(|it| fixture.sessions[it].client.is_evicted());
+    assert_eq!(evicted, [true, false, false]);
+    assert!(results[0].1.is_empty() && results[1].1.len() > 2 << 20);
+    assert_eq!(results[2].1, r"$1\r\n1\r\n");
+}
+
+#[test]
 fn a_primary_without_a_lease_runs_no_rounds() {
     let mut fixture = Fixture::new(Some(1));
     assert_eq!(fixture.taken("GET bar;GET foo"), 1);

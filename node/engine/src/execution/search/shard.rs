@@ -5,6 +5,7 @@ use almandine_protocol::Version;
 use almandine_search::{Chunks, Task};
 use futures_channel::oneshot;
 
+use crate::clients::reply_limit::ReplyLimit;
 use crate::cluster::search::{Answer, PeerRequest, Subject};
 use crate::execution::Engine;
 use crate::registries::search::Owner;
@@ -73,7 +74,9 @@ impl Engine {
                 return Err(retry("is running a script"));
             }
             (Subject::Labels { slots, request }, _) => {
-                let ceiling = Ceiling::new(self.core.params.cluster_stall_timeout);
+                let params = &self.core.params;
+                let sample_bytes = ReplyLimit::of_normal_client(params).sample_bytes(params);
+                let ceiling = Ceiling::new(params.cluster_stall_timeout, sample_bytes);
                 let matches = request
                     .answer(&mut self.core.keyspace.dbs, &slots, ceiling)
                     .map_err(|error| {

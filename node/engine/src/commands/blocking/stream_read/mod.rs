@@ -44,7 +44,9 @@ impl<'a> ReplyBuilder<'a> {
 
     /// Returns whether another entry may be added. The first entry is always allowed.
     fn has_capacity(&self, reply: &Reply<'_>) -> bool {
-        let is_short = reply.position() - self.start < self.query.max_bytes;
+        // A reply that has overflowed no longer grows, so its length says nothing about a limit in bytes.
+        let is_short = self.query.max_bytes == usize::MAX
+            || (!reply.has_overflowed() && reply.position() - self.start < self.query.max_bytes);
         self.entries == 0 || (is_short && self.entries < self.query.max_count)
     }
 
@@ -110,7 +112,7 @@ fn xread(call: &mut NodeCall<'_>) -> CommandResult {
             }
             builder.entries - before
         });
-        repeats.record(key, call.reply.position())?;
+        repeats.record_written(key, &call.reply)?;
     }
     if builder.finish(&mut call.reply) {
         return Ok(());

@@ -10,6 +10,14 @@ use almandine_cluster::topology::{AckMode, Change, Role, Shard};
 
 use super::world::World;
 
+/// What a check after recovery requires of a replica.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Recovery {
+    /// It has the primary's data, but may still wait for its readmission to the in-sync set.
+    CaughtUp,
+    Promotable,
+}
+
 /// Time for a primary to obtain its first lease once the other voters can form a quorum without it.
 const LEASE_GRACE_MS: u64 = 700;
 /// The lease duration on the slowest clock, plus a margin.
@@ -188,7 +196,7 @@ impl World {
     }
 
     /// Checks after recovery that every shard has a serving primary and that all replicas have caught up.
-    pub(super) fn check_serving(&self) -> Result<(), String> {
+    pub(super) fn check_serving(&self, recovery: Recovery) -> Result<(), String> {
         for host in 0..self.len() {
             let Some(runtime) = &self.hosts[host].runtime else {
                 continue;
@@ -220,7 +228,11 @@ impl World {
                     });
                     runtime.data.is_linked()
                         && has_all
-                        && shard_state.is_some_and(|shard_state| shard_state.may_promote(node))
+                        && shard_state.is_some_and(|shard_state| {
+                            let may_wait = recovery == Recovery::CaughtUp
+                                && shard_state.ack_mode == AckMode::Durable;
+                            may_wait || shard_state.may_promote(node)
+                        })
                 }
                 Some(Role::Witness) => true,
                 None => false,

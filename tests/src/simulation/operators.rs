@@ -11,6 +11,7 @@ use almandine_storage::Rng;
 
 use super::data::{Data, Log};
 use super::group::SEEDS;
+use super::inspection::Recovery;
 use super::world::{World, node_id};
 use super::{converge, failovers};
 
@@ -206,7 +207,7 @@ impl Operator {
     /// Removes retired nodes, and runs TAKEOVER if the group waits for one of them.
     fn repair(&self, world: &mut World) -> Result<(), String> {
         let (end, mut due) = (world.now() + REPAIR_MS, world.now() + TAKEOVER_DELAY_MS);
-        while !is_group_settled(world) || world.check_serving().is_err() {
+        while !is_group_settled(world) || world.check_serving(Recovery::Promotable).is_err() {
             if world.now() >= end {
                 world.check_converged()?;
                 return Err("the operator cannot repair the group".to_owned());

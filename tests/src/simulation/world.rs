@@ -16,6 +16,7 @@ use almandine_storage::Rng;
 use super::Stats;
 use super::data::Packet;
 use super::group::Group;
+use super::inspection::Recovery;
 use super::invariants::Invariants;
 use super::runtime::NodeRuntime;
 use super::service::Service;
@@ -499,12 +500,16 @@ impl World {
 
     /// Checks that all hosts are up, have converged and serve their shards.
     pub(super) fn check_converged(&self) -> Result<(), String> {
+        self.check_recovered(Recovery::Promotable)
+    }
+
+    pub(super) fn check_recovered(&self, recovery: Recovery) -> Result<(), String> {
         let mut machines = Vec::new();
         for (host, state) in self.hosts.iter().enumerate() {
             let machine = state.machine.as_ref();
             machines.push(machine.ok_or(format!("host {host} is down"))?);
         }
         self.invariants.check_converged(&machines)?;
-        self.check_serving()
+        self.check_serving(recovery)
     }
 }

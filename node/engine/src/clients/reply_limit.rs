@@ -35,11 +35,13 @@ impl ReplyLimit {
 
     #[inline]
     fn of_class(params: &Params, is_subscribed: bool) -> Self {
+        let of_class = |is_subscribed| match params.output_limit(is_subscribed).hard {
+            0 => usize::MAX,
+            hard => to_usize(hard).max(Limits::UNCHECKED_OUTPUT),
+        };
         ReplyLimit {
-            output_buffer: match params.output_limit(is_subscribed).hard {
-                0 => usize::MAX,
-                hard => to_usize(hard).max(Limits::UNCHECKED_OUTPUT),
-            },
+            // A subscriber is a normal client by the end of an UNSUBSCRIBE from all its channels.
+            output_buffer: of_class(is_subscribed).max(of_class(false)),
             client_memory: client_memory_limit(params)
                 .map_or(usize::MAX, |it| it.saturating_add(SOCKET_BYTES)),
         }

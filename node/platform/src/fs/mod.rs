@@ -20,6 +20,18 @@ pub struct FileId {
     index: u64,
 }
 
+/// The size of a file system, and how much of it this user may still write, in bytes.
+#[derive(Debug, Clone, Copy)]
+pub struct VolumeSpace {
+    pub free: u64,
+    pub total: u64,
+}
+
+/// Returns the bytes that may still be written to the file system of `dir`, if it reports a size.
+pub fn free_space(dir: &Path) -> Option<u64> {
+    volume_space(dir).map(|it| it.free)
+}
+
 /// How long [`write_out`] waits for writeback.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Until {

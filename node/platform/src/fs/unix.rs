@@ -8,7 +8,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
-use super::{FileId, sync_all, sync_data};
+use super::{FileId, VolumeSpace, sync_all, sync_data};
 use crate::{System, check};
 
 pub const NULL_DEVICE: &str = "/dev/null";
@@ -115,15 +115,19 @@ pub fn may_write(path: &Path) -> io::Result<()> {
     check(unsafe { libc::access(path.as_ptr(), libc::W_OK) } == 0)
 }
 
-/// Returns the bytes that may still be written to the file system of `dir`, if it reports a size.
-pub fn free_space(dir: &Path) -> Option<u64> {
+/// Returns the space of the file system of `dir`, if it reports a size.
+pub fn volume_space(dir: &Path) -> Option<VolumeSpace> {
     let dir = CString::new(dir.as_os_str().as_bytes()).ok()?;
     // SAFETY: `statvfs` holds only integers, so all zeros is a valid value.
     let mut found: libc::statvfs = unsafe { std::mem::zeroed() };
     // SAFETY: the string is NUL-terminated, and `found` is writable for the call.
     let failed = unsafe { libc::statvfs(dir.as_ptr(), &raw mut found) } != 0;
-    let free = u128::from(found.f_bavail) * u128::from(found.f_frsize);
-    (!failed && found.f_blocks > 0).then(|| u64::try_from(free).unwrap_or(u64::MAX))
+    let bytes =
+        |blocks| u64::try_from(u128::from(blocks) * u128::from(found.f_frsize)).unwrap_or(u64::MAX);
+    (!failed && found.f_blocks > 0).then(|| VolumeSpace {
+        free: bytes(found.f_bavail),
+        total: bytes(found.f_blocks),
+    })
 }
 
 /// The error of a write to a full volume.

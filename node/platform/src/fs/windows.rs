@@ -23,7 +23,7 @@ use windows_sys::Win32::System::Memory::{
     CreateFileMappingW, FILE_MAP_READ, MapViewOfFile, PAGE_READONLY, UnmapViewOfFile,
 };
 
-use super::{FileId, sync_all, sync_data};
+use super::{FileId, VolumeSpace, sync_all, sync_data};
 use crate::{System, check};
 
 pub const NULL_DEVICE: &str = "NUL";
@@ -190,13 +190,13 @@ pub fn may_write(path: &Path) -> io::Result<()> {
     open_with(FILE_WRITE_DATA, path).map(drop)
 }
 
-pub fn free_space(dir: &Path) -> Option<u64> {
+pub fn volume_space(dir: &Path) -> Option<VolumeSpace> {
     // The trailing separator is required for a file share.
-    let (dir, mut free) = (wide(&dir.join("")).ok()?, 0);
-    // SAFETY: the string is NUL-terminated, `free` is writable for the call, and the other results are optional.
+    let (dir, mut free, mut total) = (wide(&dir.join("")).ok()?, 0, 0);
+    // SAFETY: the string is NUL-terminated, `free` and `total` are writable for the call, and the last result is optional.
     let result =
-        unsafe { GetDiskFreeSpaceExW(dir.as_ptr(), &raw mut free, null_mut(), null_mut()) };
-    (result != 0).then_some(free)
+        unsafe { GetDiskFreeSpaceExW(dir.as_ptr(), &raw mut free, &raw mut total, null_mut()) };
+    (result != 0).then_some(VolumeSpace { free, total })
 }
 
 pub fn no_space() -> io::Error {

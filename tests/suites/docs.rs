@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use almandine_catalog::params::{Change, Param, Support, TABLE};
+use almandine_catalog::params::{Change, Param, Successor, Support, TABLE};
 use almandine_engine::commands::table;
 use almandine_tests::facts;
 
@@ -222,6 +222,7 @@ fn parameters() -> String {
         text.push_str(&format!("\n### {section}\n\n| parameter | default | values | live | meaning |\n|---|---|---|---|---|\n"));
         supported.for_each(|param| text.push_str(&row(param)));
     }
+    successor_rules(&mut text);
     text.push_str("\n### Accepted without effect\n\nTools and existing configuration files set these. They are stored and reported, and the log notes that they have no effect.\n\n");
     by_reason(&mut text, |support| match support {
         Support::Inert(why) => Some(why),
@@ -234,6 +235,33 @@ fn parameters() -> String {
     });
     text.push('\n');
     text
+}
+
+fn successor_rules(text: &mut String) {
+    text.push_str(
+        "\n### Parameters of a successor\n\nA replica or a standby has a [defect](../guides/runbooks/defects.md) unless its values compare \
+         with its primary's as follows. The `tls-*` parameters count only with a `tls-port`, `maxmemory-policy` only with a `maxmemory`, `appendfsync` only with an AOF, and `save` only \
+         without one. The replica class of `client-output-buffer-limit` does not count. Other parameters may differ, as long as the data fits, \
+         users can log in and links can be opened.\n\n| the successor's value must be | parameters |\n|---|---|\n",
+    );
+    let mut rules: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for param in TABLE {
+        let rule = match param.successor {
+            Successor::Free | Successor::Rehearsed => continue,
+            Successor::Equal => "equal".to_owned(),
+            Successor::AtLeast => "at least as large".to_owned(),
+            Successor::Limit => "at least as large, where 0 is the largest".to_owned(),
+            Successor::Enabled => "on, if the primary's is".to_owned(),
+            Successor::Ranked(order) => format!("the same or later in `{}`", order.join("`, `")),
+        };
+        rules
+            .entry(rule)
+            .or_default()
+            .push(format!("`{}`", param.name));
+    }
+    for (rule, names) in rules {
+        text.push_str(&format!("| {rule} | {} |\n", names.join(", ")));
+    }
 }
 
 fn sections() -> Vec<&'static str> {

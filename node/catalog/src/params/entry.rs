@@ -3,7 +3,7 @@
 use std::fmt;
 
 use crate::params::kind::Kind;
-use crate::params::{ParamError, Params};
+use crate::params::{ParamError, Params, Successor};
 
 /// One parameter. Flags, the configuration file, CONFIG GET/SET/REWRITE and the manual read this entry.
 pub struct Param {
@@ -21,6 +21,8 @@ pub struct Param {
     pub change: Change,
     /// Whether the parameter is implemented, ignored or rejected.
     pub support: Support,
+    /// What the value must be on a node that takes a primary's place.
+    pub successor: Successor,
     /// The description in `--help` and the manual.
     pub doc: &'static str,
     /// Whether the value is redacted in logs.
@@ -168,10 +170,10 @@ pub(super) const fn dashed<const N: usize>(field: &str) -> [u8; N] {
 }
 
 /// Generates [`Params`] and `TABLE` from sections of lines of the form
-/// `field | "alias" ~ "flag": Type = "default", kind, change, support, "doc";`.
+/// `field | "alias" ~ "flag": Type = "default", kind, change, support, successor, "doc";`.
 macro_rules! parameters {
     ($($section:literal {
-        $($field:ident $(| $alias:literal)* $(~ $flag:literal)*: $type:ty = $default:literal, $kind:expr, $change:ident, $support:expr, $doc:literal;)*
+        $($field:ident $(| $alias:literal)* $(~ $flag:literal)*: $type:ty = $default:literal, $kind:expr, $change:ident, $support:expr, $successor:expr, $doc:literal;)*
     })*) => {
         /// The typed values of all parameters.
         #[derive(Debug, Clone, PartialEq)]
@@ -210,6 +212,7 @@ macro_rules! parameters {
                 default: $default,
                 change: $crate::params::Change::$change,
                 support: $support,
+                successor: $successor,
                 doc: $doc,
                 is_secret: {
                     const fn of<K: $crate::params::kind::Kind<Value = $type>>(kind: &K) -> bool {

@@ -10,6 +10,7 @@
 //!   layers.rs        default < file < environment < flag  rewrite.rs        CONFIG REWRITE
 //!   version.rs       the reported Redis version           sharing.rs        cluster-wide parameters
 //!   modules.rs       `loadmodule` lines                   switch.rs         keywords that mean `yes`
+//!   successor.rs     what a primary's successor must match
 //! ```
 //!
 //! Every source uses the same parser for a parameter, so CONFIG SET accepts whatever CONFIG GET prints.
@@ -31,6 +32,7 @@ pub mod rewrite;
 pub mod secret_files;
 mod sentinel_port;
 mod sharing;
+mod successor;
 mod switch;
 mod table;
 #[cfg(test)]
@@ -60,6 +62,7 @@ pub use crate::params::enums::{
 };
 pub use crate::params::kind::{Bytes, MemoryOrPercent};
 pub use crate::params::password::{PasswordHash, sha256_hex};
+pub use crate::params::successor::Successor;
 pub use crate::params::table::{Params, TABLE};
 pub use crate::params::version::RedisVersion;
 

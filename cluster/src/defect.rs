@@ -21,13 +21,25 @@ pub enum DefectKind {
     /// The peer answers no heartbeats, although a quorum reaches it.
     Bus,
     Directory,
+    /// This replica has no space for a snapshot, and less than its primary.
+    Disk,
     Certificate,
     /// Search indexes are being rebuilt.
     Indexes,
     /// This replica's configuration would not carry its primary's data or load.
     Limits,
-    /// This replica would refuse users of its primary.
+    /// This replica would refuse users of its primary, or cannot apply a cluster-wide setting.
     Users,
+    /// Clients would notice that a parameter of this replica differs from its primary's.
+    Parameters,
+    /// This replica has other function libraries than its primary.
+    Functions,
+    /// The primary of this shard at the standby could not take the place of the one at the active site.
+    Standby,
+    /// This shard lacks a replica at the standby, or disk space is running out there.
+    Reserves,
+    /// A new connection between the sites would fail.
+    Site,
     /// No replica of this primary may be promoted.
     Successor,
     /// The node has no link to the server that its group follows, or could not open one.
@@ -40,14 +52,20 @@ pub enum DefectKind {
 }
 
 impl DefectKind {
-    pub const KNOWN: [DefectKind; 10] = [
+    pub const KNOWN: [DefectKind; 16] = [
         DefectKind::Replication,
         DefectKind::Bus,
         DefectKind::Directory,
+        DefectKind::Disk,
         DefectKind::Certificate,
         DefectKind::Indexes,
         DefectKind::Limits,
         DefectKind::Users,
+        DefectKind::Parameters,
+        DefectKind::Functions,
+        DefectKind::Standby,
+        DefectKind::Reserves,
+        DefectKind::Site,
         DefectKind::Successor,
         DefectKind::Source,
         DefectKind::Address,
@@ -59,10 +77,16 @@ impl DefectKind {
             DefectKind::Replication => "replication",
             DefectKind::Bus => "bus",
             DefectKind::Directory => "directory",
+            DefectKind::Disk => "disk",
             DefectKind::Certificate => "certificate",
             DefectKind::Indexes => "indexes",
             DefectKind::Limits => "limits",
             DefectKind::Users => "users",
+            DefectKind::Parameters => "parameters",
+            DefectKind::Functions => "functions",
+            DefectKind::Standby => "standby",
+            DefectKind::Reserves => "reserves",
+            DefectKind::Site => "site",
             DefectKind::Successor => "successor",
             DefectKind::Source => "source",
             DefectKind::Address => "address",
@@ -86,13 +110,29 @@ impl DefectKind {
             DefectKind::Directory => {
                 "Check that the directory is mounted, give it to the node's user with chown, or free space on its volume."
             }
+            DefectKind::Disk => {
+                "Enlarge the volume of dir, or move other files off it. Delete nothing in appendonlydir or nodes.db."
+            }
             DefectKind::Certificate => "Replace the files and send SIGHUP; see INFO tls.",
             DefectKind::Indexes => "Wait; INFO search shows the progress.",
             DefectKind::Limits => {
-                "Give all nodes of a shard the same limits and maxmemory-policy; CLUSTER SETTINGS can share them."
+                "Give all nodes of a shard the same limits and the same tier; CLUSTER SETTINGS can share the limits."
             }
             DefectKind::Users => {
                 "Compare ACL LIST on the two nodes, or share the users with CLUSTER SETTINGS."
+            }
+            DefectKind::Parameters => {
+                "Give both nodes the same value; CLUSTER SETTINGS CONFIG SET changes all nodes at once."
+            }
+            DefectKind::Functions => {
+                "Wait if the replica lags. Otherwise compare FUNCTION LIST, and repeat FUNCTION LOAD REPLACE on the primary."
+            }
+            DefectKind::Standby => {
+                "Give all nodes of the standby what it lacks. Parameters, the default user and local users are not copied between sites."
+            }
+            DefectKind::Reserves => "Run `almandine status` at the standby.",
+            DefectKind::Site => {
+                "Check the network in both directions, and the standby-* parameters at both sites."
             }
             DefectKind::Successor => {
                 "On one replica, set replica-priority above 0 and cluster-replica-no-failover no."
@@ -109,8 +149,16 @@ impl DefectKind {
 
     /// Whether a node that has this defect would serve badly as a primary.
     pub fn impairs_reporter(self) -> bool {
-        use DefectKind::{Directory, Indexes, Limits, Users};
-        matches!(self, Directory | Indexes | Limits | Users)
+        use DefectKind::{Directory, Disk, Functions, Indexes, Limits, Parameters, Users};
+        matches!(
+            self,
+            Directory | Disk | Functions | Indexes | Limits | Parameters | Users
+        )
+    }
+
+    /// Whether a standby whose primary has this defect would serve badly.
+    pub fn impairs_standby(self) -> bool {
+        self.impairs_reporter() || self == DefectKind::Address
     }
 }
 

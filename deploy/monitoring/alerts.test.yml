@@ -444,3 +444,16 @@ tests:
               summary: db reports a shard that has no counterpart at the standby.
               description: Start spare nodes at the standby.
               runbook: docs/guides/runbooks/standby-behind.md
+  - interval: 1m
+    input_series:
+      - { series: 'almandine_disk_shortfall_bytes{job="db",instance="a"}', values: 0+0x29 3145728+0x30 }
+    alert_rule_test:
+      - { alertname: AlmandineDiskNearlyFull, eval_time: 34m, exp_alerts: [] }
+      - alertname: AlmandineDiskNearlyFull
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: db, instance: "a" }
+            exp_annotations:
+              summary: a will soon have no disk space for an AOF rewrite or a resync.
+              description: Enlarge the volume of dir by at least 3MiB.
+              runbook: docs/guides/runbooks/disk-full.md

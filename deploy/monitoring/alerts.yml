@@ -103,6 +103,14 @@ groups:
           summary: "A certificate of {{ $labels.instance }} expires within 14 days."
           description: Replace the files and send SIGHUP. Silence this for short-lived certificates; AlmandineDefect covers them.
           runbook: docs/guides/runbooks/certificate-expiring.md
+      - alert: AlmandineDiskNearlyFull
+        expr: almandine_disk_shortfall_bytes > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} will soon have no disk space for an AOF rewrite or a resync."
+          description: "Enlarge the volume of dir by at least {{ $value | humanize1024 }}B."
+          runbook: docs/guides/runbooks/disk-full.md
       - alert: AlmandineWritesRefused
         expr: almandine_writes_refused == 1
         for: 1m

@@ -18,6 +18,7 @@ mod tests;
 pub use self::coordinator::{Coordinator, Local, SiteStatus};
 pub use self::marker::{Marker, TRIM_TAG};
 pub use self::report::{Mismatch, Position, Report, Summary};
+pub use self::settings::parse_users;
 use crate::history::History;
 use crate::id::ShardId;
 use crate::slot::SlotSet;

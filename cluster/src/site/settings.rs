@@ -40,18 +40,23 @@ pub(super) fn copy_from_report(own: &Settings, report: &Report) -> Option<SiteCh
     })
 }
 
-/// `lines` come from ACL LIST. The default user stays local, because it holds the standby's `requirepass`.
-pub(super) fn copy_users(own: &Settings, site: &Site, lines: &[Vec<u8>]) -> Option<SiteChange> {
-    let mut entries = BTreeMap::new();
-    for line in lines {
+/// Returns the users and roles in a reply to ACL LIST.
+pub fn parse_users(lines: &[Vec<u8>]) -> impl Iterator<Item = (SettingKey, SettingValue)> {
+    lines.iter().filter_map(|line| {
         let words: Vec<&[u8]> = line.splitn(3, |&byte| byte == b' ').collect();
         let (kind, name, rules) = match words[..] {
-            [b"user", name, rules] if name != b"default" => (SettingKind::User, name, rules),
+            [b"user", name, rules] => (SettingKind::User, name, rules),
             [b"role", name, rules] => (SettingKind::Role, name, rules),
-            _ => continue,
+            _ => return None,
         };
-        entries.insert(kind.key(name), Some(SettingValue::Defined(rules.to_vec())));
-    }
+        Some((kind.key(name), SettingValue::Defined(rules.to_vec())))
+    })
+}
+
+/// `lines` come from ACL LIST. The default user stays local, because it holds the standby's `requirepass`.
+pub(super) fn copy_users(own: &Settings, site: &Site, lines: &[Vec<u8>]) -> Option<SiteChange> {
+    let mut entries = BTreeMap::from_iter(parse_users(lines).map(|(key, it)| (key, Some(it))));
+    entries.remove(&SettingKind::User.key(b"default"));
     let users: BTreeSet<SettingKey> = entries.keys().cloned().collect();
     let deleted = site.copied_users.difference(&users);
     entries.extend(deleted.map(|key| (key.clone(), Some(SettingValue::Deleted))));

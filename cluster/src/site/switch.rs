@@ -86,7 +86,10 @@ impl SwitchProgress {
             }),
             Err(obstacle) => {
                 let node = local.topology.label(local.myself);
-                self.obstacle = Some(format!("{node}: {obstacle}"));
+                self.obstacle = Some(match local.topology.shards().len() {
+                    1 => obstacle.to_owned(),
+                    _ => format!("in the shard of {node}: {obstacle}"),
+                });
                 None
             }
         }

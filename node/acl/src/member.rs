@@ -3,11 +3,12 @@
 //! A member proves that it knows the cluster secret, so replication does not depend on passwords that an operator may
 //! change. The login allows only the commands of a replication link.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use almandine_catalog::CommandIndex;
 use almandine_catalog::params::{Params, PasswordHash};
+use almandine_cluster::health::UserLogins;
 use almandine_cluster::id::NodeId;
 use hmac::{Hmac, Mac};
 use sha2::Sha256;
@@ -16,8 +17,6 @@ use super::{AclSnapshot, Defaults, User};
 
 /// The name of a member in CLIENT LIST and ACL LOG. No ACL rule applies to it.
 pub const MEMBER_USER: &[u8] = b"(member)";
-/// The length of a login's digest in bytes.
-const DIGEST_LEN: usize = 8;
 
 fn keyed(secret: &[u8], parts: &[&[u8]]) -> Hmac<Sha256> {
     let mut mac = Hmac::new_from_slice(secret).expect("HMAC takes keys of any length");
@@ -69,37 +68,31 @@ pub fn user(commands: &'static CommandIndex) -> Option<Arc<User>> {
     Some(Arc::new(user))
 }
 
-/// Returns a digest of the user's name and permissions with each of its passwords.
-fn digests(user: &User, salt: &[u8]) -> Vec<Vec<u8>> {
-    let digest =
-        |line: Vec<u8>| keyed(salt, &[&line]).finalize().into_bytes()[..DIGEST_LEN].to_vec();
-    user.login_lines().into_iter().map(digest).collect()
-}
-
 impl AclSnapshot {
-    /// Returns the digests of all logins, for [`AclSnapshot::count_lacking`] on another node.
-    pub fn login_digests(&self, salt: &[u8]) -> Vec<u8> {
-        self.users()
-            .flat_map(|it| digests(it, salt).concat())
-            .collect()
-    }
-
-    /// Counts the users of this node that have other permissions on the other node, or could not log in there. A
-    /// missing password counts only if it is the last one or `is_in_use`, so that it can be changed node by node.
-    pub fn count_lacking(
+    /// Returns the logins of the enabled users, for a comparison with those of another node that uses the same `salt`.
+    pub fn logins(
         &self,
-        theirs: &[u8],
         salt: &[u8],
         is_in_use: impl Fn(&User, PasswordHash) -> bool,
-    ) -> usize {
-        let theirs = BTreeSet::from_iter(theirs.chunks(DIGEST_LEN));
-        let is_lacking = |user: &&Arc<User>| {
-            let own = digests(user, salt);
-            let is_missing = |digest: &Vec<u8>| !theirs.contains(digest.as_slice());
-            let mut logins = own.iter().zip(user.passwords());
-            own.iter().map(is_missing).min() == Some(true)
-                || logins.any(|(digest, &password)| is_missing(digest) && is_in_use(user, password))
+    ) -> Vec<UserLogins> {
+        let digest = |line: &[u8]| {
+            let mac = keyed(salt, &[line]).finalize().into_bytes();
+            u64::from_be_bytes(std::array::from_fn(|at| mac[at]))
         };
-        self.users().filter(is_lacking).count()
+        let describe = |user: &Arc<User>| {
+            let lines = user.login_lines();
+            let logins = lines.iter().enumerate().map(|(at, line)| {
+                let password = user.passwords().get(at);
+                (
+                    digest(line),
+                    password.is_some_and(|&it| is_in_use(user, it)),
+                )
+            });
+            (!lines.is_empty()).then(|| UserLogins {
+                name: user.name.escape_ascii().to_string(),
+                logins: logins.collect(),
+            })
+        };
+        self.users().filter_map(describe).collect()
     }
 }

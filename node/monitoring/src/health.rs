@@ -2,11 +2,12 @@
 
 use almandine_catalog::params::kind::memory;
 use almandine_cluster::failover::Impairment;
+use almandine_cluster::health::SiteLink;
 use almandine_engine::replication::verification::{Cause, Mismatch};
 use almandine_engine::replication::{LinkState, Upstream};
 use almandine_engine::report::NodeReport;
 use almandine_engine::report::members::Members;
-use almandine_engine::report::site::{PeerInfo, SiteLink};
+use almandine_engine::report::site::PeerInfo;
 use serde::Serialize;
 
 const LOADING: &str = "the node is loading its dataset";

@@ -179,6 +179,10 @@ const memoryCell = (used, { summary: { memory: { limit }, vitals } }) => create(
   'span', '', formatBytes(used), limit && withAttributes(progressBar(used / limit, used > 0.9 * limit && !vitals?.tier ? 'warn' : ''), { title: `of ${formatBytes(limit)}` }),
 );
 const tierCell = (used, { summary }) => memoryCell(used, { summary: { memory: { limit: summary.vitals.tier.usage[1] } } });
+const diskCell = (free, { summary: { vitals: { disk } } }) => withAttributes(
+  create('span', '', formatBytes(free), progressBar(1 - free / Math.max(disk.total, 1), disk.shortfall > 0 ? 'warn' : '')),
+  { title: `of ${formatBytes(disk.total)}; the next rewrite or resync needs ${formatBytes(disk.needed)}` },
+);
 /** `value` is what a column sorts by. A column without any value is hidden unless it is pinned. */
 const COLUMNS = [
   { name: 'Node', value: (it) => withHost(it.address), cell: addressCell },
@@ -193,6 +197,8 @@ const COLUMNS = [
     { name: 'Keys', value: (it) => it.summary?.keys?.all, cell: formatCount },
     { name: 'Memory', value: (it) => it.summary?.memory?.used, cell: memoryCell },
     { name: 'Tier', value: (it) => it.summary?.vitals?.tier?.usage[0], cell: tierCell },
+    { name: 'Disk free', value: (it) => it.summary?.vitals?.disk?.free, cell: diskCell },
+    { name: 'Disk needed', value: (it) => it.summary?.vitals?.disk?.needed, cell: formatBytes },
     { name: 'Cmd/s', value: (it) => it.commands, cell: formatCount },
     { name: 'p99', value: (it) => it.latency?.p99, cell: formatMicros, isPinned: true },
     { name: 'Hits', value: (it) => it.summary?.load?.hits, cell: (share) => `${Math.round(share * 100)} %` },

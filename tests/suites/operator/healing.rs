@@ -47,7 +47,15 @@ fn move_to_volume(group: &mut Cluster, node: usize, dir: &str, bytes: u64) -> Tm
     let volume = Tmpfs::mount(&dir, bytes);
     copy_tree(&original.path(""), &dir);
     group.restart(node).expect("the node restarts");
-    wait_until_healthy(group.port(node), 2);
+    // The only problem may be that the volume is small.
+    wait_for_status(group.port(node), |status| {
+        let warnings = status["warnings"].as_array();
+        warnings.is_some_and(|all| {
+            all.iter().all(|it| {
+                it["severity"] == "note" || it["message"].to_string().contains("free disk space")
+            })
+        })
+    });
     volume
 }
 

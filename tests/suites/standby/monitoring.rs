@@ -9,6 +9,7 @@ use serde_json::Value;
 use super::fixture::{Site, plan};
 use crate::http::rules::{SITE_METRICS, used_metrics};
 use crate::http::{get, localhost};
+use crate::operator::fixture::wait_for_status;
 
 /// A site of one node with an HTTP port.
 struct Monitored {
@@ -32,6 +33,27 @@ impl Monitored {
                 let response = get(self.http, path, "");
                 response.status == status && response.body.contains(text)
             });
+    }
+
+    /// Waits until the console and `status` list the same problems. They name a lone node differently.
+    #[track_caller]
+    fn await_agreement_with_status(&self) {
+        let remedies = |list: &Value, is_problem: fn(&Value) -> bool| {
+            let problems = list
+                .as_array()
+                .into_iter()
+                .flatten()
+                .filter(|it| is_problem(it));
+            Vec::from_iter(problems.map(|it| it["remedy"].to_string().replace('`', "")))
+        };
+        self.site.await_that("the same problems", || {
+            let status = wait_for_status(self.site.port(0), |_| true);
+            let console = get(self.http, "/status.json", "").body;
+            let console: Value = serde_json::from_str(&console).expect("valid JSON");
+            let expected = remedies(&status["warnings"], |it| it["severity"] != "note");
+            !expected.is_empty()
+                && remedies(&console["deployment"]["problems"], |_| true) == expected
+        });
     }
 
     #[track_caller]
@@ -61,10 +83,18 @@ fn check_loss_and_promotion(start: fn(Plan) -> Site) {
         standby.await_response("/metrics", 200, &format!("# TYPE {name} gauge"));
     }
 
+    standby.site.order(0, "CONFIG SET timeout 600");
+    for site in [&active, &standby] {
+        wait_for_status(site.site.port(0), |it| it["health"] == "degraded");
+        site.await_agreement_with_status();
+    }
+    standby.site.order(0, "CONFIG SET timeout 0");
+
     active.site.kill_all();
     standby.await_response("/readyz", 200, "its link is down");
     standby.await_response("/metrics", 200, "\nalmandine_site_peer_reachable 0");
     standby.await_console("standby", "down", "degraded");
+    standby.await_agreement_with_status();
     let status = get(standby.http, "/status.json", "").body;
     assert!(!status.contains("REPLICAOF"), "{status}");
 

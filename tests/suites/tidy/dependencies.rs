@@ -210,6 +210,7 @@ const DEPENDENCIES: &[Dependency] = &[
         &[
             "node/forwarding/src/wire.rs",
             "bin/admin/src/import/scan.rs",
+            "cluster/src/health/successor.rs",
             "cluster/src/raft/state.rs",
             "cluster/src/site/",
             "node/engine/src/cluster/label_query.rs",

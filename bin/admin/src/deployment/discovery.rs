@@ -6,7 +6,7 @@ use almandine_cluster::slot::{Slot, SlotSet};
 use almandine_protocol::Value;
 use anyhow::{Context, Result, ensure};
 
-use super::{Deployment, Mode, Node, Role, State, Vote};
+use super::{Deployment, Mode, Node, Rehearsal, Role, State, Vote};
 use crate::client::{Address, Connection, Connector, ErrorReply, Fields, field, in_parallel};
 
 /// Bounds the threads and file descriptors of a survey.
@@ -122,7 +122,7 @@ fn query(connector: &Connector, node: &mut Node, mode: Mode) {
                 .and_then(Value::elements)
                 .map(|files| files.len());
         }
-        node.defects = super::facts::defects(&info);
+        node.rehearsal = Rehearsal::parse(&info);
         node.config = optional(connection.call(CONFIG_GET))?.map(Fields::from_pairs);
         Ok(info)
     };
@@ -141,7 +141,7 @@ fn new_node(id: &str, address: Address, role: Role) -> Node {
         is_suspected: false,
         config: None,
         quarantined: None,
-        defects: Vec::new(),
+        rehearsal: Rehearsal::default(),
         refuses_rehearsal: false,
         info: Err("not contacted".to_owned()),
     }

@@ -4,17 +4,20 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use almandine_cluster::defect::{Defect, DefectKind};
-use almandine_cluster::health::{EndpointVitals, Facts, NodeFacts, TierVitals, Vitals};
+use almandine_cluster::health::{
+    DiskVitals, EndpointVitals, Facts, LinkFacts, NodeFacts, SiteFacts, SiteLink, TierVitals,
+    Vitals,
+};
 use almandine_cluster::slot::SLOTS;
 use almandine_protocol::Value;
 use anyhow::{Result, ensure};
 
 use super::discovery::PARALLEL_MAX;
-use super::{Deployment, Node, Role, optional};
+use super::{Deployment, Node, Role, Site, optional};
 use crate::client::{Connector, Fields, in_parallel};
 
-/// A rehearsal takes up to 2.5 s, and may have to wait for the previous one.
-const REHEARSAL_TIMEOUT: Duration = Duration::from_secs(10);
+/// A rehearsal whose checks all time out takes 9 s, and may have to wait for the previous one.
+const REHEARSAL_TIMEOUT: Duration = Duration::from_secs(20);
 const REHEARSAL_POLL: Duration = Duration::from_millis(50);
 
 impl Deployment {
@@ -38,6 +41,7 @@ impl Deployment {
             lacks_quorum: self.lacks_quorum(),
             spare_voters: self.spare_voters(|_| false),
             unowned_slots: SLOTS.saturating_sub(owned.sum()),
+            site: self.site().map(site_facts),
             nodes: self.nodes.iter().map(|it| node_facts(self, it)).collect(),
         }
     }
@@ -57,7 +61,7 @@ fn rehearse(connector: &Connector, node: &mut Node) -> Result<()> {
     loop {
         let health = connection.fields(&["INFO", "health"])?;
         if health.number("rehearsals") >= Some(wanted.unsigned_abs()) {
-            node.defects = defects(&health);
+            node.rehearsal = Rehearsal::parse(&health);
             return Ok(());
         }
         ensure!(
@@ -68,7 +72,35 @@ fn rehearse(connector: &Connector, node: &mut Node) -> Result<()> {
     }
 }
 
-pub(super) fn defects(info: &Fields) -> Vec<Defect> {
+/// The results of a node's last rehearsal.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Rehearsal {
+    pub(crate) defects: Vec<Defect>,
+    pub(crate) disk: Option<DiskVitals>,
+    /// Why a switch could not stop the writes of a Redis or Valkey source.
+    pub(crate) fence_obstacle: Option<String>,
+}
+
+impl Rehearsal {
+    /// Reads the section `health` of INFO.
+    pub(super) fn parse(info: &Fields) -> Rehearsal {
+        let disk = || {
+            Some(DiskVitals {
+                free: info.number("disk_free_bytes")?,
+                total: info.number("disk_total_bytes")?,
+                needed: info.number("disk_needed_bytes")?,
+                shortfall: info.number("disk_shortfall_bytes")?,
+            })
+        };
+        Rehearsal {
+            defects: defects(info),
+            disk: disk(),
+            fence_obstacle: info.get("site_fence_obstacle").map(str::to_owned),
+        }
+    }
+}
+
+fn defects(info: &Fields) -> Vec<Defect> {
     Vec::from_iter(info.numbered("defect").map(|(number, fields)| {
         Defect {
             kind: DefectKind::from_name(fields.get("kind").unwrap_or_default()),
@@ -79,6 +111,18 @@ pub(super) fn defects(info: &Fields) -> Vec<Defect> {
                 .to_owned(),
         }
     }))
+}
+
+fn site_facts(site: Site<'_>) -> SiteFacts {
+    SiteFacts {
+        is_standby: site.is_standby(),
+        epoch: site.epoch,
+        peer_error: site.peer_error().map(str::to_owned),
+        unpaired_shards: site.unpaired_shards(),
+        missing_slots: site.missing_slots(),
+        abort_reason: (site.switch_stage() == "aborted")
+            .then(|| site.switch_problem().unwrap_or_default().to_owned()),
+    }
 }
 
 fn node_facts(deployment: &Deployment, node: &Node) -> NodeFacts {
@@ -94,6 +138,14 @@ fn node_facts(deployment: &Deployment, node: &Node) -> NodeFacts {
         state: deployment.state(node),
         owns_keys,
         lacks_replica: owns_keys && Some(replicas) < deployment.wanted_replicas(),
+        link: node
+            .site_link()
+            .and_then(SiteLink::from_name)
+            .map(|state| LinkFacts {
+                state,
+                problem: node.get("site_link_problem").map(str::to_owned),
+                lag_ms: node.number("site_lag_ms"),
+            }),
         vitals: Vitals {
             memory: (number("used_memory"), number("maxmemory")),
             clients: (number("connected_clients"), number("maxclients")),
@@ -104,6 +156,7 @@ fn node_facts(deployment: &Deployment, node: &Node) -> NodeFacts {
                     is_exhausted: number("tier_exhausted") == 1,
                     has_damage: number("tier_damaged_keys") > 0,
                 }),
+            disk: node.rehearsal.disk,
             refuses_when_full: node.get("maxmemory_policy") == Some("noeviction"),
             has_failed_save: saves.iter().any(|it| node.get(it) == Some("err")),
             has_unapplied_settings: number("settings_unapplied") > 0,
@@ -115,7 +168,9 @@ fn node_facts(deployment: &Deployment, node: &Node) -> NodeFacts {
                 None => (node.info.is_ok() && node.role != Role::Witness)
                     .then_some(EndpointVitals::Missing),
             },
-            defects: node.defects.clone(),
+            defects: node.rehearsal.defects.clone(),
+            site_error: node.get("site_peer_error").map(str::to_owned),
+            fence_obstacle: node.rehearsal.fence_obstacle.clone(),
         },
     }
 }

@@ -11,12 +11,12 @@ mod state;
 use std::fmt;
 use std::time::Duration;
 
-use almandine_cluster::defect::Defect;
 use almandine_cluster::slot::{SLOTS, SlotSet};
 use anyhow::{Result, bail, ensure};
 use serde::Serialize;
 
 pub(crate) use self::discovery::optional;
+use self::facts::Rehearsal;
 pub(crate) use self::ownership::Ownership;
 pub(crate) use self::retry::Retry;
 pub(crate) use self::site::Site;
@@ -88,8 +88,8 @@ pub(crate) struct Node {
     pub(crate) config: Option<Fields>,
     /// The number of quarantine files, if the user may list them.
     pub(crate) quarantined: Option<usize>,
-    pub(crate) defects: Vec<Defect>,
-    /// Whether the user may not request a rehearsal, so that `defects` are from the last regular one.
+    pub(crate) rehearsal: Rehearsal,
+    /// Whether the user may not request a rehearsal, so that `rehearsal` is the last regular one.
     pub(crate) refuses_rehearsal: bool,
 }
 

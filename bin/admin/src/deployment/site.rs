@@ -2,7 +2,7 @@
 
 use almandine_cluster::slot::SLOTS;
 
-use super::{Deployment, Node, State, Vote};
+use super::{Deployment, Node, Role, State, Vote};
 
 /// The pairing, as the node with the most recent Raft state sees it.
 #[derive(Debug, Clone, Copy)]
@@ -89,6 +89,18 @@ impl<'a> Site<'a> {
     /// Returns how many shards of the active site have no counterpart.
     pub(crate) fn unpaired_shards(self) -> usize {
         self.reporter.number("site_unpaired_shards").unwrap_or(0) as usize
+    }
+
+    /// Returns how many running data nodes of this site are in no shard with a counterpart.
+    pub(crate) fn free_nodes(self) -> usize {
+        let nodes = self.deployment.nodes.iter().filter(|it| it.info.is_ok());
+        let is_free = |it: &&Node| match it.role {
+            Role::Primary | Role::Spare => {
+                it.site_link().is_none() || it.get("master_host").is_none()
+            }
+            Role::Replica | Role::Witness => false,
+        };
+        nodes.filter(is_free).count()
     }
 
     /// Returns of how many slots this site has no complete copy.

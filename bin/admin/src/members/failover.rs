@@ -158,8 +158,13 @@ impl Switchover {
                 ensure!(failed_queries == 1, "{to} failed after its promotion");
                 return Ok(false);
             };
-            let is_settled =
-                |replica: &&Node| matches!(deployment.state(replica), State::Up | State::Down);
+            // A former primary with a full disk follows only once that is repaired.
+            let is_settled = |replica: &&Node| {
+                matches!(
+                    deployment.state(replica),
+                    State::Up | State::Down | State::Impaired
+                )
+            };
             Ok(primary.role == Role::Primary
                 && deployment.replicas_of(primary).filter(is_settled).count() >= copies)
         })?;

@@ -88,8 +88,13 @@ impl Operation {
         operation.require_quorum()?;
         // This reads a standalone deployment from its primary, which names the replicas as FAILOVER expects.
         operation.refresh()?;
-        operation.deployment = operation.deployment.rehearsed(&operation.connector);
+        operation.rehearse();
         Ok(operation)
+    }
+
+    /// Adds the defects that the nodes have now.
+    pub(crate) fn rehearse(&mut self) {
+        self.deployment = self.deployment.clone().rehearsed(&self.connector);
     }
 
     pub(crate) fn require_quorum(&self) -> Result<()> {

@@ -10,6 +10,7 @@ use std::process::ExitCode;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use almandine_cluster::defect::DefectKind;
 use anyhow::Result;
 
 pub(crate) use self::report::{Health, NodeRow, Report};
@@ -20,6 +21,12 @@ use crate::output;
 
 /// The exit code when the state cannot be read, as in Nagios plugins.
 const UNKNOWN: u8 = 3;
+/// These defects last until a rolling change has reached all nodes of both sites, so it must not wait for their repair.
+const IGNORED_WHILE_ROLLING: [DefectKind; 3] = [
+    DefectKind::Parameters,
+    DefectKind::Standby,
+    DefectKind::Reserves,
+];
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Exit code: 0 healthy, 1 degraded, 2 unavailable, 3 unknown.")]
@@ -30,6 +37,9 @@ pub struct Flags {
     /// Wait up to this long for the deployment to be healthy
     #[arg(long, value_name = "SECONDS", default_value_t = 0)]
     wait: u32,
+    /// Ignore parameters that differ between nodes, and what the standby lacks, as during a rolling change
+    #[arg(long)]
+    rolling: bool,
     #[command(flatten)]
     target: Target,
 }
@@ -51,8 +61,13 @@ fn read(flags: &Flags) -> Result<Report> {
     let deadline = Instant::now() + Duration::from_secs(flags.wait.into());
     loop {
         let connector = flags.target.connector()?;
-        let result = Deployment::survey(&connector, &connector.seed)
-            .map(|deployment| Report::new(&deployment.rehearsed(&connector)));
+        let result = Deployment::survey(&connector, &connector.seed).map(|deployment| {
+            let mut deployment = deployment.rehearsed(&connector);
+            for node in deployment.nodes.iter_mut().filter(|_| flags.rolling) {
+                (node.rehearsal.defects).retain(|it| !IGNORED_WHILE_ROLLING.contains(&it.kind));
+            }
+            Report::new(&deployment)
+        });
         let reply = result
             .as_ref()
             .err()
@@ -83,6 +98,18 @@ fn print(report: &Report) {
     output::line(format_args!("\n{}", report.tolerance));
     if let Some(source) = &report.source {
         output::line(source);
+    }
+    let disks = (report.nodes.iter())
+        .filter_map(|it| Some((it, it.disk_free_bytes?, it.disk_needed_bytes?)));
+    if let Some((row, free, needed)) =
+        disks.min_by_key(|&(_, free, needed)| i128::from(free) - i128::from(needed))
+    {
+        output::line(format_args!(
+            "Least disk space: {} free on {}, whose next rewrite or resync needs {}.",
+            output::bytes(free),
+            row.address,
+            output::bytes(needed)
+        ));
     }
     let entry_nodes = Vec::from_iter(
         report

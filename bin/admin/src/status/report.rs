@@ -52,6 +52,9 @@ pub(crate) struct NodeRow {
     pub(crate) container_memory_bytes: Option<u64>,
     pub(crate) tier_bytes: Option<u64>,
     pub(crate) tier_capacity_bytes: Option<u64>,
+    /// `None` if the node stores nothing.
+    pub(crate) disk_free_bytes: Option<u64>,
+    pub(crate) disk_needed_bytes: Option<u64>,
     /// `None` if the node has no endpoint.
     pub(crate) endpoint_clients: Option<u64>,
     pub(crate) vote: Option<Vote>,
@@ -195,6 +198,8 @@ fn row(deployment: &Deployment, node: &Node) -> NodeRow {
             .filter(|limit| *limit > 0),
         tier_bytes: node.number("tier_used_bytes"),
         tier_capacity_bytes: node.number("tier_capacity_bytes"),
+        disk_free_bytes: node.rehearsal.disk.map(|it| it.free),
+        disk_needed_bytes: node.rehearsal.disk.map(|it| it.needed),
         endpoint_clients: node.number("endpoint_clients"),
         vote: node.vote,
     }

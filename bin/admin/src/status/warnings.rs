@@ -111,7 +111,6 @@ pub(super) fn collect(deployment: &Deployment) -> Vec<Warning> {
         let message = "automatic failover needs three nodes".to_owned();
         checks.add(message, "Add a node. With --witness it holds no data.");
     }
-    checks.found.extend(super::site::warnings(deployment));
     checks.consistency();
     checks.zones();
     for rule in NODE_RULES {
@@ -188,7 +187,8 @@ fn findings(deployment: &Deployment) -> Vec<Warning> {
     Vec::from_iter(found.map(|it| Warning {
         severity: match it.health {
             Health::Unavailable => Severity::Critical,
-            _ => Severity::Warning,
+            Health::Degraded => Severity::Warning,
+            Health::Healthy => Severity::Note,
         },
         message: match it.subject {
             Subject::Node(index) => describe(&nodes[index], it.text),

@@ -169,6 +169,11 @@ impl Site {
         self.role == SiteRole::Standby
     }
 
+    /// Returns the salt for the digests by which the two sites compare their users.
+    pub fn login_salt(&self) -> [u8; 8] {
+        self.paired_ms.to_be_bytes()
+    }
+
     /// Whether the shards of this site must not add to their replication streams.
     pub fn stops_writes(&self) -> bool {
         self.is_standby() || self.switch.stage == SwitchStage::Draining

@@ -184,6 +184,7 @@ spec:
               - /usr/local/bin/almandine
               - status
               - --wait={{ .Values.stopWaitSeconds }}
+              - --rolling
               {{- if .Values.tls.existingSecret }}
               {{- include "almandine.clientTls" . | nindent 14 }}
               {{- end }}

@@ -7,8 +7,9 @@ use std::sync::Arc;
 
 use almandine_acl::Accounts;
 use almandine_catalog::params::Params;
+use almandine_cluster::health::{Capabilities, UserLogins};
 use almandine_cluster::site::Report;
-use almandine_cluster::topology::Change;
+use almandine_cluster::topology::{Change, Site};
 use almandine_datatypes::{Heap, Memory};
 use almandine_storage::Value;
 use almandine_tls::{Credentials, TlsConfigError};
@@ -27,7 +28,6 @@ use crate::node::rehearsals::Rehearsals;
 use crate::node::role::RoleChange;
 use crate::node::{DebugFlags, Mode, Node, ProcessContext};
 use crate::replication::Replication;
-use crate::replication::demands::IndexStatus;
 use crate::report::{Shared, Source};
 use crate::stats::{Baseline, Stats};
 
@@ -69,6 +69,18 @@ impl<'a> Services<'a> {
         self.0.site_report(view)
     }
 
+    pub(crate) fn capabilities(self) -> Capabilities {
+        self.0.capabilities()
+    }
+
+    pub(crate) fn site_capabilities(self, site: &Site) -> Capabilities {
+        self.0.site_capabilities(site)
+    }
+
+    pub(crate) fn logins(self, salt: &[u8]) -> Vec<UserLogins> {
+        self.0.logins(salt)
+    }
+
     /// See [`Node::propose`].
     pub(crate) fn propose(self, change: Change) {
         self.0.propose(change);
@@ -108,10 +120,6 @@ impl<'a> Services<'a> {
     /// The CLIENT PAUSE state.
     pub(crate) fn pause(self) -> &'a Pause {
         &self.0.pause
-    }
-
-    pub(crate) fn indexes(self) -> &'a IndexStatus {
-        &self.0.indexes
     }
 
     /// The primary and the replicas of this node.

@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use almandine_cluster::defect::Defect;
+use almandine_cluster::health::DiskVitals;
+use almandine_cluster::id::NodeId;
 use arc_swap::ArcSwap;
 
 use super::Node;
@@ -11,7 +13,11 @@ use super::Node;
 #[derive(Debug, Default)]
 pub struct Rehearsals {
     started: AtomicU64,
+    /// The number of the last rehearsal that HEALTH REHEARSE has requested.
+    requested: AtomicU64,
     latest: ArcSwap<Outcome>,
+    /// Measured at the start of a rehearsal, whose comparisons use it.
+    disk: ArcSwap<Option<DiskVitals>>,
 }
 
 #[derive(Debug, Default)]
@@ -19,12 +25,39 @@ pub struct Outcome {
     /// Rehearsals are numbered from 1.
     pub number: u64,
     pub defects: Vec<Defect>,
+    /// The last primary with which this node was compared while it had that primary's data.
+    pub compared_with: Option<NodeId>,
+    /// Why a new connection to the other site has failed.
+    pub link_error: Option<String>,
+    /// Why a switch could not stop the writes of a Redis or Valkey source.
+    pub fence_obstacle: Option<String>,
 }
 
 impl Rehearsals {
     /// Returns the number of the next rehearsal to start.
     pub(crate) fn next(&self) -> u64 {
         self.started.load(Ordering::SeqCst) + 1
+    }
+
+    /// Like [`Rehearsals::next`], for an operator.
+    pub(crate) fn request(&self) -> u64 {
+        let number = self.next();
+        self.requested.store(number, Ordering::SeqCst);
+        number
+    }
+
+    /// Whether an operator waits for the rehearsal with this number.
+    pub fn is_requested(&self, number: u64) -> bool {
+        self.requested.load(Ordering::SeqCst) >= number
+    }
+
+    /// Returns `None` if the node stores nothing, or its volume reports no size.
+    pub fn disk(&self) -> Option<DiskVitals> {
+        **self.disk.load()
+    }
+
+    pub fn set_disk(&self, disk: Option<DiskVitals>) {
+        self.disk.store(Arc::new(disk));
     }
 
     /// Starts a rehearsal, and returns its number.
@@ -47,5 +80,16 @@ impl Node {
         let latest = self.rehearsals.latest.load();
         !self.indexes.is_rebuilding.load(Ordering::Relaxed)
             && !latest.defects.iter().any(|it| it.kind.impairs_reporter())
+            && !self.awaits_comparison()
+    }
+
+    /// Whether the planner could promote this replica before any rehearsal has compared it with its primary.
+    pub fn awaits_comparison(&self) -> bool {
+        self.cluster.as_ref().is_some_and(|cluster| {
+            let view = cluster.cluster_view();
+            view.topology.goal().is_some()
+                && view.primary().is_some()
+                && view.primary() != self.rehearsals.latest.load().compared_with
+        })
     }
 }

@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use almandine_cluster::defect::{Defect, DefectKind};
+use almandine_cluster::health::DiskVitals;
 use almandine_cluster::view::Verdict;
 
 use super::Shared;
@@ -23,6 +24,8 @@ pub struct Health {
     pub defects: Vec<Defect>,
     /// When the first certificate expires, as time since the Unix epoch.
     pub certificate_expiry: Option<Duration>,
+    pub disk: Option<DiskVitals>,
+    pub fence_obstacle: Option<String>,
 }
 
 impl Health {
@@ -46,6 +49,8 @@ impl Health {
             rehearsals: latest.number,
             defects,
             certificate_expiry: validity.map(|it| it.not_after),
+            disk: node.rehearsals.disk(),
+            fence_obstacle: latest.fence_obstacle.as_deref().map(field_text),
         }
     }
 
@@ -54,6 +59,17 @@ impl Health {
         out.number("rehearsals", self.rehearsals);
         if let Some(expiry) = self.certificate_expiry {
             out.number("certificate_expiry_time", expiry.as_secs());
+        }
+        if let Some(disk) = self.disk {
+            out.numbers(&[
+                ("disk_total_bytes", disk.total),
+                ("disk_free_bytes", disk.free),
+                ("disk_needed_bytes", disk.needed),
+                ("disk_shortfall_bytes", disk.shortfall),
+            ]);
+        }
+        if let Some(obstacle) = &self.fence_obstacle {
+            out.text("site_fence_obstacle", obstacle);
         }
         out.number("defects", self.defects.len() as u64);
         for (number, defect) in self.defects.iter().enumerate() {

@@ -1,5 +1,6 @@
 //! The fields of INFO replication about the other site.
 
+use almandine_cluster::health::SiteLink;
 use almandine_cluster::topology::{MirrorState, SiteCause, SiteRole, Switch, SwitchStage};
 
 use super::fields::Fields;
@@ -39,45 +40,21 @@ pub struct PeerInfo {
     pub switch_obstacle: Option<String>,
 }
 
-/// The state of the replication link between two counterparts. The active side sees only `Up`, `Syncing` and `Down`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SiteLink {
-    Up,
-    Syncing,
-    /// The stream waits for another shard.
-    Held,
-    /// The source's history is unrelated to the standby's data.
-    Refused,
-    Down,
-}
-
-impl SiteLink {
-    pub fn name(self) -> &'static str {
-        match self {
-            SiteLink::Up => "up",
-            SiteLink::Syncing => "syncing",
-            SiteLink::Held => "held",
-            SiteLink::Refused => "refused",
-            SiteLink::Down => "down",
-        }
-    }
-
-    fn of(node: &Node, state: Option<MirrorState>) -> SiteLink {
-        let Some(upstream) = node.replication.upstream() else {
-            return match node.replication.standby_state() {
-                Some(ReplicaState::Online) => SiteLink::Up,
-                Some(_) => SiteLink::Syncing,
-                None => SiteLink::Down,
-            };
+fn link_state(node: &Node, state: Option<MirrorState>) -> SiteLink {
+    let Some(upstream) = node.replication.upstream() else {
+        return match node.replication.standby_state() {
+            Some(ReplicaState::Online) => SiteLink::Up,
+            Some(_) => SiteLink::Syncing,
+            None => SiteLink::Down,
         };
-        match upstream.state {
-            _ if upstream.is_refused => SiteLink::Refused,
-            _ if upstream.hold.is_some() => SiteLink::Held,
-            LinkState::Connected if state == Some(MirrorState::Synced) => SiteLink::Up,
-            LinkState::Connected | LinkState::Sync => SiteLink::Syncing,
-            _ if node.lacks_dataset() => SiteLink::Syncing,
-            _ => SiteLink::Down,
-        }
+    };
+    match upstream.state {
+        _ if upstream.is_refused => SiteLink::Refused,
+        _ if upstream.hold.is_some() => SiteLink::Held,
+        LinkState::Connected if state == Some(MirrorState::Synced) => SiteLink::Up,
+        LinkState::Connected | LinkState::Sync => SiteLink::Syncing,
+        _ if node.lacks_dataset() => SiteLink::Syncing,
+        _ => SiteLink::Down,
     }
 }
 
@@ -129,7 +106,7 @@ impl PeerInfo {
         };
         // A connection outlives a lost site by `repl-timeout`.
         let link = led.map(|shard| {
-            match SiteLink::of(node, site.pairs.get(&shard).map(|pair| pair.state)) {
+            match link_state(node, site.pairs.get(&shard).map(|pair| pair.state)) {
                 SiteLink::Up if status.error.is_some() => SiteLink::Down,
                 link => link,
             }

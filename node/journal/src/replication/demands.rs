@@ -1,11 +1,13 @@
-//! What a replica must match to take the place of its primary.
+//! What a successor must match, as far as the parameters say, and the reply in which releases up to 0.8.4 exchange it.
 
 use std::fmt;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
-use almandine_catalog::params::{Params, Policy};
-use almandine_cluster::defect::{Defect, DefectKind};
-use almandine_cluster::health::is_nearly_full;
+use almandine_catalog::params::{Params, Policy, TABLE};
+use almandine_cluster::health::{Capabilities, Parameter, UserLogins};
+
+/// More users that an earlier release has counted are reported as this many.
+const COUNTED_USERS_MAX: usize = 10_000;
 
 /// The state of the search indexes, as far as it decides whether a node is fit for promotion.
 #[derive(Debug, Default)]
@@ -14,47 +16,74 @@ pub struct IndexStatus {
     pub is_rebuilding: AtomicBool,
     /// Whether any is being built, also a new one.
     pub is_building: AtomicBool,
+    pub count: AtomicU64,
 }
 
-/// A node's reply to `REPLCONF rehearse`.
+/// Returns the capabilities of an empty node with these parameters.
+pub fn configured(params: &Params) -> Capabilities {
+    let parameters = TABLE.iter().filter_map(|param| {
+        let parameter = Parameter {
+            sizes: param.successor_sizes(params)?,
+            text: String::from_utf8_lossy(&param.get(params)).into_owned(),
+            is_default: param.is_default(params),
+        };
+        Some((param.name.to_owned(), parameter))
+    });
+    Capabilities {
+        parameters: parameters.collect(),
+        memory: (0, params.maxmemory),
+        clients: (0, params.maxclients as u64),
+        required_replicas: required_replicas(params),
+        ..Capabilities::default()
+    }
+}
+
+fn required_replicas(params: &Params) -> u32 {
+    let in_sync = match params.ack_mode {
+        "durable" => params.min_insync.saturating_sub(1),
+        _ => 0,
+    };
+    match params.min_replicas_max_lag {
+        0 => in_sync,
+        _ => in_sync.max(params.min_replicas_to_write),
+    }
+}
+
+/// The reply to `REPLCONF rehearse` if either node runs a release without [`Capabilities`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Demands {
     maxmemory: u64,
     /// How many replicas the node needs to accept writes.
     replicas: u32,
     /// How many of its users the asking node would refuse or restrict differently.
-    pub lacking_users: usize,
+    lacking_users: usize,
     /// Whether it evicts keys at `maxmemory`.
     evicts: bool,
     databases: usize,
-    maxclients: usize,
-    pub clients: usize,
-    pub builds_indexes: bool,
+    maxclients: u64,
+    clients: u64,
+    builds_indexes: bool,
 }
 
 impl Demands {
-    pub fn of(params: &Params) -> Demands {
-        let in_sync = match params.ack_mode {
-            "durable" => params.min_insync.saturating_sub(1),
-            _ => 0,
-        };
+    /// `own` has only the users that the asking node lacks.
+    pub fn new(params: &Params, own: &Capabilities) -> Demands {
         Demands {
             maxmemory: params.maxmemory,
-            replicas: in_sync.max(params.min_replicas_to_write),
-            lacking_users: 0,
+            replicas: own.required_replicas,
+            lacking_users: own.users.len(),
             evicts: params.maxmemory_policy != Policy::NoEviction,
             databases: if params.cluster_enabled {
                 1
             } else {
                 params.databases
             },
-            maxclients: params.maxclients,
-            clients: 0,
-            builds_indexes: false,
+            maxclients: own.clients.1,
+            clients: own.clients.0,
+            builds_indexes: own.builds_indexes,
         }
     }
 
-    /// A later release may add words.
     pub fn parse(text: &str) -> Option<Demands> {
         let mut words = text.split(' ');
         Some(Demands {
@@ -69,54 +98,29 @@ impl Demands {
         })
     }
 
-    /// Returns a defect if a replica is still building a new index that its primary has finished. A rebuild after
-    /// loading is reported without a rehearsal.
-    pub fn unmet_by_indexes(self, replica: &IndexStatus) -> Option<Defect> {
-        let is_behind = replica.is_building.load(Ordering::Relaxed)
-            && !replica.is_rebuilding.load(Ordering::Relaxed)
-            && !self.builds_indexes;
-        is_behind.then(|| Defect::new(DefectKind::Indexes, "is still building a search index"))
-    }
-
-    /// Compares a replica with these demands of its primary. It uses `used` bytes, and has `siblings` other replicas.
-    pub fn unmet(self, params: &Params, used: u64, siblings: usize) -> Vec<Defect> {
-        let own = Demands::of(params);
-        let is_smaller = self.maxmemory == 0 || own.maxmemory < self.maxmemory;
-        let is_full = !params.has_tier() && is_nearly_full((used, own.maxmemory));
-        let has_few_slots = is_nearly_full((self.clients as u64, own.maxclients as u64));
-        let limits = [
-            (
-                is_full && is_smaller,
-                "has a smaller maxmemory than its primary and would evict keys or refuse writes",
-            ),
-            (
-                is_full && self.evicts && !own.evicts,
-                "would refuse writes at maxmemory where its primary evicts keys",
-            ),
-            (
-                has_few_slots && own.maxclients < self.maxclients,
-                "has too small a maxclients for the clients of its primary",
-            ),
-            (
-                own.databases < self.databases,
-                "has fewer databases than its primary",
-            ),
-        ];
-        let exceeded = limits.into_iter().filter(|(applies, _)| *applies);
-        let mut defects =
-            Vec::from_iter(exceeded.map(|(_, text)| Defect::new(DefectKind::Limits, text)));
-        if own.replicas > self.replicas && own.replicas as usize > siblings {
-            let text = format!("would need {} replica(s) to accept writes", own.replicas);
-            defects.push(Defect::new(DefectKind::Limits, text));
+    /// Returns the capabilities of the primary that has sent these demands. What it does not report is taken to be as
+    /// on this replica, which has `params` and the capabilities `own`.
+    pub fn complete(self, params: &Params, own: &Capabilities) -> Capabilities {
+        let assumed = Params {
+            databases: self.databases,
+            maxmemory: self.maxmemory,
+            maxmemory_policy: match (self.evicts, params.maxmemory_policy) {
+                (false, _) => Policy::NoEviction,
+                (true, Policy::NoEviction) => Policy::AllkeysLru,
+                (true, policy) => policy,
+            },
+            ..params.clone()
+        };
+        Capabilities {
+            parameters: configured(&assumed).parameters,
+            memory: (0, self.maxmemory),
+            clients: (self.clients, self.maxclients),
+            required_replicas: self.replicas,
+            users: vec![UserLogins::default(); self.lacking_users.min(COUNTED_USERS_MAX)],
+            builds_indexes: self.builds_indexes,
+            ..own.clone()
         }
-        if self.lacking_users > 0 {
-            let text = format!(
-                "has other passwords or ACL rules than its primary for {} user(s)",
-                self.lacking_users
-            );
-            defects.push(Defect::new(DefectKind::Users, text));
-        }
-        defects
+        .with_data_of(own)
     }
 }
 
@@ -141,37 +145,28 @@ impl fmt::Display for Demands {
 
 #[cfg(test)]
 mod tests {
+    use almandine_cluster::health::{Relation, shortfalls};
+
     use super::*;
 
+    /// Returns the shortfalls of a replica with 100 MiB of data and one sibling, whose primary has 100 clients. They
+    /// must be as many if the primary runs an earlier release.
     fn unmet(primary: &str, replica: &str) -> Vec<String> {
-        let [primary, replica] = [primary, replica].map(|line| {
+        let [(params, primary), (own_params, own)] = [primary, replica].map(|line| {
             let mut params = Params::default();
             for pair in Vec::from_iter(line.split_whitespace()).chunks(2) {
                 params.set(pair[0], &[pair[1].as_bytes()]).unwrap();
             }
-            params
+            let mut it = configured(&params);
+            (it.memory.0, it.clients.0, it.replicas.0) = (100 << 20, 100, 1);
+            (params, it)
         });
-        let demands = Demands {
-            clients: 100,
-            ..Demands::of(&primary)
-        };
+        let demands = Demands::new(&params, &primary);
         assert_eq!(Demands::parse(&format!("{demands} later")), Some(demands));
-        Vec::from_iter(
-            demands
-                .unmet(&replica, 100 << 20, 1)
-                .into_iter()
-                .map(|it| it.text),
-        )
-    }
-
-    #[test]
-    fn a_new_index_is_a_defect_only_once_the_primary_has_built_it() {
-        let (mut demands, replica) = (Demands::of(&Params::default()), IndexStatus::default());
-        assert_eq!(demands.unmet_by_indexes(&replica), None);
-        replica.is_building.store(true, Ordering::Relaxed);
-        assert!(demands.unmet_by_indexes(&replica).is_some());
-        demands.builds_indexes = true;
-        assert_eq!(demands.unmet_by_indexes(&replica), None);
+        let [found, by_demands] = [primary, demands.complete(&own_params, &own)]
+            .map(|primary| shortfalls(&primary, &own, Relation::Replica));
+        assert_eq!(found, by_demands);
+        Vec::from_iter(found.into_iter().map(|it| it.text))
     }
 
     #[test]
@@ -179,9 +174,9 @@ mod tests {
         let cache = "maxmemory 100mb maxmemory-policy allkeys-lru";
         for (primary, replica, text) in [
             ("", "maxmemory 100mb", "smaller maxmemory"),
-            (cache, "maxmemory 100mb", "would refuse writes"),
+            (cache, "maxmemory 100mb", "maxmemory-policy 'noeviction'"),
             ("", "maxclients 100", "maxclients"),
-            ("", "databases 4", "fewer databases"),
+            ("", "databases 4", "databases '4'"),
             ("", "min-replicas-to-write 2", "2 replica(s)"),
         ] {
             assert!(
@@ -192,5 +187,12 @@ mod tests {
         }
         let roomy = "maxmemory 1gb maxclients 500 databases 32 min-replicas-to-write 1";
         assert!(unmet("", roomy).is_empty() && unmet(cache, cache).is_empty());
+    }
+
+    #[test]
+    fn the_reply_for_earlier_releases_keeps_its_words() {
+        let params = Params::default();
+        let demands = Demands::new(&params, &configured(&params));
+        assert_eq!(demands.to_string(), "0 0 0 false 16 10000 0 false");
     }
 }

@@ -24,22 +24,13 @@ pub(super) struct Problem {
     remedy: Option<String>,
 }
 
-impl Problem {
-    pub(super) fn degraded(text: String, remedy: &str) -> Problem {
-        Problem {
-            health: Health::Degraded,
-            text,
-            remedy: Some(remedy.to_owned()),
-        }
-    }
-}
-
 const NO_QUORUM: &str = "This node cannot reach a quorum of voters, so its view may be out of date";
 const ALLOW_PARTIAL: &str = "With cluster-require-full-coverage no, the other shards would serve.";
 
 pub(super) fn assess(report: &NodeReport, nodes: &[NodeStatus]) -> Assessment {
     let facts = facts(report, nodes);
     let found = health::assess(&facts, |names| names.join(", ")).into_iter();
+    let found = found.filter(|it| it.health != Health::Healthy);
     let mut problems = Vec::from_iter(found.map(|it| Problem {
         health: it.health,
         // A node's own report is more specific than the remedy for its state.
@@ -65,7 +56,6 @@ pub(super) fn assess(report: &NodeReport, nodes: &[NodeStatus]) -> Assessment {
             remedy: Some(ALLOW_PARTIAL.to_owned()),
         });
     }
-    problems.extend(site::problems(report, nodes));
     problems.sort_by_key(|problem| std::cmp::Reverse(problem.health));
     Assessment {
         health: problems
@@ -97,6 +87,10 @@ fn facts(report: &NodeReport, nodes: &[NodeStatus]) -> Facts {
             },
             owns_keys,
             lacks_replica: owns_keys && Some(in_shard() - 1) < wanted,
+            link: node
+                .summary
+                .as_ref()
+                .and_then(|it| it.site_link.as_ref()?.facts()),
             vitals: vitals.unwrap_or_default(),
         }
     };
@@ -116,6 +110,7 @@ fn facts(report: &NodeReport, nodes: &[NodeStatus]) -> Facts {
             up.count().checked_sub(voters.len() / 2 + 1)
         }),
         unowned_slots: SLOTS.saturating_sub(owned.unwrap_or(SLOTS)),
+        site: site::facts(report),
         nodes: nodes.iter().map(node_facts).collect(),
     }
 }
@@ -141,9 +136,5 @@ fn describe(node: &NodeStatus) -> String {
 
 /// Formats a number of slots.
 pub(super) fn slots(count: u64) -> String {
-    match count {
-        1 => "1 slot".to_owned(),
-        1000.. => format!("{},{:03} slots", count / 1000, count % 1000),
-        _ => format!("{count} slots"),
-    }
+    health::count(count, "slot")
 }

@@ -131,6 +131,7 @@ fn vitals(node: &NodeReport, thread: &CommandThreadReport) -> Vitals {
             is_exhausted: it.is_exhausted,
             has_damage: it.has_damage,
         }),
+        disk: node.health.disk,
         refuses_when_full: node.params.maxmemory_policy == Policy::NoEviction,
         has_failed_save: saves.snapshot.has_failed || saves.rewrite.has_failed,
         has_unapplied_settings: node.settings.as_ref().is_some_and(|it| it.unapplied > 0),
@@ -148,6 +149,10 @@ fn vitals(node: &NodeReport, thread: &CommandThreadReport) -> Vitals {
             None => (!node.params.witness).then_some(EndpointVitals::Missing),
         },
         defects: node.health.defects.clone(),
+        site_error: health::other_site(node)
+            .and_then(|it| it.error.as_deref())
+            .map(|it| it.chars().take(TEXT_MAX).collect()),
+        fence_obstacle: node.health.fence_obstacle.clone(),
     }
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 use almandine_catalog::VERSION;
 use almandine_cluster::defect::DefectKind;
 use almandine_cluster::failover::Cause;
+use almandine_cluster::health::DiskVitals;
 use almandine_cluster::view::Verdict;
 use almandine_engine::cluster::announced;
 use almandine_engine::node::persistence::State;
@@ -39,6 +40,9 @@ pub(super) fn write(node: &NodeReport, age: Option<Duration>, out: &mut Expositi
     backups(&node.persistence.state, out);
     container(out);
     defects(&node.health, out);
+    if let Some(vitals) = node.health.disk {
+        disk(vitals, out);
+    }
     if let Some(tier) = &node.tier {
         figures(&tier.gauges, &tier.counters, out);
     }
@@ -88,6 +92,33 @@ pub(super) fn write(node: &NodeReport, age: Option<Duration>, out: &mut Expositi
             let reason = members::drop_reason_name(drop_reason);
             out.series(name, &[("reason", reason)], count as f64);
         }
+    }
+}
+
+fn disk(disk: DiskVitals, out: &mut Exposition) {
+    for (name, help, bytes) in [
+        (
+            "almandine_disk_total_bytes",
+            "Size of the volume of dir.",
+            disk.total,
+        ),
+        (
+            "almandine_disk_free_bytes",
+            "Free space on the volume of dir.",
+            disk.free,
+        ),
+        (
+            "almandine_disk_needed_bytes",
+            "Free space that the next AOF rewrite, snapshot or full resync needs.",
+            disk.needed,
+        ),
+        (
+            "almandine_disk_shortfall_bytes",
+            "Space to add so that it fits with a reserve; 0 if there is enough.",
+            disk.shortfall,
+        ),
+    ] {
+        out.single(name, Kind::Gauge, help, bytes as f64);
     }
 }
 

@@ -1,17 +1,10 @@
 //! The metrics of a deployment that is paired with another site.
 
+use almandine_cluster::health::SiteLink;
 use almandine_cluster::topology::SiteRole;
-use almandine_engine::report::site::{SiteInfo, SiteLink};
+use almandine_engine::report::site::SiteInfo;
 
 use super::exposition::{Exposition, Kind};
-
-const LINK_STATES: [SiteLink; 5] = [
-    SiteLink::Up,
-    SiteLink::Syncing,
-    SiteLink::Held,
-    SiteLink::Refused,
-    SiteLink::Down,
-];
 
 pub(super) fn write(site: &SiteInfo, out: &mut Exposition) {
     let Some(peer) = &site.peer else { return };
@@ -62,7 +55,7 @@ pub(super) fn write(site: &SiteInfo, out: &mut Exposition) {
         let name = "almandine_site_link";
         let help = "The state of this primary's link to the other site.";
         out.family(name, Kind::Gauge, help);
-        for state in LINK_STATES {
+        for state in SiteLink::ALL {
             out.series(name, &[("state", state.name())], flag(state == link));
         }
     }

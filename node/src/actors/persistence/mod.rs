@@ -161,7 +161,7 @@ impl PersistenceActor {
         } else if let Err(error) = backlog::restore(&node) {
             warn!(%error, "Cannot restore the replication backlog");
         }
-        let state = Persistence {
+        let mut state = Persistence {
             node,
             gates,
             syncer: None,
@@ -187,6 +187,7 @@ impl PersistenceActor {
             empty_memory,
         };
         state.publish_aof();
+        state.sample_loaded_snapshot();
         Ok(PersistenceActor {
             state: Arc::new(Mutex::new(state)),
             is_retry_scheduled: false,
@@ -418,6 +419,7 @@ impl PersistenceActor {
         let mut me = self.state();
         me.update_coverage();
         me.check_space();
+        me.publish_snapshot_size();
         me.run_due_jobs();
         me.replace();
         if me.disk_full_since.is_some() {

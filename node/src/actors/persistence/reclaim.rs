@@ -37,6 +37,28 @@ impl Persistence {
         })
     }
 
+    /// Lets the snapshot that was loaded at startup stand for the next one, so that a restart keeps the estimate.
+    pub(super) fn sample_loaded_snapshot(&mut self) {
+        let is_loaded = self.machine.files().is_none() && self.node.persistence.lock().loaded.0 > 0;
+        if is_loaded && let Ok(length) = RealDisk.length(Path::new(&self.node.params().dbfilename))
+        {
+            self.space.start_snapshot(self.dataset_size());
+            self.space.calibrate(length);
+        }
+    }
+
+    /// Publishes the expected size of a snapshot, which each rehearsal compares with the free space.
+    pub(super) fn publish_snapshot_size(&self) {
+        let aof = self
+            .machine
+            .aof()
+            .base_size()
+            .and(self.machine.files())
+            .map(Log::size);
+        let size = self.space.snapshot_size(self.dataset_size(), aof);
+        self.node.persistence.lock().snapshot_size = size;
+    }
+
     /// Compares the free space with what a rewrite needs. [`Persistence::run_due_jobs`] starts one that is due.
     pub(super) fn check_space(&mut self) {
         let Some(usage) = self.usage() else {

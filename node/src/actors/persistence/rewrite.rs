@@ -63,7 +63,7 @@ impl Persistence {
                 // temporary one for a backup.
                 rewrite.temporary = temporary;
                 self.rewrite = Some(rewrite);
-                self.space.start_rewrite(self.dataset_size());
+                self.space.start_snapshot(self.dataset_size());
                 publish_files(&self.node, self.machine.files());
             }
             Err(error) if error.is_fatal() => fatal(&error),

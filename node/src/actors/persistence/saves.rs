@@ -112,6 +112,7 @@ impl Persistence {
                 incremental_fsync: params.rdb_save_incremental_fsync,
             },
         };
+        self.space.start_snapshot(self.dataset_size());
         let mut state = self.node.persistence.lock();
         match reason {
             Reason::Rewrite(_) => state.rewrite.start(),
@@ -156,6 +157,9 @@ impl Persistence {
         let succeeded = result.outcome.is_ok();
         if succeeded {
             self.record_snapshot(result.id);
+        }
+        if let (Ok(bytes), None) = (&result.outcome, self.machine.files()) {
+            self.space.calibrate(*bytes);
         }
         match (result.outcome, reason) {
             (Ok(bytes), Reason::Background) => {

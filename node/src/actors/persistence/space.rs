@@ -24,10 +24,10 @@ pub(super) struct Usage {
 
 #[derive(Debug, Default)]
 pub(super) struct Space {
-    /// The size of the last base, and that of the dataset that it was written from.
+    /// The size of the last base, or without an AOF of the last snapshot, and that of the dataset that it was written from.
     sample: Option<(u64, u64)>,
-    /// The size of the dataset when the running rewrite started.
-    rewritten_dataset: u64,
+    /// The size of the dataset when the running rewrite or save started.
+    written_dataset: u64,
     /// The size of the AOF at which the free space is checked again.
     next_check: u64,
     reservation: Option<Reservation>,
@@ -44,13 +44,17 @@ struct Reservation {
 }
 
 impl Space {
-    /// Estimates the size of the next base. Until one has been written, it is assumed to be no larger than the dataset
-    /// or the AOF.
-    fn base_size(&self, usage: Usage) -> u64 {
+    /// Estimates the size of the next base or snapshot. Until one has been written, it is assumed to be no larger than
+    /// the dataset or the AOF.
+    pub(super) fn snapshot_size(&self, dataset: u64, aof: Option<u64>) -> u64 {
         match self.sample {
-            Some((base, dataset)) => scale(usage.dataset, base, dataset),
-            None => usage.dataset.min(usage.aof),
+            Some((base, sampled)) => scale(dataset, base, sampled),
+            None => dataset.min(aof.unwrap_or(u64::MAX)),
         }
+    }
+
+    fn base_size(&self, usage: Usage) -> u64 {
+        self.snapshot_size(usage.dataset, Some(usage.aof))
     }
 
     /// Returns whether free space is running out, and a rewrite would gain some and may still fit.
@@ -101,15 +105,15 @@ impl Space {
             })
     }
 
-    pub(super) fn start_rewrite(&mut self, dataset: u64) {
-        self.rewritten_dataset = dataset;
+    pub(super) fn start_snapshot(&mut self, dataset: u64) {
+        self.written_dataset = dataset;
     }
 
     /// Records that a base took `base` bytes, or at least that many if the volume filled up.
     pub(super) fn calibrate(&mut self, base: u64) {
         // The memory of a small dataset is mostly noise from buffers.
-        if self.rewritten_dataset >= GAIN_MIN {
-            self.sample = Some((base, self.rewritten_dataset));
+        if self.written_dataset >= GAIN_MIN {
+            self.sample = Some((base, self.written_dataset));
         }
     }
 
@@ -158,7 +162,7 @@ mod tests {
     #[test]
     fn rewrite_starts_while_its_base_still_fits() {
         let mut space = Space::default();
-        space.start_rewrite(80 * MB);
+        space.start_snapshot(80 * MB);
         space.calibrate(80 * MB);
         let due = (80..240).filter(|&aof| space.needs_rewrite(usage(aof)));
         assert_eq!(due.collect::<Vec<_>>(), Vec::from_iter(117..160));

@@ -6,6 +6,8 @@
 mod addresses;
 mod directory;
 mod peers;
+mod site;
+mod source;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,6 +24,8 @@ use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use self::directory::Directories;
+use self::peers::Peers;
+use self::site::OtherSite;
 use super::exit_guard::ExitGuard;
 use super::handshake::Handshakes;
 
@@ -32,6 +36,10 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// The time for each check. It allows for one lost SYN.
 const TIMEOUT: Duration = Duration::from_millis(2500);
+/// The interval at which the node checks whether a new role calls for a rehearsal.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Writes, users and libraries take a moment to reach another node, so a new difference counts only if it lasts this long.
+const TRANSIT_TIME: Duration = Duration::from_millis(1500);
 const NO_REPLY: &str = "there is no reply";
 /// A shorter defect is part of a restart, or of a change that is made node by node.
 const LOG_DELAY: Duration = Duration::from_secs(30);
@@ -82,36 +90,81 @@ impl Handler<Rehearse> for RehearsalActor {
 
 async fn run(node: Arc<Node>, handshakes: Handshakes, requested: Arc<Notify>) {
     let (mut directories, mut log) = (Directories::default(), DefectLog::default());
+    let mut comparisons = Comparisons::default();
     loop {
         let number = node.rehearsals.start();
-        let with_peers = async {
-            match number {
-                // No peer is connected yet.
-                1 => Vec::new(),
-                _ => {
-                    let (mut defects, address) = tokio::join!(
-                        peers::check(&node, &handshakes),
-                        addresses::check(&node, &handshakes)
-                    );
-                    defects.extend(address);
-                    defects
-                }
-            }
-        };
-        let (directory, with_peers) = tokio::join!(directories.check(&node, number), with_peers);
-        let defects = Vec::from_iter(directory.into_iter().chain(with_peers));
-        log.update(&defects);
-        let interval = if defects.is_empty() {
+        let directory = directories.check(&node, number).await;
+        let mut outcome = comparisons.run(&node, &handshakes, number).await;
+        if may_be_in_transit(&outcome) && !may_be_in_transit(&node.rehearsals.latest()) {
+            sleep(TRANSIT_TIME).await;
+            outcome = comparisons.run(&node, &handshakes, number).await;
+        }
+        outcome.defects.splice(..0, directory);
+        log.update(&outcome.defects);
+        let interval = if outcome.defects.is_empty() {
             INTERVAL
         } else {
             RETRY_INTERVAL
         };
-        node.rehearsals.finish(Outcome { number, defects });
+        node.rehearsals.finish(outcome);
         sleep(INTERVAL_MIN).await;
-        while timeout(interval, requested.notified()).await.is_err()
-            && node.debug_flags.cron_is_off.load(Ordering::Relaxed)
+        let finished = Instant::now();
+        while timeout(POLL_INTERVAL, requested.notified()).await.is_err()
+            && (node.debug_flags.cron_is_off.load(Ordering::Relaxed)
+                || (finished.elapsed() < interval && !comparisons.are_due(&node)))
         {}
     }
+}
+
+/// The checks that involve other nodes.
+#[derive(Default)]
+struct Comparisons {
+    peers: Peers,
+    other_site: OtherSite,
+}
+
+impl Comparisons {
+    fn are_due(&self, node: &Node) -> bool {
+        node.awaits_comparison() || self.other_site.is_due(node)
+    }
+
+    async fn run(&mut self, node: &Arc<Node>, handshakes: &Handshakes, number: u64) -> Outcome {
+        let mut outcome = Outcome {
+            number,
+            ..Outcome::default()
+        };
+        let is_requested = node.rehearsals.is_requested(number);
+        if node.cluster.is_none() {
+            // Only an operator promotes a standalone replica, and its primary may be any server.
+            if is_requested || !node.rehearsals.latest().defects.is_empty() {
+                outcome.defects = peers::check_standalone(node, handshakes).await;
+            }
+            return outcome;
+        }
+        // No peer is connected yet.
+        if number == 1 {
+            return outcome;
+        }
+        let (members, address, site) = tokio::join!(
+            self.peers.check(node, handshakes),
+            addresses::check(node, handshakes),
+            self.other_site.check(node, handshakes, is_requested)
+        );
+        let site = site.unwrap_or_default();
+        Outcome {
+            number,
+            defects: Vec::from_iter(members.into_iter().chain(address).chain(site.defects)),
+            compared_with: self.peers.compared_with,
+            link_error: site.link_error,
+            fence_obstacle: site.fence_obstacle,
+        }
+    }
+}
+
+fn may_be_in_transit(outcome: &Outcome) -> bool {
+    use DefectKind::{Functions, Limits, Standby, Users};
+    let mut kinds = outcome.defects.iter().map(|it| it.kind);
+    kinds.any(|it| matches!(it, Functions | Limits | Standby | Users))
 }
 
 /// When each defect was first found, or `None` once it has been logged.
@@ -124,6 +177,9 @@ impl DefectLog {
         // The failure detector logs unreachable peers.
         for defect in defects.iter().filter(|it| it.kind != DefectKind::Bus) {
             let key = (defect.kind, defect.peer);
+            if self.0.contains_key(&key) {
+                continue;
+            }
             let mut since = before.remove(&key).unwrap_or(Some(Instant::now()));
             let is_due = |it: &mut Instant| {
                 it.elapsed() >= LOG_DELAY || defect.kind == DefectKind::Directory

@@ -1,56 +1,93 @@
 //! Checks the connections that this node would need after any one member has failed.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use almandine_cluster::defect::{Defect, DefectKind};
+use almandine_cluster::health::{Capabilities, Relation, shortfalls};
 use almandine_cluster::id::NodeId;
 use almandine_cluster::view::Verdict;
 use almandine_engine::cluster::{Cluster, ClusterView, announced};
 use almandine_engine::node::Node;
-use almandine_engine::process::memory;
 use almandine_engine::process::moment::now_ms;
 use tokio::time::{sleep, timeout};
 
 use super::{NO_REPLY, TIMEOUT};
+use crate::actors::dial::connect;
 use crate::actors::handshake::Handshakes;
-use crate::actors::replication::{rehearse_link, rehearse_source};
+use crate::actors::replication::{Users, rehearse_link, rehearse_source, rehearse_standalone};
 use crate::actors::task;
 
 /// The interval at which the heartbeats are checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-pub(super) async fn check(node: &Arc<Node>, handshakes: &Handshakes) -> Vec<Defect> {
-    let Some(cluster) = &node.cluster else {
-        return Vec::new();
-    };
-    let view = cluster.cluster_view();
-    let links = Vec::from_iter(possible_primaries(cluster, &view).into_iter().map(|peer| {
-        task::spawn(check_link(
-            node.clone(),
-            handshakes.clone(),
-            view.clone(),
-            peer,
-        ))
-    }));
-    let (silent, source) = tokio::join!(
-        silent_peers(cluster, &view),
-        check_source(node, handshakes, &view)
-    );
-    let silent = silent.into_iter();
-    let mut defects = Vec::from_iter(silent.map(|peer| Defect {
-        kind: DefectKind::Bus,
-        peer: Some(peer),
-        text: format!("gets no heartbeats from {}", node.address_of(peer)),
-    }));
-    defects.extend(source);
-    for link in links {
-        // A task fails only while the node stops.
-        defects.extend(link.await.unwrap_or_default());
+#[derive(Default)]
+pub(super) struct Peers {
+    /// The last report of the primary. It keeps this replica unfit during the failover that follows that primary's loss.
+    primary: Option<(NodeId, Capabilities)>,
+    /// See `Outcome::compared_with`.
+    pub(super) compared_with: Option<NodeId>,
+}
+
+impl Peers {
+    pub(super) async fn check(&mut self, node: &Arc<Node>, handshakes: &Handshakes) -> Vec<Defect> {
+        let Some(cluster) = &node.cluster else {
+            return Vec::new();
+        };
+        let (view, has_data) = (cluster.cluster_view(), node.replication.is_linked());
+        let links = Vec::from_iter(possible_primaries(cluster, &view).into_iter().map(|peer| {
+            let link = check_link(node.clone(), handshakes.clone(), view.clone(), peer);
+            (peer, task::spawn(link))
+        }));
+        let (silent, source) = tokio::join!(
+            silent_peers(cluster, &view),
+            check_source(node, handshakes, &view)
+        );
+        let silent = silent.into_iter();
+        let mut defects = Vec::from_iter(silent.map(|peer| Defect {
+            kind: DefectKind::Bus,
+            peer: Some(peer),
+            text: format!("gets no heartbeats from {}", node.address_of(peer)),
+        }));
+        defects.extend(source);
+        let mut report = None;
+        for (peer, link) in links {
+            // A task fails only while the node stops.
+            match link.await {
+                Ok(Ok(capabilities)) if view.primary() == Some(peer) => {
+                    report = capabilities;
+                    self.compared_with = has_data.then_some(peer).or(self.compared_with);
+                }
+                Ok(Err(defect)) => defects.push(defect),
+                Ok(Ok(_)) | Err(_) => {}
+            }
+        }
+        defects.extend(self.compare(node, &view, report).unwrap_or_default());
+        defects
     }
-    defects
+
+    fn compare(
+        &mut self,
+        node: &Node,
+        view: &ClusterView,
+        report: Option<Capabilities>,
+    ) -> Option<Vec<Defect>> {
+        // A node that is never promoted need not match its primary.
+        let primary = view
+            .primary()
+            .filter(|_| announced::priority(&node.params()) > 0)?;
+        let mut own = node.capabilities();
+        own.replicas.0 = (shard_peers(view).count() as u32).saturating_sub(1);
+        let needed = report.or_else(|| {
+            let (_, last) = self.primary.take().filter(|(known, _)| *known == primary)?;
+            Some(last.with_data_of(&own))
+        })?;
+        let (_, needed) = self.primary.insert((primary, needed));
+        Some(shortfalls(needed, &own, Relation::Replica))
+    }
 }
 
 fn shard_peers(view: &ClusterView) -> impl Iterator<Item = NodeId> {
@@ -74,41 +111,77 @@ fn possible_primaries(cluster: &Cluster, view: &ClusterView) -> Vec<NodeId> {
     }))
 }
 
+/// Returns the capabilities of `peer`, if it reports them.
 async fn check_link(
     node: Arc<Node>,
     handshakes: Handshakes,
     view: Arc<ClusterView>,
     peer: NodeId,
-) -> Vec<Defect> {
+) -> Result<Option<Capabilities>, Defect> {
     let params = node.params();
-    let address = view.topology.member(peer).map(|it| &it.address);
-    let address =
-        address.and_then(|it| Some(SocketAddr::new(it.ip?, it.port_for(params.tls_replication))));
-    let (Some(cluster), Some(address)) = (&node.cluster, address) else {
+    let announced = view.topology.member(peer).map(|it| &it.address);
+    let addresses = announced.and_then(|it| {
+        let (ip, ports) = (it.ip?, [it.port_for(params.tls_replication), it.bus_port]);
+        Some(ports.map(|port| SocketAddr::new(ip, port)))
+    });
+    let (Some(cluster), Some([address, bus])) = (&node.cluster, addresses) else {
+        return Ok(None);
+    };
+    let is_successor = view.primary() == Some(peer) && announced::priority(&params) > 0;
+    let users = match is_successor && !cluster.has_same_users(peer) {
+        true => Users::Compared,
+        false => Users::Skipped,
+    };
+    let link = rehearse_link((&node, &handshakes), &view, (peer, address), users);
+    let host = bus.ip().to_string();
+    // A bus link may have been opened by the peer, but the endpoint and pub/sub need connections in this direction too.
+    let (link, bus_link) = tokio::join!(
+        timeout(TIMEOUT, link),
+        timeout(
+            TIMEOUT,
+            connect((&host, bus.port()), &params.bind_source_addr)
+        )
+    );
+    let defect = |kind, text| Defect {
+        kind,
+        peer: Some(peer),
+        text,
+    };
+    let link = link.unwrap_or_else(|_| Err(NO_REPLY.to_owned()));
+    let capabilities = link.map_err(|reason| {
+        let text = format!("cannot open a replication link to {address}: {reason}");
+        defect(DefectKind::Replication, text)
+    })?;
+    let bus_link = bus_link.unwrap_or_else(|_| Err(io::Error::other(NO_REPLY)));
+    bus_link.map(|_| capabilities).map_err(|reason| {
+        let text = format!("cannot connect to the bus port {bus}: {reason}");
+        defect(DefectKind::Bus, text)
+    })
+}
+
+/// Compares a standalone replica with its primary, whose place `almandine failover` can give it.
+pub(super) async fn check_standalone(node: &Arc<Node>, handshakes: &Handshakes) -> Vec<Defect> {
+    let is_successor = node.replication.is_linked() && announced::priority(&node.params()) > 0;
+    let Some(upstream) = node.replication.upstream().filter(|_| is_successor) else {
         return Vec::new();
     };
-    // A node that is never promoted need not match its primary.
-    let is_successor = view.primary() == Some(peer) && announced::priority(&params) > 0;
-    let logins = (is_successor && !cluster.has_same_users(peer)).then(|| {
-        node.accounts
-            .acl()
-            .login_digests(params.cluster_secret.as_bytes())
-    });
-    let link = rehearse_link((&node, &handshakes), &view, (peer, address), logins);
-    let outcome = timeout(TIMEOUT, link).await;
+    let (host, port) = (upstream.host.as_str(), upstream.port);
+    let outcome = timeout(
+        TIMEOUT,
+        rehearse_standalone((node, handshakes), (host, port)),
+    )
+    .await;
     match outcome.unwrap_or_else(|_| Err(NO_REPLY.to_owned())) {
-        Ok(Some(demands)) if is_successor => {
-            let siblings = shard_peers(&view).count() - 1;
-            let mut defects = demands.unmet(&params, memory::used() as u64, siblings);
-            defects.extend(demands.unmet_by_indexes(&node.indexes));
-            defects
+        Ok(Some(primary)) => {
+            let mut own = node.capabilities();
+            own.replicas = primary.replicas;
+            shortfalls(&primary, &own, Relation::Replica)
         }
-        Ok(_) => Vec::new(),
-        Err(reason) => vec![Defect {
-            kind: DefectKind::Replication,
-            peer: Some(peer),
-            text: format!("cannot open a replication link to {address}: {reason}"),
-        }],
+        Ok(None) => Vec::new(),
+        Err(reason) => {
+            let text = format!("cannot be compared with its primary {host}:{port}: {reason}");
+            vec![Defect::new(DefectKind::Limits, text)]
+        }
     }
 }
 

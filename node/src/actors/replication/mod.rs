@@ -42,7 +42,9 @@ use self::messages::{
     VerificationChanged,
 };
 use self::migrate_command::ConnectionPool;
-pub(super) use self::primary::rehearsal::{rehearse_link, rehearse_source};
+pub(super) use self::primary::rehearsal::{
+    Users, rehearse_link, rehearse_source, rehearse_standalone,
+};
 use self::primary::{PrimaryLinkActor, Stop};
 use self::replica::{Disconnect, ReplicaLinkActor};
 use super::exit_guard::{Child, ChildExited, Exit, ExitGuard};

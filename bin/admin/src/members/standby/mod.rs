@@ -49,7 +49,6 @@ pub(crate) fn run(action: &Action) -> Result<()> {
     }
 }
 
-/// Skips the rehearsals, which would only delay a promotion.
 fn start(flags: &CommonFlags) -> Result<Operation> {
     let operation = Operation::start(flags)?;
     ensure!(
@@ -58,6 +57,22 @@ fn start(flags: &CommonFlags) -> Result<Operation> {
     );
     operation.require_quorum()?;
     Ok(operation)
+}
+
+/// Refuses to make a standby active that has these `defects`, unless that is forced.
+fn require_fit(defects: &[String], is_forced: bool) -> Result<()> {
+    if is_forced {
+        for defect in defects {
+            output::notice(format_args!("warning: {defect}"));
+        }
+        return Ok(());
+    }
+    ensure!(
+        defects.is_empty(),
+        "the standby is not fit to take over:\n  {}\nRepair that, or pass --force",
+        defects.join("\n  ")
+    );
+    Ok(())
 }
 
 fn paired(deployment: &Deployment) -> Result<Site<'_>> {
@@ -159,7 +174,8 @@ fn link_problems(site: Site<'_>) -> Vec<String> {
             .or(node.info.as_ref().err().map(String::as_str))?;
         Some(format!("{node}: {problem}"))
     });
-    let unpaired = (site.unpaired_shards() > 0).then(|| {
+    // A free node is paired a moment after it has been seen.
+    let unpaired = (site.unpaired_shards() > site.free_nodes()).then(|| {
         format!(
             "no node is free for {} of the source; start spare nodes at this site",
             count(site.unpaired_shards(), "shard")

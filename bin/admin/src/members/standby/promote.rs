@@ -2,14 +2,14 @@
 
 use anyhow::{Result, ensure};
 
-use super::{paired, start, wait_until_writable};
+use super::{paired, require_fit, start, wait_until_writable};
 use crate::deployment::{Deployment, Node, Site};
 use crate::members::operation::CommonFlags;
 use crate::output::{self, count, seconds};
 
 #[derive(Debug, clap::Args)]
 pub struct Flags {
-    /// Promote even if some slots have no complete copy; their keys may be missing
+    /// Promote even if some slots have no complete copy, so that their keys may be missing, or if this site is not fit to take over
     #[arg(long)]
     force: bool,
     /// Do not ask for confirmation
@@ -21,20 +21,23 @@ pub struct Flags {
 
 pub(super) fn run(flags: &Flags) -> Result<()> {
     let mut operation = start(&flags.common)?;
-    let deployment = &operation.deployment;
-    if deployment
+    if operation
+        .deployment
         .last_site()
         .is_some_and(|site| !site.is_standby())
     {
         output::line("Nothing to do: this site is not a standby.");
         return Ok(());
     }
+    operation.rehearse();
+    let deployment = &operation.deployment;
     let site = paired(deployment)?;
     print_loss(deployment, site);
     ensure!(
         flags.force || site.missing_slots() == 0,
         "the copy is incomplete; wait for the sync, or pass --force to do without those keys"
     );
+    require_fit(&deployment.facts().standby_unfitness(), flags.force)?;
     output::line(match site.peer_kind() {
         "almandine" => {
             "Plan: make this site active. When the sites meet again, the other one quarantines the writes that are missing here, and follows."
@@ -48,6 +51,9 @@ pub(super) fn run(flags: &Flags) -> Result<()> {
             .silence_ms()
             .is_some_and(|silence_ms| silence_ms < 1500)
         && site.with_link("refused").next().is_none()
+        && site
+            .shards()
+            .all(|it| it.rehearsal.fence_obstacle.is_none())
     {
         output::notice(
             "warning: the source still answers; `almandine standby switch` would lose no write",

@@ -2,10 +2,13 @@
 
 use std::time::{Duration, Instant};
 
+use almandine_cluster::defect::DefectKind;
 use anyhow::{Context, Result, bail, ensure};
 
-use super::{Progress, is_following, link_problems, paired, start, wait_until_writable};
-use crate::deployment::Site;
+use super::{
+    Progress, is_following, link_problems, paired, require_fit, start, wait_until_writable,
+};
+use crate::deployment::{Deployment, Site};
 use crate::interrupt;
 use crate::members::operation::{CommonFlags, Operation};
 use crate::output::{self, count, list};
@@ -20,6 +23,9 @@ The source stays fenced: min-replicas-to-write is raised by 1000000 on its nodes
 
 #[derive(Debug, clap::Args)]
 pub struct Flags {
+    /// Switch even if `almandine status` reports that the standby is not fit to take over
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     pub(super) common: CommonFlags,
 }
@@ -34,6 +40,7 @@ pub(super) fn run(flags: &Flags) -> Result<()> {
             Ok(paired(deployment)?.peer_error().is_none() || began.elapsed() > CONTACT_TIME)
         })?;
     }
+    operation.rehearse();
     let site = paired(&operation.deployment)?;
     ensure!(
         site.epoch == epoch,
@@ -42,6 +49,7 @@ pub(super) fn run(flags: &Flags) -> Result<()> {
     let (is_new, becomes_active) = (!site.is_switching(), site.is_standby());
     if is_new {
         check(site)?;
+        require_fit(&obstacles(&operation.deployment), flags.force)?;
     }
     let (here, there) = (
         "this site".to_owned(),
@@ -108,7 +116,19 @@ fn check(site: Site<'_>) -> Result<()> {
         refusing.is_empty(),
         "the source lacks data that is on {refusing}; see `almandine status`"
     );
+    for node in site.shards() {
+        if let Some(reason) = &node.rehearsal.fence_obstacle {
+            bail!("a switch cannot fence the source of {node}: {reason}; see `almandine status`");
+        }
+    }
     Ok(())
+}
+
+/// Returns what clients would notice after the switch, and what would keep the other site from following.
+fn obstacles(deployment: &Deployment) -> Vec<String> {
+    let facts = deployment.facts();
+    let links = facts.describe_defects(|_, kind| kind == DefectKind::Site);
+    [facts.standby_unfitness(), links].concat()
 }
 
 /// Waits until attempt `number` has ended `epoch`.

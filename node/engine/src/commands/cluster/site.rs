@@ -15,6 +15,7 @@ use crate::cluster::errors::refusal_error;
 use crate::cluster::{ClusterView, DrainState};
 use crate::commands::settings::rights;
 use crate::commands::{Command, CommandResult, NodeCall};
+use crate::node::effects::Effect;
 use crate::replication::Reader;
 
 const FLAGS: Flags = MUTATION.union(Flags::NOSCRIPT).union(Flags::NO_MULTI);
@@ -117,6 +118,18 @@ fn sitelink(call: &mut NodeCall<'_>) -> CommandResult {
     rights::require(call, &["psync", "acl|setuser"])?;
     let args = call.args;
     match args.len() {
+        3 if args.is(2, "rehearse") => {
+            call.reply.integer(call.services.rehearsals().next() as i64);
+            call.services.effects().emit(Effect::Rehearse);
+            Ok(())
+        }
+        3 if args.is(2, "capabilities") => {
+            let site = view.topology.site();
+            let site = site.ok_or_else(|| refuse(SiteRefusal::Unpaired))?;
+            call.reply
+                .bulk(&call.services.site_capabilities(site).encode());
+            Ok(())
+        }
         4 if args.is(2, "report") => exchange_reports(call, &view),
         5 if args.is(2, "forward") => forward(call, &view),
         6 if args.is(2, "attach") => attach(call, &view),

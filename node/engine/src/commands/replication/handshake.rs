@@ -46,7 +46,7 @@ pub(super) fn replconf(call: &mut NodeCall<'_>) -> CommandResult {
     if call.args.is(1, "verify") {
         return super::verify::verify(call);
     }
-    if call.args.is(1, "rehearse") && call.services.cluster().is_some() {
+    if call.args.is(1, "rehearse") {
         return super::rehearsal::answer(call);
     }
     if call.args.is(1, "primary-id") && call.services.cluster().is_some() {

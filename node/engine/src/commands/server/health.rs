@@ -6,7 +6,7 @@ use crate::commands::{Command, CommandResult, NodeCall, Run, help, write_bulks};
 use crate::node::effects::Effect;
 
 fn rehearse(call: &mut NodeCall<'_>) -> CommandResult {
-    let number = call.services.rehearsals().next();
+    let number = call.services.rehearsals().request();
     call.services.effects().emit(Effect::Rehearse);
     call.reply.integer(number as i64);
     Ok(())

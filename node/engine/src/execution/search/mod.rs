@@ -92,6 +92,7 @@ impl Engine {
             .fetch_and(builds.building > 0, Ordering::Relaxed);
         let builds_indexes = &core.node.indexes.is_building;
         builds_indexes.store(builds.building + builds.failed > 0, Ordering::Relaxed);
+        (core.node.indexes.count).store(builds.indexes, Ordering::Relaxed);
         search.settle(|it| core.node.lazyfree.discard(it, 0));
         if !search.jobs.is_empty() {
             search.indexes.wake();

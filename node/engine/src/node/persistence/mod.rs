@@ -46,6 +46,8 @@ pub struct State {
     required_after: Option<Instant>,
     /// Keys loaded from the snapshot at startup, and keys skipped as expired.
     pub loaded: (u64, u64),
+    /// The expected size in bytes of a snapshot of the current dataset.
+    pub snapshot_size: u64,
     /// Progress in bytes while the dataset is loading.
     pub loading: Option<Progress>,
     /// BACKUP.
@@ -129,6 +131,7 @@ impl PersistenceStatus {
                 saved_until: None,
                 required_after: None,
                 loaded: (0, 0),
+                snapshot_size: 0,
                 loading: None,
                 backup: Backup::default(),
                 backed_up_ms: None,

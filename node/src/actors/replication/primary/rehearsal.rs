@@ -3,10 +3,12 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use almandine_cluster::health::Capabilities;
 use almandine_cluster::id::NodeId;
 use almandine_engine::cluster::ClusterView;
 use almandine_engine::node::Node;
 use almandine_engine::replication::demands::Demands;
+use almandine_protocol::Value;
 
 use super::connection::Connection;
 use super::handshake::{UNKNOWN_OPTION, refusal};
@@ -14,13 +16,20 @@ use super::{LinkError, login};
 use crate::actors::handshake::Handshakes;
 use crate::actors::listener::{CLAIM, FULL};
 
-/// Returns the member's demands, unless it runs an earlier release or is busy. `logins` are this node's digests.
+/// Whether the capabilities of a primary should name the users that this node lacks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::actors) enum Users {
+    Compared,
+    Skipped,
+}
+
+/// Returns the member's capabilities, unless it is busy or too old.
 pub(in crate::actors) async fn rehearse_link(
     (node, handshakes): (&Arc<Node>, &Handshakes),
     view: &ClusterView,
     (member, address): (NodeId, SocketAddr),
-    logins: Option<Vec<u8>>,
-) -> Result<Option<Demands>, String> {
+    users: Users,
+) -> Result<Option<Capabilities>, String> {
     let attempt = async {
         let host = address.ip().to_string();
         let mut connection = Connection::dial(node, handshakes, (&host, address.port())).await?;
@@ -34,14 +43,10 @@ pub(in crate::actors) async fn rehearse_link(
         }
         login::authenticate(&mut connection, &node.params(), Some(member)).await?;
         let identity = format!("{}:{member}", view.topology.cluster);
-        let mut words: Vec<&[u8]> = vec![b"REPLCONF", b"rehearse", identity.as_bytes()];
-        if let Some(logins) = &logins {
-            words.extend([b"logins", logins.as_slice()]);
-        }
-        let reply = connection.call(&words).await?;
-        if let Some(demands) = reply.strip_prefix('+').and_then(Demands::parse) {
-            return Ok(Some(demands));
-        }
+        let reply = match ask(&mut connection, node, &identity, users).await? {
+            Ok(capabilities) => return Ok(Some(capabilities)),
+            Err(reply) => reply,
+        };
         match refusal("REPLCONF", &reply) {
             LinkError::NotReady(_) => Ok(None),
             _ if reply.starts_with(UNKNOWN_OPTION) => {
@@ -62,6 +67,55 @@ pub(in crate::actors) async fn rehearse_link(
         }
     };
     attempt.await.map_err(|error| error.to_string())
+}
+
+/// Returns the capabilities of a standalone replica's primary, if that is a standalone node which reports them.
+pub(in crate::actors) async fn rehearse_standalone(
+    (node, handshakes): (&Arc<Node>, &Handshakes),
+    primary: (&str, u16),
+) -> Result<Option<Capabilities>, String> {
+    let attempt = async {
+        let mut connection = Connection::dial(node, handshakes, primary).await?;
+        login::authenticate(&mut connection, &node.params(), None).await?;
+        // Any other server gets no digests of this node's passwords.
+        if ask(&mut connection, node, "-", Users::Skipped)
+            .await?
+            .is_err()
+        {
+            return Ok(None);
+        }
+        Ok(ask(&mut connection, node, "-", Users::Compared).await?.ok())
+    };
+    attempt.await.map_err(|error: LinkError| error.to_string())
+}
+
+/// Returns the capabilities of the node with this `identity`, or else its reply as a line.
+async fn ask(
+    connection: &mut Connection,
+    node: &Node,
+    identity: &str,
+    users: Users,
+) -> Result<Result<Capabilities, String>, LinkError> {
+    let digests = (users == Users::Compared).then(|| {
+        let users = node.logins(node.params().cluster_secret.as_bytes());
+        let logins = users.into_iter().flat_map(|it| it.logins);
+        Vec::from_iter(logins.flat_map(|(digest, _)| digest.to_be_bytes()))
+    });
+    let mut words: Vec<&[u8]> = vec![b"REPLCONF", b"rehearse", identity.as_bytes()];
+    if let Some(digests) = digests.as_deref() {
+        words.extend([b"logins", digests]);
+    }
+    words.extend([b"capabilities".as_slice(), b"yes"]);
+    let reply = connection.query(&words).await?;
+    let text = reply.text().unwrap_or_default();
+    let capabilities = match &reply {
+        Value::Bulk(bytes) => Capabilities::decode(bytes),
+        Value::Simple(_) => {
+            Demands::parse(&text).map(|it| it.complete(&node.params(), &node.capabilities()))
+        }
+        _ => return Ok(Err(format!("-{}", text.escape_debug()).replace("\\'", "'"))),
+    };
+    Ok(capabilities.ok_or_else(|| "the reply is not understood".to_owned()))
 }
 
 /// Logs in to the server that the group follows, as this replica would have to after its promotion.

@@ -1,10 +1,21 @@
 //! Judges the health of a deployment, for `almandine status` and the console.
 
+mod disk;
+mod site;
+mod successor;
+#[cfg(test)]
+mod tests;
+mod text;
+
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::defect::Defect;
+pub use self::disk::{DiskUsage, DiskVitals};
+pub use self::site::{LinkFacts, SiteFacts, SiteLink};
+pub use self::successor::{Capabilities, Parameter, Relation, UserLogins, shortfalls};
+pub use self::text::count;
+use crate::defect::{Defect, DefectKind};
 use crate::id::NodeId;
 
 /// The share of `maxmemory` or `maxclients`, in percent, above which a node is reported.
@@ -69,6 +80,8 @@ pub struct Vitals {
     pub clients: (u64, u64),
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tier: Option<TierVitals>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disk: Option<DiskVitals>,
     /// `maxmemory-policy noeviction`.
     pub refuses_when_full: bool,
     pub has_failed_save: bool,
@@ -82,6 +95,12 @@ pub struct Vitals {
     pub endpoint: Option<EndpointVitals>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub defects: Vec<Defect>,
+    /// Why the other site does not answer this node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub site_error: Option<String>,
+    /// Why a switch could not stop the writes of a Redis or Valkey source.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fence_obstacle: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -91,7 +110,7 @@ pub enum EndpointVitals {
     Clients(u64),
 }
 
-#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TierVitals {
     pub usage: (u64, u64),
@@ -107,6 +126,7 @@ pub struct NodeFacts {
     pub state: State,
     pub owns_keys: bool,
     pub lacks_replica: bool,
+    pub link: Option<LinkFacts>,
     pub vitals: Vitals,
 }
 
@@ -114,6 +134,7 @@ pub struct Facts {
     pub lacks_quorum: bool,
     pub spare_voters: Option<usize>,
     pub unowned_slots: usize,
+    pub site: Option<SiteFacts>,
     pub nodes: Vec<NodeFacts>,
 }
 
@@ -137,6 +158,26 @@ impl Facts {
         })?;
         Some(format!("{} {}", self.nodes[reporter].name, defect.text))
     }
+
+    /// Returns why the standby could not do the job of the active site, as far as this site knows.
+    pub fn standby_unfitness(&self) -> Vec<String> {
+        let is_standby = self.site.as_ref().is_some_and(|it| it.is_standby);
+        self.describe_defects(|node, kind| {
+            kind == DefectKind::Standby || (is_standby && node.owns_keys && kind.impairs_standby())
+        })
+    }
+
+    /// Describes the defects that `is_wanted` selects, each with the name of its node.
+    pub fn describe_defects(
+        &self,
+        is_wanted: impl Fn(&NodeFacts, DefectKind) -> bool,
+    ) -> Vec<String> {
+        let defects = self.defects().map(|(at, defect)| (&self.nodes[at], defect));
+        defects
+            .filter(|(node, defect)| is_wanted(node, defect.kind))
+            .map(|(node, defect)| format!("{} {}", node.name, defect.text))
+            .collect()
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -150,7 +191,11 @@ pub enum Subject {
     Deployment,
 }
 
+/// Joins the names of nodes.
+pub type ListNames = fn(Vec<&str>) -> String;
+
 pub struct Finding {
+    /// `Healthy` marks a note.
     pub health: Health,
     pub subject: Subject,
     pub text: String,
@@ -230,8 +275,8 @@ pub fn is_nearly_full((used, limit): (u64, u64)) -> bool {
     used.saturating_mul(100).checked_div(limit) >= Some(NEARLY_FULL)
 }
 
-/// Returns the findings, the worst first. `list` joins the names of nodes.
-pub fn assess(facts: &Facts, list: fn(Vec<&str>) -> String) -> Vec<Finding> {
+/// Returns the findings, the worst first.
+pub fn assess(facts: &Facts, list: ListNames) -> Vec<Finding> {
     let mut found = Vec::new();
     let mut add = |health, subject, text: &str, remedy| {
         found.push(Finding {
@@ -263,33 +308,59 @@ pub fn assess(facts: &Facts, list: fn(Vec<&str>) -> String) -> Vec<Finding> {
             add(health, Subject::Node(index), text, remedy);
         }
     }
-    for (index, defect) in facts.defects() {
-        let text = format!("{} {}", facts.nodes[index].name, defect.text);
-        let remedy = defect.kind.remedy();
-        add(Health::Degraded, Subject::Defect, &text, remedy);
-    }
     let endpoint_is_used = facts
         .nodes
         .iter()
         .any(|it| matches!(it.vitals.endpoint, Some(EndpointVitals::Clients(1..))));
-    for (applies, text, remedy) in RISKS
-        .iter()
-        .chain(endpoint_is_used.then_some(&MISSING_ENDPOINT))
-    {
-        let nodes = facts.nodes.iter().filter(|it| applies(it));
-        let names = Vec::from_iter(nodes.map(|it| it.name.as_str()));
-        if !names.is_empty() {
-            let text = format!("{text} {}", list(names));
-            add(Health::Degraded, Subject::Deployment, &text, remedy);
-        }
-    }
+    found.extend(check(&MISSING_ENDPOINT, facts, list).filter(|_| endpoint_is_used));
+    found.extend(
+        facts
+            .site
+            .iter()
+            .flat_map(|it| site::assess(it, &facts.nodes, list)),
+    );
+    found.extend(defects_and_disks(facts));
+    found.extend(RISKS.iter().filter_map(|it| check(it, facts, list)));
     if facts.spare_voters == Some(0) && facts.nodes.len() >= VOTERS_MIN {
-        let text = "the quorum cannot lose another voter";
-        let remedy = "Stop no node until more voters are up.";
-        add(Health::Degraded, Subject::Deployment, text, remedy);
+        found.push(Finding {
+            health: Health::Degraded,
+            subject: Subject::Deployment,
+            text: "the quorum cannot lose another voter".to_owned(),
+            remedy: "Stop no node until more voters are up.",
+        });
     }
     found.sort_by_key(|it| std::cmp::Reverse(it.health));
     found
+}
+
+fn check(&(applies, text, remedy): &Risk, facts: &Facts, list: ListNames) -> Option<Finding> {
+    let nodes = facts.nodes.iter().filter(|it| applies(it));
+    let names = Vec::from_iter(nodes.map(|it| it.name.as_str()));
+    (!names.is_empty()).then(|| Finding {
+        health: Health::Degraded,
+        subject: Subject::Deployment,
+        text: format!("{text} {}", list(names)),
+        remedy,
+    })
+}
+
+fn defects_and_disks(facts: &Facts) -> impl Iterator<Item = Finding> {
+    let defects = facts
+        .defects()
+        .map(|(at, it)| (&facts.nodes[at], it.text.clone(), it.kind.remedy()));
+    let disks = facts.nodes.iter().filter_map(|node| {
+        let disk = node.vitals.disk.filter(|it| it.shortfall > 0)?;
+        let text = disk.describe();
+        // A replica that has less space than its primary reports that as a defect.
+        let is_reported = node.vitals.defects.iter().any(|it| it.text == text);
+        (!is_reported).then_some((node, text, DefectKind::Disk.remedy()))
+    });
+    defects.chain(disks).map(|(node, text, remedy)| Finding {
+        health: Health::Degraded,
+        subject: Subject::Defect,
+        text: format!("{} {text}", node.name),
+        remedy,
+    })
 }
 
 fn diagnose(node: &NodeFacts, lacks_quorum: bool) -> Option<(&'static str, &'static str)> {

@@ -1,0 +1,217 @@
+//! Judges the pairing with another site.
+
+use super::text::count;
+use super::{Finding, Health, ListNames, NodeFacts, Subject};
+
+/// A standby that is further behind is reported.
+const LAG_MAX_MS: u64 = 10_000;
+
+/// The pairing, as the node with the most recent Raft state sees it.
+pub struct SiteFacts {
+    pub is_standby: bool,
+    /// 0 until a new standby has reached its source.
+    pub epoch: u64,
+    /// Why the other site does not answer.
+    pub peer_error: Option<String>,
+    pub unpaired_shards: usize,
+    /// The slots of which this standby has no complete copy.
+    pub missing_slots: usize,
+    /// Why the last switch was aborted.
+    pub abort_reason: Option<String>,
+}
+
+/// A primary's link to its counterpart.
+pub struct LinkFacts {
+    pub state: SiteLink,
+    pub problem: Option<String>,
+    pub lag_ms: Option<u64>,
+}
+
+/// The state of the replication link between two counterparts. The active side sees only `Up`, `Syncing` and `Down`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SiteLink {
+    Up,
+    Syncing,
+    /// The stream waits for another shard.
+    Held,
+    /// The source's history is unrelated to the standby's data.
+    Refused,
+    Down,
+}
+
+impl SiteLink {
+    pub const ALL: [SiteLink; 5] = [
+        SiteLink::Up,
+        SiteLink::Syncing,
+        SiteLink::Held,
+        SiteLink::Refused,
+        SiteLink::Down,
+    ];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            SiteLink::Up => "up",
+            SiteLink::Syncing => "syncing",
+            SiteLink::Held => "held",
+            SiteLink::Refused => "refused",
+            SiteLink::Down => "down",
+        }
+    }
+
+    /// Returns `None` for a state of a later release.
+    pub fn from_name(name: &str) -> Option<SiteLink> {
+        SiteLink::ALL.into_iter().find(|it| it.name() == name)
+    }
+}
+
+/// A problem that is reported once for all nodes that have it.
+struct Rule {
+    health: Health,
+    text: &'static str,
+    remedy: &'static str,
+    applies: fn(&NodeFacts) -> bool,
+    reason: fn(&NodeFacts) -> Option<&str>,
+}
+
+/// These are left out while the other site is unreachable, because they follow from that.
+const LINK_RULES: &[Rule] = &[
+    Rule {
+        health: Health::Degraded,
+        text: "the other site is unreachable from",
+        remedy: "Check the network and the standby-* parameters of those nodes.",
+        applies: |node| node.vitals.site_error.is_some(),
+        reason: |node| node.vitals.site_error.as_deref(),
+    },
+    Rule {
+        health: Health::Degraded,
+        text: "the link between the sites is down for",
+        remedy: "Run `almandine status` at the other site. The log of the standby's primary has the reason.",
+        applies: |node| has_link(node, SiteLink::Down) && node.vitals.site_error.is_none(),
+        reason: link_problem,
+    },
+    Rule {
+        health: Health::Degraded,
+        text: "the standby is syncing the shard of",
+        remedy: "Wait until the link is up before you switch or promote.",
+        applies: |node| has_link(node, SiteLink::Syncing),
+        reason: link_problem,
+    },
+    // Every slot migration holds a stream for a moment. If that lasts, the lag is reported.
+    Rule {
+        health: Health::Healthy,
+        text: "the stream from the source is held on",
+        remedy: "It resumes by itself. If that lasts, check the links of the other shards, and stop moving slots at the source.",
+        applies: |node| has_link(node, SiteLink::Held),
+        reason: link_problem,
+    },
+];
+
+/// These outlast the contact with the other site.
+const LASTING_RULES: &[Rule] = &[
+    Rule {
+        health: Health::Degraded,
+        text: "replication has stopped, because the source lacks data that is on",
+        remedy: "To keep the data, run `almandine standby promote`. To quarantine and replace it, repeat `almandine standby follow`.",
+        applies: |node| has_link(node, SiteLink::Refused),
+        reason: |_| None,
+    },
+    Rule {
+        health: Health::Healthy,
+        text: "a switch cannot fence the source of",
+        remedy: "Repair that at the source. Otherwise stop its writers yourself, and run `almandine standby promote`.",
+        applies: |node| node.vitals.fence_obstacle.is_some(),
+        reason: |node| node.vitals.fence_obstacle.as_deref(),
+    },
+];
+
+fn has_link(node: &NodeFacts, state: SiteLink) -> bool {
+    node.link.as_ref().is_some_and(|it| it.state == state)
+}
+
+fn link_problem(node: &NodeFacts) -> Option<&str> {
+    node.link.as_ref()?.problem.as_deref()
+}
+
+impl Rule {
+    fn check(&self, nodes: &[NodeFacts], list: ListNames) -> Option<Finding> {
+        let nodes = Vec::from_iter(nodes.iter().filter(|it| (self.applies)(it)));
+        let reason = (self.reason)(nodes.first()?);
+        let names = list(Vec::from_iter(nodes.iter().map(|it| it.name.as_str())));
+        let mut text = format!("{} {names}", self.text);
+        text.extend(reason.map(|it| format!(": {it}")));
+        Some(finding(self.health, text, self.remedy))
+    }
+}
+
+fn finding(health: Health, text: String, remedy: &'static str) -> Finding {
+    Finding {
+        health,
+        subject: Subject::Deployment,
+        text,
+        remedy,
+    }
+}
+
+/// Returns what keeps the standby from being a current copy.
+pub(super) fn assess(site: &SiteFacts, nodes: &[NodeFacts], list: ListNames) -> Vec<Finding> {
+    let mut found = Vec::from_iter(unreachable_peer(site));
+    // The active site learns the pairs from the standby, so without contact it cannot know of any.
+    if site.unpaired_shards > 0 && (site.is_standby || site.peer_error.is_none()) {
+        let shards = count(site.unpaired_shards as u64, "shard");
+        let text = format!("the standby has no node for {shards}");
+        let remedy = "Start spare nodes at the standby.";
+        found.push(finding(Health::Degraded, text, remedy));
+    }
+    found.extend(LASTING_RULES.iter().filter_map(|it| it.check(nodes, list)));
+    if site.peer_error.is_none() {
+        found.extend(LINK_RULES.iter().filter_map(|it| it.check(nodes, list)));
+        found.extend(high_lag(nodes));
+    }
+    if site.missing_slots > 0 {
+        let slots = count(site.missing_slots as u64, "slot");
+        let text = format!("the standby has no complete copy of {slots}");
+        let remedy =
+            "Wait for the sync. Until then, a switch is refused and a promotion needs --force.";
+        found.push(finding(Health::Degraded, text, remedy));
+    }
+    if let Some(reason) = &site.abort_reason {
+        let text = format!("the last switch was aborted: {reason}");
+        let remedy = "Repair that, and run `almandine standby switch` again.";
+        found.push(finding(Health::Healthy, text, remedy));
+    }
+    found
+}
+
+fn unreachable_peer(site: &SiteFacts) -> Option<Finding> {
+    let error = site.peer_error.as_ref()?;
+    let (peer, remedy) = match (site.is_standby, site.epoch) {
+        (true, 0) => (
+            "source",
+            "Check the network and the standby-* parameters, or repeat `almandine standby follow` with another address.",
+        ),
+        (true, _) => (
+            "active site",
+            "Check the network and the standby-* parameters. If that site is gone, run `almandine standby promote`.",
+        ),
+        (false, _) => (
+            "standby",
+            "Check the network and the standby-* parameters. If that site is gone for good, run `almandine standby detach`.",
+        ),
+    };
+    let text = format!("the {peer} is unreachable: {error}");
+    Some(finding(Health::Degraded, text, remedy))
+}
+
+fn high_lag(nodes: &[NodeFacts]) -> Option<Finding> {
+    let linked = nodes
+        .iter()
+        .filter(|it| has_link(it, SiteLink::Up) || has_link(it, SiteLink::Held));
+    let lags = linked.filter_map(|node| Some((node.link.as_ref()?.lag_ms?, &node.name)));
+    let (lag_ms, name) = lags.max_by_key(|(lag_ms, _)| *lag_ms)?;
+    (lag_ms > LAG_MAX_MS).then(|| {
+        let seconds = lag_ms.div_ceil(1000);
+        let text = format!("the standby is {seconds} s behind in the shard of {name}");
+        let remedy = "Check the bandwidth between the sites, and the standby's CPU and disks.";
+        finding(Health::Degraded, text, remedy)
+    })
+}

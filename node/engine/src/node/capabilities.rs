@@ -1,0 +1,94 @@
+//! Describes this node for the comparison of a primary with its possible successors.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
+
+use almandine_catalog::params::{Params, PasswordHash};
+use almandine_cluster::health::{Capabilities, TierVitals, UserLogins};
+use almandine_cluster::topology::{AckMode, Site};
+use almandine_cluster::view::Verdict;
+
+use super::Node;
+use crate::cluster::Cluster;
+use crate::replication::demands;
+
+impl Node {
+    /// Returns the capabilities without the users, whose digests depend on the receiver.
+    pub fn capabilities(&self) -> Capabilities {
+        let view = self.cluster.as_ref().map(Cluster::cluster_view);
+        let shard = view.as_ref().and_then(|it| it.own_shard());
+        let mut params = Params::clone(&self.params());
+        // A durable shard stays durable under a primary that has not been told so.
+        if shard.is_some_and(|it| it.ack_mode == AckMode::Durable) {
+            params.ack_mode = "durable";
+        }
+        let mut own = demands::configured(&params);
+        let (used, exempt) = self.journal.used_and_exempt();
+        let buffers = self.tier.as_ref().map_or(0, |it| it.store.buffer_memory());
+        own.memory.0 = used.saturating_sub(exempt + buffers) as u64;
+        own.tier = self.tier.as_ref().map(|tier| TierVitals {
+            usage: (tier.store.counters.live.get(), tier.store.capacity()),
+            is_exhausted: tier.is_exhausted(),
+            has_damage: self.has_damaged_values(),
+        });
+        own.clients.0 = self.clients.direct().len() as u64;
+        own.forwarded_clients = params
+            .has_endpoint()
+            .then(|| (self.clients.count() as u64).saturating_sub(own.clients.0));
+        own.disk = self.rehearsals.disk();
+        own.indexes = self.indexes.count.load(Relaxed);
+        // A rebuild after loading is reported without a comparison.
+        own.builds_indexes =
+            self.indexes.is_building.load(Relaxed) && !self.indexes.is_rebuilding.load(Relaxed);
+        let linked = self.replication.replicas().len() as u32;
+        own.replicas = (linked, linked);
+        if let Some((cluster, view)) = self.cluster.as_ref().zip(view) {
+            let (settings, detector) = (cluster.settings.get(), cluster.detector.get());
+            own.libraries = settings.own.and_then(|it| it.libraries);
+            let unapplied = settings.unapplied.iter();
+            own.unapplied = unapplied
+                .map(|(key, it)| (key.to_string(), it.clone()))
+                .collect();
+            let shard = view.shard_id().into_iter();
+            let members = shard.flat_map(|it| view.topology.replicas(it));
+            let verdicts =
+                Vec::from_iter(members.map(|(id, _)| Some(detector.peers.get(&id)?.verdict)));
+            let up = verdicts
+                .iter()
+                .filter(|it| **it == Some(Verdict::Reachable));
+            own.replicas = (linked.min(up.count() as u32), verdicts.len() as u32);
+        }
+        own
+    }
+
+    /// Returns the logins of this node's users, for a node that uses the same `salt`.
+    pub fn logins(&self, salt: &[u8]) -> Vec<UserLogins> {
+        let mut in_use: BTreeMap<Vec<u8>, Vec<PasswordHash>> = BTreeMap::new();
+        for client in self.clients.all() {
+            let profile = client.profile();
+            let passwords = in_use.entry(profile.user.clone()).or_default();
+            let unknown = profile.password.filter(|it| !passwords.contains(it));
+            passwords.extend(unknown);
+        }
+        self.accounts.acl().logins(salt, |user, password| {
+            (in_use.get(&user.name)).is_some_and(|it| it.contains(&password))
+        })
+    }
+
+    /// Returns the capabilities for the other site, with the results of the last rehearsal.
+    pub fn site_capabilities(&self, site: &Site) -> Capabilities {
+        let latest = self.rehearsals.latest();
+        let impairments = latest.defects.iter().filter(|it| it.kind.impairs_standby());
+        let is_rebuilding = self.indexes.is_rebuilding.load(Relaxed);
+        let poll_error = (self.cluster.as_ref()).and_then(|it| it.site.get().error.clone());
+        let own = self.capabilities();
+        Capabilities {
+            users: self.logins(&site.login_salt()),
+            builds_indexes: own.builds_indexes || is_rebuilding,
+            impairments: impairments.map(|it| it.text.clone()).collect(),
+            link_error: poll_error.or_else(|| latest.link_error.clone()),
+            rehearsal: latest.number,
+            ..own
+        }
+    }
+}

@@ -45,6 +45,7 @@ mod replication;
 mod search_frameworks;
 mod sentinel;
 mod standby;
+mod successors;
 mod sync_errors;
 mod threads;
 mod tidy;

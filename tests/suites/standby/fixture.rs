@@ -16,27 +16,27 @@ use almandine_tests::resp::{Client, Value, info_field};
 pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns a plan for nodes with an AOF, on which a busy host causes no failover.
-pub(super) fn plan() -> Plan {
+pub(crate) fn plan() -> Plan {
     Plan::new().args(&["--appendonly", "yes", "--cluster-node-timeout", "5000"])
 }
 
-pub(super) fn foreign_plan(server: Server) -> Plan {
+pub(crate) fn foreign_plan(server: Server) -> Plan {
     Plan::new()
         .server(server)
         .args(&["--repl-diskless-sync-delay", "0"])
 }
 
 /// A group or cluster. In a cluster, node `n` starts in shard `n % shards`, and the first `shards` nodes as primaries.
-pub(super) struct Site(Cluster);
+pub(crate) struct Site(Cluster);
 
 impl Site {
-    pub(super) fn group(plan: Plan, nodes: usize) -> Site {
+    pub(crate) fn group(plan: Plan, nodes: usize) -> Site {
         let site = Site::start(plan.mode(ClusterMode::Group), nodes);
         site.wait_for_replicas(nodes - 1);
         site
     }
 
-    pub(super) fn cluster(plan: Plan, shards: usize, replicas: usize, spares: usize) -> Site {
+    pub(crate) fn cluster(plan: Plan, shards: usize, replicas: usize, spares: usize) -> Site {
         let used = shards * (1 + replicas);
         let site = Site::start(plan.mode(ClusterMode::Cluster), used + spares);
         for shard in 0..shards {
@@ -76,37 +76,37 @@ impl Site {
     }
 
     /// Returns a field of INFO, or nothing if the node lacks it or does not answer.
-    pub(super) fn field(&self, node: usize, name: &str) -> String {
+    pub(crate) fn field(&self, node: usize, name: &str) -> String {
         let info = self.try_call(node, "INFO replication stats").ok();
         let info = info.and_then(|info| info.text()).unwrap_or_default();
         info_field(&info, name).unwrap_or_default().to_owned()
     }
 
     /// Returns the running nodes on which a field has this value.
-    pub(super) fn having(&self, name: &str, value: &str) -> Vec<usize> {
+    pub(crate) fn having(&self, name: &str, value: &str) -> Vec<usize> {
         let mut nodes = self.running();
         nodes.retain(|&node| self.field(node, name) == value);
         nodes
     }
 
     #[track_caller]
-    pub(super) fn await_that(&self, what: &str, holds: impl FnMut() -> bool) {
+    pub(crate) fn await_that(&self, what: &str, holds: impl FnMut() -> bool) {
         assert!(wait_until(TIMEOUT, holds), "timed out waiting for {what}");
     }
 
     #[track_caller]
-    pub(super) fn await_all(&self, what: &str, mut holds: impl FnMut(usize) -> bool) {
+    pub(crate) fn await_all(&self, what: &str, mut holds: impl FnMut(usize) -> bool) {
         self.await_that(what, || self.running().into_iter().all(&mut holds));
     }
 
     #[track_caller]
-    pub(super) fn await_role(&self, role: &str) {
+    pub(crate) fn await_role(&self, role: &str) {
         self.await_all(role, |node| self.field(node, "site_role") == role);
     }
 
     /// Repeats a request until `node` accepts it.
     #[track_caller]
-    pub(super) fn order(&self, node: usize, line: &str) {
+    pub(crate) fn order(&self, node: usize, line: &str) {
         self.await_that(line, || {
             self.try_call(node, line)
                 .is_ok_and(|reply| !reply.is_error())
@@ -115,7 +115,7 @@ impl Site {
 
     /// Repeats a request until any node accepts it, and returns that node.
     #[track_caller]
-    pub(super) fn write(&self, line: &str) -> usize {
+    pub(crate) fn write(&self, line: &str) -> usize {
         let accepts = |&node: &usize| {
             self.try_call(node, line)
                 .is_ok_and(|reply| !reply.is_error())
@@ -130,13 +130,13 @@ impl Site {
 
     /// Makes this site a standby, and waits for the sync. `source` has the arguments of CLUSTER STANDBY FOLLOW.
     #[track_caller]
-    pub(super) fn follow(&self, source: &str) {
+    pub(crate) fn follow(&self, source: &str) {
         self.order(0, &format!("CLUSTER STANDBY FOLLOW {source}"));
         self.await_sync();
     }
 
     #[track_caller]
-    pub(super) fn await_sync(&self) {
+    pub(crate) fn await_sync(&self) {
         self.await_all("the sync", |node| {
             self.field(node, "site_synced_slots") == SLOTS.to_string()
                 && ["", "up"].contains(&self.field(node, "site_link").as_str())
@@ -146,7 +146,7 @@ impl Site {
 
     /// Switches the roles, again if a busy host makes the sites abort.
     #[track_caller]
-    pub(super) fn switch(&self) {
+    pub(crate) fn switch(&self) {
         let node = self.running()[0];
         let state = || {
             let info = self.call(node, "INFO replication").text().expect("text");
@@ -163,15 +163,15 @@ impl Site {
         });
     }
 
-    pub(super) fn kill_all(&mut self) {
+    pub(crate) fn kill_all(&mut self) {
         self.running().into_iter().for_each(|node| self.kill(node));
     }
 
-    pub(super) fn restart_all(&mut self) {
+    pub(crate) fn restart_all(&mut self) {
         (0..self.count()).for_each(|node| self.restart(node).expect("the node restarts"));
     }
 
-    pub(super) fn full_resyncs(&self) -> Vec<String> {
+    pub(crate) fn full_resyncs(&self) -> Vec<String> {
         Vec::from_iter(
             self.running()
                 .into_iter()
@@ -180,13 +180,13 @@ impl Site {
     }
 
     /// Returns the contents of all quarantine files.
-    pub(super) fn quarantined(&self) -> String {
+    pub(crate) fn quarantined(&self) -> String {
         (0..self.count())
             .map(|node| self.files_in(node, "quarantine"))
             .collect()
     }
 
-    pub(super) fn files_in(&self, node: usize, dir: &str) -> String {
+    pub(crate) fn files_in(&self, node: usize, dir: &str) -> String {
         let files = std::fs::read_dir(self.dir(node).path(dir))
             .into_iter()
             .flatten()
@@ -195,13 +195,13 @@ impl Site {
         String::from_utf8_lossy(&Vec::from_iter(files.flatten())).into_owned()
     }
 
-    pub(super) fn addresses(&self) -> Vec<SocketAddr> {
+    pub(crate) fn addresses(&self) -> Vec<SocketAddr> {
         Vec::from_iter((0..self.count()).map(|node| self.address(node)))
     }
 
     /// Waits until the site serves the first `count` keys of a [`Writer`].
     #[track_caller]
-    pub(super) fn await_keys(&self, count: usize) {
+    pub(crate) fn await_keys(&self, count: usize) {
         let mut finder = Finder::new(self.addresses());
         for number in 0..count {
             let read = format!("GET key{number}");
@@ -271,14 +271,14 @@ impl Finder {
 }
 
 /// Sets `key0`, `key1` and so on, each until a node acknowledges it.
-pub(super) struct Writer {
+pub(crate) struct Writer {
     written: Arc<AtomicUsize>,
     is_stopped: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Writer {
-    pub(super) fn start(addresses: &[Vec<SocketAddr>]) -> Writer {
+    pub(crate) fn start(addresses: &[Vec<SocketAddr>]) -> Writer {
         let mut finder = Finder::new(addresses.concat());
         let mut writer = Writer {
             written: Arc::default(),
@@ -300,7 +300,7 @@ impl Writer {
     }
 
     #[track_caller]
-    pub(super) fn await_progress(&self) {
+    pub(crate) fn await_progress(&self) {
         let wanted = self.written.load(Ordering::Relaxed) + 50;
         assert!(
             wait_until(TIMEOUT, || self.written.load(Ordering::Relaxed) >= wanted),
@@ -310,7 +310,7 @@ impl Writer {
 
     /// Returns the number of acknowledged keys.
     #[track_caller]
-    pub(super) fn stop(self) -> usize {
+    pub(crate) fn stop(self) -> usize {
         self.await_progress();
         let written = self.written.clone();
         drop(self);

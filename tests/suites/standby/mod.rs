@@ -2,7 +2,7 @@
 
 mod commands;
 mod endpoint;
-mod fixture;
+pub(crate) mod fixture;
 mod following;
 mod foreign;
 mod forwarding;

@@ -1,0 +1,99 @@
+//! A standby of Redis must do the job of that server.
+
+use almandine_tests::process::{Server, ServerBuilder};
+use almandine_tests::resp::Client;
+
+use crate::operator::fixture::{assert_refused, run, wait_for_status, wait_until_healthy};
+use crate::standby::fixture::{Site, plan};
+
+const COMMON: [&str; 4] = ["--maxmemory", "1gb", "--notify-keyspace-events", "Ex"];
+
+fn differences_are_refused(server: Server) {
+    let source = ServerBuilder::new(server)
+        .args(["--repl-diskless-sync-delay", "0"])
+        .args(COMMON)
+        .run();
+    let source = source.expect("the source starts");
+    let order = |mut client: Client, line| {
+        assert!(!client.line(line).expect("a reply").is_error(), "{line}")
+    };
+    order(
+        source.client(),
+        "ACL SETUSER link on >link +psync +replconf +info +acl|list +config|get +config|set",
+    );
+    order(source.client(), "SETRANGE large 3000000 x");
+    let mut standby = Site::group(
+        plan()
+            .args(&["--standby-user", "link", "--standby-password", "link"])
+            .args(&COMMON),
+        1,
+    );
+    standby.allow_warning("Cannot apply a cluster-wide setting");
+    standby.allow_warning("This node has a defect");
+    standby.follow(&source.address().to_string());
+    let port = standby.port(0);
+    for (node, change, symptom, repair) in [
+        (
+            &source,
+            "CONFIG SET notify-keyspace-events Ee",
+            "has notify-keyspace-events 'xE'",
+            "CONFIG SET notify-keyspace-events Ex",
+        ),
+        (
+            &source,
+            "CONFIG SET maxmemory-policy allkeys-lru",
+            "has maxmemory-policy 'noeviction'",
+            "CONFIG SET maxmemory-policy noeviction",
+        ),
+        (
+            standby.node(0),
+            "CONFIG SET maxmemory 2mb",
+            "smaller maxmemory",
+            "CONFIG SET maxmemory 1gb",
+        ),
+        (
+            &source,
+            "ACL SETUSER app on >app ~* +@all -module|load",
+            "cannot apply user 'app'",
+            "ACL DELUSER app",
+        ),
+        (
+            standby.node(0),
+            "ACL SETUSER default -set",
+            "1 user(s): default",
+            "ACL SETUSER default +@all",
+        ),
+        (
+            &source,
+            "ACL SETUSER link -config|set",
+            "may not run CONFIG SET",
+            "ACL SETUSER link +config|set",
+        ),
+        (
+            &source,
+            "ACL SETUSER link -config|get",
+            "refuses CONFIG GET",
+            "ACL SETUSER link +config|get",
+        ),
+    ] {
+        wait_until_healthy(port, 1);
+        order(node.client(), change);
+        wait_for_status(port, |it| it["warnings"].to_string().contains(symptom));
+        assert_refused(port, "standby switch --dry-run", symptom);
+        order(node.client(), repair);
+    }
+    wait_until_healthy(port, 1);
+    run(port, "standby switch --dry-run").success();
+}
+
+#[test]
+#[ignore = "needs Redis 8"]
+fn a_standby_that_differs_from_redis_is_named_and_not_switched_to() {
+    differences_are_refused(Server::newest_redis());
+}
+
+#[test]
+#[ignore = "needs Valkey"]
+fn a_standby_that_differs_from_valkey_is_named_and_not_switched_to() {
+    differences_are_refused(Server::valkey());
+}

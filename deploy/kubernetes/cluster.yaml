@@ -76,7 +76,7 @@ metadata:
   labels: {app.kubernetes.io/name: almandine-cluster}
   annotations:
     almandine/fixed-values: cluster
-    almandine/pod-checksum: "e70628b7eb0d260885e2d7a3ad0dcc6451f4541a2b59ba34ee765ba23c2ba479"
+    almandine/pod-checksum: "d5e01500d191b5722eb610e0ed062e4cc5a6ada5cf7723e17ddfdfc476897b00"
 spec:
   serviceName: almandine-cluster-nodes
   replicas: 6
@@ -111,7 +111,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: almandine-cluster}
       containers:
         - name: almandine
-          image: "almandine:0.8.4"
+          image: "almandine:0.8.5"
           imagePullPolicy: IfNotPresent
           args:
             - --ack-mode
@@ -189,6 +189,7 @@ spec:
                   - /usr/local/bin/almandine
                   - status
                   - --wait=120
+                  - --rolling
           resources:
             limits:
               memory: 1536Mi

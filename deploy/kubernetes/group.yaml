@@ -77,7 +77,7 @@ metadata:
   labels: {app.kubernetes.io/name: almandine}
   annotations:
     almandine/fixed-values: group mymaster
-    almandine/pod-checksum: "d7f699bb379c669b85b281a0ec46ddb8b6a994cbd0fe891486a01e98dc154da7"
+    almandine/pod-checksum: "395379ec2049aba8c306e9b352ee7da3eafd0f1720ced5add949e19cbbb0a8a3"
 spec:
   serviceName: almandine-nodes
   replicas: 3
@@ -112,7 +112,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: almandine}
       containers:
         - name: almandine
-          image: "almandine:0.8.4"
+          image: "almandine:0.8.5"
           imagePullPolicy: IfNotPresent
           args:
             - --ack-mode
@@ -191,6 +191,7 @@ spec:
                   - /usr/local/bin/almandine
                   - status
                   - --wait=120
+                  - --rolling
           resources:
             limits:
               memory: 1536Mi

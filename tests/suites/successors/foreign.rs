@@ -8,6 +8,58 @@ use crate::standby::fixture::{Site, plan};
 
 const COMMON: [&str; 4] = ["--maxmemory", "1gb", "--notify-keyspace-events", "Ex"];
 
+#[derive(Clone, Copy)]
+enum Side {
+    Source,
+    Standby,
+}
+
+/// A change, what `status` then prints, and the repair.
+const CHANGES: &[(Side, &str, &str, &str)] = &[
+    (
+        Side::Source,
+        "CONFIG SET notify-keyspace-events Ee",
+        "has notify-keyspace-events 'xE'",
+        "CONFIG SET notify-keyspace-events Ex",
+    ),
+    (
+        Side::Source,
+        "CONFIG SET maxmemory-policy allkeys-lru",
+        "has maxmemory-policy 'noeviction'",
+        "CONFIG SET maxmemory-policy noeviction",
+    ),
+    (
+        Side::Standby,
+        "CONFIG SET maxmemory 2mb",
+        "smaller maxmemory",
+        "CONFIG SET maxmemory 1gb",
+    ),
+    (
+        Side::Source,
+        "ACL SETUSER app on >app ~* +@all -module|load",
+        "cannot apply user 'app'",
+        "ACL DELUSER app",
+    ),
+    (
+        Side::Standby,
+        "ACL SETUSER default -set",
+        "1 user(s): default",
+        "ACL SETUSER default +@all",
+    ),
+    (
+        Side::Source,
+        "ACL SETUSER link -config|set",
+        "may not run CONFIG SET",
+        "ACL SETUSER link +config|set",
+    ),
+    (
+        Side::Source,
+        "ACL SETUSER link -config|get",
+        "refuses CONFIG GET",
+        "ACL SETUSER link +config|get",
+    ),
+];
+
 fn differences_are_refused(server: Server) {
     let source = ServerBuilder::new(server)
         .args(["--repl-diskless-sync-delay", "0"])
@@ -32,50 +84,11 @@ fn differences_are_refused(server: Server) {
     standby.allow_warning("This node has a defect");
     standby.follow(&source.address().to_string());
     let port = standby.port(0);
-    for (node, change, symptom, repair) in [
-        (
-            &source,
-            "CONFIG SET notify-keyspace-events Ee",
-            "has notify-keyspace-events 'xE'",
-            "CONFIG SET notify-keyspace-events Ex",
-        ),
-        (
-            &source,
-            "CONFIG SET maxmemory-policy allkeys-lru",
-            "has maxmemory-policy 'noeviction'",
-            "CONFIG SET maxmemory-policy noeviction",
-        ),
-        (
-            standby.node(0),
-            "CONFIG SET maxmemory 2mb",
-            "smaller maxmemory",
-            "CONFIG SET maxmemory 1gb",
-        ),
-        (
-            &source,
-            "ACL SETUSER app on >app ~* +@all -module|load",
-            "cannot apply user 'app'",
-            "ACL DELUSER app",
-        ),
-        (
-            standby.node(0),
-            "ACL SETUSER default -set",
-            "1 user(s): default",
-            "ACL SETUSER default +@all",
-        ),
-        (
-            &source,
-            "ACL SETUSER link -config|set",
-            "may not run CONFIG SET",
-            "ACL SETUSER link +config|set",
-        ),
-        (
-            &source,
-            "ACL SETUSER link -config|get",
-            "refuses CONFIG GET",
-            "ACL SETUSER link +config|get",
-        ),
-    ] {
+    for &(side, change, symptom, repair) in CHANGES {
+        let node = match side {
+            Side::Source => &source,
+            Side::Standby => standby.node(0),
+        };
         wait_until_healthy(port, 1);
         order(node.client(), change);
         wait_for_status(port, |it| it["warnings"].to_string().contains(symptom));

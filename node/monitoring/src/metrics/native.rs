@@ -39,10 +39,7 @@ pub(super) fn write(node: &NodeReport, age: Option<Duration>, out: &mut Expositi
     progress(&node.progress, out);
     backups(&node.persistence.state, out);
     container(out);
-    defects(&node.health, out);
-    if let Some(vitals) = node.health.disk {
-        disk(vitals, out);
-    }
+    rehearsal(&node.health, out);
     if let Some(tier) = &node.tier {
         figures(&tier.gauges, &tier.counters, out);
     }
@@ -122,7 +119,10 @@ fn disk(disk: DiskVitals, out: &mut Exposition) {
     }
 }
 
-fn defects(health: &Health, out: &mut Exposition) {
+fn rehearsal(health: &Health, out: &mut Exposition) {
+    if let Some(vitals) = health.disk {
+        disk(vitals, out);
+    }
     let help = "Defects that would spoil the next failover, by kind.";
     out.family("almandine_defects", Kind::Gauge, help);
     for kind in DefectKind::KNOWN {

@@ -14,10 +14,13 @@ use tokio::time::timeout;
 
 use super::TIMEOUT;
 
+/// Whether the directories are writable, and their volume.
+type Checked = (Result<(), String>, Option<DiskUsage>);
+
 #[derive(Default)]
 pub(super) struct Directories {
     /// A check that has outlasted its rehearsal. No second one starts, so a hung disk holds only one thread.
-    running: Option<JoinHandle<(Result<(), String>, Option<DiskUsage>)>>,
+    running: Option<JoinHandle<Checked>>,
 }
 
 impl Directories {

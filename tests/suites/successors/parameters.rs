@@ -126,12 +126,15 @@ fn harmless_values_go_unnoticed(relation: Relation) {
     // A member can turn on TLS for the bus, but a new node with it cannot join.
     let needs_membership =
         |(name, _): &mut (&str, String)| ["tls-cluster", "endpoint-tls-port"].contains(name);
-    let mut later = Vec::from_iter(settings.extract_if(.., needs_membership));
-    later.push(("clean-cluster-config", "no".to_owned()));
+    let for_a_member = Vec::from_iter(settings.extract_if(.., needs_membership));
     let flags = flags(&settings);
     let args = Vec::from_iter(flags.iter().map(String::as_str));
-    let mut pair = Pair::start(relation, storage(relation), &args);
-    restart(&mut pair, &later).expect("the successor starts");
+    Pair::start(relation, storage(relation), &args).assert_unnoticed_handover();
+    if for_a_member.is_empty() {
+        return;
+    }
+    let mut pair = Pair::start(relation, storage(relation), &[]);
+    restart(&mut pair, &for_a_member).expect("the successor starts");
     pair.await_health();
     pair.assert_unnoticed_handover();
 }

@@ -63,7 +63,6 @@ fn a_standby_without_the_tier_or_an_index_is_refused_also_after_the_active_site_
     let (site, node) = pair.successor_node();
     let restarted = site.restart_with(node, &["--tier-dir", "", "--tier-size", "0"]);
     restarted.expect("the standby starts");
-    pair.allow_warning("Search indexes cannot be built");
     pair.assert_named_and_refused("lacks the tier of the active site");
     pair.assert_named_and_refused("search index");
     pair.kill_primary();

@@ -103,7 +103,11 @@ const REHEARSED: &[(&str, Outcome, Outcome)] = &[
         Refused("the standby is unreachable"),
     ),
     ("sentinel-port={port}", Harmless, Harmless),
-    ("endpoint-tls-port={port}", Harmless, Harmless),
+    (
+        "tls-cluster=yes;endpoint-tls-port={port}",
+        Refused("check tls-cluster"),
+        Harmless,
+    ),
     ("aclfile={other}/password", NoStart, NoStart),
     ("standby-user=other", Harmless, Named("WRONGPASS")),
     ("standby-password=other", Harmless, Named("WRONGPASS")),
@@ -124,12 +128,12 @@ const REHEARSED: &[(&str, Outcome, Outcome)] = &[
     ),
     (
         "tls-ca-cert-file={other}/ca.crt",
-        Named("certificate"),
+        Refused("cannot open a replication link"),
         Harmless,
     ),
     (
         "tls-expected-peer-name=other",
-        Named("replication link"),
+        Refused("cannot open a replication link"),
         Harmless,
     ),
 ];

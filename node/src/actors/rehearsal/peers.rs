@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use almandine_catalog::params::Params;
 use almandine_cluster::defect::{Defect, DefectKind};
 use almandine_cluster::health::{Capabilities, Relation, shortfalls};
 use almandine_cluster::id::NodeId;
@@ -13,6 +14,7 @@ use almandine_cluster::view::Verdict;
 use almandine_engine::cluster::{Cluster, ClusterView, announced};
 use almandine_engine::node::Node;
 use almandine_engine::process::moment::now_ms;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
 
 use super::{NO_REPLY, TIMEOUT};
@@ -133,14 +135,9 @@ async fn check_link(
         false => Users::Skipped,
     };
     let link = rehearse_link((&node, &handshakes), &view, (peer, address), users);
-    let host = bus.ip().to_string();
-    // A bus link may have been opened by the peer, but the endpoint and pub/sub need connections in this direction too.
     let (link, bus_link) = tokio::join!(
         timeout(TIMEOUT, link),
-        timeout(
-            TIMEOUT,
-            connect((&host, bus.port()), &params.bind_source_addr)
-        )
+        timeout(TIMEOUT, reach_bus(bus, &params))
     );
     let defect = |kind, text| Defect {
         kind,
@@ -153,10 +150,24 @@ async fn check_link(
         defect(DefectKind::Replication, text)
     })?;
     let bus_link = bus_link.unwrap_or_else(|_| Err(io::Error::other(NO_REPLY)));
-    bus_link.map(|_| capabilities).map_err(|reason| {
+    bus_link.map(|()| capabilities).map_err(|reason| {
         let text = format!("cannot connect to the bus port {bus}: {reason}");
         defect(DefectKind::Bus, text)
     })
+}
+
+/// A bus link may have been opened by the peer, but the endpoint and pub/sub need connections in this direction too.
+async fn reach_bus(bus: SocketAddr, params: &Params) -> io::Result<()> {
+    let host = bus.ip().to_string();
+    let mut socket = connect((&host, bus.port()), &params.bind_source_addr).await?;
+    if params.tls_cluster {
+        return Ok(());
+    }
+    // After a byte that starts no TLS handshake, the peer either greets or hangs up. The unread rest of its greeting
+    // makes the close a reset, which the peer does not count as a bad greeting.
+    socket.write_u8(0).await?;
+    let greeting = socket.read_u8().await.map(drop);
+    greeting.map_err(|_| io::Error::other("it hangs up; check tls-cluster on both nodes"))
 }
 
 /// Compares a standalone replica with its primary, whose place `almandine failover` can give it.

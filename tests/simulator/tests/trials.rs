@@ -103,12 +103,14 @@ simulations! {
             ("IgnoredReceipt", "crash-points --only endpoint-requests/none --points forwarded", "not linearizable"),
             ("UnheldStream", "crash-points --only site-loss-cut-target/cluster/durable --points last", "the promotion has lost"),
             ("UncheckedRestart", "crash-points --only site-loss-late-contact", "both sites were writable"),
-            ("UnrecordedResync", "crash-points --only site-follow-alone/group/durable --points appendonlydir", "to converge"),
+            ("UnrecordedResync", "crash-points --only site-follow-alone/group/durable --points base.rdb", "to converge"),
             ("EarlyYield", "crash-points --only site-switch-slow-stream/group/durable --points last", "must be Present"),
             ("SkippedQuarantine", "crash-points --only site-loss-cut-source/cluster/durable --points last", "in no quarantine file"),
         ] {
-            let (has_passed, output) = simulate(&format!("{line} --plant {bug}"));
-            assert!(!has_passed && output.contains(symptom), "{bug}: {output}");
+            // Under one seed, a timer can fire within the few milliseconds in which a crash exposes the bug.
+            let mut runs = (0..5).map(|seed| simulate(&format!("{line} --plant {bug} --seed {seed}")));
+            let (_, output) = runs.find(|(has_passed, _)| !has_passed).unwrap_or_default();
+            assert!(output.contains(symptom), "{bug}: {output}");
         }
     }
 }

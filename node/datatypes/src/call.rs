@@ -55,6 +55,16 @@ impl<'a> Call<'a> {
         }
     }
 
+    /// Returns what a command may hold before it changes or replies anything: `maxmemory`, on a node that limits the
+    /// replies of normal clients.
+    pub(crate) fn intermediate_bytes_max(&self) -> Option<usize> {
+        let maxmemory = self.params.maxmemory;
+        let limits_replies = self.params.output_limit(false).hard > 0
+            || self.params.maxmemory_clients.to_bytes(maxmemory).is_some();
+        (limits_replies && maxmemory > 0 && !self.origin.is_replay())
+            .then(|| usize::try_from(maxmemory).unwrap_or(usize::MAX))
+    }
+
     /// Calls `each` for the keys at arguments `first`, `first + step`, and so on. Keys are prefetched in groups so that
     /// their cache misses overlap.
     pub fn for_keys(

@@ -85,6 +85,7 @@ pub enum Error {
     PathTooDeep,
     PatternTooLarge,
     TooManyMatches,
+    ExceedsMemory,
     Exhausted,
     /// A [`Projection`] where a [`Path`] is needed.
     Projection,
@@ -122,6 +123,9 @@ impl fmt::Display for Error {
                 "regular expression is longer than {} KiB or compiles to more than {} MiB",
                 PATTERN_MAX >> 10,
                 COMPILED_MAX >> 20
+            ),
+            Error::ExceedsMemory => f.write_str(
+                "memory limit exceeded: the values that a path computes must fit in maxmemory",
             ),
             Error::TooManyMatches => write!(
                 f,

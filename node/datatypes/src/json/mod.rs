@@ -58,6 +58,9 @@ fn evaluator(call: &Call<'_>) -> Evaluator {
         };
         evaluator.limit_matches(call.params.maxmemory as usize / bytes);
     }
+    if let Some(bytes) = call.intermediate_bytes_max() {
+        evaluator.limit_memory(bytes);
+    }
     evaluator
 }
 

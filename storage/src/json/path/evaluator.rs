@@ -31,6 +31,10 @@ pub struct Evaluator {
     pub(super) levels: usize,
     /// The number of matches that fit in memory.
     matches_max: usize,
+    /// The number of matches that is allowed in any document.
+    matches_base: usize,
+    /// The limit on the size of a computed value, and on that of a function's arguments.
+    bytes_max: usize,
 }
 
 #[derive(Debug)]
@@ -46,7 +50,7 @@ pub struct Query<'a, 'e> {
     pub(super) evaluator: &'e mut Evaluator,
     /// The values in the lists that exist for this document.
     pub(super) kept: usize,
-    /// Their limit, once they have exceeded [`MATCHES_BASE`].
+    /// Their limit, once they have exceeded the number that is allowed in any document.
     kept_max: Option<usize>,
 }
 
@@ -83,12 +87,20 @@ impl Evaluator {
             has_portable_paths: true,
             levels: 0,
             matches_max: usize::MAX,
+            matches_base: MATCHES_BASE,
+            bytes_max: usize::MAX,
         }
     }
 
     /// Limits a client's matches beyond the number that is always allowed.
     pub fn limit_matches(&mut self, count: usize) {
         self.matches_max = count;
+    }
+
+    /// Limits computed values to `bytes`, and applies the limit on matches to any number of them.
+    pub fn limit_memory(&mut self, bytes: usize) {
+        self.bytes_max = bytes;
+        self.matches_base = MATCHES_BASE.min(self.matches_max);
     }
 
     pub fn on<'a>(&mut self, document: &'a Json) -> Query<'a, '_> {
@@ -121,7 +133,7 @@ impl Query<'_, '_> {
     #[inline]
     pub(super) fn keep(&mut self, count: usize) -> Result<(), Error> {
         self.kept += count;
-        if self.kept <= MATCHES_BASE || self.evaluator.dialect == Dialect::Journal {
+        if self.kept <= self.evaluator.matches_base || self.evaluator.dialect == Dialect::Journal {
             return Ok(());
         }
         let limit = || {
@@ -130,6 +142,13 @@ impl Query<'_, '_> {
         (self.kept <= *self.kept_max.get_or_insert_with(limit))
             .then_some(())
             .ok_or(Error::TooManyMatches)
+    }
+
+    /// Checks that intermediate results may take `bytes`.
+    pub(super) fn check_size(&self, bytes: usize) -> Result<(), Error> {
+        (bytes <= self.evaluator.bytes_max)
+            .then_some(())
+            .ok_or(Error::ExceedsMemory)
     }
 
     /// Charges for one lookup in `value`, or for skipping it.

@@ -51,6 +51,15 @@ impl Operand<'_> {
         }
     }
 
+    /// Returns the bytes that the operand holds outside the document.
+    fn own_size(&self) -> usize {
+        match self {
+            Operand::Nodes(nodes) => size_of_val::<[JsonRef<'_>]>(nodes),
+            Operand::Computed(value) | Operand::List(value) => value.view().text_len(),
+            _ => 0,
+        }
+    }
+
     pub(super) fn number(&self) -> Option<Number> {
         self.single()?.number()
     }
@@ -144,9 +153,12 @@ impl<'a> Walk<'a, '_, '_> {
             }
             Expression::Call(function, arguments) => {
                 self.query.spend(KEEP_STEPS)?;
-                let mut values = Vec::with_capacity(arguments.len());
+                let (mut values, mut bytes) = (Vec::with_capacity(arguments.len()), 0);
                 for argument in arguments {
-                    values.push(self.evaluate(argument, current)?);
+                    let value = self.evaluate(argument, current)?;
+                    bytes += value.own_size();
+                    self.query.check_size(bytes)?;
+                    values.push(value);
                 }
                 function.call(self.query, &values)?
             }

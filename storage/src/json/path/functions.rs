@@ -56,6 +56,7 @@ fn copy(
     if out.len() + value.text_len() > TEXT_MAX {
         return Err(Error::TooLarge);
     }
+    query.check_size(out.len() + value.text_len())?;
     value.write(margin..value.text_len() - margin, out);
     Ok(())
 }
@@ -222,8 +223,10 @@ fn append<'a>(
     receiver: &Operand<'_>,
     added: &[Operand<'_>],
 ) -> Result<Operand<'a>, Error> {
-    let mut values = Vec::new();
+    let (mut values, mut bytes) = (Vec::new(), 0);
     for operand in added {
+        bytes += operand.each().map(JsonRef::text_len).sum::<usize>();
+        query.check_size(bytes)?;
         values.push(match operand {
             Operand::Nothing => return Ok(Operand::Nothing),
             Operand::Nodes(nodes) if nodes.len() > 1 => {

@@ -66,7 +66,6 @@ fn a_reply_stops_growing_at_the_limit_of_its_client() {
     let requests = [
         "MGET string*500",
         "HMGET hash f*500",
-        "HGETEX hash FIELDS 500 f*500",
         "ARMGET array 0*500",
         "XREAD STREAMS stream*500 0*500",
         "JSON.MGET json*500 .",
@@ -113,7 +112,8 @@ fn writes_finish_although_their_replies_are_lost() {
         assert_eq!(ok(&node, "GET n").text(), Some(count.to_string()));
         assert_eq!(figure(&node, counter), count);
     }
-    assert!(run(&mut node.client(), "HGETEX hash EX 1000 FIELDS 500 f*500").is_none());
+    let getex = format!("HGETEX hash EX 1000 FIELDS 20{}", " f".repeat(20));
+    assert!(run(&mut node.client(), &getex).is_none());
     assert_ne!(
         ok(&node, "HTTL hash FIELDS 1 f"),
         Value::Array(vec![Value::Integer(-1)])
@@ -159,7 +159,8 @@ fn results_that_are_not_sent_may_be_as_large_as_maxmemory() {
     assert_eq!(ok(&node, &script("", 20)), Value::Integer(20));
     assert_refused(&node, &script("", 50));
     let write = "redis.call('DEL','set')";
-    assert_eq!(ok(&node, &script(write, 50)), Value::Integer(50));
+    assert_refused(&node, &script(write, 50));
+    assert_refused(&node, "HGETEX hash FIELDS 500 f*500");
     assert_refused(&node, "RPUSH list ring*500; SORT list BY st* ALPHA");
 }
 
@@ -193,6 +194,34 @@ fn queries_of_time_series_decode_only_what_can_be_delivered() {
         "TS.RANGE s - + COUNT 100000",
     ] {
         ok(&node, line);
+    }
+}
+
+#[test]
+fn json_paths_hold_no_more_than_maxmemory() {
+    let zeros = |count| vec!["0"; count].join(",");
+    let million = format!("$[{0}][{0}]", zeros(1000));
+    let strings = |count| vec!["$[0]"; count].join(",");
+    for (limit, _) in LIMITS {
+        let node = start_with_values(limit);
+        ok(&node, "JSON.SET nested . [[1]]");
+        let before = peak_resident(&node);
+        for line in [
+            format!("JSON.GET nested {million}"),
+            format!("JSON.NUMINCRBY nested {million} 1"),
+            format!("JSON.GET json concat({})", strings(250)),
+            format!("JSON.GET json $.append({})", strings(250)),
+            format!("JSON.GET json $.append($[{}])", zeros(250)),
+        ] {
+            let reply = run(&mut node.client(), &line).and_then(|it| it.text());
+            let is_refused = reply.as_ref().is_some_and(|it| it.contains("maxmemory"));
+            assert!(is_refused, "{line:.80}: {reply:.80?}");
+            let growth = peak_resident(&node) - before;
+            assert!(growth < 48 * MIB, "{line:.80}: {growth} bytes");
+        }
+        assert_eq!(ok(&node, "JSON.GET nested"), Value::bulk("[[1]]"));
+        ok(&node, &format!("JSON.GET nested $[{0}][{0}]", zeros(300)));
+        ok(&node, &format!("JSON.GET json concat({})", strings(4)));
     }
 }
 

@@ -1,5 +1,6 @@
 //! HGETEX: reads hash fields and updates their TTL.
 
+use almandine_catalog::CommandError;
 use almandine_storage::{Hash, StrRef};
 
 use crate::field_ttl::ElementKind::Fields;
@@ -13,6 +14,7 @@ pub(super) fn hgetex(call: &mut Call<'_>) -> CommandResult {
     Fields.check_type(call.keys, key)?;
     let Options { ttl, arg_range, .. } = Options::parse_get(call)?;
     let fields = || args.from(arg_range.start).take(arg_range.len());
+    let bytes_max = call.intermediate_bytes_max().unwrap_or(usize::MAX);
     if arg_range.len() > 2
         && !call.origin.is_replay()
         && let Some(hash) = call.keys.elements(key, fields()).get_mut::<Hash>()?
@@ -21,6 +23,10 @@ pub(super) fn hgetex(call: &mut Call<'_>) -> CommandResult {
         for field in fields() {
             end += hash.get(field).map_or(0, StrRef::len);
             repeats.record(field, end)?;
+        }
+        // A script gets the whole reply of a write.
+        if end > bytes_max {
+            return Err(CommandError::REPLY_TOO_LARGE);
         }
     }
     let db = &mut *call.keys;

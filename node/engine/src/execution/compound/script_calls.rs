@@ -68,8 +68,10 @@ impl Compounds<'_> {
                 false => self.core.keyspace.changes.writes.take(),
             },
         );
-        // A script that has written is not stopped halfway, and a replayed one has passed the limits of its primary.
-        let reply_max = match run.has_written || self.core.keyspace.origin.is_replay() {
+        // The reply to a write can be the only copy of what it has removed. A replayed script has passed the limits of
+        // its primary.
+        let is_write = command.flags.contains(Flags::WRITE);
+        let reply_max = match is_write || self.core.keyspace.origin.is_replay() {
             true => usize::MAX,
             false => {
                 ReplyLimit::of(&self.core.params, session).intermediate_bytes(&self.core.params)

@@ -13,7 +13,9 @@ use serde::{Deserialize, Serialize};
 
 pub use self::disk::{DiskUsage, DiskVitals};
 pub use self::site::{LinkFacts, SiteFacts, SiteLink};
-pub use self::successor::{Capabilities, Parameter, Relation, UserLogins, shortfalls};
+pub use self::successor::{
+    Capabilities, Parameter, Relation, UserLogins, shortfalls, shortfalls_without_report,
+};
 pub use self::text::count;
 use crate::defect::{Defect, DefectKind};
 use crate::id::NodeId;

@@ -87,12 +87,11 @@ impl Capabilities {
         rmp_serde::from_slice(bytes).ok()
     }
 
-    /// Takes this primary to have the data that `candidate` has, within its limit. It stands in for a current report,
-    /// which a primary that is lost or runs an earlier release does not give.
+    /// Takes this primary to have the libraries and indexes that `candidate` has. It stands in for a current report, which
+    /// a primary that is lost or runs an earlier release does not give.
     #[must_use]
-    pub fn with_data_of(self, candidate: &Capabilities) -> Capabilities {
+    pub fn with_definitions_of(self, candidate: &Capabilities) -> Capabilities {
         Capabilities {
-            memory: (candidate.memory.0.min(self.maxmemory()), self.memory.1),
             libraries: candidate.libraries,
             indexes: candidate.indexes,
             ..self
@@ -117,6 +116,13 @@ impl Capabilities {
 
     fn excess_memory(&self) -> u64 {
         self.memory.0.saturating_sub(self.maxmemory())
+    }
+
+    fn describe_eviction(&self, cause: &str) -> String {
+        let (used, limit) = (bytes(self.memory.0), bytes(self.memory.1));
+        format!(
+            "{cause} and would evict keys or refuse writes: it uses {used} with maxmemory {limit}"
+        )
     }
 }
 
@@ -169,6 +175,16 @@ pub fn shortfalls(
         .collect()
 }
 
+/// Returns the [`shortfalls`] of a standby that has no report from the active site. It cannot know whether that site
+/// was evicting keys too, so any excess over `maxmemory` counts.
+pub fn shortfalls_without_report(standby: &Capabilities) -> Vec<Defect> {
+    let cause = "has no report of the active site's memory, exceeds its own limit";
+    let excess = (standby.excess_memory() > 0 && !standby.can_spill())
+        .then(|| Defect::new(DefectKind::Limits, standby.describe_eviction(cause)));
+    let others = shortfalls(standby, standby, Relation::Standby);
+    excess.into_iter().chain(others).collect()
+}
+
 struct Pair<'a> {
     primary: &'a Capabilities,
     candidate: &'a Capabilities,
@@ -189,7 +205,7 @@ impl Pair<'_> {
         if candidate.can_spill() || !is_nearly_full(candidate.memory) {
             return None;
         }
-        let (used, limit) = candidate.memory;
+        let (_, limit) = candidate.memory;
         // The default size of a tier depends on the free space at startup.
         let needed = primary
             .maxmemory()
@@ -212,11 +228,7 @@ impl Pair<'_> {
         } else {
             return None;
         };
-        Some(format!(
-            "{cause} and would evict keys or refuse writes: it uses {} with maxmemory {}",
-            bytes(used),
-            bytes(limit)
-        ))
+        Some(candidate.describe_eviction(&cause))
     }
 
     fn replicas(&self) -> Option<String> {

@@ -65,9 +65,17 @@ fn a_successor_with_space_or_with_the_same_full_cache_is_fit() {
 
 #[test]
 fn without_a_report_a_node_still_finds_that_its_copy_does_not_fit() {
-    let judge = |own: Capabilities| shortfall(&own.clone().with_data_of(&own), &own);
-    assert!(judge(node(400, 200, None)).contains("more memory"));
-    assert_eq!(judge(node(205, 200, None)), "");
+    let is_fit = |own| shortfalls_without_report(&own).is_empty();
+    assert!(!is_fit(node(201, 200, None)));
+    assert!(is_fit(node(199, 200, None)) && is_fit(node(400, 0, None)));
+    assert!(is_fit(node(201, 200, Some((300, 1000)))));
+}
+
+#[test]
+fn the_loss_of_its_primary_does_not_make_a_successor_fit() {
+    let successor = node(105, 100, None);
+    let last_report = node(90, 100, None).with_definitions_of(&successor);
+    assert!(shortfall(&last_report, &successor).contains("more memory"));
 }
 
 #[test]

@@ -4,7 +4,7 @@ use almandine_cluster::health::Relation;
 use almandine_probe::free_port;
 use almandine_storage::Rng;
 use almandine_tests::process::{Directory, TestNode, wait_until};
-use almandine_tests::resp::{Client, Value};
+use almandine_tests::resp::{Client, Value, info_field};
 use almandine_tests::sys::{Tmpfs, free_space};
 
 use super::application::LIBRARY;
@@ -71,6 +71,29 @@ fn a_standby_without_the_tier_or_an_index_is_refused_also_after_the_active_site_
     assert_eq!(exit_code(&refusal), Some(1));
     let forced = pair.tool_at_successor("standby promote --yes --force");
     assert_eq!(exit_code(&forced), Some(0), "{forced:?}");
+}
+
+#[test]
+fn a_restarted_standby_slightly_above_its_maxmemory_is_not_promoted() {
+    let mut pair = Pair::start(Relation::Standby, Storage::Memory, &[]);
+    pair.kill_primary();
+    let (site, node) = pair.successor_node();
+    site.restart_with(node, &[]).expect("the standby starts");
+    let dry_run = || pair.tool_at_successor("standby promote --dry-run");
+    pair.until("a fit standby", || exit_code(&dry_run()) == Some(0));
+    let info = pair.successor().line("INFO memory").expect("a reply");
+    let info = info.text().expect("a string");
+    let number = |name| info_field(&info, name).and_then(|it| it.parse::<u64>().ok());
+    let used = number("used_memory").zip(number("mem_not_counted_for_evict"));
+    let limit = used.map(|(all, exempt)| (all - exempt) / 100 * 95);
+    let limit = limit.expect("the fields").to_string();
+    order(
+        &mut pair.successor(),
+        &["CONFIG", "SET", "maxmemory", &limit],
+    );
+    let refusal = pair.tool_at_successor("standby promote --yes");
+    assert!(refusal.err.contains("would evict keys"), "{refusal:?}");
+    assert_eq!(exit_code(&refusal), Some(1));
 }
 
 #[test]

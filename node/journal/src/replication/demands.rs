@@ -113,14 +113,13 @@ impl Demands {
         };
         Capabilities {
             parameters: configured(&assumed).parameters,
-            memory: (0, self.maxmemory),
+            memory: (own.memory.0.min(self.maxmemory), self.maxmemory),
             clients: (self.clients, self.maxclients),
             required_replicas: self.replicas,
             users: vec![UserLogins::default(); self.lacking_users.min(COUNTED_USERS_MAX)],
             builds_indexes: self.builds_indexes,
             ..own.clone()
         }
-        .with_data_of(own)
     }
 }
 

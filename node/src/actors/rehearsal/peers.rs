@@ -85,7 +85,7 @@ impl Peers {
         own.replicas.0 = (shard_peers(view).count() as u32).saturating_sub(1);
         let needed = report.or_else(|| {
             let (_, last) = self.primary.take().filter(|(known, _)| *known == primary)?;
-            Some(last.with_data_of(&own))
+            Some(last.with_definitions_of(&own))
         })?;
         let (_, needed) = self.primary.insert((primary, needed));
         Some(shortfalls(needed, &own, Relation::Replica))

@@ -4,7 +4,9 @@ use std::io;
 use std::time::Duration;
 
 use almandine_cluster::defect::{Defect, DefectKind};
-use almandine_cluster::health::{Capabilities, Relation, count, shortfalls};
+use almandine_cluster::health::{
+    Capabilities, Relation, count, shortfalls, shortfalls_without_report,
+};
 use almandine_cluster::topology::{ExternalPrimary, SettingKind, Site};
 use almandine_engine::cluster::ClusterView;
 use almandine_engine::node::Node;
@@ -102,21 +104,22 @@ impl OtherSite {
         }
         let own = node.site_capabilities(site);
         if site.is_standby() {
-            let active = (theirs.cloned()).unwrap_or_else(|| self.assume_active(&view, &own));
-            let found = shortfalls(&active, &own, Relation::Standby).into_iter();
+            let found = match theirs.cloned().or_else(|| self.last_report(&view, &own)) {
+                Some(active) => shortfalls(&active, &own, Relation::Standby),
+                None => shortfalls_without_report(&own),
+            };
             let as_standby = |it: Defect| Defect::new(DefectKind::Standby, it.text);
-            outcome.defects.extend(found.map(as_standby));
+            outcome.defects.extend(found.into_iter().map(as_standby));
         } else if let Some(theirs) = theirs {
             outcome.defects.extend(judge_standby(&own, theirs, peer));
         }
         Some(outcome)
     }
 
-    /// Returns what a silent active site needs. Without any report, the standby can still find that it would not carry
-    /// its own copy.
-    fn assume_active(&self, view: &ClusterView, own: &Capabilities) -> Capabilities {
-        let last = self.active.as_ref().map_or(own, |(_, it)| it);
-        let mut active = last.clone().with_data_of(own);
+    /// Returns what a silent active site needs, if it has ever reported that.
+    fn last_report(&self, view: &ClusterView, own: &Capabilities) -> Option<Capabilities> {
+        let (_, last) = self.active.as_ref()?;
+        let mut active = last.clone().with_definitions_of(own);
         // The copy of a cluster-wide user may be more recent than the report.
         let settings = view.topology.settings();
         (active.users).retain(|it| {
@@ -124,25 +127,24 @@ impl OtherSite {
                 .get(&SettingKind::User.key(it.name.as_bytes()))
                 .is_none()
         });
-        active
+        Some(active)
     }
 }
 
 fn judge_standby(own: &Capabilities, standby: &Capabilities, at: &ExternalPrimary) -> Vec<Defect> {
     let describe = |kind, text| Defect::new(kind, format!("reports that the standby {at} {text}"));
-    let found = shortfalls(own, standby, Relation::Standby).into_iter();
-    let texts = found.map(|it| it.text).chain(standby.impairments.clone());
+    let found = shortfalls(own, standby, Relation::Standby);
+    let lacks_space = found.iter().any(|it| it.kind == DefectKind::Disk);
+    let texts = found.into_iter().map(|it| it.text);
+    let texts = texts.chain(standby.impairments.clone());
     let mut defects = Vec::from_iter(texts.map(|it| describe(DefectKind::Standby, it)));
     let (up, wanted) = standby.replicas;
     if up < wanted {
         let text = format!("has only {up} of {} up", count(wanted.into(), "replica"));
         defects.push(describe(DefectKind::Reserves, text));
     }
-    // A disk that is too full for a rewrite is among the shortfalls, unless the active site's is too.
-    let disk = standby.disk.filter(|it| it.shortfall > 0);
-    let warning = disk.map(|it| describe(DefectKind::Reserves, it.describe()));
-    let warning = warning.filter(|it| defects.iter().all(|known| known.text != it.text));
-    defects.extend(warning);
+    let disk = standby.disk.filter(|it| it.shortfall > 0 && !lacks_space);
+    defects.extend(disk.map(|it| describe(DefectKind::Reserves, it.describe())));
     defects
 }
 

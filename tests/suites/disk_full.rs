@@ -2,6 +2,7 @@
 //! space is freed.
 
 use std::fs;
+use std::ops::Range;
 use std::thread;
 use std::time::Duration;
 
@@ -415,4 +416,68 @@ fn growth_before_a_restart_counts_toward_the_next_rewrite() {
         &mut client,
         &["aof_rewrites:1", "aof_last_bgrewrite_status:ok"],
     );
+}
+
+/// Waits until the space that the node needs for its next rewrite is in `range`, in MiB.
+#[track_caller]
+fn wait_for_needed_space(client: &mut Client, range: Range<u64>) {
+    let mut needed = None;
+    let is_reached = wait_until(TIMEOUT, || {
+        client.line("HEALTH REHEARSE").expect("a reply");
+        let info = client.line("INFO health").expect("a reply");
+        let info = info.text().expect("a string reply");
+        needed = info_field(&info, "disk_needed_bytes").and_then(|it| it.parse::<u64>().ok());
+        needed.is_some_and(|it| range.contains(&(it >> 20)))
+    });
+    assert!(is_reached, "{needed:?} is not in {range:?}");
+}
+
+#[test]
+fn the_needed_space_covers_data_that_short_commands_add_and_survives_a_restart() {
+    let dir = Directory::new();
+    let start = || {
+        let start = ServerBuilder::new(Server::Almandine).dir(&dir);
+        let start = start.args(["--appendonly", "yes", "--save", ""]);
+        start.run().unwrap_or_else(|error| panic!("{error}"))
+    };
+    let mut node = start();
+    let mut client = node.client();
+    let for_each_key = |client: &mut Client, line: &str| {
+        for key in 0..2000 {
+            let reply = client.line(&line.replace('#', &key.to_string()));
+            assert!(!reply.expect("a reply").is_error());
+        }
+    };
+    for_each_key(&mut client, "SETRANGE a# 10000 x");
+    wait_for_needed_space(&mut client, 20..50);
+    client.line("BGREWRITEAOF").expect("a reply");
+    wait_for_base(&mut client, 1000);
+    wait_for_needed_space(&mut client, 0..8);
+    for_each_key(&mut client, "COPY a# b#");
+    wait_for_needed_space(&mut client, 20..35);
+    node.kill();
+    wait_for_needed_space(&mut start().client(), 15..35);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_series_that_is_larger_on_disk_than_in_memory_is_measured_while_its_base_fits() {
+    let dir = Directory::new();
+    let _volume = sys::Tmpfs::mount(&dir.path(""), 32 << 20);
+    let start = ServerBuilder::new(Server::Almandine).dir(&dir).args([
+        "--appendonly",
+        "yes",
+        "--rdbcompression",
+        "no",
+    ]);
+    let node = start.run().unwrap_or_else(|error| panic!("{error}"));
+    let mut client = node.client();
+    client.line("TS.CREATE s UNCOMPRESSED").expect("a reply");
+    for first in (0..600_000).step_by(1000) {
+        let samples = String::from_iter((first..first + 1000).map(|it| format!(" s {it} 1")));
+        let reply = client.line(&format!("TS.MADD{samples}"));
+        assert!(!reply.expect("a reply").is_error());
+    }
+    wait_for_needed_space(&mut client, 8..16);
+    assert!(!node.log().contains("rewrite terminated with error"));
 }

@@ -335,6 +335,7 @@ impl Core {
             .indexes
             .is_rebuilding
             .store(self.has_indexes(), Ordering::Relaxed);
+        self.node.indexes.bytes.store(0, Ordering::Relaxed);
     }
 
     /// Makes tracking clients drop their caches, because the keys may now be written on another node.

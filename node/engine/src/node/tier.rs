@@ -85,6 +85,18 @@ impl NodeTier {
 }
 
 impl Node {
+    /// Returns the bytes that keys and values take in memory and in the tier, approximately. `empty_memory` is what the
+    /// process had allocated before it loaded any key.
+    pub fn dataset_size(&self, empty_memory: usize) -> u64 {
+        let (used, exempt) = self.journal.used_and_exempt();
+        let (_, backlog) = self.journal.backlog();
+        let (cold, buffers) = self.tier.as_ref().map_or((0, 0), |tier| {
+            (tier.store.counters.live.get(), tier.store.buffer_memory())
+        });
+        let memory = used.saturating_sub(exempt + backlog + buffers + empty_memory) as u64;
+        memory.saturating_sub(self.indexes.bytes.load(Relaxed)) + cold
+    }
+
     #[must_use]
     pub fn with_tier(self, store: Option<Arc<Tier>>) -> Self {
         let tier = store.map(|store| NodeTier {

@@ -17,6 +17,8 @@ pub struct IndexStatus {
     /// Whether any is being built, also a new one.
     pub is_building: AtomicBool,
     pub count: AtomicU64,
+    /// Their memory, about a second ago. A snapshot does not hold it.
+    pub bytes: AtomicU64,
 }
 
 /// Returns the capabilities of an empty node with these parameters.

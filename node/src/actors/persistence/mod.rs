@@ -146,7 +146,8 @@ impl PersistenceActor {
         shard: Addr<ShardActor>,
         exit_guard: ExitGuard,
     ) -> Result<Self, LogError> {
-        let empty_memory = loaded.empty_memory;
+        let (empty_memory, mut space) = (loaded.empty_memory, Space::default());
+        space.record_loaded(loaded.snapshot_sizes, &node.params());
         leftovers::remove(&node.params());
         let mut machine = Machine::new(open::initial_state(&node, loaded, is_complete)?);
         let saved_id_changes = match machine.files_mut() {
@@ -161,7 +162,7 @@ impl PersistenceActor {
         } else if let Err(error) = backlog::restore(&node) {
             warn!(%error, "Cannot restore the replication backlog");
         }
-        let mut state = Persistence {
+        let state = Persistence {
             node,
             gates,
             syncer: None,
@@ -181,13 +182,12 @@ impl PersistenceActor {
             snapshot_thread: Arbiter::new(),
             slow_at: None,
             flush_snapshot: 0,
-            space: Space::default(),
+            space,
             is_short_of_space: false,
             held_since: None,
             empty_memory,
         };
         state.publish_aof();
-        state.sample_loaded_snapshot();
         Ok(PersistenceActor {
             state: Arc::new(Mutex::new(state)),
             is_retry_scheduled: false,

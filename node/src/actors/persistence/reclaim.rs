@@ -17,14 +17,8 @@ use super::space::{Usage, free_space};
 use super::{DISK_FULL_GRACE, Persistence, PersistenceActor, source_text};
 
 impl Persistence {
-    /// Returns the bytes that the dataset takes in memory and in the tier, approximately. A base holds both.
     pub(super) fn dataset_size(&self) -> u64 {
-        let (used, exempt) = self.node.journal.used_and_exempt();
-        let (_, backlog) = self.node.journal.backlog();
-        let (cold, buffers) = self.node.tier.as_ref().map_or((0, 0), |tier| {
-            (tier.store.counters.live.get(), tier.store.buffer_memory())
-        });
-        used.saturating_sub(exempt + backlog + buffers + self.empty_memory) as u64 + cold
+        self.node.dataset_size(self.empty_memory)
     }
 
     fn usage(&self) -> Option<Usage> {
@@ -37,26 +31,19 @@ impl Persistence {
         })
     }
 
-    /// Lets the snapshot that was loaded at startup stand for the next one, so that a restart keeps the estimate.
-    pub(super) fn sample_loaded_snapshot(&mut self) {
-        let is_loaded = self.machine.files().is_none() && self.node.persistence.lock().loaded.0 > 0;
-        if is_loaded && let Ok(length) = RealDisk.length(Path::new(&self.node.params().dbfilename))
-        {
-            self.space.start_snapshot(self.dataset_size());
-            self.space.calibrate(length);
-        }
+    /// Lets the snapshot of a full resync stand for the next one, unless the old dataset still takes memory.
+    pub(super) fn sample_resync(&mut self, snapshot: &Path) {
+        let (unfreed, _) = self.node.lazyfree.counts();
+        let length = RealDisk.length(snapshot).ok().filter(|_| unfreed == 0);
+        let sizes = length.map(|it| (it, self.dataset_size()));
+        self.space.record_loaded(sizes, &self.node.params());
     }
 
     /// Publishes the expected size of a snapshot, which each rehearsal compares with the free space.
-    pub(super) fn publish_snapshot_size(&self) {
-        let aof = self
-            .machine
-            .aof()
-            .base_size()
-            .and(self.machine.files())
-            .map(Log::size);
-        let size = self.space.snapshot_size(self.dataset_size(), aof);
-        self.node.persistence.lock().snapshot_size = size;
+    pub(super) fn publish_snapshot_size(&mut self) {
+        let dataset = self.dataset_size();
+        self.space.record_dataset(dataset);
+        self.node.persistence.lock().snapshot_size = self.space.snapshot_size(dataset);
     }
 
     /// Compares the free space with what a rewrite needs. [`Persistence::run_due_jobs`] starts one that is due.

@@ -140,6 +140,7 @@ impl Handler<Replace> for PersistenceActor {
         me.machine
             .journal_restarted(start.offset, me.node.journal.offset());
         me.space.reset();
+        me.sample_resync(&base);
         if me.backup_needs_aof() {
             me.fail_backup("a full resync replaced the dataset");
             me.release_aof();

@@ -3,6 +3,8 @@
 
 use std::path::Path;
 
+use almandine_catalog::params::Params;
+
 /// Bytes left alone for manifests, logs and the metadata store.
 const MARGIN: u64 = 2 << 20;
 /// The least gain for which a rewrite starts early.
@@ -26,6 +28,8 @@ pub(super) struct Usage {
 pub(super) struct Space {
     /// The size of the last base, or without an AOF of the last snapshot, and that of the dataset that it was written from.
     sample: Option<(u64, u64)>,
+    /// The size of the last base or snapshot, if its dataset was too small for a sample.
+    floor: u64,
     /// The size of the dataset when the running rewrite or save started.
     written_dataset: u64,
     /// The size of the AOF at which the free space is checked again.
@@ -44,28 +48,36 @@ struct Reservation {
 }
 
 impl Space {
-    /// Estimates the size of the next base or snapshot. Until one has been written, it is assumed to be no larger than
-    /// the dataset or the AOF.
-    pub(super) fn snapshot_size(&self, dataset: u64, aof: Option<u64>) -> u64 {
-        match self.sample {
-            Some((base, sampled)) => scale(dataset, base, sampled),
-            None => dataset.min(aof.unwrap_or(u64::MAX)),
-        }
+    /// Returns a high estimate of the next base or snapshot: data that is newer than the sample may not compress.
+    pub(super) fn snapshot_size(&self, dataset: u64) -> u64 {
+        let (base, sampled) = self.sample.unwrap_or_default();
+        let grown = dataset.checked_sub(sampled).map_or(0, |it| base + it);
+        scale(dataset, base, sampled).max(grown).max(self.floor)
     }
 
+    /// Returns the likely size of the next base. Without a sample, it is assumed to be no larger than the dataset or
+    /// the AOF.
     fn base_size(&self, usage: Usage) -> u64 {
-        self.snapshot_size(usage.dataset, Some(usage.aof))
+        let size = match self.sample {
+            Some((base, sampled)) => scale(usage.dataset, base, sampled),
+            None => usage.dataset.min(usage.aof),
+        };
+        size.max(self.floor)
     }
 
-    /// Returns whether free space is running out, and a rewrite would gain some and may still fit.
+    /// Returns whether free space may be running out, and a rewrite would gain some and may still fit.
     pub(super) fn needs_rewrite(&self, usage: Usage) -> bool {
-        let base = self.base_size(usage);
-        // Without a sample the estimate may be far too high, and only a rewrite can tell.
-        let (least, may_fit) = match self.sample {
-            Some(_) => (base, usage.free > base),
-            None => (base.min(usage.aof_at_start), usage.free > base / 4),
+        let (base, high) = (self.base_size(usage), self.snapshot_size(usage.dataset));
+        // Without a sample only a rewrite can tell. An UNCOMPRESSED series takes far more in a base than in memory.
+        let (least, most, may_fit) = match self.sample {
+            Some(_) => (base, high, usage.free > base),
+            None => (
+                base.min(usage.aof_at_start),
+                high.max(usage.aof),
+                usage.free > base / 4,
+            ),
         };
-        may_fit && usage.free < base + base / 2 + 2 * MARGIN && has_gain(usage.aof, least)
+        may_fit && usage.free < most + most / 2 + 2 * MARGIN && has_gain(usage.aof, least)
     }
 
     /// Returns whether the next base fits only in place of the present AOF.
@@ -113,7 +125,29 @@ impl Space {
     pub(super) fn calibrate(&mut self, base: u64) {
         // The memory of a small dataset is mostly noise from buffers.
         if self.written_dataset >= GAIN_MIN {
-            self.sample = Some((base, self.written_dataset));
+            (self.sample, self.floor) = (Some((base, self.written_dataset)), 0);
+        } else {
+            self.floor = base;
+        }
+    }
+
+    /// Starts again from a dataset that has been loaded. `sizes` are those of its RDB file and of the dataset, if known.
+    pub(super) fn record_loaded(&mut self, sizes: Option<(u64, u64)>, params: &Params) {
+        (self.sample, self.floor) = (None, 0);
+        let writes_rdb = !params.appendonly || params.aof_use_rdb_preamble;
+        if let Some((file, dataset)) = sizes.filter(|_| writes_rdb) {
+            self.start_snapshot(dataset);
+            self.calibrate(file);
+        }
+    }
+
+    /// Lets the sample cover only the data that is left after deletions. What replaces the rest may compress worse.
+    pub(super) fn record_dataset(&mut self, dataset: u64) {
+        if let Some((base, sampled)) = self.sample.filter(|&(_, it)| dataset < it / 2) {
+            self.sample = (dataset >= GAIN_MIN).then(|| (scale(dataset, base, sampled), dataset));
+        }
+        if dataset < self.written_dataset / 2 {
+            self.floor = 0;
         }
     }
 
@@ -167,6 +201,30 @@ mod tests {
         let due = (80..240).filter(|&aof| space.needs_rewrite(usage(aof)));
         assert_eq!(due.collect::<Vec<_>>(), Vec::from_iter(117..160));
         assert!(!space.needs_discard(usage(159)) && space.needs_discard(usage(160)));
+    }
+
+    #[test]
+    fn data_that_is_newer_than_the_sample_counts_in_full() {
+        let mut space = Space::default();
+        assert_eq!(space.snapshot_size(80 * MB), 80 * MB);
+        space.record_loaded(Some((8 * MB, 80 * MB)), &Params::default());
+        let sizes = [40, 80, 100].map(|it| space.snapshot_size(it * MB) / MB);
+        assert_eq!(sizes, [4, 8, 28]);
+        space.record_dataset(10 * MB);
+        assert_eq!(space.snapshot_size(80 * MB), 71 * MB);
+        space.record_dataset(0);
+        assert_eq!(space.snapshot_size(80 * MB), 80 * MB);
+    }
+
+    #[test]
+    fn a_large_base_of_a_small_dataset_counts_until_the_data_is_deleted() {
+        let mut space = Space::default();
+        space.start_snapshot(2 * MB);
+        space.calibrate(100 * MB);
+        space.record_dataset(2 * MB);
+        assert_eq!(space.snapshot_size(2 * MB), 100 * MB);
+        space.record_dataset(0);
+        assert_eq!(space.snapshot_size(0), 0);
     }
 
     #[test]

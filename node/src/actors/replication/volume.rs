@@ -39,12 +39,6 @@ impl Volume {
     pub(super) async fn measure(node: &Node) -> io::Result<Volume> {
         // If the file system does not report its free space, only write errors set a limit.
         let free = run_blocking(|| Ok(free_space(Path::new(".")).unwrap_or(u64::MAX))).await?;
-        let (used, exempt) = node.journal.used_and_exempt();
-        let cold = node
-            .tier
-            .as_ref()
-            .map_or(0, |tier| tier.store.counters.live.get());
-        let stored = used.saturating_sub(exempt) as u64 + cold;
         let params = node.params();
         let state = node.persistence.lock();
         let files = if params.appendonly {
@@ -56,10 +50,7 @@ impl Volume {
         };
         Ok(Volume {
             free,
-            dataset: node
-                .persistence
-                .aof()
-                .map_or(stored, |aof| stored.min(aof.size)),
+            dataset: state.snapshot_size,
             files,
             is_saving: state.is_busy(),
             growth: 0,

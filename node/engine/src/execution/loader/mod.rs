@@ -70,6 +70,7 @@ pub struct Loader {
     conflicts: Conflicts,
     /// Bytes allocated before the first key was loaded.
     empty_memory: usize,
+    snapshot_sizes: Option<(u64, u64)>,
     started: Instant,
     /// Total size of all files; `opened_bytes` is the current file's range within it.
     total_bytes: u64,
@@ -129,6 +130,8 @@ pub struct Recovered {
     pub db: usize,
     /// Bytes that the process had allocated before the first key was loaded.
     pub empty_memory: usize,
+    /// The bytes that the keys of the snapshot or AOF base took in that file and in the dataset, if none was skipped.
+    pub snapshot_sizes: Option<(u64, u64)>,
 }
 
 /// Why a node cannot start from its files.
@@ -238,6 +241,7 @@ impl Loader {
             torn_bytes: 0,
             read_limit: u64::MAX,
             empty_memory: memory::used(),
+            snapshot_sizes: None,
             started: Instant::now(),
             requests: 0,
             thresholds: params.thresholds(),
@@ -428,6 +432,7 @@ impl Loader {
             keys: self.keys,
             db: self.session.db,
             empty_memory: self.empty_memory,
+            snapshot_sizes: self.snapshot_sizes,
         }
     }
 }

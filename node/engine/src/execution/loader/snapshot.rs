@@ -105,6 +105,8 @@ impl Loader {
         self.session.db = import.stream_db.min(engine.core.keyspace.dbs.count() - 1);
         let offset = reader.offset();
         let (rest, source) = reader.into_rest();
+        let dataset = engine.core.node.dataset_size(self.empty_memory);
+        self.snapshot_sizes = (self.keys.1 == 0).then_some((offset, dataset));
         if self.manifest.is_some() {
             let requests = RequestReader::new(Cursor::new(rest).chain(source), offset);
             self.current = Some((path, Contents::Requests(requests)));

@@ -27,6 +27,7 @@ use crate::commands::search::{DROPINDEX, failure};
 use crate::process::scheduler::{Priority, Work};
 use crate::registries::search::{Job, Owner, query_memory};
 
+const MEASURE_INTERVAL_MS: u64 = 1000;
 const SUPERSEDED: CommandError =
     CommandError::new("TRYAGAIN the node's role or its replicas have changed during the query");
 
@@ -38,6 +39,8 @@ pub type Outgoing = (oneshot::Sender<Chunks>, Answer);
 pub(super) struct SearchTurns {
     /// The uptime at which loaded definitions may be proposed to Raft again.
     next_proposal_ms: u64,
+    /// When the memory of the indexes was last published, in Unix milliseconds.
+    measured_ms: i64,
     /// The number of indexes, that of builds, and whether any lacks memory, as last logged.
     logged: (u64, u64, bool),
 }
@@ -93,6 +96,12 @@ impl Engine {
         let builds_indexes = &core.node.indexes.is_building;
         builds_indexes.store(builds.building + builds.failed > 0, Ordering::Relaxed);
         (core.node.indexes.count).store(builds.indexes, Ordering::Relaxed);
+        // This visits every index.
+        if core.keyspace.now_ms.abs_diff(self.search.measured_ms) >= MEASURE_INTERVAL_MS {
+            self.search.measured_ms = core.keyspace.now_ms;
+            let bytes = search.indexes.summary().index_memory;
+            core.node.indexes.bytes.store(bytes, Ordering::Relaxed);
+        }
         search.settle(|it| core.node.lazyfree.discard(it, 0));
         if !search.jobs.is_empty() {
             search.indexes.wake();

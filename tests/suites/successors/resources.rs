@@ -97,6 +97,23 @@ fn a_restarted_standby_slightly_above_its_maxmemory_is_not_promoted() {
 }
 
 #[test]
+fn a_standby_without_memory_for_its_backlog_is_not_promoted() {
+    let mut pair = Pair::start(Relation::Standby, Storage::Memory, &[]);
+    let mut standby = pair.successor();
+    order(&mut standby, &["CONFIG", "SET", "maxmemory", "40mb"]);
+    pair.await_health();
+    order(
+        &mut standby,
+        &["CONFIG", "SET", "repl-backlog-size", "30mb"],
+    );
+    pair.assert_named_and_refused("would evict keys");
+    pair.kill_primary();
+    let refusal = pair.tool_at_successor("standby promote --yes");
+    assert!(refusal.err.contains("would evict keys"), "{refusal:?}");
+    assert_eq!(exit_code(&refusal), Some(1));
+}
+
+#[test]
 fn an_unfit_standby_takes_over_by_force_and_does_not_delay_a_rolling_change() {
     let pair = Pair::start(Relation::Standby, Storage::Memory, &[]);
     order(&mut pair.successor(), &["CONFIG", "SET", "timeout", "600"]);

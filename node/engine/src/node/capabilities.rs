@@ -25,7 +25,10 @@ impl Node {
         let mut own = demands::configured(&params);
         let (used, exempt) = self.journal.used_and_exempt();
         let buffers = self.tier.as_ref().map_or(0, |it| it.store.buffer_memory());
-        own.memory.0 = used.saturating_sub(exempt + buffers) as u64;
+        // The backlog counts toward `maxmemory`, and is empty after a full resync.
+        let (_, backlog) = self.journal.backlog();
+        let unfilled = params.repl_backlog_size.saturating_sub(backlog as u64);
+        own.memory.0 = (used.saturating_sub(exempt + buffers) as u64).saturating_add(unfilled);
         own.tier = self.tier.as_ref().map(|tier| TierVitals {
             usage: (tier.store.counters.live.get(), tier.store.capacity()),
             is_exhausted: tier.is_exhausted(),

@@ -107,8 +107,9 @@ simulations! {
             ("EarlyYield", "crash-points --only site-switch-slow-stream/group/durable --points last", "must be Present"),
             ("SkippedQuarantine", "crash-points --only site-loss-cut-source/cluster/durable --points last", "in no quarantine file"),
         ] {
-            // Under one seed, a timer can fire within the few milliseconds in which a crash exposes the bug.
-            let mut runs = (0..5).map(|seed| simulate(&format!("{line} --plant {bug} --seed {seed}")));
+            // Under one seed, a timer can fire within the few milliseconds in which a crash exposes this bug.
+            let seeds = if bug == "UnrecordedResync" { 5 } else { 1 };
+            let mut runs = (0..seeds).map(|seed| simulate(&format!("{line} --plant {bug} --seed {seed}")));
             let (_, output) = runs.find(|(has_passed, _)| !has_passed).unwrap_or_default();
             assert!(output.contains(symptom), "{bug}: {output}");
         }

@@ -66,6 +66,7 @@ fn a_reply_stops_growing_at_the_limit_of_its_client() {
     let requests = [
         "MGET string*500",
         "HMGET hash f*500",
+        &format!("HGETEX hash FIELDS 20{}", " f".repeat(20)),
         "ARMGET array 0*500",
         "XREAD STREAMS stream*500 0*500",
         "JSON.MGET json*500 .",
@@ -89,6 +90,8 @@ fn a_reply_stops_growing_at_the_limit_of_its_client() {
             let growth = peak_resident(&node) - before;
             assert!(growth < 48 * MIB, "{lines:.80}: {growth} bytes");
         }
+        assert_refused(&node, "HGETEX hash FIELDS 500 f*500");
+        assert!(peak_resident(&node) - before < 48 * MIB);
         let fitting = run(&mut node.client(), "MGET string string string string");
         let value = ok(&node, "GET string");
         assert_eq!(fitting, Some(Value::Array(vec![value; 4])));
@@ -160,7 +163,6 @@ fn results_that_are_not_sent_may_be_as_large_as_maxmemory() {
     assert_refused(&node, &script("", 50));
     let write = "redis.call('DEL','set')";
     assert_refused(&node, &script(write, 50));
-    assert_refused(&node, "HGETEX hash FIELDS 500 f*500");
     assert_refused(&node, "RPUSH list ring*500; SORT list BY st* ALPHA");
 }
 

@@ -203,8 +203,7 @@ fn inject(cluster: &mut Cluster, fault: Fault, shard: &[usize], rng: &mut Rng) -
             if first.is_multiple_of(SLOTS / SHARDS) || cluster.owner_of(first) == primary {
                 return inject_elsewhere(cluster, fault, rng);
             }
-            let id = cluster.import(primary, first..=first + SLOT_RANGE - 1);
-            return cluster.wait_for_job(&id).text("state") == "completed";
+            return migrate(cluster, primary, first);
         }
         Fault::KillPrimary => {
             cluster.kill(primary);
@@ -223,6 +222,22 @@ fn inject(cluster: &mut Cluster, fault: Fault, shard: &[usize], rng: &mut Rng) -
         }
     }
     true
+}
+
+/// A range that does not fit is tried again without the limit. Waiting for one that fits can take many rounds of faults.
+fn migrate(cluster: &Cluster, target: usize, first: usize) -> bool {
+    let completes = || {
+        let id = cluster.import(target, first..=first + SLOT_RANGE - 1);
+        cluster.wait_for_job(&id).text("state") == "completed"
+    };
+    if completes() {
+        return true;
+    }
+    let limit = statistic(cluster, target, "maxmemory");
+    cluster.call_ok(target, "CONFIG SET maxmemory 0");
+    let has_completed = completes();
+    cluster.call_ok(target, &format!("CONFIG SET maxmemory {limit}"));
+    has_completed
 }
 
 fn inject_elsewhere(cluster: &mut Cluster, fault: Fault, rng: &mut Rng) -> bool {

@@ -394,6 +394,28 @@ fn a_failover_prefers_the_fit_replica_and_takes_an_unfit_one_only_by_force() {
 }
 
 #[test]
+fn a_replica_compares_itself_again_when_its_parameters_change() {
+    let mut group = start_group(3, &[]);
+    group.allow_warning("This node has a defect");
+    let replica = with_role(&group, "slave")[0];
+    run(group.port(replica), "status").success();
+    let began = std::time::Instant::now();
+    group.call_ok(
+        replica,
+        "CONFIG SET maxmemory 1mb maxmemory-policy allkeys-lru",
+    );
+    group.wait("the defect", |it| {
+        let health = it
+            .call_ok(replica, "INFO health")
+            .text()
+            .unwrap_or_default();
+        health.contains("has a smaller maxmemory")
+    });
+    // The next regular rehearsal is 15 s after that of `status`.
+    assert!(began.elapsed().as_secs() < 12);
+}
+
+#[test]
 fn a_node_is_not_healthy_until_it_has_rebuilt_its_indexes() {
     let mut group = start_group(3, &["--appendonly", "yes"]);
     group.allow_warning("truncat");

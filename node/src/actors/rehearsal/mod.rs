@@ -15,6 +15,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use actix::{Actor, AsyncContext, Context, Handler, Message, WrapFuture};
+use almandine_catalog::params::Params;
 use almandine_cluster::defect::{Defect, DefectKind};
 use almandine_cluster::id::NodeId;
 use almandine_engine::node::Node;
@@ -121,11 +122,30 @@ async fn run(node: Arc<Node>, handshakes: Handshakes, requested: Arc<Notify>) {
 struct Comparisons {
     peers: Peers,
     other_site: OtherSite,
+    /// The parameters at the start of the last comparison.
+    params: Option<Arc<Params>>,
 }
 
 impl Comparisons {
     fn are_due(&self, node: &Node) -> bool {
-        node.awaits_comparison() || self.other_site.is_due(node)
+        node.awaits_comparison() || self.other_site.is_due(node) || self.may_be_unfit(node)
+    }
+
+    /// Whether this replica has a new primary or new parameters. A failover could promote it before the next interval.
+    fn may_be_unfit(&self, node: &Node) -> bool {
+        let primary = node
+            .cluster
+            .as_ref()
+            .and_then(|it| it.cluster_view().primary());
+        let has_changed = primary != self.peers.compared_with
+            || self
+                .params
+                .as_ref()
+                .is_some_and(|it| node.params_changed(it));
+        primary.is_some()
+            && has_changed
+            && node.replication.is_linked()
+            && node.rehearsals.latest().defects.is_empty()
     }
 
     async fn run(&mut self, node: &Arc<Node>, handshakes: &Handshakes, number: u64) -> Outcome {
@@ -145,6 +165,7 @@ impl Comparisons {
         if number == 1 {
             return outcome;
         }
+        self.params = Some(node.params());
         let (members, address, site) = tokio::join!(
             self.peers.check(node, handshakes),
             addresses::check(node, handshakes),

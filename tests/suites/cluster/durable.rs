@@ -11,8 +11,7 @@ use almandine_tests::resp::Value;
 
 use crate::cluster::fixture::{TIMEOUT, error, pair, replication};
 
-const UNCERTAIN: &str =
-    "UNCERTAIN The in-sync replicas have not confirmed this request: writes may be kept or lost.";
+const UNCERTAIN: &str = "UNCERTAIN The in-sync replicas have not confirmed the data that this request read or wrote. A write may be kept or lost.";
 /// Long enough for a reply to arrive unless it is being held back.
 const QUIET_PERIOD: Duration = Duration::from_millis(300);
 

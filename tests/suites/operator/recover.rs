@@ -50,3 +50,20 @@ fn keys_of_a_lost_shard_are_abandoned_only_on_request() {
     run(port, &format!("remove {lost}")).success();
     wait_until_healthy(port, 3);
 }
+
+#[test]
+fn a_survivor_without_the_replicas_that_it_requires_is_not_called_recovered() {
+    let mut group = start_group(3, &["--ack-mode", "durable", "--min-insync", "2"]);
+    let (primary, replicas) = (with_role(&group, "master")[0], with_role(&group, "slave"));
+    group.kill(replicas[1]);
+    group.kill(primary);
+    let port = group.port(replicas[0]);
+    wait_for_status(port, |status| {
+        status["summary"].to_string().contains("quorum is lost")
+    });
+    let output = run(port, "recover --yes").success();
+    assert!(
+        output.contains("`CONFIG SET min-insync 1`") && !output.contains("Recovered"),
+        "{output}"
+    );
+}

@@ -37,6 +37,11 @@ impl Deployment {
             info.get("almandine_version").is_some(),
             "{seed} is not an Almandine node"
         );
+        ensure!(
+            !is_endpoint(&mut connection, &info),
+            "{seed} is an endpoint, which serves applications; give the data port of a node, such as port {} of the primary",
+            info.get("tcp_port").unwrap_or("6379")
+        );
         let mut layout = None;
         let (mode, mut nodes) = if info.number("cluster_enabled") == Some(1) {
             // Read first, so that the nodes are at least as recent as a plan that reports completion.
@@ -201,6 +206,14 @@ fn group(connection: &mut Connection) -> Result<Vec<Node>> {
         }
     }
     Ok(nodes)
+}
+
+/// The endpoint answers INFO as its primary would, but its clients have IDs that no node gives to its own.
+fn is_endpoint(connection: &mut Connection, info: &Fields) -> bool {
+    info.number("forwarded_clients") > Some(0)
+        && connection
+            .call(&["CLIENT", "ID"])
+            .is_ok_and(|id| id.integer() >= Some(1 << 52))
 }
 
 fn cluster(connection: &mut Connection) -> Result<Vec<Node>> {

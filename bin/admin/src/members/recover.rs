@@ -72,6 +72,10 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
     }
     let repairs = plan(&operation.deployment, flags)?;
     print(&operation.deployment, &repairs);
+    let remedies = describe_missing_replicas(&operation.deployment, &repairs);
+    if !remedies.is_empty() {
+        output::line(format_args!("\n{}", remedies.trim_end()));
+    }
     if flags.common.stops_after_plan() {
         return Ok(());
     }
@@ -103,15 +107,24 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
         "no node has the keys of {}; to serve them empty, start a new node and pass --abandon-lost-shards",
         count(lost, "slot")
     );
-    output::line(
-        "Recovered. Start new nodes, and then run `almandine remove` for dead members that are still listed.",
-    );
-    if operation.deployment.standby().is_some() {
+    print_result(&operation.deployment, &remedies);
+    Ok(())
+}
+
+fn print_result(deployment: &Deployment, remedies: &str) {
+    match remedies.is_empty() {
+        true => output::line(
+            "Recovered. Start new nodes, and then run `almandine remove` for dead members that are still listed.",
+        ),
+        false => output::line(format_args!(
+            "Every shard has a primary, but not all serve yet.\n{remedies}Afterwards, run `almandine remove` for dead members that are still listed."
+        )),
+    }
+    if deployment.standby().is_some() {
         output::line(
             "This site is still a standby. If its source is gone, run `almandine standby promote`.",
         );
     }
-    Ok(())
 }
 
 /// Whether the node is accepted as a primary. It may still refuse writes for reasons that a takeover cannot fix.
@@ -230,6 +243,32 @@ fn print(deployment: &Deployment, repairs: &[Repair]) {
             "\nOther replicas of the dead primary cannot be found. Compare their offsets, and repoint them with REPLICAOF.",
         );
     }
+}
+
+/// Returns a line for each new primary that will have fewer replicas than it requires.
+fn describe_missing_replicas(deployment: &Deployment, repairs: &[Repair]) -> String {
+    let describe = |repair: &Repair| {
+        let (node, former) = (repair.promoted()?, &repair.primary);
+        let shard = deployment.replicas_of(former).chain([former]);
+        let replicas = shard.filter(|it| *it != node && it.info.is_ok()).count();
+        let missing = node
+            .required_replicas()
+            .checked_sub(replicas)
+            .filter(|it| *it > 0)?;
+        let (failing, setting) = match node.numeric_param("min-replicas-to-write") > Some(replicas)
+        {
+            true => ("writes", format!("min-replicas-to-write {replicas}")),
+            false => (
+                "writes, and possibly reads,",
+                format!("min-insync {}", replicas + 1),
+            ),
+        };
+        Some(format!(
+            "{node} refuses {failing} until it has {}. Start new nodes, or accept fewer copies with `CONFIG SET {setting}` on that node.\n",
+            count(missing, "more replica")
+        ))
+    };
+    repairs.iter().filter_map(describe).collect()
 }
 
 fn possible_loss(deployment: &Deployment, primary: &Node, promoted: &Node) -> String {

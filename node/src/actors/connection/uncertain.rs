@@ -6,7 +6,7 @@ use super::outbox::Chunk;
 
 /// The reply to every request in a batch that the replicas have not acknowledged.
 pub(super) const UNCONFIRMED: &[u8] =
-    b"-UNCERTAIN The in-sync replicas have not confirmed this request: writes may be kept or lost.\r\n";
+    b"-UNCERTAIN The in-sync replicas have not confirmed the data that this request read or wrote. A write may be kept or lost.\r\n";
 /// The reply to every request in a batch that could not be persisted because the disk is full.
 pub(super) const DISK_FULL: &[u8] =
     b"-UNCERTAIN The disk is full: writes were applied in memory and may be kept or lost.\r\n";

@@ -26,8 +26,8 @@ pub(super) fn failover_step(local: &Node, step: Step) {
     match stage {
         Stage::Waiting => warn!(
             %shard, epoch, primary = %node, reason,
-            "The shard waits for the node that has its data. If that node is gone for good, run CLUSTER FAILOVER TAKEOVER on the \
-             node whose data should be kept"
+            "The shard waits for the node that has its data. If that node is gone for good, run `almandine recover`, which \
+             shows what may be lost and asks first"
         ),
         Stage::SteppingDown => {
             warn!(%shard, epoch, successor = %node, reason, "This primary cannot serve; stepping down")

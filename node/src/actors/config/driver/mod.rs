@@ -421,7 +421,7 @@ impl ClusterDriver {
         {
             warn!(
                 "No quorum of the voters is reachable, so no node can join or be promoted. If the missing voters are gone for \
-                 good, run CLUSTER FAILOVER TAKEOVER on the node whose data should be kept"
+                 good, run `almandine recover`, which shows what may be lost and asks first"
             );
         }
     }

@@ -94,6 +94,11 @@ impl Backlog {
         }
     }
 
+    /// Returns the bytes behind the requests that are being forwarded.
+    pub(crate) fn unparsed_bytes(&self) -> usize {
+        self.unparsed.len()
+    }
+
     pub(crate) fn memory(&self) -> usize {
         self.unparsed.len() + self.parsed.len()
     }

@@ -8,16 +8,21 @@
 //!           in doubt ──timeout──▶ idle; its writes get UNCERTAIN
 //! ```
 
+use std::collections::BTreeSet;
+
 use almandine_cluster::history::Id;
 use almandine_cluster::id::ShardId;
+use almandine_forwarding::recent::switch_history;
 use almandine_forwarding::wire::{
-    Answer, Attach, AttachmentId, Batch, End, Extras, Identity, Mode, Position, Resume,
+    Answer, Attach, AttachmentId, Batch, End, Extras, Identity, Login, Mode, Position, Resume,
+    Supplement,
 };
 use bytes::Bytes;
 
-use crate::Routes;
 use crate::messages::source_history;
-use crate::session::{Revision, Session};
+use crate::scripts::{Call, Digest, SCRIPTS_MAX, Scripts};
+use crate::session::{Revision, Session, Share};
+use crate::{Owner, Routes};
 
 /// Requests for one shard.
 #[derive(Debug)]
@@ -27,6 +32,9 @@ pub(crate) struct Work {
     pub(crate) mode: Mode,
     pub(crate) is_uncertain: bool,
     pub(crate) is_asking: bool,
+    /// See [`Supplement::refuses_scripts`].
+    pub(crate) refuses_scripts: bool,
+    pub(crate) scripts: Vec<Call>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -40,14 +48,20 @@ pub(crate) enum Source {
 }
 
 impl Work {
-    pub(crate) fn presence() -> Work {
+    pub(crate) fn new(requests: Bytes, source: Source, mode: Mode) -> Work {
         Work {
-            requests: Bytes::new(),
-            source: Source::Presence,
-            mode: Mode::Parts,
+            requests,
+            source,
+            mode,
             is_uncertain: false,
             is_asking: false,
+            refuses_scripts: false,
+            scripts: Vec::new(),
         }
+    }
+
+    pub(crate) fn presence() -> Work {
+        Work::new(Bytes::new(), Source::Presence, Mode::Parts)
     }
 }
 
@@ -55,6 +69,8 @@ impl Work {
 pub(crate) struct Client<'a> {
     pub(crate) identity: &'a Identity,
     pub(crate) session: &'a Session,
+    pub(crate) scripts: &'a Scripts,
+    pub(crate) login: Login,
     pub(crate) resume: Option<Resume>,
 }
 
@@ -65,6 +81,8 @@ pub(crate) struct Lane {
     flight: Option<Flight>,
     written: Option<Position>,
     heard: Option<Position>,
+    /// The sequence number of its last batch.
+    sequence: u64,
 }
 
 #[derive(Debug)]
@@ -74,6 +92,102 @@ struct Attachment {
     revision: Revision,
     /// Whether the owner has the subscriptions of the home shard.
     is_home: bool,
+    /// Whether the owner has accepted the session.
+    is_confirmed: bool,
+    /// Whether it may have subscriptions that belong to the home shard.
+    has_surplus: bool,
+    /// The scripts that the client has used there.
+    scripts: BTreeSet<Digest>,
+}
+
+impl Attachment {
+    fn new(id: AttachmentId, is_home: bool) -> Attachment {
+        Attachment {
+            id,
+            history: None,
+            revision: Revision::default(),
+            is_home,
+            is_confirmed: false,
+            has_surplus: false,
+            scripts: BTreeSet::new(),
+        }
+    }
+
+    /// Returns what an owner with that `revision` of the messages must learn with `flight`.
+    fn extras(
+        &mut self,
+        flight: &Flight,
+        client: Client<'_>,
+        is_home: bool,
+        revision: u8,
+    ) -> Option<Box<Extras>> {
+        let (session, work) = (client.session, &flight.work);
+        let mut supplement = (revision >= 2).then(|| self.supplement(work, &client));
+        let share = match (is_home, &supplement) {
+            (true, _) => Share::All,
+            (false, Some(_)) => Share::Local,
+            (false, None) => Share::OnlyLocal,
+        };
+        let mut subscriptions = None;
+        if (self.revision.feeds, self.is_home) != (session.revision().feeds, is_home) {
+            let has_surplus = std::mem::take(&mut self.has_surplus);
+            let is_in_step = self.is_confirmed && self.is_home == is_home && !has_surplus;
+            let changes = session.changes_since(self.revision.feeds, share);
+            match (&mut supplement, changes.filter(|_| is_in_step)) {
+                (Some(supplement), Some(changes)) => supplement.subscriptions = changes,
+                _ => subscriptions = Some(session.subscriptions(share)),
+            }
+        }
+        let is_outdated = subscriptions.is_some() || self.revision != session.revision();
+        (self.revision, self.is_home) = (session.revision(), is_home);
+        let supplement = supplement.filter(|it| *it != Supplement::default());
+        let is_plain = !(is_outdated || work.is_uncertain || work.is_asking)
+            && flight.doubt.is_none()
+            && client.resume.is_none()
+            && supplement.is_none();
+        (!is_plain).then(|| {
+            Box::new(Extras {
+                restore: is_outdated.then(|| session.restore(subscriptions)),
+                doubt: flight.doubt,
+                is_uncertain: work.is_uncertain,
+                is_asking: work.is_asking,
+                resume: client.resume,
+                supplement,
+            })
+        })
+    }
+
+    fn supplement(&mut self, work: &Work, client: &Client<'_>) -> Supplement {
+        let mut supplement = Supplement {
+            refuses_scripts: work.refuses_scripts,
+            ..Supplement::default()
+        };
+        if !self.is_confirmed {
+            supplement.login = client.login;
+        }
+        for call in &work.scripts {
+            if self.scripts.contains(&call.digest) {
+                continue;
+            }
+            match client.scripts.source(&call.digest) {
+                Some(source) => supplement.scripts.push(source.to_vec().into()),
+                None if call.is_in_transaction => {
+                    supplement
+                        .required_scripts
+                        .push(call.digest.to_vec().into());
+                }
+                None => continue,
+            }
+            self.note_script(call.digest);
+        }
+        supplement
+    }
+
+    fn note_script(&mut self, digest: Digest) {
+        if self.scripts.insert(digest) && self.scripts.len() > 2 * SCRIPTS_MAX {
+            self.scripts.clear();
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -84,6 +198,8 @@ struct Flight {
     is_sent: bool,
     /// See [`Extras::doubt`].
     doubt: Option<u64>,
+    /// Whether one of its scripts has exceeded `busy-reply-threshold`.
+    is_busy: bool,
 }
 
 impl Lane {
@@ -94,6 +210,7 @@ impl Lane {
             flight: None,
             written: None,
             heard: None,
+            sequence: 0,
         }
     }
 
@@ -106,6 +223,27 @@ impl Lane {
         self.attachment
             .as_ref()
             .is_some_and(|known| known.history == Some(source_history()))
+    }
+
+    /// Whether an owner that has accepted the session would send it messages, and the gap is not the adapter's to judge.
+    pub(crate) fn is_heard(&self) -> bool {
+        let sources = [source_history(), switch_history()].map(Some);
+        (self.attachment.as_ref())
+            .is_some_and(|it| it.is_confirmed && !sources.contains(&it.history))
+    }
+
+    pub(crate) fn is_confirmed(&self) -> bool {
+        self.attachment.as_ref().is_some_and(|it| it.is_confirmed)
+    }
+
+    pub(crate) fn has_been_used(&self) -> bool {
+        self.sequence > 0
+    }
+
+    pub(crate) fn note_script(&mut self, digest: Digest) {
+        if let Some(attachment) = &mut self.attachment {
+            attachment.note_script(digest);
+        }
     }
 
     pub(crate) fn is_idle(&self) -> bool {
@@ -152,6 +290,7 @@ impl Lane {
                 sequence,
                 is_sent: false,
                 doubt: None,
+                is_busy: false,
             });
             self.send(client, routes);
             self.flight.take_if(|flight| !flight.is_sent);
@@ -164,7 +303,7 @@ impl Lane {
         let Some(flight) = self.flight.as_mut().filter(|flight| !flight.is_sent) else {
             return;
         };
-        let Some(epoch) = routes.ready(self.shard, attached) else {
+        let Some(Owner { epoch, revision }) = routes.ready(self.shard, attached) else {
             return;
         };
         let is_home = routes
@@ -177,43 +316,15 @@ impl Lane {
                 written: self.written,
                 heard: self.heard,
             };
-            Attachment {
-                id: routes.attach(self.shard, attach),
-                history: None,
-                revision: Revision::default(),
-                is_home,
-            }
+            Attachment::new(routes.attach(self.shard, attach), is_home)
         });
-        let Client {
-            session, resume, ..
-        } = client;
-        let lacks_feeds =
-            (attachment.revision.feeds, attachment.is_home) != (session.revision().feeds, is_home);
-        let is_outdated = lacks_feeds || attachment.revision != session.revision();
-        attachment.revision = session.revision();
-        attachment.is_home = is_home;
-        let Work {
-            mode,
-            is_uncertain,
-            is_asking,
-            ..
-        } = flight.work;
-        let doubt = flight.doubt;
-        let extras =
-            (is_outdated || is_uncertain || is_asking || doubt.is_some() || resume.is_some()).then(
-                || {
-                    let restore = is_outdated.then(|| {
-                        session.restore(lacks_feeds.then(|| session.subscriptions(is_home)))
-                    });
-                    Box::new(Extras {
-                        restore,
-                        doubt,
-                        is_uncertain,
-                        is_asking,
-                        resume,
-                    })
-                },
-            );
+        let extras = attachment.extras(flight, client, is_home, revision);
+        debug_assert!(
+            flight.sequence > self.sequence || flight.doubt.is_some(),
+            "a receipt could answer another batch"
+        );
+        self.sequence = flight.sequence;
+        let mode = flight.work.mode;
         flight.is_sent = true;
         let requests = flight.work.requests.clone();
         routes.send(
@@ -245,8 +356,25 @@ impl Lane {
 
     /// A request that blocks had not run before.
     pub(crate) fn on_blocked(&mut self) {
+        if let Some(attachment) = &mut self.attachment {
+            attachment.is_confirmed = true;
+        }
         if let Some(flight) = &mut self.flight {
             flight.doubt = None;
+        }
+    }
+
+    pub(crate) fn on_busy(&mut self) {
+        if let Some(flight) = &mut self.flight {
+            flight.is_busy = true;
+        }
+    }
+
+    /// Returns the number of requests in flight, if one of them is a busy script.
+    pub(crate) fn busy_requests(&self) -> Option<usize> {
+        match self.flight.as_ref().filter(|it| it.is_busy)?.work.source {
+            Source::Backlog(count) => Some(count),
+            Source::Presence | Source::Parts(_) => None,
         }
     }
 
@@ -263,7 +391,11 @@ impl Lane {
         if answer.has_written {
             self.written = self.heard;
         }
+        if let Some(attachment) = &mut self.attachment {
+            attachment.is_confirmed = !matches!(answer.end, End::Close | End::Refused);
+        }
         if let Some(changes) = answer.outcome.changes.take() {
+            let has_subscriptions = !changes.subscriptions.is_empty();
             session.apply(*changes);
             if let Some(attachment) = self
                 .attachment
@@ -271,9 +403,9 @@ impl Lane {
                 .filter(|_| answer.end != End::Replayed)
             {
                 attachment.revision.all = session.revision().all;
-                // Another shard may now have subscriptions that belong to the home shard.
-                if attachment.is_home {
-                    attachment.revision = session.revision();
+                match attachment.is_home {
+                    true => attachment.revision = session.revision(),
+                    false => attachment.has_surplus |= has_subscriptions,
                 }
             }
         }
@@ -282,9 +414,18 @@ impl Lane {
 
     /// Ends the attachment. A batch that may have written, at `floor` or later, stays in doubt.
     pub(crate) fn on_lost(&mut self, floor: u64, may_write: bool) {
+        if self.is_foreign() {
+            self.heard = None;
+        } else if self.is_heard()
+            && let Some(heard) = &mut self.heard
+        {
+            // The owner has vouched for its earlier messages too.
+            heard.offset = heard.offset.max(floor);
+        }
         self.attachment = None;
         self.flight.take_if(|_| !may_write);
         if let Some(flight) = &mut self.flight {
+            flight.work.refuses_scripts |= flight.is_busy;
             flight.is_sent = false;
             flight.doubt = Some(flight.doubt.map_or(floor, |earlier| earlier.min(floor)));
         }

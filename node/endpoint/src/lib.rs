@@ -3,7 +3,7 @@
 //! ```text
 //!   bytes ──▶ backlog.rs ──▶ plan.rs ──┬───────────────▶ lane.rs ──▶ Routes ──▶ owners
 //!                                      └─▶ scatter.rs ──▶   │
-//!   bytes ◀── relay.rs ◀──────────────────── merge.rs ◀─────┴──▶ session.rs
+//!   bytes ◀── relay.rs ◀──────────────────── merge.rs ◀─────┴──▶ session.rs, scripts.rs
 //! ```
 //!
 //! Architecture invariant: this crate has no socket, thread, clock or RNG, so the same events produce the same decisions.
@@ -14,9 +14,11 @@ mod lane;
 mod maintenance;
 mod merge;
 mod messages;
+mod output;
 mod plan;
 mod relay;
 mod scatter;
+mod scripts;
 mod session;
 mod stall;
 
@@ -24,7 +26,9 @@ use almandine_cluster::id::ShardId;
 use almandine_cluster::slot::Slot;
 use almandine_forwarding::wire::{Attach, AttachmentId, Batch};
 
+pub use self::output::{Piece, SHARED_BYTES_MIN};
 pub use self::relay::Relay;
+pub use self::scripts::ScriptPool;
 
 /// The topology as the entry node knows it, and its links to the owners.
 pub trait Routes {
@@ -34,9 +38,15 @@ pub trait Routes {
     /// *home* shard, comes first.
     fn layout(&self) -> &[(ShardId, u64)];
 
-    /// Returns the shard's epoch if its primary accepts batches, on `attachment` if there is one. Otherwise
-    /// [`Relay::advance`] is called again once that may have changed.
-    fn ready(&mut self, shard: ShardId, attachment: Option<AttachmentId>) -> Option<u64>;
+    /// Returns the shard's primary if it accepts batches, on `attachment` if there is one. Otherwise
+    /// [`Relay::advance`] is called again once that may have changed, or the shard is found to be down.
+    fn ready(&mut self, shard: ShardId, attachment: Option<AttachmentId>) -> Option<Owner>;
+
+    /// Whether the shard is known to have no primary within reach. One that is being dialled is not down.
+    fn is_down(&self, shard: ShardId) -> bool;
+
+    /// Counts the primaries that were replaced without a handover.
+    fn lost_primaries(&self) -> u64;
 
     /// Attaches the session to a shard that is ready.
     fn attach(&mut self, shard: ShardId, attach: Attach) -> AttachmentId;
@@ -46,6 +56,14 @@ pub trait Routes {
     fn interrupt(&mut self, attachment: AttachmentId);
 
     fn count(&mut self, incident: Incident);
+}
+
+/// A primary that accepts batches.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Owner {
+    pub epoch: u64,
+    /// The revision of the messages that it knows.
+    pub revision: u8,
 }
 
 /// What operators can count.

@@ -1,7 +1,10 @@
 //! Combines the replies to the parts of a request.
 
+use std::cmp::Reverse;
+
+use almandine_catalog::Args;
 use almandine_forwarding::policy::Merge;
-use almandine_protocol::{Reply, Value, Version, decode};
+use almandine_protocol::{Reply, Value, Version, decode, number};
 
 /// How the parts of one request belong together.
 #[derive(Debug)]
@@ -12,6 +15,18 @@ pub(crate) struct Merger {
     pub(crate) keys: Vec<usize>,
     /// With [`Merge::Pick`], a number that differs between requests.
     pub(crate) choice: usize,
+    /// With [`Merge::Log`], the most entries.
+    pub(crate) limit: usize,
+}
+
+/// Returns how many entries a request for a log asks for. The shards have refused or emptied what is not valid.
+pub(crate) fn log_limit(args: Args<'_>) -> usize {
+    const DEFAULT: usize = 10;
+    let count = args.get(2).and_then(number::parse_u64);
+    match count.and_then(|count| usize::try_from(count).ok()) {
+        _ if args.len() < 3 => DEFAULT,
+        count => count.unwrap_or(usize::MAX),
+    }
 }
 
 /// A reply and its encoding.
@@ -51,7 +66,7 @@ impl Merger {
             {
                 reply.error(
                     &[
-                        b"UNCERTAIN The request was applied to only some of its keys: ",
+                        b"UNCERTAIN The request was applied to only some of its keys. For the others: ",
                         error.bytes()?,
                     ]
                     .concat(),
@@ -91,6 +106,7 @@ impl Merger {
                 );
             }
             (Merge::Info, ..) => info(replies, reply)?,
+            (Merge::Log, ..) => newest(replies, self.limit, reply),
         }
         Some(())
     }
@@ -133,6 +149,26 @@ fn minimum(replies: &[Decoded<'_>], reply: &mut Reply<'_>) -> Option<()> {
         );
     }
     Some(())
+}
+
+/// An entry of SLOWLOG has its time second, and one of ACL LOG last. ACL LOG RESET has no entries.
+fn newest(replies: &[Decoded<'_>], limit: usize, reply: &mut Reply<'_>) {
+    if elements(&replies[0].0).is_none() {
+        return reply.encoded(replies[0].1);
+    }
+    let time = |entry: Value| {
+        let fields = entry.elements()?;
+        match fields.first()? {
+            Value::Integer(_) => fields.get(1)?.integer(),
+            _ => fields.last()?.integer(),
+        }
+    };
+    let entries = replies.iter().flat_map(|(_, bytes)| values(body(bytes)));
+    let mut entries = Vec::from_iter(entries.map(|(entry, bytes)| (Reverse(time(entry)), bytes)));
+    entries.sort_by_key(|(time, _)| *time);
+    entries.truncate(limit);
+    reply.array(entries.len());
+    entries.iter().for_each(|(_, bytes)| reply.encoded(bytes));
 }
 
 /// The keyspace section comes last, and a cluster has one database.

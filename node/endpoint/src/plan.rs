@@ -15,6 +15,7 @@ use crate::session::Session;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Route {
     Home,
+    Any,
     Key(Slot),
     Ordered(Slot),
     Split(Merge),
@@ -31,10 +32,11 @@ impl Planner<'_> {
     pub(crate) fn route(&self, request: usize) -> Route {
         let args = self.backlog.args(request);
         let Some((command, policy)) = self.policies.resolve(args) else {
-            return Route::Home;
+            return Route::Any;
         };
         match policy.placement {
-            Placement::Home | Placement::Refused => Route::Home,
+            Placement::Home => Route::Home,
+            Placement::Any | Placement::Refused => Route::Any,
             Placement::Everywhere(merge) => Route::Everywhere(merge),
             Placement::Split(merge)
                 if KeyLayout::of(command, args).is_some_and(|layout| layout.spans_slots(args)) =>
@@ -64,7 +66,7 @@ impl Planner<'_> {
             Route::Key(_) => {
                 self.backlog.len() > 1 && matches!(self.route(1), Route::Key(_) | Route::Split(_))
             }
-            Route::Home | Route::Ordered(_) => false,
+            Route::Home | Route::Any | Route::Ordered(_) => false,
         }
     }
 
@@ -88,8 +90,9 @@ impl Planner<'_> {
         if self.session.is_subscriber() {
             return (home, 1);
         }
-        let last_shard =
-            last_shard.filter(|last| routes.layout().iter().any(|(shard, _)| shard == last));
+        let shards = || routes.layout().iter().map(|(shard, _)| *shard);
+        let any = || shards().find(|&shard| !routes.is_down(shard)).or(home);
+        let last_shard = last_shard.filter(|&last| shards().any(|shard| shard == last));
         let mut chosen = None;
         let mut count = 0;
         while count < self.backlog.len() {
@@ -97,16 +100,14 @@ impl Planner<'_> {
             let is_transaction = is_queued || self.has_trait(count, Traits::BEGINS_TRANSACTION);
             let (shard, end) = if is_transaction {
                 let (slot, end) = self.transaction(count);
-                (
-                    slot.map_or(last_shard.filter(|_| is_queued).or(home), |slot| {
-                        routes.owner(slot)
-                    }),
-                    end,
-                )
+                let queuing = || last_shard.filter(|&last| is_queued && !routes.is_down(last));
+                let shard = slot.map_or_else(|| queuing().or_else(any), |slot| routes.owner(slot));
+                (shard, end)
             } else {
                 match self.route(count) {
                     Route::Key(slot) | Route::Ordered(slot) => (routes.owner(slot), count + 1),
                     Route::Split(_) | Route::Everywhere(_) if count > 0 => break,
+                    Route::Any => (any(), count + 1),
                     _ => (home, count + 1),
                 }
             };
@@ -180,6 +181,7 @@ impl KeyLayout {
         let (first, step, end) = match command.name {
             "json.mget" => (1, 1, args.len() - 1),
             "mset" => (1, 2, args.len()),
+            "ts.madd" => (1, 3, args.len()),
             "msetex" => (
                 2,
                 2,

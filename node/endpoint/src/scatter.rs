@@ -8,21 +8,23 @@ use std::ops::Range;
 
 use almandine_cluster::id::ShardId;
 use almandine_cluster::slot::Slot;
-use almandine_forwarding::UNCERTAIN;
 use almandine_forwarding::policy::{Effects, Merge};
 use almandine_forwarding::wire::{Access, Answer, End, Mode};
-use almandine_protocol::write_request;
+use almandine_protocol::{Reply, Version};
 use bytes::Bytes;
 
 use crate::Routes;
 use crate::lane::{Source, Work};
-use crate::merge::Merger;
+use crate::merge::{self, Merger};
 use crate::plan::{KeyLayout, Planner, Route};
+use crate::stall::Errors;
 
 /// No further request joins a scatter with this many parts.
 const PARTS_MAX: usize = 4096;
 /// With more bytes of replies waiting for their turn, only the first request makes progress.
 const BUFFERED_MAX: usize = 1 << 20;
+/// No further part joins a batch of this size.
+const BATCH_BYTES: usize = 256 << 10;
 
 #[derive(Debug, Default)]
 pub(crate) struct Scatter {
@@ -33,6 +35,8 @@ pub(crate) struct Scatter {
     /// Set for a request to all shards, whose parts follow the layout.
     broadcast: Option<Broadcast>,
     buffered: usize,
+    /// The size of the requests that splitting has produced.
+    split_bytes: usize,
 }
 
 #[derive(Debug)]
@@ -41,11 +45,14 @@ struct Broadcast {
     writes: bool,
     /// For WAIT, the shards that the session has written to.
     only: Option<Vec<ShardId>>,
+    skips_down_shards: bool,
 }
 
 #[derive(Debug)]
 struct Part {
     request: Bytes,
+    /// The last arguments, which all parts of a split request share.
+    suffix: Bytes,
     target: Target,
     writes: bool,
     is_uncertain: bool,
@@ -65,6 +72,7 @@ impl Part {
     fn new(request: Bytes, target: Target, writes: bool) -> Part {
         Part {
             request,
+            suffix: Bytes::new(),
             target,
             writes,
             is_uncertain: false,
@@ -88,6 +96,7 @@ impl Scatter {
                 writes,
                 keys,
                 choice,
+                limit: merge::log_limit(planner.backlog.args(0)),
             })
         };
         if let Route::Everywhere(merge) = planner.route(0) {
@@ -100,6 +109,7 @@ impl Scatter {
                 request: planner.backlog.bytes(0..1),
                 writes,
                 only,
+                skips_down_shards: planner.effects(0).contains(Effects::SKIPS_DOWN_SHARDS),
             });
             scatter
                 .requests
@@ -159,6 +169,10 @@ impl Scatter {
             by_slot.entry(Slot::of(args.at(at))).or_default().push(at);
         }
         let mut keys = vec![0; (layout.end - layout.first) / layout.step];
+        let mut suffix = Vec::new();
+        args.from(layout.end)
+            .for_each(|word| Reply::new(&mut suffix, Version::Resp2).bulk(word));
+        let suffix = Bytes::from(suffix);
         for (part, (slot, positions)) in by_slot.into_iter().enumerate() {
             let count = (layout.first == 2).then(|| positions.len().to_string());
             let mut words = vec![args.at(0)];
@@ -167,22 +181,28 @@ impl Scatter {
                 keys[(at - layout.first) / layout.step] = part;
                 words.extend(args.from(at).take(layout.step));
             }
-            words.extend(args.from(layout.end));
             let mut bytes = Vec::new();
-            write_request(words.into_iter(), &mut bytes);
-            self.parts
-                .push(Part::new(bytes.into(), Target::Slot(slot), writes));
+            let mut request = Reply::new(&mut bytes, Version::Resp2);
+            request.array(words.len() + args.len() - layout.end);
+            words.iter().for_each(|word| request.bulk(word));
+            self.split_bytes += bytes.capacity();
+            self.parts.push(Part {
+                suffix: suffix.clone(),
+                ..Part::new(bytes.into(), Target::Slot(slot), writes)
+            });
         }
         keys
     }
 
     /// Gives an unfinished broadcast one part for each current shard. A reply counts only if that shard's slots have not
     /// changed, so that the parts cover every slot once.
-    pub(crate) fn follow_layout(&mut self, layout: &[(ShardId, u64)]) {
+    pub(crate) fn follow_layout(&mut self, routes: &impl Routes) {
+        let layout = routes.layout();
         let Some(Broadcast {
             request,
             writes,
             only,
+            skips_down_shards,
         }) = self
             .broadcast
             .as_ref()
@@ -195,6 +215,7 @@ impl Scatter {
                 .iter()
                 .filter(|(shard, _)| only.as_ref().is_none_or(|only| only.contains(shard))),
         );
+        shards.retain(|(shard, _)| !(*skips_down_shards && routes.is_down(*shard)));
         if shards.is_empty() {
             shards.extend(layout.first());
         }
@@ -251,9 +272,13 @@ impl Scatter {
             is_uncertain,
             ..
         } = self.parts[parts[0]];
-        let alike = parts
-            .iter()
-            .take_while(|&&index| self.parts[index].is_uncertain == is_uncertain)
+        let mut bytes = 0;
+        let alike = (parts.iter().map(|&index| &self.parts[index]))
+            .take_while(|part| {
+                let has_room = bytes < BATCH_BYTES;
+                bytes += part.request.len() + part.suffix.len();
+                has_room && part.is_uncertain == is_uncertain
+            })
             .count();
         parts.truncate(alike);
         let (mode, requests) = match (&self.unchecked, target) {
@@ -261,19 +286,16 @@ impl Scatter {
             (None, Target::Shard(_, digest)) => {
                 (Mode::Whole(digest), self.parts[parts[0]].request.clone())
             }
-            (None, _) => (
-                Mode::Parts,
-                Vec::from_iter(parts.iter().map(|&index| &self.parts[index].request[..]))
-                    .concat()
-                    .into(),
-            ),
+            (None, _) => {
+                let parts = parts.iter().map(|&index| &self.parts[index]);
+                let pieces = parts.flat_map(|part| [&part.request[..], &part.suffix]);
+                (Mode::Parts, Vec::from_iter(pieces).concat().into())
+            }
         };
         Work {
-            requests,
-            source: Source::Parts(parts),
-            mode,
             is_uncertain,
             is_asking: matches!(target, Target::Asked(..)),
+            ..Work::new(requests, Source::Parts(parts), mode)
         }
     }
 
@@ -322,17 +344,17 @@ impl Scatter {
     }
 
     /// Answers the remaining parts with an error, and writes all replies. Returns their number.
-    pub(crate) fn fail(mut self, error: &str, out: &mut Vec<u8>) -> usize {
+    pub(crate) fn fail(mut self, errors: &Errors, out: &mut Vec<u8>) -> usize {
         let line = |text: &str| Bytes::from(format!("-{text}\r\n"));
         if self.parts.is_empty() {
-            out.extend_from_slice(&line(error));
+            out.extend_from_slice(&line(&errors.not_applied));
             return 1;
         }
         for part in &mut self.parts {
             let text = if part.is_uncertain && part.writes {
-                UNCERTAIN
+                errors.uncertain
             } else {
-                error
+                &errors.not_applied
             };
             part.output.get_or_insert_with(|| line(text));
         }
@@ -367,11 +389,20 @@ impl Scatter {
         before - self.requests.len()
     }
 
+    /// Whether a request whose reply is not written yet may have had an effect.
+    pub(crate) fn may_have_written(&self) -> bool {
+        let mut open = self
+            .requests
+            .iter()
+            .flat_map(|(parts, _)| &self.parts[parts.clone()]);
+        open.any(|part| part.writes && (part.is_uncertain || part.output.is_some()))
+    }
+
     pub(crate) fn is_finished(&self) -> bool {
         self.requests.is_empty()
     }
 
     pub(crate) fn memory(&self) -> usize {
-        self.buffered + self.parts.len() * size_of::<Part>()
+        self.buffered + self.split_bytes + self.parts.len() * size_of::<Part>()
     }
 }

@@ -4,12 +4,11 @@ use std::collections::BTreeSet;
 
 use almandine_catalog::channels::Kind;
 use almandine_forwarding::state::{
-    Changes, Credentials, Options, Queue, ReplyMode, Restore, Subscription, SubscriptionChange,
-    TrackingMode, TransactionChange,
+    Changes, Credentials, INVALIDATIONS, Options, Queue, ReplyMode, Restore, Subscription,
+    SubscriptionChange, TrackingMode, TransactionChange,
 };
 use almandine_protocol::{Reply, Version};
 
-const INVALIDATIONS: &[u8] = b"__redis__:invalidate";
 const SUBSCRIPTION_BYTES: usize = 64;
 
 /// Counts the changes of a session, so that only an outdated owner gets a copy.
@@ -29,8 +28,34 @@ pub(crate) struct Session {
     at_home: BTreeSet<Subscription>,
     /// Those whose messages stay in the shard where they arise.
     everywhere: BTreeSet<Subscription>,
+    /// Patterns that can match both kinds of message.
+    broad: BTreeSet<Subscription>,
     subscription_bytes: usize,
     revision: Revision,
+    /// The last change of the feeds, if it has changed nothing but subscriptions.
+    last_changes: Option<Vec<SubscriptionChange>>,
+}
+
+/// Which subscriptions an owner gets.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Share {
+    /// The home shard has all.
+    All,
+    Local,
+    /// An owner before revision 2 would repeat the home shard's messages for a broad pattern.
+    OnlyLocal,
+}
+
+impl Share {
+    fn has(self, subscription: &Subscription) -> bool {
+        self == Share::All
+            || is_local(subscription)
+            || (self == Share::Local && subscription.may_match_events())
+    }
+}
+
+fn is_local(subscription: &Subscription) -> bool {
+    subscription.parts().0 == Kind::Shard || subscription.is_for_events()
 }
 
 impl Session {
@@ -47,11 +72,24 @@ impl Session {
     }
 
     pub(crate) fn is_subscribed(&self) -> bool {
-        !self.at_home.is_empty() || !self.everywhere.is_empty()
+        self.is_subscribed_at_home() || !self.everywhere.is_empty()
+    }
+
+    /// Whether it gets what PUBLISH sends.
+    pub(crate) fn is_subscribed_at_home(&self) -> bool {
+        !self.at_home.is_empty() || !self.broad.is_empty()
+    }
+
+    /// Whether each shard sends it messages that cannot be replaced by dropping a cache.
+    pub(crate) fn follows_every_shard(&self) -> bool {
+        let is_message = |it: &Subscription| it.parts() != (Kind::Channel, INVALIDATIONS);
+        self.options.is_monitor || !self.broad.is_empty() || self.everywhere.iter().any(is_message)
     }
 
     pub(crate) fn has_subscription(&self, subscription: &Subscription) -> bool {
-        self.at_home.contains(subscription) || self.everywhere.contains(subscription)
+        [&self.at_home, &self.everywhere, &self.broad]
+            .iter()
+            .any(|set| set.contains(subscription))
     }
 
     /// Whether only subscriber commands are allowed.
@@ -65,7 +103,7 @@ impl Session {
     }
 
     pub(crate) fn listens_everywhere(&self) -> bool {
-        !self.everywhere.is_empty() || self.options.is_monitor || self.options.tracker.is_some()
+        !self.everywhere.is_empty() || self.follows_every_shard() || self.options.tracker.is_some()
     }
 
     /// Whether CLIENT REPLY SKIP or CLIENT CACHING applies to the next request.
@@ -90,7 +128,7 @@ impl Session {
 
     pub(crate) fn apply(&mut self, changes: Changes) {
         let has_listened = self.listens();
-        let mut affects_feeds = changes.credentials.is_some() || !changes.subscriptions.is_empty();
+        let mut affects_feeds = changes.credentials.is_some();
         if let Some(new) = changes.options {
             let old = &self.options;
             affects_feeds |= (old.is_resp3, old.is_monitor, &old.tracker)
@@ -110,12 +148,15 @@ impl Session {
                 queue.is_aborted = more.is_aborted;
             }
         }
-        changes
-            .subscriptions
-            .into_iter()
-            .for_each(|change| self.change_subscription(change));
+        for change in &changes.subscriptions {
+            self.change_subscription(change.clone());
+        }
         self.revision.all += 1;
-        self.revision.feeds += u64::from(affects_feeds && (has_listened || self.listens()));
+        if (affects_feeds || !changes.subscriptions.is_empty()) && (has_listened || self.listens())
+        {
+            self.revision.feeds += 1;
+            self.last_changes = Some(changes.subscriptions).filter(|_| !affects_feeds);
+        }
     }
 
     fn change_subscription(&mut self, change: SubscriptionChange) {
@@ -124,17 +165,18 @@ impl Session {
         else {
             self.at_home.clear();
             self.everywhere.clear();
+            self.broad.clear();
             self.subscription_bytes = 0;
             return;
         };
-        let (kind, name) = subscription.parts();
-        let is_local = kind == Kind::Shard || subscription.is_for_events();
-        let set = if is_local {
+        let set = if is_local(subscription) {
             &mut self.everywhere
+        } else if subscription.may_match_events() {
+            &mut self.broad
         } else {
             &mut self.at_home
         };
-        let bytes = SUBSCRIPTION_BYTES + name.len();
+        let bytes = SUBSCRIPTION_BYTES + subscription.parts().1.len();
         if set.remove(subscription) {
             self.subscription_bytes -= bytes;
         }
@@ -144,9 +186,24 @@ impl Session {
         }
     }
 
-    pub(crate) fn subscriptions(&self, is_home: bool) -> Vec<Subscription> {
-        let at_home = self.at_home.iter().take_while(|_| is_home);
-        at_home.chain(&self.everywhere).cloned().collect()
+    pub(crate) fn subscriptions(&self, share: Share) -> Vec<Subscription> {
+        let at_home = self.at_home.iter().take_while(|_| share == Share::All);
+        let others = self.broad.iter().chain(&self.everywhere);
+        Vec::from_iter(at_home.chain(others).filter(|it| share.has(it)).cloned())
+    }
+
+    /// Returns how the subscriptions have changed since the feeds had the revision `feeds`, if that is known.
+    pub(crate) fn changes_since(
+        &self,
+        feeds: u64,
+        share: Share,
+    ) -> Option<Vec<SubscriptionChange>> {
+        let changes = (self.last_changes.as_ref()).filter(|_| feeds + 1 == self.revision.feeds)?;
+        let is_shared = |change: &&SubscriptionChange| match change {
+            SubscriptionChange::Added(it) | SubscriptionChange::Removed(it) => share.has(it),
+            SubscriptionChange::Cleared => true,
+        };
+        Some(changes.iter().filter(is_shared).cloned().collect())
     }
 
     pub(crate) fn restore(&self, subscriptions: Option<Vec<Subscription>>) -> Restore {

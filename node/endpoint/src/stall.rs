@@ -1,5 +1,10 @@
 //! The backoff and the deadline of requests that make no progress.
 
+use almandine_forwarding::UNCERTAIN;
+use almandine_forwarding::wire::Obstacle;
+
+const TIMED_OUT: &str =
+    "TRYAGAIN No primary was reachable within endpoint-timeout. The request has not been applied.";
 const BACKOFF_MAX_MS: u64 = 32;
 
 #[derive(Debug, Default)]
@@ -9,9 +14,31 @@ pub(crate) struct Stall {
     backoff_ms: u64,
     /// The last refusal, which explains a timeout best.
     pub(crate) error: Option<String>,
+    /// Why the last owner has ended the attachment although it was the primary.
+    pub(crate) obstacle: Option<Obstacle>,
+    /// Whether a primary was lost, down or unable to serve, rather than being dialled.
+    pub(crate) is_outage: bool,
+}
+
+/// The replies to requests that have waited in vain.
+pub(crate) struct Errors {
+    pub(crate) not_applied: String,
+    pub(crate) uncertain: &'static str,
 }
 
 impl Stall {
+    pub(crate) fn take_errors(&mut self) -> Errors {
+        let fallback = || {
+            self.obstacle
+                .map_or(TIMED_OUT, Obstacle::refusal)
+                .to_owned()
+        };
+        Errors {
+            not_applied: self.error.take().unwrap_or_else(fallback),
+            uncertain: self.obstacle.map_or(UNCERTAIN, Obstacle::uncertain),
+        }
+    }
+
     /// Starts the timeout unless it runs already.
     pub(crate) fn start(&mut self, now_ms: u64) {
         self.since_ms.get_or_insert(now_ms);

@@ -18,3 +18,27 @@ pub mod wire;
 /// The error for a write whose result cannot be known.
 pub const UNCERTAIN: &str =
     "UNCERTAIN The primary was lost during this request: it may or may not have been applied.";
+
+impl wire::Obstacle {
+    /// The error for a write that has run on a primary with this obstacle.
+    pub const fn uncertain(self) -> &'static str {
+        match self {
+            Self::Replicas => {
+                "UNCERTAIN The in-sync replicas have not confirmed this request: it may be kept or lost."
+            }
+            Self::FullDisk => {
+                "UNCERTAIN The disk of the primary is full: this request may be kept or lost."
+            }
+        }
+    }
+
+    /// The error for a request that has had no effect.
+    pub const fn refusal(self) -> &'static str {
+        match self {
+            Self::Replicas => "NOREPLICAS Not enough good replicas to confirm the last writes.",
+            Self::FullDisk => {
+                "TRYAGAIN The disk of the primary is full. The request has not been applied."
+            }
+        }
+    }
+}

@@ -25,6 +25,10 @@ bitflags::bitflags! {
         const WATCHES = 1 << 8;
         /// May take a cursor.
         const SCANS = 1 << 9;
+        /// Redis needs a module for it.
+        const MODULE = 1 << 10;
+        /// In a cluster it leaves out the shards that are down. Libraries send it before requests that need only one.
+        const SKIPS_DOWN_SHARDS = 1 << 11;
     }
 }
 
@@ -34,6 +38,8 @@ pub enum Placement {
     /// On the owner of slot 0.
     #[default]
     Home,
+    /// On the same shard, or on another while that one is down. Clients send these to open a connection.
+    Any,
     /// On the owner of its keys, possibly at the same time as neighbouring requests on other shards.
     Keys,
     /// On the owner of its keys, after all earlier requests.
@@ -65,6 +71,8 @@ pub enum Merge {
     Pick,
     /// The first, with the key counts of all.
     Info,
+    /// The newest entries of all logs.
+    Log,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -153,19 +161,28 @@ fn placement(command: &Description, is_cluster: bool) -> Placement {
     let ordered = Flags::BLOCKING | Flags::PUBSUB | Flags::SCRIPT_RUNNER;
     match command.name {
         _ if is_refused(command, is_cluster) => Placement::Refused,
-        "mget" | "json.mget" => Placement::Split(Merge::ByKey),
+        "mget" | "json.mget" | "ts.madd" => Placement::Split(Merge::ByKey),
         "del" | "exists" | "touch" | "unlink" => Placement::Split(Merge::Sum),
         "mset" | "msetex" => Placement::Split(Merge::All),
-        "config|resetstat" | "flushall" | "flushdb" | "memory|purge" | "script|flush"
-        | "script|load" => Placement::Everywhere(Merge::All),
+        "commandlog|reset" | "config|resetstat" | "flushall" | "flushdb" | "memory|purge"
+        | "script|flush" | "script|load" | "slowlog|reset" => Placement::Everywhere(Merge::All),
+        "acl|log" | "commandlog|get" | "slowlog|get" => Placement::Everywhere(Merge::Log),
         "function|kill" | "script|kill" => Placement::Everywhere(Merge::Any),
-        "client|unblock" | "dbsize" => Placement::Everywhere(Merge::Sum),
+        "client|unblock" | "commandlog|len" | "dbsize" | "slowlog|len" => {
+            Placement::Everywhere(Merge::Sum)
+        }
         "script|exists" | "wait" | "waitaof" => Placement::Everywhere(Merge::Min),
         "keys" => Placement::Everywhere(Merge::Concatenate),
         "randomkey" => Placement::Everywhere(Merge::Pick),
         "info" => Placement::Everywhere(Merge::Info),
         "scan" => Placement::Cursor,
         "migrate" | "watch" => Placement::Ordered,
+        "client|kill" | "client|list" => Placement::Home,
+        "acl|whoami" | "config|get" | "module|list" | "readonly" | "readwrite" | "time" => {
+            Placement::Any
+        }
+        name if name == "command" || name.starts_with("command|") => Placement::Any,
+        _ if matches!(command.group, Group::Connection | Group::Transactions) => Placement::Any,
         _ if command.keys.is_empty() || command.traits.contains(Traits::FOR_SUBSCRIBERS) => {
             Placement::Home
         }
@@ -191,6 +208,7 @@ fn effects(command: &Description, is_cluster: bool) -> Effects {
         "wait" | "waitaof" => Effects::CONFIRMS,
         "watch" => Effects::SESSION | Effects::WATCHES,
         "reset" => Effects::SESSION | Effects::PRIVATE,
+        "info" | "script|exists" => Effects::SKIPS_DOWN_SHARDS,
         "acl|genpass" => Effects::PRIVATE,
         "echo" | "ping" => Effects::empty(),
         "himport|discard" | "himport|discardall" | "himport|prepare" | "monitor" | "readonly"
@@ -206,6 +224,7 @@ fn effects(command: &Description, is_cluster: bool) -> Effects {
     {
         effects |= Effects::WRITES;
     }
+    effects.set(Effects::MODULE, command.group == Group::Module);
     if flags.contains(Flags::ADMIN) || command.secrets != Secrets::None {
         effects |= Effects::PRIVATE;
     }

@@ -165,6 +165,11 @@ impl Receipts {
         }
     }
 
+    /// Returns the journal offset from which no receipt is missing.
+    pub fn complete_from(&self) -> Option<u64> {
+        self.complete_from
+    }
+
     pub fn expire(&mut self, now_ms: i64) {
         if self.rotated_ms == 0 {
             self.rotated_ms = now_ms;

@@ -22,7 +22,8 @@ pub fn switch_history() -> Id {
 pub struct RecentMessages {
     messages: VecDeque<Message>,
     bytes: usize,
-    has_overflowed: bool,
+    /// It has every message from this journal offset on.
+    complete_from: u64,
 }
 
 #[derive(Debug)]
@@ -37,15 +38,15 @@ struct Message {
 impl RecentMessages {
     pub fn push(&mut self, offset: u64, kind: Kind, channel: &[u8], payload: &[u8]) {
         let size = MESSAGE_BYTES + channel.len() + payload.len();
-        self.has_overflowed |= self.bytes + size > BYTES_MAX;
         if size > BYTES_MAX {
-            return;
+            return self.skip(offset);
         }
         self.bytes += size;
         while self.bytes > BYTES_MAX
             && let Some(oldest) = self.messages.pop_front()
         {
             self.bytes -= MESSAGE_BYTES + oldest.channel.len() + oldest.payload.len();
+            self.skip(oldest.offset);
         }
         self.messages.push_back(Message {
             offset,
@@ -53,6 +54,16 @@ impl RecentMessages {
             channel: channel.into(),
             payload: payload.into(),
         });
+    }
+
+    /// Records that it lacks a message at `offset`.
+    pub fn skip(&mut self, offset: u64) {
+        self.start_at(offset.saturating_add(1));
+    }
+
+    /// Records that it may lack the messages before `offset`.
+    pub fn start_at(&mut self, offset: u64) {
+        self.complete_from = self.complete_from.max(offset);
     }
 
     /// Writes the messages from the offset `from` on that `subscriptions` would have received.
@@ -102,9 +113,9 @@ impl RecentMessages {
         }
     }
 
-    /// Whether it has every message that was pushed.
-    pub fn is_complete(&self) -> bool {
-        !self.has_overflowed
+    /// Whether it has every message from the offset `from` on.
+    pub fn is_complete(&self, from: u64) -> bool {
+        self.complete_from <= from
     }
 
     pub fn memory(&self) -> usize {

@@ -106,12 +106,28 @@ pub enum SubscriptionChange {
 /// Whether a channel or pattern is for messages that servers generate. Those stay in their shard, so an entry node
 /// subscribes to it on all shards.
 pub fn is_event_channel(name: &[u8]) -> bool {
-    name.starts_with(b"__key") || name.starts_with(b"__subkey") || name == b"__redis__:invalidate"
+    EVENT_PREFIXES.iter().any(|it| name.starts_with(it)) || name == INVALIDATIONS
 }
+
+/// The channel on which RESP2 clients get invalidations.
+pub const INVALIDATIONS: &[u8] = b"__redis__:invalidate";
+const EVENT_PREFIXES: [&[u8]; 2] = [b"__key", b"__subkey"];
 
 impl Subscription {
     pub fn is_for_events(&self) -> bool {
         is_event_channel(self.parts().1)
+    }
+
+    /// Whether it can match a keyspace event. A pattern such as `*:expired` matches other messages too.
+    pub fn may_match_events(&self) -> bool {
+        let (kind, name) = self.parts();
+        let wildcard = name.iter().position(|byte| b"*?[\\".contains(byte));
+        let literal = wildcard.filter(|_| kind == Kind::Pattern);
+        kind != Kind::Shard
+            && EVENT_PREFIXES.iter().any(|prefix| {
+                name.starts_with(prefix)
+                    || literal.is_some_and(|end| prefix.starts_with(&name[..end]))
+            })
     }
 
     pub fn new(kind: Kind, name: &[u8]) -> Subscription {

@@ -1,6 +1,9 @@
 //! The messages on a link from an entry node to an owner, in MessagePack. Frequent variants have short tags.
 //!
 //! An *attachment* is one session's stay on one owner. It has at most one batch in flight, and its events arrive in order.
+//!
+//! A link starts at revision 1. An entry node that knows revision 2 sends [`REVISION_QUERY`], which older owners ignore.
+//! Neither side sends what is marked as revision 2 until the owner has answered it with [`Response::Revision`].
 
 use std::io;
 
@@ -10,11 +13,17 @@ use almandine_cluster::slot::{Slot, SlotSet};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+pub use serde_bytes::ByteBuf;
 
-use crate::state::{Changes, Restore};
+use crate::state::{Changes, Restore, SubscriptionChange};
 
 /// Chosen by the entry node, and never reused on a link.
 pub type AttachmentId = u64;
+
+/// No attachment has the ID 0.
+pub const REVISION_QUERY: Request = Request::Interrupt(0);
+/// The latest revision of these messages.
+pub const REVISION: u8 = 2;
 
 /// From the entry node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,7 +35,7 @@ pub enum Request {
     Attach(AttachmentId, Box<Attach>),
     #[serde(rename = "B")]
     Batch(AttachmentId, Batch),
-    /// Closes the session if it is still blocked.
+    /// Closes the session if its batch is blocked, or waits for a pause to end.
     Interrupt(AttachmentId),
     Detach(AttachmentId),
 }
@@ -38,6 +47,15 @@ pub enum Response {
     Status(Option<Status>),
     #[serde(rename = "E")]
     Event(AttachmentId, Event),
+    /// Revision 2: the owner's latest revision. It precedes the first status.
+    Revision(u8),
+    /// Revision 2: the same [`Event::Push`] for several attachments.
+    #[serde(rename = "M")]
+    Multicast(
+        Vec<AttachmentId>,
+        u64,
+        #[serde(with = "shared_bytes")] Bytes,
+    ),
 }
 
 /// Identifies a link. The owner closes the earlier links of the same origin, so that a delayed batch cannot run after
@@ -131,6 +149,34 @@ pub struct Extras {
     pub is_uncertain: bool,
     pub is_asking: bool,
     pub resume: Option<Resume>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub supplement: Option<Supplement>,
+}
+
+/// The fields of a batch that revision 2 adds.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Supplement {
+    pub login: Login,
+    /// Scripts that the client has sent to another owner, and now calls by their digests.
+    pub scripts: Vec<ByteBuf>,
+    /// The digests of scripts that a transaction calls, and that only another owner has had. Without one of them the
+    /// session ends, because half of the transaction would run.
+    pub required_scripts: Vec<ByteBuf>,
+    /// A script among the requests has stalled another owner, so none of them may run.
+    pub refuses_scripts: bool,
+    /// Applied to the subscriptions that the owner has.
+    pub subscriptions: Vec<SubscriptionChange>,
+}
+
+/// What earlier owners have said of a session's credentials. Only the first batch of an attachment reports it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Login {
+    #[default]
+    Unknown,
+    /// They were accepted, but the session has since been out of the reach of CLIENT KILL.
+    Lapsed,
+    /// They were accepted, and the session has stayed attached, apart from failovers.
+    Held,
 }
 
 /// How a blocked command continues on another owner.
@@ -158,6 +204,49 @@ pub enum Event {
     Dropped,
     /// The client must be disconnected.
     Closed,
+    /// Revision 2: a script of the batch has run for longer than `busy-reply-threshold`.
+    Busy,
+    /// Revision 2: like `Dropped`, but the owner is still the primary.
+    Unconfirmed(Obstacle),
+}
+
+/// Why a primary cannot confirm its writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Obstacle {
+    Replicas,
+    FullDisk,
+}
+
+impl Request {
+    /// Returns the bytes of its requests, which are most of a large message.
+    pub fn memory(&self) -> usize {
+        match self {
+            Request::Batch(_, batch) => batch.requests.len(),
+            _ => 0,
+        }
+    }
+}
+
+impl Response {
+    /// Returns the bytes of its replies or messages.
+    pub fn memory(&self) -> usize {
+        match self {
+            Response::Event(_, event) => event.memory(),
+            Response::Multicast(_, _, bytes) => bytes.len(),
+            Response::Status(_) | Response::Revision(_) => 0,
+        }
+    }
+}
+
+impl Event {
+    /// Returns the bytes of its replies or messages.
+    pub fn memory(&self) -> usize {
+        match self {
+            Event::Answer(answer) => answer.outcome.replies.capacity(),
+            Event::Push(_, bytes) => bytes.len(),
+            _ => 0,
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -202,6 +291,9 @@ pub enum End {
     Close,
     /// Like `Continue`, but these parts of the outcome have not run either. Only the adapter for Redis and Valkey reports it.
     Skipped(Vec<usize>),
+    /// Revision 2: the owner cannot give the session its state, and the rest has not run. The entry node disconnects the
+    /// client once it has the replies to what has run elsewhere.
+    Refused,
 }
 
 /// The checks that the session's requests need.

@@ -215,6 +215,9 @@ fn check_endpoint(report: &NodeReport) -> HealthResult {
         None => fail("this node has no endpoint"),
         Some(_) if report.is_stuck => fail(Impairment::Stalled.describe()),
         Some(members) if is_alone(members) => fail("this cluster node has no peers and no slots"),
+        Some(members) if members.has_quorum && members.is_cut_off_from_primary => {
+            fail("this node cannot reach a primary that the other nodes can")
+        }
         Some(members) if members.has_quorum || members.may_act_as_primary => pass("endpoint"),
         Some(_) => fail(NO_QUORUM),
     }

@@ -111,7 +111,7 @@ fn scans_blocked_commands_and_subscriptions_follow_moving_slots() {
         &format!("SSUBSCRIBE {moving}"),
         &format!("[ssubscribe, {moving}, 1]"),
     );
-    subscriber.check("SUBSCRIBE news", "[subscribe, news, 1]");
+    let mut at_home = cluster.connect().after(&["SUBSCRIBE news"]);
     cluster.wait_for_number(1, "blocked_clients", 1);
     let (mut cursor, mut found) = (0, BTreeSet::new());
     while found.len() < COUNT / 3 {
@@ -128,8 +128,11 @@ fn scans_blocked_commands_and_subscriptions_follow_moving_slots() {
     assert_eq!(popper.receive(), format!("[{moving}, job]"));
     client.check(&format!("SPUBLISH {moving} local"), "1");
     assert_eq!(subscriber.receive(), format!("[smessage, {moving}, local]"));
+    // It may have missed a message while slot 0 moved.
+    at_home.check_closed();
+    let mut at_home = cluster.connect().after(&["SUBSCRIBE news"]);
     client.check("PUBLISH news global", "1");
-    assert_eq!(subscriber.receive(), "[message, news, global]");
+    assert_eq!(at_home.receive(), "[message, news, global]");
 }
 
 #[test]

@@ -43,8 +43,12 @@ fn a_stopping_primary_notifies_some_clients_and_closes_the_others_between_reques
     aware.check("SET still served", "OK");
     let acknowledged = writer.join().expect("only true replies");
     blocked.check_closed();
-    assert!(TcpStream::connect(group.nodes.endpoint(stopping)).is_err());
+    // A notified client whose address still leads here is served until the end.
+    let mut returned = group.connect_to(stopping);
+    returned.check("GET still", "served");
     aware.check_closed();
+    assert!(TcpStream::connect(group.nodes.endpoint(stopping)).is_err());
+    returned.check_closed();
     assert_eq!(group.nodes.wait_for_exit(stopping), Some(0));
 
     let mut client = group.connect();
@@ -56,7 +60,8 @@ fn a_stopping_primary_notifies_some_clients_and_closes_the_others_between_reques
 #[test]
 fn a_client_that_keeps_sending_gets_the_reply_to_every_applied_write() {
     let mut group = Deployment::group(durable(&["--endpoint-drain-time", "6"]));
-    group.connect().check("SETRANGE padding 19999 x", "20000");
+    let mut idle = group.connect();
+    idle.check("SETRANGE padding 19999 x", "20000");
     let mut stream =
         TcpStream::connect(group.nodes.endpoint(group.witness)).expect("the port is open");
     let mut sender = stream.try_clone().expect("a second handle");
@@ -66,9 +71,8 @@ fn a_client_that_keeps_sending_gets_the_reply_to_every_applied_write() {
         .nodes
         .wait("a write", |_| group.connect_to(0).call("EXISTS n") == "1");
     group.nodes.signal(group.witness, libc::SIGTERM);
-    group.nodes.wait("the port to close", |it| {
-        TcpStream::connect(it.endpoint(group.witness)).is_err()
-    });
+    // It closes at the same time as the sender's connection, whose replies are unread.
+    idle.check_closed();
 
     let mut replies = String::new();
     stream.read_to_string(&mut replies).expect("an orderly end");
@@ -80,4 +84,23 @@ fn a_client_that_keeps_sending_gets_the_reply_to_every_applied_write() {
         .find_map(|line| line.strip_prefix(':'));
     group.connect_to(0).check("GET n", last.expect("a reply"));
     assert_eq!(group.nodes.wait_for_exit(group.witness), Some(0));
+}
+
+#[test]
+fn a_busy_client_is_not_reset_before_it_has_read_its_replies() {
+    let group = Deployment::group(durable(&["--endpoint-drain-time", "6"]));
+    let (mut busy, mut idle) = (group.connect(), group.connect().after(&["PING"]));
+    busy.send("INCR n");
+    group
+        .nodes
+        .wait("the write", |_| group.connect_to(0).call("GET n") == "1");
+    group.nodes.signal(group.witness, libc::SIGTERM);
+    idle.check_closed();
+    // After a reset, the second of these would fail.
+    for _ in 0..3 {
+        busy.send("INCR n");
+        group.connect_to(0).check("GET n", "1");
+    }
+    assert_eq!(busy.receive(), "1");
+    busy.check_closed();
 }

@@ -8,6 +8,7 @@ mod failovers;
 mod handover;
 mod libraries;
 mod limits;
+mod one_server;
 mod transcripts;
 
 use std::time::Duration;

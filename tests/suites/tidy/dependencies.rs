@@ -49,6 +49,8 @@ const DEPENDENCIES: &[Dependency] = &[
         &[
             "node/endpoint/src/",
             "node/forwarding/src/wire.rs",
+            "node/src/actors/connection/outbox.rs",
+            "node/src/actors/endpoint/router.rs",
             "node/src/actors/owner/",
             "bin/admin/src/store/",
             "node/src/actors/bus/",
@@ -96,6 +98,7 @@ const DEPENDENCIES: &[Dependency] = &[
     dependency(
         "foldhash",
         &[
+            "node/endpoint/src/scripts.rs",
             "node/forwarding/src/",
             "storage/search/src/index/prefixes.rs",
             "storage/search/src/index/dictionary.rs",
@@ -266,6 +269,7 @@ const DEPENDENCIES: &[Dependency] = &[
     dependency(
         "sha1_smol",
         &[
+            "node/endpoint/src/scripts.rs",
             "node/engine/src/commands/cluster/scan.rs",
             "node/engine/src/commands/server/debug/",
             "node/datatypes/src/stream/add.rs",

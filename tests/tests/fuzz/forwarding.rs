@@ -8,8 +8,9 @@ use almandine_forwarding::state::{
     TransactionChange, Watch,
 };
 use almandine_forwarding::wire::{
-    Access, Answer, Attach, Batch, End, Event, Extras, Hello, Identity, Mode, Outcome, Position,
-    Request, Response, Resume, SessionKey, Status, decode_all, encode,
+    Access, Answer, Attach, Batch, End, Event, Extras, Hello, Identity, Login, Mode, Obstacle,
+    Outcome, Position, REVISION_QUERY, Request, Response, Resume, SessionKey, Status, Supplement,
+    decode_all, encode,
 };
 
 use crate::allocations::peak_of;
@@ -24,6 +25,10 @@ const GOLDEN: [&[u8]; 3] = [
     include_bytes!("../../data/golden/endpoint-11/requests.msgpack"),
     include_bytes!("../../data/golden/endpoint-11/responses.msgpack"),
     include_bytes!("../../data/golden/endpoint-11/receipt"),
+];
+const GOLDEN_2: [&[u8]; 2] = [
+    include_bytes!("../../data/golden/endpoint-revision-2/requests.msgpack"),
+    include_bytes!("../../data/golden/endpoint-revision-2/responses.msgpack"),
 ];
 
 fn options() -> Options {
@@ -187,12 +192,65 @@ fn cluster_version_11_keeps_its_bytes() {
     assert_eq!(receipts.find(KEY, 8, 0), Lookup::Found(outcome()));
 }
 
+fn revision_2() -> (Vec<Request>, Vec<Response>) {
+    let supplement = Supplement {
+        login: Login::Held,
+        scripts: vec![b"return 1".to_vec().into()],
+        required_scripts: vec![b"ab".repeat(20).into()],
+        refuses_scripts: true,
+        subscriptions: vec![SubscriptionChange::Cleared],
+    };
+    let extras = Extras {
+        supplement: Some(supplement),
+        ..Extras::default()
+    };
+    let batch = Batch {
+        sequence: 8,
+        epoch: 2,
+        mode: Mode::Serial,
+        requests: "PING\r\n".into(),
+        extras: Some(Box::new(extras)),
+    };
+    let responses = vec![
+        Response::Revision(2),
+        Response::Multicast(vec![1, 2], 9, "+x\r\n".into()),
+        Response::Event(1, Event::Busy),
+        Response::Event(
+            1,
+            Event::Answer(Answer {
+                outcome: Outcome::default(),
+                end: End::Refused,
+                offset: 9,
+                has_written: false,
+                access: Access::None,
+            }),
+        ),
+        Response::Event(1, Event::Unconfirmed(Obstacle::Replicas)),
+        Response::Event(1, Event::Unconfirmed(Obstacle::FullDisk)),
+    ];
+    (vec![REVISION_QUERY, Request::Batch(1, batch)], responses)
+}
+
+#[test]
+fn revision_2_keeps_its_bytes() {
+    let (requests, responses) = revision_2();
+    let mut encoded = [Vec::new(), Vec::new()];
+    requests.iter().for_each(|it| encode(it, &mut encoded[0]));
+    responses.iter().for_each(|it| encode(it, &mut encoded[1]));
+    assert_eq!(encoded, GOLDEN_2);
+    assert_eq!(decode_all(GOLDEN_2[0]).ok(), Some(requests));
+    assert_eq!(decode_all(GOLDEN_2[1]).ok(), Some(responses));
+}
+
 #[test]
 fn damaged_messages_and_receipts_cause_no_panic_and_no_large_allocation() {
     for seed in inputs(20_000) {
         let mut rng = FuzzRng::new(seed);
         let [requests, responses, receipt] = GOLDEN.map(|bytes| damaged(bytes, &mut rng));
+        let newer = GOLDEN_2.map(|bytes| damaged(bytes, &mut rng));
         let peak = peak_of(|| {
+            drop(decode_all::<Request>(&newer[0]));
+            drop(decode_all::<Response>(&newer[1]));
             drop(decode_all::<Request>(&requests));
             drop(decode_all::<Response>(&responses));
             let mut receipts = Receipts::default();

@@ -73,7 +73,8 @@ impl Adapter {
             .any(|request| self.policies.may_write(request.args()));
         let slots = queued.iter().filter_map(|request| {
             let (command, policy) = self.policies.resolve(request.args())?;
-            first_slot(command, request.args()).filter(|_| policy.placement != Placement::Home)
+            first_slot(command, request.args())
+                .filter(|_| !matches!(policy.placement, Placement::Home | Placement::Any))
         });
         let watched = self.options.watch.map(|watch| watch.slot);
         let reply = if queue.is_aborted {

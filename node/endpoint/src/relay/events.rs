@@ -1,10 +1,12 @@
 //! Handles what the owners send.
 
+use almandine_cluster::id::ShardId;
 use almandine_forwarding::state::is_event_channel;
-use almandine_forwarding::wire::{Answer, AttachmentId, End, Event, Mode};
+use almandine_forwarding::wire::{Access, Answer, AttachmentId, End, Event, Mode, Obstacle};
+use bytes::Bytes;
 
 use super::{Blocked, Phase, Relay};
-use crate::lane::{Source, Work};
+use crate::lane::{Lane, Source, Work};
 use crate::messages::Message;
 use crate::stall::Stall;
 use crate::{Incident, Routes};
@@ -48,7 +50,7 @@ impl Relay {
                         .duplicates
                         .admit(lane.shard, &bytes, now_ms + self.timeout_ms, routes)
                 {
-                    self.push(&bytes);
+                    self.push(bytes);
                 }
             }
             Event::Blocked(streams) => {
@@ -62,27 +64,29 @@ impl Relay {
                     routes.interrupt(attachment);
                 }
             }
-            Event::Dropped => self.on_lost(lane, answered, now_ms, routes),
+            Event::Busy => self.lanes[lane].on_busy(),
+            Event::Dropped => self.on_lost(lane, answered, None, now_ms, routes),
+            Event::Unconfirmed(obstacle) => {
+                self.on_lost(lane, answered, Some(obstacle), now_ms, routes);
+            }
             Event::Closed => self.phase = Phase::Closed,
         }
     }
 
-    fn push(&mut self, bytes: &[u8]) {
+    fn push(&mut self, bytes: Bytes) {
         match self.scatter {
-            Some(_) => self.deferred.extend_from_slice(bytes),
-            None => self.output.extend_from_slice(bytes),
+            _ if self.presence.has_gap => {}
+            Some(_) => self.deferred.extend_from_slice(&bytes),
+            None => self.output.push(bytes),
         }
     }
 
     /// Delivers a message that was encoded for an earlier state of the session.
-    fn push_late(&mut self, message: &Message, bytes: &[u8]) {
+    fn push_late(&mut self, message: &Message, bytes: &Bytes) {
         if !self.is_closed() && self.session.has_subscription(&message.subscription) {
-            self.push(if self.session.options().is_resp3 {
-                b">"
-            } else {
-                b"*"
-            });
-            self.push(&bytes[1..]);
+            let is_resp3 = self.session.options().is_resp3;
+            self.push(Bytes::from_static(if is_resp3 { b">" } else { b"*" }));
+            self.push(bytes.slice(1..));
         }
     }
 
@@ -97,19 +101,33 @@ impl Relay {
         }
     }
 
-    fn on_lost(&mut self, lane: usize, floor: u64, now_ms: u64, routes: &mut impl Routes) {
+    fn on_lost(
+        &mut self,
+        lane: usize,
+        floor: u64,
+        obstacle: Option<Obstacle>,
+        now_ms: u64,
+        routes: &mut impl Routes,
+    ) {
         let may_write = self.lanes[lane]
             .work()
             .is_some_and(|work| self.may_write(work));
-        // The timeout keeps running while the next owner has the requests. One that stalls every primary is thus sent only twice.
+        // The timeout keeps running while the next owner has the requests.
         if self.lanes[lane].is_sent() {
             self.stall.back_off(now_ms);
             if may_write {
                 routes.count(Incident::Retried);
             }
         }
+        let is_elsewhere =
+            self.lanes[lane].work().is_none() && self.lanes.iter().any(Lane::is_sent);
+        if !self.backlog.is_empty() && !is_elsewhere {
+            (self.stall.is_outage, self.stall.obstacle) = (true, obstacle);
+        }
+        self.stalling = (self.lanes[lane].busy_requests()).unwrap_or(self.stalling);
+        self.before_loss(lane, now_ms, routes);
         self.lanes[lane].on_lost(floor, may_write);
-        self.absence.back_off(now_ms);
+        self.presence.absence.back_off(now_ms);
         self.invalidate_cache();
     }
 
@@ -129,7 +147,7 @@ impl Relay {
 
     /// No owner tracks what the client has read so far, including the replies that wait in the scatter.
     fn invalidate_cache(&mut self) {
-        self.session.invalidate_cache(&mut self.output);
+        self.session.invalidate_cache(&mut self.output.tail);
         if self.scatter.is_some() {
             self.session.invalidate_cache(&mut self.deferred);
         }
@@ -147,16 +165,25 @@ impl Relay {
             return self.stall.back_off(now_ms);
         };
         let end = answer.end.clone();
-        if end == End::Close {
-            self.phase = Phase::Closed;
-        } else {
-            self.is_spreading |= self.session.revision().feeds != feeds;
-        }
+        let is_logged_in = answer.access != Access::None;
         if work.source == Source::Presence {
+            self.presence.is_logged_in |= is_logged_in;
+            if matches!(end, End::Close | End::Refused) {
+                self.lanes[lane].on_lost(0, false);
+                self.report_gap(routes);
+            }
             return;
         }
-        if end != End::Unavailable {
-            self.access = answer.access;
+        if !matches!(end, End::Unavailable | End::Refused) {
+            (self.access, self.presence.is_logged_in) = (answer.access, is_logged_in);
+        }
+        if end == End::Close {
+            (self.phase, self.presence.is_spreading) = (Phase::Closed, false);
+        } else if end == End::Refused {
+            self.phase = Phase::Refused;
+            self.report_gap(routes);
+        } else if !self.presence.has_gap {
+            self.presence.is_spreading |= self.session.revision().feeds != feeds;
         }
         if answer.outcome.count > 0 || (work.mode == Mode::Check && end == End::Continue) {
             self.stall = Stall::default();
@@ -164,8 +191,8 @@ impl Relay {
             self.stall.back_off(now_ms);
         }
         let accepted = match work.source {
-            Source::Parts(parts) => self.on_parts_answered(&parts, answer),
-            Source::Backlog(count) => self.on_serial_answered(count, answer),
+            Source::Parts(parts) => self.on_parts_answered(&parts, answer, routes),
+            Source::Backlog(count) => self.on_serial_answered(lane, count, answer),
             Source::Presence => None,
         };
         match end {
@@ -175,7 +202,7 @@ impl Relay {
                 self.invalidate_cache();
             }
             End::Unknown => routes.count(Incident::Uncertain),
-            End::Declined(error) => self.stall.error = Some(error),
+            End::Declined(error) => (self.stall.error, self.stall.is_outage) = (Some(error), true),
             _ => {}
         }
     }
@@ -183,16 +210,15 @@ impl Relay {
     /// Returns `None` if the answer does not fit the `sent` requests.
     fn on_serial_answered(
         &mut self,
+        lane: usize,
         sent: usize,
         Answer { outcome, end, .. }: Answer,
     ) -> Option<()> {
         let left = sent.checked_sub(outcome.count)?;
-        if self.output.is_empty() {
-            self.output = outcome.replies;
-        } else {
-            self.output.extend(outcome.replies);
-        }
-        self.consume(outcome.count);
+        self.output.append(outcome.replies);
+        // The owner that has replayed a receipt has not seen the scripts.
+        let ran_on = Some(self.lanes[lane].shard).filter(|_| !matches!(end, End::Replayed));
+        self.complete(outcome.count, |shard| ran_on == Some(shard));
         self.first.asked = None;
         match end {
             End::Unknown => self.uncertain = self.uncertain.max(left),
@@ -205,16 +231,42 @@ impl Relay {
         Some(())
     }
 
-    fn on_parts_answered(&mut self, parts: &[usize], answer: Answer) -> Option<()> {
-        let scatter = self.scatter.as_mut()?;
-        scatter.on_answer(parts, answer)?;
-        let count = scatter.write_complete(&mut self.output);
+    fn on_parts_answered(
+        &mut self,
+        parts: &[usize],
+        answer: Answer,
+        routes: &impl Routes,
+    ) -> Option<()> {
+        self.scatter.as_mut()?.on_answer(parts, answer)?;
+        self.write_scattered(routes);
+        Some(())
+    }
+
+    /// Writes the replies of the scatter that are complete. Returns whether there were any.
+    pub(super) fn write_scattered(&mut self, routes: &impl Routes) -> bool {
+        let Some(scatter) = &mut self.scatter else {
+            return false;
+        };
+        let count = scatter.write_complete(&mut self.output.tail);
         if scatter.is_finished() {
             self.scatter = None;
             self.session.end_one_shot();
-            self.output.append(&mut self.deferred);
+            self.output.tail.append(&mut self.deferred);
         }
+        self.complete(count, |shard| !routes.is_down(shard));
+        count > 0
+    }
+
+    /// Removes the first `count` requests. `has_run_on` tells which owners have seen them.
+    fn complete(&mut self, count: usize, has_run_on: impl Fn(ShardId) -> bool) {
+        for request in (0..count).filter(|_| self.access != Access::None) {
+            self.scripts.record(self.backlog.args(request), |digest| {
+                let lanes = self.lanes.iter_mut().filter(|lane| has_run_on(lane.shard));
+                lanes.for_each(|lane| lane.note_script(digest));
+            });
+        }
+        self.scripts
+            .follow_transaction(self.session.is_in_transaction());
         self.consume(count);
-        Some(())
     }
 }

@@ -1,35 +1,36 @@
 //! Forwards the requests of one client. The caller supplies input, events and the time, and then calls [`Relay::advance`].
 
 mod events;
+mod half_close;
 mod presence;
 
 use std::rc::Rc;
 
-use almandine_catalog::Flags;
 use almandine_cluster::id::ShardId;
 use almandine_cluster::slot::Slot;
-use almandine_forwarding::UNCERTAIN;
 use almandine_forwarding::policy::{Effects, Policies};
 use almandine_forwarding::state::ReplyMode;
 use almandine_forwarding::wire::{Access, AttachmentId, Identity, Mode, Resume, StreamIds};
 use almandine_protocol::{Limits, Reply, Version};
 
+use self::half_close::HalfClose;
+use self::presence::Presence;
 use crate::backlog::Backlog;
 use crate::lane::{Client, Lane, Source, Work};
 use crate::maintenance::Maintenance;
 use crate::messages::Duplicates;
+use crate::output::{Output, Piece};
 use crate::plan::Planner;
 use crate::scatter::Scatter;
+use crate::scripts::{ScriptPool, Scripts};
 use crate::session::Session;
-use crate::stall::Stall;
+use crate::stall::{Errors, Stall};
 use crate::{Incident, Routes};
 
-const TIMED_OUT: &str =
-    "TRYAGAIN No primary was reachable within endpoint-timeout. The request has not been applied.";
+const REFUSED: &str =
+    "TRYAGAIN A primary cannot continue this connection. The request has not been applied.";
 /// No request is sent while the client has this many bytes to read.
 const UNREAD_MAX: usize = 256 << 10;
-/// How long after the end of its input a client may still get the reply to a blocking command.
-const HALF_CLOSE_MS: u64 = 100;
 
 #[derive(Debug)]
 pub struct Relay {
@@ -39,8 +40,9 @@ pub struct Relay {
     timeout_ms: u64,
     phase: Phase,
     backlog: Backlog,
-    input_ended_ms: Option<u64>,
+    half_close: HalfClose,
     session: Session,
+    scripts: Scripts,
     access: Access,
     maintenance: Maintenance,
     lanes: Vec<Lane>,
@@ -50,12 +52,11 @@ pub struct Relay {
     first: FirstRequest,
     /// How many of the first requests may have run already.
     uncertain: usize,
+    /// How many of them were in a batch with a script that has stalled its owner.
+    stalling: usize,
     stall: Stall,
-    /// Runs while an owner that should send messages is not attached.
-    absence: Stall,
-    /// Output waits until all shards have a new subscription, so that its confirmation is true.
-    is_spreading: bool,
-    output: Vec<u8>,
+    presence: Presence,
+    output: Output,
     /// Pushes that must not overtake the replies of the scatter.
     deferred: Vec<u8>,
     duplicates: Duplicates,
@@ -66,6 +67,8 @@ enum Phase {
     Open,
     /// Closes after the current requests or transaction.
     Stopping,
+    /// An owner has refused the session. Closes after the batches that other owners have.
+    Refused,
     Closed,
 }
 
@@ -98,6 +101,7 @@ impl Relay {
     pub fn new(
         identity: Identity,
         policies: Rc<Policies>,
+        pool: ScriptPool,
         limits: Limits,
         access: Access,
     ) -> Relay {
@@ -108,8 +112,9 @@ impl Relay {
             timeout_ms: 0,
             phase: Phase::Open,
             backlog: Backlog::default(),
-            input_ended_ms: None,
+            half_close: HalfClose::default(),
             session: Session::default(),
+            scripts: Scripts::new(pool),
             access,
             maintenance: Maintenance::default(),
             lanes: Vec::with_capacity(1),
@@ -118,10 +123,10 @@ impl Relay {
             scatter: None,
             first: FirstRequest::default(),
             uncertain: 0,
+            stalling: 0,
             stall: Stall::default(),
-            absence: Stall::default(),
-            is_spreading: false,
-            output: Vec::new(),
+            presence: Presence::default(),
+            output: Output::default(),
             deferred: Vec::new(),
             duplicates: Duplicates::default(),
         }
@@ -129,27 +134,6 @@ impl Relay {
 
     pub fn receive(&mut self, bytes: &[u8]) {
         self.backlog.receive(bytes);
-    }
-
-    /// Records that the client has closed its connection, or only its sending half.
-    pub fn end_input(&mut self, now_ms: u64) {
-        self.input_ended_ms = Some(now_ms);
-    }
-
-    pub fn has_input_ended(&self) -> bool {
-        self.input_ended_ms.is_some()
-    }
-
-    /// Returns when to give up on a client that may have left, so that it takes nothing that others wait for. Its
-    /// blocking command may be held by a pause or a failover.
-    fn abandon_at_ms(&self) -> Option<u64> {
-        let ended_ms = self.input_ended_ms.filter(|_| !self.backlog.is_empty())?;
-        let (command, _) = self.policies.resolve(self.backlog.args(0))?;
-        let grace_ms = if self.is_blocked() { 0 } else { HALF_CLOSE_MS };
-        command
-            .flags
-            .contains(Flags::BLOCKING)
-            .then_some(ended_ms + grace_ms)
     }
 
     /// Sends what can be sent, and fails what has waited for `timeout_ms`. `unread` is the output that the client has
@@ -163,53 +147,51 @@ impl Relay {
     ) -> Option<u64> {
         self.timeout_ms = timeout_ms;
         self.release_events(now_ms, routes);
-        if self.is_spreading {
+        self.follow_layout(routes);
+        if self.presence.is_spreading {
             self.maintain_presence(now_ms, routes);
         }
-        while !self.is_closed() && !self.is_spreading && self.step(now_ms, unread, routes) {}
-        let abandon_at_ms = self.abandon_at_ms();
-        if abandon_at_ms.is_some_and(|at| now_ms >= at)
-            || (self.has_input_ended() && self.is_drained())
-        {
-            self.phase = Phase::Closed;
-        }
+        while self.may_step() && self.step(now_ms, unread, routes) {}
+        let check_at_ms = self.check_half_close(now_ms, routes);
         if self.is_closed() {
             return None;
         }
         self.maintain_presence(now_ms, routes);
-        [&self.stall, &self.absence]
+        [&self.stall, &self.presence.absence]
             .into_iter()
             .filter_map(|stall| stall.next_ms(now_ms, timeout_ms))
-            .chain(abandon_at_ms)
+            .chain(check_at_ms)
             .chain(self.duplicates.next_ms())
             .min()
     }
 
+    fn may_step(&self) -> bool {
+        !self.is_closed() && !self.presence.is_spreading && !self.may_have_left()
+    }
+
     /// Returns whether requests were answered, so that the next ones may start.
     fn step(&mut self, now_ms: u64, unread: usize, routes: &mut impl Routes) -> bool {
-        if self.lanes.iter().any(|lane| lane.work().is_some()) {
-            for lane in self
-                .lanes
-                .iter_mut()
-                .filter(|_| self.stall.may_retry(now_ms))
-            {
-                let client = Client {
-                    identity: &self.identity,
-                    session: &self.session,
-                    resume: self.first.resume(now_ms),
-                };
-                lane.send(client, routes);
+        if self.phase == Phase::Refused {
+            self.close_refused(routes);
+            return false;
+        } else if self.lanes.iter().any(|lane| lane.work().is_some()) {
+            let waits = |lane: &Lane| !lane.is_idle() && !lane.is_sent();
+            for lane in 0..self.lanes.len() {
+                if self.stall.may_retry(now_ms) && waits(&self.lanes[lane]) {
+                    let (lane, client) = self.lane_and_client(lane, now_ms);
+                    lane.send(client, routes);
+                }
             }
         } else if unread >= UNREAD_MAX || !self.has_requests() {
             self.stall = Stall::default();
             return false;
         } else if self.is_maintenance_next() {
             self.maintenance
-                .configure(self.backlog.args(0), &mut self.output);
+                .configure(self.backlog.args(0), &mut self.output.tail);
             self.consume(1);
             return true;
-        } else if self.stall.may_retry(now_ms) {
-            self.dispatch(now_ms, routes);
+        } else if self.stall.may_retry(now_ms) && self.dispatch(now_ms, routes) {
+            return true;
         }
         if self.lanes.iter().any(Lane::is_sent) {
             return false;
@@ -217,6 +199,7 @@ impl Relay {
         self.stall.start(now_ms);
         let is_overdue = self.stall.is_overdue(now_ms, self.timeout_ms);
         if is_overdue {
+            routes.count(Incident::TimedOut);
             self.give_up(routes);
         }
         is_overdue
@@ -230,11 +213,11 @@ impl Relay {
         };
         if self.phase == Phase::Stopping
             && self.backlog.is_empty()
-            && !self.session.is_in_transaction()
+            && (self.presence.has_gap || !self.session.is_in_transaction())
         {
             self.phase = Phase::Closed;
         } else if let Err(error) = self.backlog.refill(&limits) {
-            Reply::new(&mut self.output, Version::Resp2).error(&error.text());
+            Reply::new(&mut self.output.tail, Version::Resp2).error(&error.text());
             self.phase = Phase::Closed;
         }
         !self.backlog.is_empty()
@@ -255,7 +238,8 @@ impl Relay {
         }
     }
 
-    fn dispatch(&mut self, now_ms: u64, routes: &mut impl Routes) {
+    /// Sends the next requests. Returns true if they were answered without that.
+    fn dispatch(&mut self, now_ms: u64, routes: &mut impl Routes) -> bool {
         if self.scatter.is_none()
             && self.uncertain == 0
             && self.first.slot.is_none()
@@ -277,21 +261,31 @@ impl Relay {
             )));
         }
         if let Some(scatter) = &mut self.scatter {
-            scatter.follow_layout(routes.layout());
-            for (shard, work) in scatter.wave(routes) {
+            scatter.follow_layout(routes);
+            let wave = scatter.wave(routes);
+            if wave.is_empty() && self.write_scattered(routes) {
+                self.stall = Stall::default();
+                return true;
+            }
+            for (shard, mut work) in wave {
+                work.scripts = self.scripts.calls([self.backlog.args(0)].into_iter());
                 self.start(shard, work, now_ms, routes);
             }
         } else if let (Some(shard), count) = self.next_serial(routes) {
+            let requests = self.backlog.bytes(0..count);
             let work = Work {
-                requests: self.backlog.bytes(0..count),
-                source: Source::Backlog(count),
-                mode: Mode::Serial,
                 is_uncertain: self.uncertain > 0,
                 is_asking: self.first.asked.is_some(),
+                refuses_scripts: self.stalling > 0,
+                scripts: self
+                    .scripts
+                    .calls((0..count).map(|at| self.backlog.args(at))),
+                ..Work::new(requests, Source::Backlog(count), Mode::Serial)
             };
             self.last_shard = Some(shard);
             self.start(shard, work, now_ms, routes);
         }
+        false
     }
 
     fn next_serial(&self, routes: &impl Routes) -> (Option<ShardId>, usize) {
@@ -299,25 +293,31 @@ impl Relay {
             return (self.first.asked.or_else(|| routes.owner(slot)), 1);
         }
         let (shard, count) = self.planner().serial(self.last_shard, routes);
-        (
-            shard,
-            if self.uncertain > 0 {
-                count.min(self.uncertain)
-            } else {
-                count
-            },
-        )
+        let marked = [self.uncertain, self.stalling].into_iter();
+        (shard, marked.filter(|&it| it > 0).fold(count, usize::min))
     }
 
     fn start(&mut self, shard: ShardId, work: Work, now_ms: u64, routes: &mut impl Routes) {
-        let lane = self.lane(shard);
+        let has_requests = work.source != Source::Presence;
         self.sequence += 1;
+        let (sequence, lane) = (self.sequence, self.lane(shard));
+        let (lane, client) = self.lane_and_client(lane, now_ms);
+        lane.start(work, sequence, client, routes);
+        if has_requests {
+            self.stall.is_outage |= !lane.is_sent() && routes.is_down(shard);
+            self.half_close.on_sent(now_ms);
+        }
+    }
+
+    fn lane_and_client(&mut self, lane: usize, now_ms: u64) -> (&mut Lane, Client<'_>) {
         let client = Client {
             identity: &self.identity,
             session: &self.session,
+            scripts: &self.scripts,
+            login: self.login(now_ms),
             resume: self.first.resume(now_ms),
         };
-        self.lanes[lane].start(work, self.sequence, client, routes);
+        (&mut self.lanes[lane], client)
     }
 
     fn lane(&mut self, shard: ShardId) -> usize {
@@ -335,14 +335,32 @@ impl Relay {
         if count > 0 {
             self.backlog.consume(count);
             self.uncertain = self.uncertain.saturating_sub(count);
+            self.stalling = self.stalling.saturating_sub(count);
             self.first = FirstRequest::default();
         }
+    }
+
+    /// Requests that may have run get a reply first, because the client would repeat them on its next connection.
+    fn close_refused(&mut self, routes: &mut impl Routes) {
+        if self.lanes.iter().any(Lane::is_sent) {
+            return;
+        }
+        if self.uncertain > 0
+            || self.lanes.iter().any(|lane| lane.work().is_some())
+            || self
+                .scatter
+                .as_deref()
+                .is_some_and(Scatter::may_have_written)
+        {
+            self.stall.error = Some(REFUSED.to_owned());
+            self.give_up(routes);
+        }
+        self.phase = Phase::Closed;
     }
 
     /// Fails the requests that wait. The connection closes if the client's later requests could depend on one of them, as
     /// on SELECT or MULTI, or if it would not see the errors.
     fn give_up(&mut self, routes: &mut impl Routes) {
-        routes.count(Incident::TimedOut);
         for work in self
             .lanes
             .iter_mut()
@@ -360,27 +378,26 @@ impl Relay {
             self.phase = Phase::Closed;
             return;
         }
-        let error = self
-            .stall
-            .error
-            .take()
-            .unwrap_or_else(|| TIMED_OUT.to_owned());
+        let errors = self.stall.take_errors();
         let count = match self.scatter.take() {
-            Some(scatter) => scatter.fail(&error, &mut self.output),
-            None => self.fail_serial(self.next_serial(routes).1, &error),
+            Some(scatter) => scatter.fail(&errors, &mut self.output.tail),
+            None => self.fail_serial(self.next_serial(routes).1, &errors),
         };
-        self.output.append(&mut self.deferred);
+        self.output.tail.append(&mut self.deferred);
         self.session.end_one_shot();
         self.consume(count);
         self.stall.skip_backoff();
     }
 
-    fn fail_serial(&mut self, count: usize, error: &str) -> usize {
+    fn fail_serial(&mut self, count: usize, errors: &Errors) -> usize {
         for request in 0..count {
             let is_uncertain =
                 request < self.uncertain && self.policies.may_write(self.backlog.args(request));
-            Reply::new(&mut self.output, Version::Resp2)
-                .error(if is_uncertain { UNCERTAIN } else { error }.as_bytes());
+            let error = match is_uncertain {
+                true => errors.uncertain,
+                false => &errors.not_applied,
+            };
+            Reply::new(&mut self.output.tail, Version::Resp2).error(error.as_bytes());
             if self.session.is_in_transaction()
                 || self.planner().effects(request).contains(Effects::SESSION)
             {
@@ -397,7 +414,7 @@ impl Relay {
                 id,
                 seconds,
                 &self.session.options().lib_name,
-                &mut self.output,
+                &mut self.output.tail,
             )
     }
 
@@ -412,11 +429,10 @@ impl Relay {
     }
 
     /// Takes the bytes for the client.
-    pub fn take_output(&mut self) -> Vec<u8> {
-        if self.is_spreading {
-            Vec::new()
-        } else {
-            std::mem::take(&mut self.output)
+    pub fn take_output(&mut self) -> impl Iterator<Item = Piece> + use<> {
+        match self.presence.is_spreading {
+            true => Output::default().into_pieces(),
+            false => std::mem::take(&mut self.output).into_pieces(),
         }
     }
 
@@ -429,14 +445,9 @@ impl Relay {
         self.phase == Phase::Closed
     }
 
-    /// Whether the connection closes although the client may still be sending.
-    pub fn has_ignored_input(&self) -> bool {
-        self.is_closed() && !self.has_input_ended() && !self.backlog.is_drained()
-    }
-
     /// Whether every complete request has been answered.
     pub fn is_drained(&self) -> bool {
-        self.backlog.is_drained() && !self.is_spreading
+        self.backlog.is_drained() && !self.presence.is_spreading
     }
 
     pub fn is_blocked(&self) -> bool {
@@ -460,6 +471,11 @@ impl Relay {
         self.backlog.memory() + self.session.queued_bytes()
     }
 
+    /// Returns the bytes of the input that waits behind the current requests.
+    pub fn waiting_bytes(&self) -> usize {
+        self.backlog.unparsed_bytes()
+    }
+
     /// Returns the bytes of the output that is not ready to be taken.
     pub fn output_bytes(&self) -> usize {
         self.output.len() + self.deferred.len() + self.duplicates.waiting_bytes()
@@ -467,6 +483,7 @@ impl Relay {
 
     pub fn memory(&self) -> usize {
         let scatter = self.scatter.as_deref().map_or(0, Scatter::memory);
-        self.input_bytes() + self.output_bytes() + self.session.subscription_bytes() + scatter
+        let state = self.session.subscription_bytes() + self.scripts.memory();
+        self.input_bytes() + self.output_bytes() + state + scatter
     }
 }

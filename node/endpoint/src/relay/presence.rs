@@ -1,14 +1,92 @@
 //! Keeps a session attached without requests: to the home shard, where CLIENT LIST shows it, and to every shard whose
-//! messages it needs.
+//! messages it needs. A client that may have missed a message is disconnected, as it would be by the end of one server.
+
+use almandine_cluster::id::ShardId;
+use almandine_forwarding::wire::Login;
 
 use super::{Phase, Relay};
 use crate::Routes;
-use crate::lane::Work;
+use crate::lane::{Lane, Work};
 use crate::stall::Stall;
 
+#[derive(Debug, Default)]
+pub(super) struct Presence {
+    /// Runs while an owner that should send messages is not attached.
+    pub(super) absence: Stall,
+    /// Output waits until all shards have a new subscription, so that its confirmation is true.
+    pub(super) is_spreading: bool,
+    /// Whether a message may be missing. No later one is delivered.
+    pub(super) has_gap: bool,
+    /// Whether an owner has accepted the client's credentials.
+    pub(super) is_logged_in: bool,
+    /// When an owner that had accepted them was last lost.
+    detached_ms: Option<u64>,
+    /// The home shard and [`Routes::lost_primaries`] at the last check.
+    seen: Option<(ShardId, u64)>,
+}
+
 impl Relay {
+    pub(super) fn login(&self, now_ms: u64) -> Login {
+        let is_recent = |at_ms| now_ms <= at_ms + self.timeout_ms;
+        let is_attached = self.lanes.iter().any(Lane::is_confirmed);
+        match self.presence.is_logged_in {
+            false => Login::Unknown,
+            true if is_attached || self.presence.detached_ms.is_some_and(is_recent) => Login::Held,
+            true => Login::Lapsed,
+        }
+    }
+
+    /// Closes the connection as soon as no request is unanswered.
+    pub(super) fn report_gap(&mut self, routes: &mut impl Routes) {
+        (self.presence.has_gap, self.presence.is_spreading) = (true, false);
+        self.stop(routes);
+    }
+
+    /// Called before the attachment of `lane` is lost. In a group, the next owner finds out what a subscriber has missed.
+    /// In a cluster it cannot, because messages are not in the journal.
+    pub(super) fn before_loss(&mut self, lane: usize, now_ms: u64, routes: &mut impl Routes) {
+        let (lane, session) = (&self.lanes[lane], &self.session);
+        if lane.is_confirmed() {
+            self.presence.detached_ms = Some(now_ms);
+        }
+        let is_home = self
+            .presence
+            .seen
+            .is_some_and(|(home, _)| home == lane.shard);
+        let is_missed = match self.policies.is_cluster {
+            true => session.follows_every_shard() || (is_home && session.is_subscribed_at_home()),
+            false => session.options().is_monitor,
+        };
+        if is_missed && lane.is_heard() {
+            self.report_gap(routes);
+        }
+    }
+
+    /// Finds the gaps that cost a cluster's subscriber no attachment: a new home, a new shard, and the failure of a shard
+    /// on which a script may have published.
+    pub(super) fn follow_layout(&mut self, routes: &mut impl Routes) {
+        let current = (routes.layout().first()).map(|(home, _)| (*home, routes.lost_primaries()));
+        let seen = std::mem::replace(&mut self.presence.seen, current);
+        if !self.policies.is_cluster || !self.session.listens() {
+            return;
+        }
+        let is_new = |(shard, _): &(ShardId, u64)| {
+            !(self.lanes.iter()).any(|lane| lane.shard == *shard && lane.has_been_used())
+        };
+        if (seen != current && self.session.is_subscribed_at_home())
+            || (!self.presence.is_spreading
+                && self.session.follows_every_shard()
+                && routes.layout().iter().any(is_new))
+        {
+            self.report_gap(routes);
+        }
+    }
+
     /// A client that listens is disconnected after `endpoint-timeout` without an owner, because no error would reach it.
     pub(super) fn maintain_presence(&mut self, now_ms: u64, routes: &mut impl Routes) {
+        if self.presence.has_gap {
+            return;
+        }
         let shards = routes.layout().len();
         let needed = if self.session.listens_everywhere() {
             shards
@@ -29,19 +107,19 @@ impl Relay {
             }
             let has_feeds = lane.has_feeds(&self.session, rank == Some(0));
             let is_confirmed = has_feeds && (lane.is_idle() || lane.work().is_some());
-            is_present &= is_confirmed || (rank.is_none() && !self.is_spreading);
-            if !has_feeds && self.absence.may_retry(now_ms) {
+            is_present &= is_confirmed || (rank.is_none() && !self.presence.is_spreading);
+            if !has_feeds && self.presence.absence.may_retry(now_ms) {
                 self.start(lane.shard, Work::presence(), now_ms, routes);
             }
         }
         if is_present {
-            self.is_spreading = false;
-            self.absence = Stall::default();
-        } else if self.session.listens() || self.is_spreading {
-            self.absence.start(now_ms);
+            self.presence.is_spreading = false;
+            self.presence.absence = Stall::default();
+        } else if self.session.listens() || self.presence.is_spreading {
+            self.presence.absence.start(now_ms);
             // Requests in flight get their replies or errors first.
-            let is_waiting = !self.is_spreading && !self.backlog.is_empty();
-            if self.absence.is_overdue(now_ms, self.timeout_ms) && !is_waiting {
+            let is_waiting = !self.presence.is_spreading && !self.backlog.is_empty();
+            if self.presence.absence.is_overdue(now_ms, self.timeout_ms) && !is_waiting {
                 self.phase = Phase::Closed;
             }
         }

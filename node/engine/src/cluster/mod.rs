@@ -205,6 +205,12 @@ impl ClusterView {
         self.topology.role(self.myself).and_then(Role::shard)
     }
 
+    /// Whether this node is in the shard that serves the endpoint's subscribers: the owner of the lowest slot.
+    pub fn is_home(&self) -> bool {
+        let home = almandine_cluster::slot::Slot::all().find_map(|slot| self.routing.owner(slot));
+        home.is_none_or(|home| Some(home.shard) == self.shard_id())
+    }
+
     fn pair(&self) -> Option<&Pair> {
         self.topology.site()?.pairs.get(&self.shard_id()?)
     }

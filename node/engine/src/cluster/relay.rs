@@ -13,6 +13,21 @@ const QUEUED_MAX: usize = 16 << 20;
 /// Estimated memory overhead per message, including its queue entries.
 const OVERHEAD: usize = 256;
 
+const GAP_CHANNEL: &[u8] = b"__almandine__:gap";
+
+/// Tells a node that it may lack earlier messages of the sender. To an older release it is a message without subscribers.
+pub fn gap_notice() -> Publish {
+    Publish {
+        is_shard: true,
+        channel: GAP_CHANNEL.to_vec(),
+        message: Vec::new(),
+    }
+}
+
+pub fn is_gap_notice(publish: &Publish) -> bool {
+    publish.is_shard && publish.channel == GAP_CHANNEL && publish.message.is_empty()
+}
+
 /// Counters shared by the command thread and the pub/sub thread.
 #[derive(Debug, Default)]
 pub struct Relay {

@@ -4,14 +4,14 @@ use almandine_catalog::channels::Kind;
 use almandine_catalog::index::wrong_subcommand_syntax;
 use almandine_catalog::{Channels, CommandError, Flags, Group, KeyFlags, KeySpec, Traits};
 use almandine_cluster::frame::Publish;
-use almandine_cluster::slot::Slot;
-use almandine_forwarding::state::{Subscription, SubscriptionChange, is_event_channel};
+use almandine_forwarding::state::{Subscription, SubscriptionChange};
 use almandine_protocol::Reply;
 use almandine_storage::glob::{Glob, NameFilter};
 
 use super::{Command, CommandResult, NodeCall, Run};
 use crate::clients::session::ReplyMode;
 use crate::cluster::ClusterView;
+use crate::cluster::relay::is_gap_notice;
 use crate::commands::help;
 
 fn subscribe(call: &mut NodeCall<'_>) -> CommandResult {
@@ -80,14 +80,10 @@ pub(crate) fn published_kind(command: &Command) -> Option<Kind> {
     (command.channels == Channels::First).then_some(kind)
 }
 
-/// Whether the clients of the endpoint get a published message from another shard. They subscribe to the channels of
-/// events on all shards, and only the owner of the lowest slot may pass on a message that reaches them all.
-pub(crate) fn is_relayed_elsewhere(view: &ClusterView, kind: Kind, channel: &[u8]) -> bool {
-    kind == Kind::Channel
-        && is_event_channel(channel)
-        && Slot::all()
-            .find_map(|slot| view.routing.owner(slot))
-            .is_some_and(|home| Some(home.shard) != view.shard_id())
+/// Whether the clients of the endpoint get a published message from another shard. They subscribe on all shards to
+/// whatever can match an event, and only the home shard may pass on a message that reaches them all.
+pub(crate) fn is_relayed_elsewhere(view: &ClusterView, kind: Kind) -> bool {
+    kind == Kind::Channel && !view.is_home()
 }
 
 fn send(call: &mut NodeCall<'_>, kind: Kind) -> CommandResult {
@@ -98,7 +94,7 @@ fn send(call: &mut NodeCall<'_>, kind: Kind) -> CommandResult {
     let is_elsewhere = call
         .cluster
         .cluster_view()
-        .is_some_and(|view| is_relayed_elsewhere(view, kind, channel));
+        .is_some_and(|view| is_relayed_elsewhere(view, kind));
     let receivers = match is_elsewhere {
         true => call.registries.publish_to_direct_clients(channel, message),
         false => call.registries.publish(kind, channel, message),
@@ -121,11 +117,14 @@ fn send(call: &mut NodeCall<'_>, kind: Kind) -> CommandResult {
         // such a primary has already broadcast the message to all nodes.
         if call.session.id() != 0 {
             call.session.has_published = true;
-            call.registries.outgoing.broadcast(Publish {
+            let publish = Publish {
                 is_shard: kind == Kind::Shard,
                 channel: channel.to_vec(),
                 message: message.to_vec(),
-            });
+            };
+            if !is_gap_notice(&publish) {
+                call.registries.outgoing.broadcast(publish);
+            }
         }
     } else if has_peers || call.services.replication().has_recent_replicas() {
         // Without cluster mode, messages reach replicas through the replication stream. Propagate even if none is
@@ -134,15 +133,15 @@ fn send(call: &mut NodeCall<'_>, kind: Kind) -> CommandResult {
         call.changes.journal(&words);
         is_journalled = true;
     }
-    if is_journalled
-        && !is_elsewhere
-        && call.changes.is_journalled()
-        && !call.origin.is_replay()
-        && call.params.has_endpoint()
-    {
-        call.registries
-            .recent
-            .push(call.services.journal().offset(), kind, channel, message);
+    if !is_elsewhere && !call.origin.is_replay() && call.params.has_endpoint() {
+        let (recent, offset) = (
+            &mut call.registries.recent,
+            call.services.journal().offset(),
+        );
+        match is_journalled && call.changes.is_journalled() {
+            true => recent.push(offset, kind, channel, message),
+            false => recent.skip(offset),
+        }
     }
     call.reply.length(receivers);
     Ok(())

@@ -361,9 +361,7 @@ impl Core {
     pub fn serve_clients(&mut self) {
         self.phase = Phase::Serving;
         record_loaded_writes(self);
-        self.forwarding
-            .receipts
-            .finish_loading(self.node.journal.offset());
+        super::forwarded::finish_loading(self);
         self.report_new_dataset();
     }
 

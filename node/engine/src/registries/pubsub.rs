@@ -230,6 +230,14 @@ impl Subscriptions {
             .map_or(0, |listeners| listeners.clients.len())
     }
 
+    /// Returns the clients with a channel or a pattern, in the order of their IDs.
+    pub fn global_subscribers(&self) -> impl Iterator<Item = &Arc<Client>> {
+        let listeners = self.channels.values().chain(self.patterns.values());
+        let clients =
+            listeners.flat_map(|it| it.clients.iter().map(|(id, (client, _))| (id, client)));
+        BTreeMap::from_iter(clients).into_values()
+    }
+
     /// Number of distinct patterns.
     pub fn pattern_count(&self) -> usize {
         self.patterns.len()

@@ -116,6 +116,11 @@ impl Search {
         update_for(catalog, known, stored)
     }
 
+    /// Returns the update that drops everything from the Raft log.
+    pub(crate) fn update_for_flush(&self, stored: &Settings) -> SettingsUpdate {
+        self.update_for(&Catalog::default(), stored)
+    }
+
     pub(crate) fn update_from_journal(&self, stored: &Settings) -> SettingsUpdate {
         self.update_for(&self.journalled, stored)
     }

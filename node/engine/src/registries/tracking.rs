@@ -20,7 +20,7 @@ use super::{ENTRY_MEMORY, Outgoing};
 use crate::clients::{Client, Clients};
 
 /// The invalidation channel for RESP2 clients.
-pub(crate) const CHANNEL: &[u8] = b"__redis__:invalidate";
+pub(crate) const CHANNEL: &[u8] = almandine_forwarding::state::INVALIDATIONS;
 
 /// The clients of a command thread that track keys.
 #[derive(Debug, Default)]

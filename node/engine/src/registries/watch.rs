@@ -77,6 +77,13 @@ impl Watches {
         self.by_client.entry(client).or_default().is_dirty = true;
     }
 
+    /// Makes the next EXEC fail for the clients that watch a key which `matches`.
+    pub fn invalidate_keys(&mut self, matches: impl Fn(&[u8]) -> bool) {
+        for watcher in self.by_client.values_mut() {
+            watcher.is_dirty |= watcher.keys.iter().any(|(_, key)| matches(key));
+        }
+    }
+
     /// Removes all watches of `client` and returns whether any of its keys had changed.
     pub fn unwatch(&mut self, client: u64) -> bool {
         let Some(watcher) = self.by_client.remove(&client) else {

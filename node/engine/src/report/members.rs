@@ -44,6 +44,8 @@ pub struct Members {
     /// Nodes that vote but hold no data.
     pub witnesses: Vec<Member>,
     pub has_endpoint: bool,
+    /// Whether this node has long been unable to reach a primary that the others have not declared failed.
+    pub is_cut_off_from_primary: bool,
     /// Failovers observed since this node started.
     pub failovers: Failovers,
     /// Whether this node is a durable primary that refuses writes, because fewer than `min-insync` nodes are in sync.
@@ -90,6 +92,31 @@ pub struct Bus {
     pub pubsub_dropped: u64,
 }
 
+/// A primary that all nodes have lost is declared failed well within the time that this allows.
+fn is_cut_off_from_primary(
+    shared: Shared<'_>,
+    view: &ClusterView,
+    observations: &Observations,
+) -> bool {
+    let timeout_ms = shared
+        .params
+        .cluster_node_timeout
+        .max_ms()
+        .saturating_mul(2);
+    let timeout_ms = timeout_ms.saturating_add(shared.params.endpoint_timeout);
+    let is_cut_off = |primary| {
+        let peer = observations.detector.peers.get(primary);
+        let heard_ms = peer.map_or(0, |peer| peer.pong_received_ms);
+        let silent_ms = (now_ms() as u64).saturating_sub(heard_ms);
+        peer.is_none_or(|peer| peer.verdict == Verdict::Suspected)
+            && silent_ms.min(shared.node.uptime_ms()) > timeout_ms
+    };
+    let mut shards = view.topology.shards().values();
+    view.topology.standby().is_none()
+        && shards
+            .any(|it| !it.slots.is_empty() && it.primary != view.myself && is_cut_off(&it.primary))
+}
+
 impl Members {
     /// Collects the section, or returns `None` on a standalone node.
     pub fn collect(shared: Shared<'_>) -> Option<Members> {
@@ -127,6 +154,7 @@ impl Members {
                 .collect(),
             witnesses: witnesses.collect(),
             has_endpoint: shared.params.has_endpoint(),
+            is_cut_off_from_primary: is_cut_off_from_primary(shared, cluster_view, &observations),
             failovers: Failovers::clone(&observations.detector.failovers),
             zones: observations.config.zones.clone(),
             lacks_replicas: is_primary

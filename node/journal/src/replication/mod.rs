@@ -54,6 +54,7 @@ pub struct Replication {
     role_epoch: AtomicU64,
     /// Whether a replica is attached, or was recently.
     has_recent_replicas: AtomicBool,
+    has_had_foreign_replica: AtomicBool,
     good_replicas: AtomicUsize,
     /// Number of clients in WAIT or WAITAOF.
     ack_waiters: AtomicUsize,
@@ -271,6 +272,8 @@ impl Replication {
 
     /// Registers an attached replica.
     pub fn add(&self, replica: Arc<Replica>) {
+        self.has_had_foreign_replica
+            .fetch_or(replica.is_foreign, Ordering::AcqRel);
         self.state.update(|state| {
             state.replicas.insert(replica.id, replica);
             self.count.store(state.replicas.len(), Ordering::Release);
@@ -308,6 +311,12 @@ impl Replication {
     #[inline]
     pub fn has_recent_replicas(&self) -> bool {
         self.has_recent_replicas.load(Ordering::Acquire)
+    }
+
+    /// Returns whether another server than Almandine has replicated from this process. It may resume at any time.
+    #[inline]
+    pub fn has_had_foreign_replica(&self) -> bool {
+        self.has_had_foreign_replica.load(Ordering::Acquire)
     }
 
     /// Stops expecting disconnected replicas to reconnect.

@@ -63,6 +63,8 @@ pub struct Replica {
     pub reader: Reader,
     /// Whether the client is a tool that will never acknowledge anything: it has sent `rdb-only`, or SYNC.
     pub is_tool: bool,
+    /// Whether it is another server than Almandine, and may lack commands.
+    pub is_foreign: bool,
     state: AtomicU8,
     standing: AtomicU8,
     /// The highest offset reported, by PSYNC or REPLCONF ACK.
@@ -170,6 +172,7 @@ impl Replica {
             node,
             reader: Reader::Replica,
             is_tool: false,
+            is_foreign: false,
             state: AtomicU8::new(ReplicaState::Waiting as u8),
             standing: AtomicU8::new(Standing::Accepted as u8),
             acknowledged: AtomicU64::new(0),

@@ -7,6 +7,7 @@ use std::task::{Context, Poll};
 
 use almandine_engine::clients::Payload;
 use almandine_storage::SharedBytes;
+use bytes::Bytes;
 
 use super::socket::Socket;
 use super::yield_to_runtime;
@@ -27,6 +28,8 @@ pub(super) enum Chunk {
     Shared(SharedBytes),
     /// A pub/sub message, which is not the reply to any request.
     Message(Payload),
+    /// A message for the endpoint's clients, whose memory is counted once for all of them.
+    Relayed(Bytes),
 }
 
 impl Deref for Chunk {
@@ -37,6 +40,7 @@ impl Deref for Chunk {
             Chunk::Owned(bytes) => bytes,
             Chunk::Message(message) => message,
             Chunk::Shared(bytes) => bytes,
+            Chunk::Relayed(bytes) => bytes,
         }
     }
 }
@@ -48,6 +52,7 @@ impl Chunk {
             Chunk::Owned(bytes) => bytes.capacity(),
             Chunk::Message(message) => message.owned_memory(),
             Chunk::Shared(bytes) => bytes.len(),
+            Chunk::Relayed(_) => 0,
         }
     }
 }
@@ -138,6 +143,11 @@ impl Outbox {
         } else {
             self.send_parts(socket, vec![Part::Owned(Chunk::Owned(bytes))])
         }
+    }
+
+    /// Like [`Outbox::send`], for a [`Chunk::Relayed`].
+    pub(in crate::actors) fn send_relayed(&mut self, socket: &mut Socket, bytes: Bytes) -> bool {
+        self.send_parts(socket, vec![Part::Owned(Chunk::Relayed(bytes))])
     }
 
     /// Like [`Outbox::send`], but uses one vectored write so that the client wakes only once. Owned parts are not

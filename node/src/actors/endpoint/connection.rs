@@ -10,13 +10,13 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use almandine_catalog::params::Params;
-use almandine_endpoint::Relay;
+use almandine_endpoint::{Piece, Relay};
 use almandine_engine::clients::reply_limit::client_memory_limit;
 use almandine_engine::clients::{AfterDelivery, Client, Identity, Mailbox, Payload};
 use almandine_engine::journal::WriteBarrier;
 use almandine_engine::node::Node;
 use almandine_engine::process::buffers::{Account, MemoryCharge};
-use almandine_engine::process::moment::Moment;
+use almandine_engine::process::moment::{Moment, now_ms};
 use almandine_engine::stats::traffic::ThreadCounters;
 use almandine_forwarding::wire::{self, Access};
 use almandine_protocol::Limits;
@@ -33,7 +33,8 @@ use crate::actors::connection::workers::ConnectionPermit;
 use crate::actors::connection::{RECORDS_LOW, Socket, yield_to_runtime};
 
 const READS_PER_TURN: usize = 4;
-/// How long a closing client may take to read the replies that are in the kernel's buffers.
+/// How long after its last activity a closing client may take to read its replies. Until then, what it sends is
+/// discarded. A reset would make its library drop those replies, and repeat their requests.
 const LINGER_MAX: Duration = Duration::from_secs(10);
 /// While requests wait for an owner, TCP backpressure starts after this many bytes.
 const READ_AHEAD: usize = 64 << 10;
@@ -50,10 +51,18 @@ pub(super) struct Connection {
     relay: Relay,
     outbox: Outbox,
     timer: Option<Pin<Box<Sleep>>>,
-    /// Whether the client has been told to reconnect.
-    is_moving: bool,
+    role: DrainRole,
     charge: MemoryCharge,
     _permit: ConnectionPermit,
+}
+
+/// What happens to a connection while its node stops.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum DrainRole {
+    /// It closes after half of the time.
+    Unaware,
+    /// It closes at the end. The client has been told to reconnect, or has done so and has come back to this node.
+    Moving,
 }
 
 #[derive(Debug)]
@@ -111,9 +120,14 @@ impl Connection {
         let relay = Relay::new(
             identity,
             router.borrow().policies.clone(),
+            router.borrow().scripts.clone(),
             params.limits(),
             access,
         );
+        let role = match router.borrow().drain() {
+            Drain::CloseUnaware => DrainRole::Moving,
+            _ => DrainRole::Unaware,
+        };
         Connection {
             node,
             params,
@@ -125,7 +139,7 @@ impl Connection {
             relay,
             outbox: Outbox::default(),
             timer: None,
-            is_moving: false,
+            role,
             charge: MemoryCharge::new(Account::Clients, 0),
             _permit: permit,
         }
@@ -134,9 +148,12 @@ impl Connection {
     pub(super) async fn run(mut self) {
         if let Err(error) = poll_fn(|task| self.turn(task)).await {
             debug!(%error, client = self.inbox.key.client, "Closing a client of the endpoint");
-        } else if self.relay.has_ignored_input() && self.outbox.is_empty() {
+        } else if self.relay.is_closed() && !self.relay.has_input_ended() && self.outbox.is_empty()
+        {
+            let idle_ms = now_ms() - self.client.active_ms.load(Ordering::Relaxed);
+            let linger = LINGER_MAX.saturating_sub(Duration::from_millis(idle_ms.max(0) as u64));
             // The connection closes whatever the result.
-            let _ = timeout(LINGER_MAX, self.socket.close_gently()).await;
+            let _ = timeout(linger, self.socket.close_gently()).await;
         }
     }
 
@@ -158,6 +175,7 @@ impl Connection {
         self.advance(now, task);
         self.write(now, task)?;
         self.check_limits()?;
+        self.inbox.charge.borrow_mut().set(0);
         if self.relay.is_closed() {
             self.router
                 .borrow_mut()
@@ -175,7 +193,7 @@ impl Connection {
     /// A client may write its whole pipeline before it reads, and the disconnect of a blocked one must be noticed.
     fn wants_input(&self) -> bool {
         !self.relay.has_input_ended()
-            && (self.relay.input_bytes() < READ_AHEAD
+            && (self.relay.waiting_bytes() < READ_AHEAD
                 || self.relay.is_drained()
                 || self.relay.is_blocked()
                 || !self.outbox.is_empty())
@@ -219,10 +237,12 @@ impl Connection {
             {
                 self.relay.stop(routes)
             }
-            Drain::Off => self.is_moving = false,
-            Drain::Announce { .. } | Drain::CloseUnaware if self.is_moving => {}
+            Drain::Off => self.role = DrainRole::Unaware,
+            Drain::Announce { .. } | Drain::CloseUnaware if self.role == DrainRole::Moving => {}
             Drain::Announce { id, seconds } => {
-                self.is_moving = self.relay.announce_move(id, seconds)
+                if self.relay.announce_move(id, seconds) {
+                    self.role = DrainRole::Moving;
+                }
             }
             Drain::CloseUnaware | Drain::CloseAll => self.relay.stop(routes),
         }
@@ -247,17 +267,24 @@ impl Connection {
     }
 
     fn write(&mut self, now: Moment, task: &mut Context<'_>) -> io::Result<()> {
-        let output = self.relay.take_output();
-        if output.is_empty() {
-            return Ok(());
-        }
-        self.traffic().wrote(output.len() as u64);
-        self.client.active_ms.store(now.ms, Ordering::Relaxed);
-        if !self.outbox.send_owned(&mut self.socket, output) {
-            return Err(ErrorKind::BrokenPipe.into());
-        }
-        if !self.outbox.is_empty() {
-            yield_to_runtime(task);
+        for piece in self.relay.take_output() {
+            let (length, is_sent) = match piece {
+                Piece::Owned(bytes) => {
+                    (bytes.len(), self.outbox.send_owned(&mut self.socket, bytes))
+                }
+                Piece::Shared(bytes) => (
+                    bytes.len(),
+                    self.outbox.send_relayed(&mut self.socket, bytes),
+                ),
+            };
+            self.traffic().wrote(length as u64);
+            self.client.active_ms.store(now.ms, Ordering::Relaxed);
+            if !is_sent {
+                return Err(ErrorKind::BrokenPipe.into());
+            }
+            if !self.outbox.is_empty() {
+                yield_to_runtime(task);
+            }
         }
         Ok(())
     }

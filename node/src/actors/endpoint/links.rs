@@ -8,12 +8,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use actix::Addr;
+use almandine_cluster::id::NodeId;
 use almandine_cluster::topology::ExternalPrimary;
+use almandine_cluster::view::Verdict;
 use almandine_engine::cluster::ClusterView;
 use almandine_engine::node::Node;
-use almandine_forwarding::wire::{Hello, Request, Response, Status};
+use almandine_forwarding::wire::{Hello, REVISION_QUERY, Request, Response, Status};
 use tokio::sync::Notify;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 
 use super::router::SharedRouter;
@@ -21,7 +23,7 @@ use super::targets::Peer;
 use crate::actors::bus::channel::{Bus, Service};
 use crate::actors::bus::messages::DialOnce;
 use crate::actors::handshake::Handshakes;
-use crate::actors::owner::transport::{self, LinkEnd};
+use crate::actors::owner::transport::{self, Delivery, LinkEnd, Silence};
 use crate::actors::owner::{Connect, OwnerActor, is_site_unreachable, is_suspected};
 use crate::actors::site_link::{self, Client, DIAL_TIMEOUT};
 use crate::actors::task::{self, AbortOnDrop};
@@ -29,6 +31,10 @@ use crate::actors::task::{self, AbortOnDrop};
 /// The delay before the next attempt to connect grows by this much, up to [`FAILURES_MAX`] times.
 const REDIAL_STEP: Duration = Duration::from_millis(10);
 const FAILURES_MAX: u32 = 30;
+/// For this long after the next attempt was due, a failure shows that the peer is down.
+const FAILURE_LIFETIME: Duration = Duration::from_secs(1);
+/// An owner sends something four times in this interval, unless a command keeps it busy.
+const QUIET_MAX: Duration = Duration::from_secs(1);
 
 /// Moves the messages of a link to another process.
 type Carrier = Pin<Box<dyn Future<Output = io::Result<()>>>>;
@@ -51,6 +57,13 @@ struct Link {
     /// From the last status of a primary.
     answered: u64,
     awaits_status: bool,
+    has_reported: bool,
+    /// The revision of the messages that the owner knows.
+    revision: u8,
+    /// The unanswered queries for it.
+    queries: usize,
+    /// `None` within this process.
+    silence: Option<Rc<Silence>>,
     _task: AbortOnDrop,
 }
 
@@ -82,6 +95,66 @@ impl Links {
         self.open.get(peer)?.status
     }
 
+    pub(super) fn revision(&self, peer: &Peer) -> u8 {
+        self.open.get(peer).map_or(1, |link| link.revision)
+    }
+
+    pub(super) fn set_revision(&mut self, peer: &Peer, revision: u8) {
+        if let Some(link) = self.open.get_mut(peer) {
+            (link.revision, link.queries) = (revision, link.queries.saturating_sub(1));
+        }
+    }
+
+    /// Asks a former primary for a response that follows all its answers so far. A status may be on its way already,
+    /// but an owner sends its revision only on request.
+    pub(super) fn await_handover(&mut self, peer: &Peer) {
+        self.probe(peer);
+        if let Some(link) = self.open.get_mut(peer) {
+            link.queries += 1;
+            self.send(peer, REVISION_QUERY);
+        }
+    }
+
+    /// Unlike [`is_suspected`], this is false while the failure detector has yet to hear of the peer.
+    fn is_suspected(&self, peer: &Peer) -> bool {
+        let (Peer::Member(id), Some(cluster)) = (peer, &self.node.cluster) else {
+            return false;
+        };
+        let detector = cluster.detector.get();
+        (detector.peers.get(id)).is_some_and(|it| it.verdict != Verdict::Reachable)
+    }
+
+    /// Whether the peer is known not to act as a primary, or cannot be reached.
+    pub(super) fn is_down(&self, peer: &Peer) -> bool {
+        let has_failed = |(_, next): &(u32, Instant)| next.elapsed() < FAILURE_LIFETIME;
+        match self.open.get(peer).filter(|link| link.has_reported) {
+            Some(link) if link.silence.is_none() => link.status.is_none(),
+            Some(link) => link.status.is_none() || self.is_suspected(peer),
+            None => self.failures.get(peer).is_some_and(has_failed) || self.is_suspected(peer),
+        }
+    }
+
+    /// Whether a former primary is alive, and has yet to respond to [`Links::await_handover`].
+    pub(super) fn is_handing_over(&self, peer: &Peer) -> bool {
+        self.open.get(peer).is_some_and(|link| {
+            (link.awaits_status || (link.revision >= 2 && link.queries > 0))
+                && link
+                    .silence
+                    .as_ref()
+                    .is_some_and(|it| it.get() <= QUIET_MAX)
+                && !self.is_suspected(peer)
+        })
+    }
+
+    /// Whether a former primary may have failed before it could pass on its last messages.
+    pub(super) fn is_lost(&self, peer: &Peer) -> bool {
+        match peer {
+            Peer::Member(_) => self.is_suspected(peer) || self.failures.contains_key(peer),
+            Peer::Remote(_) => true,
+            Peer::Foreign(_) => false,
+        }
+    }
+
     pub(super) fn answered(&self, peer: &Peer) -> u64 {
         self.open.get(peer).map_or(0, |link| link.answered)
     }
@@ -91,7 +164,7 @@ impl Links {
         if let Some(link) = self.open.get_mut(peer) {
             link.status = status;
             link.answered = status.map_or(link.answered, |status| status.answered);
-            link.awaits_status = false;
+            (link.awaits_status, link.has_reported) = (false, true);
         }
     }
 
@@ -127,6 +200,7 @@ impl Links {
             return;
         }
         let (own, other) = transport::link();
+        let silence = Rc::new(Silence::default());
         let remote: Option<Carrier> = match *peer {
             Peer::Member(id) if id == view.myself => {
                 self.own.do_send(Connect(id, other));
@@ -138,17 +212,13 @@ impl Links {
                     return;
                 };
                 let node = self.node.clone();
-                Some(Box::pin(async move {
-                    transport::carry(bus.dial(Service::Endpoint, to).await?, other, || {
-                        is_suspected(&node, id)
-                    })
-                    .await
-                }))
+                Some(Box::pin(carry(node, bus, to, other, silence.clone())))
             }
-            Peer::Remote(ref to) => Some(self.dial_site(to.clone(), view, other)),
+            Peer::Remote(ref to) => Some(self.dial_site(to.clone(), view, other, silence.clone())),
             Peer::Foreign(_) => return,
         };
         let has_unsent = Rc::new(Notify::new());
+        let silence = remote.is_some().then_some(silence);
         let _task = AbortOnDrop(task::spawn(run(
             router.clone(),
             peer.clone(),
@@ -164,11 +234,16 @@ impl Links {
                 status: None,
                 answered: 0,
                 awaits_status: true,
+                has_reported: false,
+                revision: 1,
+                queries: 1,
+                silence,
                 _task,
             },
         );
         self.hello.generation += 1;
         self.send(peer, Request::Hello(self.hello));
+        self.send(peer, REVISION_QUERY);
     }
 
     fn dial_site(
@@ -176,6 +251,7 @@ impl Links {
         to: Rc<ExternalPrimary>,
         view: &ClusterView,
         end: LinkEnd<Response, Request>,
+        silence: Rc<Silence>,
     ) -> Carrier {
         let (node, handshakes) = (self.node.clone(), self.handshakes.clone());
         let (cluster, myself) = (view.topology.cluster.to_hex(), view.myself.to_hex());
@@ -196,7 +272,8 @@ impl Links {
             if is_first_retry && let Err(error) = &dialled {
                 warn!(primary = %to, %error, "Cannot forward requests to the other site");
             }
-            transport::carry_between_sites(dialled?, end, || is_site_unreachable(&node)).await
+            transport::carry_between_sites(dialled?, end, &silence, || is_site_unreachable(&node))
+                .await
         })
     }
 
@@ -228,6 +305,47 @@ impl Links {
     }
 }
 
+/// Carries a link to a member. Silence may mean a slow command, or that a firewall has forgotten this one connection.
+/// If a second connection hears from the owner while the first stays silent, it is the latter.
+async fn carry(
+    node: Arc<Node>,
+    bus: Bus,
+    to: DialOnce,
+    end: LinkEnd<Response, Request>,
+    silence: Rc<Silence>,
+) -> io::Result<()> {
+    let peer = NodeId::new(to.peer);
+    let channel = bus.dial(Service::Endpoint, to.clone()).await?;
+    let probe = async || {
+        bus.dial(Service::Endpoint, to.clone())
+            .await?
+            .reader
+            .read()
+            .await
+    };
+    let is_forgotten = async {
+        loop {
+            sleep(QUIET_MAX).await;
+            if silence.get() > QUIET_MAX
+                && timeout(QUIET_MAX, probe()).await.is_ok_and(|it| it.is_ok())
+            {
+                sleep(QUIET_MAX).await;
+                if silence.get() > 2 * QUIET_MAX {
+                    break;
+                }
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        result = transport::carry(channel, end, &silence, || is_suspected(&node, peer)) => result,
+        () = is_forgotten => {
+            warn!(primary = %node.label(peer), "A connection that forwards requests has stopped working, although a new one works. Replacing it");
+            Err(io::ErrorKind::TimedOut.into())
+        }
+    }
+}
+
 async fn run(
     router: SharedRouter,
     peer: Peer,
@@ -242,7 +360,7 @@ async fn run(
         while let Ok(permit) = sender.reserve().await {
             has_unsent.notified().await;
             if let Some(link) = router.borrow_mut().links.open.get_mut(&peer) {
-                permit.send(std::mem::take(&mut link.unsent));
+                permit.send(Delivery::new(std::mem::take(&mut link.unsent)));
             }
         }
     };
@@ -255,8 +373,8 @@ async fn run(
     };
     // Only this ends the link, so that every response that has arrived is handled.
     let receiving = async {
-        while let Some(responses) = receiver.recv().await {
-            router.borrow_mut().dispatch(&peer, responses);
+        while let Some(delivery) = receiver.recv().await {
+            router.borrow_mut().dispatch(&peer, delivery.messages);
         }
     };
     let forever = std::future::pending::<()>;

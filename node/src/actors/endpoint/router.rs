@@ -14,29 +14,32 @@ use almandine_cluster::site::PeerShard;
 use almandine_cluster::slot::Slot;
 use almandine_cluster::topology::SiteCause;
 use almandine_endpoint::foreign::{Password, Retirement};
-use almandine_endpoint::{Incident, Routes};
+use almandine_endpoint::{Incident, Owner, Routes, SHARED_BYTES_MIN, ScriptPool};
 use almandine_engine::cluster::ClusterView;
 use almandine_engine::commands::table;
 use almandine_engine::node::Node;
 use almandine_engine::node::effects::Effect;
+use almandine_engine::process::buffers::{Account, MemoryCharge};
 use almandine_forwarding::policy::Policies;
 use almandine_forwarding::wire::{
     Attach, AttachmentId, Batch, End, Event, Request, Response, SessionKey,
 };
+use bytes::Bytes;
 use sha2::{Digest, Sha256};
 use tokio::sync::Notify;
 
 use super::Drain;
 use super::foreign::Upstream;
 use super::links::Links;
-use super::targets::{Peer, Targets};
+use super::targets::{Peer, Target, Targets};
 use crate::actors::handshake::Handshakes;
 use crate::actors::owner::OwnerActor;
+use crate::actors::owner::transport::InTransit;
 
 /// The view is polled at this interval when clients have just begun to wait, and less often later.
 const POLL_MIN: Duration = Duration::from_millis(1);
 const POLL_MAX: Duration = Duration::from_millis(50);
-/// How long a former primary has to say which batches it has not run.
+/// How long a former primary has to say which batches it has not run. One that is alive gets as long as its answers take.
 const GRACE: Duration = Duration::from_millis(50);
 const REMOTE_GRACE: Duration = Duration::from_millis(250);
 /// A foreign primary gets longer, because no receipt can replace its answer.
@@ -52,12 +55,17 @@ pub(super) type SharedRouter = Rc<RefCell<Router>>;
 pub(super) struct Inbox {
     pub(super) key: SessionKey,
     pub(super) events: RefCell<VecDeque<(AttachmentId, Event, u64)>>,
+    /// For the answers among them.
+    pub(super) charge: RefCell<InTransit>,
     pub(super) waker: RefCell<Waker>,
     pub(super) password: Password,
 }
 
 impl Inbox {
     pub(super) fn push(&self, id: AttachmentId, event: Event, answered: u64) {
+        if let Event::Answer(_) = event {
+            self.charge.borrow_mut().add(event.memory());
+        }
         self.events.borrow_mut().push_back((id, event, answered));
         self.wake();
     }
@@ -75,11 +83,33 @@ struct Attachment {
     upstream: Option<Upstream>,
     /// When to end it, if its peer is a former primary.
     ends_at: Option<Instant>,
+    has_batch: bool,
+}
+
+/// A message that counts once as client memory, however many connections hold it.
+struct SharedMessage {
+    bytes: Bytes,
+    _charge: MemoryCharge,
+}
+
+impl AsRef<[u8]> for SharedMessage {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+fn share(bytes: Bytes) -> Bytes {
+    if bytes.len() < SHARED_BYTES_MIN {
+        return bytes;
+    }
+    let _charge = MemoryCharge::new(Account::Clients, bytes.len());
+    Bytes::from_owner(SharedMessage { bytes, _charge })
 }
 
 pub(super) struct Router {
     pub(super) node: Arc<Node>,
     pub(super) policies: Rc<Policies>,
+    pub(super) scripts: ScriptPool,
     pub(super) links: Links,
     view: Arc<ClusterView>,
     /// The other inputs of `targets`, which matter only while there is another site.
@@ -93,6 +123,9 @@ pub(super) struct Router {
     last_attachment: AttachmentId,
     /// The connections that wait for each shard.
     waiting: BTreeMap<ShardId, BTreeSet<u64>>,
+    /// Those of these shards that their connections know to be down.
+    down: BTreeSet<ShardId>,
+    lost_primaries: u64,
     needs_maintenance: Rc<Notify>,
     /// When to end the attachments on former primaries.
     sweep_at: Option<Instant>,
@@ -119,6 +152,7 @@ impl Router {
             std::array::from_fn(|at| u64::from_le_bytes(digest.as_chunks().0[at]));
         Router {
             policies: Rc::new(Policies::new(table::index(), node.mode().is_cluster())),
+            scripts: ScriptPool::default(),
             links: Links::new(node.clone(), owner, handshakes, worker, origin),
             node,
             peer_shards: Arc::default(),
@@ -134,6 +168,8 @@ impl Router {
             attachments: BTreeMap::new(),
             last_attachment: 0,
             waiting: BTreeMap::new(),
+            down: BTreeSet::new(),
+            lost_primaries: 0,
             needs_maintenance: Rc::default(),
             sweep_at: None,
             drain: Drain::Off,
@@ -149,6 +185,7 @@ impl Router {
         let inbox = Rc::new(Inbox {
             key: self.last_key,
             events: RefCell::new(VecDeque::with_capacity(2)),
+            charge: RefCell::default(),
             waker: Waker::noop().clone().into(),
             password: Password::default(),
         });
@@ -197,6 +234,15 @@ impl Router {
                         .filter_map(|id| self.connections.get(id))
                         .for_each(|inbox| inbox.wake());
                 }
+                Response::Revision(revision) => self.links.set_revision(peer, revision),
+                Response::Multicast(ids, offset, bytes) => {
+                    let message = Event::Push(offset, share(bytes));
+                    ids.into_iter()
+                        .for_each(|id| self.deliver(peer, id, message.clone()));
+                }
+                Response::Event(id, Event::Push(offset, bytes)) => {
+                    self.deliver(peer, id, Event::Push(offset, share(bytes)));
+                }
                 Response::Event(id, mut event) => {
                     if let Event::Answer(answer) = &mut event
                         && answer.end != End::Continue
@@ -231,12 +277,15 @@ impl Router {
     }
 
     fn deliver(&mut self, peer: &Peer, id: AttachmentId, event: Event) {
-        if let Some(Attachment { inbox, .. }) = self
+        if let Some(Attachment {
+            inbox, has_batch, ..
+        }) = self
             .attachments
-            .get(&id)
+            .get_mut(&id)
             .filter(|attachment| attachment.peer == *peer)
         {
-            let is_dropped = matches!(event, Event::Dropped);
+            let is_dropped = matches!(event, Event::Dropped | Event::Unconfirmed(_));
+            *has_batch &= !matches!(event, Event::Answer(_));
             inbox.push(id, event, self.links.answered(peer));
             if is_dropped {
                 self.attachments.remove(&id);
@@ -273,6 +322,16 @@ impl Router {
             .then_some((&target.peer, status.epoch))
     }
 
+    fn is_down(&self, lane: ShardId) -> bool {
+        self.targets
+            .by_lane
+            .get(&lane)
+            .is_none_or(|target| match target.peer {
+                Peer::Foreign(_) => self.targets.is_held,
+                _ => self.links.is_down(&target.peer),
+            })
+    }
+
     /// A stale view would send reads to a foreign source, which does not refuse them, and writes to a former primary,
     /// where they may end in doubt.
     pub(super) fn refresh_before_sending(&mut self) {
@@ -304,6 +363,10 @@ impl Router {
         let Some(next) = next.filter(|next| *next != self.targets) else {
             return;
         };
+        let is_lost = |(&lane, target): (&ShardId, &Target)| {
+            next.has_replaced(lane, &target.peer) && self.links.is_lost(&target.peer)
+        };
+        self.lost_primaries += u64::from(self.targets.by_lane.iter().any(is_lost));
         self.targets = next;
         self.retire_attachments();
         self.sweep_at = Some(Instant::now());
@@ -322,6 +385,7 @@ impl Router {
             false => FOREIGN_GRACE,
         };
         let home = self.targets.layout.first().map(|(lane, _)| *lane);
+        let mut former = BTreeSet::new();
         for attachment in self.attachments.values_mut() {
             if !self
                 .targets
@@ -339,14 +403,26 @@ impl Router {
                     Peer::Member(_) => GRACE,
                     _ => REMOTE_GRACE,
                 };
-                self.links.probe(&attachment.peer);
+                former.insert(attachment.peer.clone());
                 attachment.ends_at.get_or_insert(Instant::now() + grace);
             }
         }
+        former
+            .iter()
+            .for_each(|peer| self.links.await_handover(peer));
     }
 
     fn sweep(&mut self) {
         let now = Instant::now();
+        for attachment in self.attachments.values_mut() {
+            // A large reply has no receipt.
+            if let Some(at) = attachment.ends_at.as_mut().filter(|at| now >= **at)
+                && attachment.has_batch
+                && self.links.is_handing_over(&attachment.peer)
+            {
+                *at = now + GRACE;
+            }
+        }
         self.drop_attachments(|attachment| attachment.ends_at.is_some_and(|at| now >= at));
         self.sweep_at = self
             .attachments
@@ -375,6 +451,12 @@ impl Router {
             self.links.connect(&target.peer, &self.view, shared);
             self.links.probe(&target.peer);
         }
+        let down = BTreeSet::from_iter(self.waiting.keys().copied().filter(|&it| self.is_down(it)));
+        let concerned = down.difference(&self.down).flat_map(|it| &self.waiting[it]);
+        concerned
+            .filter_map(|id| self.connections.get(id))
+            .for_each(|inbox| inbox.wake());
+        self.down = down;
         // Connecting takes several round trips, which should not add to the pause of a switch.
         for peer in &self.targets.successors {
             self.links.connect(peer, &self.view, shared);
@@ -409,7 +491,8 @@ pub(super) struct ConnectionRoutes<'a>(pub(super) &'a mut Router, pub(super) &'a
 impl ConnectionRoutes<'_> {
     /// If the attachment has ended, that event is already in the inbox.
     fn post(&mut self, id: AttachmentId, request: Request) {
-        if let Some(attachment) = self.0.attachments.get(&id) {
+        if let Some(attachment) = self.0.attachments.get_mut(&id) {
+            attachment.has_batch |= matches!(request, Request::Batch(..));
             match &attachment.upstream {
                 Some(upstream) => upstream.send(request),
                 None => self.0.links.send(&attachment.peer, request),
@@ -427,7 +510,7 @@ impl Routes for ConnectionRoutes<'_> {
         &self.0.targets.layout
     }
 
-    fn ready(&mut self, shard: ShardId, attachment: Option<AttachmentId>) -> Option<u64> {
+    fn ready(&mut self, shard: ShardId, attachment: Option<AttachmentId>) -> Option<Owner> {
         let ConnectionRoutes(router, inbox) = self;
         let Some((primary, epoch)) = router.primary(shard) else {
             if !router.waiting.contains_key(&shard) {
@@ -448,7 +531,18 @@ impl Routes for ConnectionRoutes<'_> {
                     .get(&id)
                     .is_some_and(|known| known.peer == *primary)
             })
-            .then_some(epoch)
+            .then(|| Owner {
+                epoch,
+                revision: router.links.revision(primary),
+            })
+    }
+
+    fn is_down(&self, shard: ShardId) -> bool {
+        self.0.is_down(shard)
+    }
+
+    fn lost_primaries(&self) -> u64 {
+        self.0.lost_primaries
     }
 
     fn attach(&mut self, shard: ShardId, attach: Attach) -> AttachmentId {
@@ -467,6 +561,7 @@ impl Routes for ConnectionRoutes<'_> {
                 inbox: self.1.clone(),
                 upstream,
                 ends_at: None,
+                has_batch: false,
             },
         );
         self.post(id, Request::Attach(id, Box::new(attach)));

@@ -2,8 +2,11 @@
 //!
 //! ```text
 //!   start                      half of endpoint-drain-time                 all of it
-//!   MOVING is sent ──────────▶ the port and unaware clients close ───────▶ all clients close
+//!   MOVING is sent ──────────▶ unaware clients close ────────────────────▶ the port and all clients close
 //! ```
+//!
+//! Notified clients reconnect at half of the time. The port stays open in case their address still leads here: redis-py
+//! reports a refused connection as the failure of its last request, which has been applied.
 
 use std::time::{Duration, Instant};
 
@@ -23,6 +26,8 @@ use crate::actors::task;
 const POLL: Duration = Duration::from_millis(10);
 /// How long the last requests may take.
 const LAST_REPLIES: Duration = Duration::from_secs(1);
+/// A client that reconnects is gone for a moment.
+const RECONNECT_TIME: Duration = Duration::from_millis(250);
 
 impl NodeActor {
     pub(super) fn start_endpoint(&mut self, me: &Addr<Self>) {
@@ -81,13 +86,17 @@ impl NodeActor {
         self.set_drain(Drain::Announce { id, seconds }, ctx);
         let time = Duration::from_secs(seconds);
         let started = Instant::now();
+        let mut used_at = started;
         self.shutdown_timer = Some(ctx.run_interval(POLL, move |me, ctx| {
             let elapsed = started.elapsed();
-            let is_done = me.node.clients.entry_count() == 0 || elapsed >= time + LAST_REPLIES;
+            if me.node.clients.entry_count() > 0 {
+                used_at = Instant::now();
+            }
+            let is_done = used_at.elapsed() >= RECONNECT_TIME || elapsed >= time + LAST_REPLIES;
             if is_done || elapsed >= time {
                 me.set_drain(Drain::CloseAll, ctx);
             } else if elapsed + 2 * POLL >= time / 2 {
-                // Notified clients reconnect at half of the time, and must find the port closed.
+                // The new connections of notified clients must not count as unaware.
                 me.set_drain(Drain::CloseUnaware, ctx);
             }
             if let Some(timer) = me.shutdown_timer.take_if(|_| is_done) {
@@ -114,7 +123,7 @@ impl NodeActor {
                 .into_actor(self)
                 .map(move |_, me, _| {
                     if let Some(sockets) = &mut me.sockets {
-                        if matches!(drain, Drain::CloseUnaware | Drain::CloseAll) {
+                        if drain == Drain::CloseAll {
                             sockets.close_endpoint();
                         } else if let Err(reason) = sockets.bind_endpoint(&me.node.params()) {
                             error!(reason, "Cannot open the endpoint again");

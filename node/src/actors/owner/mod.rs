@@ -4,6 +4,7 @@
 //! sessions, and accepts `Incoming`, `Forward` and `Connect`. If it stops, the process exits.
 
 mod outbox;
+mod ready;
 mod sessions;
 pub mod transport;
 
@@ -29,7 +30,7 @@ use tokio_util::sync::PollSender;
 use tracing::debug;
 
 use self::sessions::Sessions;
-use self::transport::LinkEnd;
+use self::transport::{LinkEnd, Silence};
 use super::bus::channel::Incoming;
 use super::connection::messages::Forward;
 use super::exit_guard::ExitGuard;
@@ -80,7 +81,10 @@ impl Handler<Incoming> for OwnerActor {
         let node = self.node.clone();
         task::spawn(async move {
             let carried = async {
-                transport::carry(incoming.open()?, other, || is_suspected(&node, peer)).await
+                transport::carry(incoming.open()?, other, &Silence::default(), || {
+                    is_suspected(&node, peer)
+                })
+                .await
             };
             if let Err(error) = carried.await {
                 debug!(%error, "The link from an entry node has closed");
@@ -127,7 +131,10 @@ impl Handler<Forward> for OwnerActor {
                 timeout(DIAL_TIMEOUT, stream.write_all(&unsent)).await??;
                 // The peer sends first, so that it reads no frame together with the reply.
                 timeout(DIAL_TIMEOUT, stream.fill_buf()).await??;
-                transport::carry_between_sites(stream, other, || is_site_unreachable(&node)).await
+                transport::carry_between_sites(stream, other, &Silence::default(), || {
+                    is_site_unreachable(&node)
+                })
+                .await
             };
             tokio::select! {
                 result = carried => debug!(?result, "The link from the other site has closed"),
@@ -203,7 +210,7 @@ async fn serve(
     is_remote: bool,
     mut end: LinkEnd<Response, Request>,
 ) -> Option<()> {
-    let first = end.receiver.recv().await?;
+    let first = end.receiver.recv().await?.messages;
     let &Request::Hello(hello) = first.first()? else {
         return None;
     };

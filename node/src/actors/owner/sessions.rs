@@ -14,7 +14,8 @@ use almandine_engine::journal::WriteBarrier;
 use almandine_engine::node::Node;
 use almandine_engine::stats::bump;
 use almandine_forwarding::wire::{
-    Access, Answer, Attach, AttachmentId, Batch, End, Event, Outcome, Request, Response, Status,
+    Access, Answer, Attach, AttachmentId, Batch, End, Event, Obstacle, Outcome, REVISION,
+    REVISION_QUERY, Request, Response, Status,
 };
 use almandine_protocol::{Limits, Parser};
 use bytes::Bytes;
@@ -22,6 +23,7 @@ use tokio::sync::mpsc;
 use tokio_util::either::Either;
 
 use super::outbox::{Held, Outbox};
+use super::transport::{Delivery, InTransit};
 use crate::actors::connection::{wait_for_cold_values, wait_for_unpause, yield_to_runtime};
 use crate::actors::planted::Bug;
 use crate::actors::shard::handle::LocalEngine;
@@ -39,6 +41,9 @@ pub(super) struct Sessions {
     engine: LocalEngine,
     sessions: BTreeMap<AttachmentId, Hosted>,
     requests: VecDeque<Request>,
+    requests_charge: InTransit,
+    /// The revision of the messages that the entry node knows.
+    revision: u8,
     parsed: almandine_protocol::Batch,
     outbox: Outbox,
     signaller: mpsc::UnboundedSender<(AttachmentId, Signal)>,
@@ -50,9 +55,9 @@ pub(super) struct Sessions {
     offset: u64,
     /// The attachments with a long request, each with a journal offset before its batch.
     running: BTreeMap<AttachmentId, u64>,
-    /// The attachments that have ended in this turn, each with the refusal of a batch that has not started. The entry node
-    /// hears of them at the end of the turn, so that a batch which is read meanwhile is not left in doubt.
-    dropped: BTreeMap<AttachmentId, Option<Event>>,
+    /// The attachments that have ended in this turn. The entry node hears of them at the end of the turn, so that a batch
+    /// which is read meanwhile is not left in doubt.
+    dropped: BTreeMap<AttachmentId, Dropped>,
     /// The last status sent. `None` if the entry node waits for one.
     reported: Option<Option<Status>>,
     is_status_due: bool,
@@ -63,10 +68,24 @@ pub(super) struct Sessions {
 
 struct Hosted {
     session: Box<Session>,
-    /// A batch that has not started, and the task that signals when to try again.
-    waiting: Option<(Batch, AbortOnDrop)>,
+    waiting: Option<Waiting>,
     /// Messages that wait for a long request, because an invalidation must not overtake the earlier replies of its batch.
     deferred: Vec<Signal>,
+}
+
+/// A batch that has not started.
+struct Waiting {
+    batch: Batch,
+    /// It waits for cold values otherwise.
+    is_paused: bool,
+    /// Signals when to try again.
+    _retry: AbortOnDrop,
+}
+
+#[derive(Default)]
+struct Dropped {
+    has_unstarted_batch: bool,
+    obstacle: Option<Obstacle>,
 }
 
 #[derive(Debug)]
@@ -108,6 +127,8 @@ impl Sessions {
             engine: LocalEngine::current().expect("`OwnerActor` runs on the command thread"),
             sessions: BTreeMap::new(),
             requests: requests.into(),
+            requests_charge: InTransit::default(),
+            revision: 1,
             parsed: almandine_protocol::Batch::default(),
             outbox: Outbox::default(),
             signaller,
@@ -126,7 +147,7 @@ impl Sessions {
     /// Does what can be done without waiting. Returns `Ready` when the link has closed.
     pub(super) fn turn(
         &mut self,
-        receiver: &mut mpsc::Receiver<Vec<Request>>,
+        receiver: &mut mpsc::Receiver<Delivery<Request>>,
         task: &mut Context<'_>,
     ) -> Poll<()> {
         if self.is_closed || (receiver.is_closed() && self.outbox.is_full()) {
@@ -152,8 +173,11 @@ impl Sessions {
                 // An invalidation must not arrive after the reply to a later read.
                 self.handle_signals();
             } else {
+                self.requests_charge.set(0);
                 match receiver.poll_recv(task) {
-                    Poll::Ready(Some(requests)) => self.requests = requests.into(),
+                    Poll::Ready(Some(Delivery { messages, charge })) => {
+                        (self.requests, self.requests_charge) = (messages.into(), charge);
+                    }
                     Poll::Ready(None) => return Poll::Ready(()),
                     Poll::Pending => break,
                 }
@@ -162,7 +186,7 @@ impl Sessions {
         self.release();
         // The status must come later, because it vouches for the batches of all attachments that have not ended.
         if !self.dropped.is_empty() {
-            self.report_dropped();
+            self.report_dropped(primacy.is_some());
         }
         self.offset = self.node.journal.offset();
         self.report_status(primacy);
@@ -176,23 +200,29 @@ impl Sessions {
             .in_batch(|engine| (engine.core.primacy(), engine.core.ack_epoch()));
         let tenure = primacy.map(|(shard, _)| (shard, ack_epoch));
         if std::mem::replace(&mut self.tenure, tenure) != tenure {
-            self.drop_all();
+            // A node that is still the primary has given up on its replicas.
+            self.drop_all(Some(Obstacle::Replicas));
             self.offset = self.offset.min(self.node.journal.offset());
         }
         primacy
     }
 
-    fn report_dropped(&mut self) {
+    fn report_dropped(&mut self, is_primary: bool) {
         for request in &self.requests {
             if let Request::Batch(attachment, _) = request
-                && let Some(refusal) = self.dropped.get_mut(attachment)
+                && let Some(dropped) = self.dropped.get_mut(attachment)
             {
-                *refusal = Some(not_run());
+                dropped.has_unstarted_batch = true;
             }
         }
-        for (attachment, refusal) in std::mem::take(&mut self.dropped) {
-            self.outbox.send(attachment, refusal);
-            self.outbox.send(attachment, Some(Event::Dropped));
+        for (attachment, dropped) in std::mem::take(&mut self.dropped) {
+            let obstacle = dropped
+                .obstacle
+                .filter(|_| is_primary && self.revision >= 2);
+            let end = obstacle.map_or(Event::Dropped, Event::Unconfirmed);
+            self.outbox
+                .send(attachment, dropped.has_unstarted_batch.then(not_run));
+            self.outbox.send(attachment, Some(end));
         }
     }
 
@@ -213,7 +243,7 @@ impl Sessions {
                 answered,
             });
             if self.reported.replace(status) != Some(status) {
-                self.outbox.send_status(status);
+                self.outbox.ready.push(Response::Status(status));
             }
         }
     }
@@ -222,16 +252,23 @@ impl Sessions {
         match request {
             Request::Hello(_) | Request::Probe => self.reported = None,
             Request::Attach(attachment, attach) => self.attach(attachment, *attach),
-            Request::Batch(attachment, _) if self.dropped.contains_key(&attachment) => {
-                self.dropped.insert(attachment, Some(not_run()));
+            Request::Batch(attachment, batch) => match self.dropped.get_mut(&attachment) {
+                Some(dropped) => dropped.has_unstarted_batch = true,
+                None => self.run(attachment, batch),
+            },
+            request if request == REVISION_QUERY => {
+                (self.revision, self.outbox.ready.multicasts) = (2, true);
+                self.outbox.ready.push(Response::Revision(REVISION));
             }
-            Request::Batch(attachment, batch) => self.run(attachment, batch),
             Request::Interrupt(attachment) => {
-                if let Some(hosted) = self.sessions.get(&attachment)
-                    && self
-                        .engine
-                        .with(|engine| engine.core.withdraw_forwarded(hosted.session.id()))
-                        .0
+                if let Some(Hosted {
+                    session, waiting, ..
+                }) = self.sessions.get(&attachment)
+                    && (waiting.as_ref().is_some_and(|it| it.is_paused)
+                        || self
+                            .engine
+                            .with(|engine| engine.core.withdraw_forwarded(session.id()))
+                            .0)
                 {
                     self.disconnect(attachment);
                 }
@@ -249,7 +286,7 @@ impl Sessions {
             attach.identity.tls.iter_mut().for_each(Vec::clear);
         }
         if self.tenure.is_none() || self.sessions.contains_key(&attachment) {
-            return self.drop_session(attachment);
+            return self.drop_session(attachment, None);
         }
         let mailbox = Box::new(Signaller(attachment, self.signaller.clone()));
         let (Some(session), _) = self
@@ -315,18 +352,34 @@ impl Sessions {
                 }
                 return self.queue(attachment, streams.map(Event::Blocked), barrier);
             }
+            Step::Busy => {
+                self.running.insert(attachment, self.offset);
+                self.outbox
+                    .send(attachment, (self.revision >= 2).then_some(Event::Busy));
+                return self.queue(attachment, None, barrier);
+            }
             Step::Paused => Either::Left(wait_for_unpause(self.node.clone(), session.id())),
             Step::Fetching => Either::Right(wait_for_cold_values(session)),
         };
         let signaller = Signaller(attachment, self.signaller.clone());
+        let is_paused = matches!(ready, Either::Left(_));
         let retry = task::spawn(async move {
             ready.await;
             signaller.send(Signal::Retry);
         });
-        *waiting = Some((batch, AbortOnDrop(retry)));
+        *waiting = Some(Waiting {
+            batch,
+            is_paused,
+            _retry: AbortOnDrop(retry),
+        });
     }
 
-    fn answer(&mut self, attachment: AttachmentId, answer: Answer, barrier: Option<WriteBarrier>) {
+    fn answer(
+        &mut self,
+        attachment: AttachmentId,
+        mut answer: Answer,
+        barrier: Option<WriteBarrier>,
+    ) {
         let Some(Hosted {
             session, deferred, ..
         }) = self.sessions.get_mut(&attachment)
@@ -341,7 +394,10 @@ impl Sessions {
             &session.client.bytes_out,
             answer.outcome.replies.len() as u64,
         );
-        if answer.end == End::Close {
+        if answer.end == End::Refused && self.revision < 2 {
+            answer.end = End::Close;
+        }
+        if matches!(answer.end, End::Close | End::Refused) {
             self.remove(attachment);
         }
         self.queue(attachment, Some(Event::Answer(answer)), barrier);
@@ -378,7 +434,7 @@ impl Sessions {
                 return self.requests.extend(
                     waiting
                         .take()
-                        .map(|(batch, _)| Request::Batch(attachment, batch)),
+                        .map(|it| Request::Batch(attachment, it.batch)),
                 );
             }
         };
@@ -403,9 +459,9 @@ impl Sessions {
                 .0
             {
                 Some(answer) => self.answer(attachment, answer, barrier),
-                None => self.drop_session(attachment),
+                None => self.drop_session(attachment, None),
             },
-            AfterDelivery::Close => self.drop_session(attachment),
+            AfterDelivery::Close => self.drop_session(attachment, None),
         }
     }
 
@@ -432,8 +488,8 @@ impl Sessions {
     }
 
     fn release(&mut self) {
-        while let Some(unconfirmed) = self.outbox.release(&self.node) {
-            self.drop_session(unconfirmed);
+        while let Some((unconfirmed, obstacle)) = self.outbox.release(&self.node) {
+            self.drop_session(unconfirmed, Some(obstacle));
         }
     }
 
@@ -452,23 +508,30 @@ impl Sessions {
     }
 
     /// Makes the entry node attach the session again, here or elsewhere.
-    fn drop_session(&mut self, attachment: AttachmentId) {
-        let unstarted = self.remove(attachment).and_then(|hosted| hosted.waiting);
+    fn drop_session(&mut self, attachment: AttachmentId, obstacle: Option<Obstacle>) {
+        let has_unstarted_batch = self
+            .remove(attachment)
+            .is_some_and(|it| it.waiting.is_some());
         self.outbox.discard(attachment);
-        self.dropped
-            .insert(attachment, unstarted.map(|_| not_run()));
+        self.dropped.insert(
+            attachment,
+            Dropped {
+                has_unstarted_batch,
+                obstacle,
+            },
+        );
     }
 
-    fn drop_all(&mut self) {
+    fn drop_all(&mut self, obstacle: Option<Obstacle>) {
         while let Some((&attachment, _)) = self.sessions.first_key_value() {
-            self.drop_session(attachment);
+            self.drop_session(attachment, obstacle);
         }
     }
 
     /// Ends the link. None of its requests runs after this.
     pub(super) fn close(&mut self) {
         self.is_closed = true;
-        self.drop_all();
+        self.drop_all(None);
         self.waker.wake_by_ref();
     }
 
@@ -477,10 +540,10 @@ impl Sessions {
     }
 
     pub(super) fn has_responses(&self) -> bool {
-        self.outbox.has_responses()
+        !self.outbox.ready.is_empty()
     }
 
-    pub(super) fn take_responses(&mut self, task: &mut Context<'_>) -> Vec<Response> {
+    pub(super) fn take_responses(&mut self, task: &mut Context<'_>) -> Delivery<Response> {
         if self.outbox.is_full() {
             yield_to_runtime(task);
         }

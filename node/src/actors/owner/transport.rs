@@ -7,7 +7,8 @@ use std::cell::Cell;
 use std::io;
 use std::time::Duration;
 
-use almandine_forwarding::wire::{decode_all, encode};
+use almandine_engine::process::buffers::{Account, MemoryCharge};
+use almandine_forwarding::wire::{Request, Response, decode_all, encode};
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -19,7 +20,12 @@ use crate::actors::bus::channel::Channel;
 
 const LAST: u8 = 0;
 const MORE: u8 = 1;
-const FRAME_BYTES: usize = 1 << 20;
+/// The largest frame that any release sends.
+const FRAME_BYTES_MAX: usize = 1 << 20;
+/// Small enough for a slow link to show that it is alive.
+const FRAME_BYTES: usize = 64 << 10;
+/// Fewer bytes are not worth an update of the shared total.
+const CHARGED_BYTES_MIN: usize = 16 << 10;
 const MESSAGE_MAX: usize = u32::MAX as usize;
 const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(250);
 /// A link shares its thread with commands, so silence alone says little about the peer. By default, a primary steps down
@@ -29,10 +35,71 @@ const SUSPECT_SILENCE_MAX: Duration = Duration::from_secs(1);
 /// No failure detector watches single nodes of the other site.
 const SITE_SILENCE_MAX: Duration = Duration::from_secs(10);
 
-/// One end of a link. Each item holds the messages of one turn of the event loop.
+/// A message of a link.
+pub trait Message {
+    fn memory(&self) -> usize;
+}
+
+impl Message for Request {
+    fn memory(&self) -> usize {
+        Request::memory(self)
+    }
+}
+
+impl Message for Response {
+    fn memory(&self) -> usize {
+        Response::memory(self)
+    }
+}
+
+/// Counts requests, replies and messages as client memory while no connection has them. They would evict keys otherwise.
+#[derive(Debug)]
+pub struct InTransit(MemoryCharge);
+
+impl Default for InTransit {
+    fn default() -> InTransit {
+        InTransit(MemoryCharge::new(Account::Clients, 0))
+    }
+}
+
+impl InTransit {
+    pub fn set(&mut self, bytes: usize) {
+        self.0.set(bytes - bytes % CHARGED_BYTES_MIN);
+    }
+
+    pub fn add(&mut self, bytes: usize) {
+        self.set(self.0.bytes() + bytes);
+    }
+}
+
+/// The messages of one turn of the event loop.
+pub struct Delivery<T> {
+    pub messages: Vec<T>,
+    pub charge: InTransit,
+}
+
+impl<T: Message> Delivery<T> {
+    pub fn new(messages: Vec<T>) -> Delivery<T> {
+        let mut charge = InTransit::default();
+        charge.set(messages.iter().map(T::memory).sum());
+        Delivery { messages, charge }
+    }
+}
+
+/// For how long a link has received nothing. It is counted in ticks, so that a stall of this process does not count.
+#[derive(Debug, Default)]
+pub struct Silence(Cell<Duration>);
+
+impl Silence {
+    pub fn get(&self) -> Duration {
+        self.0.get()
+    }
+}
+
+/// One end of a link.
 pub struct LinkEnd<Out, In> {
-    pub sender: mpsc::Sender<Vec<Out>>,
-    pub receiver: mpsc::Receiver<Vec<In>>,
+    pub sender: mpsc::Sender<Delivery<Out>>,
+    pub receiver: mpsc::Receiver<Delivery<In>>,
 }
 
 pub fn link<A, B>() -> (LinkEnd<A, B>, LinkEnd<B, A>) {
@@ -48,9 +115,10 @@ pub fn link<A, B>() -> (LinkEnd<A, B>, LinkEnd<B, A>) {
 }
 
 /// Connects `end` to the peer until either side closes, or the peer is silent for too long.
-pub async fn carry<Received: DeserializeOwned, Sent: Serialize>(
+pub async fn carry<Received: DeserializeOwned + Message, Sent: Serialize>(
     channel: Channel,
     end: LinkEnd<Received, Sent>,
+    silence: &Silence,
     is_suspected: impl Fn() -> bool,
 ) -> io::Result<()> {
     let Channel {
@@ -60,20 +128,21 @@ pub async fn carry<Received: DeserializeOwned, Sent: Serialize>(
     } = channel;
     let read = async move || reader.read().await;
     let write = async move |frame| writer.write(frame).await;
-    exchange(read, write, end, SILENCE_MAX, is_suspected).await
+    exchange(read, write, end, silence, SILENCE_MAX, is_suspected).await
 }
 
 /// Like [`carry`], with a 32-bit length before each frame.
-pub async fn carry_between_sites<Received: DeserializeOwned, Sent: Serialize>(
+pub async fn carry_between_sites<Received: DeserializeOwned + Message, Sent: Serialize>(
     stream: impl AsyncRead + AsyncWrite,
     end: LinkEnd<Received, Sent>,
+    silence: &Silence,
     is_suspected: impl Fn() -> bool,
 ) -> io::Result<()> {
     let (reader, mut writer) = tokio::io::split(stream);
     let mut reader = BufReader::new(reader);
     let read = async move || {
         let length = reader.read_u32().await? as usize;
-        if length > FRAME_BYTES + 1 {
+        if length > FRAME_BYTES_MAX + 1 {
             return Err(io::ErrorKind::InvalidData.into());
         }
         let mut frame = vec![0; length];
@@ -84,18 +153,17 @@ pub async fn carry_between_sites<Received: DeserializeOwned, Sent: Serialize>(
         let length = (frame.len() as u32).to_be_bytes();
         writer.write_all(&[&length[..], &frame].concat()).await
     };
-    exchange(read, write, end, SITE_SILENCE_MAX, is_suspected).await
+    exchange(read, write, end, silence, SITE_SILENCE_MAX, is_suspected).await
 }
 
-async fn exchange<Received: DeserializeOwned, Sent: Serialize>(
+async fn exchange<Received: DeserializeOwned + Message, Sent: Serialize>(
     read: impl AsyncFnMut() -> io::Result<Bytes>,
     write: impl AsyncFnMut(Vec<u8>) -> io::Result<()>,
     end: LinkEnd<Received, Sent>,
+    Silence(silence): &Silence,
     silence_max: Duration,
     is_suspected: impl Fn() -> bool,
 ) -> io::Result<()> {
-    // Counted in ticks, so that a stall of this process does not count.
-    let silence = Cell::new(Duration::ZERO);
     let watchdog = async {
         while silence.get() < silence_max
             && !(silence.get() >= SUSPECT_SILENCE_MAX && is_suspected())
@@ -106,18 +174,18 @@ async fn exchange<Received: DeserializeOwned, Sent: Serialize>(
     };
     tokio::select! {
         biased;
-        result = receive(read, end.sender, &silence) => result,
+        result = receive(read, end.sender, silence) => result,
         result = send(write, end.receiver) => result,
         () = watchdog => Err(io::ErrorKind::TimedOut.into()),
     }
 }
 
-async fn receive<T: DeserializeOwned>(
+async fn receive<T: DeserializeOwned + Message>(
     mut read: impl AsyncFnMut() -> io::Result<Bytes>,
-    to: mpsc::Sender<Vec<T>>,
+    to: mpsc::Sender<Delivery<T>>,
     silence: &Cell<Duration>,
 ) -> io::Result<()> {
-    let mut partial = Vec::new();
+    let (mut partial, mut charge) = (Vec::new(), InTransit::default());
     loop {
         let frame = read().await?;
         silence.take();
@@ -126,13 +194,18 @@ async fn receive<T: DeserializeOwned>(
             Some((&flag @ (LAST | MORE), bytes)) if bytes.len() <= MESSAGE_MAX - partial.len() => {
                 partial.extend_from_slice(bytes);
                 if flag == MORE {
+                    charge.set(partial.capacity());
                     continue;
                 }
+                // Decoding copies the bytes.
+                charge.set(partial.capacity() + partial.len());
                 decode_all(&std::mem::take(&mut partial))?
             }
             _ => return Err(io::ErrorKind::InvalidData.into()),
         };
-        if !messages.is_empty() && to.send(messages).await.is_err() {
+        let delivery = Delivery::new(messages);
+        charge.set(0);
+        if !delivery.messages.is_empty() && to.send(delivery).await.is_err() {
             return Ok(());
         }
     }
@@ -140,7 +213,7 @@ async fn receive<T: DeserializeOwned>(
 
 async fn send<T: Serialize>(
     mut write: impl AsyncFnMut(Vec<u8>) -> io::Result<()>,
-    mut from: mpsc::Receiver<Vec<T>>,
+    mut from: mpsc::Receiver<Delivery<T>>,
 ) -> io::Result<()> {
     let mut keepalives = interval(KEEPALIVE_INTERVAL);
     keepalives.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -148,9 +221,18 @@ async fn send<T: Serialize>(
         let next = tokio::select! {
             biased;
             next = from.recv() => next,
-            _ = keepalives.tick() => Some(Vec::new()),
+            _ = keepalives.tick() => {
+                write(vec![LAST]).await?;
+                continue;
+            }
         };
-        let Some(messages) = next else { return Ok(()) };
+        let Some(Delivery {
+            messages,
+            charge: _charge,
+        }) = next
+        else {
+            return Ok(());
+        };
         let mut frame = Vec::with_capacity(128 * messages.len());
         frame.push(LAST);
         for message in messages {

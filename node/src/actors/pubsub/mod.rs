@@ -20,10 +20,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use actix::{Actor, Context, Handler, Recipient};
+use almandine_cluster::frame::Publish;
 use almandine_cluster::id::NodeId;
 use almandine_cluster::topology::Kind;
 use almandine_cluster::view::Direction;
 use almandine_engine::cluster::Cluster;
+use almandine_engine::cluster::relay::is_gap_notice;
 use almandine_engine::node::Node;
 use tracing::debug;
 
@@ -100,12 +102,13 @@ impl Handler<Broadcast> for PubSubActor {
     fn handle(&mut self, Broadcast(messages, reservation): Broadcast, _: &mut Context<Self>) {
         let (view, reservation) = (self.links.cluster().cluster_view(), Rc::new(reservation));
         let own_shard = view.topology.member(view.myself).map(|member| member.shard);
-        for run in messages.chunk_by(|one, next| one.is_shard == next.is_shard) {
+        let is_for_all = |it: &Publish| !it.is_shard || is_gap_notice(it);
+        for run in messages.chunk_by(|one, next| is_for_all(one) == is_for_all(next)) {
             let records = Rc::new(records::encode(run));
             for (&peer, member) in view.topology.members() {
                 if peer != view.myself
                     && member.kind == Kind::Data
-                    && (!run[0].is_shard || own_shard == Some(member.shard))
+                    && (is_for_all(&run[0]) || own_shard == Some(member.shard))
                 {
                     self.queue(peer)
                         .push(records.clone(), run.len() as u64, &reservation);

@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use almandine_cluster::id::NodeId;
 use almandine_cluster::view::Direction;
-use almandine_engine::cluster::relay::Reservation;
+use almandine_engine::cluster::relay::{Reservation, gap_notice};
 use tokio::sync::Notify;
 use tracing::{info, warn};
 
-use super::Links;
+use super::{Links, records};
 use crate::actors::bus::messages::DialOnce;
 
 /// Bytes that are kept for a node that is down, in case the next attempt reaches it.
@@ -42,6 +42,8 @@ struct State {
 struct Batch {
     records: Rc<Vec<u8>>,
     count: u64,
+    /// Whether it is a notice of the messages that were dropped before it.
+    is_gap: bool,
     _reservation: Option<Rc<Reservation>>,
 }
 
@@ -71,6 +73,7 @@ impl Queue {
         state.batches.push_back(Batch {
             records,
             count,
+            is_gap: false,
             _reservation,
         });
         self.filled.notify_one();
@@ -99,13 +102,13 @@ impl Queue {
     /// Drops the queued messages. `lost` more were sent but not acknowledged.
     pub(super) fn fail(&self, lost: u64, reason: &dyn Display) {
         let state = &mut *self.state.borrow_mut();
-        let count = lost
-            + state
-                .batches
-                .drain(..)
-                .map(|batch| batch.count)
-                .sum::<u64>();
+        let had_gap = state.batches.iter().any(|batch| batch.is_gap);
+        let messages = state.batches.drain(..).filter(|batch| !batch.is_gap);
+        let count = lost + messages.map(|batch| batch.count).sum::<u64>();
         state.bytes = 0;
+        if had_gap {
+            self.report_gap(state);
+        }
         if count == 0 {
             return;
         }
@@ -129,7 +132,25 @@ impl Queue {
         }
     }
 
+    /// Only the endpoint promises its subscribers every message, so only its deployments keep trying to deliver this.
+    fn report_gap(&self, state: &mut State) {
+        if self.links.node.params().has_endpoint()
+            && !state.batches.back().is_some_and(|last| last.is_gap)
+            && self.target().is_some()
+        {
+            let records = Rc::new(records::encode(&[gap_notice()]));
+            state.bytes += records.len();
+            state.batches.push_back(Batch {
+                records,
+                count: 1,
+                is_gap: true,
+                _reservation: None,
+            });
+        }
+    }
+
     fn count_dropped(&self, state: &mut State, count: u64) {
+        self.report_gap(state);
         *state.outage.get_or_insert(0) += count;
         self.links
             .cluster()

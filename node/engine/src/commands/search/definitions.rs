@@ -8,6 +8,7 @@ use almandine_search::{Catalog, Command, Entry, Source};
 
 use super::{authorize, failure, queries, require_top_level, require_version, words};
 use crate::cluster::errors::refusal_error;
+use crate::commands::cluster::DISABLED;
 use crate::commands::settings::rights;
 use crate::commands::{CommandResult, NodeCall};
 
@@ -58,6 +59,17 @@ pub(super) fn drop_index(call: &mut NodeCall<'_>) -> CommandResult {
         return Ok(());
     }
     change(call)
+}
+
+/// Proposes to drop all indexes, aliases and dictionaries of a cluster.
+pub(crate) fn drop_all(call: &mut NodeCall<'_>) -> CommandResult {
+    let settings = call.cluster.topology().ok_or(DISABLED)?.settings();
+    let update = call.registries.search.update_for_flush(settings);
+    call.cluster
+        .propose(Change::Settings(update))
+        .map_err(refusal_error)?;
+    call.reply.ok();
+    Ok(())
 }
 
 /// Runs a command whose first argument is an index or an alias.

@@ -13,6 +13,7 @@ use almandine_catalog::{Args, CommandError};
 use almandine_cluster::version::ClusterVersion;
 use almandine_search::{Definition, Error};
 
+pub(crate) use self::definitions::drop_all;
 pub use self::entries::COMMANDS;
 pub(crate) use self::entries::DROPINDEX;
 use super::settings::rights;

@@ -86,6 +86,9 @@ fn flush(call: &mut NodeCall<'_>, scope: Scope) -> CommandResult {
         (2, _) if call.args.is(1, "sync") => false,
         _ => return Err(CommandError::SYNTAX),
     };
+    if (call.session.forwarded.as_ref()).is_some_and(|it| it.drops_indexes) {
+        return crate::commands::search::drop_all(call);
+    }
     let databases = match scope {
         Scope::All => 0..call.dbs.count(),
         Scope::Selected => call.db..call.db + 1,

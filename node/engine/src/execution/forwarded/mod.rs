@@ -1,6 +1,7 @@
 //! Runs the batches that entry nodes forward. They take the ordinary path, with three additions: a refusal that may pass
 //! ends the batch instead of becoming a reply, changes to the session are reported, and writes get a receipt.
 
+mod former_users;
 mod rules;
 mod run;
 mod transfer;
@@ -15,11 +16,14 @@ use almandine_cluster::topology::{Shard, Topology};
 use almandine_forwarding::policy::{Effects, Policies};
 use almandine_forwarding::receipts::{Lookup, Receipts};
 use almandine_forwarding::wire::{self, Answer, Batch, End, Mode, Outcome, StreamIds};
+use tracing::info;
 
+use self::former_users::FormerUsers;
 pub(super) use self::rules::check_forwarded;
 use self::run::Run;
 use super::{Core, Engine, Requests, Stop};
 use crate::clients::session::Session;
+use crate::cluster::relay::gap_notice;
 use crate::commands::{Command, table};
 use crate::node::Node;
 use crate::process::buffers::{Account, MemoryCharge};
@@ -36,6 +40,8 @@ pub enum Step {
     /// A delivery will bring the last reply, for [`Core::complete_forwarded`]. `None` means that the request is still
     /// running, and does not wait for keys or replicas.
     Blocked(Option<StreamIds>),
+    /// Like `Blocked`, for a script that has exceeded `busy-reply-threshold`.
+    Busy,
     /// Nothing has run. Try again after the pause.
     Paused,
     /// Nothing has run. Try again when the session's cold values have been read.
@@ -45,6 +51,7 @@ pub enum Step {
 pub(super) struct Forwarding {
     policies: Policies,
     pub(super) receipts: Receipts,
+    former_users: FormerUsers,
     current: Option<Run>,
     /// The batches of blocked clients.
     waiting: BTreeMap<u64, Run>,
@@ -58,6 +65,7 @@ impl Forwarding {
         Forwarding {
             policies: Policies::new(table::index(), node.mode().is_cluster()),
             receipts: Receipts::default(),
+            former_users: FormerUsers::new(&node.accounts),
             current: None,
             waiting: BTreeMap::new(),
             switch_expires_ms: None,
@@ -135,6 +143,12 @@ impl Core {
         offset: u64,
     ) -> Option<Answer> {
         let mut run = self.forwarding.waiting.remove(&session.id())?;
+        if run.is_preliminary {
+            let error = reply.trim_ascii_end().strip_prefix(b"-");
+            run.end = Some(error.map_or(End::Continue, |error| {
+                End::Declined(String::from_utf8_lossy(error).into_owned())
+            }));
+        }
         match run.end.take() {
             Some(_) if run.outcome.count > 0 || run.outcome.changes.is_some() => None,
             Some(end) => Some(answer(session, Outcome::default(), end, offset, false)),
@@ -164,6 +178,23 @@ impl Core {
         }
     }
 
+    /// Ends the sessions that get other nodes' messages here, which makes their entry nodes disconnect the clients.
+    pub(super) fn drop_forwarded_subscribers(&mut self) {
+        if self
+            .cluster
+            .cluster_view()
+            .is_none_or(|view| !view.is_home())
+        {
+            return;
+        }
+        let pubsub = self.registries.pubsub.borrow();
+        for client in pubsub.global_subscribers().filter(|it| it.is_forwarded) {
+            self.registries
+                .outgoing
+                .unblock_and_close(client, Vec::new());
+        }
+    }
+
     /// Ends a client's wait for keys or replicas without a reply. Returns whether it had one.
     pub fn withdraw_forwarded(&mut self, client: u64) -> bool {
         let waits = self
@@ -187,20 +218,7 @@ impl Engine {
         requests: Requests<'_>,
         session: &mut Session,
     ) -> Step {
-        let restore = batch
-            .extras
-            .as_mut()
-            .and_then(|extras| extras.restore.take());
-        let early = if restore
-            .is_some_and(|restore| transfer::restore(&mut self.core, session, restore).is_none())
-        {
-            Some((Outcome::default(), End::Close))
-        } else if requests.is_empty() {
-            Some((Outcome::default(), End::Continue))
-        } else {
-            answer_without_running(&mut self.core, batch, session)
-        };
-        transfer::forwarded(session).heard = None;
+        let early = prepare(&mut self.core, batch, requests.is_empty(), session);
         if let Some((outcome, end)) = early {
             let has_written = end == End::Replayed;
             return Step::Answered(answer(
@@ -269,11 +287,14 @@ impl Engine {
         {
             return Some(Stop::Paused);
         }
-        if effects.contains(Effects::SCRIPT) {
-            // If the script is suspended, the earlier writes reach the journal without it.
-            let mut run = self.core.forwarding.current.take()?;
-            run.seal(&mut self.core, session, out);
-            self.core.forwarding.current = Some(run);
+        if effects.intersects(Effects::SCRIPT | Effects::WRITES) {
+            let has_foreign_replica = self.core.node.replication.has_had_foreign_replica();
+            let current = &mut self.core.forwarding.current;
+            if current.as_mut()?.starts_transaction(effects) || has_foreign_replica {
+                let mut run = current.take()?;
+                run.seal(&mut self.core, session, out);
+                self.core.forwarding.current = Some(run);
+            }
         }
         let before = write_stamp(&self.core);
         self.core
@@ -302,8 +323,46 @@ impl Engine {
     }
 }
 
+/// Brings the session up to date. Returns the answer if the requests are not to run.
+fn prepare(
+    core: &mut Core,
+    batch: &mut Batch,
+    is_empty: bool,
+    session: &mut Session,
+) -> Option<(Outcome, End)> {
+    if let Some(extras) = &mut batch.extras
+        && transfer::adopt(core, session, extras).is_none()
+    {
+        transfer::forwarded(session).is_refused = true;
+        core.registries
+            .pubsub
+            .borrow_mut()
+            .drop_client(session.id());
+    }
+    let state = transfer::forwarded(session);
+    state.heard = None;
+    let is_refused = state.is_refused;
+    if !state.scripts.is_empty() && !core.has_suspended_script() {
+        transfer::cache_scripts(core, session);
+    }
+    let early = match is_empty {
+        true => Some((Outcome::default(), End::Continue)),
+        false => answer_without_running(core, batch, session),
+    };
+    // The client gets the replies to what has run, so that it does not repeat that on its next connection.
+    match early {
+        _ if !is_refused => early,
+        Some((_, End::Unavailable | End::Unknown)) => early,
+        Some((outcome, _)) => Some((outcome, End::Refused)),
+        None => Some((Outcome::default(), End::Refused)),
+    }
+}
+
 fn block(core: &mut Core, run: Run, client: u64) -> Step {
     core.forwarding.waiting.insert(client, run);
+    if core.suspended.as_ref().map(|it| it.client()) == Some(client) {
+        return Step::Busy;
+    }
     let waiter = core
         .registries
         .blocked
@@ -349,17 +408,26 @@ fn answer_without_running(
         }
         // Like a read, the result counts only once the replicas have the same history.
         core.consistency.observe(true);
-        match core
-            .forwarding
-            .receipts
-            .find(transfer::forwarded(session).key, batch.sequence, floor)
-        {
+        let (receipts, key) = (&core.forwarding.receipts, transfer::forwarded(session).key);
+        match receipts.find(key, batch.sequence, floor) {
             Lookup::NotRun => {}
-            Lookup::Unknown => return end(End::Unknown),
+            Lookup::Unknown => {
+                info!(
+                    client = key.client,
+                    sent_at = floor,
+                    receipts_from = receipts.complete_from(),
+                    "No receipt tells the result of a forwarded write"
+                );
+                return end(End::Unknown);
+            }
             Lookup::Found(_) if core.role.lacks_replicas() => return end(End::Unavailable),
             Lookup::Found(outcome) => {
                 if core.node.journal.is_enabled() {
                     core.writer.await_offset(core.node.journal.offset());
+                }
+                // The messages of a script or a transaction may have been dropped while its writes were unconfirmed.
+                if core.cluster.is_cluster() && batch.mode == Mode::Serial {
+                    core.registries.outgoing.broadcast(gap_notice());
                 }
                 return Some((outcome, End::Replayed));
             }
@@ -447,6 +515,14 @@ pub(super) fn record_completion(core: &mut Core, client: u64, reply: &[u8]) {
 pub(super) fn restart(core: &mut Core, offset: Option<u64>) {
     core.forwarding.receipts.restart(offset);
     core.registries.recent = Default::default();
+    core.registries.recent.start_at(offset.unwrap_or(0));
+}
+
+/// Records where the loaded stream ends. Its messages were not kept.
+pub(super) fn finish_loading(core: &mut Core) {
+    let offset = core.node.journal.offset();
+    core.forwarding.receipts.finish_loading(offset);
+    core.registries.recent.start_at(offset);
 }
 
 /// Keeps messages while this node is a primary through a switch from Redis or Valkey. That starts before the switch
@@ -487,8 +563,12 @@ pub(super) fn tick(core: &mut Core) {
         .as_ref()
         .map_or(0, |messages| messages.memory());
     let Forwarding {
-        receipts, charge, ..
+        receipts,
+        former_users,
+        charge,
+        ..
     } = &mut core.forwarding;
+    former_users.refresh(&core.node.accounts, core.keyspace.now_ms);
     receipts.expire(core.keyspace.now_ms);
     charge.set(receipts.memory() + core.registries.recent.memory() + kept);
 }

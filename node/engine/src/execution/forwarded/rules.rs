@@ -23,6 +23,10 @@ use crate::execution::routing::{admit_slots, first_slot};
 const LOST_WRITE: CommandError =
     CommandError::new("UNCERTAIN A failover has lost an earlier write of this connection.");
 
+const STALLED_SCRIPT: CommandError = CommandError::new(
+    "UNCERTAIN The primary was lost while a script had exceeded busy-reply-threshold. The script is not run again.",
+);
+
 /// Follows the ACL check, and replaces that of the slots.
 pub(in crate::execution) fn check_forwarded(request: &mut Request<'_>) -> Result<(), Refusal> {
     let Request { command, args, .. } = *request;
@@ -49,6 +53,9 @@ pub(in crate::execution) fn check_forwarded(request: &mut Request<'_>) -> Result
             CommandError::text(text)
         }
         .into());
+    }
+    if run.refuses_scripts && effects.contains(Effects::SCRIPT) {
+        return Err(STALLED_SCRIPT.into());
     }
     if run.may_have_run() {
         return Err(CommandError::new(UNCERTAIN).into());
@@ -90,9 +97,25 @@ pub(in crate::execution) fn check_forwarded(request: &mut Request<'_>) -> Result
         request.session.cursors = Cursors::tagged(fingerprint(core));
     }
     if core.cluster.is_cluster() {
+        prepare_flush(request, mode, effects);
         check_slots(request, placement, mode, effects)?;
     }
     Ok(())
+}
+
+/// A flush of all shards also drops the indexes, as on one server. The home shard proposes that.
+fn prepare_flush(request: &mut Request<'_>, mode: Mode, effects: Effects) {
+    let core = &mut request.engine.core;
+    let drops_indexes = effects.contains(Effects::FLUSHES)
+        && matches!(mode, Mode::Whole(_))
+        && core.cluster.cluster_view().is_some_and(|view| {
+            let (search, settings) = (&core.registries.search, view.topology.settings());
+            view.is_home() && !search.update_for_flush(settings).entries.is_empty()
+        });
+    if let Some(run) = &mut core.forwarding.current {
+        run.is_preliminary = drops_indexes;
+    }
+    forwarded(request.session).drops_indexes = drops_indexes;
 }
 
 /// Changes when cursors lose their meaning: on another node, after a restart or a failover, and when slots arrive.

@@ -24,6 +24,9 @@ pub(super) struct Run {
     pub(super) mode: Mode,
     is_retry: bool,
     is_uncertain: bool,
+    pub(super) refuses_scripts: bool,
+    /// The request only prepares for its next attempt, so a reply that it waits for is not the client's.
+    pub(super) is_preliminary: bool,
     /// Its `replies` are set when the batch ends or blocks.
     pub(super) outcome: Outcome,
     /// Why the batch ends before its next request.
@@ -36,6 +39,8 @@ pub(super) struct Run {
     /// The end of the requests that wrote or changed the session. Later ones can run again.
     significant: Mark,
     needs_receipt: bool,
+    /// Whether the last write was a script or needs a module.
+    last_kind: Effects,
     may_have_changed_session: bool,
     pub(super) request: Current,
 }
@@ -58,6 +63,10 @@ impl Run {
             mode: batch.mode,
             is_retry: extras.is_some_and(|extras| extras.doubt.is_some()),
             is_uncertain: extras.is_some_and(|extras| extras.is_uncertain),
+            refuses_scripts: extras
+                .and_then(|extras| extras.supplement.as_ref())
+                .is_some_and(|it| it.refuses_scripts),
+            is_preliminary: false,
             outcome: Outcome::default(),
             end: None,
             has_written: false,
@@ -65,6 +74,7 @@ impl Run {
             recorded: Mark::default(),
             significant: Mark::default(),
             needs_receipt: false,
+            last_kind: Effects::empty(),
             may_have_changed_session: false,
             request: Current::default(),
         }
@@ -173,6 +183,13 @@ impl Run {
         self.count_reply(self.outcome.replies.len());
     }
 
+    /// Whether a write or script must not share the journal's transaction with the earlier writes. Those must reach the
+    /// journal if a script is suspended, and a Redis replica discards a whole transaction if it lacks one command.
+    pub(super) fn starts_transaction(&mut self, effects: Effects) -> bool {
+        let kind = effects & (Effects::SCRIPT | Effects::MODULE);
+        std::mem::replace(&mut self.last_kind, kind) != kind || kind.contains(Effects::SCRIPT)
+    }
+
     /// Ends the journal's transaction with a receipt, if the batch has written, and starts the next.
     pub(super) fn seal(&mut self, core: &mut Core, session: &Session, out: &[u8]) {
         if self.needs_receipt {
@@ -211,7 +228,8 @@ impl Run {
             None => {}
         }
         self.outcome.replies = out;
-        if stop == Stop::Blocked && self.request.effects.contains(Effects::FLUSHES) {
+        let has_flushed = self.request.effects.contains(Effects::FLUSHES) && !self.is_preliminary;
+        if stop == Stop::Blocked && has_flushed {
             self.record_reply(core, b"+OK\r\n");
         }
     }

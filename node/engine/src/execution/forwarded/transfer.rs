@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use almandine_acl::{Context, DEFAULT_USER, Login};
+use almandine_acl::{self as acl, Context, DEFAULT_USER, Login, User};
 use almandine_catalog::OwnedRequest;
 use almandine_catalog::channels::Kind;
 use almandine_catalog::params::PasswordHash;
@@ -12,7 +12,7 @@ use almandine_forwarding::state::SubscriptionChange;
 use almandine_forwarding::state::{
     Changes, Credentials, Options, Queue, Restore, Subscription, Tracker, TransactionChange,
 };
-use almandine_forwarding::wire::{Attach, Position};
+use almandine_forwarding::wire::{self, Attach, ByteBuf, Extras, Position};
 use almandine_protocol::{Batch, Limits, Parser, Reply, Version, write_request};
 
 use crate::clients::forwarded::{Forwarded, Reported};
@@ -22,6 +22,7 @@ use crate::commands::table;
 use crate::execution::dispatch::queue;
 use crate::execution::{Core, Requests};
 use crate::registries::tracking;
+use crate::scripting::scripts::parse_digest;
 
 pub(super) fn forwarded(session: &mut Session) -> &mut Forwarded {
     session
@@ -47,6 +48,7 @@ impl Core {
         if !self.params.tls_cluster || self.params.tls_auth_clients_user == "off" {
             identity.tls.iter_mut().for_each(Vec::clear);
         }
+        let has_certificate = identity.tls.iter().any(|names| !names.is_empty());
         let client = Arc::new(Client::forwarded(identity, mailbox));
         let accounts = &self.node.accounts;
         let is_protected =
@@ -68,6 +70,8 @@ impl Core {
                 position.offset,
             )
         };
+        // Durable mode has shown no client what a failover loses.
+        let is_durable = self.consistency.is_durable_primary;
         session.last_write_offset = written.and_then(kept).unwrap_or(0);
         session.forwarded = Some(Box::new(Forwarded {
             key,
@@ -76,6 +80,12 @@ impl Core {
             subscription_changes: Vec::new(),
             resume: None,
             heard: heard.map(|position| kept(position).unwrap_or(journal.offset())),
+            has_heard_lost_writes: heard
+                .is_some_and(|it| kept(it).is_none_or(|kept| kept < it.offset && !is_durable)),
+            has_certificate,
+            is_refused: false,
+            scripts: Vec::new(),
+            drops_indexes: false,
             is_from_source: heard.is_some_and(|position| position.history == switch_history()),
             has_lost_write: written
                 .is_some_and(|position| position.offset > session.last_write_offset),
@@ -177,8 +187,75 @@ pub(super) fn mark_reported(session: &mut Session, changes: Option<&Changes>) {
     }
 }
 
-/// Returns `None` if this node's users or parameters do not allow the state, so that the client must reconnect.
-pub(super) fn restore(core: &mut Core, session: &mut Session, restore: Restore) -> Option<()> {
+/// Gives the session the state that comes with a batch. Returns `None` if this node cannot, so that the client must
+/// reconnect.
+pub(super) fn adopt(core: &mut Core, session: &mut Session, extras: &mut Extras) -> Option<()> {
+    let login = extras.supplement.as_ref().map(|it| it.login);
+    let login = login.unwrap_or_default();
+    if let Some(state) = extras.restore.take() {
+        restore(core, session, state, login)?;
+    }
+    if login != wire::Login::Unknown && !session.login.is_authenticated() {
+        let state = forwarded(session);
+        let was_anonymous =
+            state.reported.credentials == Credentials::Initial && !state.has_certificate;
+        let user = find_user(core, session, DEFAULT_USER, login, |user| user.is_nopass);
+        session.login.set_user(user.filter(|_| was_anonymous)?);
+    }
+    let Some(supplement) = &mut extras.supplement else {
+        return Some(());
+    };
+    for change in std::mem::take(&mut supplement.subscriptions) {
+        change_subscription(core, session, &change)?;
+    }
+    let has_script = |digest: &ByteBuf| {
+        parse_digest(digest).is_some_and(|digest| core.scripting.scripts.contains(&digest))
+    };
+    let has_required_scripts = supplement.required_scripts.iter().all(has_script);
+    forwarded(session).scripts.append(&mut supplement.scripts);
+    has_required_scripts.then_some(())
+}
+
+/// Caches the scripts that the client has sent to other owners. The entry node does not know whether those accepted them.
+pub(super) fn cache_scripts(core: &mut Core, session: &mut Session) {
+    for source in std::mem::take(&mut forwarded(session).scripts) {
+        let senders: [&[&[u8]]; 3] = [
+            &[b"eval", b"", b"0"],
+            &[b"eval_ro", b"", b"0"],
+            &[b"script", b"load", b""],
+        ];
+        if senders.iter().any(|words| is_allowed(session, words)) {
+            // A script that does not compile was not cached there either.
+            let _ = core.scripting.scripts.add(&source, false);
+        }
+    }
+}
+
+/// Unlike [`require_permission`], this logs no denial.
+fn is_allowed(session: &Session, words: &[&[u8]]) -> bool {
+    let request = OwnedRequest::new(words.iter().copied());
+    let args = request.args();
+    let permits = |id| {
+        let request = acl::Request {
+            id,
+            args,
+            db: session.db,
+            db_count: session.db + 1,
+        };
+        session.login.user().check(&request).is_ok()
+    };
+    session.login.is_authenticated()
+        && table::index()
+            .resolve_with_original_names(args)
+            .is_ok_and(permits)
+}
+
+fn restore(
+    core: &mut Core,
+    session: &mut Session,
+    restore: Restore,
+    login: wire::Login,
+) -> Option<()> {
     let Restore {
         options,
         credentials,
@@ -186,7 +263,7 @@ pub(super) fn restore(core: &mut Core, session: &mut Session, restore: Restore) 
         subscriptions,
     } = restore;
     if credentials != forwarded(session).reported.credentials {
-        log_in(core, session, &credentials)?;
+        log_in(core, session, &credentials, login)?;
         forwarded(session).reported.credentials = credentials;
     }
     session.transaction = None;
@@ -203,42 +280,60 @@ pub(super) fn restore(core: &mut Core, session: &mut Session, restore: Restore) 
     Some(())
 }
 
-fn log_in(core: &Core, session: &mut Session, credentials: &Credentials) -> Option<()> {
-    let accounts = &core.node.accounts;
-    let mut profile = session.client.profile();
-    session.login = Login::new(accounts);
-    profile.user = DEFAULT_USER.to_vec();
-    profile.password = None;
+fn log_in(
+    core: &mut Core,
+    session: &mut Session,
+    credentials: &Credentials,
+    login: wire::Login,
+) -> Option<()> {
+    session.login = Login::new(&core.node.accounts);
+    let (mut name, mut password) = (DEFAULT_USER, None);
     if let Credentials::Password { user, sha256 } = credentials {
         let hash = PasswordHash::from_hex(sha256.as_bytes())?;
-        let acl = accounts.acl();
-        let user = acl
-            .user(user)
-            .filter(|user| user.is_enabled && (user.is_nopass || user.accepts_password(&hash)))?;
-        session.login.set_user(user.clone());
-        profile.user.clone_from(&user.name);
-        profile.password = Some(hash);
+        let found = find_user(core, session, user, login, |it| it.accepts_password(&hash))?;
+        session.login.set_user(found);
+        (name, password) = (user, Some(hash));
     }
+    let mut profile = session.client.profile();
+    (profile.user, profile.password) = (name.to_vec(), password);
     Some(())
+}
+
+/// Returns the user `name` if it `accepts` the client. For a login that was held, it is enough that it once did.
+fn find_user(
+    core: &mut Core,
+    session: &Session,
+    name: &[u8],
+    login: wire::Login,
+    accepts: impl Fn(&User) -> bool,
+) -> Option<Arc<User>> {
+    let acl = core.node.accounts.acl();
+    let current = acl.user(name).filter(|it| it.is_enabled && accepts(it));
+    if current.is_some() || login != wire::Login::Held {
+        return current.cloned();
+    }
+    let former = &mut core.forwarding.former_users;
+    former.refresh(&core.node.accounts, core.keyspace.now_ms);
+    former.find(name, session.client.created_ms, accepts)
 }
 
 fn restore_options(core: &mut Core, session: &mut Session, options: &Options) -> Option<()> {
     session.db = Some(options.db).filter(|&db| db < core.keyspace.dbs.count())?;
-    session.version = if options.is_resp3 {
+    let version = if options.is_resp3 {
         Version::Resp3
     } else {
         Version::Resp2
     };
+    if std::mem::replace(&mut session.version, version) != version {
+        let mut pubsub = core.registries.pubsub.borrow_mut();
+        pubsub.set_version(session.id(), version);
+    }
     session.replies = options.replies;
     session.no_touch = options.no_touch;
     session.no_evict = options.no_evict;
     session.is_readonly = options.is_readonly;
     session.tracking = options.tracking;
     session.field_sets.clone_from(&options.field_sets);
-    core.registries
-        .pubsub
-        .borrow_mut()
-        .set_version(session.id(), session.version);
     if std::mem::replace(&mut forwarded(session).watch, options.watch) != options.watch {
         core.registries.watches.unwatch(session.id());
         session.set_watched(usize::from(options.watch.is_some()), 0);
@@ -308,63 +403,87 @@ fn restore_feeds(core: &mut Core, session: &mut Session, options: &Options) -> O
     Some(())
 }
 
+fn change_subscription(
+    core: &mut Core,
+    session: &mut Session,
+    change: &SubscriptionChange,
+) -> Option<()> {
+    let client = session.id();
+    match change {
+        SubscriptionChange::Added(subscription) => {
+            let (kind, name) = subscription.parts();
+            let command = match kind {
+                Kind::Channel => "subscribe",
+                Kind::Pattern => "psubscribe",
+                Kind::Shard => "ssubscribe",
+            };
+            require_permission(core, session, &[command.as_bytes(), name])?;
+            let (user, mut pubsub) = (session.login.user(), core.registries.pubsub.borrow_mut());
+            pubsub.subscribe(&session.client, user, session.version, kind, name);
+        }
+        SubscriptionChange::Removed(subscription) => {
+            let (kind, name) = subscription.parts();
+            let mut pubsub = core.registries.pubsub.borrow_mut();
+            pubsub.unsubscribe(client, kind, name);
+        }
+        SubscriptionChange::Cleared => core.registries.pubsub.borrow_mut().drop_client(client),
+    }
+    let counts = core.registries.pubsub.borrow().counts(client);
+    session.subscriptions = counts.iter().sum();
+    session.client.profile().subscriptions = counts;
+    Some(())
+}
+
 fn restore_subscriptions(
     core: &mut Core,
     session: &mut Session,
     subscriptions: &[Subscription],
 ) -> Option<()> {
-    core.registries
-        .pubsub
-        .borrow_mut()
-        .drop_client(session.id());
-    for (kind, name) in subscriptions.iter().map(Subscription::parts) {
-        let command = match kind {
-            Kind::Channel => "subscribe",
-            Kind::Pattern => "psubscribe",
-            Kind::Shard => "ssubscribe",
-        };
-        require_permission(core, session, &[command.as_bytes(), name])?;
-        core.registries.pubsub.borrow_mut().subscribe(
-            &session.client,
-            session.login.user(),
-            session.version,
-            kind,
-            name,
-        );
+    let missed = missed_messages(core, session, subscriptions)?;
+    change_subscription(core, session, &SubscriptionChange::Cleared)?;
+    for subscription in subscriptions.iter().cloned() {
+        change_subscription(core, session, &SubscriptionChange::Added(subscription))?;
     }
-    let counts = core.registries.pubsub.borrow().counts(session.id());
-    session.subscriptions = counts.iter().sum();
-    session.client.profile().subscriptions = counts;
-    if let Some(from) = forwarded(session)
-        .heard
-        .filter(|_| !subscriptions.is_empty())
-    {
-        let mut missed = Vec::new();
-        let mut reply = Reply::new(&mut missed, session.version);
-        if forwarded(session).is_from_source {
-            // A disconnect is the only way to report a gap.
-            let messages = core.registries.since_switch.as_ref();
-            messages.filter(|messages| messages.is_complete())?.replay(
-                0,
-                subscriptions,
-                &mut reply,
-            );
-        } else {
-            core.registries
-                .recent
-                .replay(from, subscriptions, &mut reply);
-        }
-        // The clients that redirect to it may have returned first, and their invalidations had no receiver.
-        if subscriptions.contains(&Subscription::new(Kind::Channel, tracking::CHANNEL)) {
-            tracking::start_invalidation(&mut reply);
-            reply.null();
-        }
-        if !missed.is_empty() {
-            core.consistency.observe(true);
-            core.registries.outgoing.push(&session.client, &missed);
-        }
+    if !missed.is_empty() {
+        core.consistency.observe(true);
+        core.registries.outgoing.push(&session.client, &missed);
     }
     Some(())
+}
+
+/// Encodes what was published since the session left its last owner. Returns `None` if some of that is unknown, or may
+/// be published again. A disconnect is the only way to report it.
+fn missed_messages(
+    core: &Core,
+    session: &Session,
+    subscriptions: &[Subscription],
+) -> Option<Vec<u8>> {
+    let state = session.forwarded.as_deref()?;
+    let mut missed = Vec::new();
+    let Some(heard) = state.heard else {
+        return Some(missed);
+    };
+    let mut reply = Reply::new(&mut missed, session.version);
+    let invalidations = Subscription::new(Kind::Channel, tracking::CHANNEL);
+    if subscriptions.iter().any(|it| *it != invalidations) {
+        let (messages, from) = match state.is_from_source {
+            true => (core.registries.since_switch.as_ref()?, 0),
+            false if state.has_heard_lost_writes => return None,
+            false => (&core.registries.recent, heard),
+        };
+        let lacks_events = !core.params.notify_keyspace_events.is_empty()
+            && subscriptions.iter().any(Subscription::may_match_events);
+        if lacks_events || !messages.is_complete(from) {
+            return None;
+        }
+        messages.replay(from, subscriptions, &mut reply);
+    }
+    // The clients that redirect to it may have returned first, and their invalidations had no receiver.
+    if subscriptions.contains(&invalidations) {
+        tracking::start_invalidation(&mut reply);
+        reply.null();
+    }
+    Some(missed)
 }
 
 fn require_permission(core: &Core, session: &mut Session, words: &[&[u8]]) -> Option<()> {

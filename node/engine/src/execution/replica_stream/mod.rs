@@ -389,9 +389,7 @@ impl Core {
         self.set_dataset_complete(is_complete);
         self.node.replication.set_flushed_for_resync(false);
         self.node.persistence.set_loading(false);
-        self.forwarding
-            .receipts
-            .finish_loading(self.node.journal.offset());
+        forwarded::finish_loading(self);
         self.report_new_dataset();
         self.phase = Phase::Serving;
     }

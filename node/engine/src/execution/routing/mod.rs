@@ -20,6 +20,7 @@ use crate::clients::pause::{PauseScope, Purpose};
 use crate::clients::session::{Session, Transaction};
 use crate::cluster::ClusterView;
 use crate::cluster::errors::redirection_error;
+use crate::cluster::relay::is_gap_notice;
 use crate::commands::pubsub::is_relayed_elsewhere;
 use crate::commands::{Command, table};
 
@@ -157,7 +158,8 @@ impl Engine {
             self.slot_transfers
                 .refresh_slot_transfers(&mut self.core, &view);
         }
-        report_kept_keys(&mut self.core, before);
+        report_kept_keys(&self.core, before);
+        release_observers(&mut self.core, before);
         redirect_blocked(&mut self.core);
         close_channels(&mut self.core);
         if let (Some(stats), Some(view)) = (
@@ -173,6 +175,9 @@ impl Engine {
 impl Core {
     /// Delivers a message that was published on another node to local subscribers.
     pub fn deliver_remote_publish(&mut self, publish: &Publish) {
+        if is_gap_notice(publish) {
+            return self.drop_forwarded_subscribers();
+        }
         let kind = match publish.is_shard {
             true => Kind::Shard,
             false => Kind::Channel,
@@ -181,7 +186,7 @@ impl Core {
             channel, message, ..
         } = publish;
         let view = self.cluster.cluster_view();
-        match view.is_some_and(|view| is_relayed_elsewhere(view, kind, channel)) {
+        match view.is_some_and(|view| is_relayed_elsewhere(view, kind)) {
             true => self.registries.publish_to_direct_clients(channel, message),
             false => self.registries.publish(kind, channel, message),
         };
@@ -330,7 +335,7 @@ pub(super) fn should_await_role(core: &Core, error: &CommandError) -> bool {
 
 /// Warns of keys in slots that this node has lost other than by a completed migration. They may exist nowhere else,
 /// so they stay for the operator or a repair tool.
-fn report_kept_keys(core: &mut Core, before: &ClusterView) {
+fn report_kept_keys(core: &Core, before: &ClusterView) {
     let Some(view) = &core.cluster.cluster_mode_view else {
         return;
     };
@@ -349,8 +354,29 @@ fn report_kept_keys(core: &mut Core, before: &ClusterView) {
         "Keeping the keys of slots that another shard now owns. Assign the slots back with CLUSTER SETSLOT, move the \
              keys with redis-cli --cluster fix, or delete them with TRIMSLOTS"
     );
-    // Writes on the new owner would never invalidate what clients have cached from this node.
-    core.invalidate_client_caches();
+}
+
+/// Writes on another shard reach neither the clients that have cached a key here nor those that watch it. That includes
+/// keys that do not exist, which no migration deletes.
+fn release_observers(core: &mut Core, before: &ClusterView) {
+    let Some(view) = core.cluster.cluster_mode_view.clone() else {
+        return;
+    };
+    let mut leaving = before
+        .routing
+        .owned_slots()
+        .without(view.routing.owned_slots());
+    // While a slot moves key by key, its new keys are created on the target.
+    for &slot in view.own_shard().iter().flat_map(|it| it.migrating.keys()) {
+        if (before.own_shard()).is_none_or(|it| !it.migrating.contains_key(&slot)) {
+            leaving.insert(slot);
+        }
+    }
+    if !leaving.is_empty() {
+        core.invalidate_client_caches();
+        let watches = &mut core.registries.watches;
+        watches.invalidate_keys(|key| leaving.contains(Slot::of(key)));
+    }
 }
 
 /// Redirects clients that are blocked on keys this node no longer serves.

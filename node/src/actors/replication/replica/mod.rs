@@ -162,6 +162,8 @@ impl ReplicaLinkActor {
             Reader::Replica | Reader::Recorder => Outlet::Direct(socket),
         };
         replica.is_tool = announced.rdb_only || attach.sync_request.kind == SyncKind::Legacy;
+        replica.is_foreign =
+            replica.reader == Reader::Replica && !replica.is_tool && !announced.reads_redis_rdb;
         let replica = Arc::new(replica);
         replica.record_io(now_ms());
         if announced.capa_probes {

@@ -8,7 +8,7 @@ use clap::Parser;
 
 use crate::os::forks::{TOTALS, print};
 use crate::programs;
-use crate::trials::{self, Options, Selection};
+use crate::trials::{self, Options, Selection, Subject};
 
 const BUGS: [Bug; 10] = [
     Bug::MissingFsync,
@@ -46,6 +46,9 @@ enum Task {
         /// Run an active site and its standby
         #[arg(long)]
         sites: bool,
+        /// Compare what the endpoint's clients see with one server
+        #[arg(long, conflicts_with = "sites")]
+        endpoint: bool,
     },
 }
 
@@ -71,7 +74,18 @@ pub(crate) fn run() -> i32 {
     programs::initialise();
     match task {
         Task::CrashPoints(selection) => trials::crash_points(options, &selection),
-        Task::Schedules { count, sites } => trials::schedules(options, count, sites),
+        Task::Schedules {
+            count,
+            sites,
+            endpoint,
+        } => {
+            let subject = match (sites, endpoint) {
+                (true, _) => Subject::TwoSites,
+                (_, true) => Subject::Endpoint,
+                _ => Subject::OneSite,
+            };
+            trials::schedules(options, count, subject);
+        }
     }
     let passed = TOTALS.passed.load(Ordering::Relaxed);
     let failed = TOTALS.failed.load(Ordering::Relaxed);

@@ -50,6 +50,10 @@ simulations! {
         pass("crash-points --only endpoint-requests,endpoint-switchover/aof,endpoint-migration/none");
     }
 
+    fn the_endpoint_behaves_like_one_server_or_closes_the_connection() {
+        pass("schedules --endpoint --count 100");
+    }
+
     // `.ci/nightly` runs their other settings.
     fn the_other_operations_survive_every_crash_point_in_one_setting() {
         let cases = "backup/aof/async,restore/snapshots/durable,upgrade/aof/async,drop-index/aof/durable,empty-spare/snapshots/async";

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use almandine_cluster::slot::Slot;
 use almandine_probe::{Application, Failure};
 
 use super::host::Host;
@@ -59,13 +60,23 @@ fn is_durable(setting: Setting) -> bool {
 pub(super) struct Entry {
     pub(super) witness: Host,
     application: Arc<Application>,
-    clients: Vec<JoinHandle<Result<(), Failure>>>,
-    /// Set when the witness crashes, or a disk is full or fails. A wrong reply is never allowed.
+    /// Each with its CLIENT ID.
+    clients: Vec<(i64, JoinHandle<Result<(), Failure>>)>,
+    /// The number of earlier applications, each with its own keys.
+    generation: usize,
+    /// Set from when the witness crashes, or a disk is full or fails, until [`resume`]. It excuses neither a wrong
+    /// reply nor UNCERTAIN.
     pub(super) allows_errors: bool,
 }
 
 /// Adds the witness, and starts `clients` clients.
 pub(super) fn start(trial: &mut Trial, clients: usize) -> Done {
+    let witness = start_witness(trial, &[])?;
+    trial.entry = Some(Entry::start(witness, clients, 0)?);
+    Ok(())
+}
+
+pub(super) fn start_witness(trial: &mut Trial, args: &[&str]) -> Result<Host, String> {
     let mut witness = Host::for_node("other witness");
     let mode = match trial.is_cluster {
         true => ["--cluster-enabled", "yes"],
@@ -77,31 +88,46 @@ pub(super) fn start(trial: &mut Trial, clients: usize) -> Done {
     witness.add_args(&["--witness", "yes", "--cluster-seeds", &seed]);
     // A shard can be down for as long as a trial takes to repair it.
     witness.add_args(&["--endpoint-timeout", "50000"]);
+    witness.add_args(args);
     witness.start();
+    await_endpoint(trial, &witness)?;
+    Ok(witness)
+}
+
+fn await_endpoint(trial: &mut Trial, witness: &Host) -> Done {
     trial.wait("the endpoint", |_| {
         let reply = witness.endpoint_client().map(|mut it| it.line("DBSIZE"));
         reply.is_ok_and(|reply| reply.is_ok_and(|reply| !reply.is_error()))
-    })?;
-    let tags = TAGS
-        .iter()
-        .map(|tag| tag.trim_matches(['{', '}']).to_owned());
-    let application = Arc::new(Application::new(tags));
-    let start_client = |number| {
-        let (application, mut client) = (application.clone(), witness.endpoint_client()?);
-        Ok(thread::spawn(move || {
-            application.run(&mut client, number, PACE)
-        }))
-    };
-    let clients = (0..clients)
-        .map(start_client)
-        .collect::<Result<_, String>>()?;
-    trial.entry = Some(Entry {
-        witness,
-        application,
-        clients,
-        allows_errors: false,
-    });
-    Ok(())
+    })
+}
+
+impl Entry {
+    fn start(witness: Host, clients: usize, generation: usize) -> Result<Entry, String> {
+        let tag = |first: &String| {
+            let slot = Slot::of(first.as_bytes());
+            let mut tags = (0_u32..)
+                .map(|it| it.to_string())
+                .filter(|it| Slot::of(it.as_bytes()) == slot);
+            tags.nth(generation).expect("every slot has many tags")
+        };
+        let application = Arc::new(Application::new(TAGS.iter().map(tag)));
+        let start_client = |number| {
+            let (application, mut client) = (application.clone(), witness.endpoint_client()?);
+            let id = client.line("CLIENT ID").ok().and_then(|it| it.integer());
+            let thread = thread::spawn(move || application.run(&mut client, number, PACE));
+            Ok((id.ok_or("CLIENT ID has failed")?, thread))
+        };
+        let clients = (0..clients)
+            .map(start_client)
+            .collect::<Result<_, String>>()?;
+        Ok(Entry {
+            witness,
+            application,
+            clients,
+            generation,
+            allows_errors: false,
+        })
+    }
 }
 
 fn await_operations(trial: &mut Trial, count: u64) -> Done {
@@ -117,34 +143,65 @@ fn await_operations(trial: &mut Trial, count: u64) -> Done {
     })
 }
 
-/// A node that has loaded a new snapshot cannot tell whether a batch ran just before it.
-fn has_lost_receipt(error: &str) -> bool {
+/// Whether a primary has found that its receipts start after the batch of `client` was sent, and has a reason for that:
+/// it has loaded a snapshot, which holds none.
+fn has_lost_receipt(client: i64) -> bool {
     let log = os::log();
-    let mut after_rewrite = log
-        .split("Background append only file rewriting started")
-        .skip(1);
-    error.contains("UNCERTAIN The primary was lost")
-        && (after_rewrite.any(|it| it.contains("Loading RDB"))
-            || fails_over_again_to_snapshot(&log))
+    let report = format!("a forwarded write client={client} ");
+    log.match_indices(&report).any(|(at, _)| {
+        let start = log[..at].rfind('\n').map_or(0, |it| it + 1);
+        let words = Vec::from_iter(log[start..].lines().take(1).flat_map(str::split_whitespace));
+        let field = |name| {
+            words
+                .iter()
+                .find_map(|it| it.strip_prefix(name)?.parse::<u64>().ok())
+        };
+        let host = format!(" host {} ", words[2]);
+        let mut earlier = log[..start].lines();
+        field("receipts_from=") > field("sent_at=")
+            && earlier.any(|line| line.contains(&host) && line.contains("Loading RDB"))
+    })
 }
 
-/// Whether a node took a full resync after one failover, and was promoted in the next. A request can span both.
-fn fails_over_again_to_snapshot(log: &str) -> bool {
-    let terms = Vec::from_iter(log.split(":  INFO Failover stage=serving"));
-    terms[..terms.len() - 1].iter().skip(1).any(|term| {
-        let promoted = term.rsplit(' ').next().unwrap_or_default();
-        term.contains(&format!("host {promoted}:  INFO Full resync from master"))
-    })
+/// After a fault that may have caused errors, checks the application and replaces it with one that may get none.
+pub(super) fn resume(trial: &mut Trial) -> Done {
+    let is_disturbed = |it: &Entry| it.allows_errors || it.application.is_stopped();
+    let Some(clients) = trial
+        .entry
+        .as_ref()
+        .filter(|it| is_disturbed(it))
+        .map(|it| it.clients.len())
+    else {
+        return Ok(());
+    };
+    conclude(trial)?;
+    let Entry {
+        witness,
+        generation,
+        ..
+    } = trial.entry.take().ok_or("no entry node")?;
+    await_endpoint(trial, &witness)?;
+    trial.entry = Some(Entry::start(witness, clients, generation + 1)?);
+    Ok(())
 }
 
 /// Checks that the application continues, and then stops it and checks its keys.
 pub(super) fn finish(trial: &mut Trial) -> Done {
+    resume(trial)?;
     await_operations(trial, OPERATIONS / 2)?;
+    conclude(trial)
+}
+
+fn conclude(trial: &mut Trial) -> Done {
     let entry = trial.entry.as_mut().ok_or("no entry node")?;
     entry.application.stop();
-    for client in entry.clients.drain(..) {
+    for (id, client) in entry.clients.drain(..) {
+        let is_excused = |reason: &str| match reason.contains("UNCERTAIN") {
+            true => has_lost_receipt(id),
+            false => entry.allows_errors,
+        };
         match client.join().expect("a client does not panic") {
-            Err(Failure::Error(reason)) if entry.allows_errors || has_lost_receipt(&reason) => {
+            Err(Failure::Error(reason)) if is_excused(&reason) => {
                 os::note(entry.witness.id, &reason)
             }
             result => result.map_err(|failure| failure.to_string())?,

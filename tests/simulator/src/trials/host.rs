@@ -60,6 +60,10 @@ impl Host {
         SocketAddr::from((Ipv4Addr::LOCALHOST, self.port))
     }
 
+    pub(super) fn endpoint(&self) -> SocketAddr {
+        SocketAddr::from((Ipv4Addr::LOCALHOST, self.port + ENDPOINT_OFFSET))
+    }
+
     pub(super) fn add_endpoint(&mut self) {
         self.add_args(&[
             "--endpoint-port",
@@ -116,8 +120,7 @@ impl Host {
 
     /// The client waits for longer than any `endpoint-timeout`.
     pub(super) fn endpoint_client(&self) -> Result<Client, String> {
-        let address = (Ipv4Addr::LOCALHOST, self.port + ENDPOINT_OFFSET).into();
-        let mut client = Client::connect(address).map_err(|error| error.to_string())?;
+        let mut client = Client::connect(self.endpoint()).map_err(|error| error.to_string())?;
         client.timeout(3 * REPLY_TIMEOUT);
         Ok(client)
     }

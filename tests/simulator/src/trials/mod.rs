@@ -8,6 +8,7 @@
 //!   shards.rs                    waits for the nodes to settle, and checks each shard
 //!   keys.rs, churn.rs            the clients and the promises
 //!   endpoint.rs                  an application that must notice no fault
+//!   one_server/                  schedules that compare the endpoint with one server
 //!   sites/                       operations and schedules for an active site and its standby
 //! ```
 
@@ -16,6 +17,7 @@ mod endpoint;
 mod healing;
 mod host;
 mod keys;
+mod one_server;
 mod operations;
 mod report;
 mod reshapes;
@@ -141,20 +143,33 @@ fn crash_at_each_step(mut trial: Trial, operation: &Operation, trigger: Trigger)
     Ok(())
 }
 
-pub(crate) fn schedules(options: Options, count: u64, has_sites: bool) {
+/// What a schedule runs.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Subject {
+    OneSite,
+    TwoSites,
+    Endpoint,
+}
+
+pub(crate) fn schedules(options: Options, count: u64, subject: Subject) {
     let mut children = Children::default();
     let end = options.seed.saturating_add(count);
     let mut first = options.seed;
     while first < end {
         let seed = first / SCHEDULES_PER_DEPLOYMENT;
         let seeds = first..end.min((seed + 1).saturating_mul(SCHEDULES_PER_DEPLOYMENT));
-        let flag = if has_sites { " --sites" } else { "" };
+        let flag = match subject {
+            Subject::OneSite => "",
+            Subject::TwoSites => " --sites",
+            Subject::Endpoint => " --endpoint",
+        };
         let name = format!("schedules{flag} --seed {first}");
         first = seeds.end;
         let options = Options { seed, ..options };
-        simulate(&mut children, options, name, move || match has_sites {
-            true => sites::schedule::run_all(options, seeds),
-            false => schedule::run_all(options, seeds),
+        simulate(&mut children, options, name, move || match subject {
+            Subject::OneSite => schedule::run_all(options, seeds),
+            Subject::TwoSites => sites::schedule::run_all(options, seeds),
+            Subject::Endpoint => one_server::run_all(options, seeds),
         });
     }
     children.wait_until(0);

@@ -126,7 +126,8 @@ fn run_round(trial: &mut Trial, rng: &mut Rng) -> Done {
             trial.nodes[victim].start();
         }
         is_settled && !has_exited
-    })
+    })?;
+    endpoint::resume(trial)
 }
 
 fn choose_trouble(trial: &Trial, rng: &mut Rng) -> Trouble {
@@ -176,7 +177,7 @@ fn strike(trial: &Trial, victim: usize, trouble: Trouble, rng: &mut Rng) {
 
 /// Success closes the connection without a reply. A primary that has handed over does that before it exits, and the exit
 /// must not fall into the next round.
-fn shut_down(host: &Host) {
+pub(super) fn shut_down(host: &Host) {
     let is_accepted = host
         .client()
         .is_ok_and(|mut it| it.line("SHUTDOWN").is_err());

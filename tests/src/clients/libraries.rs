@@ -151,12 +151,12 @@ fn programs_dir() -> String {
 }
 
 /// Returns the program built from `data/clients/go`.
-pub(crate) fn go_program() -> Tool {
+pub fn go_program() -> Tool {
     Tool::at(format!("{}/go-clients", programs_dir()))
 }
 
 /// Returns a JVM that runs a class of `data/clients/java`.
-pub(crate) fn java_program(class: &str) -> Tool {
+pub fn java_program(class: &str) -> Tool {
     let dir = programs_dir();
     // The optimising compiler and a parallel collector would take CPU time from the nodes.
     let java = Tool::named("java").args([

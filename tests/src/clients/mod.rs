@@ -18,8 +18,7 @@ use std::str::FromStr;
 use std::time::{Duration, Instant};
 
 pub use self::group::{Fixture, Servers};
-pub use self::libraries::Library;
-pub(crate) use self::libraries::{go_program, java_program};
+pub use self::libraries::{Library, go_program, java_program};
 pub use self::report::Report;
 
 use self::deployment::Deployment;

@@ -9,6 +9,7 @@ mod handover;
 mod libraries;
 mod limits;
 mod one_server;
+mod restarts;
 mod transcripts;
 
 use std::time::Duration;

@@ -98,3 +98,15 @@ func appendForever(name, port string, keys int) {
 		time.Sleep(2 * time.Millisecond)
 	}
 }
+
+// countForever increments a key with the default settings.
+func countForever(port string) {
+	client := redis.NewClient(&redis.Options{Addr: "127.0.0.1:" + port})
+	for ; ; time.Sleep(5 * time.Millisecond) {
+		if value, err := client.Incr(ctx, "go-redis").Result(); err != nil {
+			fmt.Printf("go-redis ! %q\n", err)
+		} else {
+			fmt.Println("go-redis", value)
+		}
+	}
+}

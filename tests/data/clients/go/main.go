@@ -2,6 +2,7 @@
 //
 //	go-clients LIBRARY,... MODE PORT...   see src/clients/programs.rs
 //	go-clients append NAME PORT KEYS      see src/scaling/libraries.rs
+//	go-clients count PORT                 see suites/endpoint/restarts.rs
 package main
 
 import (
@@ -52,6 +53,9 @@ func main() {
 	logging.Disable()
 	if os.Args[1] == "append" {
 		appendForever(os.Args[2], os.Args[3], must(strconv.Atoi(os.Args[4])))
+	}
+	if os.Args[1] == "count" {
+		countForever(os.Args[2])
 	}
 	servers := deployment{mode: os.Args[2]}
 	for _, port := range os.Args[3:] {

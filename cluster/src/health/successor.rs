@@ -88,7 +88,7 @@ impl Capabilities {
     }
 
     /// Takes this primary to have the libraries and indexes that `candidate` has. It stands in for a current report, which
-    /// a primary that is lost or runs an earlier release does not give.
+    /// a lost primary does not give.
     #[must_use]
     pub fn with_definitions_of(self, candidate: &Capabilities) -> Capabilities {
         Capabilities {

@@ -22,7 +22,7 @@ use bytes::Bytes;
 use crate::messages::source_history;
 use crate::scripts::{Call, Digest, SCRIPTS_MAX, Scripts};
 use crate::session::{Revision, Session, Share};
-use crate::{Owner, Routes};
+use crate::{Owner, OwnerKind, Routes};
 
 /// Requests for one shard.
 #[derive(Debug)]
@@ -113,27 +113,31 @@ impl Attachment {
         }
     }
 
-    /// Returns what an owner with that `revision` of the messages must learn with `flight`.
+    /// Returns what the owner must learn with `flight`.
     fn extras(
         &mut self,
         flight: &Flight,
         client: Client<'_>,
         is_home: bool,
-        revision: u8,
+        kind: OwnerKind,
     ) -> Option<Box<Extras>> {
         let (session, work) = (client.session, &flight.work);
-        let mut supplement = (revision >= 2).then(|| self.supplement(work, &client));
-        let share = match (is_home, &supplement) {
+        let mut supplement =
+            (kind != OwnerKind::Older).then(|| self.supplement(work, &client, kind));
+        let share = match (is_home, kind) {
             (true, _) => Share::All,
-            (false, Some(_)) => Share::Local,
-            (false, None) => Share::OnlyLocal,
+            (false, OwnerKind::Current) => Share::Local,
+            (false, _) => Share::OnlyLocal,
         };
         let mut subscriptions = None;
         if (self.revision.feeds, self.is_home) != (session.revision().feeds, is_home) {
             let has_surplus = std::mem::take(&mut self.has_surplus);
             let is_in_step = self.is_confirmed && self.is_home == is_home && !has_surplus;
             let changes = session.changes_since(self.revision.feeds, share);
-            match (&mut supplement, changes.filter(|_| is_in_step)) {
+            match (
+                &mut supplement,
+                changes.filter(|_| is_in_step && kind == OwnerKind::Current),
+            ) {
                 (Some(supplement), Some(changes)) => supplement.subscriptions = changes,
                 _ => subscriptions = Some(session.subscriptions(share)),
             }
@@ -157,7 +161,7 @@ impl Attachment {
         })
     }
 
-    fn supplement(&mut self, work: &Work, client: &Client<'_>) -> Supplement {
+    fn supplement(&mut self, work: &Work, client: &Client<'_>, kind: OwnerKind) -> Supplement {
         let mut supplement = Supplement {
             refuses_scripts: work.refuses_scripts,
             ..Supplement::default()
@@ -166,7 +170,10 @@ impl Attachment {
             supplement.login = client.login;
         }
         for call in &work.scripts {
-            if self.scripts.contains(&call.digest) {
+            // Loading a script there needs a permission, and outside a transaction NOSCRIPT does no harm.
+            if self.scripts.contains(&call.digest)
+                || (kind == OwnerKind::Foreign && !call.is_in_transaction)
+            {
                 continue;
             }
             match client.scripts.source(&call.digest) {
@@ -303,7 +310,7 @@ impl Lane {
         let Some(flight) = self.flight.as_mut().filter(|flight| !flight.is_sent) else {
             return;
         };
-        let Some(Owner { epoch, revision }) = routes.ready(self.shard, attached) else {
+        let Some(Owner { epoch, kind }) = routes.ready(self.shard, attached) else {
             return;
         };
         let is_home = routes
@@ -318,7 +325,7 @@ impl Lane {
             };
             Attachment::new(routes.attach(self.shard, attach), is_home)
         });
-        let extras = attachment.extras(flight, client, is_home, revision);
+        let extras = attachment.extras(flight, client, is_home, kind);
         debug_assert!(
             flight.sequence > self.sequence || flight.doubt.is_some(),
             "a receipt could answer another batch"

@@ -62,8 +62,16 @@ pub trait Routes {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Owner {
     pub epoch: u64,
-    /// The revision of the messages that it knows.
-    pub revision: u8,
+    pub kind: OwnerKind,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OwnerKind {
+    /// It knows revision 2 of the messages.
+    Current,
+    Older,
+    /// The adapter for Redis and Valkey. Of revision 2 it knows only the scripts of a batch.
+    Foreign,
 }
 
 /// What operators can count.

@@ -2,7 +2,7 @@
 //! gives them to each owner before the client calls them there.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use almandine_catalog::Args;
@@ -117,8 +117,8 @@ pub(crate) struct Scripts {
     source_bytes: usize,
     memory: usize,
     clock: u64,
-    /// The scripts that the open transaction calls. `None` outside a transaction.
-    queued: Option<BTreeSet<Digest>>,
+    /// The scripts of the open transaction, each with whether it is first named by its digest. `None` outside a transaction.
+    queued: Option<BTreeMap<Digest, bool>>,
 }
 
 impl Scripts {
@@ -156,7 +156,8 @@ impl Scripts {
                 Mention::End(runs) => {
                     is_in_transaction = false;
                     let digests = queued.take().filter(|_| runs).into_iter().flatten();
-                    digests.for_each(|digest| add(digest, true));
+                    let called = digests.filter(|(_, is_called)| **is_called);
+                    called.for_each(|(digest, _)| add(digest, true));
                 }
                 Mention::Source(_) | Mention::Flush => {}
             }
@@ -171,17 +172,20 @@ impl Scripts {
             (Some(Mention::Multi), queued) => drop(queued.get_or_insert_default()),
             (Some(Mention::End(runs)), queued) => {
                 let called = queued.take().filter(|_| runs).unwrap_or_default();
-                self.name(called.iter().map(Digest::as_slice), on_use);
+                self.name(called.keys().map(Digest::as_slice), on_use);
             }
             (Some(Mention::Source(text)), _) => {
                 let digest = self.pool.digest(text);
                 self.remember(digest, Some(text));
-                if self.queued.is_none() {
-                    on_use(digest);
+                match self.queued {
+                    Some(_) => self.queue(digest, false),
+                    None => on_use(digest),
                 }
             }
-            (Some(Mention::Digest(text)), Some(queued)) => {
-                queued.extend(parse_digest(text).filter(|_| queued.len() < SCRIPTS_MAX));
+            (Some(Mention::Digest(text)), Some(_)) => {
+                if let Some(digest) = parse_digest(text) {
+                    self.queue(digest, true);
+                }
             }
             (Some(Mention::Digest(text)), None) => self.name([text], on_use),
             (Some(Mention::Digests(texts)), None) => self.name(texts.from(0), on_use),
@@ -197,6 +201,12 @@ impl Scripts {
     /// Corrects what [`Scripts::record`] has assumed of a refused MULTI or EXEC.
     pub(crate) fn follow_transaction(&mut self, is_open: bool) {
         self.queued = is_open.then(|| self.queued.take().unwrap_or_default());
+    }
+
+    fn queue(&mut self, digest: Digest, is_called: bool) {
+        if let Some(queued) = self.queued.as_mut().filter(|it| it.len() < SCRIPTS_MAX) {
+            queued.entry(digest).or_insert(is_called);
+        }
     }
 
     fn name<'a>(

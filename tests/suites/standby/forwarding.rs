@@ -251,6 +251,18 @@ fn scripts_and_messages_survive_the_redirects_and_the_switch_of_a_redis_cluster(
         check(client, &format!("{INCREMENT} d"), &format!("{count}"));
     }
     (0..6).for_each(|_| expect(events, "pmessage __keyspace@0__:* __keyspace@0__:d incrby"));
+    // The keys are on different shards.
+    for (line, reply) in [
+        ("EVAL return(7) 1 {a}", "7"),
+        ("MULTI", "OK"),
+        (
+            "EVALSHA bc70ae583496ef68242126e5f723b4224435af02 1 {b}",
+            "QUEUED",
+        ),
+        ("EXEC", "7"),
+    ] {
+        check(&mut clients[0], line, reply);
+    }
     let script =
         "EVAL redis.call('PUBLISH','news',ARGV[1]);redis.call('LPUSH',KEYS[1],1) 1 {a}list";
     publish_through_switch(&standby, &["PUBLISH news", script]);

@@ -130,7 +130,11 @@ impl Adapter {
         }
         let has_stale_watch =
             self.remote.watch.is_some() && self.remote.watch != self.options.watch;
-        let changes = has_stale_watch || round.extras.is_asking || subscriptions.is_some();
+        let scripts = round.extras.supplement.take().unwrap_or_default().scripts;
+        let changes = has_stale_watch
+            || round.extras.is_asking
+            || subscriptions.is_some()
+            || !scripts.is_empty();
         if self.remote.is_in_multi && (changes || self.transaction.is_none()) {
             // Nothing is queued there, and the user may lack the permission for DISCARD.
             self.send_words(round, &["EXEC"]);
@@ -141,6 +145,9 @@ impl Adapter {
         }
         if subscriptions.is_some_and(|wanted| self.resubscribe(round, wanted).is_none()) {
             return Some(Verdict::end(End::Close));
+        }
+        for source in scripts {
+            self.send(round, [&b"SCRIPT"[..], b"LOAD", &source]);
         }
         if round.extras.is_asking {
             self.send_words(round, &["ASKING"]);

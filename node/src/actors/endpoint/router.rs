@@ -14,7 +14,7 @@ use almandine_cluster::site::PeerShard;
 use almandine_cluster::slot::Slot;
 use almandine_cluster::topology::SiteCause;
 use almandine_endpoint::foreign::{Password, Retirement};
-use almandine_endpoint::{Incident, Owner, Routes, SHARED_BYTES_MIN, ScriptPool};
+use almandine_endpoint::{Incident, Owner, OwnerKind, Routes, SHARED_BYTES_MIN, ScriptPool};
 use almandine_engine::cluster::ClusterView;
 use almandine_engine::commands::table;
 use almandine_engine::node::Node;
@@ -284,7 +284,10 @@ impl Router {
             .get_mut(&id)
             .filter(|attachment| attachment.peer == *peer)
         {
-            let is_dropped = matches!(event, Event::Dropped | Event::Unconfirmed(_));
+            let is_dropped = match &event {
+                Event::Answer(answer) => matches!(answer.end, End::Close | End::Refused),
+                event => matches!(event, Event::Dropped | Event::Unconfirmed(_)),
+            };
             *has_batch &= !matches!(event, Event::Answer(_));
             inbox.push(id, event, self.links.answered(peer));
             if is_dropped {
@@ -533,7 +536,11 @@ impl Routes for ConnectionRoutes<'_> {
             })
             .then(|| Owner {
                 epoch,
-                revision: router.links.revision(primary),
+                kind: match (primary, router.links.revision(primary)) {
+                    (Peer::Foreign(_), _) => OwnerKind::Foreign,
+                    (_, 2..) => OwnerKind::Current,
+                    _ => OwnerKind::Older,
+                },
             })
     }
 

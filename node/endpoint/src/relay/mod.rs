@@ -381,6 +381,7 @@ impl Relay {
         let errors = self.stall.take_errors();
         let count = match self.scatter.take() {
             Some(scatter) => scatter.fail(&errors, &mut self.output.tail),
+            None if self.phase == Phase::Refused => self.fail_serial(self.uncertain, &errors),
             None => self.fail_serial(self.next_serial(routes).1, &errors),
         };
         self.output.tail.append(&mut self.deferred);

@@ -21,6 +21,8 @@ pub(super) struct HeldBroadcasts {
     pub(super) is_overflowing: bool,
     /// Messages discarded by [`HeldBroadcasts::pop`] and not yet reported.
     pub(super) discarded: u64,
+    /// A message was dropped or discarded, and the other nodes have not been told.
+    pub(super) has_gap: bool,
 }
 
 fn size(publish: &Publish) -> usize {
@@ -42,6 +44,7 @@ impl HeldBroadcasts {
             );
         }
         self.is_overflowing = is_full;
+        self.has_gap |= is_full;
         if !is_full {
             self.bytes += size(&publish);
             self.queue.push_back((barrier, publish));
@@ -62,6 +65,7 @@ impl HeldBroadcasts {
                 return Some(publish);
             }
             self.discarded += 1;
+            self.has_gap = true;
         }
     }
 }

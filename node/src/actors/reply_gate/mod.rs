@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 
 use actix::{Actor, AsyncContext, Context, Handler, Recipient};
 use almandine_cluster::frame::Publish;
+use almandine_engine::cluster::relay::gap_notice;
 use almandine_engine::journal::{ReplyStatus, WriteBarrier};
 use almandine_engine::node::Node;
 
@@ -75,7 +76,11 @@ impl Waiting {
             node.journal
                 .reply_status(node.params().durability(), barrier)
         };
-        node.broadcast(std::iter::from_fn(|| self.broadcasts.pop(status)).collect());
+        let mut messages = Vec::from_iter(std::iter::from_fn(|| self.broadcasts.pop(status)));
+        if std::mem::take(&mut self.broadcasts.has_gap) && node.params().has_endpoint() {
+            messages.insert(0, gap_notice());
+        }
+        node.broadcast(messages);
         let count = std::mem::take(&mut self.broadcasts.discarded);
         if let Some(cluster) = node.cluster.as_ref().filter(|_| count > 0) {
             cluster.relay.dropped.fetch_add(count, Ordering::Relaxed);

@@ -221,6 +221,9 @@ impl Engine {
         let early = prepare(&mut self.core, batch, requests.is_empty(), session);
         if let Some((outcome, end)) = early {
             let has_written = end == End::Replayed;
+            if outcome.count > 0 {
+                report_replayed_messages(&mut self.core, requests);
+            }
             return Step::Answered(answer(
                 session,
                 outcome,
@@ -320,6 +323,21 @@ impl Engine {
             .as_mut()?
             .end_request(args, after, stop, session, out.len());
         stop.or(is_alone.then_some(Stop::OutputFull))
+    }
+}
+
+/// In a cluster, the node that first ran a batch may have stopped before its messages reached the other nodes.
+fn report_replayed_messages(core: &mut Core, requests: Requests<'_>) {
+    let may_publish = |i| {
+        table::resolve_entry(requests.args(i)).is_ok_and(|(_, command)| {
+            command.runs_transaction()
+                || command
+                    .flags
+                    .intersects(Flags::SCRIPT_RUNNER | Flags::PUBSUB)
+        })
+    };
+    if core.cluster.is_cluster() && (0..requests.len()).any(may_publish) {
+        core.registries.outgoing.broadcast(gap_notice());
     }
 }
 
@@ -424,10 +442,6 @@ fn answer_without_running(
             Lookup::Found(outcome) => {
                 if core.node.journal.is_enabled() {
                     core.writer.await_offset(core.node.journal.offset());
-                }
-                // The messages of a script or a transaction may have been dropped while its writes were unconfirmed.
-                if core.cluster.is_cluster() && batch.mode == Mode::Serial {
-                    core.registries.outgoing.broadcast(gap_notice());
                 }
                 return Some((outcome, End::Replayed));
             }

@@ -140,12 +140,12 @@ fn spawn(options: &Options, port: u16, dir: &Path, processes: &Processes) -> io:
         free_port()?
     };
     let mut command = node_command(dir, port, port + BUS_OFFSET, endpoint_port)?;
-    match (options.is_cluster, is_witness) {
-        (true, false) => command
+    match options.is_cluster {
+        // The witness needs the layout too, in case the others join its cluster.
+        true => command
             .args(["--cluster-enabled", "yes"])
             .args(["--cluster-primaries", &SHARDS.to_string()]),
-        (true, true) => command.args(["--cluster-enabled", "yes"]),
-        (false, _) => command.arg("--replication-group"),
+        false => command.arg("--replication-group"),
     };
     let seeds = ports.nodes().map(|port| format!("127.0.0.1:{port}"));
     command.arg("--cluster-seeds").args(seeds);

@@ -133,6 +133,9 @@ fn connections_move_when_their_thread_is_busy_and_come_back() {
             .map(|number| Counter::connect(node, number))
             .collect();
         let together = [CLIENTS + 1, 0, 0];
+        // The node may have yet to close the connection that waited for its start.
+        let total = |control: &mut Client| connections_per_thread(control).iter().sum::<usize>();
+        assert!(wait_until(TIMEOUT, || total(&mut control) == CLIENTS + 1));
         assert_eq!(connections_per_thread(&mut control), together);
         let files = node.open_files();
         for _ in 0..3 {

@@ -196,7 +196,10 @@ fn conclude(trial: &mut Trial) -> Done {
     let entry = trial.entry.as_mut().ok_or("no entry node")?;
     entry.application.stop();
     for (id, client) in entry.clients.drain(..) {
-        let is_excused = |reason: &str| match reason.contains("UNCERTAIN") {
+        // A write to several shards that a full disk refuses on one of them is in no doubt.
+        let is_in_doubt =
+            |it: &str| it.contains("UNCERTAIN") && !it.contains("the others: MISCONF");
+        let is_excused = |reason: &str| match is_in_doubt(reason) {
             true => has_lost_receipt(id),
             false => entry.allows_errors,
         };

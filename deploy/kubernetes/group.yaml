@@ -112,7 +112,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: almandine}
       containers:
         - name: almandine
-          image: "almandine:0.8.5"
+          image: "almandine:0.8.6"
           imagePullPolicy: IfNotPresent
           args:
             - --ack-mode

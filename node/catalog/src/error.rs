@@ -1,6 +1,7 @@
 //! Error replies, worded exactly as in Redis.
 
 use std::borrow::Cow;
+use std::fmt::Display;
 
 use almandine_protocol::before_nul;
 use almandine_storage::tier::PartError;
@@ -10,7 +11,59 @@ use almandine_storage::{WrongType, json};
 /// An error reply, starting with its code and without the leading dash. Stored as bytes because it may quote the
 /// request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct CommandError(Cow<'static, [u8]>);
+pub struct CommandError {
+    text: Cow<'static, [u8]>,
+    cause: Option<Cause>,
+}
+
+/// Why a node cannot run a valid request here or now. Whether the request waits or is repeated depends on this, and never
+/// on the text of an error, which a script can choose.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Cause {
+    /// Another shard owns this slot.
+    Moved(u16),
+    /// The key has left this slot, which is migrating.
+    Ask(u16),
+    /// The keys are in several slots.
+    CrossSlot,
+    /// Another node of the group is the primary.
+    Redirect,
+    /// A change is in progress.
+    TryAgain,
+    /// A slot has no primary, or the cluster has no quorum.
+    ClusterDown,
+    /// The dataset is not complete yet.
+    Loading,
+    /// The node's data may be stale.
+    MasterDown,
+    /// Too few replicas would confirm a write.
+    NoReplicas,
+    /// The node does not act as a primary.
+    ReadOnly,
+    /// An earlier attempt may have been applied.
+    Uncertain,
+}
+
+impl Cause {
+    /// Returns the error whose `message` follows the code, and the slot if there is one.
+    #[cold]
+    pub fn error(self, message: impl Display) -> CommandError {
+        let code = match self {
+            Cause::Moved(slot) => &format!("MOVED {slot}"),
+            Cause::Ask(slot) => &format!("ASK {slot}"),
+            Cause::CrossSlot => "CROSSSLOT",
+            Cause::Redirect => "REDIRECT",
+            Cause::TryAgain => "TRYAGAIN",
+            Cause::ClusterDown => "CLUSTERDOWN",
+            Cause::Loading => "LOADING",
+            Cause::MasterDown => "MASTERDOWN",
+            Cause::NoReplicas => "NOREPLICAS",
+            Cause::ReadOnly => "READONLY",
+            Cause::Uncertain => "UNCERTAIN",
+        };
+        CommandError::text(format!("{code} {message}")).because(self)
+    }
+}
 
 impl CommandError {
     /// The key holds another type.
@@ -19,10 +72,11 @@ impl CommandError {
     /// A write on a replica, or on a primary without a lease (the Raft voters' time-limited permission to act as
     /// primary).
     pub const READ_ONLY: CommandError =
-        CommandError::new("READONLY You can't write against a read only replica.");
+        CommandError::new("READONLY You can't write against a read only replica.")
+            .because(Cause::ReadOnly);
     /// The node is still loading its dataset.
     pub const LOADING: CommandError =
-        CommandError::new("LOADING Redis is loading the dataset in memory");
+        CommandError::new("LOADING Redis is loading the dataset in memory").because(Cause::Loading);
     /// A reply, or a result from which it is computed, cannot fit the client's limits.
     pub const REPLY_TOO_LARGE: CommandError = CommandError::new(
         "ERR reply limit exceeded: the result is too large for client-output-buffer-limit or maxmemory-clients",
@@ -65,12 +119,30 @@ impl CommandError {
 
     /// Creates an error from a static message.
     pub const fn new(text: &'static str) -> Self {
-        CommandError(Cow::Borrowed(text.as_bytes()))
+        CommandError {
+            text: Cow::Borrowed(text.as_bytes()),
+            cause: None,
+        }
+    }
+
+    /// Adds the cause to a constant error, whose text must start with its code. Others use [`Cause::error`].
+    #[must_use]
+    pub const fn because(mut self, cause: Cause) -> Self {
+        self.cause = Some(cause);
+        self
+    }
+
+    /// Returns the cause, unless the fault is the request's own.
+    pub fn cause(&self) -> Option<Cause> {
+        self.cause
     }
 
     /// Creates an error from an owned message.
     pub fn text(text: impl Into<String>) -> Self {
-        CommandError(Cow::Owned(text.into().into_bytes()))
+        CommandError {
+            text: Cow::Owned(text.into().into_bytes()),
+            cause: None,
+        }
     }
 
     /// Creates an error that quotes request bytes. As in Redis, which uses `%s`, the quote stops at the first NUL and
@@ -79,12 +151,15 @@ impl CommandError {
         let mut text = [before.as_bytes(), before_nul(quoted), after.as_bytes()].concat();
         let last_non_newline = text.iter().rposition(|byte| !b"\r\n".contains(byte));
         text.truncate(last_non_newline.map_or(0, |last| last + 1));
-        CommandError(Cow::Owned(text))
+        CommandError {
+            text: Cow::Owned(text),
+            cause: None,
+        }
     }
 
     /// Returns the full message, including the code.
     pub fn text_bytes(&self) -> &[u8] {
-        &self.0
+        &self.text
     }
 
     /// Returns `ERR wrong number of arguments for 'x' command`. `name` is lowercase, such as `config|get`.
@@ -102,14 +177,21 @@ impl CommandError {
     /// Returns whether this is a redirect or another cluster routing error.
     pub fn is_redirection(&self) -> bool {
         matches!(
-            self.code(),
-            "MOVED" | "ASK" | "TRYAGAIN" | "CROSSSLOT" | "CLUSTERDOWN" | "REDIRECT"
+            self.cause,
+            Some(
+                Cause::Moved(_)
+                    | Cause::Ask(_)
+                    | Cause::TryAgain
+                    | Cause::CrossSlot
+                    | Cause::ClusterDown
+                    | Cause::Redirect
+            )
         )
     }
 
     /// Returns the error code (the first word), by which INFO errorstats groups errors.
     pub fn code(&self) -> &str {
-        let word = self.0.split(|byte| *byte == b' ').next();
+        let word = self.text.split(|byte| *byte == b' ').next();
         word.and_then(|word| std::str::from_utf8(word).ok())
             .unwrap_or("ERR")
     }
@@ -125,7 +207,7 @@ impl From<PartError> for CommandError {
     #[cold]
     fn from(error: PartError) -> Self {
         match error {
-            PartError::Declined => CommandError::new("TRYAGAIN the value has not been read"),
+            PartError::Declined => Cause::TryAgain.error("the value has not been read"),
             PartError::TooLarge => CommandError::text(format!("OOM {error}")),
             PartError::Unreadable(_) => CommandError::text(format!("IOERR {error}")),
         }

@@ -36,7 +36,7 @@ pub use command::{
     Handlers, KeyFlags, KeySpec, Run, Secrets, Traits,
 };
 pub use conversion::CommandHeader;
-pub use error::CommandError;
+pub use error::{Cause, CommandError};
 pub use index::{CommandId, CommandIndex};
 pub use module::Module;
 pub use renames::{CommandNames, Renames};
@@ -55,3 +55,6 @@ mod testing {
         names.find(|known| known.as_bytes() == name)
     }
 }
+
+/// The IDs of the endpoint's clients have this bit, and no higher one, so they differ from local ones and are exact as doubles.
+pub const ENDPOINT_CLIENT_BIT: u64 = 1 << 52;

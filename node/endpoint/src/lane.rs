@@ -13,6 +13,7 @@ use std::collections::BTreeSet;
 use almandine_cluster::history::Id;
 use almandine_cluster::id::ShardId;
 use almandine_forwarding::recent::switch_history;
+use almandine_forwarding::script::Digest;
 use almandine_forwarding::wire::{
     Answer, Attach, AttachmentId, Batch, End, Extras, Identity, Login, Mode, Position, Resume,
     Supplement,
@@ -20,7 +21,7 @@ use almandine_forwarding::wire::{
 use bytes::Bytes;
 
 use crate::messages::source_history;
-use crate::scripts::{Call, Digest, SCRIPTS_MAX, Scripts};
+use crate::scripts::{Call, SCRIPTS_MAX, Scripts};
 use crate::session::{Revision, Session, Share};
 use crate::{Owner, OwnerKind, Routes};
 

@@ -6,17 +6,14 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use almandine_catalog::Args;
+use almandine_forwarding::script::{Digest, digest_of, parse_digest};
 use foldhash::HashMap;
-use sha1_smol::Sha1;
 
 /// Like a server, a connection forgets the least recently used script beyond this number.
 pub(crate) const SCRIPTS_MAX: usize = 500;
 /// Beyond this size, only the digests of a connection's scripts are kept.
 const SOURCE_BYTES_MAX: usize = 4 << 20;
 const ENTRY_BYTES: usize = 128;
-
-/// A script's SHA1 in lowercase hex.
-pub(crate) type Digest = [u8; 40];
 
 /// The sources that connections share, because the clients of an application all send the same scripts.
 #[derive(Debug, Clone, Default)]
@@ -42,10 +39,7 @@ impl Drop for Source {
 impl ScriptPool {
     fn digest(&self, text: &[u8]) -> Digest {
         let known = self.0.borrow().get(text).copied();
-        known.unwrap_or_else(|| {
-            let hex = Sha1::from(text).digest().to_string();
-            std::array::from_fn(|at| hex.as_bytes()[at])
-        })
+        known.unwrap_or_else(|| digest_of(text))
     }
 
     fn share(&self, text: &[u8], digest: Digest) -> Source {
@@ -95,12 +89,6 @@ impl<'a> Mention<'a> {
             _ => return None,
         })
     }
-}
-
-fn parse_digest(text: &[u8]) -> Option<Digest> {
-    let mut digest = Digest::try_from(text).ok()?;
-    digest.make_ascii_lowercase();
-    Some(digest)
 }
 
 #[derive(Debug, Default)]

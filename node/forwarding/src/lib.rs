@@ -4,6 +4,7 @@
 //! ```text
 //!   wire.rs      the messages between the two        state.rs    a session, as it moves to another owner
 //!   policy.rs    how each command is treated         recent.rs   messages that a subscriber may have missed
+//!   script.rs    the digests of scripts
 //!   receipts.rs  the replies to writes, which travel with them in the journal
 //! ```
 //!
@@ -12,6 +13,7 @@
 pub mod policy;
 pub mod receipts;
 pub mod recent;
+pub mod script;
 pub mod state;
 pub mod wire;
 

@@ -62,6 +62,24 @@ fn a_busy_script_is_not_run_on_the_next_primary() {
 }
 
 #[test]
+fn a_script_stalls_only_one_primary_without_a_busy_threshold() {
+    let flags = [
+        "--busy-reply-threshold",
+        "0",
+        "--cluster-stall-timeout",
+        "1000",
+    ];
+    let mut group = Deployment::group(durable(&flags));
+    for warning in ["Slow script", "stepping down", "Killing the running script"] {
+        group.nodes.allow_warning(warning);
+    }
+    let mut client = group.connect();
+    client.send_together(&["EVAL \"while true do end\" 0", "INCR after"]);
+    assert!(client.receive().starts_with("-UNCERTAIN"));
+    assert_eq!(client.receive(), "1");
+}
+
+#[test]
 fn a_subscriber_is_disconnected_if_the_next_primary_cannot_fill_its_gap() {
     let mut group = Deployment::group(durable(&["--notify-keyspace-events", "Ex"]));
     let subscribe = |line| group.connect().after(&[line]);

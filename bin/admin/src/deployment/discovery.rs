@@ -213,7 +213,7 @@ fn is_endpoint(connection: &mut Connection, info: &Fields) -> bool {
     info.number("forwarded_clients") > Some(0)
         && connection
             .call(&["CLIENT", "ID"])
-            .is_ok_and(|id| id.integer() >= Some(1 << 52))
+            .is_ok_and(|id| id.integer() >= Some(almandine_catalog::ENDPOINT_CLIENT_BIT as i64))
 }
 
 fn cluster(connection: &mut Connection) -> Result<Vec<Node>> {

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Weak};
 
-use almandine_catalog::CommandError;
+use almandine_catalog::{Cause, CommandError};
 
 /// While the lock is held, no key expires and no other client writes, because a recorded command has its original
 /// effect only on its original data.
@@ -14,7 +14,8 @@ pub struct RestoreLock(Option<Weak<()>>);
 pub struct RestoreGuard(Arc<()>);
 
 impl RestoreLock {
-    pub(crate) const ERROR: CommandError = CommandError::new("LOADING A backup is being restored");
+    pub(crate) const ERROR: CommandError =
+        CommandError::new("LOADING A backup is being restored").because(Cause::Loading);
 
     pub(crate) fn acquire(&mut self) -> RestoreGuard {
         let guard = RestoreGuard(Arc::new(()));

@@ -4,7 +4,7 @@
 //! The *layout* is the number of shards and of replicas set with CLUSTER LAYOUT, and the *plan* is the steps toward it.
 //! *Adoption* imports a Redis `nodes.conf`.
 
-use almandine_catalog::CommandError;
+use almandine_catalog::{Cause, CommandError};
 use almandine_cluster::refusal::Refusal;
 use almandine_cluster::topology::SiteRefusal;
 use almandine_cluster::view::{Down, Redirection, Target};
@@ -20,20 +20,18 @@ pub const BUS_PROTECTED: &str = "Nodes on other hosts are rejected because the c
 pub(crate) fn redirection_error<'a>(redirection: Redirection<'a>, client: &Client) -> CommandError {
     let endpoint = |to: &'a Target| to.endpoint(client.ip_family(), client.tls.is_some());
     match redirection {
-        Redirection::Moved { slot, to } => {
-            CommandError::text(format!("MOVED {slot} {}", endpoint(to)))
-        }
-        Redirection::Ask { slot, to } => CommandError::text(format!("ASK {slot} {}", endpoint(to))),
+        Redirection::Moved { slot, to } => Cause::Moved(slot.into()).error(endpoint(to)),
+        Redirection::Ask { slot, to } => Cause::Ask(slot.into()).error(endpoint(to)),
         Redirection::CrossSlot => {
-            CommandError::new("CROSSSLOT Keys in request don't hash to the same slot")
+            Cause::CrossSlot.error("Keys in request don't hash to the same slot")
         }
         Redirection::TryAgain => {
-            CommandError::new("TRYAGAIN Multiple keys request during rehashing of slot")
+            Cause::TryAgain.error("Multiple keys request during rehashing of slot")
         }
-        Redirection::Down(down) => CommandError::new(match down {
-            Down::NotServed => "CLUSTERDOWN Hash slot not served",
-            Down::Cluster => "CLUSTERDOWN The cluster is down",
-            Down::ReadsOnly => "CLUSTERDOWN The cluster is down and only accepts read commands",
+        Redirection::Down(down) => Cause::ClusterDown.error(match down {
+            Down::NotServed => "Hash slot not served",
+            Down::Cluster => "The cluster is down",
+            Down::ReadsOnly => "The cluster is down and only accepts read commands",
         }),
     }
 }
@@ -52,11 +50,11 @@ pub(crate) fn refusal_error(refusal: Refusal) -> CommandError {
         MigrationLimit { migrations, ranges } => format!("ERR At most {migrations} migrations can be active, each with at most {ranges} slot ranges"),
         AttemptEnded => "ERR The migration has already ended".into(),
         NoLayout => "ERR No layout is declared; use CLUSTER LAYOUT SET".into(),
-        StalePlan => "TRYAGAIN The cluster has changed since the plan was made".into(),
-        StaleSettings => "TRYAGAIN The cluster-wide settings were changed concurrently".into(),
+        StalePlan => return Cause::TryAgain.error("The cluster has changed since the plan was made"),
+        StaleSettings => return Cause::TryAgain.error("The cluster-wide settings were changed concurrently"),
         SettingsTooLarge(bytes) => format!("ERR The cluster-wide settings would exceed {bytes} bytes"),
         NeedsUpgrade(node) => format!("ERR Node {node} is down or runs a release without this feature; start, upgrade or forget it first"),
-        Site(refusal @ (SiteRefusal::Switching | SiteRefusal::Stale)) => format!("TRYAGAIN {refusal}"),
+        Site(refusal @ (SiteRefusal::Switching | SiteRefusal::Stale)) => return Cause::TryAgain.error(refusal),
         Site(refusal) => format!("ERR {refusal}"),
         SlotBusy(slot) => format!("ERR Slot {slot} is already busy"),
         SlotUnassigned(slot) => format!("ERR Slot {slot} is already unassigned"),
@@ -94,8 +92,8 @@ pub(crate) fn refusal_error(refusal: Refusal) -> CommandError {
         UnknownPrimary => "ERR I'm a replica but my master is unknown to me".into(),
         PrimaryDown => "ERR Master is down or failed, please use CLUSTER FAILOVER FORCE".into(),
         NotInSync => "NOGOODREPLICA This replica may lack writes that were acknowledged".into(),
-        FailoverInProgress => "TRYAGAIN A failover is in progress".into(),
-        PrimaryDeclined => "TRYAGAIN The primary can't start a switchover right now".into(),
+        FailoverInProgress => return Cause::TryAgain.error("A failover is in progress"),
+        PrimaryDeclined => return Cause::TryAgain.error("The primary can't start a switchover right now"),
         PrimaryAborted => "ERR The primary aborted the failover".into(),
         Aborted => "ERR Failover manually aborted".into(),
         PrimaryChanged => "ERR Another node has become the primary".into(),
@@ -111,29 +109,29 @@ pub(crate) fn refusal_error(refusal: Refusal) -> CommandError {
         JustJoined => "ERR This node has just joined and has not received the cluster state yet: there is nothing to take over".into(),
         NoSlotsToTake => "ERR The shard owns no slots and no majority is reachable: there is nothing to take over".into(),
         Superseded => "ERR This node's cluster state is outdated and the cluster is unreachable; use CLUSTER FAILOVER TAKEOVER to proceed anyway".into(),
-        NoQuorum(count) => format!("CLUSTERDOWN No majority of the {count} voters is reachable, and this node may have missed committed changes; use CLUSTER FAILOVER TAKEOVER to proceed anyway"),
-        NotVoter => "CLUSTERDOWN No majority is reachable, and this node is not a voter, so it may have missed committed changes; use CLUSTER FAILOVER TAKEOVER to proceed anyway".into(),
+        NoQuorum(count) => return Cause::ClusterDown.error(format!("No majority of the {count} voters is reachable, and this node may have missed committed changes; use CLUSTER FAILOVER TAKEOVER to proceed anyway")),
+        NotVoter => return Cause::ClusterDown.error("No majority is reachable, and this node is not a voter, so it may have missed committed changes; use CLUSTER FAILOVER TAKEOVER to proceed anyway"),
         ForcedNotInSync => "ERR This replica may lack writes that were acknowledged; use CLUSTER FAILOVER TAKEOVER to proceed anyway".into(),
-        AdoptionIncomplete => "CLUSTERDOWN Not all nodes listed in nodes.conf have joined; use CLUSTER FAILOVER TAKEOVER to proceed without them".into(),
-        ForceUncommitted => "CLUSTERDOWN No majority has confirmed the failover; it may still be committed".into(),
+        AdoptionIncomplete => return Cause::ClusterDown.error("Not all nodes listed in nodes.conf have joined; use CLUSTER FAILOVER TAKEOVER to proceed without them"),
+        ForceUncommitted => return Cause::ClusterDown.error("No majority has confirmed the failover; it may still be committed"),
         UnknownEntry => "ERR The Raft log has an entry that this version does not support".into(),
         Disabled => "ERR This instance has cluster support disabled".into(),
         BusProtected => format!("ERR {BUS_PROTECTED}"),
-        TooManyMeets => "TRYAGAIN Too many CLUSTER MEET handshakes are in progress".into(),
+        TooManyMeets => return Cause::TryAgain.error("Too many CLUSTER MEET handshakes are in progress"),
         Incompatible(obstacle) => format!("ERR The node is incompatible: {obstacle}"),
         JoinLosesSlots => "ERR The node cannot join: it has keys, and a slot is assigned on both sides. Run CLUSTER FLUSHSLOTS or DELSLOTS on the side whose keys are not wanted".into(),
         MergeConflict => "ERR The two clusters cannot be merged: a slot is assigned in both, or is being migrated".into(),
         MergeLosesSetting(setting) => format!("ERR The two clusters cannot be merged: the cluster-wide {setting} differs; set it in both or unset it"),
         UnknownHost(address) => format!("ERR Invalid node address specified: {address}"),
-        JoinTimedOut => "CLUSTERDOWN The node was not admitted within 20 seconds: joining needs a quorum, and merging two clusters needs all their nodes up and upgraded".into(),
+        JoinTimedOut => return Cause::ClusterDown.error("The node was not admitted within 20 seconds: joining needs a quorum, and merging two clusters needs all their nodes up and upgraded"),
         BusUnreachable => "ERR The node is unreachable on its cluster bus port".into(),
         AlreadyResetting => "ERR A reset is already in progress".into(),
-        TooManyChanges => "TRYAGAIN Too many cluster changes are pending".into(),
-        DiskBehind => "TRYAGAIN Too many cluster events are waiting for the disk".into(),
-        NotProposed => "CLUSTERDOWN The change could not be proposed and was not applied".into(),
-        Uncommitted => "CLUSTERDOWN No majority has confirmed the change; it may still be committed".into(),
-        OutcomeUnknown => "CLUSTERDOWN The cluster processed the change, but this node does not know the result".into(),
-        Unconfirmed => "CLUSTERDOWN No majority has confirmed that the change is in effect".into(),
+        TooManyChanges => return Cause::TryAgain.error("Too many cluster changes are pending"),
+        DiskBehind => return Cause::TryAgain.error("Too many cluster events are waiting for the disk"),
+        NotProposed => return Cause::ClusterDown.error("The change could not be proposed and was not applied"),
+        Uncommitted => return Cause::ClusterDown.error("No majority has confirmed the change; it may still be committed"),
+        OutcomeUnknown => return Cause::ClusterDown.error("The cluster processed the change, but this node does not know the result"),
+        Unconfirmed => return Cause::ClusterDown.error("No majority has confirmed that the change is in effect"),
     };
     CommandError::text(text)
 }

@@ -2,7 +2,7 @@
 
 use almandine_catalog::channels::Kind;
 use almandine_catalog::index::wrong_subcommand_syntax;
-use almandine_catalog::{Channels, CommandError, Flags, Group, KeyFlags, KeySpec, Traits};
+use almandine_catalog::{Cause, Channels, CommandError, Flags, Group, KeyFlags, KeySpec, Traits};
 use almandine_cluster::frame::Publish;
 use almandine_forwarding::state::{Subscription, SubscriptionChange};
 use almandine_protocol::Reply;
@@ -154,9 +154,7 @@ fn refuse_if_demoted(call: &mut NodeCall<'_>) -> CommandResult {
         call.session.has_published = call.session.id() != 0;
     } else if call.session.has_published {
         call.session.closing = true;
-        return Err(CommandError::new(
-            "READONLY This node is no longer the primary.",
-        ));
+        return Err(Cause::ReadOnly.error("This node is no longer the primary."));
     }
     Ok(())
 }

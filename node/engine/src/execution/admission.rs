@@ -4,7 +4,7 @@
 //! from a primary, the AOF or the node itself are not checked: they were admitted where they first ran.
 
 use almandine_acl::{Access, Context};
-use almandine_catalog::{Args, CommandError, CommandId, Flags, Traits, index};
+use almandine_catalog::{Args, Cause, CommandError, CommandId, Flags, Traits, index};
 
 use self::Writer::{ActiveExpiry, DropIndex, Indexes, LazyExpiry, Libraries, Migration, Scripts};
 use super::busy_keys::{
@@ -24,7 +24,7 @@ use crate::replication::Upstream;
 use crate::scripting::busy_text;
 
 pub(super) const NO_REPLICAS: CommandError =
-    CommandError::new("NOREPLICAS Not enough good replicas to write.");
+    CommandError::new("NOREPLICAS Not enough good replicas to write.").because(Cause::NoReplicas);
 
 /// Why a request does not run now.
 pub(super) enum Refusal {
@@ -405,9 +405,9 @@ fn check_loading(it: &mut Request<'_>) -> Verdict {
 
 fn check_first_copy(it: &mut Request<'_>) -> Verdict {
     if it.has_any_flag(Flags::READONLY | Flags::SCRIPT_RUNNER) {
-        return Err(
-            CommandError::new("LOADING This standby has no copy of the active site yet").into(),
-        );
+        return Err(Cause::Loading
+            .error("This standby has no copy of the active site yet")
+            .into());
     }
     Ok(())
 }
@@ -475,10 +475,9 @@ fn close_if_demoted(core: &Core, session: &mut Session) {
 /// Returns the REDIRECT error that names this replica's primary, if that is known.
 pub(super) fn redirect_to_primary(core: &Core) -> Option<CommandError> {
     match &core.node.replication.upstream() {
-        Some(primary) if primary.host != Upstream::UNKNOWN => Some(CommandError::text(format!(
-            "REDIRECT {}:{}",
-            primary.host, primary.port
-        ))),
+        Some(primary) if primary.host != Upstream::UNKNOWN => {
+            Some(Cause::Redirect.error(format!("{}:{}", primary.host, primary.port)))
+        }
         _ => None,
     }
 }
@@ -521,7 +520,6 @@ pub(super) fn check_stale_data(
     {
         return Ok(());
     }
-    Err(CommandError::new(
-        "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.",
-    ))
+    Err(Cause::MasterDown
+        .error("Link with MASTER is down and replica-serve-stale-data is set to 'no'."))
 }

@@ -66,24 +66,25 @@ impl Core {
         self.unblock_with_status(client, out, None);
     }
 
-    /// Like [`Core::unblock`]. If `error_code` is set, the command is counted as failed.
+    /// Like [`Core::unblock`]. If `error` is set, the command is counted as failed.
     pub(super) fn unblock_with_status(
         &mut self,
         client: u64,
         mut out: Vec<u8>,
-        error_code: Option<&str>,
+        error: Option<&CommandError>,
     ) {
         let Some(waiter) = self.registries.blocked.remove(client) else {
             return;
         };
         waiter.stop_waiting(&mut self.keyspace.dbs);
         publish_ack_waiters(self);
-        if error_code.is_some() && waiter.session.forwarded.is_some() {
-            forwarded::decline_blocked(self, client, &out);
+        if let Some(error) = error.filter(|_| waiter.session.forwarded.is_some()) {
+            forwarded::decline_blocked(self, client, error);
         }
         if matches!(waiter.session.replies, ReplyMode::Off | ReplyMode::SkipThis) {
             out.clear();
         }
+        let error_code = error.map(CommandError::code);
         waiter.record_stats(&mut self.stats, out.len(), error_code, self.keyspace.now_ms);
         let command = table::entry(waiter.command.id);
         let reveals_data =
@@ -310,7 +311,7 @@ pub(super) fn fail_blocked(core: &mut Core, client: u64, error: &CommandError) {
     if let Some(waiter) = core.registries.blocked.get(client) {
         Reply::new(&mut out, waiter.session.version).error(error.text_bytes());
     }
-    core.unblock_with_status(client, out, Some(error.code()));
+    core.unblock_with_status(client, out, Some(error));
 }
 
 /// Unblocks a client with a null reply, or with the acknowledgements or samples that have arrived.

@@ -189,16 +189,16 @@ impl Engine {
         };
         let mut out = Vec::new();
         let mut reply = Reply::new(&mut out, waiter.session.version);
-        let mut error_code = None;
+        let mut failure = None;
         match (outcome, pending.held) {
             (Err(error), _) => {
                 reply.error(error.text_bytes());
-                error_code = Some(error.code().to_owned());
+                failure = Some(error);
             }
             (Ok(applied), HeldReply::Outcome) => reply.simple(&applied.to_string()),
             (Ok(_), HeldReply::Encoded(held)) => out = held,
         }
         self.core
-            .unblock_with_status(pending.client, out, error_code.as_deref());
+            .unblock_with_status(pending.client, out, failure.as_ref());
     }
 }

@@ -5,7 +5,7 @@
 //! produces (its reply, the reply to a blocked client, pub/sub messages) is held until the journal is confirmed up to
 //! the state that it saw.
 
-use almandine_catalog::{Args, CommandError, Flags, Traits};
+use almandine_catalog::{Args, Cause, CommandError, Flags, Traits};
 use almandine_cluster::view::{Down, Redirection};
 
 use super::admission::redirect_to_primary;
@@ -22,12 +22,15 @@ const ACCESSES_DATA: Flags = Flags::READONLY
     .union(Flags::SCRIPT_RUNNER);
 
 const NO_LEASE: CommandError =
-    CommandError::new("MASTERDOWN This primary has no lease: another node may have newer data.");
+    CommandError::new("MASTERDOWN This primary has no lease: another node may have newer data.")
+        .because(Cause::MasterDown);
 const NOT_PRIMARY: CommandError = CommandError::new(
     "MASTERDOWN This node is a replica: its data may be stale. Connect to the primary.",
-);
+)
+.because(Cause::MasterDown);
 const UNCONFIRMED: CommandError =
-    CommandError::new("NOREPLICAS Not enough good replicas to confirm the last writes.");
+    CommandError::new("NOREPLICAS Not enough good replicas to confirm the last writes.")
+        .because(Cause::NoReplicas);
 
 /// Why a node of a durable shard cannot serve linearizable reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -5,7 +5,7 @@
 use std::time::Instant;
 
 use almandine_catalog::databases::DatabaseSpec;
-use almandine_catalog::{Args, CommandError, CommandId, Flags, OwnedRequest, Traits};
+use almandine_catalog::{Args, Cause, CommandError, CommandId, Flags, OwnedRequest, Traits};
 use almandine_protocol::Reply;
 use almandine_storage::tier::Reads;
 
@@ -453,7 +453,7 @@ fn abort_transaction(
         session.set_watched(0, 0);
         core.registries.watches.unwatch(session.id());
     }
-    if error.is_redirection() || error.code() == "UNCERTAIN" {
+    if error.is_redirection() || error.cause() == Some(Cause::Uncertain) {
         return error;
     }
     let reason = error.text_bytes();

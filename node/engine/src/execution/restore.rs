@@ -1,7 +1,7 @@
 //! Runs a client's BACKUP REPLAY: one command of a recorded replication stream, applied as a replica would.
 
 use almandine_acl::Context;
-use almandine_catalog::{Args, CommandError, Flags, Traits, index};
+use almandine_catalog::{Args, Cause, CommandError, Flags, Traits, index};
 use almandine_protocol::Reply;
 
 use super::core::Outcome;
@@ -67,7 +67,7 @@ fn admit(
         .recheck(id, args, session, Context::TopLevel);
     permitted.map_err(|denial| session.login.user().denial_error(denial, command))?;
     if transfers.is_running() {
-        return Err(CommandError::new("TRYAGAIN Slots are being migrated"));
+        return Err(Cause::TryAgain.error("Slots are being migrated"));
     }
     admit_slots(core, command, args, session)?;
     Ok(command)

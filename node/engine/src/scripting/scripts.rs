@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use almandine_forwarding::script::digest_of;
+pub use almandine_forwarding::script::{Digest, parse_digest};
 use almandine_lua::{Chunk, Dialect, LoadError};
 use foldhash::HashMap;
-use sha1_smol::Sha1;
 use tracing::warn;
 
 use super::flags::{self, ScriptFlags};
@@ -15,9 +16,6 @@ use almandine_catalog::params::RedisVersion;
 
 /// Maximum number of cached EVAL scripts, not counting those from SCRIPT LOAD.
 const EVICTABLE_MAX: usize = 500;
-
-/// A script's SHA1 in lowercase hex.
-pub type Digest = [u8; 40];
 
 pub struct Scripts {
     pub(super) lua: Lua,
@@ -56,19 +54,6 @@ impl Scripts {
             clock: 0,
         }
     }
-}
-
-/// Lowercases a 40-byte digest. Non-hex input is accepted but matches no script.
-pub fn parse_digest(text: &[u8]) -> Option<Digest> {
-    let mut digest = Digest::try_from(text).ok()?;
-    digest.make_ascii_lowercase();
-    Some(digest)
-}
-
-fn digest_of(source: &[u8]) -> Digest {
-    let bytes = Sha1::from(source).digest().bytes();
-    let nibbles = bytes.map(|byte| [byte >> 4, byte & 15]);
-    std::array::from_fn(|at| b"0123456789abcdef"[usize::from(nibbles[at / 2][at % 2])])
 }
 
 impl Scripts {

@@ -9,6 +9,7 @@ use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use actix::Addr;
+use almandine_catalog::ENDPOINT_CLIENT_BIT;
 use almandine_cluster::id::ShardId;
 use almandine_cluster::site::PeerShard;
 use almandine_cluster::slot::Slot;
@@ -46,8 +47,6 @@ const REMOTE_GRACE: Duration = Duration::from_millis(250);
 const FOREIGN_GRACE: Duration = Duration::from_secs(1);
 /// The least time between two requests for a poll of the other site.
 const SITE_POLL_MIN: Duration = Duration::from_millis(50);
-/// Client IDs have this bit, and no higher one, so they differ from local ones and are exact as doubles.
-const CLIENT_ID_BIT: u64 = 1 << 52;
 
 pub(super) type SharedRouter = Rc<RefCell<Router>>;
 
@@ -162,7 +161,7 @@ impl Router {
             view,
             last_key: SessionKey {
                 origin,
-                client: client % CLIENT_ID_BIT,
+                client: client % ENDPOINT_CLIENT_BIT,
             },
             connections: BTreeMap::new(),
             attachments: BTreeMap::new(),
@@ -181,7 +180,8 @@ impl Router {
             self.refresh_view();
             self.needs_maintenance.notify_one();
         }
-        self.last_key.client = CLIENT_ID_BIT + (self.last_key.client + 1) % CLIENT_ID_BIT;
+        self.last_key.client =
+            ENDPOINT_CLIENT_BIT + (self.last_key.client + 1) % ENDPOINT_CLIENT_BIT;
         let inbox = Rc::new(Inbox {
             key: self.last_key,
             events: RefCell::new(VecDeque::with_capacity(2)),

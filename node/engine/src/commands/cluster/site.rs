@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use almandine_catalog::index::wrong_subcommand_syntax;
-use almandine_catalog::{CommandError, Flags};
+use almandine_catalog::{Cause, CommandError, Flags};
 use almandine_cluster::site::Report;
 use almandine_cluster::topology::{ExternalPrimary, PeerKind, SiteChange, SiteRefusal};
 
@@ -191,9 +191,7 @@ fn attach(call: &mut NodeCall<'_>, view: &ClusterView) -> CommandResult {
         && !call.role.lacks_lease()
         && !call.services.lacks_dataset();
     if !is_source {
-        return Err(CommandError::new(
-            "MASTERDOWN This node is not the active primary of that shard",
-        ));
+        return Err(Cause::MasterDown.error("This node is not the active primary of that shard"));
     }
     call.session.replconf.get_or_insert_default().reader = Reader::Standby;
     let journal = call.services.journal();

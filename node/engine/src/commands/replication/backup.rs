@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 use std::sync::LazyLock;
 
-use almandine_catalog::CommandError;
+use almandine_catalog::{Cause, CommandError};
 use almandine_cluster::slot::SlotSet;
 use almandine_platform::fs::lasting_id;
 use almandine_platform::process::host_name;
@@ -21,9 +21,7 @@ pub(super) fn reply_position(call: &mut NodeCall<'_>) -> CommandResult {
         return Err(CommandError::LOADING);
     }
     if call.role.is_replica() || call.role.is_fenced() || call.role.rejects_writes() {
-        return Err(CommandError::new(
-            "MASTERDOWN This node is not acting as a primary",
-        ));
+        return Err(Cause::MasterDown.error("This node is not acting as a primary"));
     }
     check_may_serve_replicas(call)?;
     let slots = call

@@ -2,7 +2,7 @@
 //!
 //! A node's history lists its replication IDs and the offsets at which they changed.
 
-use almandine_catalog::CommandError;
+use almandine_catalog::{Cause, CommandError};
 use almandine_cluster::id::NodeId;
 use almandine_protocol::number;
 
@@ -137,7 +137,7 @@ fn confirm_identity(call: &mut NodeCall<'_>) -> CommandResult {
         // Report a mismatch only once a quorum has confirmed that this node's Raft log is up to date.
         return Err(match view.is_current {
             true => CommandError::text(format!("WRONGNODE This node is {identity}")),
-            false => CommandError::new("LOADING This node is recovering its cluster state"),
+            false => Cause::Loading.error("This node is recovering its cluster state"),
         });
     }
     // On receiving the history, the replica saves its divergent writes to a file, expecting a resync to discard them.

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use almandine_catalog::{Acl, CommandError, Flags, Group};
+use almandine_catalog::{Acl, Cause, CommandError, Flags, Group};
 use almandine_cluster::slot::SlotSet;
 use almandine_cluster::version::ClusterVersion;
 use almandine_datatypes::label_query::{Ceiling, Query};
@@ -74,7 +74,7 @@ fn peers(call: &NodeCall<'_>) -> Result<Peers, CommandError> {
     }
     require_version(call, ClusterVersion::TIME_SERIES)?;
     Peers::new(&call.registries.search, call.services.effects())
-        .ok_or(CommandError::new("CLUSTERDOWN The cluster is down"))
+        .ok_or(Cause::ClusterDown.error("The cluster is down"))
 }
 
 fn combine(

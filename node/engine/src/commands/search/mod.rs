@@ -9,7 +9,7 @@ mod queries;
 mod vocabulary;
 
 use almandine_acl::Permissions;
-use almandine_catalog::{Args, CommandError};
+use almandine_catalog::{Args, Cause, CommandError};
 use almandine_cluster::version::ClusterVersion;
 use almandine_search::{Definition, Error};
 
@@ -24,7 +24,14 @@ const WORDS_MAX: usize = 1 << 16;
 const BYTES_MAX: usize = 2 << 20;
 
 pub(crate) fn failure(error: Error) -> CommandError {
-    CommandError::text(error.to_string())
+    let reply = CommandError::text(error.to_string());
+    match (error, reply.code()) {
+        (Error::Building | Error::Closed | Error::Replaced, _) => reply.because(Cause::TryAgain),
+        // Nodes exchange their errors as replies.
+        (Error::Cluster(_), "TRYAGAIN") => reply.because(Cause::TryAgain),
+        (Error::Cluster(_), "CLUSTERDOWN") => reply.because(Cause::ClusterDown),
+        _ => reply,
+    }
 }
 
 /// Copies the arguments after the command's name.

@@ -119,9 +119,7 @@ impl Compounds<'_> {
         let writes = self.core.keyspace.changes.writes.as_ref();
         let earlier_bytes = writes.map_or(0, |writes| writes.complete_len());
         self.core.keyspace.changes.begin_transaction();
-        let threshold = self.core.params.busy_reply_threshold;
-        let deadline = (threshold > 0).then(|| started + Duration::from_millis(threshold));
-        if self.advance_execution(&mut execution, session, out, deadline) {
+        if self.advance_until_busy(&mut execution, session, out, started) {
             self.core.keyspace.changes.end_transaction();
             return None;
         }
@@ -137,6 +135,32 @@ impl Compounds<'_> {
         }
         self.suspend(execution, words, session, replies);
         Some(Wait::Completion)
+    }
+
+    /// Returns whether the execution is complete. A script also becomes busy when its node is about to be replaced for it,
+    /// whatever the threshold, so that the endpoint does not send it to the next primary.
+    fn advance_until_busy(
+        &mut self,
+        execution: &mut Execution,
+        session: &mut Session,
+        out: &mut Vec<u8>,
+        started: Instant,
+    ) -> bool {
+        const STUCK_POLL: Duration = Duration::from_millis(10);
+        let after = |ms| (ms > 0).then(|| started + Duration::from_millis(ms));
+        let busy_at = after(self.core.params.busy_reply_threshold);
+        let mut poll_at = after(self.core.params.cluster_stall_timeout)
+            .filter(|_| self.core.node.cluster.is_some());
+        loop {
+            let deadline = busy_at.into_iter().chain(poll_at).min();
+            if self.advance_execution(execution, session, out, deadline) {
+                return true;
+            }
+            if deadline == busy_at || self.core.node.is_stuck() {
+                return false;
+            }
+            poll_at = Some(Instant::now() + STUCK_POLL);
+        }
     }
 
     /// Runs a replayed transaction or script to completion, without suspending it.

@@ -1,7 +1,7 @@
 //! Checks and runs the commands that a script calls.
 
 use almandine_acl::{Access, Context, Request};
-use almandine_catalog::{Args, CommandError, CommandId, Flags, index};
+use almandine_catalog::{Args, Cause, CommandError, CommandId, Flags, index};
 use almandine_lua::LuaVm;
 use almandine_protocol::Reply;
 
@@ -176,9 +176,8 @@ pub(super) fn admit_script(
     let is_stale = core.role.is_link_down() && !core.params.replica_serve_stale_data;
     if has(ScriptFlags::UNDECLARED) {
         return match is_stale {
-            true => Err(CommandError::new(
-                "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.",
-            )),
+            true => Err(Cause::MasterDown
+                .error("Link with MASTER is down and replica-serve-stale-data is set to 'no'.")),
             false => Ok(()),
         };
     }
@@ -188,15 +187,13 @@ pub(super) fn admit_script(
         ));
     }
     if is_stale && !has(ScriptFlags::ALLOW_STALE) {
-        return Err(CommandError::new(
-            "MASTERDOWN Link with MASTER is down, replica-serve-stale-data is set to 'no' and 'allow-stale' flag is not set on the script.",
-        ));
+        return Err(Cause::MasterDown.error("Link with MASTER is down, replica-serve-stale-data is set to 'no' and 'allow-stale' flag is not set on the script."));
     }
     if !has(ScriptFlags::NO_WRITES) {
         if core.role.is_read_only() || core.role.rejects_writes() {
-            return Err(CommandError::new(
-                "READONLY Can not run script with write flag on readonly replica.",
-            ));
+            return Err(
+                Cause::ReadOnly.error("Can not run script with write flag on readonly replica.")
+            );
         }
         if let Some(reason) = core.node.write_error() {
             return Err(CommandError::text(reason));
@@ -207,9 +204,7 @@ pub(super) fn admit_script(
             ));
         }
         if core.role.lacks_replicas() {
-            return Err(CommandError::new(
-                "NOREPLICAS Not enough good replicas to write.",
-            ));
+            return Err(Cause::NoReplicas.error("Not enough good replicas to write."));
         }
     }
     if lacks_memory && !has(ScriptFlags::ALLOW_OOM) && !has(ScriptFlags::NO_WRITES) {
@@ -257,12 +252,12 @@ struct CallRules {
 
 /// Converts a cluster redirect into a script error, because a running script cannot be redirected.
 fn script_routing_error(error: &CommandError, command: &Command) -> CommandError {
-    match error.code() {
-        "CROSSSLOT" => CommandError::text(format!(
+    match error.cause() {
+        Some(Cause::CrossSlot) => CommandError::text(format!(
             "ERR Command '{}' in script attempted to access keys that don't hash to the same slot",
             command.name
         )),
-        "CLUSTERDOWN" => {
+        Some(Cause::ClusterDown) => {
             CommandError::new("ERR Script attempted to execute a command while the cluster is down")
         }
         _ => NOT_LOCAL,

@@ -143,7 +143,8 @@ impl Core {
         offset: u64,
     ) -> Option<Answer> {
         let mut run = self.forwarding.waiting.remove(&session.id())?;
-        if run.is_preliminary {
+        // The reply to that step is not the client's.
+        if transfer::forwarded(session).drops_indexes {
             let error = reply.trim_ascii_end().strip_prefix(b"-");
             run.end = Some(error.map_or(End::Continue, |error| {
                 End::Declined(String::from_utf8_lossy(error).into_owned())
@@ -490,19 +491,16 @@ pub(super) fn decline(core: &mut Core, error: &CommandError) -> bool {
         .forwarding
         .current
         .as_ref()
-        .and_then(|_| rules::passing(core, error.text_bytes()));
+        .and_then(|_| rules::passing(core, error));
     core.forwarding.current.as_mut().is_some_and(|run| {
         run.end = end;
         run.end.is_some()
     })
 }
 
-/// The same for a blocked request that has failed with the encoded `reply`.
-pub(super) fn decline_blocked(core: &mut Core, client: u64, reply: &[u8]) {
-    let end = reply
-        .trim_ascii_end()
-        .strip_prefix(b"-")
-        .and_then(|error| rules::passing(core, error));
+/// The same for a blocked request.
+pub(super) fn decline_blocked(core: &mut Core, client: u64, error: &CommandError) {
+    let end = rules::passing(core, error);
     if let Some(run) = core
         .forwarding
         .waiting

@@ -1,6 +1,6 @@
 //! The admission of forwarded requests.
 
-use almandine_catalog::{CommandError, Flags, Group, Traits};
+use almandine_catalog::{Cause, CommandError, Flags, Group, Traits};
 use almandine_cluster::slot::{SLOTS, Slot};
 use almandine_cluster::view::Redirection;
 use almandine_datatypes::cursor::Cursors;
@@ -21,11 +21,12 @@ use crate::execution::consistency::accesses_data;
 use crate::execution::routing::{admit_slots, first_slot};
 
 const LOST_WRITE: CommandError =
-    CommandError::new("UNCERTAIN A failover has lost an earlier write of this connection.");
+    CommandError::new("UNCERTAIN A failover has lost an earlier write of this connection.")
+        .because(Cause::Uncertain);
 
 const STALLED_SCRIPT: CommandError = CommandError::new(
-    "UNCERTAIN The primary was lost while a script had exceeded busy-reply-threshold. The script is not run again.",
-);
+    "UNCERTAIN The primary was lost while a script was busy (see busy-reply-threshold). The script is not run again.",
+).because(Cause::Uncertain);
 
 /// Follows the ACL check, and replaces that of the slots.
 pub(in crate::execution) fn check_forwarded(request: &mut Request<'_>) -> Result<(), Refusal> {
@@ -58,7 +59,9 @@ pub(in crate::execution) fn check_forwarded(request: &mut Request<'_>) -> Result
         return Err(STALLED_SCRIPT.into());
     }
     if run.may_have_run() {
-        return Err(CommandError::new(UNCERTAIN).into());
+        return Err(CommandError::new(UNCERTAIN)
+            .because(Cause::Uncertain)
+            .into());
     }
     if effects.contains(Effects::CONFIRMS)
         && std::mem::take(&mut forwarded(request.session).has_lost_write)
@@ -105,16 +108,13 @@ pub(in crate::execution) fn check_forwarded(request: &mut Request<'_>) -> Result
 
 /// A flush of all shards also drops the indexes, as on one server. The home shard proposes that.
 fn prepare_flush(request: &mut Request<'_>, mode: Mode, effects: Effects) {
-    let core = &mut request.engine.core;
+    let core = &request.engine.core;
     let drops_indexes = effects.contains(Effects::FLUSHES)
         && matches!(mode, Mode::Whole(_))
         && core.cluster.cluster_view().is_some_and(|view| {
             let (search, settings) = (&core.registries.search, view.topology.settings());
             view.is_home() && !search.update_for_flush(settings).entries.is_empty()
         });
-    if let Some(run) = &mut core.forwarding.current {
-        run.is_preliminary = drops_indexes;
-    }
     forwarded(request.session).drops_indexes = drops_indexes;
 }
 
@@ -160,9 +160,7 @@ fn check_slots(
                 .take_while(|&slot| has_all_keys(core, slot))
                 .count();
             if owned == 0 {
-                return Err(CommandError::text(format!(
-                    "TRYAGAIN Slot {first} is moving key by key"
-                )));
+                return Err(Cause::TryAgain.error(format!("Slot {first} is moving key by key")));
             }
             session.cursors = session.cursors.by_slot(first as u16 + owned as u16);
         }
@@ -208,25 +206,28 @@ fn require_owner(core: &Core, slot: Slot) -> Result<(), CommandError> {
     if owns(core, slot) {
         Ok(())
     } else {
-        Err(CommandError::text(format!("MOVED {slot}")))
+        Err(Cause::Moved(slot.into()).error("elsewhere"))
     }
 }
 
 /// Returns how the entry node should retry a request that was refused with `error`, if it should.
-pub(super) fn passing(core: &Core, error: &[u8]) -> Option<End> {
+pub(super) fn passing(core: &Core, error: &CommandError) -> Option<End> {
     let view = core.cluster.cluster_view()?;
-    let text = str::from_utf8(error).ok()?;
-    let mut words = text.split(' ');
-    match words.next()? {
-        "MOVED" => Some(End::Moved(words.next()?.parse().ok()?)),
-        "ASK" => {
-            let slot = words.next()?.parse().ok()?;
+    match error.cause()? {
+        Cause::Moved(slot) => Some(End::Moved(slot.try_into().ok()?)),
+        Cause::Ask(slot) => {
+            let slot = slot.try_into().ok()?;
             Some(End::Ask(slot, *view.own_shard()?.migrating.get(&slot)?))
         }
-        "READONLY" if view.replicates_external() => None,
-        "CLUSTERDOWN" | "LOADING" | "MASTERDOWN" | "NOREPLICAS" | "READONLY" | "TRYAGAIN" => {
-            Some(End::Declined(text.to_owned()))
-        }
-        _ => None,
+        Cause::ReadOnly if view.replicates_external() => None,
+        Cause::ClusterDown
+        | Cause::Loading
+        | Cause::MasterDown
+        | Cause::NoReplicas
+        | Cause::ReadOnly
+        | Cause::TryAgain => Some(End::Declined(
+            String::from_utf8_lossy(error.text_bytes()).into_owned(),
+        )),
+        Cause::CrossSlot | Cause::Redirect | Cause::Uncertain => None,
     }
 }

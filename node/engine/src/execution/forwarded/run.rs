@@ -25,8 +25,6 @@ pub(super) struct Run {
     is_retry: bool,
     is_uncertain: bool,
     pub(super) refuses_scripts: bool,
-    /// The request only prepares for its next attempt, so a reply that it waits for is not the client's.
-    pub(super) is_preliminary: bool,
     /// Its `replies` are set when the batch ends or blocks.
     pub(super) outcome: Outcome,
     /// Why the batch ends before its next request.
@@ -66,7 +64,6 @@ impl Run {
             refuses_scripts: extras
                 .and_then(|extras| extras.supplement.as_ref())
                 .is_some_and(|it| it.refuses_scripts),
-            is_preliminary: false,
             outcome: Outcome::default(),
             end: None,
             has_written: false,
@@ -228,7 +225,8 @@ impl Run {
             None => {}
         }
         self.outcome.replies = out;
-        let has_flushed = self.request.effects.contains(Effects::FLUSHES) && !self.is_preliminary;
+        let has_flushed =
+            self.request.effects.contains(Effects::FLUSHES) && !forwarded(session).drops_indexes;
         if stop == Stop::Blocked && has_flushed {
             self.record_reply(core, b"+OK\r\n");
         }

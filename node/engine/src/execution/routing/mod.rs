@@ -7,7 +7,7 @@
 mod tests;
 
 use almandine_catalog::channels::Kind;
-use almandine_catalog::{Args, Channels, CommandError, Flags, Traits, conditions, keys};
+use almandine_catalog::{Args, Cause, Channels, CommandError, Flags, Traits, conditions, keys};
 use almandine_cluster::frame::Publish;
 use almandine_cluster::slot::Slot;
 use almandine_cluster::view::{self, Down, Presence, Redirection};
@@ -325,9 +325,9 @@ pub(super) fn set_promotion_pause(core: &Core, rejects_writes: bool) {
 #[cold]
 pub(super) fn should_await_role(core: &Core, error: &CommandError) -> bool {
     let may_change = match core.cluster.is_cluster() {
-        true => core.role.is_fenced() && error.code() == "CLUSTERDOWN",
-        false if error.code() == "MASTERDOWN" => core.consistency.is_durable_primary,
-        false => core.cluster.cluster_view().is_some() && error.code() == "READONLY",
+        true => core.role.is_fenced() && error.cause() == Some(Cause::ClusterDown),
+        false if error.cause() == Some(Cause::MasterDown) => core.consistency.is_durable_primary,
+        false => core.cluster.cluster_view().is_some() && error.cause() == Some(Cause::ReadOnly),
     };
     let is_active = |purpose| core.node.pause.is_active(purpose, core.keyspace.now_ms);
     may_change && (is_active(Purpose::Promotion) || is_active(Purpose::Startup))
@@ -406,7 +406,7 @@ fn redirect_blocked(core: &mut Core) {
             let error = redirection_error(redirection, &waiter.session.client);
             let mut out = Vec::new();
             Reply::new(&mut out, waiter.session.version).error(error.text_bytes());
-            core.unblock_with_status(client, out, Some(error.code()));
+            core.unblock_with_status(client, out, Some(&error));
         }
     }
 }

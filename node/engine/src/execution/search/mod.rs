@@ -9,7 +9,7 @@ use std::task::{Poll, Waker};
 use std::time::Instant;
 
 use almandine_catalog::params::Policy;
-use almandine_catalog::{CommandError, OwnedRequest};
+use almandine_catalog::{Cause, CommandError, OwnedRequest};
 use almandine_search::{Builds, Chunks, MemoryUse, Task, Turn};
 use almandine_storage::tier::Spill;
 use futures_channel::oneshot;
@@ -29,7 +29,8 @@ use crate::registries::search::{Job, Owner, query_memory};
 
 const MEASURE_INTERVAL_MS: u64 = 1000;
 const SUPERSEDED: CommandError =
-    CommandError::new("TRYAGAIN the node's role or its replicas have changed during the query");
+    CommandError::new("TRYAGAIN the node's role or its replicas have changed during the query")
+        .because(Cause::TryAgain);
 
 /// An answer for another node. Like a reply, it must wait for the writes that it has seen.
 pub type Outgoing = (oneshot::Sender<Chunks>, Answer);

@@ -2,7 +2,7 @@
 //!
 //! `in_doubt` slots were being exported when this node restarted, so they may already belong to the target.
 
-use almandine_catalog::{Args, CommandError, Flags, conditions, keys};
+use almandine_catalog::{Args, Cause, CommandError, Flags, conditions, keys};
 use almandine_cluster::slot::Slot;
 
 use super::ExportStage;
@@ -52,7 +52,9 @@ impl SlotTransfers {
         command: &Command,
         args: Args<'_>,
     ) -> bool {
-        self.is_running && error.code() == "MOVED" && self.awaits_slot_owner(core, command, args)
+        self.is_running
+            && matches!(error.cause(), Some(Cause::Moved(_)))
+            && self.awaits_slot_owner(core, command, args)
     }
 
     /// Whether a command must not run before the Raft log determines which shard owns its slot.

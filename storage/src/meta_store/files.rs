@@ -78,10 +78,11 @@ impl Drop for SledLog {
     }
 }
 
-/// Locks sled's log as soon as sled has released it.
+/// Locks sled's log as soon as sled has released it. A shared lock conflicts with sled's exclusive one, and on NFS it is
+/// the only kind that a read-only descriptor can take.
 fn wait_for_lock(log: &File) -> Result<(), TryLockError> {
     for _ in 0..LOCK_POLLS {
-        match log.try_lock() {
+        match log.try_lock_shared() {
             Err(TryLockError::WouldBlock) => thread::sleep(LOCK_POLL_INTERVAL),
             result => return result,
         }
@@ -184,7 +185,7 @@ pub(super) fn replace(dir: &Path) -> Result<SledStore, MetaStoreError> {
     let exists = store_exists(dir)?;
     let log_lock = exists.then(|| lock_log(dir)).transpose()?;
     // Where the log must be closed first, the `.lock` file still keeps other nodes out.
-    let _log_lock = log_lock.filter(|_| RENAMES_BUSY_DIRS);
+    let log_lock = log_lock.filter(|_| RENAMES_BUSY_DIRS);
     let swap = || {
         retry_on_emfile(|| remove_all(&last))?;
         if exists {
@@ -192,6 +193,8 @@ pub(super) fn replace(dir: &Path) -> Result<SledStore, MetaStoreError> {
         }
         rename(&with_suffix(dir, "tmp"), dir)?;
         retry_on_emfile(|| sync_parent(dir))?;
+        // NFS keeps a deleted file under another name while it is open, so its directory could not be removed.
+        drop(log_lock);
         retry_on_emfile(|| remove_all(&last))
     };
     swap().map_err(to_error)?;

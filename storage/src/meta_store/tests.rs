@@ -138,6 +138,14 @@ fn inherited_descriptor_does_not_keep_log_lock() {
 }
 
 #[test]
+fn a_locked_log_keeps_sled_out() {
+    let temp = TempDir::new();
+    drop(temp.open().unwrap());
+    let _lock = files::lock_log(&temp.dir()).unwrap();
+    assert!(sled::open(temp.dir()).is_err());
+}
+
+#[test]
 fn closing_waits_until_sled_has_released_its_files() {
     let temp = TempDir::new();
     let store = temp.open().unwrap();

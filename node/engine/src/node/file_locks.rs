@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{File, TryLockError};
-use std::io::{self, ErrorKind};
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::{error, fmt};
 
@@ -136,24 +136,26 @@ impl FileLocks {
 }
 
 fn try_lock(path: &Path) -> Result<File, TryLockError> {
-    let file = open(path).map_err(TryLockError::Error)?;
+    let mut options = File::options();
+    options.write(true).create(true).truncate(false);
+    // `spare::open` falls back on a reserved file descriptor if the process has run out.
+    let file = match spare::open(|| options.open(path)) {
+        Err(error) if error.kind() == ErrorKind::PermissionDenied && path.exists() => {
+            return try_lock_read_only(path);
+        }
+        opened => opened.map_err(TryLockError::Error)?,
+    };
     file.try_lock()?;
     Ok(file)
 }
 
-fn open(path: &Path) -> io::Result<File> {
-    // `spare::open` falls back on a reserved file descriptor if the process has run out.
-    match spare::open(|| {
-        File::options()
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .open(path)
-    }) {
-        // The lock file of another user can be locked through a read-only descriptor.
-        Err(error) if error.kind() == ErrorKind::PermissionDenied && path.exists() => {
-            spare::open(|| File::open(path))
-        }
-        opened => opened,
+/// Locks the lock file of another user.
+fn try_lock_read_only(path: &Path) -> Result<File, TryLockError> {
+    let file = spare::open(|| File::open(path)).map_err(TryLockError::Error)?;
+    match file.try_lock() {
+        // On NFS an exclusive lock needs write access. A shared one still excludes the nodes of the file's owner.
+        Err(TryLockError::Error(_)) => file.try_lock_shared()?,
+        result => result?,
     }
+    Ok(file)
 }

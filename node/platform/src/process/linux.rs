@@ -17,6 +17,7 @@ use crate::check;
 pub fn prepare() {
     // Huge pages would round up what is allocated before `disable-thp` is known. Applying that parameter reports a failure.
     let _ = allow_huge_pages(false);
+    crate::signals::emulate_defaults_for_init();
     #[cfg(target_env = "gnu")]
     if cfg!(target_feature = "crt-static") {
         unsafe extern "C" {

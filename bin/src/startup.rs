@@ -105,7 +105,7 @@ pub(crate) fn warn_of_memory_limits(params: &Params) {
         warn!(
             limit,
             maxmemory,
-            "The kernel will kill this node at its container's memory limit; set maxmemory to two thirds of that"
+            "The kernel will kill or throttle this node at its container's memory limit; set maxmemory to two thirds of that"
         );
     }
     if params.has_tier() && maxmemory == 0 && !params.tier_spill_all {

@@ -358,15 +358,31 @@ fn a_stalled_replica_causes_no_eviction() {
     }
 }
 
+/// In a private mount namespace, a tmpfs stands in for the files of both versions of cgroups.
+const CONTAINER: &str = r#"[ -n "$INSIDE" ] || INSIDE=1 exec unshare --mount "$0" "$@"
+    set -e
+    mount -t tmpfs limits /sys/fs/cgroup
+    mkdir /sys/fs/cgroup/memory
+    echo 500000000 | tee /sys/fs/cgroup/memory.max >/sys/fs/cgroup/memory/memory.limit_in_bytes"#;
+
+#[test]
+#[ignore = "needs root"]
+fn reports_a_limit_that_changes_at_run_time() {
+    let node = crate::open_files::start("resized", CONTAINER, &[]);
+    let node = node.unwrap_or_else(|error| panic!("{error}"));
+    let mut client = node.client();
+    assert_eq!(number(&mut client, "cgroup_memory_limit"), 500_000_000);
+    for file in ["memory.max", "memory/memory.limit_in_bytes"] {
+        let path = format!("/proc/{}/root/sys/fs/cgroup/{file}", node.pid());
+        std::fs::write(path, "700000000\n").expect("raise the limit");
+    }
+    let is_raised = || number(&mut client, "cgroup_memory_limit") == 700_000_000;
+    assert!(wait_until(TIMEOUT, is_raised));
+}
+
 #[test]
 #[ignore = "needs root"]
 fn warns_unless_maxmemory_is_below_the_limit_of_its_container() {
-    // In a private mount namespace, a tmpfs stands in for the files of both versions of cgroups.
-    const CONTAINER: &str = r#"[ -n "$INSIDE" ] || INSIDE=1 exec unshare --mount "$0" "$@"
-        set -e
-        mount -t tmpfs limits /sys/fs/cgroup
-        mkdir /sys/fs/cgroup/memory
-        echo 500000000 | tee /sys/fs/cgroup/memory.max >/sys/fs/cgroup/memory/memory.limit_in_bytes"#;
     for (maxmemory, warns) in [("0", true), ("600mb", true), ("300mb", false)] {
         let node = crate::open_files::start("container", CONTAINER, &["--maxmemory", maxmemory]);
         let log = node.unwrap_or_else(|error| panic!("{error}")).log();

@@ -62,7 +62,7 @@ const NODE_RULES: &[NodeRule] = &[
     },
     NodeRule {
         message: "maxmemory does not keep the node below its container's memory limit",
-        remedy: "Set maxmemory to two thirds of the limit, or the kernel will kill the node.",
+        remedy: "Set maxmemory to two thirds of the limit, or the kernel will kill or throttle the node.",
         applies: |node| {
             node.role != Role::Witness
                 && node.number("cgroup_memory_limit").is_some_and(|limit| {

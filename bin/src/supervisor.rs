@@ -1,6 +1,7 @@
 //! Status notifications for the service manager: systemd, Upstart or that of Windows.
 
 use std::env;
+use std::sync::Once;
 use std::time::Duration;
 
 use almandine_catalog::params::Supervised;
@@ -22,8 +23,8 @@ const _: () = assert!(TIMEOUT_EXTENSION.as_secs() > 2 * Stage::REPORT_INTERVAL.a
 pub(crate) enum Supervisor {
     Unsupervised,
     Systemd(DatagramSocket),
-    /// Upstart, which treats SIGSTOP as the readiness signal.
-    Upstart,
+    /// Upstart, which treats SIGSTOP as the readiness signal. It resumes the process only once.
+    Upstart(Once),
 }
 
 impl Supervisor {
@@ -32,7 +33,7 @@ impl Supervisor {
         let is_set = |name| env::var_os(name).is_some_and(|value| !value.is_empty());
         match setting {
             Supervised::Auto | Supervised::Upstart if is_set(UPSTART_JOB) => {
-                (Supervisor::Upstart, None)
+                (Supervisor::Upstart(Once::new()), None)
             }
             Supervised::Auto | Supervised::Systemd if is_set(NOTIFY_SOCKET) => {
                 match DatagramSocket::open(&env::var_os(NOTIFY_SOCKET).unwrap_or_default()) {
@@ -66,7 +67,7 @@ impl Supervisor {
         // A Windows service cannot be stopped while it is starting, so loading counts as running.
         service::report(match stage {
             Stage::Loading | Stage::Ready => State::Running,
-            Stage::ShuttingDown => State::Stopping,
+            Stage::ShuttingDown | Stage::Exiting => State::Stopping,
         });
         match self {
             Supervisor::Unsupervised => {}
@@ -75,8 +76,10 @@ impl Supervisor {
                     warn!(%error, "Failed to notify systemd, which may kill the node after its timeout");
                 }
             }
-            Supervisor::Upstart if stage == Stage::Ready => service::notify_upstart(),
-            Supervisor::Upstart => {}
+            Supervisor::Upstart(once) if stage == Stage::Ready => {
+                once.call_once(service::notify_upstart);
+            }
+            Supervisor::Upstart(_) => {}
         }
     }
 }
@@ -91,7 +94,9 @@ fn message(stage: Stage) -> String {
     match stage {
         Stage::Loading => format!("STATUS=Loading the data from disk\n{extend_timeout}"),
         Stage::Ready => "READY=1\nSTATUS=Ready to accept connections".to_owned(),
-        Stage::ShuttingDown => format!("STOPPING=1\nSTATUS=Shutting down\n{extend_timeout}"),
+        // systemd never takes a unit back from STOPPING=1, and this shutdown may still fail.
+        Stage::ShuttingDown => format!("STATUS=Shutting down\n{extend_timeout}"),
+        Stage::Exiting => format!("STOPPING=1\nSTATUS=Exiting\n{extend_timeout}"),
     }
 }
 
@@ -102,7 +107,12 @@ mod tests {
     #[test]
     fn messages_have_one_assignment_per_line() {
         assert!(message(Stage::Ready).starts_with("READY=1\n"));
-        for stage in [Stage::Loading, Stage::Ready, Stage::ShuttingDown] {
+        for stage in [
+            Stage::Loading,
+            Stage::Ready,
+            Stage::ShuttingDown,
+            Stage::Exiting,
+        ] {
             let text = message(stage);
             assert!(text.lines().all(|line| line.contains('=')), "{text}");
             assert_eq!(

@@ -1,9 +1,13 @@
 //! Starts the node with the files and flags that packages, containers and Helm charts use for redis-server.
 
 use std::fs;
+use std::io::{Read, Write};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram, UnixStream};
 use std::time::Duration;
+
+use almandine_probe::NodeProcess;
+use almandine_tests::sys;
 
 use super::process::{Node, TempDir, almandine, almandine_with, run, wait_until};
 
@@ -48,6 +52,28 @@ fn notifies_systemd_of_each_stage() {
     }
 }
 
+/// systemd never takes a unit back from `STOPPING=1`.
+#[test]
+fn a_shutdown_that_fails_does_not_stop_the_unit() {
+    let dir = TempDir::new("failed-shutdown");
+    let path = dir.path("notify");
+    let socket = UnixDatagram::bind(&path).unwrap();
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
+    let environment = [("NOTIFY_SOCKET", path.to_str().unwrap())];
+    let mut node = Node::start("unit", "supervised systemd\n", &environment, &[], "");
+    recv_notification(&socket, "READY=1\n");
+    fs::create_dir(node.dir.path("dump.rdb")).unwrap();
+    assert!(node.call_single_line("SHUTDOWN").starts_with("-ERR"));
+    let mut last = String::new();
+    while !last.starts_with("READY=1\n") {
+        last = recv_notification(&socket, "");
+        assert!(!last.contains("STOPPING"), "{last}");
+    }
+    node.send("SHUTDOWN NOSAVE");
+    recv_notification(&socket, "STOPPING=1\n");
+    assert_eq!(node.wait(), Some(0));
+}
+
 #[test]
 fn missing_supervisor_only_warns() {
     let mut node = Node::start("alone", "supervised systemd\n", &[], &[], "");
@@ -60,9 +86,10 @@ fn missing_supervisor_only_warns() {
 }
 
 #[test]
-fn raises_sigstop_for_upstart_when_ready() {
+fn raises_sigstop_for_upstart_when_first_ready() {
     let dir = TempDir::new("upstart");
     let socket = dir.path("node.sock").to_str().unwrap().to_owned();
+    let data = dir.path("");
     let flags = [
         "--port",
         "0",
@@ -70,23 +97,26 @@ fn raises_sigstop_for_upstart_when_ready() {
         "auto",
         "--unixsocket",
         &socket,
+        "--dir",
+        data.to_str().unwrap(),
         "--save",
         "",
     ];
-    let mut child = run(&[("UPSTART_JOB", "almandine")], &flags);
-    let stat = format!("/proc/{}/stat", child.id());
+    let mut child = NodeProcess(run(&[("UPSTART_JOB", "almandine")], &flags));
+    let stat = format!("/proc/{}/stat", child.0.id());
     wait_until("the node stops itself", || {
         fs::read_to_string(&stat).is_ok_and(|stat| stat.contains(") T "))
     });
-    assert!(UnixStream::connect(&socket).is_ok());
-    for signal in ["CONT", "TERM"] {
-        let kill = format!("kill -{signal} {}", child.id());
-        let sent = std::process::Command::new("sh")
-            .args(["-c", &kill])
-            .status();
-        assert!(sent.unwrap().success());
-    }
-    assert_eq!(child.wait().unwrap().code(), Some(0));
+    let mut client = UnixStream::connect(&socket).unwrap();
+    sys::signal(child.0.id(), libc::SIGCONT).unwrap();
+    // A shutdown that fails makes the node ready again, but Upstart would not resume it.
+    fs::create_dir(dir.path("dump.rdb")).unwrap();
+    client.set_read_timeout(Some(TIMEOUT)).unwrap();
+    client.write_all(b"SHUTDOWN SAVE\r\n").unwrap();
+    client.read_exact(&mut [0; 4]).unwrap();
+    sys::signal(child.0.id(), libc::SIGTERM).unwrap();
+    wait_until("the node exits", || child.exit_status().is_some());
+    assert_eq!(child.exit_status().unwrap().code(), Some(0));
 }
 
 /// The PID of a process that is not a child of the test.

@@ -187,10 +187,12 @@ pub enum Stage {
     Ready,
     /// A shutdown has started. It may still fail or be aborted.
     ShuttingDown,
+    /// The process is certain to exit.
+    Exiting,
 }
 
 impl Stage {
-    /// Interval at which `Loading` and `ShuttingDown` are reported again. `Ready` is reported once.
+    /// Interval at which every stage but `Ready` is reported again.
     pub const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 }
 

@@ -196,6 +196,7 @@ impl NodeActor {
         if std::mem::replace(&mut self.is_stopping, true) {
             return;
         }
+        self.report_stage();
         self.listener = None;
         let pause = &self.node.pause;
         pause.start(Purpose::Shutdown, FOREVER_MS, PauseScope::All, now_ms());

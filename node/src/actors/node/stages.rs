@@ -42,7 +42,8 @@ impl NodeActor {
 
     fn stage(&self) -> Stage {
         match &self.persistence {
-            _ if self.is_stopping || !self.shutdown_requests.is_empty() => Stage::ShuttingDown,
+            _ if self.is_stopping => Stage::Exiting,
+            _ if !self.shutdown_requests.is_empty() => Stage::ShuttingDown,
             None => Stage::Loading,
             Some(_) => Stage::Ready,
         }

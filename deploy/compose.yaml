@@ -2,8 +2,13 @@
 # HAProxy also publishes the primary, at 127.0.0.1:6379. See docs/guides/containers.md.
 name: almandine
 
-x-node: &node
+x-almandine: &almandine
   build: {context: .., dockerfile: deploy/Containerfile}
+  read_only: true
+  cap_drop: [ALL]
+
+x-node: &node
+  <<: *almandine
   environment: &environment
     ALMANDINE_REPLICATION_GROUP: mymaster
     ALMANDINE_CLUSTER_SEEDS: node-1:6379 node-2:6379 node-3:6379
@@ -19,13 +24,11 @@ x-node: &node
     ALMANDINE_REQUIREPASS: ${PASSWORD:?set it in deploy/.env}
     ALMANDINE_MASTERAUTH: ${PASSWORD}
     REDISCLI_AUTH: ${PASSWORD}
-  # Passes while the whole group is healthy, so `up --wait` returns when it accepts writes.
+  # Fails only if a restart of this node would help: not while it loads, syncs or lacks a quorum.
   healthcheck:
-    test: [CMD, /usr/local/bin/almandine, status]
+    test: [CMD, /usr/local/bin/almandine, probe, --http, "http://127.0.0.1:9121/healthz"]
     interval: 5s
     start_period: 5m
-  read_only: true
-  cap_drop: [ALL]
   restart: unless-stopped
   stop_grace_period: 1m
 
@@ -54,6 +57,19 @@ services:
     depends_on: [node-1, node-2, node-3]
     cap_drop: [ALL]
     restart: unless-stopped
+  # Exits once both published ports accept writes. Nothing that serves clients waits for it.
+  writable:
+    <<: *almandine
+    command: [probe, --wait, "3600", --node, "endpoint:6380,primary:6379"]
+    environment:
+      REDISCLI_AUTH: ${PASSWORD}
+    depends_on: [endpoint, primary]
+  # Never runs. `up --wait` waits for a service to exit only if another one depends on that.
+  after-writable:
+    <<: *almandine
+    deploy: {replicas: 0}
+    depends_on:
+      writable: {condition: service_completed_successfully}
 
 volumes:
   node-1:

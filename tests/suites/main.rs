@@ -13,6 +13,7 @@ mod command_line;
 mod command_table;
 mod connections;
 mod consistency;
+mod containers;
 mod damaged_log;
 mod data_files;
 mod differential;

@@ -12,6 +12,7 @@
 //!   restore/      loads a backup or RDB files
 //!   status/       health, nodes and warnings; past failovers
 //!   top/          the same, live in the terminal
+//!   probe.rs      one health check, for containers
 //!   verify/       compares the replicas with their primaries
 //!   import/       copies another server with read commands
 //!   members/      failover, scale, rebalance, drain, remove, recover and standby
@@ -32,6 +33,7 @@ mod backup;
 mod cli;
 mod import;
 mod members;
+mod probe;
 mod restore;
 mod status;
 mod top;
@@ -50,6 +52,8 @@ use self::status::history;
 pub enum Task {
     /// Show the health of a deployment and all of its nodes
     Status(status::Flags),
+    /// Check that addresses accept writes, or request an HTTP health check
+    Probe(probe::Flags),
     /// Watch health, request rates, latency, slow commands and hot keys
     Top(top::Flags),
     /// List past failovers with their causes, and quarantined writes
@@ -91,6 +95,7 @@ impl Task {
                 Ok(code) => return code,
                 Err(error) => Err(error),
             },
+            Task::Probe(flags) => probe::run(&flags),
             Task::Top(flags) => top::run(&flags),
             Task::History(flags) => history::run(&flags),
             Task::Import(flags) => import::run(&flags),

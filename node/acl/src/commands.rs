@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use almandine_catalog::{Acl, Args, CommandId, CommandIndex, Flags};
 
 use super::RuleError;
+use super::absent::is_absent;
 
 #[derive(Debug, Clone)]
 pub(super) struct Commands {
@@ -66,6 +67,11 @@ impl Commands {
 
     /// Applies `+name`, `-name`, `+container|subcommand` or `+name|first-argument`.
     pub(super) fn set(&mut self, name: &[u8], is_allowed: bool) -> Result<(), RuleError> {
+        let lowercase = String::from_utf8_lossy(name).to_lowercase();
+        if is_absent(&lowercase) {
+            self.push_rule(&lowercase, is_allowed);
+            return Ok(());
+        }
         if let (true, Some(bar)) = (is_allowed, name.iter().rposition(|byte| *byte == b'|')) {
             let command = self
                 .index
@@ -83,7 +89,7 @@ impl Commands {
                 if !known.contains(&first) {
                     known.push(first);
                 }
-                self.push_rule(&String::from_utf8_lossy(name).to_lowercase(), true);
+                self.push_rule(&lowercase, true);
                 return Ok(());
             }
         }
@@ -117,6 +123,11 @@ impl Commands {
             text.push_str(rule);
         }
         text
+    }
+
+    /// Drops the rules that name a command that we lack.
+    pub(super) fn drop_absent(&mut self) {
+        self.rules.retain(|rule| !is_absent(&rule[1..]));
     }
 
     /// Appends a rule and drops the ones it supersedes: those for the same name or one of its subcommands.

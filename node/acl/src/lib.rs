@@ -6,7 +6,7 @@
 //!   request ── check.rs ───────┴──▶ allowed, or a Denial ──▶ log.rs        decisions.rs: per-command cache
 //!
 //!   login.rs    a connection's auth state         file.rs   users in ACL files and in the config file
-//!   shared.rs   cluster-wide users and roles
+//!   shared.rs   cluster-wide users and roles    absent.rs commands that only other servers have
 //! ```
 //!
 //! Before any command handler runs, the engine checks the request with this crate. Requests of unrestricted
@@ -14,6 +14,7 @@
 //!
 //! Architecture invariant: this crate sees commands only through a `CommandIndex`, and has no socket or thread.
 
+mod absent;
 mod accounts;
 mod channels;
 mod check;

@@ -1,5 +1,7 @@
 //! ACL selectors. A request is allowed only if a single selector allows all of it.
 
+use std::sync::Arc;
+
 use almandine_protocol::quoting;
 
 use super::Defaults;
@@ -43,6 +45,17 @@ impl Selector {
             && self.channels.all_allowed
             && self.databases == Databases::All
             && self.commands.allows_all()
+    }
+
+    /// Returns `selectors` without the rules that name a command that we lack. They have no effect, and a node of an
+    /// earlier release would reject the complete user or role.
+    pub(super) fn portable(selectors: &[Arc<Selector>]) -> Vec<Arc<Selector>> {
+        let strip = |selector: &Arc<Selector>| {
+            let mut selector = Selector::clone(selector);
+            selector.commands.drop_absent();
+            Arc::new(selector)
+        };
+        selectors.iter().map(strip).collect()
     }
 
     /// Returns the command rules, such as `+@all -get`.

@@ -3,7 +3,7 @@
 
 use almandine_cluster::topology::{SettingKey, SettingKind, SettingValue};
 
-use super::{AclSnapshot, ChangeError, Defaults, RuleFormat};
+use super::{AclSnapshot, ChangeError, Defaults, Role, RuleFormat, Selector, User};
 
 /// The rules that clear a role, because `reset` is valid only for users.
 const RESET_ROLE: &[u8] = b"clearselectors resetkeys resetchannels alldbs -@all";
@@ -12,8 +12,16 @@ impl AclSnapshot {
     /// Returns the definition of a user or role, if it exists.
     pub fn definition(&self, key: &SettingKey) -> Option<Vec<u8>> {
         let line = match key.kind {
-            SettingKind::User => self.user(&key.name)?.line(RuleFormat::File),
-            SettingKind::Role => self.role(&key.name)?.line(RuleFormat::File),
+            SettingKind::User => {
+                let mut user = User::clone(self.user(&key.name)?);
+                user.selectors = Selector::portable(&user.selectors);
+                user.line(RuleFormat::File)
+            }
+            SettingKind::Role => {
+                let mut role = Role::clone(self.role(&key.name)?);
+                role.selectors = Selector::portable(&role.selectors);
+                role.line(RuleFormat::File)
+            }
             _ => return None,
         };
         line.splitn(3, |byte| *byte == b' ')

@@ -56,6 +56,36 @@ fn check(acl: &AclSnapshot, user: &str, line: &str) -> String {
 }
 
 #[test]
+fn rules_for_commands_that_we_lack_are_kept_and_change_no_permission() {
+    let rules = "+@all -MODULE|load -ft.add -_ft.debug|x (~b +cluster|syncslots +graph.query)";
+    let with = acl(&[&format!("user bob on nopass ~a {rules}")]);
+    let line = |acl: &AclSnapshot| {
+        String::from_utf8(acl.user(b"bob").unwrap().line(RuleFormat::File)).unwrap()
+    };
+    let saved = line(&with);
+    assert!(saved.contains(" +@all -module|load -ft.add -_ft.debug|x ("));
+    assert!(saved.ends_with(" -@all +cluster|syncslots +graph.query)"));
+    assert_eq!(line(&acl(&[&saved])), saved);
+    assert_eq!(check(&with, "bob", "MODULE LIST"), "yes");
+    assert_ne!(check(&with, "bob", "GET b"), "yes");
+
+    // Peers get what an earlier release can apply.
+    let without = acl(&["user bob on nopass ~a +@all (~b)"]);
+    let key = almandine_cluster::topology::SettingKind::User.key(b"bob");
+    assert_eq!(with.definition(&key), without.definition(&key));
+    let logins = |acl: &AclSnapshot| acl.logins(b"salt", |_, _| false);
+    assert_eq!(logins(&with), logins(&without));
+}
+
+#[test]
+fn a_misspelled_command_is_still_rejected() {
+    for rule in ["-flushal", "-module|lod", "+module|lod", "-graph.a b"] {
+        let changed = acl(&[]).set_user(b"bob", [rule.as_bytes()].into_iter(), defaults());
+        assert!(changed.is_err(), "{rule}");
+    }
+}
+
+#[test]
 fn one_selector_must_allow_entire_request() {
     let acl = acl(&["user bob on +get ~a* (+set ~b*) (+@all ~c &news)"]);
     for (line, expected) in [

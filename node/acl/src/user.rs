@@ -144,7 +144,7 @@ impl User {
         let line = |passwords| {
             let user = User {
                 passwords,
-                selectors: self.effective_selectors.clone(),
+                selectors: Selector::portable(&self.effective_selectors),
                 roles: Vec::new(),
                 skips_sanitizing: false,
                 ..self.clone()

@@ -12,7 +12,7 @@
 //!   restore/      loads a backup or RDB files
 //!   status/       health, nodes and warnings; past failovers
 //!   top/          the same, live in the terminal
-//!   probe.rs      one health check, for containers
+//!   probe/        one health check, for containers
 //!   verify/       compares the replicas with their primaries
 //!   import/       copies another server with read commands
 //!   members/      failover, scale, rebalance, drain, remove, recover and standby

@@ -17,7 +17,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command, Subcommand as _};
 
 use crate::garnet::{MissingDir, Origin, Replacement, SettingError, Settings, Translation};
 use crate::subcommands::Subcommand;
-use crate::{aliases, garnet, mistakes};
+use crate::{aliases, drop_in, garnet, mistakes};
 
 /// The configuration that a node starts with.
 #[derive(Debug)]
@@ -32,6 +32,8 @@ pub(crate) struct StartupConfig {
     pub(crate) warnings: Vec<String>,
     /// The file that CONFIG REWRITE updates.
     pub(crate) config_file: Option<PathBuf>,
+    /// The names of the parameters that a flag has set.
+    pub(crate) flags: Vec<&'static str>,
     /// `--check-config` was given, so no node starts.
     pub(crate) is_check_only: bool,
 }
@@ -82,7 +84,7 @@ pub(crate) fn parse(args: impl Iterator<Item = OsString>) -> Result<StartupConfi
     let mut settings = Settings::from_args(&args);
     let config_file = config_file(&matches, &mut settings)?;
     let mut layers = Layers::new(table::named);
-    aliases::set_defaults(&mut layers).map_err(EarlyExit::Configuration)?;
+    drop_in::set_defaults(&mut layers).map_err(EarlyExit::Configuration)?;
     translation(&settings, &mut layers, &matches, Origin::File).apply()?;
     let config_error = |error: &dyn std::fmt::Display| EarlyExit::Configuration(error.to_string());
     if let Some(path) = &config_file {
@@ -125,6 +127,9 @@ pub(crate) fn parse(args: impl Iterator<Item = OsString>) -> Result<StartupConfi
         accounts,
         warnings,
         config_file: config_file.map(|path| canonicalize(&path).unwrap_or(path)),
+        flags: (TABLE.iter().map(|param| param.name))
+            .filter(|name| matches.contains_id(name))
+            .collect(),
         is_check_only: matches.get_flag(CHECK_CONFIG),
     })
 }
@@ -151,7 +156,15 @@ fn join_flag_values(args: impl Iterator<Item = OsString>) -> Vec<OsString> {
     let mut joined = vec![OsString::from("almandine")];
     let mut has_values = false;
     let mut in_flag = false;
-    for arg in args.map(split_inline_values) {
+    for arg in args {
+        let flag = joined.last_mut().expect("it starts with a name");
+        if in_flag && !has_values && is_dashed_value(flag, &arg) {
+            flag.push("=");
+            flag.push(arg);
+            has_values = true;
+            continue;
+        }
+        let arg = lowercase_name(split_inline_values(arg));
         match arg.as_encoded_bytes() {
             b"-" => {
                 joined.push("--stdin".into());
@@ -182,6 +195,49 @@ fn join_flag_values(args: impl Iterator<Item = OsString>) -> Vec<OsString> {
         }
     }
     joined
+}
+
+/// Returns the name in `--name`, `--name=value` or `--name value`, in lowercase.
+fn flag_name(arg: &OsStr) -> Option<String> {
+    let rest = arg.as_encoded_bytes().strip_prefix(b"--")?;
+    let name = rest.split(|byte| b"= ".contains(byte)).next()?;
+    Some(str::from_utf8(name).ok()?.to_ascii_lowercase())
+}
+
+/// Parameters and directives may be written in any case, as in Redis.
+fn lowercase_name(arg: OsString) -> OsString {
+    let is_setting = |name: &String| {
+        Params::find(name.as_bytes()).is_some()
+            || DIRECTIVES.iter().any(|(known, _)| known == name)
+            || is_ignored_module_param(name)
+    };
+    match flag_name(&arg).filter(is_setting) {
+        Some(name) => {
+            let rest = &arg.as_encoded_bytes()[2 + name.len()..];
+            argument_from_bytes([b"--", name.as_bytes(), rest].concat())
+        }
+        None => arg,
+    }
+}
+
+/// Returns whether `arg` is the value that `flag` needs although it starts with two dashes, as a password may. A known
+/// flag never is: `--requirepass $UNSET --appendonly` must fail.
+fn is_dashed_value(flag: &OsStr, arg: &OsStr) -> bool {
+    let (Some(flag), Some(name)) = (flag_name(flag), flag_name(arg)) else {
+        return false;
+    };
+    let needs_value = |param: &Param| {
+        let mut names = param.names().chain(param.flags.iter().copied());
+        param.implicit_value.is_none() && names.any(|it| it == flag)
+    };
+    let has_name = |known: &Arg| {
+        let aliases = known.get_all_aliases().unwrap_or_default();
+        (known.get_long().into_iter().chain(aliases)).any(|it| it == name)
+    };
+    TABLE.iter().any(needs_value)
+        && name != "help"
+        && !is_ignored_module_param(&name)
+        && !node_flags().get_arguments().any(has_name)
 }
 
 /// Returns the arguments for clap, and the names of the ignored module parameters, which are known only by prefix.

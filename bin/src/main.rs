@@ -9,7 +9,7 @@
 //!   manual.rs     man pages and completions  check/         offline checks of a node's files
 //!   startup.rs    steps that check shares    mistakes.rs    advice on wrong flags and units
 //!   sentinel_conf.rs  the command line that replaces a sentinel.conf
-//!   aliases.rs    the names redis-server and redis-cli
+//!   aliases.rs    the names redis-server and redis-cli    drop_in/  the conventions of other images
 //! ```
 
 mod aliases;
@@ -17,6 +17,7 @@ mod check;
 mod cli;
 mod dev;
 mod drill;
+mod drop_in;
 mod garnet;
 mod logging;
 mod manual;
@@ -63,20 +64,25 @@ fn main() -> ExitCode {
         return almandine_admin::redis_cli();
     }
     let mut args: Vec<OsString> = std::env::args_os().skip(1).collect();
+    if args.first().is_some_and(|it| it == drop_in::PATHS_FLAG) {
+        return drop_in::print_paths(args.split_off(1));
+    }
     if args.iter().take(2).eq(drill::CHILD_NODE) {
         args.drain(..2);
         drill::exit_with_parent();
     } else if let Some(code) = subcommands::dispatch(&args) {
         return code;
     }
-    aliases::extend_arguments(&mut args);
+    drop_in::extend_arguments(&mut args);
     start(args)
 }
 
 /// Runs the node that `args` describe.
 fn start(args: Vec<OsString>) -> ExitCode {
-    match cli::parse(args.iter().cloned()).map_err(|exit| mistakes::explain(exit, &args)) {
-        Ok(config) if config.is_check_only => check::run_for_config(config),
+    let parsed = cli::parse(args.iter().cloned()).map_err(|exit| mistakes::explain(exit, &args));
+    let adapt = |config| drop_in::adapt(config, &args).map_err(EarlyExit::Configuration);
+    match parsed.and_then(adapt) {
+        Ok(config) if config.is_check_only => check::run_for_config(config, check::Scope::Files),
         Ok(config) => run(config),
         Err(EarlyExit::Usage(error)) => error.exit(),
         Err(EarlyExit::Configuration(error)) => fail(&error),
@@ -108,7 +114,7 @@ fn run(config: StartupConfig) -> ExitCode {
     log_panics();
     let logs_to_terminal = log.is_on_terminal();
     let warnings = warnings.into_iter().chain(supervisor_warning);
-    let warnings = warnings.chain(aliases::warnings(&params, &users));
+    let warnings = warnings.chain(drop_in::warnings(&params, &users));
     for warning in warnings.chain(warning) {
         warn!("{warning}");
     }

@@ -3,7 +3,7 @@
 use std::fs;
 
 use almandine_catalog::REDIS_VERSION;
-use almandine_tests::process::{Directory, Server, ServerBuilder, Tool};
+use almandine_tests::process::{Directory, Server, ServerBuilder, Tool, build};
 use almandine_tests::resp::Value;
 
 use super::link;
@@ -55,4 +55,40 @@ fn the_version_line_starts_like_that_of_redis_and_names_almandine() {
             assert!(line.contains(" (Almandine "), "{line}");
         }
     }
+}
+
+#[test]
+fn flags_take_the_forms_that_redis_accepts() {
+    let node = ServerBuilder::new(Server::Almandine)
+        .args([
+            "--SAVE",
+            "''",
+            "--MaxMemory 100MB",
+            "--masterauth",
+            "--Se cret",
+        ])
+        .args(["--APPENDONLY", "--hz", "20"])
+        .run()
+        .unwrap();
+    let mut client = node.client();
+    for (name, value) in [
+        ("save", ""),
+        ("maxmemory", "104857600"),
+        ("masterauth", "--Se cret"),
+        ("appendonly", "yes"),
+        ("hz", "20"),
+    ] {
+        let pair = client.line(&format!("CONFIG GET {name}")).unwrap();
+        assert_eq!(pair.elements().unwrap()[1], Value::bulk(value), "{name}");
+    }
+}
+
+#[test]
+fn a_flag_is_not_taken_for_a_missing_password() {
+    let check = Tool::named("env").args([build::almandine()]);
+    let run = check
+        .args(["--check-config", "--requirepass", "--APPENDONLY"])
+        .run(b"");
+    assert!(!run.succeeded(), "{}", run.out);
+    assert!(run.err.contains("--requirepass"), "{}", run.err);
 }

@@ -232,6 +232,16 @@ impl Layers {
                 None => Err(unknown_parameter(name)),
             };
         };
+        let unquoted = match words {
+            // Like Redis, split a lone value once more, so that `--save "''"` means no save points.
+            [word] if param.is_multi_word() => conf::split(word).unwrap_or_default(),
+            _ => Vec::new(),
+        };
+        let unquoted = Vec::from_iter(unquoted.iter().map(Vec::as_slice));
+        let words = match unquoted.is_empty() {
+            true => words,
+            false => unquoted.as_slice(),
+        };
         self.warn_of_approximations(param.name, words);
         let result = if param.name == "save" && words != [b""] {
             let is_space = |byte: &u8| *byte == b' ';

@@ -51,6 +51,24 @@ fn save_accumulates_only_within_a_layer() {
 }
 
 #[test]
+fn a_lone_value_of_several_words_is_unquoted_again() {
+    for (name, value, expected) in [
+        ("save", "''", ""),
+        ("save", r#""""#, ""),
+        ("save", "'60 1'", "60 1"),
+        ("save", "60  '1'", "60 1"),
+        ("bind", "'127.0.0.1' '-::1'", "127.0.0.1 -::1"),
+        ("requirepass", "''", "''"),
+    ] {
+        let mut layers = from_text("save 5 5").unwrap();
+        layers.begin_flags();
+        layers.flag(name, &[value.as_bytes()]).unwrap();
+        assert_eq!(get(&layers, name), expected, "{value}");
+    }
+    assert!(from_text("").unwrap().flag("save", &[b"'"]).is_err());
+}
+
+#[test]
 fn buffer_limits_of_several_lines_are_merged() {
     let text = "client-output-buffer-limit normal 1 2 3\nclient-output-buffer-limit replica 4 5 6";
     let limits = get(&from_text(text).unwrap(), "client-output-buffer-limit");

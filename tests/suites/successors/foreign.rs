@@ -36,8 +36,8 @@ const CHANGES: &[(Side, &str, &str, &str)] = &[
     ),
     (
         Side::Source,
-        // ACL LIST does not quote the space in this rule, so no server can read it back.
-        "ACL SETUSER app on >app ~* +get|a%20b",
+        // ACL LIST does not escape the quote in this selector, so its line cannot be parsed.
+        r#"ACL SETUSER app on >app ("~it's" +get)"#,
         "cannot apply user 'app'",
         "ACL DELUSER app",
     ),
@@ -67,9 +67,8 @@ fn differences_are_refused(server: Server) {
         .args(COMMON)
         .run();
     let source = source.expect("the source starts");
-    let order = |mut client: Client, line: &str| {
-        let words = Vec::from_iter(line.split(' ').map(|it| it.replace("%20", " ")));
-        assert!(!client.call(&words).expect("a reply").is_error(), "{line}");
+    let order = |mut client: Client, line| {
+        assert!(!client.line(line).expect("a reply").is_error(), "{line}")
     };
     order(
         source.client(),

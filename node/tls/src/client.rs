@@ -7,7 +7,7 @@ use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
 use crate::files::PemReader;
-use crate::peers::CaVerifier;
+use crate::peers::{ExpectedName, ServerVerifier, Trust};
 use crate::{Session, TlsConfigError};
 
 /// The paths of a client's PEM files.
@@ -33,42 +33,64 @@ impl ClientTls {
     /// # Errors
     /// Identifies the invalid file or name.
     pub fn load(files: ClientFiles<'_>, server_name: Option<&str>) -> Result<Self, TlsConfigError> {
-        let server_name = server_name
-            .map(|name| {
-                ServerName::try_from(name.to_owned())
-                    .map_err(|error| TlsConfigError::new(name, error))
-            })
-            .transpose()?;
-        let mut reader = PemReader::default();
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(match files.ca {
-            Some(path) => reader.certificates(path)?,
+        let certificates = match files.ca {
+            Some(path) => PemReader::default().certificates(path)?,
             None => rustls_native_certs::load_native_certs().certs,
-        });
+        };
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(certificates.iter().cloned());
         if roots.is_empty() {
             return Err(TlsConfigError::new(
                 files.ca.unwrap_or("system trust store"),
                 "no valid CA certificate found",
             ));
         }
-        let builder = ClientConfig::builder_with_provider(Arc::new(
-            rustls::crypto::aws_lc_rs::default_provider(),
-        ))
-        .with_safe_default_protocol_versions()
-        .map_err(|error| TlsConfigError::new("TLS", error))?;
-        let builder = match files.ca {
-            None => builder.with_root_certificates(roots),
-            Some(_) => {
-                let verifier = CaVerifier {
-                    roots: Arc::new(roots),
-                    algorithms: builder.crypto_provider().signature_verification_algorithms,
-                    name: server_name.clone(),
-                };
-                builder
-                    .dangerous()
-                    .with_custom_certificate_verifier(Arc::new(verifier))
-            }
+        let trust = Trust {
+            roots: Arc::new(roots),
+            certificates,
         };
+        ClientTls::new(files, server_name, Some(Arc::new(trust)))
+    }
+
+    /// Like [`ClientTls::load`], but accepts any server certificate, so the connection is not authenticated.
+    ///
+    /// # Errors
+    /// Identifies the invalid file or name.
+    pub fn load_insecure(
+        files: ClientFiles<'_>,
+        server_name: Option<&str>,
+    ) -> Result<Self, TlsConfigError> {
+        ClientTls::new(files, server_name, None)
+    }
+
+    fn new(
+        files: ClientFiles<'_>,
+        server_name: Option<&str>,
+        trust: Option<Arc<Trust>>,
+    ) -> Result<Self, TlsConfigError> {
+        let server_name = server_name
+            .map(|name| {
+                ServerName::try_from(name.to_owned())
+                    .map_err(|error| TlsConfigError::new(name, error))
+            })
+            .transpose()?;
+        let name = match (&trust, files.ca, &server_name) {
+            (None, ..) | (_, Some(_), None) => ExpectedName::Any,
+            (_, _, Some(name)) => ExpectedName::Exactly(name.clone()),
+            (_, None, None) => ExpectedName::Dialed,
+        };
+        let provider = rustls::crypto::aws_lc_rs::default_provider();
+        let verifier = ServerVerifier {
+            trust,
+            algorithms: provider.signature_verification_algorithms,
+            name,
+        };
+        let builder = ClientConfig::builder_with_provider(Arc::new(provider))
+            .with_safe_default_protocol_versions()
+            .map_err(|error| TlsConfigError::new("TLS", error))?
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(verifier));
+        let mut reader = PemReader::default();
         let config = match files.identity {
             None => builder.with_no_client_auth(),
             Some((certificate, key)) => builder

@@ -16,7 +16,7 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig, SupportedProtocolVersion
 use crate::algorithms::{provider, versions};
 use crate::certificate::{self, Validity};
 use crate::files::PemReader;
-use crate::peers::{CaVerifier, CertResolver};
+use crate::peers::{CertResolver, ClientVerifier, ExpectedName, ServerVerifier, Trust};
 use crate::session_cache::SessionCache;
 use crate::{Session, TlsConfigError};
 
@@ -107,9 +107,10 @@ impl Credentials {
         let mut reader = PemReader::default();
         let provider = Arc::new(provider(params)?);
         let (server_certs, client_cert) = load_certificates(params, &provider, &mut reader)?;
-        let (roots, authorities) = load_ca_roots(params, &mut reader)?;
+        let trust = load_trust(params, &mut reader)?;
+        let authorities = trust.as_ref().map_or(&[][..], |it| &it.certificates[..]);
         let chains = server_certs.iter().chain([&client_cert]);
-        let first_to_expire = first_to_expire(chains.flat_map(|it| &it.cert), &authorities);
+        let first_to_expire = first_to_expire(chains.flat_map(|it| &it.cert), authorities);
         let is_server_only =
             params.tls_cluster && !certificate::allows_client_auth(&client_cert.cert[0]);
         let has_client_cert = !params.tls_client_cert_file.is_empty();
@@ -122,35 +123,31 @@ impl Credentials {
                 .first()
                 .and_then(certificate::CertificateInfo::of),
         ];
-        let peer_name = match params.tls_expected_peer_name.as_str() {
-            "" => None,
-            name => Some(
-                ServerName::try_from(name.to_owned())
-                    .map_err(|error| TlsConfigError::new("tls-expected-peer-name", error))?,
-            ),
-        };
+        let peer_name = expected_peer_name(params)?;
         let base = BaseConfig {
             params,
             provider,
             versions: versions(params)?,
             server_certs,
         };
-        let members = roots.as_ref().map(|roots| {
+        let members = trust.as_ref().map(|trust| {
             // For another cluster node (a member), the certificate is never optional.
-            let verifier = base.verifier(roots, false)?;
+            let verifier = base.verifier(trust, false)?;
             base.server_config(verifier).map(Arc::new)
         });
-        let outgoing = roots.as_ref().map(|roots| {
-            let ca_verifier = CaVerifier {
-                roots: roots.clone(),
+        let outgoing = trust.as_ref().map(|trust| {
+            let verifier = ServerVerifier {
+                trust: Some(trust.clone()),
                 algorithms: base.provider.signature_verification_algorithms,
-                name: peer_name.clone(),
+                name: peer_name
+                    .clone()
+                    .map_or(ExpectedName::Any, ExpectedName::Exactly),
             };
-            base.client_config(ca_verifier, client_cert).map(Arc::new)
+            base.client_config(verifier, client_cert).map(Arc::new)
         });
-        let verifier = match (params.tls_auth_clients, &roots) {
+        let verifier = match (params.tls_auth_clients, &trust) {
             ("no", _) | (_, None) => WebPkiClientVerifier::no_client_auth(),
-            (auth_mode, Some(roots)) => base.verifier(roots, auth_mode == "optional")?,
+            (auth_mode, Some(trust)) => base.verifier(trust, auth_mode == "optional")?,
         };
         Ok(Some(Credentials {
             clients: Arc::new(base.server_config(verifier)?),
@@ -204,6 +201,15 @@ impl Credentials {
     }
 }
 
+fn expected_peer_name(params: &Params) -> Result<Option<ServerName<'static>>, TlsConfigError> {
+    match params.tls_expected_peer_name.as_str() {
+        "" => Ok(None),
+        name => ServerName::try_from(name.to_owned())
+            .map(Some)
+            .map_err(|error| TlsConfigError::new("tls-expected-peer-name", error)),
+    }
+}
+
 /// A bundle may hold CAs that are being retired, so only the last of them counts.
 fn first_to_expire<'a>(
     chains: impl Iterator<Item = &'a CertificateDer<'static>>,
@@ -224,17 +230,20 @@ fn no_ca_error() -> rustls::Error {
 impl BaseConfig<'_> {
     fn verifier(
         &self,
-        roots: &Arc<RootCertStore>,
+        trust: &Arc<Trust>,
         is_optional: bool,
     ) -> Result<Arc<dyn ClientCertVerifier>, TlsConfigError> {
         let verifier =
-            WebPkiClientVerifier::builder_with_provider(roots.clone(), self.provider.clone());
+            WebPkiClientVerifier::builder_with_provider(trust.roots.clone(), self.provider.clone());
         let verifier = match is_optional {
             true => verifier.allow_unauthenticated(),
             false => verifier,
         };
         let verifier = verifier.build();
-        verifier.map_err(|error| TlsConfigError::new("tls-ca-cert-file", error))
+        Ok(Arc::new(ClientVerifier {
+            trust: trust.clone(),
+            chains: verifier.map_err(|error| TlsConfigError::new("tls-ca-cert-file", error))?,
+        }))
     }
 
     fn server_config(
@@ -266,7 +275,7 @@ impl BaseConfig<'_> {
 
     fn client_config(
         &self,
-        ca_verifier: CaVerifier,
+        verifier: ServerVerifier,
         client_cert: Arc<CertifiedKey>,
     ) -> Result<ClientConfig, TlsConfigError> {
         let config = ClientConfig::builder_with_provider(self.provider.clone())
@@ -274,7 +283,7 @@ impl BaseConfig<'_> {
             .map_err(|error| TlsConfigError::new("tls-protocols", error))?;
         Ok(config
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(ca_verifier))
+            .with_custom_certificate_verifier(Arc::new(verifier))
             .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(client_cert))))
     }
 }
@@ -355,11 +364,11 @@ impl CertKeyFiles<'_> {
     }
 }
 
-/// Loads the trusted CAs and their certificates. Returns no store if none is configured or required.
-fn load_ca_roots(
+/// Loads the trusted certificates. Returns `None` if none is configured or required.
+fn load_trust(
     params: &Params,
     reader: &mut PemReader,
-) -> Result<(Option<Arc<RootCertStore>>, Vec<CertificateDer<'static>>), TlsConfigError> {
+) -> Result<Option<Arc<Trust>>, TlsConfigError> {
     let (file, dir) = (&params.tls_ca_cert_file, &params.tls_ca_cert_dir);
     if file.is_empty() && dir.is_empty() {
         let needs_ca = [
@@ -375,7 +384,7 @@ fn load_ca_roots(
                 param,
                 "Either tls-ca-cert-file or tls-ca-cert-dir must be specified when tls-cluster, tls-replication or tls-auth-clients are enabled!",
             )),
-            None => Ok((None, Vec::new())),
+            None => Ok(None),
         };
     }
     let (mut roots, mut all) = (RootCertStore::empty(), Vec::new());
@@ -388,7 +397,10 @@ fn load_ca_roots(
         add_valid_roots(&mut roots, dir, &found)?;
         all.extend(found);
     }
-    Ok((Some(Arc::new(roots)), all))
+    Ok(Some(Arc::new(Trust {
+        roots: Arc::new(roots),
+        certificates: all,
+    })))
 }
 
 /// Adds the currently valid certificates to `roots`, because a bundle may include expired ones. Fails if none is valid.

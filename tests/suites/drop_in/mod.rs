@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use almandine_tests::process::{Directory, Tool, build};
 
 /// Creates a symbolic link to the binary.
-fn link(dir: &Directory, name: &str) -> PathBuf {
+pub(crate) fn link(dir: &Directory, name: &str) -> PathBuf {
     let path = dir.path(name);
     std::os::unix::fs::symlink(build::almandine().canonicalize().unwrap(), &path).unwrap();
     path

@@ -5,3 +5,4 @@ mod certificates;
 mod clients;
 mod handshakes;
 mod replication;
+mod self_signed;

@@ -2,7 +2,8 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use rustls::pki_types::CertificateDer;
+use rustls::CertificateError;
+use rustls::pki_types::{CertificateDer, UnixTime};
 use x509_cert::Certificate;
 use x509_cert::der::Decode;
 use x509_cert::der::asn1::ObjectIdentifier;
@@ -10,7 +11,8 @@ use x509_cert::ext::pkix::name::GeneralName;
 use x509_cert::ext::pkix::{ExtendedKeyUsage, SubjectAltName};
 
 const COMMON_NAME: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.4.3");
-const CLIENT_AUTH: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.5.5.7.3.2");
+pub(crate) const SERVER_AUTH: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.5.5.7.3.1");
+pub(crate) const CLIENT_AUTH: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.5.5.7.3.2");
 /// The shortest and the longest time before its expiry at which a certificate is overdue for renewal.
 const OVERDUE: [Duration; 2] = [Duration::from_secs(300), Duration::from_secs(3 * 86_400)];
 
@@ -49,6 +51,42 @@ pub(crate) fn allows_client_auth(certificate: &CertificateDer<'_>) -> bool {
     let usage = parse(certificate).ok();
     let usage = usage.and_then(|it| it.tbs_certificate.get::<ExtendedKeyUsage>().ok()?);
     usage.is_none_or(|(_, usage)| usage.0.contains(&CLIENT_AUTH))
+}
+
+/// Whether the certificate names its own subject as its issuer.
+pub(crate) fn is_self_issued(certificate: &CertificateDer<'_>) -> bool {
+    parse(certificate).is_ok_and(|it| it.tbs_certificate.issuer == it.tbs_certificate.subject)
+}
+
+/// Checks that a peer may use the certificate at `now` for `purpose`, which is an extended key usage.
+pub(crate) fn check_use(
+    certificate: &CertificateDer<'_>,
+    purpose: ObjectIdentifier,
+    now: UnixTime,
+) -> Result<(), CertificateError> {
+    let fields = parse(certificate).map_err(|_| CertificateError::BadEncoding)?;
+    let fields = fields.tbs_certificate;
+    let [not_before, not_after] = [fields.validity.not_before, fields.validity.not_after]
+        .map(|it| UnixTime::since_unix_epoch(it.to_unix_duration()));
+    if now < not_before {
+        return Err(CertificateError::NotValidYetContext {
+            time: now,
+            not_before,
+        });
+    }
+    if now > not_after {
+        return Err(CertificateError::ExpiredContext {
+            time: now,
+            not_after,
+        });
+    }
+    match fields.get::<ExtendedKeyUsage>() {
+        Err(_) => Err(CertificateError::BadEncoding),
+        Ok(Some((_, usage))) if !usage.0.contains(&purpose) => {
+            Err(CertificateError::InvalidPurpose)
+        }
+        Ok(_) => Ok(()),
+    }
 }
 
 impl SubjectNames {

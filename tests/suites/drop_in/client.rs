@@ -1,6 +1,7 @@
 //! The binary as redis-cli.
 
 use almandine_storage::Rng;
+use almandine_tests::authority::CertificateAuthority;
 use almandine_tests::process::{Directory, Server, TestNode, Tool};
 
 use crate::operator::fixture::start_cluster;
@@ -48,11 +49,102 @@ fn a_truncated_pipe_runs_exactly_its_complete_requests() {
     let (cli, port) = (alias(&dir), node.address().port());
     let (input, mut rng) = (REQUEST.repeat(4000), Rng::new(almandine_tests::seed()));
     let mut total = 0;
-    for length in (0..10).map(|_| rng.below(input.len())).chain([input.len()]) {
-        let code = i32::from(!length.is_multiple_of(REQUEST.len()));
+    let last_bytes = input.len() - 3..=input.len();
+    for length in (0..10).map(|_| rng.below(input.len())).chain(last_bytes) {
+        // The last request does not need its final CRLF.
+        let code = i32::from((length + 2) % REQUEST.len() > 2);
         assert_eq!(run(&cli, port, "--pipe", &input[..length]).0, Some(code));
-        total += length / REQUEST.len();
+        total += (length + 2) / REQUEST.len();
         assert_eq!(run(&cli, port, "incrby n 0", "").1, format!("{total}\n"));
+    }
+}
+
+#[test]
+fn a_redirect_leads_from_a_unix_socket_to_a_port() {
+    let (cluster, dir) = (
+        start_cluster(2, 0, &["--unixsocket", "socket"]),
+        Directory::new(),
+    );
+    let cli = alias(&dir);
+    let home = cluster.call_ok(0, "CONFIG GET dir").elements().unwrap();
+    let line = format!("-c -s {}/socket incr", home[1].text().unwrap());
+    // These keys are on both shards.
+    for key in ["a", "b"] {
+        assert_eq!(
+            run(&cli, cluster.port(0), &format!("{line} {key}"), "").1,
+            "1\n"
+        );
+    }
+}
+
+#[test]
+#[ignore = "needs the redis-cli of Redis 8"]
+fn sockets_urls_and_certificates_act_as_in_redis_cli() {
+    let (authority, dir) = (CertificateAuthority::new(), Directory::new());
+    let socket = dir.path("socket").display().to_string();
+    let (node, tls) = authority.node(&[
+        "--unixsocket",
+        &socket,
+        "--tls-auth-clients",
+        "no",
+        "--requirepass",
+        "p",
+    ]);
+    // This port is held so that no other test's node gets it.
+    let unused = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let (port, wrong) = (node.address().port(), unused.local_addr().unwrap().port());
+    let url = format!("redis://default:p@127.0.0.1:{port}");
+    let clients = [
+        alias(&dir),
+        Tool::next_to(&Server::newest_redis(), "redis-cli"),
+    ];
+    assert_eq!(
+        run(&clients[0], port, "-a p -n 3 set db three", "").1,
+        "OK\n"
+    );
+    let unterminated = "*2\r\n$4\r\nECHO\r\n$1\r\nx";
+    for (line, input, expected) in [
+        (format!("-s {socket} -a p -n 3 get db"), "", "three\n"),
+        (
+            format!("-s {socket} -a p --pipe"),
+            unterminated,
+            "replies: 1\n",
+        ),
+        (
+            format!("-s {socket}.missing ping"),
+            "",
+            "No such file or directory\n",
+        ),
+        (
+            format!("-p {} --tls --insecure -a p ping", tls.port()),
+            "",
+            "PONG\n",
+        ),
+        (
+            format!("-a wrong --user other -n 1 -u {url}/3?timeout=5 get db"),
+            "",
+            "three\n",
+        ),
+        (format!("-n 3 -u {url}?timeout=5 get db"), "", "three\n"),
+        (
+            format!("-p {port} -a p -u redis://127.0.0.1/3 get db"),
+            "",
+            "three\n",
+        ),
+        (
+            format!(
+                "-u redis://other:wrong@127.0.0.1:{wrong}/1 -p {port} --user default -a p -n 3 get db"
+            ),
+            "",
+            "three\n",
+        ),
+    ] {
+        let [ours, theirs] = clients.each_ref().map(|it| run(it, wrong, &line, input));
+        assert_eq!(ours, theirs, "{line}");
+        assert!(
+            ours.1.ends_with(expected) || ours.2.ends_with(expected),
+            "{line}: {ours:?}"
+        );
     }
 }
 

@@ -82,7 +82,10 @@ const DEPENDENCIES: &[Dependency] = &[
         "parking_lot",
         &["node/journal/src/", "node/engine/src/", "node/src/actors/"],
     ),
-    dependency("percent_encoding", &["bin/admin/src/client/"]),
+    dependency(
+        "percent_encoding",
+        &["bin/admin/src/client/", "bin/admin/src/store/google.rs"],
+    ),
     dependency("rustyline", &["bin/admin/src/cli/prompt.rs"]),
     dependency("ratatui", &["bin/admin/src/top/"]),
     dependency("signal_hook", &["node/platform/src/"]),
@@ -283,6 +286,7 @@ const DEPENDENCIES: &[Dependency] = &[
     dependency(
         "socket2",
         &[
+            "bin/admin/src/client/",
             "node/src/actors/replication/primary/connection.rs",
             "node/platform/src/",
             "node/src/actors/connection/io_uring/",

@@ -5,6 +5,7 @@ use std::str::FromStr;
 
 use anyhow::{Context, Error, Result};
 
+pub(super) const DEFAULT_HOST: &str = "127.0.0.1";
 pub(super) const DEFAULT_PORT: u16 = 6379;
 
 /// A host name or IP address, and a port.
@@ -17,17 +18,17 @@ pub(crate) struct Address {
 impl Address {
     /// Parses an address in a reply from `sender`. An empty host stands for the sender's own.
     pub(crate) fn announced(text: &str, sender: &Address) -> Result<Address> {
-        Address::parse(text, &sender.host)
+        Address::parse(text, &sender.host, DEFAULT_PORT)
     }
 
-    fn parse(text: &str, default_host: &str) -> Result<Address> {
+    pub(super) fn parse(text: &str, default_host: &str, default_port: u16) -> Result<Address> {
         let (host, port) = match text.rsplit_once(':') {
             Some((host, port)) if !text.ends_with(']') => (host, Some(port)),
             None if text.bytes().all(|byte| byte.is_ascii_digit()) => ("", Some(text)),
             _ => (text, None),
         };
         let port = port
-            .map_or(Some(DEFAULT_PORT), |port| port.parse().ok())
+            .map_or(Some(default_port), |port| port.parse().ok())
             .with_context(|| format!("invalid port in '{text}'"))?;
         let host = match host.trim_matches(['[', ']']) {
             "" | "?" => default_host,
@@ -40,12 +41,21 @@ impl Address {
     }
 }
 
+impl Default for Address {
+    fn default() -> Address {
+        Address {
+            host: DEFAULT_HOST.to_owned(),
+            port: DEFAULT_PORT,
+        }
+    }
+}
+
 /// Accepts `host:port`, a host, or a local port.
 impl FromStr for Address {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Address> {
-        Address::parse(text, "127.0.0.1")
+        Address::parse(text, DEFAULT_HOST, DEFAULT_PORT)
     }
 }
 

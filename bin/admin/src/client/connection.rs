@@ -2,12 +2,13 @@
 
 use std::fmt;
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
-use std::net::TcpStream;
+use std::path::Path;
 use std::time::Duration;
 
 use almandine_protocol::{ReplyDecoder, Value, write_request};
 use almandine_tls::ClientTls;
 use anyhow::{Context, Error, Result, bail};
+use socket2::Socket;
 
 use super::transport::{Stage, Stream, Transport};
 use super::{Address, Fields};
@@ -47,7 +48,7 @@ impl std::error::Error for ErrorReply {}
 pub(crate) struct Connection {
     stream: BufReader<Box<dyn Stream>>,
     /// The socket under `stream`, for setting timeouts.
-    socket: TcpStream,
+    socket: Socket,
     address: Address,
     transport: Transport,
     stage: Stage,
@@ -74,7 +75,26 @@ impl Connection {
         tls: Option<ClientTls>,
         timeout: Duration,
     ) -> io::Result<Connection> {
+        Connection::open_without_login(address, None, tls, timeout)
+    }
+
+    /// Like [`Connection::open_ordinary`], but over a Unix socket.
+    pub(crate) fn open_unix(
+        path: &Path,
+        tls: Option<ClientTls>,
+        timeout: Duration,
+    ) -> io::Result<Connection> {
+        Connection::open_without_login(&Address::default(), Some(path), tls, timeout)
+    }
+
+    fn open_without_login(
+        address: &Address,
+        unix_socket: Option<&Path>,
+        tls: Option<ClientTls>,
+        timeout: Duration,
+    ) -> io::Result<Connection> {
         let transport = Transport {
+            unix_socket: unix_socket.map(Path::to_owned),
             tls,
             timeout,
             is_other_server: false,
@@ -117,7 +137,7 @@ impl Connection {
             Value::Error(text) => Err(Error::new(ErrorReply(
                 String::from_utf8_lossy(&text).into_owned(),
             ))
-            .context(format!("{} replied", self.address))),
+            .context(format!("{} replied", self.name()))),
             reply => Ok(reply),
         }
     }
@@ -127,7 +147,7 @@ impl Connection {
         self.call(args)?.text().with_context(|| {
             format!(
                 "{} sent an unexpected reply to {}",
-                self.address,
+                self.name(),
                 args.join(" ")
             )
         })
@@ -143,7 +163,7 @@ impl Connection {
         let reply = self.call(&["CONFIG", "GET", name])?;
         super::field(&reply, name)
             .and_then(Value::text)
-            .with_context(|| format!("{} has no parameter {name}", self.address))
+            .with_context(|| format!("{} has no parameter {name}", self.name()))
     }
 
     /// Runs encoded requests, and reads the replies after every `window_bytes`. They may be error replies.
@@ -262,7 +282,7 @@ impl Connection {
                 }
                 Ok(Err(_)) => bail!(
                     "{}: the reply is not RESP; check the port and the TLS flags",
-                    self.address
+                    self.name()
                 ),
                 Err(error) => return Err(self.describe(&error)),
             }
@@ -281,6 +301,10 @@ impl Connection {
     pub(crate) fn is_readable(&mut self) -> bool {
         use ErrorKind::{Interrupted, TimedOut, WouldBlock};
         !matches!(self.stream.fill_buf(), Err(error) if matches!(error.kind(), WouldBlock | TimedOut | Interrupted))
+    }
+
+    fn name(&self) -> String {
+        self.transport.name(&self.address)
     }
 
     fn describe(&self, error: &io::Error) -> Error {

@@ -33,6 +33,11 @@ impl UrlOptions {
 
 impl Endpoint {
     pub(super) fn parse(text: &str) -> Result<Endpoint> {
+        Endpoint::parse_with_default(text, &Address::default())
+    }
+
+    /// Takes a missing host or port from `default`.
+    pub(crate) fn parse_with_default(text: &str, default: &Address) -> Result<Endpoint> {
         let (mut hosts, mut options) = (text.trim(), UrlOptions::default());
         if let Some((scheme, rest)) = hosts.split_once("://") {
             options.uses_tls = match scheme.to_ascii_lowercase().as_str() {
@@ -67,7 +72,7 @@ impl Endpoint {
         );
         let addresses = hosts
             .split(',')
-            .map(|it| it.trim().parse())
+            .map(|it| Address::parse(it.trim(), &default.host, default.port))
             .collect::<Result<_>>();
         Ok(Endpoint {
             addresses: addresses.map_err(|_| anyhow!("invalid port; give HOST:PORT"))?,

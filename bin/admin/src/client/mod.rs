@@ -106,7 +106,7 @@ impl Target {
             );
         }
         let Some(first) = self.node.first() else {
-            let host = self.host.as_deref().unwrap_or("127.0.0.1");
+            let host = self.host.as_deref().unwrap_or(address::DEFAULT_HOST);
             ensure!(!host.trim().is_empty(), "the host is empty");
             return Endpoint::parse(&format!(
                 "[{host}]:{}",
@@ -149,6 +149,7 @@ impl Target {
             is_seed_default,
             other_failures: Vec::new(),
             transport: Transport {
+                unix_socket: None,
                 tls: self.tls(&options, environment)?,
                 timeout: Duration::from_secs(self.connect_timeout),
                 is_other_server: self.is_other_server,

@@ -2,10 +2,12 @@
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use almandine_tls::ClientTls;
 use anyhow::{Error, anyhow};
+use socket2::{Domain, SockAddr, Socket, Type};
 
 use super::Address;
 
@@ -14,9 +16,13 @@ pub(super) trait Stream: Read + Write + Send {}
 impl<S: Read + Write + Send> Stream for S {}
 
 /// Parts of the errors of rustls, and their causes. `--` stands for the prefix of the flags.
-const TLS_CAUSES: [(&str, &str); 8] = [
+const TLS_CAUSES: [(&str, &str); 9] = [
     ("UnknownIssuer", "give its CA with --cacert"),
     ("BadSignature", "give its CA with --cacert"),
+    (
+        "CaUsedAsEndEntity",
+        "give its self-signed certificate with --cacert",
+    ),
     ("CertificateRequired", "pass --cert and --key"),
     (
         "alert: CertificateExpired",
@@ -37,6 +43,8 @@ const TLS_CAUSES: [(&str, &str); 8] = [
 /// The way to the nodes of one deployment, below authentication.
 #[derive(Clone)]
 pub(super) struct Transport {
+    /// Replaces the address of the node.
+    pub(super) unix_socket: Option<PathBuf>,
     pub(super) tls: Option<ClientTls>,
     /// How long a node may take to accept a connection.
     pub(super) timeout: Duration,
@@ -46,13 +54,8 @@ pub(super) struct Transport {
 
 impl Transport {
     /// Returns the stream, and the socket under it.
-    pub(super) fn open(&self, address: &Address) -> io::Result<(Box<dyn Stream>, TcpStream)> {
-        let mut result = Err(io::Error::other("the name has no address"));
-        for resolved in (address.host.as_str(), address.port).to_socket_addrs()? {
-            result = result.or_else(|_| TcpStream::connect_timeout(&resolved, self.timeout));
-        }
-        let socket = result?;
-        socket.set_nodelay(true)?;
+    pub(super) fn open(&self, address: &Address) -> io::Result<(Box<dyn Stream>, Socket)> {
+        let socket = self.connect(address)?;
         socket.set_read_timeout(Some(self.timeout))?;
         socket.set_write_timeout(Some(self.timeout))?;
         let stream: Box<dyn Stream> = match &self.tls {
@@ -62,9 +65,34 @@ impl Transport {
         Ok((stream, socket))
     }
 
+    fn connect(&self, address: &Address) -> io::Result<Socket> {
+        if let Some(path) = &self.unix_socket {
+            let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
+            // This also limits the wait for a listener whose backlog is full.
+            socket.set_write_timeout(Some(self.timeout))?;
+            socket.connect(&SockAddr::unix(path)?)?;
+            return Ok(socket);
+        }
+        let mut result = Err(io::Error::other("the name has no address"));
+        for resolved in (address.host.as_str(), address.port).to_socket_addrs()? {
+            result = result.or_else(|_| TcpStream::connect_timeout(&resolved, self.timeout));
+        }
+        let socket = result?;
+        socket.set_nodelay(true)?;
+        Ok(socket.into())
+    }
+
+    /// Returns what messages call the node at `address`.
+    pub(super) fn name(&self, address: &Address) -> String {
+        match &self.unix_socket {
+            Some(path) => path.display().to_string(),
+            None => address.to_string(),
+        }
+    }
+
     /// Describes a failed read or write.
     pub(super) fn describe(&self, address: &Address, error: &io::Error, stage: Stage) -> Error {
-        let text = error.to_string();
+        let (address, text) = (self.name(address), error.to_string());
         if let Some((_, cause)) = TLS_CAUSES.iter().find(|(part, _)| text.contains(part)) {
             return anyhow!("{address}: {text}; {}", self.with_flags(cause));
         }
@@ -95,7 +123,11 @@ impl Transport {
             [0x15, 0x03, ..] => "a TLS port; pass --tls or --cacert",
             _ => return Ok(()),
         };
-        Err(anyhow!("{address} is {}", self.with_flags(cause)))
+        Err(anyhow!(
+            "{} is {}",
+            self.name(address),
+            self.with_flags(cause)
+        ))
     }
 
     fn with_flags(&self, advice: &str) -> String {

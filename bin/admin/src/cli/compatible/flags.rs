@@ -6,11 +6,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use almandine_catalog::{REDIS_VERSION, VERSION};
-use anyhow::Result;
-use clap::ArgAction;
+use anyhow::{Context, Result};
+use clap::{ArgAction, ArgMatches, FromArgMatches};
 
 use super::style::Style;
-use crate::client::Endpoint;
+use crate::client::{Address, Endpoint};
 
 /// Almandine's client, with the common flags of redis-cli
 #[derive(clap::Parser)]
@@ -23,13 +23,16 @@ pub(super) struct Flags {
     pub(super) command: Vec<OsString>,
     /// The node's host [default: 127.0.0.1]
     #[arg(short)]
-    pub(super) host: Option<String>,
+    host: Option<String>,
     /// The node's port [default: 6379]
     #[arg(short)]
-    pub(super) port: Option<u16>,
-    /// A redis:// or rediss:// URL. Other flags override its parts
+    port: Option<u16>,
+    /// The node's Unix socket, in place of its host and port
+    #[arg(short)]
+    pub(super) socket: Option<PathBuf>,
+    /// A redis:// or rediss:// URL. Its parts override the flags before it, and its query is ignored
     #[arg(short, long)]
-    pub(super) url: Option<Endpoint>,
+    url: Option<String>,
     /// Password [default: $VALKEYCLI_AUTH or $REDISCLI_AUTH]
     #[arg(short = 'a', long, allow_hyphen_values = true)]
     pub(super) pass: Option<String>,
@@ -57,6 +60,9 @@ pub(super) struct Flags {
     /// Connect with TLS
     #[arg(long)]
     pub(super) tls: bool,
+    /// Accept any certificate from the server
+    #[arg(long)]
+    pub(super) insecure: bool,
     /// Trusted CA certificates [default: those of the system]
     #[arg(long)]
     pub(super) cacert: Option<String>,
@@ -123,7 +129,51 @@ fn seconds(text: &str) -> Result<Duration> {
     Ok(Duration::try_from_secs_f64(text.parse()?)?)
 }
 
+/// Removes the query, which holds the options of client libraries. A password may contain the same characters.
+fn without_query(url: &str) -> &str {
+    let host = url.rfind('@').unwrap_or(0);
+    url[host..]
+        .find(['?', '#'])
+        .map_or(url, |at| &url[..host + at])
+}
+
 impl Flags {
+    /// Reads the flags, and merges the URL into them. As in redis-cli, the later of two values wins.
+    pub(super) fn new(matches: &ArgMatches) -> Result<Flags> {
+        let mut flags = Flags::from_arg_matches(matches)?;
+        let Some(url) = &flags.url else {
+            return Ok(flags);
+        };
+        let Endpoint { addresses, options } =
+            Endpoint::parse_with_default(without_query(url), &flags.address()).context("-u")?;
+        let yields = |flag: &str| matches.index_of(flag) < matches.index_of("url");
+        for (name, flag, part) in [
+            ("host", &mut flags.host, Some(addresses[0].host.clone())),
+            ("user", &mut flags.user, options.user),
+            ("pass", &mut flags.pass, options.password),
+        ] {
+            if part.is_some() && yields(name) {
+                *flag = part;
+            }
+        }
+        if yields("port") {
+            flags.port = Some(addresses[0].port);
+        }
+        if yields("db") {
+            flags.db = options.db.or(flags.db);
+        }
+        flags.tls |= options.uses_tls;
+        Ok(flags)
+    }
+
+    pub(super) fn address(&self) -> Address {
+        let default = Address::default();
+        Address {
+            host: self.host.clone().unwrap_or(default.host),
+            port: self.port.unwrap_or(default.port),
+        }
+    }
+
     pub(super) fn style(&self) -> Style {
         if self.csv {
             Style::Csv

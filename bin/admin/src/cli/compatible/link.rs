@@ -1,6 +1,7 @@
 //! A connection with redis-cli's rules: a failed login is only reported, and redirects are followed only with `-c`.
 
 use std::env;
+use std::path::Path;
 use std::time::Duration;
 
 use almandine_protocol::Value;
@@ -20,6 +21,8 @@ const PASSWORD_WARNING: &str = "Warning: Using a password with '-a' or '-u' opti
 pub(super) struct Link<'a> {
     flags: &'a Flags,
     address: Address,
+    /// Replaces `address` until a redirect.
+    socket: Option<&'a Path>,
     tls: Option<ClientTls>,
     /// The AUTH and HELLO commands that a new connection starts with.
     login: Vec<Words>,
@@ -32,13 +35,7 @@ pub(super) struct Link<'a> {
 
 impl<'a> Link<'a> {
     pub(super) fn open(flags: &'a Flags) -> Result<Self> {
-        let (mut address, url) = match &flags.url {
-            Some(url) => (url.addresses[0].clone(), url.options.clone()),
-            None => ("127.0.0.1".parse()?, Default::default()),
-        };
-        address.host = flags.host.clone().unwrap_or(address.host);
-        address.port = flags.port.unwrap_or(address.port);
-        let password = flags.pass.clone().or(url.password);
+        let password = flags.pass.clone();
         if password.is_some() && !flags.no_auth_warning {
             output::notice(PASSWORD_WARNING);
         }
@@ -48,11 +45,7 @@ impl<'a> Link<'a> {
                 .ok()
         };
         let auth = password.or_else(inherited).map(|password| {
-            let words = [
-                Some("AUTH".to_owned()),
-                flags.user.clone().or(url.user),
-                Some(password),
-            ];
+            let words = [Some("AUTH".to_owned()), flags.user.clone(), Some(password)];
             Words(words.into_iter().flatten().map(Vec::from).collect())
         });
         let hello = flags.resp3.then(|| Words(vec!["HELLO".into(), "3".into()]));
@@ -60,13 +53,17 @@ impl<'a> Link<'a> {
             ca: flags.cacert.as_deref(),
             identity: flags.cert.as_deref().zip(flags.key.as_deref()),
         };
-        let tls = (flags.tls || url.uses_tls).then(|| ClientTls::load(files, flags.sni.as_deref()));
+        let tls = flags.tls.then(|| match flags.insecure {
+            true => ClientTls::load_insecure(files, flags.sni.as_deref()),
+            false => ClientTls::load(files, flags.sni.as_deref()),
+        });
         let mut link = Link {
             flags,
-            address,
+            address: flags.address(),
+            socket: flags.socket.as_deref(),
             tls: tls.transpose()?,
             login: auth.into_iter().chain(hello).collect(),
-            db: flags.db.or(url.db).unwrap_or(0).to_string(),
+            db: flags.db.unwrap_or(0).to_string(),
             is_queueing: false,
             is_watching: false,
             connection: None,
@@ -79,11 +76,18 @@ impl<'a> Link<'a> {
         self.is_queueing
     }
 
+    fn node(&self) -> String {
+        match self.socket {
+            Some(path) => path.display().to_string(),
+            None => self.address.to_string(),
+        }
+    }
+
     pub(super) fn label(&self) -> String {
         let transaction = if self.is_queueing { "(TX)" } else { "" };
         match self.db.as_str() {
-            "0" => format!("{}{transaction}", self.address),
-            db => format!("{}[{db}]{transaction}", self.address),
+            "0" => format!("{}{transaction}", self.node()),
+            db => format!("{}[{db}]{transaction}", self.node()),
         }
     }
 
@@ -106,12 +110,15 @@ impl<'a> Link<'a> {
             .timeout
             .filter(|it| !it.is_zero())
             .unwrap_or(CONNECT_TIMEOUT);
-        let mut connection = Connection::open_ordinary(&self.address, self.tls.clone(), timeout)
-            .map_err(|error| {
-                let text = error.to_string();
-                let reason = text.split(" (os error").next().unwrap_or_default();
-                anyhow!("Could not connect to Redis at {}: {reason}", self.address)
-            })?;
+        let opened = match self.socket {
+            Some(path) => Connection::open_unix(path, self.tls.clone(), timeout),
+            None => Connection::open_ordinary(&self.address, self.tls.clone(), timeout),
+        };
+        let mut connection = opened.map_err(|error| {
+            let text = error.to_string();
+            let reason = text.split(" (os error").next().unwrap_or_default();
+            anyhow!("Could not connect to Redis at {}: {reason}", self.node())
+        })?;
         connection.clear_timeout()?;
         for words in &self.login {
             connection.request(&words.0)?;
@@ -144,7 +151,7 @@ impl<'a> Link<'a> {
             match Vec::from_iter(error.split(' '))[..] {
                 [code @ ("MOVED" | "ASK"), slot, address] if may_move => {
                     self.address = Address::announced(address, &self.address)?;
-                    self.connection = None;
+                    (self.socket, self.connection) = (None, None);
                     if self.flags.command.is_empty() {
                         output::line(format_args!(
                             "-> Redirected to slot [{slot}] located at {}",

@@ -13,7 +13,7 @@ use std::{fs, thread};
 
 use almandine_catalog::params::conf;
 use anyhow::{Context, Result, bail, ensure};
-use clap::Parser;
+use clap::CommandFactory;
 
 use self::flags::Flags;
 use self::link::{Link, error_text};
@@ -25,13 +25,14 @@ use crate::output;
 
 /// Acts as redis-cli, with the arguments of this process.
 pub fn redis_cli() -> ExitCode {
-    let flags = match Flags::try_parse() {
-        Ok(flags) => flags,
+    let matches = match Flags::command().try_get_matches() {
+        Ok(matches) => matches,
         Err(error) => {
             return ExitCode::from(u8::from(error.print().is_err() || error.use_stderr()));
         }
     };
-    run(&flags).unwrap_or_else(|error| {
+    let result = Flags::new(&matches).and_then(|flags| run(&flags));
+    result.unwrap_or_else(|error| {
         // A reader such as `head` may close the pipe early.
         if error.downcast_ref().map(io::Error::kind) != Some(ErrorKind::BrokenPipe) {
             output::notice(format_args!("{error:#}"));

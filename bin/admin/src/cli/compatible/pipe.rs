@@ -1,11 +1,11 @@
 //! `--pipe`: loads requests from standard input.
 
-use std::io::{self, BufRead, BufReader};
+use std::io::{self, BufRead, BufReader, Read};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use almandine_catalog::params::conf;
-use almandine_protocol::{ReplyDecoder, Value, write_request};
+use almandine_protocol::write_request;
 use anyhow::{Context, Result, ensure};
 
 use super::link::error_text;
@@ -16,6 +16,8 @@ use crate::output;
 
 /// Fits in the socket buffers, so a write cannot block on a node that waits for its replies to be read.
 const WINDOW_BYTES: usize = 32 * 1024;
+/// Longer than the line that holds any length.
+const LENGTH_LINE_MAX: u64 = 32;
 
 #[derive(Default)]
 struct Pipeline {
@@ -74,7 +76,7 @@ pub(super) fn run(connection: &mut Connection, timeout: Duration) -> Result<Exit
 
 /// Returns the next request in RESP, or no bytes for an empty one.
 fn read_request(input: &mut impl BufRead) -> Result<Vec<u8>> {
-    let words = Words(read_words(input)?.context("the next one is malformed")?);
+    let words = Words(read_words(input)?.context("the next one is malformed or incomplete")?);
     words.check_supported()?;
     ensure!(!words.is_any(STREAMING), "the next command never ends");
     let mut request = Vec::new();
@@ -90,16 +92,33 @@ fn read_words(input: &mut impl BufRead) -> io::Result<Option<Vec<Vec<u8>>>> {
         input.read_until(b'\n', &mut line)?;
         return Ok(conf::split(&line).ok());
     }
-    let mut decoder = ReplyDecoder::default();
-    let word = |value| match value {
-        Value::Bulk(word) => Some(word),
-        _ => None,
+    let Some(count) = read_length(input, '*')? else {
+        return Ok(None);
     };
-    loop {
-        match decoder.read(input)? {
-            Ok(None) => {}
-            Ok(Some(Value::Array(all))) => return Ok(all.into_iter().map(word).collect()),
-            _ => return Ok(None),
-        }
-    }
+    (0..count).map(|_| read_bulk(input)).collect()
+}
+
+fn read_length(input: &mut impl BufRead, marker: char) -> io::Result<Option<u64>> {
+    let mut line = Vec::new();
+    input.take(LENGTH_LINE_MAX).read_until(b'\n', &mut line)?;
+    let line = String::from_utf8_lossy(&line);
+    let digits = line
+        .strip_prefix(marker)
+        .and_then(|it| it.strip_suffix("\r\n"));
+    Ok(digits.and_then(|it| it.parse().ok()))
+}
+
+/// Shells and editors trim or change the last line ending of a file, so the input may end without all of it.
+fn read_bulk(input: &mut impl BufRead) -> io::Result<Option<Vec<u8>>> {
+    let Some(length) = read_length(input, '$')? else {
+        return Ok(None);
+    };
+    let mut word = Vec::new();
+    input
+        .take(length.saturating_add(2))
+        .read_to_end(&mut word)?;
+    let length = usize::try_from(length).unwrap_or(usize::MAX);
+    let is_complete = matches!(word.get(length..), Some(b"\r\n" | b"\r" | b"\n" | b""));
+    word.truncate(length);
+    Ok(is_complete.then_some(word))
 }

@@ -23,6 +23,8 @@ pub(crate) struct State {
     pub(crate) unanswered: Vec<(&'static str, &'static str)>,
     /// The number of names in all listings.
     pub(crate) listed: usize,
+    /// The values of the `Authorization` header in all requests.
+    pub(crate) authorizations: BTreeSet<String>,
     uploads: BTreeMap<String, BTreeMap<u32, Vec<u8>>>,
 }
 
@@ -51,6 +53,10 @@ impl MockBucket {
         }
     }
 
+    pub(crate) fn address(&self) -> SocketAddr {
+        self.address
+    }
+
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().expect("no request has panicked")
     }
@@ -75,15 +81,15 @@ impl MockBucket {
     }
 }
 
-struct Request {
+pub(super) struct Request {
     method: String,
-    url: String,
+    pub(super) url: String,
     headers: Vec<String>,
-    body: Vec<u8>,
+    pub(super) body: Vec<u8>,
 }
 
 impl Request {
-    fn read(reader: &mut BufReader<&TcpStream>) -> Option<Request> {
+    pub(super) fn read(reader: &mut BufReader<&TcpStream>) -> Option<Request> {
         let mut lines = reader.lines().map_while(Result::ok);
         let first = lines.next()?;
         let mut words = first.split(' ');
@@ -105,7 +111,7 @@ impl Request {
         Some(request)
     }
 
-    fn header(&self, prefix: &str) -> Option<&str> {
+    pub(super) fn header(&self, prefix: &str) -> Option<&str> {
         self.headers
             .iter()
             .find_map(|line| line.strip_prefix(prefix))
@@ -123,6 +129,8 @@ fn serve(mut stream: &TcpStream, state: &Mutex<State>) -> Option<()> {
     loop {
         let request = Request::read(&mut reader)?;
         let mut state = state.lock().ok()?;
+        let authorization = request.header("authorization: ").unwrap_or_default();
+        state.authorizations.insert(authorization.to_owned());
         let (mut status, mut body) = state.apply(&request)?;
         let is_lost =
             |&(method, text): &(&str, &str)| request.method == method && request.url.contains(text);

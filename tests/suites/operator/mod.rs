@@ -3,6 +3,7 @@
 mod access;
 mod backup;
 mod cli;
+mod cloud_identities;
 pub(crate) mod fixture;
 mod healing;
 mod health;

@@ -11,6 +11,8 @@ use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::{BackoffConfig, Error, ObjectStore, RetryConfig};
 
+use super::google::with_external_account;
+
 pub(super) const RETRY: RetryConfig = RetryConfig {
     backoff: BackoffConfig {
         init_backoff: Duration::from_millis(100),
@@ -72,6 +74,7 @@ pub(super) fn connect(scheme: &str, bucket: &str) -> Result<Client> {
     let initial: Arc<dyn ObjectStore> = match scheme {
         "s3" => {
             let builder = with_profile(AmazonS3Builder::from_env())?.with_bucket_name(bucket);
+            check_aws_identity(&builder)?;
             let builder = s3.insert(builder.with_allow_http(true).with_retry(RETRY));
             Arc::new(builder.clone().build()?)
         }
@@ -80,7 +83,7 @@ pub(super) fn connect(scheme: &str, bucket: &str) -> Result<Client> {
             Arc::new(builder.with_allow_http(true).with_retry(RETRY).build()?)
         }
         _ => Arc::new(
-            GoogleCloudStorageBuilder::from_env()
+            with_external_account(GoogleCloudStorageBuilder::from_env())?
                 .with_bucket_name(bucket)
                 .with_retry(RETRY)
                 .build()?,
@@ -117,6 +120,34 @@ fn check_environment() -> Result<()> {
         {
             bail!("{name} must start with http:// or https://");
         }
+    }
+    Ok(())
+}
+
+/// Rejects an incomplete identity, which the library would skip, and act as the container or the instance instead.
+fn check_aws_identity(builder: &AmazonS3Builder) -> Result<()> {
+    use AmazonS3ConfigKey::{
+        AccessKeyId, ContainerAuthorizationTokenFile, ContainerCredentialsFullUri,
+        ContainerCredentialsRelativeUri, RoleArn, WebIdentityTokenFile,
+    };
+    let has = |key| {
+        builder
+            .get_config_value(&key)
+            .is_some_and(|it| !it.is_empty())
+    };
+    if has(AccessKeyId) {
+        return Ok(());
+    }
+    if has(WebIdentityTokenFile) {
+        ensure!(
+            has(RoleArn),
+            "AWS_WEB_IDENTITY_TOKEN_FILE needs AWS_ROLE_ARN"
+        );
+    } else if has(ContainerCredentialsFullUri) && !has(ContainerCredentialsRelativeUri) {
+        ensure!(
+            has(ContainerAuthorizationTokenFile),
+            "AWS_CONTAINER_CREDENTIALS_FULL_URI needs AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE; put the token in a file, or use `aws configure export-credentials --format env`"
+        );
     }
     Ok(())
 }

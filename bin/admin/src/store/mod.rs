@@ -2,6 +2,7 @@
 
 mod bucket;
 mod cloud;
+mod google;
 mod local;
 mod transfer;
 

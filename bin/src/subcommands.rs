@@ -88,6 +88,11 @@ pub(crate) fn dispatch(args: &[OsString]) -> Option<ExitCode> {
         ));
         return None;
     }
+    if word == "check"
+        && let Some(code) = check::run_for_flags(&args[1..])
+    {
+        return Some(code);
+    }
     if args == ["help"] {
         // In the long help, hundreds of parameters scroll the subcommands off the screen.
         let printed = cli::command().print_help();

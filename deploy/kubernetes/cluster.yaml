@@ -76,7 +76,7 @@ metadata:
   labels: {app.kubernetes.io/name: almandine-cluster}
   annotations:
     almandine/fixed-values: cluster
-    almandine/pod-checksum: "d5e01500d191b5722eb610e0ed062e4cc5a6ada5cf7723e17ddfdfc476897b00"
+    almandine/pod-checksum: "4e8ca9e5acd13253cfdecd9ce91a21aa95509ab5b8d01e07c525a8a0131020ba"
 spec:
   serviceName: almandine-cluster-nodes
   replicas: 6
@@ -175,8 +175,9 @@ spec:
             failureThreshold: 6
             # A stuck node must not wait for the deployment to become healthy.
             terminationGracePeriodSeconds: 10
+          # A restarted replica holds up a rolling update until another pod may stop. The primary keeps the Services reachable.
           readinessProbe:
-            httpGet: {path: /readyz, port: http}
+            httpGet: {path: "/readyz?route", port: http}
             periodSeconds: 2
             timeoutSeconds: 2
             # Takes the role of minReadySeconds, which Kubernetes before 1.34 ignores for Parallel pods.
@@ -209,7 +210,10 @@ spec:
         - {name: auth, secret: {secretName: "almandine-cluster"}}
         - {name: tmp, emptyDir: {}}
   volumeClaimTemplates:
-    - metadata: {name: data}
+    # The API server adds the type, and Argo CD would report it as a difference.
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata: {name: data}
       spec:
         accessModes: [ReadWriteOnce]
         resources: {requests: {storage: "10Gi"}}

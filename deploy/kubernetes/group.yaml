@@ -77,7 +77,7 @@ metadata:
   labels: {app.kubernetes.io/name: almandine}
   annotations:
     almandine/fixed-values: group mymaster
-    almandine/pod-checksum: "395379ec2049aba8c306e9b352ee7da3eafd0f1720ced5add949e19cbbb0a8a3"
+    almandine/pod-checksum: "11760d150a9195385e102f082d36092bbb5d8c4d9515d69dcb30a02b7967366f"
 spec:
   serviceName: almandine-nodes
   replicas: 3
@@ -177,8 +177,9 @@ spec:
             failureThreshold: 6
             # A stuck node must not wait for the deployment to become healthy.
             terminationGracePeriodSeconds: 10
+          # A restarted replica holds up a rolling update until another pod may stop. The primary keeps the Services reachable.
           readinessProbe:
-            httpGet: {path: /readyz, port: http}
+            httpGet: {path: "/readyz?route", port: http}
             periodSeconds: 2
             timeoutSeconds: 2
             # Takes the role of minReadySeconds, which Kubernetes before 1.34 ignores for Parallel pods.
@@ -211,7 +212,10 @@ spec:
         - {name: auth, secret: {secretName: "almandine"}}
         - {name: tmp, emptyDir: {}}
   volumeClaimTemplates:
-    - metadata: {name: data}
+    # The API server adds the type, and Argo CD would report it as a difference.
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata: {name: data}
       spec:
         accessModes: [ReadWriteOnce]
         resources: {requests: {storage: "10Gi"}}

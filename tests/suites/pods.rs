@@ -17,7 +17,9 @@ const OPTIONS: &str = "tls.existingSecret=tls,auth.existingSecret=auth,serviceMo
     standby.user=site,standby.existingSecret=site,standby.sentinelPasswordKey=sentinel,\
     standby.tls.existingSecret=site-tls,standby.tls.clientCertificate=true,\
     serviceMonitor.labels.a=b,backup.destination=s3://b/p,\
-    backup.existingSecret=cloud,backup.serviceAccountName=backup,backup.podLabels.a=b,backup.podAnnotations.a=b";
+    backup.existingSecret=cloud,backup.serviceAccountName=backup,backup.podLabels.a=b,backup.podAnnotations.a=b,\
+    backup.extraVolumes[0].name=ca,backup.extraVolumes[0].secret.secretName=ca,\
+    backup.extraVolumeMounts[0].name=ca,backup.extraVolumeMounts[0].mountPath=/ca";
 const EXTERNAL: &str = "mode=cluster,cluster.replicas=0,external.addresses[0].ipv4=203.0.113.1,\
     external.addresses[1].ipv6=2001:db8::1,external.addresses[1].annotations.a=b,\
     external.addresses[2].ipv4=203.0.113.1,external.addresses[2].port=7002";
@@ -339,6 +341,119 @@ fn a_node_accepts_the_external_address_and_the_backup_of_the_chart() {
     );
 }
 
+#[test]
+#[ignore = "needs Helm"]
+fn maxmemory_leaves_room_below_the_limit() {
+    let chart = Chart::find();
+    for (request, limit, mebibytes) in [
+        ("3Gi", "3Gi", Some(2048)),
+        ("null", "1.5Gi", Some(1024)),
+        ("300Mi", "314572800", Some(100)),
+        ("128Mi", "128Mi", Some(16)),
+        ("1G", "2G", None),
+        ("1Gi", "null", None),
+    ] {
+        let values = format!("resources.requests.memory={request},resources.limits.memory={limit}");
+        let manifest = chart.render(&values);
+        let pod = &manifest.one("StatefulSet")["spec"]["template"]["spec"];
+        let mut variables = pod["containers"][0]["env"].as_array().into_iter().flatten();
+        let variable = variables.find(|it| it["name"] == "ALMANDINE_MAXMEMORY");
+        let variable = variable.expect("the variable");
+        match mebibytes {
+            Some(size) => assert_eq!(variable["value"], u64::to_string(&(size << 20)), "{values}"),
+            None => assert_eq!(
+                variable["valueFrom"]["resourceFieldRef"]["resource"],
+                "requests.memory"
+            ),
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs Helm"]
+fn the_first_hook_checks_the_parameters_without_their_files() {
+    let chart = Chart::find();
+    let check = |values: &str| {
+        let manifest = chart.render(&format!("{OPTIONS},config.aclfile=/acl/users,{values}"));
+        let job = manifest.named("Job", "almandine-check").expect("the Job");
+        let args = args_of(&job["spec"]["template"]);
+        Tool::almandine().args(args).run(b"")
+    };
+    for mode in MODES {
+        check(&format!("mode={mode}")).success();
+    }
+    let output = check("config.maxmemory-policy=lru");
+    assert!(
+        !output.succeeded() && output.err.contains("allkeys-lru"),
+        "{output:?}"
+    );
+    let older = chart.render("image.tag=0.8.4");
+    assert!(older.named("Job", "almandine-check").is_none());
+}
+
+#[test]
+#[ignore = "needs Helm"]
+fn the_first_hook_refuses_to_lower_maxmemory_below_the_data() {
+    let (chart, node) = (Chart::find(), TestNode::start_with(&[]));
+    let containers = |values: &str| {
+        let manifest = chart.render(&format!(
+            "mode=standalone,resources.limits.memory=216Mi,{values}"
+        ));
+        let job = manifest.named("Job", "almandine-check").expect("the Job");
+        job["spec"]["template"]["spec"]["containers"].clone()
+    };
+    assert!(containers("config.maxmemory=16mb")[1].is_null());
+    let (args, address) = (
+        &containers("hooks.check=true")[1]["args"],
+        node.address().to_string(),
+    );
+    let check = || {
+        let words = [0, 1].map(|at| args[at].as_str().expect("an argument"));
+        Tool::almandine()
+            .args(words)
+            .args(["--node", &address])
+            .run(b"")
+    };
+    let send = |line: &[u8]| {
+        Tool::almandine()
+            .args(["cli", "-n", &address])
+            .run(line)
+            .success()
+    };
+    assert!(check().success().contains("can restart"));
+    send(b"SETRANGE large 20000000 x");
+    let output = check();
+    assert!(
+        !output.succeeded() && output.err.contains("config.maxmemory"),
+        "{output:?}"
+    );
+    send(b"CONFIG SET maxmemory 16mb");
+    assert!(check().success().contains("can restart"));
+    send(b"CONFIG SET maxmemory 0 requirepass other");
+    let output = check();
+    assert!(
+        output.succeeded() && output.err.contains("No node was checked"),
+        "{output:?}"
+    );
+}
+
+#[test]
+#[ignore = "needs Helm"]
+fn the_chart_adapts_to_openshift_and_argo_cd() {
+    let chart = Chart::find();
+    let render = |flags: &[&str]| {
+        chart
+            .helm(&[&["template", "--set", OPTIONS], flags].concat())
+            .success()
+    };
+    let openshift = "--api-versions=security.openshift.io/v1";
+    assert!(!render(&[openshift]).contains("65532"));
+    assert!(render(&[openshift, "--set=podSecurityContext.fsGroup=7"]).contains("fsGroup: 7"));
+    let plain = render(&[openshift, "--set=openShift=false"]);
+    assert!(plain.contains("runAsUser: 65532") && plain.contains("kind: PersistentVolumeClaim"));
+    assert!(plain.contains("mountPath: /ca"));
+}
+
 fn run_release(values: &str, steps: &[Step]) {
     let plan = Plan {
         values: values.to_owned(),
@@ -362,6 +477,7 @@ fn a_group_keeps_its_writes_through_restarts_and_scaling() {
             Step::Scale("group.replicas=4"),
             Step::Rollback,
             Step::StopWhileDegraded,
+            Step::RestartWhileDegraded,
             Step::Scale("group.replicas=3"),
             Step::Outage,
         ],

@@ -14,29 +14,40 @@ use super::warn;
 use crate::cli::{self, EarlyExit, StartupConfig};
 use crate::{sentinel_conf, startup};
 
+/// How much of a configuration is checked. Each scope includes the previous ones.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Scope {
+    Parameters,
+    Files,
+    Dataset,
+}
+
 pub(super) fn check_file(path: &Path, loads_data: bool) -> Result<String, String> {
     // The prefix keeps the name from being parsed as a flag.
     match cli::parse(iter::once("--check-config".into()).chain([Path::new(".").join(path).into()]))
     {
-        Ok(config) => check(path, config, loads_data),
+        Ok(config) if loads_data => check(path, config, Scope::Dataset),
+        Ok(config) => check(path, config, Scope::Files),
         Err(EarlyExit::Configuration(reason)) => Err(sentinel_conf::advice(path).unwrap_or(reason)),
         Err(EarlyExit::Usage(error)) => Err(error.to_string()),
     }
 }
 
 /// Takes the steps of startup in order, except those that need ports, locks or resource limits.
-pub(super) fn check(
-    subject: &Path,
-    config: StartupConfig,
-    loads_data: bool,
-) -> Result<String, String> {
-    let params = config.params;
+pub(super) fn check(subject: &Path, config: StartupConfig, scope: Scope) -> Result<String, String> {
+    let mut params = config.params;
+    if scope == Scope::Parameters {
+        params.aclfile.clear();
+    }
     let (users, warning) = startup::prepare(&params, &config.renames, &config.accounts)?;
     for warning in config.warnings.iter().chain(&warning) {
         warn(subject, warning);
     }
-    check_permissions(&params)?;
     check_addresses(&params)?;
+    if scope == Scope::Parameters {
+        return Ok("parameters (files not checked)".into());
+    }
+    check_permissions(&params)?;
     let seed = startup::init_seeds();
     let state = params
         .runs_raft()
@@ -53,7 +64,7 @@ pub(super) fn check(
     let parts = parts.join(", ");
     let node = almandine_node::build_node(params, users, seed, membership);
     almandine_node::load_certificates(&node)?;
-    Ok(match loads_data {
+    Ok(match scope == Scope::Dataset {
         true => format!("{parts}, dataset with {}", data::load(subject, node)?),
         false => format!("{parts} (dataset not checked)"),
     })

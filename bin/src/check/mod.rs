@@ -10,19 +10,23 @@ mod configuration;
 mod data;
 mod kind;
 
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
-use std::{env, io};
+use std::{env, io, iter};
 
 use clap::ValueEnum;
 
+pub(crate) use self::configuration::Scope;
 use self::kind::Kind;
-use crate::cli::StartupConfig;
-use crate::{print_error, print_line};
+use crate::cli::{self, EarlyExit, StartupConfig};
+use crate::{mistakes, print_error, print_line};
 
+const FLAGS: &str = "flags and environment";
 const AFTER_HELP: &str = "\
 Nothing is changed, so the node may be running. Checking data takes as much memory as the node.
-Exits with 0 if a node would accept every PATH, and otherwise with 1.";
+Instead of PATH, give a node's flags to check them with the environment: almandine check --maxmemory 1gb
+Exits with 0 if a node would accept everything, and otherwise with 1.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = AFTER_HELP)]
@@ -36,6 +40,9 @@ pub(crate) struct Options {
     /// The type of every PATH; by default it is recognized by name and contents
     #[arg(long = "type", value_name = "TYPE")]
     kind: Option<Kind>,
+    /// With a node's flags, check only the parameters, and not the certificates, directories and ACL file that they name
+    #[arg(long, conflicts_with = "paths")]
+    no_files: bool,
 }
 
 /// Prints findings and remembers whether any was an error.
@@ -80,14 +87,41 @@ pub(crate) fn run(options: &Options) -> ExitCode {
     report.exit_code()
 }
 
-/// Implements `--check-config`.
-pub(crate) fn run_for_config(config: StartupConfig) -> ExitCode {
+/// Runs `check` if its `args` are those of a node.
+pub(crate) fn run_for_flags(args: &[OsString]) -> Option<ExitCode> {
+    let is_own = |arg: &OsString| {
+        let name = arg.as_encoded_bytes().split(|byte| *byte == b'=').next();
+        matches!(name, Some(b"--data" | b"--type" | b"--help" | b"--"))
+    };
+    let is_flag = |arg: &OsString| arg.as_encoded_bytes().starts_with(b"--");
+    if args.iter().any(is_own) || !args.iter().any(is_flag) {
+        return None;
+    }
+    let (own, flags): (Vec<_>, Vec<_>) = args.iter().cloned().partition(|arg| arg == "--no-files");
+    let scope = match own.is_empty() {
+        true => Scope::Files,
+        false => Scope::Parameters,
+    };
+    let parsed = cli::parse(iter::once("--check-config".into()).chain(flags.iter().cloned()));
+    let reason = match parsed.map_err(|exit| mistakes::explain(exit, &flags)) {
+        Ok(config) => return Some(run_for_config(config, scope)),
+        Err(EarlyExit::Configuration(reason)) => reason,
+        Err(EarlyExit::Usage(error)) => {
+            let text = error.to_string();
+            let reason = text.split("\nUsage:").next().unwrap_or_default();
+            reason.trim_start_matches("error: ").to_owned()
+        }
+    };
     let mut report = Report::default();
-    let subject = config
-        .config_file
-        .clone()
-        .unwrap_or_else(|| "flags and environment".into());
-    report.record(&subject, configuration::check(&subject, config, false));
+    report.record(Path::new(FLAGS), Err(reason));
+    Some(report.exit_code())
+}
+
+/// Implements `--check-config`.
+pub(crate) fn run_for_config(config: StartupConfig, scope: Scope) -> ExitCode {
+    let mut report = Report::default();
+    let subject = config.config_file.clone().unwrap_or_else(|| FLAGS.into());
+    report.record(&subject, configuration::check(&subject, config, scope));
     report.exit_code()
 }
 

@@ -43,7 +43,8 @@ tls:
 # topology.kubernetes.io/zone label. With host or zone, the scheduler must also spread the pods evenly over them.
 failureDomain: none
 
-# The memory request sets maxmemory. The headroom up to the limit is for buffers and full resyncs.
+# maxmemory is the memory request, but at most two thirds of the limit, and 200 MiB below it. The rest is for buffers
+# and full resyncs.
 resources:
   requests: {cpu: 500m, memory: 1Gi}
   limits: {memory: 1536Mi}
@@ -125,11 +126,16 @@ backup:
   serviceAccountName: ""
   podLabels: {}
   podAnnotations: {}
+  # In the syntax of a pod: for example, a file with credentials, or the CA of a private S3 server.
+  extraVolumes: []
+  extraVolumeMounts: []
   resources:
     requests: {cpu: 100m, memory: 256Mi}
 
-# The Jobs that scale a group or a cluster.
+# The Jobs that check a change, and scale a group or a cluster.
 hooks:
+  # Check the parameters and maxmemory before any pod stops.
+  check: true
   # The limit for each step. Helm's --timeout applies too.
   timeoutSeconds: 3600
   podAnnotations: {}
@@ -159,6 +165,8 @@ extraVolumeMounts: []
 nodeSelector: {}
 tolerations: []
 priorityClassName: ""
+# true, false or auto. On OpenShift, the IDs below are left out unless you change them, so that it can assign its own.
+openShift: auto
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 65532

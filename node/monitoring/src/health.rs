@@ -30,6 +30,8 @@ pub enum HealthCheck {
     Alive,
     /// Readiness: passes if the node can serve in its current role.
     Ready,
+    /// Like `Ready`, for a probe that also routes clients. A primary passes even if no other node may stop yet.
+    Routable,
     /// Passes if the node should get clients for its endpoint, whatever its role.
     Endpoint,
     /// Passes on every node of the site that accepts writes.
@@ -84,6 +86,7 @@ impl HealthCheck {
             "/endpoint" => Ok(HealthCheck::Endpoint),
             "/active" => Ok(HealthCheck::Active),
             "/healthz" => Ok(HealthCheck::Alive),
+            "/readyz" if query.split('&').any(|it| it == "route") => Ok(HealthCheck::Routable),
             "/readyz" => Ok(HealthCheck::Ready),
             _ => return None,
         })
@@ -91,6 +94,14 @@ impl HealthCheck {
 
     /// Evaluates the check against `report`.
     pub fn evaluate(self, phase: Phase, report: &NodeReport) -> HealthResult {
+        if self == HealthCheck::Routable {
+            return HealthCheck::Ready.evaluate_paced(phase, report, !leads_shard(report));
+        }
+        self.evaluate_paced(phase, report, true)
+    }
+
+    /// With `is_paced`, readiness waits until another node may stop.
+    fn evaluate_paced(self, phase: Phase, report: &NodeReport, is_paced: bool) -> HealthResult {
         if self == HealthCheck::Alive {
             return match report.is_stuck && phase == Phase::Serving {
                 true => fail(Impairment::Stalled.describe()),
@@ -135,7 +146,7 @@ impl HealthCheck {
             }
             // A rolling restart stops the next node once this one is ready. So after startup, readiness fails until the
             // cluster can first tolerate losing another node.
-            Some(members) if !members.availability.has_been_redundant => {
+            Some(members) if is_paced && !members.availability.has_been_redundant => {
                 fail("stopping another node would not be safe yet; see CLUSTER VOTERS")
             }
             _ => result,
@@ -329,6 +340,14 @@ fn effective_role(report: &NodeReport) -> EffectiveRole<'_> {
             has_quorum: members.has_quorum,
         },
     }
+}
+
+/// A graceful stop hands this role over. So a pod that an update has restarted lacks it, and still holds up the update.
+fn leads_shard(report: &NodeReport) -> bool {
+    matches!(
+        effective_role(report),
+        EffectiveRole::Primary | EffectiveRole::Mirror { .. }
+    )
 }
 
 fn is_alone(members: &Members) -> bool {

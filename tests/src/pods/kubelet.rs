@@ -214,7 +214,7 @@ impl<'a> Kubelet<'a> {
         let pod = self.create_pod(manifest, job, 0)?;
         for container in list(&pod.spec, "/initContainers")
             .iter()
-            .chain([pod.container()])
+            .chain(list(&pod.spec, "/containers"))
         {
             Process::in_scratch(|dir| self.start(&pod, container, dir))?.succeed(self.timeout)?;
         }

@@ -40,6 +40,8 @@ pub enum Step {
     RollingUpdate,
     /// Kills the first pod, and checks that the preStop hook of the last one waits for its return.
     StopWhileDegraded,
+    /// Kills the first pod of three, and restarts the others. Only the primary may then be ready, until that pod returns.
+    RestartWhileDegraded,
     /// Kills all pods, and starts them at new addresses.
     Outage,
     /// Runs `helm upgrade` with the installed values and these, which may change only the size.
@@ -187,7 +189,7 @@ impl Release<'_> {
         };
         for &step in &self.plan.steps {
             let started = Instant::now();
-            self.take(step)
+            self.take(step, progress)
                 .map_err(|reason| format!("{step:?}: {reason}"))?;
             self.set.wait_until_ready(self.set.ordinals())?;
             let (gap, time) = (longest_gap(progress)?, started.elapsed());
@@ -197,13 +199,16 @@ impl Release<'_> {
             match step {
                 Step::RollingUpdate => report.longest_gap = report.longest_gap.max(gap),
                 Step::Outage => report.longest_outage = report.longest_outage.max(gap),
-                Step::StopWhileDegraded | Step::Scale(_) | Step::Rollback => {}
+                Step::StopWhileDegraded
+                | Step::RestartWhileDegraded
+                | Step::Scale(_)
+                | Step::Rollback => {}
             }
         }
         Ok(report)
     }
 
-    fn take(&mut self, step: Step) -> Result<(), String> {
+    fn take(&mut self, step: Step, progress: &[Progress]) -> Result<(), String> {
         let all = self.set.ordinals();
         match step {
             Step::RollingUpdate => all.rev().try_for_each(|ordinal| {
@@ -222,6 +227,17 @@ impl Release<'_> {
                 }
                 self.set.start(&self.manifest, 0)?;
                 hook.succeed(self.kubelet.timeout).map(drop)
+            }
+            Step::RestartWhileDegraded => {
+                self.set.stop(all.clone(), libc::SIGKILL)?;
+                (1..all.end).try_for_each(|ordinal| self.set.start(&self.manifest, ordinal))?;
+                // The first call may still see a write from before the restart.
+                longest_gap(progress)?;
+                longest_gap(progress)?;
+                match self.set.count_ready(1..all.end) {
+                    1 => self.set.start(&self.manifest, 0),
+                    count => Err(format!("{count} pods are ready")),
+                }
             }
             Step::Outage => {
                 self.set.stop(all, libc::SIGKILL)?;

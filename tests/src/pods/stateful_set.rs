@@ -179,6 +179,11 @@ impl<'a> StatefulSet<'a> {
         Ok(())
     }
 
+    pub(super) fn count_ready(&self, ordinals: Range<usize>) -> usize {
+        let is_ready = |member: &&Member| member.pod.probe("readinessProbe").passes();
+        self.members[ordinals].iter().filter(is_ready).count()
+    }
+
     fn wait_for_probe(&self, ordinal: usize, name: &str) -> Result<(), String> {
         let probe = self.members[ordinal].pod.probe(name);
         match probe_until(self.kubelet.timeout, || probe.passes()) {

@@ -174,3 +174,20 @@ fn checks_cluster_state_against_the_configuration() {
     assert_check(&dir, ".", 1, "nodes.db");
     assert_run(&dir, "group.conf", 3, "nodes.db");
 }
+
+#[test]
+fn checks_the_flags_of_a_node() {
+    let dir = TempDir::new("check-flags");
+    dir.write("node.conf", "maxmemory 1gb\n");
+    assert_check(
+        &dir,
+        "--maxmemory 1gb --save 60 1",
+        0,
+        "flags and environment",
+    );
+    assert_check(&dir, "node.conf --maxmemory-policy lru", 1, "allkeys-lru");
+    assert_check(&dir, "--maxmemry 1gb", 1, "maxmemory");
+    assert_check(&dir, "--aclfile missing", 1, "missing");
+    assert_check(&dir, "--no-files --aclfile missing", 0, "files not checked");
+    assert_check(&dir, "--no-files --ack-mode durable", 1, "durable needs");
+}

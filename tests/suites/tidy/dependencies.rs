@@ -272,11 +272,10 @@ const DEPENDENCIES: &[Dependency] = &[
     dependency(
         "sha1_smol",
         &[
-            "node/endpoint/src/scripts.rs",
             "node/engine/src/commands/cluster/scan.rs",
             "node/engine/src/commands/server/debug/",
             "node/datatypes/src/stream/add.rs",
-            "node/engine/src/scripting/scripts.rs",
+            "node/forwarding/src/script.rs",
             "node/lua/src/api.rs",
         ],
     ),

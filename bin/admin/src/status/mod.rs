@@ -1,5 +1,6 @@
 //! `almandine status`.
 
+mod fits;
 pub(crate) mod history;
 mod report;
 mod site;
@@ -40,11 +41,17 @@ pub struct Flags {
     /// Ignore parameters that differ between nodes, and what the standby lacks, as during a rolling change
     #[arg(long)]
     rolling: bool,
+    /// Only check that lowering maxmemory to SIZE would leave room for the data. Exits with 1 if a node reports that it would not
+    #[arg(long, value_name = "SIZE", value_parser = fits::parse_size, conflicts_with_all = ["json", "wait", "rolling"])]
+    fits: Option<u64>,
     #[command(flatten)]
     target: Target,
 }
 
 pub(crate) fn run(flags: &Flags) -> ExitCode {
+    if let Some(maxmemory) = flags.fits {
+        return fits::run(&flags.target, maxmemory);
+    }
     let result = read(flags);
     match (&result, flags.json) {
         (Ok(report), false) => print(report),

@@ -73,11 +73,27 @@ securityContext:
   capabilities: {drop: [ALL]}
 {{- end -}}
 
+{{/* The fields that the containers of all hooks share. */}}
+{{- define "almandine.hookContainer" -}}
+{{ include "almandine.image" . }}
+terminationMessagePolicy: FallbackToLogsOnError
+resources: {{- toYaml .Values.hooks.resources | nindent 2 }}
+{{ include "almandine.containerSecurity" . }}
+{{- end -}}
+
 {{/* The fields that all pods share. */}}
 {{- define "almandine.podDefaults" -}}
 automountServiceAccountToken: false
 enableServiceLinks: false
-securityContext: {{- toYaml .Values.podSecurityContext | nindent 2 }}
+{{- $security := .Values.podSecurityContext | default dict }}
+{{- $openShift := dig "openShift" "auto" .Values.AsMap | toString }}
+{{- if or (eq $openShift "true") (and (eq $openShift "auto") (.Capabilities.APIVersions.Has "security.openshift.io/v1")) }}
+  {{- /* OpenShift assigns IDs from the project's range, and refuses the chart's defaults. */}}
+  {{- range list "runAsUser" "runAsGroup" "fsGroup" }}
+    {{- if eq (int (get $security .)) 65532 }}{{ $security = omit $security . }}{{ end }}
+  {{- end }}
+{{- end }}
+securityContext: {{- toYaml $security | nindent 2 }}
 {{- range $field, $value := pick .Values "imagePullSecrets" "nodeSelector" "tolerations" "priorityClassName" }}
 {{- if $value }}
 {{ toYaml (dict $field $value) }}

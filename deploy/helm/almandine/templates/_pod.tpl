@@ -119,7 +119,11 @@ spec:
         - name: REDISCLI_AUTH_FILE
           value: /auth/{{ .Values.auth.passwordKey }}
         - name: ALMANDINE_MAXMEMORY
+          {{- if eq (include "almandine.maxmemory" .) (include "almandine.memoryRequest" .) }}
           valueFrom: {resourceFieldRef: {containerName: almandine, resource: requests.memory}}
+          {{- else }}
+          value: {{ include "almandine.maxmemory" . | quote }}
+          {{- end }}
         {{- if $hasPeers }}
         # Behind a sidecar, peers see the proxy's address instead of the pod's.
         - name: ALMANDINE_CLUSTER_ANNOUNCE_IP
@@ -169,8 +173,9 @@ spec:
         failureThreshold: 6
         # A stuck node must not wait for the deployment to become healthy.
         terminationGracePeriodSeconds: 10
+      # A restarted replica holds up a rolling update until another pod may stop. The primary keeps the Services reachable.
       readinessProbe:
-        httpGet: {path: /readyz, port: http}
+        httpGet: {path: "/readyz?route", port: http}
         periodSeconds: 2
         timeoutSeconds: 2
         {{- if $hasPeers }}

@@ -40,7 +40,13 @@ spec:
       resources: {{- $backup.resources | default dict | toYaml | nindent 8 }}
       {{- include "almandine.containerSecurity" . | nindent 6 }}
       volumeMounts: {{- include "almandine.secretMounts" . | nindent 8 }}
+        {{- with $backup.extraVolumeMounts }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
   volumes: {{- include "almandine.secretVolumes" . | nindent 4 }}
+    {{- with $backup.extraVolumes }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
 {{- end -}}
 
 {{- if (.Values.backup).destination -}}

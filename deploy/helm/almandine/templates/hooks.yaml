@@ -36,7 +36,7 @@ spec:
       {{- end }}
         {{- range $steps }}
         - name: {{ first . }}
-          {{- include "almandine.image" $root | nindent 10 }}
+          {{- include "almandine.hookContainer" $root | nindent 10 }}
           args:
             {{- toYaml . | nindent 12 }}
             - --node={{ $name }}:6379
@@ -52,9 +52,6 @@ spec:
             - name: INSTALLED_LAYOUT
               valueFrom: {configMapKeyRef: {name: {{ $name }}-layout, key: replicas, optional: true}}
             {{- end }}
-          terminationMessagePolicy: FallbackToLogsOnError
-          resources: {{- toYaml $values.hooks.resources | nindent 12 }}
-          {{- include "almandine.containerSecurity" $root | nindent 10 }}
         {{- end }}
       {{- end }}
       {{- with $values.tls.existingSecret }}

@@ -16,7 +16,10 @@ spec:
     matchLabels: {app.kubernetes.io/name: {{ $name }}}
   template: {{- include "almandine.pod" . | nindent 4 }}
   volumeClaimTemplates:
-    - metadata: {name: data}
+    # The API server adds the type, and Argo CD would report it as a difference.
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata: {name: data}
       spec:
         accessModes: [ReadWriteOnce]
         {{- with .Values.persistence.storageClass }}

@@ -1,0 +1,75 @@
+{{- /*
+Checks the new parameters with the new image before any pod stops. It reads no file and needs no running pod, because
+those may be missing or broken until this very installation or upgrade. Images before 0.8.6 lack the flags.
+*/ -}}
+{{- $tag := .Values.image.tag | default .Chart.AppVersion | toString -}}
+{{- $isOlder := and (regexMatch "^v?[0-9]+\\.[0-9]+\\.[0-9]+$" $tag) (semverCompare "<0.8.6" $tag) -}}
+{{- if and (dig "check" true .Values.hooks) (not $isOlder) -}}
+{{- $name := include "almandine.name" . -}}
+{{- $parameters := include "almandine.parameters" . | fromYaml -}}
+{{- range $key, $value := .Values.config }}{{ $_ := set $parameters $key $value }}{{ end -}}
+{{- $parameters = omit $parameters "include" "requirepass-file" "requirepass-accepted-file" "masterauth-file" "cluster-secret-file" "cluster-secret-accepted-file" "standby-password-file" -}}
+{{- $maxmemory := include "almandine.maxmemory" . -}}
+apiVersion: batch/v1
+kind: Job
+metadata:
+  {{- include "almandine.metadata" (list . "-check") | nindent 2 }}
+  annotations:
+    helm.sh/hook: pre-install,pre-upgrade,pre-rollback
+    helm.sh/hook-weight: "-1"
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    # Helm prints the logs of containers, but not those of init containers.
+    helm.sh/hook-output-log-policy: hook-failed
+    argocd.argoproj.io/hook: PreSync
+    argocd.argoproj.io/sync-wave: "-1"
+    argocd.argoproj.io/hook-delete-policy: BeforeHookCreation,HookSucceeded
+spec:
+  backoffLimit: 0
+  template:
+    metadata:
+      labels: {app.kubernetes.io/name: {{ $name }}-hook}
+      {{- with .Values.hooks.podAnnotations }}
+      annotations: {{- toYaml . | nindent 8 }}
+      {{- end }}
+    spec:
+      {{- include "almandine.podDefaults" . | nindent 6 }}
+      restartPolicy: Never
+      containers:
+        - name: parameters
+          {{- include "almandine.hookContainer" . | nindent 10 }}
+          args:
+            - check
+            - --no-files
+            {{- include "almandine.flags" $parameters | nindent 12 }}
+          env:
+            - {name: ALMANDINE_MAXMEMORY, value: {{ quote $maxmemory }}}
+            {{- if ne .Values.mode "standalone" }}
+            - {name: ALMANDINE_CLUSTER_SECRET, value: placeholder}
+            {{- end }}
+            {{- if eq .Values.mode "cluster" }}
+            - {name: ALMANDINE_CLUSTER_PRIMARIES, value: {{ quote .Values.cluster.shards }}}
+            - {name: ALMANDINE_CLUSTER_REPLICAS, value: {{ quote .Values.cluster.replicas }}}
+            {{- end }}
+        {{- if not (or (hasKey .Values.config "maxmemory") (eq $maxmemory "0")) }}
+        - name: memory
+          {{- include "almandine.hookContainer" . | nindent 10 }}
+          args:
+            - status
+            - --fits={{ $maxmemory }}
+            {{- range include "almandine.addresses" (list . (eq .Values.mode "standalone" | ternary 1 3)) | fromYamlArray }}
+            - --node={{ . }}
+            {{- end }}
+          {{- if .Values.tls.existingSecret }}
+            {{- include "almandine.clientTls" . | nindent 12 }}
+          volumeMounts:
+            - {name: tls, mountPath: /tls, readOnly: true}
+          {{- end }}
+          env:
+            - name: REDISCLI_AUTH
+              valueFrom: {secretKeyRef: {name: {{ include "almandine.secretName" . }}, key: {{ quote .Values.auth.passwordKey }}, optional: true}}
+        {{- end }}
+      {{- with .Values.tls.existingSecret }}
+      volumes:
+        - {name: tls, secret: {secretName: {{ quote . }}, optional: true}}
+      {{- end }}
+{{- end }}

@@ -107,6 +107,9 @@ fn run(config: StartupConfig) -> ExitCode {
         Ok(loaded) => loaded,
         Err(reason) => return fail(&reason),
     };
+    if let Err(reason) = drop_in::check_users(&params, &users) {
+        return fail(&reason);
+    }
     let log = match Log::start(&params) {
         Ok(log) => log,
         Err(error) => return fail(&startup::log_file_error(&params, &error)),

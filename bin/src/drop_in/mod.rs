@@ -27,14 +27,15 @@ pub(crate) const PATHS_FLAG: &str = "--print-drop-in-paths";
 const IMAGE_VARIABLE: &str = "ALMANDINEIMAGE";
 /// The variables from which other images take more arguments, and the arguments that precede them.
 const ARGUMENT_VARIABLES: [(&str, &[&str]); 5] = [
+    ("REDIS_ARGS", &[]),
+    ("REDIS_EXTRA_FLAGS", &[]),
+    ("VALKEY_EXTRA_FLAGS", &[]),
+    // These come last, because `--loadmodule` would take a configuration file for its argument.
     ("REDISEARCH_ARGS", &["--loadmodule", "redisearch.so"]),
     (
         "REDISTIMESERIES_ARGS",
         &["--loadmodule", "redistimeseries.so"],
     ),
-    ("REDIS_ARGS", &[]),
-    ("REDIS_EXTRA_FLAGS", &[]),
-    ("VALKEY_EXTRA_FLAGS", &[]),
 ];
 
 /// A link named `redis-server` on an ordinary host changes no setting.
@@ -104,6 +105,24 @@ pub(crate) fn adapt(mut config: StartupConfig, args: &[OsString]) -> Result<Star
             "The drop-in image refuses to start:\n- {}",
             problems.join("\n- ")
         )),
+    }
+}
+
+/// Completes [`adapt`] once the ACL file is loaded, which need not give the default user a password.
+///
+/// # Errors
+/// Fails if a variable has a password, and clients need none.
+pub(crate) fn check_users(params: &Params, users: &AclSnapshot) -> Result<(), String> {
+    let is_open = is_drop_in_server() && !params.aclfile.is_empty() && users.allows_anonymous();
+    let mut set = ["PASSWORD", "PASSWORD_FILE"]
+        .into_iter()
+        .flat_map(variables);
+    match set.next().filter(|_| is_open) {
+        Some((name, _)) => Err(format!(
+            "The drop-in image refuses to start: {name} is set, but the ACL file lets clients connect without a \
+             password. Give the default user a password there, or make the variable empty."
+        )),
+        None => Ok(()),
     }
 }
 

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use almandine_catalog::params::Params;
-use almandine_platform::fs::canonicalize;
+use almandine_platform::fs::{canonicalize, share_volume};
 
 use super::variables;
 use crate::cli::StartupConfig;
@@ -79,7 +79,17 @@ fn choose(configured: &Path, config: &mut StartupConfig) -> Result<PathBuf, Stri
 fn foreign_volumes(warnings: &mut Vec<String>) -> Result<Vec<PathBuf>, String> {
     let mut found = Vec::new();
     for (name, value) in variables("DATA_DIR") {
-        match canonicalize(Path::new(&value)) {
+        let dir = Path::new(&value);
+        let nearest = dir.ancestors().find(|it| it.exists());
+        if dir.is_absolute() && nearest.is_some_and(|it| !share_volume(it, Path::new("/"))) {
+            fs::create_dir_all(dir).map_err(|error| {
+                format!(
+                    "Cannot create {name}={}: {error}. Create it, or pass --dir.",
+                    dir.display()
+                )
+            })?;
+        }
+        match canonicalize(dir) {
             Ok(dir) => found.push(dir),
             // A shared env_file often has this name for a path on the host.
             Err(error) => warnings.push(format!("Ignoring {name}={}: {error}", value.display())),

@@ -1,8 +1,8 @@
-name: Kubernetes
+name: Deployments
 
 on:
   pull_request:
-    paths: [deploy/helm/**, deploy/Containerfile, tests/deployments/kubernetes/**, .github/workflows/kubernetes.yml]
+    paths: [deploy/**, tests/deployments/**, .github/workflows/kubernetes.yml]
   workflow_dispatch:
   schedule:
     - cron: "47 3 * * *"
@@ -64,3 +64,16 @@ jobs:
         run: >-
           python3 -B tests/deployments/kubernetes --image almandine:new power-cut drain
           --cut-power 'docker kill {}' --restore-power 'docker start {}'
+
+  docker-and-systemd:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+      - name: Build the images
+        run: |
+          docker build -f deploy/Containerfile -t almandine:new .
+          docker build -f deploy/drop-in/Containerfile --build-arg MINIMAL=almandine:new -t almandine:drop-in deploy/drop-in
+          docker cp "$(docker create almandine:new):/usr/local/bin/almandine" "$RUNNER_TEMP/almandine"
+      - run: sudo apt-get update && sudo apt-get install -y redis-tools
+      - run: sudo tests/deployments/containers --compose almandine:new --drop-in almandine:drop-in --unit "$RUNNER_TEMP/almandine"

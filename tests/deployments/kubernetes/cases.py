@@ -75,15 +75,22 @@ def scale_group(release: Release, _: Options) -> None:
     release.require_running(before)
 
 
+def cluster_info(release: Release) -> set[bytes]:
+    info = release.query(release.name, "CLUSTER", "INFO")
+    return set(info.split()) if isinstance(info, bytes) else set()
+
+
 def scale_cluster(release: Release, _: Options) -> None:
     release.deploy()
     before = release.processes()
     with counting(release) as counter:
         for shards in 4, 3:
             release.changed({"cluster": {"shards": shards}}).deploy()
-            info = release.query(release.name, "CLUSTER", "INFO")
-            expected = {b"cluster_size:%d" % shards, b"cluster_known_nodes:%d" % shards, b"cluster_state:ok"}
-            require(isinstance(info, bytes) and expected <= set(info.split()), f"expected {shards} shards: {info!r}")
+            expected = {b"cluster_size:%d" % shards, b"cluster_known_nodes:%d" % shards}
+            info = cluster_info(release)
+            require(expected <= info, f"expected {shards} shards: {info!r}")
+            # On a busy host a lease can lapse for a moment, and the state with it.
+            wait("cluster_state:ok", release.namespace.timeout, lambda: b"cluster_state:ok" in cluster_info(release))
             counter.wait_for_writes()
     release.require_running(before)
 

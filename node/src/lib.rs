@@ -105,6 +105,15 @@ pub fn run<S: Future<Output = ()> + 'static>(
     })
 }
 
+/// Checks the TLS parameters without reading the files that they name.
+///
+/// # Errors
+/// Fails if no file could make them work.
+pub fn check_tls_parameters(params: &Params) -> Result<(), String> {
+    Credentials::check_parameters(params)
+        .map_err(|reason| format!("Failed to configure TLS. {reason}"))
+}
+
 /// Loads the TLS certificates and keys, if the node uses any.
 ///
 /// # Errors

@@ -106,6 +106,8 @@ fn invalid_values_are_rejected() {
             "a group or a cluster",
         ),
         ("standby.tls.clientCertificate=true", "existingSecret"),
+        ("resources.requests.memory=4Gi", "set both"),
+        ("resources.requests.memory=512m", "thousandths"),
         ("config.port=7000", "managed by the chart"),
         ("fullnameOverride=a.b", "DNS label"),
     ] {
@@ -387,8 +389,10 @@ fn the_first_hook_checks_the_parameters_without_their_files() {
         !output.succeeded() && output.err.contains("allkeys-lru"),
         "{output:?}"
     );
-    let older = chart.render("image.tag=0.8.4");
+    let older = chart.render("image.tag=0.8.4-1,resources.limits.memory=1Gi");
     assert!(older.named("Job", "almandine-check").is_none());
+    let set = older.one("StatefulSet").to_string();
+    assert!(set.contains("requests.memory"), "{set}");
 }
 
 #[test]
@@ -397,7 +401,7 @@ fn the_first_hook_refuses_to_lower_maxmemory_below_the_data() {
     let (chart, node) = (Chart::find(), TestNode::start_with(&[]));
     let containers = |values: &str| {
         let manifest = chart.render(&format!(
-            "mode=standalone,resources.limits.memory=216Mi,{values}"
+            "mode=standalone,resources.requests.memory=216Mi,resources.limits.memory=216Mi,{values}"
         ));
         let job = manifest.named("Job", "almandine-check").expect("the Job");
         job["spec"]["template"]["spec"]["containers"].clone()
@@ -420,7 +424,7 @@ fn the_first_hook_refuses_to_lower_maxmemory_below_the_data() {
             .run(line)
             .success()
     };
-    assert!(check().success().contains("can restart"));
+    assert!(check().success().contains("loses no room"));
     send(b"SETRANGE large 20000000 x");
     let output = check();
     assert!(
@@ -428,13 +432,21 @@ fn the_first_hook_refuses_to_lower_maxmemory_below_the_data() {
         "{output:?}"
     );
     send(b"CONFIG SET maxmemory 16mb");
-    assert!(check().success().contains("can restart"));
+    assert!(check().success().contains("loses no room"));
     send(b"CONFIG SET maxmemory 0 requirepass other");
     let output = check();
     assert!(
         output.succeeded() && output.err.contains("No node was checked"),
         "{output:?}"
     );
+    let strict = [
+        "status",
+        "--fits=16mb",
+        "--require-reply",
+        "--node",
+        &address,
+    ];
+    assert!(!Tool::almandine().args(strict).run(b"").succeeded());
 }
 
 #[test]

@@ -45,6 +45,7 @@ pub(super) fn check(subject: &Path, config: StartupConfig, scope: Scope) -> Resu
     }
     check_addresses(&params)?;
     if scope == Scope::Parameters {
+        almandine_node::check_tls_parameters(&params)?;
         return Ok("parameters (files not checked)".into());
     }
     check_permissions(&params)?;

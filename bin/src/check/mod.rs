@@ -41,7 +41,7 @@ pub(crate) struct Options {
     #[arg(long = "type", value_name = "TYPE")]
     kind: Option<Kind>,
     /// With a node's flags, check only the parameters, and not the certificates, directories and ACL file that they name
-    #[arg(long, conflicts_with = "paths")]
+    #[arg(long, conflicts_with_all = ["paths", "data"])]
     no_files: bool,
 }
 
@@ -89,18 +89,21 @@ pub(crate) fn run(options: &Options) -> ExitCode {
 
 /// Runs `check` if its `args` are those of a node.
 pub(crate) fn run_for_flags(args: &[OsString]) -> Option<ExitCode> {
-    let is_own = |arg: &OsString| {
+    let is_for_paths = |arg: &OsString| {
         let name = arg.as_encoded_bytes().split(|byte| *byte == b'=').next();
-        matches!(name, Some(b"--data" | b"--type" | b"--help" | b"--"))
+        matches!(name, Some(b"--type" | b"--help" | b"--"))
     };
-    let is_flag = |arg: &OsString| arg.as_encoded_bytes().starts_with(b"--");
-    if args.iter().any(is_own) || !args.iter().any(is_flag) {
+    let is_flag = |arg: &OsString| arg.as_encoded_bytes().starts_with(b"--") && arg != "--data";
+    if args.iter().any(is_for_paths) || !args.iter().any(is_flag) {
         return None;
     }
-    let (own, flags): (Vec<_>, Vec<_>) = args.iter().cloned().partition(|arg| arg == "--no-files");
-    let scope = match own.is_empty() {
-        true => Scope::Files,
-        false => Scope::Parameters,
+    let is_own = |arg: &OsString| arg == "--no-files" || arg == "--data";
+    let (own, flags): (Vec<_>, Vec<_>) = args.iter().cloned().partition(is_own);
+    let scope = match &own[..] {
+        [] => Scope::Files,
+        [flag] if flag == "--data" => Scope::Dataset,
+        [_] => Scope::Parameters,
+        _ => return None,
     };
     let parsed = cli::parse(iter::once("--check-config".into()).chain(flags.iter().cloned()));
     let reason = match parsed.map_err(|exit| mistakes::explain(exit, &flags)) {

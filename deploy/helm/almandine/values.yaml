@@ -43,8 +43,8 @@ tls:
 # topology.kubernetes.io/zone label. With host or zone, the scheduler must also spread the pods evenly over them.
 failureDomain: none
 
-# maxmemory is the memory request, but at most two thirds of the limit, and 200 MiB below it. The rest is for buffers
-# and full resyncs.
+# maxmemory is the memory request, but at most two thirds of the limit, and 200 MiB below it, down to 16 MiB.
+# The rest is for buffers and full resyncs.
 resources:
   requests: {cpu: 500m, memory: 1Gi}
   limits: {memory: 1536Mi}

@@ -96,6 +96,30 @@ struct BaseConfig<'a> {
 }
 
 impl Credentials {
+    /// Does the checks of [`Credentials::load`] that need no file.
+    ///
+    /// # Errors
+    /// Identifies the invalid parameter.
+    pub fn check_parameters(params: &Params) -> Result<(), TlsConfigError> {
+        if !params.uses_tls() {
+            return Ok(());
+        }
+        let (first, second, client) = CertKeyFiles::all(params);
+        let pairs = [Some(first), second, client];
+        pairs
+            .iter()
+            .flatten()
+            .try_for_each(CertKeyFiles::require_paths)?;
+        if params.tls_ca_cert_file.is_empty() && params.tls_ca_cert_dir.is_empty() {
+            allow_missing_ca(params)?;
+        }
+        expected_peer_name(params)?;
+        ServerConfig::builder_with_provider(Arc::new(provider(params)?))
+            .with_protocol_versions(&versions(params)?)
+            .map(drop)
+            .map_err(|error| TlsConfigError::new("tls-protocols", error))
+    }
+
     /// Loads the configured files. Returns `None` if TLS is not in use.
     ///
     /// # Errors
@@ -294,30 +318,11 @@ fn load_certificates(
     provider: &CryptoProvider,
     reader: &mut PemReader,
 ) -> Result<(Vec<Arc<CertifiedKey>>, Arc<CertifiedKey>), TlsConfigError> {
-    let first = CertKeyFiles {
-        certificate: ("tls-cert-file", &params.tls_cert_file),
-        key: ("tls-key-file", &params.tls_key_file),
-        password: params.tls_key_file_pass.as_bytes(),
-    };
+    let (first, second, client) = CertKeyFiles::all(params);
     let first = first.load(provider, reader)?;
     let mut server_certs = vec![first.clone()];
-    if !params.tls_alt_cert_file.is_empty() || !params.tls_alt_key_file.is_empty() {
-        let second = CertKeyFiles {
-            certificate: ("tls-alt-cert-file", &params.tls_alt_cert_file),
-            key: ("tls-alt-key-file", &params.tls_alt_key_file),
-            password: params.tls_alt_key_file_pass.as_bytes(),
-        };
-        server_certs.push(second.load(provider, reader)?);
-    }
-    if params.tls_client_cert_file.is_empty() {
-        return Ok((server_certs, first));
-    }
-    let client_cert = CertKeyFiles {
-        certificate: ("tls-client-cert-file", &params.tls_client_cert_file),
-        key: ("tls-client-key-file", &params.tls_client_key_file),
-        password: params.tls_client_key_file_pass.as_bytes(),
-    };
-    let client_cert = client_cert.load(provider, reader)?;
+    server_certs.extend(second.map(|it| it.load(provider, reader)).transpose()?);
+    let client_cert = client.map_or(Ok(first), |it| it.load(provider, reader))?;
     Ok((server_certs, client_cert))
 }
 
@@ -328,20 +333,51 @@ struct CertKeyFiles<'a> {
     password: &'a [u8],
 }
 
-impl CertKeyFiles<'_> {
+impl<'a> CertKeyFiles<'a> {
+    /// Returns the server's pair, its alternative and the client's.
+    fn all(params: &'a Params) -> (Self, Option<Self>, Option<Self>) {
+        let first = CertKeyFiles {
+            certificate: ("tls-cert-file", &params.tls_cert_file),
+            key: ("tls-key-file", &params.tls_key_file),
+            password: params.tls_key_file_pass.as_bytes(),
+        };
+        let second = CertKeyFiles {
+            certificate: ("tls-alt-cert-file", &params.tls_alt_cert_file),
+            key: ("tls-alt-key-file", &params.tls_alt_key_file),
+            password: params.tls_alt_key_file_pass.as_bytes(),
+        };
+        let client = CertKeyFiles {
+            certificate: ("tls-client-cert-file", &params.tls_client_cert_file),
+            key: ("tls-client-key-file", &params.tls_client_key_file),
+            password: params.tls_client_key_file_pass.as_bytes(),
+        };
+        let second = Some(second).filter(|it| !it.certificate.1.is_empty() || !it.key.1.is_empty());
+        (
+            first,
+            second,
+            Some(client).filter(|it| !it.certificate.1.is_empty()),
+        )
+    }
+
+    fn require_paths(&self) -> Result<(), TlsConfigError> {
+        match [self.certificate, self.key]
+            .into_iter()
+            .find(|(_, path)| path.is_empty())
+        {
+            Some((param, _)) => Err(TlsConfigError::new(
+                param,
+                "must be set when TLS is enabled",
+            )),
+            None => Ok(()),
+        }
+    }
+
     fn load(
         self,
         provider: &CryptoProvider,
         reader: &mut PemReader,
     ) -> Result<Arc<CertifiedKey>, TlsConfigError> {
-        for (param, path) in [self.certificate, self.key] {
-            if path.is_empty() {
-                return Err(TlsConfigError::new(
-                    param,
-                    "must be set when TLS is enabled",
-                ));
-            }
-        }
+        self.require_paths()?;
         let (certificate, key) = (self.certificate.1, self.key.1);
         let chain = reader.certificates(certificate)?;
         let validity = Validity::of(&chain[0]);
@@ -364,6 +400,25 @@ impl CertKeyFiles<'_> {
     }
 }
 
+/// Fails if the parameters cannot do without a CA.
+fn allow_missing_ca(params: &Params) -> Result<(), TlsConfigError> {
+    let needs_ca = [
+        ("tls-cluster", params.tls_cluster),
+        ("tls-replication", params.tls_replication),
+        (
+            "tls-auth-clients",
+            params.tls_port != 0 && params.tls_auth_clients != "no",
+        ),
+    ];
+    match needs_ca.into_iter().find(|(_, needs_ca)| *needs_ca) {
+        Some((param, _)) => Err(TlsConfigError::new(
+            param,
+            "Either tls-ca-cert-file or tls-ca-cert-dir must be specified when tls-cluster, tls-replication or tls-auth-clients are enabled!",
+        )),
+        None => Ok(()),
+    }
+}
+
 /// Loads the trusted certificates. Returns `None` if none is configured or required.
 fn load_trust(
     params: &Params,
@@ -371,21 +426,7 @@ fn load_trust(
 ) -> Result<Option<Arc<Trust>>, TlsConfigError> {
     let (file, dir) = (&params.tls_ca_cert_file, &params.tls_ca_cert_dir);
     if file.is_empty() && dir.is_empty() {
-        let needs_ca = [
-            ("tls-cluster", params.tls_cluster),
-            ("tls-replication", params.tls_replication),
-            (
-                "tls-auth-clients",
-                params.tls_port != 0 && params.tls_auth_clients != "no",
-            ),
-        ];
-        return match needs_ca.into_iter().find(|(_, needs_ca)| *needs_ca) {
-            Some((param, _)) => Err(TlsConfigError::new(
-                param,
-                "Either tls-ca-cert-file or tls-ca-cert-dir must be specified when tls-cluster, tls-replication or tls-auth-clients are enabled!",
-            )),
-            None => Ok(None),
-        };
+        return allow_missing_ca(params).map(|()| None);
     }
     let (mut roots, mut all) = (RootCertStore::empty(), Vec::new());
     if !file.is_empty() {

@@ -187,6 +187,11 @@ fn checks_the_flags_of_a_node() {
     );
     assert_check(&dir, "node.conf --maxmemory-policy lru", 1, "allkeys-lru");
     assert_check(&dir, "--maxmemry 1gb", 1, "maxmemory");
+    assert_check(&dir, "--port 7000 --data", 0, "dataset with");
+    assert_check(&dir, "--no-files --tls-replication yes", 1, "must be set");
+    let tls = "--no-files --tls-port 1 --tls-cert-file a --tls-key-file b --tls-ca-cert-file c";
+    assert_check(&dir, tls, 0, "files not checked");
+    assert_check(&dir, &format!("{tls} --tls-groups foo"), 1, "tls-groups");
     assert_check(&dir, "--aclfile missing", 1, "missing");
     assert_check(&dir, "--no-files --aclfile missing", 0, "files not checked");
     assert_check(&dir, "--no-files --ack-mode durable", 1, "durable needs");

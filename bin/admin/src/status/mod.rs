@@ -44,13 +44,16 @@ pub struct Flags {
     /// Only check that lowering maxmemory to SIZE would leave room for the data. Exits with 1 if a node reports that it would not
     #[arg(long, value_name = "SIZE", value_parser = fits::parse_size, conflicts_with_all = ["json", "wait", "rolling"])]
     fits: Option<u64>,
+    /// With --fits, also exit with 1 if no node can be checked
+    #[arg(long, requires = "fits")]
+    require_reply: bool,
     #[command(flatten)]
     target: Target,
 }
 
 pub(crate) fn run(flags: &Flags) -> ExitCode {
     if let Some(maxmemory) = flags.fits {
-        return fits::run(&flags.target, maxmemory);
+        return fits::run(flags, maxmemory);
     }
     let result = read(flags);
     match (&result, flags.json) {

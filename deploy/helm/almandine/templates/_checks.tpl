@@ -18,6 +18,11 @@
 {{- if gt (int (get .Values.config "min-insync")) (int $copies) -}}
   {{- fail "config.min-insync exceeds the number of nodes in a shard, so every write would fail" -}}
 {{- end -}}
+{{- $request := int64 (include "almandine.memoryRequest" .) -}}
+{{- if and $request (lt $request 1048576) }}{{ fail "the memory request is less than 1Mi; the unit m means thousandths of a byte" }}{{ end -}}
+{{- with int64 (include "almandine.bytes" ((.Values.resources).limits).memory) -}}
+  {{- if gt $request . }}{{ fail "resources.requests.memory exceeds resources.limits.memory; set both" }}{{ end -}}
+{{- end -}}
 {{- with .Values.standby -}}
   {{- if and .from (eq $.Values.mode "standalone") }}{{ fail "standby.from needs a group or a cluster" }}{{ end -}}
   {{- if and .sentinelName (ne $.Values.mode "group") }}{{ fail "standby.sentinelName needs mode=group" }}{{ end -}}

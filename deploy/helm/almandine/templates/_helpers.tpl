@@ -66,6 +66,22 @@ image: {{ print .Values.image.repository ":" (.Values.image.tag | default .Chart
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 {{- end -}}
 
+{{/* Empty unless the tag names a release before 0.8.6, which cannot run the Job in check.yaml. */}}
+{{- define "almandine.isOlderImage" -}}
+{{- with regexFind "^v?[0-9]+\\.[0-9]+\\.[0-9]+" (toString .Values.image.tag) }}{{ if semverCompare "<0.8.6" . }}true{{ end }}{{ end -}}
+{{- end -}}
+
+{{/* Empty unless OpenShift is to assign the IDs. A release whose pods it has admitted with the chart's keeps those. */}}
+{{- define "almandine.isOpenShift" -}}
+{{- $value := dig "openShift" "auto" .Values.AsMap | toString -}}
+{{- if eq $value "true" -}}
+true
+{{- else if and (eq $value "auto") (.Capabilities.APIVersions.Has "security.openshift.io/v1") -}}
+  {{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "almandine.name" .) -}}
+  {{- if not (and (dig "status" "replicas" 0 $live) (dig "spec" "template" "spec" "securityContext" "runAsUser" 0 $live)) }}true{{ end -}}
+{{- end -}}
+{{- end -}}
+
 {{- define "almandine.containerSecurity" -}}
 securityContext:
   allowPrivilegeEscalation: false
@@ -86,8 +102,7 @@ resources: {{- toYaml .Values.hooks.resources | nindent 2 }}
 automountServiceAccountToken: false
 enableServiceLinks: false
 {{- $security := .Values.podSecurityContext | default dict }}
-{{- $openShift := dig "openShift" "auto" .Values.AsMap | toString }}
-{{- if or (eq $openShift "true") (and (eq $openShift "auto") (.Capabilities.APIVersions.Has "security.openshift.io/v1")) }}
+{{- if include "almandine.isOpenShift" . }}
   {{- /* OpenShift assigns IDs from the project's range, and refuses the chart's defaults. */}}
   {{- range list "runAsUser" "runAsGroup" "fsGroup" }}
     {{- if eq (int (get $security .)) 65532 }}{{ $security = omit $security . }}{{ end }}

@@ -13,11 +13,23 @@
 {{- include "almandine.bytes" (((.Values.resources).requests).memory | default ((.Values.resources).limits).memory) -}}
 {{- end -}}
 
-{{/* The request, lowered until the limit is 1.5 times as much, and 200 MiB more. A tiny limit still leaves 16 MiB. */}}
+{{/* The request, lowered until the limit is 1.5 times as much, and 200 MiB more. A tiny limit still leaves 16 MiB.
+An older image keeps the request, because it cannot check that its data would fit. */}}
 {{- define "almandine.maxmemory" -}}
 {{- $bytes := int64 (include "almandine.memoryRequest" .) -}}
-{{- with int64 (include "almandine.bytes" ((.Values.resources).limits).memory) -}}
+{{- with and (not (include "almandine.isOlderImage" .)) (int64 (include "almandine.bytes" ((.Values.resources).limits).memory)) -}}
   {{- $bytes = min ($bytes | default .) (div (mul . 2) 3) (max (sub . 209715200) 16777216) -}}
 {{- end -}}
 {{- $bytes -}}
+{{- end -}}
+
+{{/* Empty unless the release has a ready pod, and a higher maxmemory than it is about to get. */}}
+{{- define "almandine.lowersMaxmemory" -}}
+{{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "almandine.name" .) -}}
+{{- if and (dig "status" "readyReplicas" 0 $live) (not (hasKey .Values.config "maxmemory")) -}}
+  {{- $container := first $live.spec.template.spec.containers -}}
+  {{- $bytes := include "almandine.bytes" (dig "resources" "requests" "memory" 0 $container) -}}
+  {{- range $container.env }}{{ if and (eq .name "ALMANDINE_MAXMEMORY") .value }}{{ $bytes = .value }}{{ end }}{{ end -}}
+  {{- if gt (int64 $bytes) (int64 (include "almandine.maxmemory" .)) }}true{{ end -}}
+{{- end -}}
 {{- end -}}

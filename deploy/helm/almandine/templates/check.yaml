@@ -1,21 +1,21 @@
 {{- /*
 Checks the new parameters with the new image before any pod stops. It reads no file and needs no running pod, because
-those may be missing or broken until this very installation or upgrade. Images before 0.8.6 lack the flags.
+those may be missing or broken until this very installation or upgrade.
 */ -}}
-{{- $tag := .Values.image.tag | default .Chart.AppVersion | toString -}}
-{{- $isOlder := and (regexMatch "^v?[0-9]+\\.[0-9]+\\.[0-9]+$" $tag) (semverCompare "<0.8.6" $tag) -}}
-{{- if and (dig "check" true .Values.hooks) (not $isOlder) -}}
+{{- if and (dig "check" true .Values.hooks) (not (include "almandine.isOlderImage" .)) -}}
 {{- $name := include "almandine.name" . -}}
 {{- $parameters := include "almandine.parameters" . | fromYaml -}}
 {{- range $key, $value := .Values.config }}{{ $_ := set $parameters $key $value }}{{ end -}}
 {{- $parameters = omit $parameters "include" "requirepass-file" "requirepass-accepted-file" "masterauth-file" "cluster-secret-file" "cluster-secret-accepted-file" "standby-password-file" -}}
 {{- $maxmemory := include "almandine.maxmemory" . -}}
+{{- /* If ready pods are known to get less memory, they must be checked. A later rollback may find them broken. */ -}}
+{{- $isLowered := include "almandine.lowersMaxmemory" . -}}
 apiVersion: batch/v1
 kind: Job
 metadata:
   {{- include "almandine.metadata" (list . "-check") | nindent 2 }}
   annotations:
-    helm.sh/hook: pre-install,pre-upgrade,pre-rollback
+    helm.sh/hook: pre-install,pre-upgrade{{ if not $isLowered }},pre-rollback{{ end }}
     helm.sh/hook-weight: "-1"
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
     # Helm prints the logs of containers, but not those of init containers.
@@ -56,6 +56,9 @@ spec:
           args:
             - status
             - --fits={{ $maxmemory }}
+            {{- if $isLowered }}
+            - --require-reply
+            {{- end }}
             {{- range include "almandine.addresses" (list . (eq .Values.mode "standalone" | ternary 1 3)) | fromYamlArray }}
             - --node={{ . }}
             {{- end }}

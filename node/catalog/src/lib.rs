@@ -46,6 +46,8 @@ pub use value_use::ValueUse;
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The Redis version that Almandine implements, as recorded in RDB files. Clients see the `redis-version` parameter.
 pub const REDIS_VERSION: &str = "8.10.0";
+/// The IDs of the endpoint's clients have this bit, and no higher one, so they differ from local ones and are exact as doubles.
+pub const ENDPOINT_CLIENT_BIT: u64 = 1 << 52;
 
 #[cfg(test)]
 mod testing {
@@ -55,6 +57,3 @@ mod testing {
         names.find(|known| known.as_bytes() == name)
     }
 }
-
-/// The IDs of the endpoint's clients have this bit, and no higher one, so they differ from local ones and are exact as doubles.
-pub const ENDPOINT_CLIENT_BIT: u64 = 1 << 52;

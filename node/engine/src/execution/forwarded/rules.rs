@@ -20,6 +20,8 @@ use crate::execution::admission::{NO_REPLICAS, Refusal, Request};
 use crate::execution::consistency::accesses_data;
 use crate::execution::routing::{admit_slots, first_slot};
 
+const IN_DOUBT: CommandError = CommandError::new(UNCERTAIN).because(Cause::Uncertain);
+
 const LOST_WRITE: CommandError =
     CommandError::new("UNCERTAIN A failover has lost an earlier write of this connection.")
         .because(Cause::Uncertain);
@@ -59,9 +61,7 @@ pub(in crate::execution) fn check_forwarded(request: &mut Request<'_>) -> Result
         return Err(STALLED_SCRIPT.into());
     }
     if run.may_have_run() {
-        return Err(CommandError::new(UNCERTAIN)
-            .because(Cause::Uncertain)
-            .into());
+        return Err(IN_DOUBT.into());
     }
     if effects.contains(Effects::CONFIRMS)
         && std::mem::take(&mut forwarded(request.session).has_lost_write)

@@ -13,6 +13,16 @@ spec:
   selector:
     matchLabels: {app.kubernetes.io/name: almandine-cluster}
 ---
+# Source: almandine/templates/check.yaml
+# Tells the next run of the Job whether maxmemory falls, even if it cannot log in.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: almandine-cluster-memory
+  labels: {app.kubernetes.io/name: almandine-cluster}
+data:
+  maxmemory: "1073741824"
+---
 # Source: almandine/templates/statefulset.yaml
 # The size at which a new cluster forms. It is outside the pod template, so that a change restarts no pod.
 # Its presence tells the hooks that the release is installed.
@@ -76,7 +86,7 @@ metadata:
   labels: {app.kubernetes.io/name: almandine-cluster}
   annotations:
     almandine/fixed-values: cluster
-    almandine/pod-checksum: "4e8ca9e5acd13253cfdecd9ce91a21aa95509ab5b8d01e07c525a8a0131020ba"
+    almandine/pod-checksum: "d239af96c263d6d908cd46f85e79c631050c5a9cd112a39d9f9c85cf548bdd01"
 spec:
   serviceName: almandine-cluster-nodes
   replicas: 6
@@ -111,7 +121,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: almandine-cluster}
       containers:
         - name: almandine
-          image: "almandine:0.8.6"
+          image: "almandine:0.8.7"
           imagePullPolicy: IfNotPresent
           args:
             - --ack-mode

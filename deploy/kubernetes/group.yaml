@@ -13,6 +13,16 @@ spec:
   selector:
     matchLabels: {app.kubernetes.io/name: almandine}
 ---
+# Source: almandine/templates/check.yaml
+# Tells the next run of the Job whether maxmemory falls, even if it cannot log in.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: almandine-memory
+  labels: {app.kubernetes.io/name: almandine}
+data:
+  maxmemory: "1073741824"
+---
 # Source: almandine/templates/statefulset.yaml
 # The size at which a new cluster forms. It is outside the pod template, so that a change restarts no pod.
 # Its presence tells the hooks that the release is installed.
@@ -77,7 +87,7 @@ metadata:
   labels: {app.kubernetes.io/name: almandine}
   annotations:
     almandine/fixed-values: group mymaster
-    almandine/pod-checksum: "11760d150a9195385e102f082d36092bbb5d8c4d9515d69dcb30a02b7967366f"
+    almandine/pod-checksum: "d8e3dd785cf1aed0c20dbf20bcb8d612e6415feeefdd038a052df7c3ab1e0ebf"
 spec:
   serviceName: almandine-nodes
   replicas: 3
@@ -112,7 +122,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: almandine}
       containers:
         - name: almandine
-          image: "almandine:0.8.6"
+          image: "almandine:0.8.7"
           imagePullPolicy: IfNotPresent
           args:
             - --ack-mode

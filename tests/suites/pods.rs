@@ -436,17 +436,40 @@ fn the_first_hook_refuses_to_lower_maxmemory_below_the_data() {
     send(b"CONFIG SET maxmemory 0 requirepass other");
     let output = check();
     assert!(
-        output.succeeded() && output.err.contains("No node was checked"),
+        !output.succeeded() && output.err.contains("no node could be checked"),
         "{output:?}"
     );
-    let strict = [
-        "status",
-        "--fits=16mb",
-        "--require-reply",
-        "--node",
-        &address,
-    ];
-    assert!(!Tool::almandine().args(strict).run(b"").succeeded());
+    let passes = |flags: &[&str]| {
+        let words = ["status", "--fits=16mb", "--node", &address];
+        Tool::almandine()
+            .args(words)
+            .args(flags)
+            .run(b"")
+            .succeeded()
+    };
+    assert!(passes(&["--previous-maxmemory=16mb"]));
+    assert!(!passes(&["--previous-maxmemory=17mb"]) && !passes(&["--previous-maxmemory=0"]));
+    assert!(!passes(&["--cacert=missing.crt"]));
+    drop(node);
+    assert!(passes(&[]) && !passes(&["--require-reply"]));
+}
+
+#[test]
+#[ignore = "needs Helm"]
+fn without_lookup_the_first_hook_reads_the_maxmemory_of_the_previous_sync() {
+    let manifest =
+        Chart::find().render("resources.requests.memory=1Gi,resources.limits.memory=2Gi");
+    let job = manifest.named("Job", "almandine-check").expect("the Job");
+    let variable = &job["spec"]["template"]["spec"]["containers"][1]["env"][1];
+    assert_eq!(variable["name"], "ALMANDINECLI_PREVIOUS_MAXMEMORY");
+    let reference = &variable["valueFrom"]["configMapKeyRef"];
+    let [name, key] = ["name", "key"].map(|it| reference[it].as_str().expect("a name"));
+    let record = manifest.named("ConfigMap", name).expect("the ConfigMap");
+    assert_eq!(record["data"][key], "1073741824");
+    assert!(
+        record["metadata"]["annotations"].is_null(),
+        "a hook would be applied before the Job"
+    );
 }
 
 #[test]

@@ -170,5 +170,9 @@ def evict_and_lower_memory(release: Release, _: Options) -> None:
         release.require_running(before)
         smaller = release.changed(memory("264Mi"))
         smaller.require_refusal("maxmemory")
+        locked_out = {"auth": {"existingSecret": "not-created-yet"}}
+        smaller.changed(locked_out).require_refusal("no node could be checked")
+        require(not smaller.changed(locked_out).passes_pre_sync(), "Argo CD would lower maxmemory without a check")
+        require(release.changed(locked_out).passes_pre_sync(), "Argo CD could not change only the Secret")
         smaller.changed({"config": {"maxmemory": "60mb"}}).deploy()
         require(release.info("maxmemory") == 60 * MIB, "config.maxmemory is not in effect")

@@ -85,6 +85,22 @@ class Release:
         require(self.statefulset()["spec"]["template"] == template, "the refused upgrade changed the StatefulSet")
         self.require_running(before)
 
+    def passes_pre_sync(self) -> bool:
+        """Runs the Job that checks these values as Argo CD would, which renders the chart without `lookup`."""
+        arguments = "template", self.name, self.chart, "--values=-", "--show-only=templates/check.yaml"
+        documents = self.namespace.helm(*arguments, stdin=json.dumps(self.values)).split("---\n")
+        job = f"job/{self.name}-check"
+        self.namespace.kubectl("delete", job, "--ignore-not-found")
+        self.namespace.kubectl("create", "--filename=-", stdin=next(it for it in documents if "kind: Job" in it))
+
+        def outcome() -> str | None:
+            status = self.namespace.get(job)["status"]
+            return next((it for it in ("succeeded", "failed") if status.get(it)), None)
+
+        has_passed = wait(job, self.namespace.timeout, outcome) == "succeeded"
+        note(self.namespace.kubectl("logs", job, "--container=memory"))
+        return has_passed
+
     def statefulset(self) -> Json:
         return self.namespace.get("statefulset", self.name)
 

@@ -29,6 +29,12 @@ impl ErrorReply {
             .downcast_ref::<ErrorReply>()
             .map(|reply| reply.0.as_str())
     }
+
+    /// Whether the server refused the user, so that another attempt is pointless.
+    pub(crate) fn is_denial(error: &Error) -> bool {
+        let code = ErrorReply::of(error).and_then(|reply| reply.split(' ').next());
+        matches!(code, Some("WRONGPASS" | "NOAUTH" | "NOPERM"))
+    }
 }
 
 impl fmt::Display for ErrorReply {

@@ -10,6 +10,7 @@ mod parallel;
 mod tests;
 mod transport;
 
+use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -27,6 +28,7 @@ use self::environment::Environment;
 pub(crate) use self::fields::{Fields, field};
 pub(crate) use self::parallel::in_parallel;
 use self::transport::Transport;
+pub(crate) use self::transport::connect_tcp;
 
 /// A local port below this is more likely a database number, which `-n` selects in redis-cli.
 const DATABASES: u16 = 16;
@@ -88,6 +90,23 @@ impl Target {
             "this subcommand concerns all databases; remove the number from the URL"
         );
         Ok(connector)
+    }
+
+    /// Returns the addresses of the given nodes. Unlike a [`Connector`], this needs no credentials or certificates.
+    pub(crate) fn addresses(&self) -> Result<Vec<Address>> {
+        let inherited = match self.names_node() {
+            true => None,
+            false => Environment::read()?.endpoint()?,
+        };
+        Ok(inherited.map_or_else(|| self.endpoint(), Ok)?.addresses)
+    }
+
+    /// Whether a process may listen on `address`. Silence may come from a firewall, so it proves nothing.
+    pub(crate) fn may_be_running(&self, address: &Address) -> bool {
+        match connect_tcp(address, Duration::from_secs(self.connect_timeout)) {
+            Ok(_) => true,
+            Err(error) => error.kind() == ErrorKind::TimedOut,
+        }
     }
 
     fn names_node(&self) -> bool {

@@ -73,11 +73,7 @@ impl Transport {
             socket.connect(&SockAddr::unix(path)?)?;
             return Ok(socket);
         }
-        let mut result = Err(io::Error::other("the name has no address"));
-        for resolved in (address.host.as_str(), address.port).to_socket_addrs()? {
-            result = result.or_else(|_| TcpStream::connect_timeout(&resolved, self.timeout));
-        }
-        let socket = result?;
+        let socket = connect_tcp(address, self.timeout)?;
         socket.set_nodelay(true)?;
         Ok(socket.into())
     }
@@ -136,6 +132,14 @@ impl Transport {
             false => advice.to_owned(),
         }
     }
+}
+
+pub(crate) fn connect_tcp(address: &Address, timeout: Duration) -> io::Result<TcpStream> {
+    let mut result = Err(io::Error::other("the name has no address"));
+    for resolved in (address.host.as_str(), address.port).to_socket_addrs()? {
+        result = result.or_else(|_| TcpStream::connect_timeout(&resolved, timeout));
+    }
+    result
 }
 
 /// How far a connection has come.

@@ -1,14 +1,13 @@
 //! `almandine probe`: health checks and start-up waits for images that have no shell and no HTTP client.
 
 use std::io::{self, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
 use std::str::FromStr;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Error, Result, ensure};
 
-use crate::client::{Address, Connector, ErrorReply, Target};
+use crate::client::{Address, Connector, ErrorReply, Target, connect_tcp};
 use crate::output;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -68,18 +67,12 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
             None => check_writes(&flags.target.connector()?),
         };
         match result {
-            Err(error) if Instant::now() < deadline && !is_denied(&error) => {
+            Err(error) if Instant::now() < deadline && !ErrorReply::is_denial(&error) => {
                 thread::sleep(RETRY_INTERVAL);
             }
             result => return result.map(output::line),
         }
     }
-}
-
-/// Waiting does not help against wrong credentials.
-fn is_denied(error: &Error) -> bool {
-    let code = ErrorReply::of(error).and_then(|reply| reply.split(' ').next());
-    matches!(code, Some("WRONGPASS" | "NOAUTH" | "NOPERM"))
 }
 
 fn check_writes(connector: &Connector) -> Result<String> {
@@ -106,11 +99,7 @@ fn check_route(url: &Url, timeout: Duration) -> Result<String> {
 }
 
 fn get(Url { address, path }: &Url, timeout: Duration) -> io::Result<Vec<u8>> {
-    let mut connected = Err(io::Error::other("the name has no address"));
-    for resolved in (address.host.as_str(), address.port).to_socket_addrs()? {
-        connected = connected.or_else(|_| TcpStream::connect_timeout(&resolved, timeout));
-    }
-    let mut socket = connected?;
+    let mut socket = connect_tcp(address, timeout)?;
     socket.set_read_timeout(Some(timeout))?;
     let request = format!("GET /{path} HTTP/1.0\r\nHost: {address}\r\nConnection: close\r\n\r\n");
     socket.write_all(request.as_bytes())?;

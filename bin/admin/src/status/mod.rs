@@ -41,10 +41,13 @@ pub struct Flags {
     /// Ignore parameters that differ between nodes, and what the standby lacks, as during a rolling change
     #[arg(long)]
     rolling: bool,
-    /// Only check that lowering maxmemory to SIZE would leave room for the data. Exits with 1 if a node reports that it would not
+    /// Only check that lowering maxmemory to SIZE would leave room for the data. Exits with 1 if it would not, or if a running node cannot be checked
     #[arg(long, value_name = "SIZE", value_parser = fits::parse_size, conflicts_with_all = ["json", "wait", "rolling"])]
     fits: Option<u64>,
-    /// With --fits, also exit with 1 if no node can be checked
+    /// With --fits, the maxmemory that the nodes have now. If it does not fall, a node may refuse the login
+    #[arg(long, value_name = "SIZE", env = "ALMANDINECLI_PREVIOUS_MAXMEMORY", value_parser = fits::parse_limit)]
+    previous_maxmemory: Option<u64>,
+    /// With --fits, also exit with 1 if no node is running
     #[arg(long, requires = "fits")]
     require_reply: bool,
     #[command(flatten)]
@@ -78,15 +81,7 @@ fn read(flags: &Flags) -> Result<Report> {
             }
             Report::new(&deployment)
         });
-        let reply = result
-            .as_ref()
-            .err()
-            .and_then(ErrorReply::of)
-            .unwrap_or_default();
-        let is_denied = ["WRONGPASS", "NOAUTH"]
-            .iter()
-            .any(|code| reply.starts_with(code));
-        if is_denied
+        if result.as_ref().is_err_and(ErrorReply::is_denial)
             || Instant::now() >= deadline
             || result
                 .as_ref()

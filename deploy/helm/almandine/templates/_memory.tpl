@@ -23,13 +23,20 @@ An older image keeps the request, because it cannot check that its data would fi
 {{- $bytes -}}
 {{- end -}}
 
+{{/* The maxmemory that the chart gave the installed release. Empty without one, and under Argo CD, which has no lookup. */}}
+{{- define "almandine.liveMaxmemory" -}}
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (include "almandine.name" .) -}}
+  {{- $container := first .spec.template.spec.containers -}}
+  {{- $bytes := include "almandine.bytes" (dig "resources" "requests" "memory" 0 $container) -}}
+  {{- range $container.env }}{{ if and (eq .name "ALMANDINE_MAXMEMORY") .value }}{{ $bytes = .value }}{{ end }}{{ end -}}
+  {{- $bytes -}}
+{{- end -}}
+{{- end -}}
+
 {{/* Empty unless the release has a ready pod, and a higher maxmemory than it is about to get. */}}
 {{- define "almandine.lowersMaxmemory" -}}
 {{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "almandine.name" .) -}}
 {{- if and (dig "status" "readyReplicas" 0 $live) (not (hasKey .Values.config "maxmemory")) -}}
-  {{- $container := first $live.spec.template.spec.containers -}}
-  {{- $bytes := include "almandine.bytes" (dig "resources" "requests" "memory" 0 $container) -}}
-  {{- range $container.env }}{{ if and (eq .name "ALMANDINE_MAXMEMORY") .value }}{{ $bytes = .value }}{{ end }}{{ end -}}
-  {{- if gt (int64 $bytes) (int64 (include "almandine.maxmemory" .)) }}true{{ end -}}
+  {{- if gt (int64 (include "almandine.liveMaxmemory" .)) (int64 (include "almandine.maxmemory" .)) }}true{{ end -}}
 {{- end -}}
 {{- end -}}

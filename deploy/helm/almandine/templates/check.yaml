@@ -10,6 +10,14 @@ those may be missing or broken until this very installation or upgrade.
 {{- $maxmemory := include "almandine.maxmemory" . -}}
 {{- /* If ready pods are known to get less memory, they must be checked. A later rollback may find them broken. */ -}}
 {{- $isLowered := include "almandine.lowersMaxmemory" . -}}
+{{- $hasRecord := lookup "v1" "ConfigMap" .Release.Namespace (print $name "-memory") -}}
+# Tells the next run of the Job whether maxmemory falls, even if it cannot log in.
+apiVersion: v1
+kind: ConfigMap
+metadata: {{- include "almandine.metadata" (list . "-memory") | nindent 2 }}
+data:
+  maxmemory: {{ hasKey .Values.config "maxmemory" | ternary "0" $maxmemory | quote }}
+---
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -70,6 +78,12 @@ spec:
           env:
             - name: REDISCLI_AUTH
               valueFrom: {secretKeyRef: {name: {{ include "almandine.secretName" . }}, key: {{ quote .Values.auth.passwordKey }}, optional: true}}
+            - name: ALMANDINECLI_PREVIOUS_MAXMEMORY
+              {{- with and (not $hasRecord) (include "almandine.liveMaxmemory" .) }}
+              value: {{ quote . }}
+              {{- else }}
+              valueFrom: {configMapKeyRef: {name: {{ $name }}-memory, key: maxmemory, optional: true}}
+              {{- end }}
         {{- end }}
       {{- with .Values.tls.existingSecret }}
       volumes:

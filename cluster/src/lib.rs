@@ -42,6 +42,7 @@ pub mod incident;
 pub mod machine;
 pub mod nodes_conf;
 pub mod planner;
+pub mod planted;
 mod raft;
 pub mod record;
 pub mod refusal;

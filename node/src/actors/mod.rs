@@ -50,7 +50,6 @@ pub mod migration;
 pub mod node;
 pub mod owner;
 pub mod persistence;
-pub mod planted;
 pub mod pubsub;
 mod rehearsal;
 pub mod replication;

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use almandine_node::actors::planted::{Bug, PLANTED};
+use almandine_cluster::planted::{Bug, PLANTED};
 use clap::Parser;
 
 use crate::os::forks::{TOTALS, print};

@@ -3,12 +3,12 @@
 use std::io;
 use std::time::{Duration, Instant};
 
+use almandine_cluster::planted::Bug;
 use almandine_cluster::topology::{Attempt, Confirmed, MigrationChange};
 use almandine_cluster::version::ClusterVersion;
 use almandine_engine::execution::slot_transfer::{Checkpoint, Chunk, ExportStage, TransferError};
 
 use super::wire::{Message, unexpected};
-use crate::actors::planted::Bug;
 
 /// The most bytes in one message, which the target applies without serving clients in between.
 const MESSAGE_MAX: usize = 256 << 10;

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Waker};
 
 use almandine_cluster::id::ShardId;
+use almandine_cluster::planted::Bug;
 use almandine_engine::clients::session::Session;
 use almandine_engine::clients::{AfterDelivery, Mailbox, Payload};
 use almandine_engine::execution::Requests;
@@ -25,7 +26,6 @@ use tokio_util::either::Either;
 use super::outbox::{Held, Outbox};
 use super::transport::{Delivery, InTransit};
 use crate::actors::connection::{wait_for_cold_values, wait_for_unpause, yield_to_runtime};
-use crate::actors::planted::Bug;
 use crate::actors::shard::handle::LocalEngine;
 use crate::actors::task::{self, AbortOnDrop};
 

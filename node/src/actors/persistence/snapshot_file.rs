@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use actix::{Actor, Addr, AsyncContext, Context, Handler, Message, Recipient};
+use almandine_cluster::planted::Bug;
 use almandine_engine::execution::snapshot::Purpose;
 use almandine_engine::node::Node;
 use almandine_engine::node::effects::EmptySnapshot;
@@ -21,7 +22,6 @@ use super::messages::{EmptySnapshotWritten, SnapshotWritten};
 use super::saves::temporary_snapshot;
 use super::write_behind::WriteBehind;
 use crate::actors::exit_guard::ExitGuard;
-use crate::actors::planted::Bug;
 use crate::actors::shard::ShardActor;
 use crate::actors::shard::messages::{
     AbortSnapshot, SnapshotAck, SnapshotPart, SnapshotPiece, TakeSnapshot,

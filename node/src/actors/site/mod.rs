@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{Actor, AsyncContext, Context, Handler, Message, WrapFuture};
+use almandine_cluster::planted::Bug;
 use almandine_cluster::site::{Coordinator, Local, Sighting, SiteStatus};
 use almandine_cluster::topology::{Site, SiteCause, SiteRole, SwitchStage};
 use almandine_cluster::view::Verdict;
@@ -31,7 +32,6 @@ use self::poller::Poller;
 use super::exit_guard::ExitGuard;
 use super::failure_detector::inputs;
 use super::handshake::Handshakes;
-use super::planted::Bug;
 use super::shard::handle::LocalEngine;
 
 /// The intervals between polls: during a switch or on request, on primaries and the Raft leader, and on other nodes.

@@ -23,6 +23,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use almandine_cluster::planted::Bug;
 use almandine_cluster::topology::AckMode;
 use almandine_engine::execution::replica_stream::FullResync;
 use almandine_engine::journal::History;
@@ -38,7 +39,6 @@ use super::machine::{LocalStep, Replacement, Step};
 use super::provenance::Incoming;
 use super::{Link, LinkError};
 use crate::actors::persistence::messages::{Replace, Resume, Suspend};
-use crate::actors::planted::Bug;
 use crate::actors::replication::disk::close_in_background;
 use crate::actors::replication::messages::ReplicationIdChanged;
 use crate::actors::shard::messages::{

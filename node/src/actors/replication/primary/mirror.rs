@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use almandine_cluster::id::ShardId;
+use almandine_cluster::planted::Bug;
 use almandine_cluster::site::Marker;
 use almandine_cluster::slot::SlotSet;
 use almandine_cluster::topology::{Claim, MirrorState, SiteChange};
@@ -23,7 +24,6 @@ use tracing::warn;
 use super::connection::{AHEAD_MAX, Connection};
 use super::handshake::Primary;
 use super::{Link, LinkError, migrations, quarantine, site_handshake};
-use crate::actors::planted::Bug;
 use crate::actors::task::{self, AbortOnDrop};
 
 /// How often a condition is checked, and a proposal or an acknowledgement repeated.

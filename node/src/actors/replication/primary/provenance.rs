@@ -5,13 +5,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use almandine_cluster::driver::DetectorInput;
+use almandine_cluster::planted::Bug;
 use almandine_engine::journal::Id;
 use almandine_engine::node::Node;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 use super::Link;
-use crate::actors::planted::Bug;
 
 /// Without the record a crash loses no data, so a stalled metadata store does not hold up the resync for longer.
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use actix::{Actor, ActorContext, Addr, Context, Handler};
 use almandine_cluster::dataset::{Divergence, Safeguard};
 use almandine_cluster::id::NodeId;
+use almandine_cluster::planted::Bug;
 use almandine_engine::execution::snapshot::Purpose;
 use almandine_engine::journal::{FileCursor, History};
 use almandine_engine::node::Node;
@@ -18,7 +19,6 @@ use tracing::{error, info, warn};
 
 use super::comparison::Comparison;
 use super::{Link, LinkError, rewind};
-use crate::actors::planted::Bug;
 use crate::actors::shard::ShardActor;
 use crate::actors::shard::messages::{
     AbortSnapshot, HasData, Preserved, SnapshotAck, SnapshotPart, SnapshotPiece, TakeSnapshot,

@@ -7,6 +7,7 @@ use std::io::ErrorKind;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
+use almandine_cluster::planted::Bug;
 use almandine_engine::execution::Requests;
 use almandine_engine::process::moment::Moment;
 use almandine_engine::replication::verification::Answer;
@@ -20,7 +21,6 @@ use super::connection::Connection;
 use super::mirror::Mirror;
 use super::probes::Prober;
 use super::{Link, LinkError, tier};
-use crate::actors::planted::Bug;
 use crate::actors::shard::messages::ReplicaError;
 
 /// The interval between periodic acknowledgements.

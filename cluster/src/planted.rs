@@ -1,4 +1,4 @@
-//! Bugs that the simulator switches on, to prove that it would find them. A release build has none of them.
+//! Bugs that the whole-node simulator switches on, to prove that it would find them. A release build has none of them.
 
 use std::sync::OnceLock;
 
@@ -14,13 +14,17 @@ pub enum Bug {
     EarlyYield,
     UncheckedRestart,
     UnrecordedResync,
+    LeakedPause,
+    UnreadableFrame,
+    UnleasedEviction,
 }
 
 /// The bug of all nodes in this process.
 pub static PLANTED: OnceLock<Bug> = OnceLock::new();
 
 impl Bug {
-    pub(super) fn is_planted(self) -> bool {
+    #[inline]
+    pub fn is_planted(self) -> bool {
         cfg!(debug_assertions) && PLANTED.get() == Some(&self)
     }
 }

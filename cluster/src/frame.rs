@@ -16,6 +16,7 @@ use crate::raft::state::{DecodeError, JoinRequest, Request, RequestSeq, decode, 
 use crate::record::{Generation, Joining};
 use crate::slot::SlotSet;
 use crate::topology::{Address, RaftId, SettingsDigest, Topology};
+use crate::version::{ClusterVersion, Feature};
 
 /// Version of the frame format.
 pub const VERSION: u8 = 1;
@@ -104,8 +105,8 @@ pub enum Body {
     /// The sender's `availability-zone`, which may be empty.
     Zone(String),
     Merge(Merge),
-    /// A digest of the sender's settings, for detecting differences. Sent only to members whose release supports the
-    /// protocol version [`MANAGED`](crate::version::ClusterVersion::MANAGED).
+    /// A digest of the sender's settings, for detecting differences. Sent only to members whose release supports
+    /// [`Feature::Managed`].
     SettingsDigest(SettingsDigest),
     /// The Raft leader refuses the proposal `seq`, because `node` may run a release that cannot decode it.
     Unsupported {
@@ -187,6 +188,38 @@ pub struct Publish {
 }
 
 impl Body {
+    /// Returns the version that the receiver needs to decode this message, and the log entries or snapshot in it.
+    pub fn version(&self) -> ClusterVersion {
+        match self {
+            Body::Propose(request) => request.proposal.version(),
+            Body::Raft(message) => crate::raft::message_version(message),
+            Body::Failover(message) => message.feature().version(),
+            Body::Merge(Merge::Offer { topology, .. }) => topology.version(),
+            Body::SettingsDigest(_) | Body::Unsupported { .. } => Feature::Managed.version(),
+            Body::SlotsTaken { .. } | Body::SlotsKept(_) => Feature::SlotClaims.version(),
+            Body::Hello(_)
+            | Body::Join { .. }
+            | Body::Accepted { .. }
+            | Body::JoinWithdrawn { .. }
+            | Body::MembershipQuery { .. }
+            | Body::Removed { .. }
+            | Body::Rejoin
+            | Body::RejoinRejected { .. }
+            | Body::Publish(_)
+            | Body::Moved(_)
+            | Body::Adoption(_)
+            | Body::SentinelPort(_)
+            | Body::SentinelFailover
+            | Body::Switchover { .. }
+            | Body::Dataset { .. }
+            | Body::Disband
+            | Body::Zone(_)
+            | Body::Merge(Merge::Start(_) | Merge::Frozen { .. } | Merge::Left(_)) => {
+                ClusterVersion::BASE
+            }
+        }
+    }
+
     /// Whether this message is too new for peers that were built from Git commit `24e64f3` or earlier.
     pub fn needs_current_release(&self) -> bool {
         match self {

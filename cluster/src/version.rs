@@ -1,4 +1,4 @@
-//! The cluster version, which keeps Raft log entries from reaching a member that cannot decode them.
+//! The cluster version, which keeps Raft log entries and bus messages from reaching a member that cannot decode them.
 //!
 //! Each node announces the highest version that it supports when a bus link opens. The Raft leader appends the first
 //! entry of a newer version only if every member supports it, and applying that entry raises the cluster's version. An
@@ -8,41 +8,88 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// A set of Raft log entries and bus messages. Each version includes the earlier ones.
+/// A set of [features](Feature). Each version includes the earlier ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ClusterVersion(pub u8);
 
+/// Defines [`Feature`] from rows of the form `Name: version, whether it writes to the log;`.
+macro_rules! features {
+    ($($(#[$doc:meta])* $name:ident: $version:literal, $writes_to_log:literal;)*) => {
+        /// Log entries, bus messages or values that only some releases can read.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        pub enum Feature {
+            $($(#[$doc])* $name,)*
+        }
+
+        impl Feature {
+            /// All features, from the oldest to the newest.
+            pub const ALL: &[Feature] = &[$(Feature::$name,)*];
+
+            /// Returns the first version that has this feature.
+            pub const fn version(self) -> ClusterVersion {
+                match self {
+                    $(Feature::$name => ClusterVersion($version),)*
+                }
+            }
+
+            /// Whether using the feature raises the cluster's version, which rules out a rollback.
+            pub const fn writes_to_log(self) -> bool {
+                match self {
+                    $(Feature::$name => $writes_to_log,)*
+                }
+            }
+        }
+    };
+}
+
+// The numbers are sent on the bus and stored in the log, so a released row never changes.
+features! {
+    /// What every release supports.
+    Base: 1, true;
+    /// Atomic slot migration, CLUSTER LAYOUT and cluster-wide settings.
+    Managed: 2, true;
+    /// The console's bus connections.
+    Console: 3, false;
+    /// The messages that make the nodes of a migration's target save its keys.
+    SavedImports: 4, false;
+    /// A primary's report to the planner of how many nodes it needs.
+    WriteQuorums: 5, false;
+    /// `cluster-announce-client-*`.
+    ClientAddresses: 6, true;
+    /// Search indexes in the settings, and the bus connections of queries.
+    Search: 7, true;
+    /// The messages that refuse a joining node whose slots have an owner.
+    SlotClaims: 8, false;
+    /// Synonyms, dictionaries, suggestions and further options of search indexes, and space for more settings.
+    SearchOptions: 9, true;
+    /// The message that keeps a former primary in the in-sync set.
+    Retention: 10, false;
+    /// The bus connections of the endpoint.
+    Endpoint: 11, false;
+    /// BLAKE3 tags on bus frames.
+    Blake3: 12, false;
+    /// Standby sites.
+    Sites: 13, true;
+    /// Time series and their label queries.
+    TimeSeries: 13, false;
+}
+
 impl ClusterVersion {
     /// Supported by every release.
-    pub const BASE: ClusterVersion = ClusterVersion(1);
-    /// Adds atomic slot migration, CLUSTER LAYOUT and cluster-wide settings.
-    pub const MANAGED: ClusterVersion = ClusterVersion(2);
-    /// Adds the console's bus connections. It has no log entries, so it never becomes the version of a cluster.
-    pub const CONSOLE: ClusterVersion = ClusterVersion(3);
-    /// Adds the messages that make the nodes of a migration's target save its keys. It has no log entries either.
-    pub const SAVED_IMPORTS: ClusterVersion = ClusterVersion(4);
-    /// Adds a message to the planner, and no log entries.
-    pub const WRITE_QUORUMS: ClusterVersion = ClusterVersion(5);
-    /// Adds the log entry for `cluster-announce-client-*`.
-    pub const CLIENT_ADDRESSES: ClusterVersion = ClusterVersion(6);
-    /// Adds search indexes to the settings, and the bus connections of queries.
-    pub const SEARCH: ClusterVersion = ClusterVersion(7);
-    /// Adds the messages that refuse a joining node whose slots have an owner, and no log entries.
-    pub const SLOT_CLAIMS: ClusterVersion = ClusterVersion(8);
-    /// Adds synonyms, dictionaries and further options of search indexes, and space for more settings.
-    pub const SEARCH_OPTIONS: ClusterVersion = ClusterVersion(9);
-    /// Adds the message that keeps a former primary in the in-sync set, and no log entries.
-    pub const RETENTION: ClusterVersion = ClusterVersion(10);
-    /// Adds the bus connections of the endpoint, and no log entries.
-    pub const ENDPOINT: ClusterVersion = ClusterVersion(11);
-    /// Changes the tags of bus frames, and adds no log entries.
-    pub const BLAKE3: ClusterVersion = ClusterVersion(12);
-    /// Adds the log entries of standby sites.
-    pub const SITES: ClusterVersion = ClusterVersion(13);
-    /// Adds time series and their label queries.
-    pub const TIME_SERIES: ClusterVersion = ClusterVersion::SITES;
+    pub const BASE: ClusterVersion = Feature::Base.version();
     /// The highest version that this release supports.
-    pub const SUPPORTED: ClusterVersion = ClusterVersion::SITES;
+    pub const SUPPORTED: ClusterVersion = Feature::ALL[Feature::ALL.len() - 1].version();
+
+    /// Whether a peer that announces this version has `feature`. For a cluster's version, whether every member must.
+    pub fn supports(self, feature: Feature) -> bool {
+        self >= feature.version()
+    }
+
+    /// Whether a log entry can have this version.
+    pub(crate) fn has_log_entries(self) -> bool {
+        let mut features = Feature::ALL.iter();
+        features.any(|feature| feature.version() == self && feature.writes_to_log())
+    }
 }
 
 impl Default for ClusterVersion {
@@ -54,5 +101,29 @@ impl Default for ClusterVersion {
 impl fmt::Display for ClusterVersion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_manual_lists_each_version_and_whether_it_has_log_entries() {
+        let (_, section) = include_str!("../../docs/formats.md")
+            .split_once("### The cluster version")
+            .unwrap();
+        let rows = section.lines().filter_map(|line| {
+            let cells = Vec::from_iter(line.split('|').map(str::trim));
+            Some((cells.get(1)?.parse::<u8>().ok()?, *cells.get(4)? == "yes"))
+        });
+        let mut table = Vec::from_iter(Feature::ALL.iter().map(|feature| {
+            let version = feature.version();
+            (version.0, version.has_log_entries())
+        }));
+        table.dedup();
+        assert_eq!(Vec::from_iter(rows), table);
+        let numbers = table.iter().map(|(number, _)| *number);
+        assert!(numbers.eq(1..=ClusterVersion::SUPPORTED.0));
     }
 }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{FailoverRecord, Fence, Fenced, HandoverMessage, Impairment, StepDown};
 use crate::id::{NodeId, ShardId};
-use crate::version::ClusterVersion;
+use crate::version::Feature;
 
 /// A sequence number that increases across restarts. Links may duplicate and reorder messages; the higher number is
 /// newer.
@@ -148,12 +148,19 @@ pub enum Message {
 }
 
 impl Message {
-    /// Returns the version that the receiver must support.
-    pub fn version(&self) -> ClusterVersion {
+    /// Returns the feature that the receiver must support.
+    pub fn feature(&self) -> Feature {
         match self {
-            Message::WriteQuorum(_) => ClusterVersion::WRITE_QUORUMS,
-            Message::Retain(_) => ClusterVersion::RETENTION,
-            _ => ClusterVersion::BASE,
+            Message::Ping(_)
+            | Message::Pong(_)
+            | Message::Fence(_)
+            | Message::Fenced(_)
+            | Message::Unfence(_)
+            | Message::Handover(_)
+            | Message::Status(_)
+            | Message::StepDown(_) => Feature::Base,
+            Message::WriteQuorum(_) => Feature::WriteQuorums,
+            Message::Retain(_) => Feature::Retention,
         }
     }
 }

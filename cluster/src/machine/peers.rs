@@ -7,7 +7,7 @@ use super::{LocalNode, TICK_MS};
 use crate::id::NodeId;
 use crate::switches::{Rule, test_disables};
 use crate::topology::Topology;
-use crate::version::ClusterVersion;
+use crate::version::{ClusterVersion, Feature};
 
 /// How long a voter must be unreachable before it is replaced (5 s).
 const DEAD_VOTER_TICKS: u32 = 200;
@@ -71,6 +71,11 @@ impl Peers {
         self.version(node).is_some_and(|theirs| theirs < version)
     }
 
+    /// Whether `node` is connected and does not support `feature`.
+    pub(super) fn lacks(&self, node: NodeId, feature: Feature) -> bool {
+        self.version(node).is_some_and(|it| !it.supports(feature))
+    }
+
     pub(super) fn has_zones(&self, local: &LocalNode) -> bool {
         let mut members = local.topology().members().keys();
         members.any(|&node| self.zone(node).is_some_and(|zone| !zone.is_empty()))
@@ -84,7 +89,7 @@ impl Peers {
     /// Whether `node` has yet to announce its zone, as it does on each new link and then every two seconds.
     pub(super) fn awaits_zone(&self, node: NodeId, local: &LocalNode) -> bool {
         let will_announce = match self.version(node) {
-            Some(version) => version >= ClusterVersion::MANAGED,
+            Some(version) => version.supports(Feature::Managed),
             // In a large cluster, only the voters have links to all members.
             None => {
                 self.silence(node).is_none()
@@ -94,23 +99,22 @@ impl Peers {
         will_announce && self.zone(node).is_none()
     }
 
-    pub(super) fn placement<'a>(&'a self, local: &'a LocalNode) -> Placement<'a> {
-        let members = local.topology().members().iter();
-
-        Placement::new(members.filter_map(|(&node, member)| {
+    pub(super) fn placement<'a>(&'a self, local: &'a LocalNode, is_settled: bool) -> Placement<'a> {
+        let topology = local.topology();
+        let candidates = topology.members().iter().filter_map(|(&node, member)| {
             Some(Candidate {
                 member,
                 zone: self.zone(node).unwrap_or_default(),
+                is_primary: topology.is_primary(node) && topology.holds_data(member.shard),
                 liveness: match self.liveness(node, local) {
-                    Liveness::Reachable if local.topology().is_draining(node) => Liveness::Draining,
-                    Liveness::Reachable if local.topology().is_dispensable(node) => {
-                        Liveness::Dispensable
-                    }
+                    Liveness::Reachable if topology.is_draining(node) => Liveness::Draining,
+                    Liveness::Reachable if topology.is_dispensable(node) => Liveness::Dispensable,
                     liveness => liveness,
                 },
                 role: local.raft_role(member)?,
             })
-        }))
+        });
+        Placement::new(candidates, is_settled)
     }
 
     fn liveness(&self, node: NodeId, local: &LocalNode) -> Liveness {

@@ -11,13 +11,13 @@ use crate::record::Joining;
 use crate::refusal::Refusal;
 use crate::slot::SlotSet;
 use crate::topology::Change;
-use crate::version::ClusterVersion;
+use crate::version::Feature;
 
 impl Machine {
     pub(super) fn refuse_slots(&mut self, request: &JoinRequest) {
         let applicant = &request.admission;
         let node = applicant.node;
-        if self.peers.is_older_than(node, ClusterVersion::SLOT_CLAIMS) {
+        if self.peers.lacks(node, Feature::SlotClaims) {
             let refusal = Refusal::NeedsUpgrade(node);
             return self.meets.fail(node, &refusal, &mut self.local);
         }
@@ -44,7 +44,7 @@ impl Machine {
             // With keys that are newer than the attempt, MEET continues: the other node may now be the one to join.
             let refusal = Refusal::JoinLosesSlots;
             self.meets.fail(via, &refusal, &mut self.local);
-            if !self.peers.is_older_than(via, ClusterVersion::SLOT_CLAIMS) {
+            if !self.peers.lacks(via, Feature::SlotClaims) {
                 self.local
                     .send_to(via, Some(address), Body::SlotsKept(slots));
             }

@@ -3,7 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use raft::eraftpb::{ConfChangeType, ConfState, Entry, EntryType, HardState};
+use protobuf::Message as _;
+use raft::eraftpb::{ConfChangeType, ConfState, Entry, EntryType, HardState, Message};
 
 use super::state::{Membership, Proposal, Request, RequestResult, State, decode, encode};
 use super::{Engine, Log, read_membership};
@@ -53,6 +54,23 @@ fn read(entry: &Entry) -> Result<TailEntry, Refusal> {
     }
 }
 
+fn entry_version(entry: &Entry) -> Option<ClusterVersion> {
+    match read(entry) {
+        Ok(TailEntry::Request(request)) => Some(request.proposal.version()),
+        _ => None,
+    }
+}
+
+/// Returns the version that a node needs to read the entries or the snapshot in an encoded Raft message.
+pub(crate) fn message_version(bytes: &[u8]) -> ClusterVersion {
+    // No release can read a malformed message.
+    let message = Message::parse_from_bytes(bytes).unwrap_or_default();
+    let snapshot = State::from_bytes(message.get_snapshot().get_data());
+    let version = snapshot.map_or(ClusterVersion::BASE, |state| state.topology.version());
+    let entries = message.get_entries().iter();
+    entries.filter_map(entry_version).fold(version, Ord::max)
+}
+
 impl Engine {
     /// Visits the current voter set, then the set after each unapplied membership change.
     fn for_each_voter_set(&self, mut visit: impl FnMut(&BTreeSet<RaftId>)) -> Result<(), Refusal> {
@@ -89,10 +107,7 @@ impl Engine {
             .unapplied_entries()
             .iter()
             .chain(unstable)
-            .filter_map(|entry| match read(entry) {
-                Ok(TailEntry::Request(request)) => Some(request.proposal.version()),
-                _ => None,
-            });
+            .filter_map(entry_version);
         versions.fold(self.state().topology.version(), Ord::max)
     }
 

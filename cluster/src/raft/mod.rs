@@ -26,7 +26,7 @@ use raft::eraftpb::{
 };
 use raft::{Config, RawNode, Ready, SnapshotStatus, StateRole};
 
-pub(crate) use self::generation::LogGap;
+pub(crate) use self::generation::{LogGap, message_version};
 pub(crate) use self::log::Log;
 pub(crate) use self::state::RequestResult;
 use self::state::{Membership, Request, State, decode, encode};

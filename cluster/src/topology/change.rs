@@ -14,7 +14,7 @@ use crate::id::{NodeId, ShardId};
 use crate::refusal::Refusal;
 use crate::slot::{Slot, SlotSet};
 use crate::switches::{Rule, test_disables};
-use crate::version::ClusterVersion;
+use crate::version::{ClusterVersion, Feature};
 
 /// A change to the topology. It is validated when it is applied, because the proposer's view may be stale. Applying the
 /// same change twice is harmless.
@@ -111,11 +111,11 @@ impl Change {
             Change::Settings(update) => update
                 .entries
                 .keys()
-                .map(|key| key.kind.version())
-                .fold(ClusterVersion::MANAGED, Ord::max),
-            Change::Migration { .. } | Change::Goal { .. } => ClusterVersion::MANAGED,
-            Change::SetClientAddress { .. } => ClusterVersion::CLIENT_ADDRESSES,
-            Change::Site { .. } => ClusterVersion::SITES,
+                .map(|key| key.kind.feature().version())
+                .fold(Feature::Managed.version(), Ord::max),
+            Change::Migration { .. } | Change::Goal { .. } => Feature::Managed.version(),
+            Change::SetClientAddress { .. } => Feature::ClientAddresses.version(),
+            Change::Site { .. } => Feature::Sites.version(),
             _ => ClusterVersion::BASE,
         }
     }

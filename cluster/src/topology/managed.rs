@@ -1,4 +1,4 @@
-//! The part of the topology that needs every member to support the log format [`ClusterVersion::MANAGED`]: atomic slot
+//! The part of the topology that needs every member to support `Feature::Managed`: atomic slot
 //! migrations, the target set with CLUSTER LAYOUT (the *goal*) and cluster-wide settings.
 
 use std::collections::BTreeMap;
@@ -20,7 +20,7 @@ pub(super) struct Managed {
     pub(super) goal_revision: u64,
     /// Shared between clones, because every change of the topology is published as a clone.
     pub(super) settings: Arc<Settings>,
-    /// Empty before [`ClusterVersion::CLIENT_ADDRESSES`].
+    /// Empty before `Feature::ClientAddresses`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) client_addresses: BTreeMap<NodeId, ClientAddress>,
     /// Serialized after this struct, whose last field is optional.
@@ -44,6 +44,7 @@ impl Topology {
 
     /// Records that the log has an entry of `version`.
     pub(crate) fn raise_version(&mut self, version: ClusterVersion) {
+        debug_assert!(version.has_log_entries(), "version {version}");
         self.managed.version = self.managed.version.max(version);
     }
 

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::Topology;
 use crate::frame::bytes;
 use crate::refusal::Refusal;
-use crate::version::ClusterVersion;
+use crate::version::Feature;
 
 /// Limit on all settings together, and on one update, without [`SettingKind::Extension`], in bytes.
 const BYTES_MAX: usize = 512 << 10;
@@ -109,11 +109,11 @@ impl SettingKind {
         )
     }
 
-    pub(super) fn version(self) -> ClusterVersion {
+    pub(super) fn feature(self) -> Feature {
         match self {
-            SettingKind::Index | SettingKind::Alias => ClusterVersion::SEARCH,
-            SettingKind::Dictionary | SettingKind::Extension => ClusterVersion::SEARCH_OPTIONS,
-            _ => ClusterVersion::MANAGED,
+            SettingKind::Index | SettingKind::Alias => Feature::Search,
+            SettingKind::Dictionary | SettingKind::Extension => Feature::SearchOptions,
+            _ => Feature::Managed,
         }
     }
 

@@ -11,7 +11,7 @@ use almandine_cluster::failover::{
 use almandine_cluster::history::Id;
 use almandine_cluster::id::{NodeId, ShardId};
 use almandine_cluster::topology::{AckMode, Attempt, Role, Shard, Topology};
-use almandine_cluster::version::ClusterVersion;
+use almandine_cluster::version::Feature;
 
 use super::data::Data;
 use super::transfer::{Export, Import};
@@ -202,7 +202,7 @@ impl NodeRuntime {
         let primary_shard = self.primary_shard().filter(|_| is_authorized)?;
         let has_slots = !self.shard(primary_shard)?.slots.is_empty();
         // This cluster version adds atomic slot migration, in which a shard without slots can be the target.
-        (has_slots || self.topology()?.version() >= ClusterVersion::MANAGED)
+        (has_slots || self.topology()?.version().supports(Feature::Managed))
             .then_some(primary_shard)
     }
 

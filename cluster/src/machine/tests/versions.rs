@@ -1,10 +1,10 @@
 //! Tests that CLUSTER LAYOUT, which sets the numbers of shards and replicas, requires every member to support its log
-//! entries (`ClusterVersion::MANAGED`). Also tests that Raft votes move off *spares* (primaries without slots or
+//! entries (`Feature::Managed`). Also tests that Raft votes move off *spares* (primaries without slots or
 //! replicas) and *draining* nodes (those marked for removal).
 
 use super::*;
 use crate::topology::GoalChange;
-use crate::version::ClusterVersion;
+use crate::version::{ClusterVersion, Feature};
 
 fn goal(change: GoalChange) -> Proposal {
     Proposal::Change(Change::Goal { change, at_ms: 0 })
@@ -91,7 +91,7 @@ fn old_member_or_leader_blocks_new_entries() {
     net.tick(10);
     assert_eq!(
         net.machine(other).topology().version(),
-        ClusterVersion::MANAGED
+        Feature::Managed.version()
     );
 }
 

@@ -178,7 +178,7 @@ fn encoding_is_that_of_version_one_until_a_feature_is_used() {
     topology.suspend_resharding();
     assert_eq!(rmp_serde::to_vec(&topology).unwrap(), released);
     // `MANAGED` is version 2 of the format, which adds atomic slot migrations.
-    topology.raise_version(crate::version::ClusterVersion::MANAGED);
+    topology.raise_version(crate::version::Feature::Managed.version());
     let bytes = rmp_serde::to_vec(&topology).unwrap();
     assert_eq!(rmp_serde::from_slice::<Topology>(&bytes).unwrap(), topology);
 }

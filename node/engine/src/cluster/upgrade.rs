@@ -1,24 +1,24 @@
 //! Keeps data that would stop an older replica out of a cluster or group during a rolling upgrade.
 
 use almandine_cluster::topology::Topology;
-use almandine_cluster::version::ClusterVersion;
+use almandine_cluster::version::Feature;
 use almandine_storage::Kind;
 
 use super::Cluster;
 
-/// Returns the version that shows that a member can store a type, if one does.
-pub fn version_for(kind: Kind) -> Option<ClusterVersion> {
+/// Returns the feature that shows that a member can store a type, if one does.
+pub fn feature_for(kind: Kind) -> Option<Feature> {
     match kind {
-        Kind::TimeSeries => Some(ClusterVersion::TIME_SERIES),
-        Kind::Suggestions => Some(ClusterVersion::SEARCH_OPTIONS),
+        Kind::TimeSeries => Some(Feature::TimeSeries),
+        Kind::Suggestions => Some(Feature::SearchOptions),
         _ => None,
     }
 }
 
 impl Cluster {
-    /// Returns why a feature of `version` cannot be used yet.
-    pub fn upgrade_obstacle(&self, topology: &Topology, version: ClusterVersion) -> Option<String> {
-        if topology.version() >= version {
+    /// Returns why `feature` cannot be used yet.
+    pub fn upgrade_obstacle(&self, topology: &Topology, feature: Feature) -> Option<String> {
+        if topology.version().supports(feature) {
             return None;
         }
         let config = self.config.get();
@@ -26,16 +26,16 @@ impl Cluster {
             config
                 .peer_versions
                 .get(*node)
-                .is_some_and(|own| *own < version)
+                .is_some_and(|own| !own.supports(feature))
         };
         let member = topology.label(*topology.members().keys().find(is_older)?);
-        let feature = match version {
-            ClusterVersion::SEARCH => "search",
-            ClusterVersion::TIME_SERIES => "time series",
+        let name = match feature {
+            Feature::Search => "search",
+            Feature::TimeSeries => "time series",
             _ => "this search feature",
         };
         Some(format!(
-            "Node {member} runs a release without {feature}; upgrade it first"
+            "Node {member} runs a release without {name}; upgrade it first"
         ))
     }
 }

@@ -34,6 +34,7 @@ mod tests;
 mod blocking;
 mod collect;
 pub mod connection;
+mod features;
 pub mod generic;
 mod hash_import;
 pub mod pubsub;

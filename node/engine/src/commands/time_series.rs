@@ -1,12 +1,12 @@
 //! The time series commands that need the node: those that can create a key, and TS.READ, which can block.
 
 use almandine_catalog::{Acl, CommandError, Flags, Group, KeyFlags, KeySpec, Traits};
-use almandine_cluster::version::ClusterVersion;
+use almandine_cluster::version::Feature;
 use almandine_datatypes::time_series::{self, ReadOptions};
 use almandine_storage::TimeSeries;
 
 use super::blocking::deadline_after;
-use super::search::require_version;
+use super::features::require_feature;
 use super::{Command, CommandResult, KeyHandler, NodeCall, Run};
 use crate::journal::Origin;
 use crate::process::moment::now_ms;
@@ -18,7 +18,7 @@ fn run_creating(call: &mut NodeCall<'_>, handler: KeyHandler) -> CommandResult {
 
 /// `time` is what a replayed request gets if it states none. Our journal states every time, but Redis's stream does not.
 fn run_at(call: &mut NodeCall<'_>, handler: KeyHandler, time: Option<i64>) -> CommandResult {
-    require_version(call, ClusterVersion::TIME_SERIES)?;
+    require_feature(call, Feature::TimeSeries)?;
     let mut call = call.keys();
     if call.origin.is_replay() {
         call.now_ms = time.unwrap_or_else(now_ms);

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use almandine_catalog::params::Params;
 use almandine_cluster::slot::{Slot, SlotSet};
 use almandine_cluster::topology::{Settings, SettingsUpdate};
-use almandine_cluster::version::ClusterVersion;
+use almandine_cluster::version::Feature;
 use almandine_search::{Catalog, Chunks, Command, Error, Indexes, Source, Task};
 use futures_channel::oneshot;
 
@@ -82,7 +82,7 @@ pub(crate) fn query_memory(params: &Params) -> usize {
 }
 
 fn has_catalog(view: &ClusterView) -> bool {
-    view.topology.version() >= ClusterVersion::SEARCH
+    view.topology.version().supports(Feature::Search)
 }
 
 fn slots(view: &ClusterView) -> Option<&SlotSet> {

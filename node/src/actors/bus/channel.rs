@@ -48,7 +48,7 @@ pub struct Bus {
 pub struct Channel {
     pub reader: Reader,
     pub writer: Writer,
-    /// The highest cluster version that the peer supports.
+    /// The highest cluster version that both nodes support.
     pub peer_version: ClusterVersion,
 }
 

@@ -5,7 +5,7 @@
 use std::io;
 use std::net::SocketAddr;
 
-use almandine_cluster::version::ClusterVersion;
+use almandine_cluster::version::Feature;
 use almandine_engine::cluster::bus_counters::DropReason;
 use bytes::BytesMut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf, split};
@@ -17,7 +17,7 @@ use super::access::{Access, PeerAuth};
 use super::channel::Service;
 use super::codec::{Frame, FrameDecoder, FrameEncoder, Kind, LinkError, NodeId};
 use super::greeting::{
-    GREETING_LEN, Purpose, Side, derive_keys, greeting, parse_cluster_version, parse_greeting,
+    GREETING_LEN, Purpose, Side, common_version, derive_keys, greeting, parse_greeting,
     parse_process_id,
 };
 use super::link::{Authenticated, Origin};
@@ -175,20 +175,20 @@ impl Shared {
         purpose: Purpose,
     ) -> Result<([u8; GREETING_LEN], [u8; GREETING_LEN]), LinkError> {
         let (node, own_process) = (self.node(), self.settings.process);
-        let own = greeting(node, own_process, purpose)?;
+        let own = greeting(node, own_process, self.settings.version, purpose)?;
         stream.write_all(&own).await?;
         let mut theirs = [0; GREETING_LEN];
         stream
             .read_exact(&mut theirs)
             .await
             .map_err(greeting_error)?;
-        let version = parse_cluster_version(&theirs);
+        let version = common_version(&own, &theirs);
         let is_supported = match purpose {
             // A greeting without a process ID comes from an earlier release, which has no channels.
             Purpose::Channel(Service::PubSub) => parse_process_id(&theirs).is_some(),
-            Purpose::Channel(Service::Console) => version >= ClusterVersion::CONSOLE,
-            Purpose::Channel(Service::Search) => version >= ClusterVersion::SEARCH,
-            Purpose::Channel(Service::Endpoint) => version >= ClusterVersion::ENDPOINT,
+            Purpose::Channel(Service::Console) => version.supports(Feature::Console),
+            Purpose::Channel(Service::Search) => version.supports(Feature::Search),
+            Purpose::Channel(Service::Endpoint) => version.supports(Feature::Endpoint),
             Purpose::Control | Purpose::Watch | Purpose::Channel(Service::Slots) => true,
         };
         if !is_supported && parse_greeting(&theirs).is_ok() {
@@ -256,7 +256,7 @@ impl Shared {
             link,
             peer,
             process: parse_process_id(&theirs),
-            version: parse_cluster_version(&theirs),
+            version: common_version(&own, &theirs),
             cluster,
             address,
             local: endpoints.local.ip(),

@@ -12,7 +12,7 @@
 //! reflected to its sender.
 
 use almandine_cluster::duplicates::ProcessId;
-use almandine_cluster::version::ClusterVersion;
+use almandine_cluster::version::{ClusterVersion, Feature};
 use almandine_engine::cluster::bus_counters::DropReason;
 use hmac::{Hmac, Mac};
 use sha2::Sha256;
@@ -61,6 +61,7 @@ pub(super) enum Purpose {
 pub(super) fn greeting(
     node: NodeId,
     process: ProcessId,
+    version: ClusterVersion,
     purpose: Purpose,
 ) -> Result<[u8; GREETING_LEN], LinkError> {
     let mut greeting = [0; GREETING_LEN];
@@ -74,7 +75,7 @@ pub(super) fn greeting(
         &PROCESS_MARKER[..],
         &process.0,
         &VERSION_MARKER,
-        &[ClusterVersion::SUPPORTED.0],
+        &[version.0],
     ]
     .concat();
     let (prefix, random) = nonce.split_at_mut(fields.len());
@@ -90,12 +91,20 @@ pub(super) fn parse_process_id(greeting: &[u8; GREETING_LEN]) -> Option<ProcessI
 }
 
 /// Returns the highest cluster protocol version that the sender supports.
-pub(super) fn parse_cluster_version(greeting: &[u8; GREETING_LEN]) -> ClusterVersion {
+fn parse_cluster_version(greeting: &[u8; GREETING_LEN]) -> ClusterVersion {
     let start = GREETING_LEN - NONCE_LEN + PROCESS_MARKER.len() + size_of::<ProcessId>();
     match greeting[start..].strip_prefix(&VERSION_MARKER) {
         Some(&[version, ..]) => ClusterVersion(version),
         _ => ClusterVersion::BASE,
     }
+}
+
+/// Returns the highest cluster version that both sides of a connection support.
+pub(super) fn common_version(
+    own: &[u8; GREETING_LEN],
+    theirs: &[u8; GREETING_LEN],
+) -> ClusterVersion {
+    parse_cluster_version(own).min(parse_cluster_version(theirs))
 }
 
 /// Validates a greeting and returns the sender's node ID and the connection's purpose.
@@ -131,9 +140,7 @@ pub(super) fn derive_keys(
             mac.update(part);
         }
         let key = mac.finalize().into_bytes();
-        match parse_cluster_version(own).min(parse_cluster_version(theirs))
-            >= ClusterVersion::BLAKE3
-        {
+        match common_version(own, theirs).supports(Feature::Blake3) {
             true => Key::Blake3(key.into()),
             false => Key::HmacSha256(hmac_key(&key)),
         }
@@ -159,7 +166,15 @@ mod tests {
 
     #[test]
     fn keys_match_and_are_unique_per_connection() {
-        let greeting = |node| greeting(node, ProcessId([7; 8]), Purpose::Control).unwrap();
+        let greeting = |node| {
+            greeting(
+                node,
+                ProcessId([7; 8]),
+                ClusterVersion::SUPPORTED,
+                Purpose::Control,
+            )
+            .unwrap()
+        };
         let (a, b) = (greeting([1; 20]), greeting([2; 20]));
         let (to_b, from_b) = derive_keys(b"secret", Side::Dialler, &a, &b);
         let (to_a, from_a) = derive_keys(b"secret", Side::Listener, &b, &a);
@@ -178,11 +193,23 @@ mod tests {
     #[test]
     fn parses_and_validates_greetings() {
         for (purpose, _) in MAGICS {
-            let bytes = greeting([3; 20], ProcessId([7; 8]), purpose).unwrap();
+            let bytes = greeting(
+                [3; 20],
+                ProcessId([7; 8]),
+                ClusterVersion::SUPPORTED,
+                purpose,
+            )
+            .unwrap();
             assert_eq!(parse_process_id(&bytes), Some(ProcessId([7; 8])));
             assert_eq!(parse_greeting(&bytes).unwrap(), ([3; 20], purpose));
         }
-        let mut bytes = greeting([3; 20], ProcessId([7; 8]), Purpose::Control).unwrap();
+        let mut bytes = greeting(
+            [3; 20],
+            ProcessId([7; 8]),
+            ClusterVersion::SUPPORTED,
+            Purpose::Control,
+        )
+        .unwrap();
         bytes[4] = 9;
         assert_eq!(
             parse_greeting(&bytes).unwrap_err().drop_reason(),

@@ -161,7 +161,7 @@ pub enum BusReport {
 pub enum Release {
     /// Commit `24e64f3` or older, whose greeting has no process ID.
     Earlier,
-    /// A release whose greeting includes a process ID, with the highest cluster protocol version that it supports.
+    /// A release whose greeting includes a process ID, with the highest cluster version that both nodes support.
     Current(ClusterVersion),
 }
 

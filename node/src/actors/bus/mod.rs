@@ -168,7 +168,7 @@ struct Link {
     up: Option<(NodeId, Instant)>,
     /// The peer's process, unless it runs an earlier release.
     process: Option<ProcessId>,
-    /// The highest cluster version that the peer supports.
+    /// The highest cluster version that both nodes support.
     version: ClusterVersion,
     /// The credentials that the peer presented.
     auth: PeerAuth,

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use almandine_cluster::duplicates::ProcessId;
+use almandine_cluster::version::ClusterVersion;
 
 use super::access::Access;
 use super::admission;
@@ -17,6 +18,8 @@ pub struct BusSettings {
     pub node: NodeId,
     /// Distinguishes this process from others with the same node ID.
     pub process: ProcessId,
+    /// The cluster version that this node announces.
+    pub version: ClusterVersion,
     /// The initial cluster ID.
     pub cluster: ClusterId,
     /// The initial rules for authenticating peers.
@@ -41,6 +44,7 @@ impl BusSettings {
         BusSettings {
             node,
             process: admission::new_process_id(),
+            version: ClusterVersion::SUPPORTED,
             cluster,
             access: Access {
                 secret,

@@ -7,7 +7,7 @@ use actix::Addr;
 use almandine_cluster::id::NodeId;
 use almandine_cluster::machine::Machine;
 use almandine_cluster::topology::{Address, Topology};
-use almandine_cluster::version::ClusterVersion;
+use almandine_cluster::version::Feature;
 
 use crate::actors::bus::BusActor;
 use crate::actors::bus::messages::{DialOnce, Forget, KeepLink, Meet, Payload, Release};
@@ -78,11 +78,11 @@ impl Links {
             .is_some_and(|it| it.release == Release::Earlier)
     }
 
-    /// Whether `peer` is connected and can read the messages of `version`.
-    pub(super) fn supports(&self, peer: NodeId, version: ClusterVersion) -> bool {
+    /// Whether `peer` is connected and can read the messages of `feature`.
+    pub(super) fn supports(&self, peer: NodeId, feature: Feature) -> bool {
         self.connections
             .get(&peer)
-            .is_some_and(|it| it.release.version() >= version)
+            .is_some_and(|it| it.release.version().supports(feature))
     }
 
     /// Returns this node's address, given that `peer` sees it at `seen`.

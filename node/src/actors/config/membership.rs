@@ -11,6 +11,7 @@ use almandine_catalog::params::Params;
 use almandine_cluster::id::NodeId;
 use almandine_cluster::machine::{Effect, Event, Machine, NodeOptions};
 use almandine_cluster::topology::{Kind, Layout, Settings};
+use almandine_cluster::version::ClusterVersion;
 use almandine_engine::cluster::ClusterView;
 use almandine_engine::cluster::announced;
 use almandine_storage::disk;
@@ -28,6 +29,8 @@ pub struct Membership {
     /// The state machine's initial effects.
     pub(super) effects: Vec<Effect>,
     pub(super) sockets: Vec<TcpListener>,
+    /// The cluster version that the node announces.
+    pub(super) version: ClusterVersion,
 }
 
 impl Membership {
@@ -107,7 +110,21 @@ impl Membership {
             machine,
             effects,
             sockets,
+            version: ClusterVersion::SUPPORTED,
         })
+    }
+
+    /// Makes a simulated node act on the bus like a release that supports only `version`. It announces that version, uses
+    /// no newer feature, and cannot decode newer frames.
+    ///
+    /// # Errors
+    /// Fails, as that release would, if the log has a newer entry.
+    pub fn limited_to(self, version: ClusterVersion) -> Result<Membership, String> {
+        let needed = self.machine.topology().version();
+        if needed > version {
+            return Err(format!("the Raft log needs cluster version {needed}"));
+        }
+        Ok(Membership { version, ..self })
     }
 
     /// Checks that the node is configured as the kind of member that it was.

@@ -150,6 +150,7 @@ impl ConfigActor {
             machine,
             effects,
             sockets,
+            version,
         } = membership;
         self.check_remote_peers(&machine);
         let me = ctx.address();
@@ -160,7 +161,10 @@ impl ConfigActor {
             MetaStoreActor::new(meta_store, reply_to, exit_guard)
         });
         self.meta_store_arbiter = Some(arbiter);
-        let settings = self.bus_settings(&machine);
+        let settings = BusSettings {
+            version,
+            ..self.bus_settings(&machine)
+        };
         if let Some(cluster) = &self.node.cluster {
             let process = Some(settings.process);
             cluster.config.update(|status| status.process = process);
@@ -192,8 +196,15 @@ impl ConfigActor {
         }
         let detector = self.detector.get_or_init(|| detector.start()).clone();
         let bus = bus.actor;
-        let mut driver =
-            ClusterDriver::new(self.node.clone(), me, machine, meta_store, bus, detector);
+        let mut driver = ClusterDriver::new(
+            self.node.clone(),
+            me,
+            machine,
+            meta_store,
+            bus,
+            detector,
+            version,
+        );
         driver.start(effects);
         self.driver = Some(driver);
         self.resolve_announced_name(false, ctx);

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use actix::{ActorFutureExt, AsyncContext, Context, Handler, WrapFuture};
 use almandine_cluster::id::NodeId;
-use almandine_cluster::version::ClusterVersion;
+use almandine_cluster::version::Feature;
 use almandine_cluster::view::Verdict;
 use almandine_engine::report::members::Members;
 use almandine_engine::report::{Detail, NodeReport};
@@ -104,7 +104,7 @@ impl Poller {
         let version = self.bus.actor.send(PeerVersion(peer)).await;
         if version
             .map_err(io::Error::other)?
-            .is_some_and(|it| it < ClusterVersion::CONSOLE)
+            .is_some_and(|it| !it.supports(Feature::Console))
         {
             return Err(io::ErrorKind::Unsupported.into());
         }

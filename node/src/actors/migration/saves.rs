@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use almandine_cluster::id::NodeId;
 use almandine_cluster::topology::Attempt;
-use almandine_cluster::version::ClusterVersion;
+use almandine_cluster::version::Feature;
 use almandine_cluster::view::Verdict;
 use almandine_engine::cluster::ClusterView;
 use almandine_engine::execution::slot_transfer::TransferError;
@@ -143,7 +143,7 @@ async fn request_save(
     request: Message,
 ) -> io::Result<Result<(), SaveFailed>> {
     let mut channel = transfers.dial(replica).await?;
-    if channel.peer_version < ClusterVersion::SAVED_IMPORTS {
+    if !channel.peer_version.supports(Feature::SavedImports) {
         let replica = transfers.views.borrow().topology.label(replica).to_string();
         warn!(
             replica,

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use almandine_cluster::planted::Bug;
 use almandine_cluster::topology::{Attempt, Confirmed, MigrationChange};
-use almandine_cluster::version::ClusterVersion;
+use almandine_cluster::version::{ClusterVersion, Feature};
 use almandine_engine::execution::slot_transfer::{Checkpoint, Chunk, ExportStage, TransferError};
 
 use super::wire::{Message, unexpected};
@@ -99,7 +99,7 @@ fn send(chunk: Chunk, then: Vec<Effect>) -> Vec<Effect> {
 
 impl Source {
     pub(super) fn new(attempt: Attempt, target: ClusterVersion) -> Source {
-        let can_repeat = target >= ClusterVersion::SAVED_IMPORTS;
+        let can_repeat = target.supports(Feature::SavedImports);
         Source {
             attempt,
             state: State::Beginning,

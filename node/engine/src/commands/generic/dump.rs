@@ -7,8 +7,8 @@ use almandine_catalog::{
 use almandine_storage::rdb::{self, Verify};
 use almandine_storage::{Usage, Value, ValueRef};
 
-use crate::cluster::upgrade::version_for;
-use crate::commands::search::require_version;
+use crate::cluster::upgrade::feature_for;
+use crate::commands::features::require_feature;
 use crate::commands::{Call, Command, CommandResult, NodeCall, Run};
 
 const BUSY: CommandError = CommandError::new("BUSYKEY Target key name already exists.");
@@ -98,8 +98,8 @@ fn restore(node_call: &mut NodeCall<'_>) -> CommandResult {
     let payload = call.args.at(3);
     let value = rdb::restore(payload, call.thresholds, call.rng, Verify::Yes);
     let value = value.map_err(|error| restore_error(error, key))?;
-    if let Some(version) = version_for(value.kind()) {
-        require_version(node_call, version)?;
+    if let Some(feature) = feature_for(value.kind()) {
+        require_feature(node_call, feature)?;
     }
     let call = &mut node_call.keys();
     let expire_at = match (ttl, options.is_absolute) {
@@ -226,7 +226,7 @@ pub(super) const RESTORE_ASKING: Command = Command {
 
 #[cfg(test)]
 mod tests {
-    use almandine_cluster::version::ClusterVersion;
+    use almandine_cluster::version::Feature;
 
     use super::rdb;
     use crate::cluster::testing::{cluster_view, node};
@@ -305,8 +305,11 @@ mod tests {
             ] {
                 let mut fixture = Fixture::in_cluster(cluster_view(1));
                 let config = &fixture.node.cluster.as_ref().unwrap().config;
-                config
-                    .update(|status| status.peer_versions.insert(node(4), ClusterVersion::SEARCH));
+                config.update(|status| {
+                    status
+                        .peer_versions
+                        .insert(node(4), Feature::Search.version())
+                });
                 fixture.origin = origin;
                 let reply =
                     fixture.request(&[command.as_bytes(), b"k", b"0", &payload].map(Vec::from));

@@ -3,12 +3,13 @@
 use almandine_acl::Permissions;
 use almandine_catalog::CommandError;
 use almandine_cluster::topology::{Change, SettingValue, SettingsUpdate};
-use almandine_cluster::version::ClusterVersion;
+use almandine_cluster::version::Feature;
 use almandine_search::{Catalog, Command, Entry, Source};
 
-use super::{authorize, failure, queries, require_top_level, require_version, words};
+use super::{authorize, failure, queries, require_top_level, words};
 use crate::cluster::errors::refusal_error;
 use crate::commands::cluster::DISABLED;
+use crate::commands::features::require_feature;
 use crate::commands::settings::rights;
 use crate::commands::{CommandResult, NodeCall};
 
@@ -48,7 +49,7 @@ pub(super) fn create(call: &mut NodeCall<'_>) -> CommandResult {
     if call.db != 0 && !call.origin.is_replay() {
         return Err(CommandError::new("Cannot create index on db != 0"));
     }
-    require_version(call, ClusterVersion::SEARCH)?;
+    require_feature(call, Feature::Search)?;
     change(call)
 }
 
@@ -109,7 +110,7 @@ fn admit(call: &NodeCall<'_>) -> CommandResult {
     if let Some(definition) = catalog.preview(&command(call)?).map_err(failure)? {
         rights::require_prefixes(call, definition.prefixes(), Permissions::READ)?;
         if definition.has_newer_options() {
-            require_version(call, ClusterVersion::SEARCH_OPTIONS)?;
+            require_feature(call, Feature::SearchOptions)?;
         }
     }
     Ok(())

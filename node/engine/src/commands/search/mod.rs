@@ -10,7 +10,6 @@ mod vocabulary;
 
 use almandine_acl::Permissions;
 use almandine_catalog::{Args, Cause, CommandError};
-use almandine_cluster::version::ClusterVersion;
 use almandine_search::{Definition, Error};
 
 pub(crate) use self::definitions::drop_all;
@@ -18,7 +17,6 @@ pub use self::entries::COMMANDS;
 pub(crate) use self::entries::DROPINDEX;
 use super::settings::rights;
 use super::{CommandResult, NodeCall};
-use crate::journal::Origin;
 
 const WORDS_MAX: usize = 1 << 16;
 const BYTES_MAX: usize = 2 << 20;
@@ -63,31 +61,6 @@ fn require_top_level(call: &NodeCall<'_>) -> CommandResult {
         true => Err(CommandError::new(
             "ERR In a cluster, search commands are not allowed in a transaction or script",
         )),
-        false => Ok(()),
-    }
-}
-
-/// Describes a member of the cluster or group whose release lacks a version.
-fn older_member(call: &NodeCall<'_>, version: ClusterVersion) -> Option<String> {
-    let topology = call.cluster.topology()?;
-    call.services.cluster()?.upgrade_obstacle(topology, version)
-}
-
-/// Refuses a write that would stop an older replica during a rolling upgrade. Libraries send those on their own.
-pub(super) fn require_version(call: &NodeCall<'_>, version: ClusterVersion) -> CommandResult {
-    let Some(reason) = older_member(call, version) else {
-        return Ok(());
-    };
-    let is_from_outside = match call.origin {
-        Origin::Local | Origin::Backup => true,
-        Origin::Primary => call
-            .cluster
-            .cluster_view()
-            .is_some_and(|view| view.replicates_external()),
-        Origin::Aof | Origin::Migration => false,
-    };
-    match is_from_outside {
-        true => Err(CommandError::text(format!("ERR {reason}"))),
         false => Ok(()),
     }
 }

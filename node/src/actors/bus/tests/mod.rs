@@ -59,6 +59,11 @@ struct Node {
     address: String,
 }
 
+fn control_greeting(node: NodeId) -> [u8; GREETING_LEN] {
+    let version = ClusterVersion::SUPPORTED;
+    greeting(node, ProcessId([1; 8]), version, Purpose::Control).unwrap()
+}
+
 fn settings(node: NodeId) -> BusSettings {
     BusSettings::new(node, CLUSTER, SECRET.to_vec())
 }
@@ -162,7 +167,7 @@ impl FakePeer {
 
     /// Completes the handshake with the correct secret.
     async fn greet(mut stream: TcpStream, node: NodeId, side: Side) -> FakePeer {
-        let own = greeting(node, ProcessId([1; 8]), Purpose::Control).unwrap();
+        let own = control_greeting(node);
         stream.write_all(&own).await.unwrap();
         let mut theirs = [0; GREETING_LEN];
         stream.read_exact(&mut theirs).await.unwrap();
@@ -400,13 +405,7 @@ fn counts_and_survives_garbage() {
         for number in 0..count {
             let mut noise: Vec<u8> = (0..=rng.below(300)).map(|_| rng.bits() as u8).collect();
             if number % 2 == 0 {
-                noise = [
-                    greeting(C, ProcessId([1; 8]), Purpose::Control)
-                        .unwrap()
-                        .to_vec(),
-                    noise,
-                ]
-                .concat();
+                noise = [control_greeting(C).to_vec(), noise].concat();
             }
             let mut stream = TcpStream::connect(&a.address).await.unwrap();
             // The bus may close the connection before the write completes.

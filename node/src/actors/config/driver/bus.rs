@@ -8,6 +8,7 @@ use almandine_cluster::failover;
 use almandine_cluster::frame::{Body, Frame};
 use almandine_cluster::id::NodeId;
 use almandine_cluster::machine::Event;
+use almandine_cluster::version::ClusterVersion;
 use almandine_cluster::view::{Direction, Link};
 use almandine_engine::process::moment::now_ms;
 use tracing::{debug, info, warn};
@@ -142,8 +143,20 @@ impl ClusterDriver {
         });
     }
 
+    fn decode(&self, bytes: &[u8]) -> Result<Frame, String> {
+        let frame = Frame::from_bytes(bytes)?;
+        // Only a simulated node announces less than it can decode.
+        if self.version < ClusterVersion::SUPPORTED && frame.body.version() > self.version {
+            let (name, needed) = (frame.body.name(), frame.body.version());
+            return Err(format!(
+                "this '{name}' frame needs cluster version {needed}"
+            ));
+        }
+        Ok(frame)
+    }
+
     fn receive(&mut self, peer: NodeId, bytes: &[u8]) {
-        match Frame::from_bytes(bytes) {
+        match self.decode(bytes) {
             Ok(mut frame) if frame.from == peer => {
                 let observed_ip = self.links.address_of(peer);
                 self.count_message(&frame.body, Direction::From);

@@ -7,7 +7,7 @@ use almandine_cluster::frame::Body;
 use almandine_cluster::id::NodeId;
 use almandine_cluster::machine;
 use almandine_cluster::topology::Applied;
-use almandine_cluster::version::ClusterVersion;
+use almandine_cluster::version::Feature;
 use almandine_engine::cluster::change::Force;
 use almandine_engine::node::effects::Effect as EngineEffect;
 use almandine_engine::process::moment::now_ms;
@@ -43,8 +43,8 @@ impl ClusterDriver {
         }
         match effect {
             Effect::Send { to, message }
-                if message.version() > ClusterVersion::BASE
-                    && !self.links.supports(to, message.version()) => {}
+                if message.feature() != Feature::Base
+                    && !self.links.supports(to, message.feature()) => {}
             Effect::Reply { client, outcome } => {
                 let outcome = outcome.map(|()| Applied::Done);
                 self.carry_out(vec![machine::Effect::Reply { client, outcome }]);

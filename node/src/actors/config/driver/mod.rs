@@ -36,6 +36,7 @@ use almandine_cluster::machine::{Effect, Event, Machine, Voters};
 use almandine_cluster::record::Generation;
 use almandine_cluster::slot::SlotSet;
 use almandine_cluster::topology::{PlanState, SettingsDigest, Topology};
+use almandine_cluster::version::ClusterVersion;
 use almandine_cluster::view::Direction;
 use almandine_engine::clients::pause::{PauseScope, Purpose};
 use almandine_engine::cluster::change::ClusterChange;
@@ -80,6 +81,8 @@ pub(super) struct ClusterDriver {
     meta_store: Addr<MetaStoreActor>,
     detector: Addr<FailureDetectorActor>,
     links: Links,
+    /// The cluster version that this node announces.
+    version: ClusterVersion,
     requests: PendingRequests,
     /// Set once the command thread has loaded its data.
     shard: Option<Addr<ShardActor>>,
@@ -125,6 +128,7 @@ impl ClusterDriver {
         meta_store: Addr<MetaStoreActor>,
         bus: Addr<BusActor>,
         detector: Addr<FailureDetectorActor>,
+        version: ClusterVersion,
     ) -> Self {
         let config_export = ConfigExport::new(membership::config_file(&node.params()));
         let mut driver = Driver::default();
@@ -137,6 +141,7 @@ impl ClusterDriver {
             cluster: machine.identity().cluster,
             topology: Arc::new(machine.topology().clone()),
             links: Links::new(bus),
+            version,
             views: None,
             node,
             me,

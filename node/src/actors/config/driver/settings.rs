@@ -4,7 +4,7 @@
 use almandine_cluster::frame::Body;
 use almandine_cluster::id::NodeId;
 use almandine_cluster::topology::{SettingsDigest, Topology};
-use almandine_cluster::version::ClusterVersion;
+use almandine_cluster::version::Feature;
 use tracing::warn;
 
 use super::ClusterDriver;
@@ -24,7 +24,7 @@ impl ClusterDriver {
     pub(super) fn announce_digest(&mut self, peer: NodeId) {
         if let Some(digest) = self.digest
             && self.topology.member(peer).is_some()
-            && self.links.supports(peer, ClusterVersion::MANAGED)
+            && self.links.supports(peer, Feature::Managed)
         {
             self.send_to(peer, Body::SettingsDigest(digest));
         }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
 
-use almandine_engine::cluster::upgrade::version_for;
+use almandine_engine::cluster::upgrade::feature_for;
 use almandine_engine::journal::import::RdbImport;
 use almandine_engine::node::Node;
 use almandine_engine::process::moment::now_ms;
@@ -188,11 +188,11 @@ fn load(source: impl Read, node: &Arc<Node>, is_validated: bool) -> Result<Loade
 
 /// Refuses a type from outside the deployment that one of its members could not load.
 fn check_releases(node: &Node, kind: Kind, offset: u64) -> Result<(), LinkError> {
-    let Some((version, cluster)) = version_for(kind).zip(node.cluster.as_ref()) else {
+    let Some((feature, cluster)) = feature_for(kind).zip(node.cluster.as_ref()) else {
         return Ok(());
     };
     let view = cluster.cluster_view();
-    match cluster.upgrade_obstacle(&view.topology, version) {
+    match cluster.upgrade_obstacle(&view.topology, feature) {
         Some(reason) if view.replicates_external() => Err(incompatible(reason, offset)),
         _ => Ok(()),
     }

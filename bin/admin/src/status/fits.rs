@@ -39,7 +39,7 @@ fn check(flags: &Flags, maxmemory: u64) -> Result<()> {
     let hides_data = |address: &Address| may_fall && flags.target.may_be_running(address);
     let refusal = |what: String| {
         anyhow!(
-            "maxmemory may fall to {size}, and {what}. Change the memory separately from passwords and TLS, or {ACCEPT}"
+            "maxmemory may fall to {size}, and {what}\nChange the memory separately from passwords and TLS, or {ACCEPT}"
         )
     };
     let survey = (flags.target.connector()).and_then(|it| Deployment::survey(&it, &it.seed));

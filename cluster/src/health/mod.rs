@@ -1,6 +1,7 @@
 //! Judges the health of a deployment, for `almandine status` and the console.
 
 mod disk;
+mod losses;
 mod site;
 mod successor;
 #[cfg(test)]
@@ -12,6 +13,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 pub use self::disk::{DiskUsage, DiskVitals};
+pub use self::losses::{Copies, FatalLoss, Redundancy, StopCause};
 pub use self::site::{LinkFacts, SiteFacts, SiteLink};
 pub use self::successor::{
     Capabilities, Parameter, Relation, UserLogins, shortfalls, shortfalls_without_report,

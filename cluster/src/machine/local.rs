@@ -437,7 +437,7 @@ impl LocalNode {
             }
             // There is no other voter yet.
             None => {
-                let learner = peers.placement(self).best_learner();
+                let learner = peers.placement(self, false).best_learner();
                 let raft = self.raft_mut();
                 learner.is_some_and(|id| raft.propose_membership(id, &Membership::Promote(id)))
             }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::peers::Peers;
+use super::placement::Primaries;
 use super::proposals::Proposer;
 use super::{LocalNode, Machine};
 use crate::frame::Body;
@@ -15,7 +16,7 @@ use crate::topology::{Admission, Change, Layout, RaftId};
 /// Interval between notifications to members that do not replicate the log yet (1 s).
 const ANNOUNCE_TICKS: u32 = 40;
 
-/// Interval between attempts to move Raft leadership off a node that the operator may soon stop (5 s). No entry is
+/// Interval between attempts to move Raft leadership off a node that should lose its vote (5 s). No entry is
 /// appended during an attempt.
 const TRANSFER_TICKS: u32 = 200;
 
@@ -28,11 +29,13 @@ pub(super) struct MembershipQueue {
     announcement_age: u32,
     /// Remaining ticks of [`TRANSFER_TICKS`].
     transfer_delay: u32,
+    primaries: Primaries,
 }
 
 impl MembershipQueue {
     pub(super) fn tick(&mut self) {
         self.transfer_delay = self.transfer_delay.saturating_sub(1);
+        self.primaries.tick();
     }
 
     pub(super) fn has_admissions(&self) -> bool {
@@ -137,13 +140,14 @@ impl MembershipQueue {
     }
 
     fn balance_voters(&mut self, local: &mut LocalNode, peers: &Peers) {
-        let placement = peers.placement(local);
+        let is_settled = self.primaries.observe(local.topology());
+        let placement = peers.placement(local, is_settled);
         let commit = local.raft().log().commit();
         let is_caught_up = |&id: &RaftId| {
             let progress = local.raft().progress_of(id);
             progress.is_some_and(|(matched, is_active)| is_active && matched >= commit)
         };
-        let successor = placement.better_leaders().find(is_caught_up);
+        let successor = placement.better_leaders().into_iter().find(is_caught_up);
         if let Some(successor) = successor.filter(|_| self.transfer_delay == 0) {
             self.transfer_delay = TRANSFER_TICKS;
             local.raft_mut().transfer_leader(successor);

@@ -1,15 +1,44 @@
-//! Chooses the Raft voters: reachable members, spread over availability zones and then over hosts.
+//! Chooses the Raft voters among the reachable members.
+//!
+//! The quorum should first survive the loss of any zone, then that of any host, and then that of all replicas.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use crate::id::NodeId;
 use crate::raft::state::Membership;
 use crate::switches::{Rule, test_disables};
-use crate::topology::{Kind, Member, RaftId};
+use crate::topology::{Kind, Member, RaftId, Topology};
 
 /// The usual numbers of voters. An even number survives no more failures than the odd one below it.
 pub(crate) const SMALL_VOTER_SET: usize = 3;
 const LARGE_VOTER_SET: usize = 5;
+/// How long the votes wait before they follow a role change (2 s). A change of voters delays the first lease of a new
+/// primary, and a switchover often precedes a restart or another switchover.
+const ROLES_SETTLE_TICKS: u32 = 80;
+
+/// The primaries that have data, and for how long the Raft leader has seen the same ones.
+#[derive(Debug, Default)]
+pub(super) struct Primaries {
+    nodes: Vec<NodeId>,
+    age: u32,
+}
+
+impl Primaries {
+    pub(super) fn tick(&mut self) {
+        self.age = self.age.saturating_add(1);
+    }
+
+    /// Returns whether they have settled.
+    pub(super) fn observe(&mut self, topology: &Topology) -> bool {
+        let with_data = (topology.shards().iter()).filter(|&(&id, _)| topology.holds_data(id));
+        let nodes = with_data.map(|(_, shard)| shard.primary);
+        if !nodes.clone().eq(self.nodes.iter().copied()) {
+            (self.nodes, self.age) = (nodes.collect(), 0);
+        }
+        self.age >= ROLES_SETTLE_TICKS
+    }
+}
 
 /// Whether the Raft leader reaches a member; the worst comes last.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,6 +77,8 @@ pub(super) struct Candidate<'a> {
     pub(super) member: &'a Member,
     /// Members without a zone share the empty one.
     pub(super) zone: &'a str,
+    /// Whether it is the primary of a shard that has data.
+    pub(super) is_primary: bool,
     pub(super) liveness: Liveness,
     pub(super) role: RaftRole,
 }
@@ -60,6 +91,26 @@ impl Candidate<'_> {
     fn host(&self) -> Option<IpAddr> {
         self.member.address.ip
     }
+
+    /// Whether it is a replica or a spare, without which all keys could still be served.
+    fn is_secondary(&self) -> bool {
+        !self.is_primary && self.member.kind == Kind::Data
+    }
+}
+
+/// What one vote adds to the risks of a set of voters, the gravest first.
+///
+/// Each field is the increase of a total over the set. Replacing a vote with a cheaper one lowers those totals, so
+/// replacements cannot cycle.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Cost {
+    /// Whether its zone, and its host, already has as many voters as the quorum can lose.
+    overfills: (bool, bool),
+    /// False if the primaries and witnesses need it for a quorum of their own.
+    is_optional: bool,
+    /// The other voters in its zone, and on its host.
+    neighbours: (usize, usize),
+    is_secondary: bool,
 }
 
 /// All voters and learners, as the Raft leader sees them.
@@ -67,32 +118,42 @@ impl Candidate<'_> {
 pub(super) struct Placement<'a> {
     voters: Vec<Candidate<'a>>,
     learners: Vec<Candidate<'a>>,
+    /// Whether the roles have been the same for long enough that the votes follow them.
+    is_settled: bool,
+    /// The number of voters that there should be.
+    target: usize,
 }
 
 impl<'a> Placement<'a> {
-    pub(super) fn new(members: impl Iterator<Item = Candidate<'a>>) -> Self {
+    pub(super) fn new(members: impl Iterator<Item = Candidate<'a>>, is_settled: bool) -> Self {
         let (voters, learners) =
             members.partition(|it| matches!(it.role, RaftRole::Leader | RaftRole::Follower));
-        Placement { voters, learners }
+        let mut placement = Placement {
+            voters,
+            learners,
+            is_settled,
+            target: 0,
+        };
+        placement.target = placement.target_voters();
+        placement
     }
 
     /// Returns the next change toward the best set of voters, and the member that it affects.
     pub(super) fn next_change(&self) -> Option<(RaftId, Membership)> {
         let promote = |id| (id, Membership::Promote(id));
-        let target_voters = self.target_voters();
-        if self.voters.len() < target_voters {
+        if self.voters.len() < self.target {
             return self.best_learner().map(promote);
         }
         let worst = self
             .followers()
             .max_by_key(|it| (it.liveness, self.rank(it)))?;
         let is_replaceable = worst.liveness == Liveness::Dead && self.best_learner().is_some();
-        if self.voters.len() > target_voters || is_replaceable {
+        if self.voters.len() > self.target || is_replaceable {
             return Some((worst.id(), Membership::Demote(worst.id())));
         }
         // A live voter is demoted only after the promotion, so the fault tolerance never drops.
         match worst.liveness {
-            Liveness::Reachable => self.better_placed_learner().map(promote),
+            Liveness::Reachable => self.better_placed_learner(self.followers()).map(promote),
             Liveness::Dispensable | Liveness::Draining => self
                 .best_learner_healthier_than(worst.liveness)
                 .map(promote),
@@ -111,12 +172,20 @@ impl<'a> Placement<'a> {
             .map(Candidate::id)
     }
 
-    /// Returns the followers that are less likely to be stopped than the leader, which cannot give up its own vote.
-    pub(super) fn better_leaders(&self) -> impl Iterator<Item = RaftId> {
-        let leader = self.voters.iter().find(|it| it.role == RaftRole::Leader);
-        self.followers()
-            .filter(move |it| leader.is_some_and(|leader| it.liveness < leader.liveness))
-            .map(Candidate::id)
+    /// Returns the followers that should take over from the leader, which cannot give up its own vote, the best first.
+    pub(super) fn better_leaders(&self) -> Vec<RaftId> {
+        let Some(leader) = self.voters.iter().find(|it| it.role == RaftRole::Leader) else {
+            return Vec::new();
+        };
+        let is_misplaced = self.voters.len() == self.target
+            && (self.voters.iter()).all(|it| it.liveness == Liveness::Reachable)
+            && self.better_placed_learner([leader].into_iter()).is_some()
+            && self.better_placed_learner(self.followers()).is_none();
+        let mut better = Vec::from_iter(
+            (self.followers()).filter(|it| is_misplaced || it.liveness < leader.liveness),
+        );
+        better.sort_by_key(|it| (it.liveness, self.rank(it)));
+        better.into_iter().map(Candidate::id).collect()
     }
 
     fn followers(&self) -> impl Iterator<Item = &Candidate<'a>> {
@@ -141,33 +210,51 @@ impl<'a> Placement<'a> {
             return all.count().min(SMALL_VOTER_SET);
         }
         let by_zone = voters_for_domains(live.clone().map(|it| it.zone));
-        by_zone
-            .or_else(|| voters_for_domains(live.map(Candidate::host)))
-            .unwrap_or(LARGE_VOTER_SET)
-    }
-
-    /// Counts the voters that share the zone and the host of `member`, excluding the voter `without`.
-    fn colocated_voters(&self, member: &Candidate<'_>, without: RaftId) -> (usize, usize) {
-        if test_disables(Rule::VotersAreSpread) {
-            return (0, 0);
+        let by_host = voters_for_domains(live.clone().map(Candidate::host));
+        let largest = by_zone.or(by_host).unwrap_or(LARGE_VOTER_SET);
+        // Two primaries without a witness are a quorum only of three voters.
+        let mut essential = live.filter(|it| !it.is_secondary());
+        let (Some(one), Some(other), None) = (essential.next(), essential.next(), essential.next())
+        else {
+            return largest;
+        };
+        let both_may_vote = (by_zone.is_none() || one.zone != other.zone)
+            && (by_host.is_none() || one.host() != other.host());
+        match self.voters.len() {
+            _ if !(one.is_primary && other.is_primary) => largest,
+            SMALL_VOTER_SET if !self.is_settled => SMALL_VOTER_SET,
+            LARGE_VOTER_SET.. if !self.is_settled => largest,
+            _ if both_may_vote => SMALL_VOTER_SET,
+            _ => largest,
         }
-        let other_voters = self
-            .voters
-            .iter()
-            .filter(|it| it.id() != without && it.liveness.is_lasting());
-        let in_zone = other_voters
-            .clone()
-            .filter(|it| it.zone == member.zone)
-            .count();
-        (
-            in_zone,
-            other_voters.filter(|it| it.host() == member.host()).count(),
-        )
     }
 
-    /// Returns a sort key; the lowest is the best voter. Among equally placed members, witnesses (which hold no data)
-    /// and shards with few voters are preferred.
-    fn rank(&self, candidate: &Candidate<'_>) -> ((usize, usize), bool, usize, RaftId) {
+    /// Returns the cost of a vote for `member`, beside all voters except `without`.
+    fn cost(&self, member: &Candidate<'_>, without: RaftId) -> Cost {
+        let others =
+            (self.voters.iter()).filter(|it| it.id() != without && it.liveness.is_lasting());
+        let count = |is_counted: &dyn Fn(&Candidate<'_>) -> bool| {
+            others.clone().filter(|it| is_counted(it)).count()
+        };
+        let neighbours = match test_disables(Rule::VotersAreSpread) {
+            true => (0, 0),
+            false => (
+                count(&|it| it.zone == member.zone),
+                count(&|it| it.host() == member.host()),
+            ),
+        };
+        let minority = self.target / 2;
+        Cost {
+            overfills: (neighbours.0 >= minority, neighbours.1 >= minority),
+            is_optional: member.is_secondary() || count(&|it| !it.is_secondary()) > minority,
+            neighbours,
+            is_secondary: member.is_secondary(),
+        }
+    }
+
+    /// Returns a sort key; the lowest is the best voter. At equal cost, witnesses (which hold no data) and shards with
+    /// few voters are preferred.
+    fn rank(&self, candidate: &Candidate<'_>) -> (Cost, bool, usize, RaftId) {
         let Member {
             raft_id,
             shard,
@@ -180,20 +267,23 @@ impl<'a> Placement<'a> {
             .filter(|it| it.member.shard == shard)
             .count();
         (
-            self.colocated_voters(candidate, raft_id),
+            self.cost(candidate, raft_id),
             kind == Kind::Data,
             in_shard,
             raft_id,
         )
     }
 
-    /// Returns a learner that would share its zone or host with fewer voters than the voter it replaces. Each such swap
-    /// lowers the total, so swaps cannot cycle.
-    fn better_placed_learner(&self) -> Option<RaftId> {
+    /// Returns a learner whose vote would cost less than that of one of `voters`.
+    fn better_placed_learner<'b>(
+        &self,
+        voters: impl Iterator<Item = &'b Candidate<'b>>,
+    ) -> Option<RaftId> {
+        let costs = Vec::from_iter(voters.map(|it| (it.id(), self.cost(it, it.id()))));
         let improves = |learner: &&Candidate<'_>| {
-            self.followers().any(|voter| {
-                self.colocated_voters(learner, voter.id())
-                    < self.colocated_voters(voter, voter.id())
+            costs.iter().any(|&(voter, old)| {
+                let new = self.cost(learner, voter);
+                new.overfills < old.overfills || (self.is_settled && new < old)
             })
         };
         self.eligible(Liveness::Dispensable)

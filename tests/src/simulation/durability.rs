@@ -51,6 +51,12 @@ impl DurabilityChecker {
         self.shards.entry(shard).or_default().insert(write, acked);
     }
 
+    /// Returns how many shards have acknowledged a write after `time`.
+    pub(super) fn shards_written_after(&self, time: u64) -> usize {
+        let latest = self.shards.values().filter_map(|it| it.last_key_value());
+        latest.filter(|(_, acked)| acked.at > time).count()
+    }
+
     /// Returns whether a TAKEOVER was run in any shard.
     pub(super) fn has_takeovers(&self) -> bool {
         !self.forced.is_empty()

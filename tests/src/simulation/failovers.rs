@@ -17,15 +17,15 @@ const WARM_UP_MS: u64 = 1_500;
 const FAULT_PHASE_MS: u64 = 9_000;
 
 /// The size of each shard and the number of witnesses. Hosts are numbered in that order, each shard's primary first.
-struct Plan {
-    shards: &'static [usize],
-    witnesses: usize,
+pub(super) struct Plan<'a> {
+    pub(super) shards: &'a [usize],
+    pub(super) witnesses: usize,
     /// Whether operators also run TAKEOVER.
-    takes_over: bool,
+    pub(super) takes_over: bool,
 }
 
-impl Plan {
-    fn kinds(&self) -> Vec<Kind> {
+impl Plan<'_> {
+    pub(super) fn kinds(&self) -> Vec<Kind> {
         let nodes: usize = self.shards.iter().sum();
         let mut kinds = vec![Kind::Data; nodes];
         kinds.resize(nodes + self.witnesses, Kind::Witness);
@@ -120,7 +120,7 @@ pub(super) fn run_late_renewal(seed: u64, mut rng: Rng) -> Result<World, String>
     Ok(world)
 }
 
-fn form_cluster(world: &mut World, plan: &Plan) -> Result<(), String> {
+pub(super) fn form_cluster(world: &mut World, plan: &Plan<'_>) -> Result<(), String> {
     let assignments = plan.assignments();
     for host in 1..world.len() {
         let client = world.next_client();
@@ -165,7 +165,7 @@ fn form_cluster(world: &mut World, plan: &Plan) -> Result<(), String> {
 }
 
 /// Applies a random fault or operator action.
-fn disturb(world: &mut World, rng: &mut Rng, plan: &Plan) -> Result<(), String> {
+fn disturb(world: &mut World, rng: &mut Rng, plan: &Plan<'_>) -> Result<(), String> {
     let (host, other) = (rng.below(world.len()), rng.below(world.len()));
     let serving: Vec<usize> = (0..world.len())
         .filter(|&candidate| world.is_serving(candidate))

@@ -8,7 +8,7 @@ use almandine_cluster::machine::{Effect, Machine, Proposal};
 use almandine_cluster::record::Generation;
 use almandine_cluster::refusal::Refusal;
 use almandine_cluster::slot::SLOTS;
-use almandine_cluster::topology::{Applied, Change, RaftId, Topology};
+use almandine_cluster::topology::{Applied, Change, Kind, RaftId, Topology};
 
 use super::promotions::PromotionChecker;
 use super::registers::Registers;
@@ -466,9 +466,12 @@ impl Invariants {
             return Err(format!("{generation:?} has lost an acknowledged epoch"));
         }
         let voters = members[0].voters().voters.len();
+        let primaries = first.shards().keys().filter(|&&it| first.holds_data(it));
+        let has_witness = first.members().values().any(|it| it.kind == Kind::Witness);
         let wanted = match members.len() {
             0..=3 => members.len(),
             4 => 3,
+            _ if primaries.count() == 2 && !has_witness => 3,
             _ => 5,
         };
         if voters != wanted {

@@ -8,6 +8,7 @@
 //!     group.rs        seeds and group invariants
 //!   maintenance.rs  replacements, zone outages, impaired primaries and merges, with no operator to repair anything
 //!   formation.rs    clusters of any layout whose nodes start in any order, and meet nodes that have keys
+//!   losses.rs       every small layout loses every set of nodes, and must do as `status` has predicted
 //!   procedures.rs   switchovers and restores
 //!   reshaping/      slot migrations and CLUSTER LAYOUT
 //!     transfer.rs     the data plane of a migration
@@ -36,6 +37,7 @@ mod host;
 mod inspection;
 mod invariants;
 mod keyspace;
+mod losses;
 mod maintenance;
 mod operators;
 mod procedures;
@@ -60,6 +62,7 @@ use almandine_cluster::switches::{self, Rule, Switches};
 use almandine_cluster::topology::{Change, Kind};
 use almandine_storage::Rng;
 
+pub use self::losses::{LossReport, lose_every_set_of_nodes};
 pub use self::scale::{ScaleReport, Traffic, grow_and_lose_zone};
 use self::world::World;
 

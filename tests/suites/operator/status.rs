@@ -71,6 +71,43 @@ fn tolerance_counts_zones_priorities_and_required_replicas() {
 }
 
 #[test]
+fn votes_follow_the_primaries_so_that_losing_only_replicas_stops_nothing() {
+    let mut cluster = start_cluster(2, 1, &[]);
+    let port = cluster.port(0);
+    let quorum_loss = |is_wanted: &dyn Fn(&serde_json::Value) -> bool| {
+        wait_for_status(port, |it| {
+            it["health"] == "healthy" && is_wanted(&it["tolerance"]["fatal_losses"][0])
+        })
+    };
+    let needs_a_primary =
+        |loss: &serde_json::Value| loss["any"] == 2 && loss["outages"] == serde_json::json!([]);
+    let status = quorum_loss(&needs_a_primary);
+    let learner = (0..4).find(|&it| {
+        let address = format!(":{}\"", cluster.port(it));
+        !status["tolerance"]["fatal_losses"][0]["of"]
+            .to_string()
+            .contains(&address)
+    });
+    let learner = learner.expect("one node does not vote");
+    cluster.call_ok(learner, "CLUSTER FAILOVER");
+    cluster.wait("the switchover", |it| {
+        with_role(it, "master").contains(&learner)
+    });
+    let address = format!(":{}\"", cluster.port(learner));
+    quorum_loss(&|loss| needs_a_primary(loss) && loss["of"].to_string().contains(&address));
+    assert!(run(port, "status").out.contains("which leaves no quorum"));
+    for replica in with_role(&cluster, "slave") {
+        cluster.kill(replica);
+    }
+    let status = wait_for_status(cluster.port(learner), |status| {
+        let mut nodes = status["nodes"].as_array().into_iter().flatten();
+        status["health"] == "degraded"
+            && nodes.all(|it| it["role"] == "primary" || it["state"] == "down")
+    });
+    assert_eq!(status["tolerance"]["nodes"], 0);
+}
+
+#[test]
 fn lost_shard_makes_a_cluster_unavailable() {
     let mut cluster = start_cluster(3, 0, &[]);
     cluster.kill(2);

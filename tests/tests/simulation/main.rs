@@ -7,7 +7,8 @@ mod meta_store;
 
 use almandine_cluster::switches::{RULES, Rule};
 use almandine_tests::simulation::{
-    Summary, failover_after_faults, form_group, grow_and_lose_zone, idle, run_many, run_seed,
+    Summary, failover_after_faults, form_group, grow_and_lose_zone, idle, lose_every_set_of_nodes,
+    run_many, run_seed,
 };
 
 /// Fixed for reproducibility; the `simulate` tool explores new seeds.
@@ -32,6 +33,19 @@ fn schedules_that_once_failed_pass() {
     for seed in [1_798_724_591, 1_798_735_562, 1_798_734_066, 1_798_734_180] {
         run_seed(seed).unwrap_or_else(|reason| panic!("seed {seed}: {reason}"));
     }
+}
+
+#[test]
+fn every_layout_survives_every_loss_that_status_has_not_called_fatal() {
+    let seed = almandine_tests::seed();
+    let report =
+        lose_every_set_of_nodes(7, seed).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
+    eprintln!("{report}");
+    assert_eq!(report.layouts, 73);
+    assert!(
+        report.served > report.announced && report.announced > 0,
+        "{report}"
+    );
 }
 
 /// More than three nodes may first form several groups, and then have to unite them.

@@ -2,6 +2,7 @@
 
 mod fits;
 pub(crate) mod history;
+mod losses;
 mod report;
 mod site;
 mod tolerance;
@@ -101,6 +102,7 @@ fn print(report: &Report) {
     output::line(format_args!("{}: {}\n", report.health, report.summary));
     output::line(output::table(&HEADER, report.nodes.iter().map(cells)));
     output::line(format_args!("\n{}", report.tolerance));
+    report.tolerance.print_losses();
     if let Some(source) = &report.source {
         output::line(source);
     }

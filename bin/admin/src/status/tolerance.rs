@@ -6,8 +6,9 @@ use std::fmt;
 use almandine_cluster::defect::DefectKind;
 use serde::Serialize;
 
+use super::losses::{self, Loss};
 use crate::deployment::{Deployment, Mode, Node, Role};
-use crate::output::count;
+use crate::output::{self, count};
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Tolerance {
@@ -21,6 +22,7 @@ pub(crate) struct Tolerance {
     zone: Option<bool>,
     /// Whether a failover keeps all acknowledged writes.
     durable: bool,
+    fatal_losses: Vec<Loss>,
 }
 
 impl Tolerance {
@@ -34,6 +36,21 @@ impl Tolerance {
             zone: has_zones
                 .then(|| nodes > 0 && survives_any(deployment, |node| node.zone.as_ref())),
             durable: deployment.primaries().map(Node::is_durable).min() == Some(true),
+            fatal_losses: losses::of(deployment),
+        }
+    }
+
+    pub(super) fn print_losses(&self) {
+        /// Each shard can have its own.
+        const SHOWN: usize = 4;
+        if !self.fatal_losses.is_empty() {
+            output::line("Even with a copy of every shard left, writes stop after the loss of:");
+        }
+        for loss in self.fatal_losses.iter().take(SHOWN) {
+            output::line(format_args!("  {loss}"));
+        }
+        if let more @ 1.. = self.fatal_losses.len().saturating_sub(SHOWN) {
+            output::line(format_args!("  --json lists {more} more."));
         }
     }
 }

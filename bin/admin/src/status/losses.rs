@@ -1,0 +1,115 @@
+//! Names the losses that would stop writes although every shard still has a copy.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use almandine_cluster::health::{Copies, FatalLoss, Redundancy, StopCause};
+use serde::Serialize;
+
+use crate::client::Address;
+use crate::deployment::{Deployment, Mode, Node, Role};
+use crate::output;
+
+#[derive(Debug, Serialize)]
+pub(super) struct Loss {
+    cause: StopCause,
+    any: usize,
+    of: Vec<Address>,
+    /// The kinds of outage that are enough, such as `zone a`.
+    outages: Vec<String>,
+}
+
+/// Nodes that tend to fail together, by their index.
+struct Outage {
+    name: String,
+    nodes: BTreeSet<usize>,
+}
+
+pub(super) fn of(deployment: &Deployment) -> Vec<Loss> {
+    if deployment.mode == Mode::Standalone {
+        return Vec::new();
+    }
+    let redundancy = redundancy(deployment);
+    let mut outages = outages(&deployment.nodes);
+    outages.retain(|it| redundancy.keeps_every_shard(|node| it.nodes.contains(&node)));
+    let name = |loss: FatalLoss| Loss {
+        cause: loss.cause,
+        any: loss.any,
+        of: Vec::from_iter((loss.of.iter()).map(|&it| deployment.nodes[it].address.clone())),
+        outages: (outages.iter())
+            .filter(|it| loss.is_caused_by(|node| it.nodes.contains(&node)))
+            .map(|it| it.name.clone())
+            .collect(),
+    };
+    redundancy.fatal_losses().into_iter().map(name).collect()
+}
+
+fn select(nodes: &[Node], is_wanted: impl Fn(&Node) -> bool) -> impl Iterator<Item = usize> {
+    (0..nodes.len()).filter(move |&at| is_wanted(&nodes[at]))
+}
+
+fn redundancy(deployment: &Deployment) -> Redundancy {
+    let nodes = &deployment.nodes;
+    let copies = |at: usize| {
+        let primary = &nodes[at];
+        let is_synced =
+            |it: &Node| it.primary.as_ref() == Some(&primary.id) && deployment.is_up(it);
+        let (successors, other_replicas) =
+            select(nodes, is_synced).partition(|&it| nodes[it].is_promotable());
+        Copies {
+            primary: at,
+            successors,
+            other_replicas,
+            required_replicas: primary.required_replicas(),
+            is_durable: primary.is_durable(),
+        }
+    };
+    Redundancy {
+        voters: deployment.voters().count(),
+        running_voters: select(nodes, |it| {
+            it.is_voter() && !it.is_suspected && it.info.is_ok()
+        })
+        .collect(),
+        shards: select(nodes, |it| !it.slots.is_empty())
+            .map(copies)
+            .collect(),
+    }
+}
+
+fn outages(nodes: &[Node]) -> Vec<Outage> {
+    let outage = |name: String, is_lost: &dyn Fn(&Node) -> bool| Outage {
+        name,
+        nodes: select(nodes, is_lost).collect(),
+    };
+    let zones = BTreeSet::from_iter(nodes.iter().filter_map(|it| it.zone.as_ref()));
+    let hosts = BTreeSet::from_iter(nodes.iter().map(|it| &it.address.host));
+    let zones = (zones.into_iter())
+        .map(|zone| outage(format!("zone {zone}"), &|it| it.zone.as_ref() == Some(zone)));
+    let hosts = (hosts.into_iter())
+        .map(|host| outage(format!("host {host}"), &|it| it.address.host == *host));
+    let replicas = outage("all replicas".to_owned(), &|it| it.role == Role::Replica);
+    let all = [replicas].into_iter().chain(zones).chain(hosts);
+    all.filter(|it| it.nodes.len() > 1).collect()
+}
+
+impl fmt::Display for Loss {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.any < self.of.len() {
+            write!(f, "any {} of ", self.any)?;
+        }
+        let cause = match self.cause {
+            StopCause::NoQuorum => "no quorum",
+            StopCause::TooFewReplicas => "too few replicas",
+            StopCause::NoSuccessor => "no replica that may take over",
+        };
+        write!(f, "{}, which leaves {cause}.", output::list(&self.of))?;
+        if !self.outages.is_empty() {
+            write!(
+                f,
+                " Each of these is enough: {}.",
+                output::list(&self.outages)
+            )?;
+        }
+        Ok(())
+    }
+}

@@ -4,6 +4,7 @@ use std::env;
 use std::path::Path;
 
 use almandine_catalog::{REDIS_VERSION, VERSION};
+use almandine_node::actors::config::removed_file::OnRemovedFile;
 
 #[derive(PartialEq, Eq)]
 pub(crate) enum Alias {
@@ -35,4 +36,12 @@ pub(crate) fn version_line() -> (&'static str, String) {
     }
     let fields = format!("v={REDIS_VERSION} sha={commit}:0 bits={bits} (Almandine {VERSION})");
     ("Redis server", fields)
+}
+
+/// Scripts reset a Redis node by removing `nodes.conf`.
+pub(crate) fn on_removed_file() -> OnRemovedFile {
+    match Alias::of_process() {
+        Some(Alias::Server) => OnRemovedFile::Reset,
+        Some(Alias::Client) | None => OnRemovedFile::KeepIdentity,
+    }
 }

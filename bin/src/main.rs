@@ -45,7 +45,7 @@ use almandine_node::actors::config::membership::Membership;
 use almandine_platform::service::{Daemon, Fork, detach};
 use tracing::{error, warn};
 
-use crate::aliases::Alias;
+use crate::aliases::{Alias, on_removed_file};
 use crate::cli::{EarlyExit, StartupConfig};
 use crate::logging::Log;
 use crate::pid_file::PidFile;
@@ -144,7 +144,7 @@ fn run(config: StartupConfig) -> ExitCode {
         allocator: almandine_allocator::mimalloc(),
     };
     let seed = startup::init_seeds();
-    let result = Membership::open(&params, seed).and_then(|membership| {
+    let result = Membership::open(&params, seed, on_removed_file()).and_then(|membership| {
         let node = almandine_node::build_node(params, users, seed, membership.as_ref());
         if membership.is_some() {
             signal_log.set_level(node.params().loglevel);

@@ -4,6 +4,8 @@
 //! ```text
 //!   d             the dataset's origin and the last takeover; earlier releases ignore this key
 //!   r             the replication ID of a full resync that is replacing the data files; they ignore this one too
+//!   p             the last promise of a successor in a durable pair; they ignore this one too
+//!   x             not the state machine's: the node's record of having written nodes.conf
 //!   i             the node's identity, cluster and generation
 //!   h             Raft hard state: term, vote and commit index (protobuf)
 //!   s             snapshot: the state and membership at one index, and the compaction point
@@ -32,6 +34,7 @@ pub type Records = BTreeMap<Vec<u8>, Vec<u8>>;
 
 const LOCAL_STATE: &[u8] = b"d";
 const INCOMING: &[u8] = b"r";
+const RETAINED: &[u8] = b"p";
 const IDENTITY: &[u8] = b"i";
 const HARD_STATE: &[u8] = b"h";
 const SNAPSHOT: &[u8] = b"s";
@@ -83,6 +86,20 @@ pub struct Identity {
 pub(crate) struct LocalState {
     pub(crate) provenance: Provenance,
     pub(crate) takeover: Option<Takeover>,
+    /// Stored separately, which lets earlier releases read the rest.
+    #[serde(skip)]
+    pub(crate) retained: Option<Retained>,
+}
+
+/// The promise that the other node of a durable pair has made before a handover: at the revision that its promotion
+/// creates, it acknowledges no write without this node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Retained {
+    pub(crate) cluster: ClusterId,
+    pub(crate) generation: Generation,
+    pub(crate) successor: NodeId,
+    /// The shard's revision before the promotion.
+    pub(crate) revision: u64,
 }
 
 /// A TAKEOVER by this node, described by the shard's state before it.
@@ -138,6 +155,9 @@ pub(crate) fn local_state_writes(old: &LocalState, new: &LocalState) -> Vec<Writ
     if incoming != old.provenance.incoming() {
         writes.push((INCOMING.to_vec(), incoming.as_ref().map(encode)));
     }
+    if new.retained != old.retained {
+        writes.push((RETAINED.to_vec(), new.retained.as_ref().map(encode)));
+    }
     writes
 }
 
@@ -146,6 +166,7 @@ pub(crate) fn read_local_state(records: &Records) -> Result<LocalState, Damaged>
     if let Provenance::Synced(lineage) = &mut local_state.provenance {
         lineage.incoming = read_optional(records, INCOMING)?;
     }
+    local_state.retained = read_optional(records, RETAINED)?;
     Ok(local_state)
 }
 

@@ -29,8 +29,7 @@ pub enum SwitchoverRequest {
     Start {
         /// `None` picks the replica with the highest offset.
         to: Option<NodeId>,
-        /// Unix time in milliseconds, or `None` for no deadline.
-        deadline_ms: Option<i64>,
+        timeout_ms: Option<u64>,
         /// Promote the replica at the deadline even if it is behind.
         is_forced: bool,
     },
@@ -39,14 +38,12 @@ pub enum SwitchoverRequest {
 }
 
 impl SwitchoverRequest {
-    /// Builds the request for a SENTINEL FAILOVER received at Unix time `now_ms`.
-    pub fn for_sentinel_failover(now_ms: i64) -> SwitchoverRequest {
-        SwitchoverRequest::Start {
-            to: None,
-            deadline_ms: Some(now_ms.saturating_add_unsigned(2 * HANDOVER_TIMEOUT_MS)),
-            is_forced: false,
-        }
-    }
+    /// The request for SENTINEL FAILOVER.
+    pub const SENTINEL: SwitchoverRequest = SwitchoverRequest::Start {
+        to: None,
+        timeout_ms: Some(2 * HANDOVER_TIMEOUT_MS),
+        is_forced: false,
+    };
 }
 
 /// An input of [`Switchover`].
@@ -87,7 +84,7 @@ struct Attempt {
     round: u64,
     to: Option<NodeId>,
     has_explicit_target: bool,
-    deadline_ms: Option<i64>,
+    deadline_ms: Option<u64>,
     is_forced: bool,
     /// When `to` was chosen, and when it was last sent an offer.
     chosen_at: u64,
@@ -108,6 +105,11 @@ impl Switchover {
     /// Whether this node is a primary that is trying to hand over.
     pub fn is_in_progress(&self) -> bool {
         self.attempt.is_some()
+    }
+
+    /// Stops offering the primary's role.
+    pub fn cancel(&mut self) {
+        self.attempt = None;
     }
 
     /// Takes an event on the node `myself` and returns its effects.
@@ -133,14 +135,14 @@ impl Switchover {
             Event::Request(_) if !is_primary => vec![send(shard.primary, Body::SentinelFailover)],
             Event::Request(SwitchoverRequest::Start {
                 to,
-                deadline_ms,
+                timeout_ms,
                 is_forced,
             }) => {
                 self.attempt = Some(Attempt {
                     round: now.unix_ms,
                     to,
                     has_explicit_target: to.is_some(),
-                    deadline_ms,
+                    deadline_ms: timeout_ms.map(|it| now.ms.saturating_add(it)),
                     is_forced,
                     chosen_at: now.ms,
                     offered_at: None,
@@ -149,7 +151,7 @@ impl Switchover {
                 Vec::new()
             }
             Event::Forwarded if is_primary && self.attempt.is_none() => {
-                let request = SwitchoverRequest::for_sentinel_failover(unix_ms(now));
+                let request = SwitchoverRequest::SENTINEL;
                 self.handle(myself, topology, now, Event::Request(request))
             }
             Event::Forwarded => Vec::new(),
@@ -168,7 +170,7 @@ impl Switchover {
         now: Now,
     ) -> Vec<Effect> {
         let has_timed_out = |attempt: &mut Attempt| {
-            (attempt.deadline_ms).is_some_and(|deadline| unix_ms(now) >= deadline)
+            (attempt.deadline_ms).is_some_and(|deadline| now.ms >= deadline)
         };
         if let Some(attempt) = self.attempt.take_if(has_timed_out) {
             let forced = attempt.to.filter(|_| attempt.is_forced);
@@ -226,10 +228,6 @@ impl Switchover {
             SwitchoverStep::Offered | SwitchoverStep::Confirmed => None,
         }
     }
-}
-
-fn unix_ms(now: Now) -> i64 {
-    i64::try_from(now.unix_ms).unwrap_or(i64::MAX)
 }
 
 fn send(to: NodeId, body: Body) -> Effect {

@@ -72,6 +72,8 @@ features! {
     Sites: 13, true;
     /// Time series and their label queries.
     TimeSeries: 13, false;
+    /// The messages by which voters pass on to learners what they know of each member.
+    Gossip: 14, false;
 }
 
 impl ClusterVersion {

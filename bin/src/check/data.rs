@@ -204,6 +204,11 @@ pub(super) fn load(subject: &Path, node: Node) -> Result<String, String> {
         );
         warn(subject, &warning);
     }
+    if let bytes @ 1.. = checked.corrupt_bytes {
+        let warning =
+            format!("the AOF has a corrupt tail ({bytes} bytes), which startup would move aside");
+        warn(subject, &warning);
+    }
     for key in &checked.conflicting_keys {
         let warning = format!(
             "startup would skip a command for the key {key}, which conflicts with the data"

@@ -208,11 +208,18 @@ impl Step<'_> {
                 client,
                 is_takeover,
                 is_in_sync,
-            } => self.forward(Event::Force {
-                client,
-                is_takeover,
-                is_in_sync,
-            }),
+            } => {
+                // A primary that continues alone must not switch over when its replica returns.
+                if !is_takeover {
+                    self.driver.switchover.cancel();
+                }
+                self.forward(Event::Force {
+                    client,
+                    is_takeover,
+                    is_in_sync,
+                })
+            }
+            Effect::Retained(node, revision) => self.forward(Event::Retained(node, revision)),
             Effect::PrimaryDrained(node) => self.forward(Event::PrimaryDrained(node)),
             Effect::Synced(lineage) => self.forward(Event::Synced(lineage)),
             Effect::Reachability { node, is_silent } => {

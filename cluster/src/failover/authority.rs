@@ -137,6 +137,13 @@ impl Lease {
         self.authority.is_valid(now)
     }
 
+    /// Handles the promotion of a handover that had timed out. An async pair's former primary may have written since.
+    pub(super) fn on_late_promotion(&mut self, local: &LocalView) {
+        if local.is_in_every_quorum() && !local.is_durable() {
+            self.restart.verify_again(local);
+        }
+    }
+
     /// Updates the primary state. Returns whether the lease claim has changed.
     pub(super) fn update_role(
         &mut self,

@@ -27,6 +27,8 @@ pub struct Availability {
     pub lacks_primary: bool,
     /// Whether this primary refuses writes because its replicas, though running, cannot reach it.
     pub is_isolated: bool,
+    /// Whether this node is loading, or has no complete dataset of its shard.
+    pub lacks_data: bool,
 }
 
 /// The state behind [`Availability`].
@@ -68,6 +70,7 @@ impl Failover {
             lacks_primary: own_shard.is_some_and(|(shard, _)| !self.is_served(shard, now)),
             is_isolated: self.health.impairment == Some(Impairment::Isolated)
                 && self.in_sync.lacks_min_insync(),
+            lacks_data: !self.local.data().is_some_and(|data| data.is_complete),
         }
     }
 
@@ -156,7 +159,7 @@ impl Failover {
                 "the primary has failed, and no reachable replica that may be promoted is in the in-sync set"
             }
             (Verdict::Failed, AckMode::Async) => {
-                "the primary has failed, and no reachable replica that may be promoted has synced with it"
+                "the primary has failed, and no reachable replica that may be promoted has synced with it recently enough; see cluster-replica-validity-factor"
             }
             (Verdict::Suspected, _) if !self.reaches_quorum() => {
                 "neither the primary nor a quorum is reachable from this node"

@@ -28,10 +28,6 @@ const ROUND_MS: u64 = 1500;
 /// How long a proposal may take before it counts as lost.
 const PROPOSAL_MS: u64 = 1000;
 
-/// For how many node timeouts a candidate may have been disconnected from a live primary
-/// (`cluster-replica-validity-factor`).
-const VALIDITY_FACTOR: u64 = 10;
-
 /// The Raft leader's request to stop renewing a primary's lease.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize,
@@ -392,7 +388,7 @@ impl Failover {
     pub(super) fn candidate(&self, id: ShardId, primary: NodeId, now: u64) -> Option<NodeId> {
         let last_seen_at = self.last_seen_at(id, primary);
         let shard = self.local.shard(id)?;
-        let validity = VALIDITY_FACTOR * self.local.settings().node_timeout_ms;
+        let validity = self.local.settings().replica_validity_ms();
         let report = |node| (node, self.fresh_report(node, now));
         let reports = || self.local.replicas(id).map(report);
         // Accept even a stale replica if the primary is back without its data and every replica has reported.

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! No write is lost, because the replica times out before the primary resumes. Either side can abort until the
-//! promotion is proposed.
+//! promotion is proposed. In a pair, a proposal can outlast the pause; see `restart.rs`.
 
 use super::{
     Cause, Effect, Failover, HandoverState, LocalView, Message, Position, RETRY_MS, SeqNo, Shutdown,
@@ -112,6 +112,8 @@ pub(super) struct Handovers {
     rounds: u64,
     /// When the Raft leader may start another handover.
     next_drain_at: u64,
+    /// The epoch of the last promotion that this node proposed and then stopped waiting for.
+    abandoned_epoch: Option<u64>,
 }
 
 impl Request {
@@ -130,6 +132,14 @@ impl Handovers {
     pub(super) fn proposed(&self) -> Option<(Cause, u64)> {
         let request = self.request.as_ref().filter(|request| request.is_proposed);
         request.map(|request| (request.cause(), request.started_at))
+    }
+
+    /// Whether the promotion of a handover that has timed out may still be committed.
+    pub(super) fn has_open_proposal(&self, local: &LocalView) -> bool {
+        let shard = local
+            .shard_and_primary()
+            .and_then(|(id, _)| local.shard(id));
+        shard.is_some_and(|shard| Some(shard.epoch) == self.abandoned_epoch)
     }
 
     /// Returns the state as shown in INFO.
@@ -443,7 +453,9 @@ impl Failover {
                 .min(TIMEOUT_MS);
             self.handovers.next_drain_at = self.ticked_at + DRAIN_BACKOFF * took;
         }
-        if outcome.is_err() && !request.is_proposed {
+        if outcome.is_err() && request.is_proposed {
+            self.handovers.abandoned_epoch = Some(request.epoch);
+        } else if outcome.is_err() {
             let round = request.round;
             let cancelled = HandoverMessage::Cancelled { round };
             self.local
@@ -467,7 +479,14 @@ impl Failover {
         {
             return Some(Err(Refusal::PrimaryDown));
         }
-        if now < request.started_at + TIMEOUT_MS {
+        // The parameter can only shorten the wait, because the primary's pause must outlast it.
+        let timeout_ms = match request.requester {
+            Requester::Client(_) if !request.is_proposed => {
+                TIMEOUT_MS.min(self.local.settings().manual_failover_timeout_ms)
+            }
+            _ => TIMEOUT_MS,
+        };
+        if now < request.started_at + timeout_ms {
             return None;
         }
         let is_impaired = self.status_of(request.primary, now).impairment.is_some();

@@ -62,9 +62,14 @@ impl Failover {
             Message::Status(status) => self.monitor.record_status(from, status, now.ms),
             Message::WriteQuorum(nodes) => self.planning.set_write_quorum(from, nodes),
             Message::Retain(revision) => {
+                if self.local.is_in_every_quorum() {
+                    self.local.emit(super::Effect::Retained(from, revision));
+                }
                 self.in_sync
                     .on_retention_promised(from, revision, &self.local)
             }
+            Message::GossipRequest(since) => self.on_gossip_request(from, since, now.ms),
+            Message::Gossip(gossip) => self.on_gossip(from, gossip, now),
             Message::StepDown(request) => self.accept_step_down(from, request, now.ms),
             Message::Handover(handover) => self.on_handover_message(from, handover, now.ms),
         }

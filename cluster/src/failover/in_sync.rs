@@ -267,8 +267,10 @@ impl InSyncTracker {
             state.awaited = None;
         }
         let before = std::mem::replace(&mut state.in_sync, in_sync.clone());
-        // A change to async mode empties the set, which is no failure of its members.
-        for &replica in before.difference(in_sync).filter(|_| !is_async) {
+        // A change to async mode empties the set, and so does FORCE in a pair, which leaves one voter. Neither is a
+        // failure of its members.
+        let are_failures = !is_async && local.voters().count() > 1;
+        for &replica in before.difference(in_sync).filter(|_| are_failures) {
             state.record_failure(replica, Failure::Removed, now, local);
         }
         self.update_awaited(topology, shard, local);

@@ -4,7 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{FailoverRecord, Fence, Fenced, HandoverMessage, Impairment, StepDown};
+use super::{FailoverRecord, Fence, Fenced, Gossip, HandoverMessage, Impairment, StepDown};
 use crate::id::{NodeId, ShardId};
 use crate::version::Feature;
 
@@ -145,6 +145,9 @@ pub enum Message {
     WriteQuorum(usize),
     /// If the sender is promoted from this revision of the shard, its primary may stay in the in-sync set.
     Retain(u64),
+    /// A learner requests the changes of a voter's table after this revision, or all of it.
+    GossipRequest(Option<SeqNo>),
+    Gossip(Gossip),
 }
 
 impl Message {
@@ -161,6 +164,7 @@ impl Message {
             | Message::StepDown(_) => Feature::Base,
             Message::WriteQuorum(_) => Feature::WriteQuorums,
             Message::Retain(_) => Feature::Retention,
+            Message::GossipRequest(_) | Message::Gossip(_) => Feature::Gossip,
         }
     }
 }

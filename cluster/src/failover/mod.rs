@@ -87,6 +87,7 @@ use crate::view::{Peer, Verdict};
 pub use authority::{Authority, Reason};
 pub use availability::Availability;
 pub use decision::{Fence, Fenced};
+pub use detector::Gossip;
 pub use handover::{HandoverMessage, TIMEOUT_MS as HANDOVER_TIMEOUT_MS};
 pub use in_sync::ReplicationProgress;
 pub use message::{Claim, DataState, Message, Ping, Pong, Position, Report, SeqNo, Status};
@@ -252,6 +253,9 @@ pub enum Effect {
     },
     /// Follows [`Effect::Force`] if this primary's process has exited and its stream has been applied to the end.
     PrimaryDrained(NodeId),
+    /// The other node of a durable pair promises to acknowledge no write alone if it is promoted at this revision of
+    /// the shard. The promise must be persisted.
+    Retained(NodeId, u64),
     /// This primary's incomplete data is the best that exists, or an operator has chosen it: mark it as complete.
     AcceptData,
     /// The origin of the node's data has changed and must be persisted.
@@ -261,6 +265,8 @@ pub enum Effect {
         node: NodeId,
         is_silent: bool,
     },
+    /// A voter has passed on the `availability-zone` of these members.
+    Zones(Vec<(NodeId, String)>),
     /// Reply to a client's CLUSTER FAILOVER.
     Reply {
         client: u64,
@@ -433,6 +439,7 @@ impl Failover {
         self.check_orphans(now.ms);
         self.check_slot_migrations(now);
         self.run_planner(now);
+        self.poll_gossip(now);
         self.lease.repeat_acceptance(&mut self.local);
         if now.ms >= self.next_ping_at(now.ms) {
             self.ping(Round::Periodic, now);
@@ -453,6 +460,7 @@ impl Failover {
     fn on_log_changed(&mut self, log_view: LogView, now: Now) {
         self.grants.update_voters(&log_view.voter_sets, now.ms);
         let before = self.local.shard_and_primary();
+        let has_open_proposal = self.handovers.has_open_proposal(&self.local);
         self.local.set_log(log_view);
         self.history.detect_primary_change(
             before,
@@ -461,6 +469,9 @@ impl Failover {
             &self.detector,
             &self.handovers,
         );
+        if has_open_proposal && self.history.is_promoted_unasked() {
+            self.lease.on_late_promotion(&self.local);
+        }
         self.needs_failover_check = true;
         self.detector.update_peers(now, &mut self.local);
         self.check_slot_migrations(now);

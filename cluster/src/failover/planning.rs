@@ -39,6 +39,10 @@ impl Planning {
         self.zones.insert(node, zone);
     }
 
+    pub(super) fn zone(&self, node: NodeId) -> Option<&str> {
+        self.zones.get(&node).map(String::as_str)
+    }
+
     pub(super) fn set_write_quorum(&mut self, node: NodeId, nodes: usize) {
         self.write_quorums.insert(node, nodes);
     }
@@ -150,6 +154,8 @@ impl Failover {
             zone: self.planning.zones.get(&node).map_or("", String::as_str),
             is_voter: self.local.is_voter(node),
             has_unowned_keys: topology.is_primary(node)
+                && self.status_of(node, now.ms).has_keys_at_risk,
+            is_saving: self.is_healthy_replica(node)
                 && self.status_of(node, now.ms).has_keys_at_risk,
             starting_ms: starting.get(&node).map_or(0, |since| now.ms - since),
             // Earlier releases do not report theirs.

@@ -156,6 +156,11 @@ impl FailoverHistory {
         (self.pending_promotion).is_some_and(|promotion| promotion.cause == Cause::Takeover)
     }
 
+    /// Whether this node has just been promoted, although no command or handover is waiting for that.
+    pub(super) fn is_promoted_unasked(&self) -> bool {
+        (self.pending_promotion).is_some_and(|promotion| promotion.cause == Cause::Automatic)
+    }
+
     /// Detects a change of primary. `before` is the previous result of [`LocalView::shard_and_primary`].
     pub(super) fn detect_primary_change(
         &mut self,

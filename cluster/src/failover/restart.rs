@@ -3,6 +3,9 @@
 //!
 //! A primary requests no lease (permission to serve) until then, and proposes the promotion of a replica that has more.
 //! In durable mode a replica is not eligible for promotion until then, or until it has synced again.
+//!
+//! The comparison also undoes a late handover. If the successor in an async pair fails after it has logged its promotion,
+//! the primary resumes writes, and the promotion is committed when the successor returns, however much later that is.
 
 use super::{DataState, Detector, LocalView};
 use crate::id::{NodeId, ShardId};
@@ -18,6 +21,8 @@ pub(super) struct Restart {
     /// The node's files need no comparison any more.
     pub(super) is_verified: bool,
     proposed_at: Option<u64>,
+    /// Only replies to ping rounds after this one count.
+    after_round: u64,
 }
 
 impl Restart {
@@ -27,7 +32,14 @@ impl Restart {
         Restart {
             is_verified: incarnation <= 1 || test_disables(Rule::RestartsCompareOffsets),
             proposed_at: None,
+            after_round: 0,
         }
+    }
+
+    /// Requires another comparison, with the offsets that peers report from now on.
+    pub(super) fn verify_again(&mut self, local: &LocalView) {
+        self.is_verified = false;
+        self.after_round = local.seq().number;
     }
 
     /// Compares offsets if this node has restarted with all of its files. `serves_alone` is set if it may serve without
@@ -45,10 +57,11 @@ impl Restart {
         let (shard, primary) = local.shard_and_primary()?;
         let is_primary = primary == local.id();
         if data.is_linked || !(is_primary || local.is_durable()) {
-            self.is_verified = true;
+            // Until its log is known to be current, a replica may yet find its own promotion in it.
+            self.is_verified = data.is_linked || local.is_current();
             return None;
         }
-        match compare(shard, data, local, detector) {
+        match compare(shard, data, self.after_round, local, detector) {
             Comparison::UpToDate => self.is_verified = true,
             Comparison::Behind(replica, theirs) if is_primary && theirs.is_promotable() => {
                 return Some((shard, replica));
@@ -94,7 +107,13 @@ pub(super) fn has_synced(shard: &Shard, replica: NodeId, data: DataState) -> boo
     }
 }
 
-fn compare(id: ShardId, data: DataState, local: &LocalView, detector: &Detector) -> Comparison {
+fn compare(
+    id: ShardId,
+    data: DataState,
+    after_round: u64,
+    local: &LocalView,
+    detector: &Detector,
+) -> Comparison {
     let Some(shard) = local.shard(id) else {
         return Comparison::Pending;
     };
@@ -107,12 +126,15 @@ fn compare(id: ShardId, data: DataState, local: &LocalView, detector: &Detector)
     let mut best: Option<(NodeId, DataState)> = None;
     for node in members.filter(|&node| node != local.id()) {
         let is_down = detector.suspects_node(node);
-        match detector.data_in_pong_after(node, 0) {
+        match detector.data_in_pong_after(node, after_round) {
             Some(Some(theirs)) if theirs.is_complete && (is_durable || !is_down) => {
                 has_second_copy = true;
                 let may_serve = node == shard.primary || theirs.priority > 0;
                 let best_offset = best.map_or(data, |(_, best)| best).position.offset;
-                let is_synced = is_durable || has_synced(shard, node, theirs);
+                // A successor that has not served yet is still in the epoch of its predecessor.
+                let is_predecessor =
+                    local.is_in_every_quorum() && theirs.position.epoch == data.position.epoch;
+                let is_synced = is_durable || is_predecessor || has_synced(shard, node, theirs);
                 if may_serve && is_synced && theirs.position.offset > best_offset {
                     best = Some((node, theirs));
                 }

@@ -3,6 +3,7 @@
 //! That promotion empties the in-sync set, so the shard would need an operator if the successor died next. The successor
 //! therefore promises beforehand to acknowledge nothing alone at the revision that its promotion creates. While that
 //! revision lasts, the former primary has every acknowledged write, and either node may propose it for the set.
+//! A pair cannot commit that once the successor has died, so its primary persists the promise for CLUSTER FAILOVER FORCE.
 
 use std::collections::BTreeSet;
 

@@ -1,6 +1,6 @@
 //! The parameters that govern failure detection and failover.
 
-use super::ShardSize;
+use super::{HANDOVER_TIMEOUT_MS, ShardSize};
 use crate::topology::AckMode;
 
 /// The behaviour of a primary that starts while the other of two voters is down.
@@ -33,6 +33,11 @@ pub struct Settings {
     /// `cluster-dead-member-timeout`: how long a member must be down before it is removed, provided that its shard has
     /// enough nodes without it.
     pub dead_member_timeout_ms: Option<u64>,
+    /// `cluster-replica-validity-factor`: for how many node timeouts a replica may have been disconnected from a live
+    /// primary and still be promoted. `None` is no limit. The Raft leader's setting applies.
+    pub replica_validity_factor: Option<u64>,
+    /// `cluster-manual-failover-timeout`: how long a replica tries to catch up for a client's CLUSTER FAILOVER.
+    pub manual_failover_timeout_ms: u64,
     pub shard_size: ShardSize,
     pub two_node_policy: TwoNodePolicy,
     pub ack_mode: AckMode,
@@ -49,6 +54,12 @@ pub struct Settings {
 }
 
 impl Settings {
+    /// How long a replica may have been disconnected from a live primary and still be promoted.
+    pub(super) fn replica_validity_ms(&self) -> u64 {
+        let factor = self.replica_validity_factor;
+        factor.map_or(u64::MAX, |it| it.saturating_mul(self.node_timeout_ms))
+    }
+
     /// How many nodes a shard needs to accept writes.
     pub(super) fn write_quorum(&self) -> usize {
         let in_sync = match self.ack_mode {
@@ -66,6 +77,8 @@ impl Default for Settings {
             timeout: Timeout::Adaptive,
             stall_timeout_ms: Some(7000),
             dead_member_timeout_ms: Some(300_000),
+            replica_validity_factor: Some(10),
+            manual_failover_timeout_ms: HANDOVER_TIMEOUT_MS,
             shard_size: ShardSize::Undeclared,
             two_node_policy: TwoNodePolicy::PrimarySurvives,
             ack_mode: AckMode::Async,

@@ -51,7 +51,14 @@ impl Machine {
         // it is about to repeat. Syncing from the listed primary could then discard its writes.
         let is_settled =
             self.is_current() && self.local_state.undone_takeover(&self.local).is_none();
-        match topology.member(shard.primary).filter(|_| is_settled) {
+        // FORCE cannot promote a learner without a quorum. A sole voter is about to give this node a vote, so wait for
+        // that: operators take a link that is up to mean that the primary may fail.
+        let raft = self.local.raft();
+        let awaits_vote = !raft.is_voter() && raft.log().conf().voters.len() == 1;
+        match topology
+            .member(shard.primary)
+            .filter(|_| is_settled && !awaits_vote)
+        {
             Some(primary) => Assignment::Replica {
                 epoch,
                 primary: primary.address.clone(),

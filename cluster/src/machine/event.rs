@@ -51,6 +51,8 @@ pub enum Event {
     },
     /// The process of this node's primary has exited, and its replication stream has been applied to the end.
     PrimaryDrained(NodeId),
+    /// See [`failover::Effect::Retained`](crate::failover::Effect::Retained).
+    Retained(NodeId, u64),
     /// The failure detector reports that `node` has become unreachable, or reachable again.
     Reachability {
         node: NodeId,

@@ -1,17 +1,20 @@
-//! CLUSTER FAILOVER FORCE and TAKEOVER on a replica. The client gets its reply once the node is primary, or an error
-//! with the reason.
+//! CLUSTER FAILOVER FORCE and TAKEOVER. The client gets its reply once the node is primary, or an error with the
+//! reason.
 //!
 //! With a quorum, the promotion is a normal Raft proposal. Without one, the node may start a new
 //! [generation](crate::record::Generation): it restarts Raft from its own log, as the only voter. FORCE does so only if
 //! the local log cannot lack a committed entry; TAKEOVER does so regardless.
+//!
+//! The primary of a pair accepts FORCE too while the other node is unreachable. It cannot otherwise settle a handover
+//! that was interrupted, or take that node out of the in-sync set.
 
 use super::leader_contact::QUORUM_TIMEOUT_TICKS;
 use super::proposals::Proposer;
-use super::{Machine, REQUEST_TIMEOUT_TICKS};
+use super::{LocalNode, Machine, REQUEST_TIMEOUT_TICKS};
 use crate::failover::VoterSets;
 use crate::id::NodeId;
-use crate::raft::state::Proposal;
-use crate::record::{Generation, Identity, Takeover};
+use crate::raft::state::{Proposal, Warrant};
+use crate::record::{Generation, Identity, LocalState, Retained, Takeover};
 use crate::refusal::Refusal;
 use crate::topology::{Applied, Change, Role};
 
@@ -44,6 +47,34 @@ enum Stage {
     GenerationStarted,
 }
 
+impl LocalState {
+    /// Records a successor's promise, so that FORCE can rely on it after a restart too.
+    pub(super) fn retain(&mut self, successor: NodeId, revision: u64, local: &LocalNode) {
+        self.retained = Some(Retained {
+            cluster: local.identity().cluster,
+            generation: local.identity().generation,
+            successor,
+            revision,
+        });
+    }
+
+    fn warrant(&self, request: ForceRequest, identity: &Identity) -> Warrant {
+        let is_of_this_log =
+            |it: &Retained| (it.cluster, it.generation) == (identity.cluster, identity.generation);
+        match request.is_takeover {
+            true => Warrant::Takeover,
+            false => Warrant::Force(self.retained.filter(is_of_this_log)),
+        }
+    }
+}
+
+/// Whether this node is the primary of a pair whose other node is unreachable.
+fn is_lone_primary(machine: &Machine) -> bool {
+    let (myself, topology) = (machine.local.id(), machine.topology());
+    let partner = machine.voters().partner(myself, topology);
+    topology.is_primary(myself) && partner.is_some_and(|node| machine.peers.silence(node).is_some())
+}
+
 impl Machine {
     pub(super) fn start_forced_failover(&mut self, request: ForceRequest) {
         if self.is_adopting() && request.is_takeover {
@@ -52,8 +83,9 @@ impl Machine {
         }
         // A node that its own topology lists as primary accepts the request if that topology may be stale, and it
         // accepts TAKEOVER to recover from a lost quorum.
-        let accepts_as_primary =
-            !self.is_current() || (request.is_takeover && self.contact.has_lost_quorum());
+        let accepts_as_primary = !self.is_current()
+            || is_lone_primary(self)
+            || (request.is_takeover && self.contact.has_lost_quorum());
         let outcome = match self.topology().role(self.local.id()) {
             _ if self.is_adopting() => Err(Refusal::AdoptionIncomplete),
             _ if self.forced_failover.is_some() => Err(Refusal::AlreadyForcing),
@@ -119,7 +151,7 @@ impl Machine {
             self.start_generation(request);
         } else if age > REQUEST_TIMEOUT_TICKS {
             self.finish_forced_failover(Err(Refusal::ForceUncommitted));
-        } else if is_waiting && self.is_current() {
+        } else if is_waiting && self.is_current() && !is_lone_primary(self) {
             self.propose_promotion();
         }
     }
@@ -166,7 +198,8 @@ impl Machine {
     fn start_generation(&mut self, request: ForceRequest) {
         let Identity { node, join_seq, .. } = *self.identity();
         let raft = self.local.raft();
-        let create = |()| raft.new_generation(node, join_seq, request.is_takeover);
+        let warrant = self.local_state.warrant(request, self.identity());
+        let create = |()| raft.new_generation(node, join_seq, warrant);
         let generation = match self.local.may_start_generation(request).and_then(create) {
             Ok(generation) => generation,
             Err(refusal) => return self.finish_forced_failover(Err(refusal)),

@@ -226,6 +226,7 @@ impl Machine {
         let local_state = LocalState {
             provenance: Provenance::Unsynced,
             takeover: None,
+            retained: None,
         };
         let mut machine = Machine {
             local: LocalNode::new(identity, engine),
@@ -332,6 +333,9 @@ impl Machine {
                 is_in_sync,
             }),
             Event::PrimaryDrained(primary) => self.on_primary_drained(primary),
+            Event::Retained(successor, revision) => {
+                self.local_state.retain(successor, revision, &self.local)
+            }
             Event::Reachability { node, is_silent } => self.peers.set_silent(node, is_silent),
             Event::LinkUp { node, source_ip } => self.on_link_up(node, source_ip),
             Event::LinkLost { node } => {

@@ -4,7 +4,7 @@ use super::Machine;
 use crate::failover::VoterSets;
 use crate::id::NodeId;
 use crate::record::Generation;
-use crate::topology::RaftId;
+use crate::topology::{RaftId, Role, Topology};
 
 /// The Raft status that CLUSTER VOTERS reports.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -17,6 +17,18 @@ pub struct Voters {
     /// The commit index.
     pub committed: u64,
     pub applied: u64,
+}
+
+impl Voters {
+    /// Returns the other node of a pair: the only two voters are `node` and another member of its shard.
+    pub fn partner(&self, node: NodeId, topology: &Topology) -> Option<NodeId> {
+        let other = match self.voters[..] {
+            [one, other] | [other, one] if one == node => other,
+            _ => return None,
+        };
+        let shard = |node| topology.role(node).and_then(Role::shard);
+        (shard(node)? == shard(other)?).then_some(other)
+    }
 }
 
 impl Machine {

@@ -86,6 +86,7 @@ fn recognizes_exported_file() {
         topology: &topology,
         myself: node(1),
         peers: &peers,
+        zones: &BTreeMap::new(),
         endpoint_type: EndpointType::Ip,
         over_tls: false,
     };

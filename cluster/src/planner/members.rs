@@ -130,6 +130,9 @@ impl<'a> Planner<'a> {
             Health::Down { .. } => self.report_blocker(format!(
                 "{label} is down, and is replaced unless it returns within {grace_s} s"
             )),
+            _ if node.facts.is_saving => {
+                self.report_step(format!("wait for {label} to save a snapshot"))
+            }
             Health::Starting | Health::Ready => {
                 self.report_step(format!("wait for {label} to sync"))
             }

@@ -51,6 +51,8 @@ pub struct NodeFacts<'a> {
     pub is_voter: bool,
     /// Whether the node has keys but no slots. They may exist nowhere else.
     pub has_unowned_keys: bool,
+    /// Whether it is a replica that has synced, but has neither an AOF nor a snapshot of its keys yet.
+    pub is_saving: bool,
     /// Whether `replica-priority` and `cluster-replica-no-failover` allow a promotion, and no defect speaks against it.
     pub is_promotable: bool,
     /// How many nodes, counting itself, it needs as primary to accept writes.

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use protobuf::Message as _;
 use raft::eraftpb::{ConfChangeType, ConfState, Entry, EntryType, HardState, Message};
 
-use super::state::{Membership, Proposal, Request, RequestResult, State, decode, encode};
+use super::state::{Membership, Proposal, Request, RequestResult, State, Warrant, decode, encode};
 use super::{Engine, Log, read_membership};
 use crate::id::{NodeId, ShardId};
 use crate::refusal::Refusal;
@@ -203,14 +203,14 @@ impl Engine {
         &self,
         node: NodeId,
         join_seq: u64,
-        is_takeover: bool,
+        warrant: Warrant,
     ) -> Result<NewGeneration, Refusal> {
         let log = self.log();
         let (mut state, results) = match test_disables(Rule::TailsAreKept) {
             true => (log.state().clone(), Vec::new()),
             false => self.state_at_log_end()?,
         };
-        state.start_generation(node, join_seq, is_takeover)?;
+        state.start_generation(node, join_seq, warrant)?;
         let raft_id = state.topology.member(node).ok_or(Refusal::Removed)?.raft_id;
         // A newly admitted node has an empty log, and continues from its previous state.
         let index = log.last().max(1);

@@ -1,14 +1,17 @@
 //! The replicated state: the topology and the tables that deduplicate requests.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
 use crate::id::{NodeId, ShardId};
+use crate::record::Retained;
 use crate::refusal::Refusal;
 use crate::slot::SlotSet;
 use crate::switches::{Rule, test_disables};
-use crate::topology::{Admission, Applied, Change, ForgetAction, RaftId, Role, Topology};
+use crate::topology::{
+    AckMode, Admission, Applied, Change, Counters, ForgetAction, InSync, RaftId, Role, Topology,
+};
 use crate::version::ClusterVersion;
 
 /// Orders the requests of one node, across restarts.
@@ -82,6 +85,14 @@ pub(crate) struct RequestResult {
     pub(crate) outcome: Result<Applied, Refusal>,
 }
 
+/// The command that starts a [generation](crate::record::Generation).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Warrant {
+    /// In durable mode a replica must be in the in-sync set, or hold a promise that is still in force.
+    Force(Option<Retained>),
+    Takeover,
+}
+
 /// The state that results from applying the log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct State {
@@ -116,6 +127,16 @@ impl State {
         decode(bytes)
     }
 
+    /// Runs `change`. A debug build then asserts that the topology is a valid successor of the previous one.
+    fn checked<T>(&mut self, change: impl FnOnce(&mut State) -> T) -> T {
+        let before = cfg!(debug_assertions).then(|| Counters::of(&self.topology));
+        let outcome = change(self);
+        if let Some(before) = before {
+            assert_eq!(before.check_successor(&self.topology), Ok(()));
+        }
+        outcome
+    }
+
     /// Applies a committed request. Returns `None` if it is a duplicate or comes from a non-member.
     pub(super) fn apply_request(&mut self, request: &Request) -> Option<RequestResult> {
         // Even a refused entry stays in the log, where an earlier release could not read it.
@@ -123,12 +144,19 @@ impl State {
         if !self.is_new(request) {
             return None;
         }
-        let outcome = match &request.proposal {
+        Some(RequestResult {
+            origin: request.origin,
+            seq: request.seq,
+            outcome: self.checked(|state| state.apply_proposal(request)),
+        })
+    }
+
+    fn apply_proposal(&mut self, request: &Request) -> Result<Applied, Refusal> {
+        match &request.proposal {
             Proposal::Change(change) => self.topology.apply(change),
-            Proposal::Forget(node) => match self.topology.may_remove(request.origin, *node) {
-                Ok(ForgetAction::Remove) => self.remove_member(*node),
-                Ok(ForgetAction::AlreadyRemoved) => Ok(Applied::Done),
-                Err(refusal) => Err(refusal),
+            Proposal::Forget(node) => match self.topology.may_remove(request.origin, *node)? {
+                ForgetAction::Remove => self.remove_member(*node),
+                ForgetAction::AlreadyRemoved => Ok(Applied::Done),
             },
             Proposal::Leave => {
                 let node = request.origin;
@@ -137,12 +165,7 @@ impl State {
                 let _ = self.topology.apply(&flush);
                 self.remove_member(node)
             }
-        };
-        Some(RequestResult {
-            origin: request.origin,
-            seq: request.seq,
-            outcome,
-        })
+        }
     }
 
     fn remove_member(&mut self, node: NodeId) -> Result<Applied, Refusal> {
@@ -193,7 +216,7 @@ impl State {
                 (false, None)
             }
             Membership::Admit(applicant) => {
-                self.admit(applicant);
+                self.checked(|state| state.admit(applicant));
                 (true, None)
             }
             Membership::Promote(id) | Membership::Demote(id) => {
@@ -214,21 +237,43 @@ impl State {
         &mut self,
         node: NodeId,
         join_seq: u64,
-        is_takeover: bool,
+        warrant: Warrant,
     ) -> Result<(), Refusal> {
         self.topology.record_join(node, join_seq);
-        if is_takeover {
-            self.topology.suspend_resharding();
+        if warrant == Warrant::Takeover {
+            self.checked(|state| state.topology.suspend_resharding());
         }
-        if let Some(Role::Replica(shard)) = self.topology.role(node) {
-            let expected_epoch = self.topology.shards()[&shard].epoch;
-            let change = Change::forced(shard, expected_epoch, node, is_takeover);
-            self.topology.apply(&change)?;
+        if let Some(change) = self.forced_change(node, warrant) {
+            self.checked(|state| state.topology.apply(&change))?;
         }
         let topology = &self.topology;
         self.joins
             .retain(|&other, _| other == node || topology.member(other).is_none());
         Ok(())
+    }
+
+    /// Returns the change that lets `node` serve its shard without the other members.
+    fn forced_change(&self, node: NodeId, warrant: Warrant) -> Option<Change> {
+        let id = self.topology.role(node).and_then(Role::shard)?;
+        let shard = self.topology.shards().get(&id)?;
+        let has_kept_promise =
+            |it: Retained| (shard.primary, shard.revision) == (it.successor, it.revision + 1);
+        if shard.primary != node {
+            let waives_in_sync_set = match warrant {
+                Warrant::Force(retained) => retained.is_some_and(has_kept_promise),
+                Warrant::Takeover => true,
+            };
+            return Some(Change::forced(id, shard.epoch, node, waives_in_sync_set));
+        }
+        // A restarted primary would otherwise wait to compare its offset with the unreachable replica's.
+        let must_clear = warrant != Warrant::Takeover && shard.ack_mode == AckMode::Durable;
+        must_clear.then_some(Change::SetInSync(InSync {
+            shard: id,
+            expected_epoch: shard.epoch,
+            expected_revision: shard.revision,
+            ack_mode: AckMode::Durable,
+            replicas: BTreeSet::new(),
+        }))
     }
 
     /// Admits a node and returns its Raft ID.

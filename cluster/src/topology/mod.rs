@@ -4,6 +4,7 @@
 mod change;
 mod check;
 mod client_address;
+mod counters;
 mod epoch;
 mod goal;
 mod image;
@@ -29,6 +30,7 @@ use serde::{Deserialize, Serialize};
 pub use self::label::NodeLabel;
 pub use change::{Applied, Change};
 pub use client_address::{ClientAddress, IpFamily};
+pub(crate) use counters::Counters;
 pub(crate) use epoch::EPOCH_MAX;
 pub use goal::{Goal, GoalChange, PlanBasis, PlanState, PlanStep, Report};
 pub use in_sync::{AckMode, InSync};

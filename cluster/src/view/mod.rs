@@ -36,7 +36,7 @@ pub enum Verdict {
     Failed,
 }
 
-/// Locally observed state of a node, which is not stored in the Raft log.
+/// The state of a node as this one or a voter has observed it. It is not stored in the Raft log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Peer {
     /// Unix time in milliseconds of the outstanding ping, or 0 if there is none.
@@ -48,6 +48,8 @@ pub struct Peer {
     pub offset: u64,
     /// Whether the node is a replica whose replication link is up.
     pub is_linked: bool,
+    /// Whether the node is loading, or has no complete dataset of its shard.
+    pub lacks_data: bool,
     /// `replica-priority`; 0 prevents promotion.
     pub priority: u32,
     /// Whether the node has reported that its configuration forbids automatic promotion: `nofailover`.
@@ -57,7 +59,7 @@ pub struct Peer {
 impl Peer {
     /// The offset of a replica stays 0 until its primary first writes or pings, which can take ten seconds.
     fn has_synced(self) -> bool {
-        self.offset != 0 || self.is_linked
+        !self.lacks_data && (self.offset != 0 || self.is_linked)
     }
 }
 
@@ -97,6 +99,8 @@ pub struct View<'a> {
     pub myself: NodeId,
     /// Peer states. Nodes that have never been contacted may be missing.
     pub peers: &'a BTreeMap<NodeId, Peer>,
+    /// The `availability-zone` of each node that has announced it. Empty means unspecified.
+    pub zones: &'a BTreeMap<NodeId, String>,
     pub endpoint_type: EndpointType,
     /// Whether to report TLS ports.
     pub over_tls: bool,

@@ -33,7 +33,22 @@ impl View<'_> {
 
     /// Returns whether a replica has synced and has not failed.
     fn is_available(&self, node: NodeId) -> bool {
-        self.verdict(node) != Verdict::Failed && self.peer(node).has_synced()
+        !self.is_lost_replica(node) && self.peer(node).has_synced()
+    }
+
+    /// A closed link confirms a suspicion, because there may be no quorum to do so, as in a pair.
+    fn is_lost_replica(&self, node: NodeId) -> bool {
+        match self.verdict(node) {
+            Verdict::Reachable => false,
+            Verdict::Suspected => !self.peer(node).is_connected,
+            Verdict::Failed => true,
+        }
+    }
+
+    /// Returns Valkey's field for the node's zone, if it has one.
+    fn zone_field(&self, node: NodeId) -> Option<(&'static str, ReplyValue)> {
+        let zone = self.zones.get(&node).filter(|zone| !zone.is_empty())?;
+        Some(("availability-zone", zone.as_str().into()))
     }
 
     /// Builds a node entry of CLUSTER SLOTS: `[endpoint, port, id, metadata]`.
@@ -50,6 +65,7 @@ impl View<'_> {
         if self.endpoint_type != EndpointType::Hostname && !address.hostname.is_empty() {
             metadata.push(("hostname", address.hostname.as_str().into()));
         }
+        metadata.extend(self.zone_field(node));
         ReplyValue::Array(vec![
             endpoint,
             address.port_for(self.over_tls).into(),
@@ -58,7 +74,7 @@ impl View<'_> {
         ])
     }
 
-    /// CLUSTER SHARDS, with Redis's fields. Valkey's extra `id` field is omitted because it makes some clients
+    /// CLUSTER SHARDS, with Redis's fields and the zone. Valkey's extra `id` field is omitted because it makes some clients
     /// (go-redis before 9.20) drop the connection; CLUSTER MYSHARDID returns that ID.
     pub fn shards(&self) -> ReplyValue {
         let shards = self.topology.shards().iter();
@@ -83,6 +99,7 @@ impl View<'_> {
         let offset = self.peer(node).offset;
         let health = match self.verdict(node) {
             Verdict::Failed => "fail",
+            _ if is_replica && self.is_lost_replica(node) => "fail",
             _ if is_replica && !self.peer(node).has_synced() => "loading",
             _ => "online",
         };
@@ -103,6 +120,7 @@ impl View<'_> {
             ("replication-offset", offset.into()),
             ("health", health.into()),
         ]);
+        fields.extend(self.zone_field(node));
         ReplyValue::Map(fields)
     }
 }

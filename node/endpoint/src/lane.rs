@@ -328,7 +328,8 @@ impl Lane {
         });
         let extras = attachment.extras(flight, client, is_home, kind);
         debug_assert!(
-            flight.sequence > self.sequence || flight.doubt.is_some(),
+            flight.sequence > self.sequence
+                || (flight.sequence == self.sequence && flight.doubt.is_some()),
             "a receipt could answer another batch"
         );
         self.sequence = flight.sequence;
@@ -388,6 +389,10 @@ impl Lane {
 
     /// Applies the answer's changes to `session`. Returns the work unless it remains in doubt.
     pub(crate) fn on_answer(&mut self, answer: &mut Answer, session: &mut Session) -> Option<Work> {
+        debug_assert!(
+            self.flight.as_ref().is_some_and(|flight| flight.is_sent),
+            "a batch is answered once each time that it is sent"
+        );
         if answer.end == End::Unavailable {
             self.flight.as_mut()?.is_sent = false;
             return self
@@ -441,5 +446,35 @@ impl Lane {
 
     pub(crate) fn abandon(&mut self) -> Option<Work> {
         self.flight.take().map(|flight| flight.work)
+    }
+}
+
+#[cfg(debug_assertions)]
+#[cfg(test)]
+mod tests {
+    use almandine_forwarding::wire::{Access, Outcome};
+
+    use super::*;
+
+    #[test]
+    #[should_panic(expected = "answered once")]
+    fn second_answer_to_a_batch_is_detected() {
+        let (mut lane, mut session) = (Lane::new(ShardId::new([1; 20])), Session::default());
+        lane.flight = Some(Flight {
+            work: Work::presence(),
+            sequence: 1,
+            is_sent: true,
+            doubt: None,
+            is_busy: false,
+        });
+        let mut answer = Answer {
+            outcome: Outcome::default(),
+            end: End::Continue,
+            offset: 0,
+            has_written: false,
+            access: Access::Full,
+        };
+        assert!(lane.on_answer(&mut answer, &mut session).is_some());
+        lane.on_answer(&mut answer, &mut session);
     }
 }

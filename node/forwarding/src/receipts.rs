@@ -147,14 +147,18 @@ impl Receipts {
         }
     }
 
+    fn get(&self, key: SessionKey) -> Option<&Stored> {
+        (self.recent.batches.get(&key)).or_else(|| self.older.batches.get(&key))
+    }
+
+    /// Returns the sequence number of the session's last batch that has a receipt.
+    pub fn last_sequence(&self, key: SessionKey) -> Option<u64> {
+        self.get(key).map(|stored| stored.sequence)
+    }
+
     /// Looks for a batch that cannot have run before the offset `floor`.
     pub fn find(&self, key: SessionKey, sequence: u64, floor: u64) -> Lookup {
-        match self
-            .recent
-            .batches
-            .get(&key)
-            .or_else(|| self.older.batches.get(&key))
-        {
+        match self.get(key) {
             Some(stored) if stored.sequence == sequence => {
                 stored.outcome().map_or(Lookup::Unknown, Lookup::Found)
             }

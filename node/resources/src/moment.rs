@@ -1,6 +1,7 @@
 //! Wall-clock time (for expiry) and monotonic time (for latency) from a single clock read.
 
 use std::cell::Cell;
+use std::sync::LazyLock;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// Maximum age of an anchor (a cached reading of both clocks), which bounds the delay before a change of the system
@@ -46,6 +47,12 @@ impl Moment {
         }
     }
 
+    /// Returns this moment as [`steady_ms`] does.
+    #[inline]
+    pub fn steady_ms(self) -> i64 {
+        steady_ms_at(self.at)
+    }
+
     #[cold]
     fn anchored(at: Instant) -> Moment {
         let micros = unix_micros();
@@ -68,6 +75,19 @@ impl Anchor {
 /// Returns the Unix time in milliseconds. Only this module and TIME read the system clock.
 pub fn now_ms() -> i64 {
     unix_micros() / 1000
+}
+
+/// Returns positive milliseconds since an arbitrary start. Pauses, switchovers and replication links use this time,
+/// which does not jump when the system clock is set.
+pub fn steady_ms() -> i64 {
+    steady_ms_at(Instant::now())
+}
+
+#[inline]
+fn steady_ms_at(at: Instant) -> i64 {
+    static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+    let elapsed = at.saturating_duration_since(*START);
+    1 + elapsed.as_secs().cast_signed() * 1000 + i64::from(elapsed.subsec_millis())
 }
 
 fn unix_micros() -> i64 {

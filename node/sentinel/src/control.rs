@@ -32,7 +32,7 @@ pub(super) fn failover(context: &PortContext<'_>, call: &mut NodeCall<'_>) -> Co
             "NOGOODSLAVE No suitable replica to promote",
         ));
     }
-    let request = SwitchoverRequest::for_sentinel_failover(context.records.now_ms);
+    let request = SwitchoverRequest::SENTINEL;
     context.data_node.effects.emit(Effect::Switchover(request));
     call.reply.ok();
     Ok(())

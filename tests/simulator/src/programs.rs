@@ -7,9 +7,11 @@ use std::sync::Arc;
 
 use almandine_admin::{RecordedCommand, Task};
 use almandine_catalog::params::layers::Layers;
+use almandine_cluster::version::ClusterVersion;
 use almandine_engine::acl::AclSnapshot;
 use almandine_engine::commands::table;
 use almandine_node::actors::config::membership::Membership;
+use almandine_node::actors::config::removed_file::OnRemovedFile;
 use almandine_storage::meta_store::MetaStore;
 use almandine_storage::tier::{Size, Tier};
 use clap::Parser;
@@ -34,10 +36,10 @@ pub(crate) fn start_shared_services() {
     MetaStore::open(Path::new("first.db")).expect("a metadata store");
 }
 
-/// Runs the binary with these arguments, and returns its exit code.
-pub(crate) fn run(args: &[String]) -> i32 {
+/// Runs the binary with these arguments, and returns its exit code. A node acts on the bus like `release`.
+pub(crate) fn run(args: &[String], release: ClusterVersion) -> i32 {
     let result = if args[0].starts_with("--") {
-        run_node(args)
+        run_node(args, release)
     } else {
         run_task(args)
     };
@@ -45,14 +47,15 @@ pub(crate) fn run(args: &[String]) -> i32 {
 }
 
 /// Each flag has one value.
-fn run_node(args: &[String]) -> Result<ExitCode, String> {
+fn run_node(args: &[String], release: ClusterVersion) -> Result<ExitCode, String> {
     let mut layers = Layers::new(table::named);
     for flag in args.chunks(2) {
         layers.flag(&flag[0][2..], &[flag[1].as_bytes()])?;
     }
     let (params, _) = layers.finish().map_err(|error| error.to_string())?;
     let seed = RandomState::new().hash_one(0);
-    let membership = Membership::open(&params, seed)?;
+    let membership = Membership::open(&params, seed, OnRemovedFile::KeepIdentity)?;
+    let membership = membership.map(|it| it.limited_to(release)).transpose()?;
     let tier = params
         .has_tier()
         .then(|| Tier::create(params.tier_dir.as_ref(), Size::Bytes(params.tier_size)));

@@ -70,7 +70,7 @@ impl Deployment {
                 .server(spec.server.clone())
                 .mode(ClusterMode::Group);
             let mut group = plan.args(&files).args(&["--ack-mode", ack_mode]).start(3);
-            group.allow_warning("WARN");
+            group.allow_any_line("WARN");
             (1..3).for_each(|node| group.meet(node, 0));
             Servers::Group(group)
         } else {

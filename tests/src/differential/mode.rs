@@ -65,7 +65,7 @@ impl Deployment {
             Deployment::Group { nodes, primary } => {
                 if nodes.has_exited(*primary) {
                     // Skip the log check: the crash is already reported as a difference, with the log tail.
-                    nodes.allow_warning("");
+                    nodes.allow_any_line("");
                     *self = Deployment::group();
                 }
             }

@@ -74,7 +74,7 @@ impl Fixture {
         }
         let mut cluster = setup.start(count);
         for text in layout.allowed_warnings {
-            cluster.allow_warning(text);
+            cluster.allow_any_line(text);
         }
         for _ in 0..layout.witnesses {
             cluster.add(&["--witness", "yes"]);

@@ -29,7 +29,7 @@ pub use almandine_probe::{wait_for, wait_until};
 pub use browser::Browser;
 pub use http::probe_passes;
 pub use node::TestNode;
-pub(crate) use node::{assert_no_warnings, unexpected_warnings};
+pub(crate) use node::{assert_no_warnings, specific_warning, unexpected_warnings};
 pub use proxy::{LinkFault, Proxy};
 pub use server::{
     Directory, Identity, Server, ServerBuilder, ServerProcess, StartError, resident_bytes,

@@ -49,7 +49,7 @@ impl TestNode {
 
     /// Permits ERROR and WARN lines that contain `text`.
     pub fn allow_warning(&mut self, text: &str) {
-        self.allowed_warnings.push(text.to_owned());
+        self.allowed_warnings.push(specific_warning(text));
     }
 
     /// Permits warnings about lost replication links.
@@ -103,6 +103,15 @@ pub(crate) fn assert_no_warnings(warnings: &[String], source: &str) {
     } else {
         panic!("unexpected warnings in {source}:\n{warnings}");
     }
+}
+
+/// Rejects a text that would allow every warning.
+pub(crate) fn specific_warning(text: &str) -> String {
+    assert!(
+        !matches!(text, "" | "WARN" | "ERROR"),
+        "list the expected warnings"
+    );
+    text.to_owned()
 }
 
 /// Warnings that depend on the host, and so say nothing about the behaviour under test.

@@ -17,6 +17,9 @@ use super::world::World;
 
 /// The votes must have followed the last role change within this time.
 const SETTLE_MS: u64 = 5_500;
+const STEP_MS: u64 = 100;
+/// The time for all nodes to apply a change of the voters.
+const SPREAD_MS: u64 = 300;
 /// After this long, no lease from before the loss is valid.
 const LEASES_END_MS: u64 = 600;
 /// A deployment that does not serve after this long counts as stopped.
@@ -123,7 +126,8 @@ fn partitions(sum: usize, largest: usize) -> Vec<Vec<usize>> {
 
 impl Layout {
     fn lose_every_set(&self) -> Result<Vec<Outcome>, String> {
-        let (world, zones) = self.build()?;
+        let (mut world, zones) = self.build()?;
+        let settled_at = settle(&mut world)?;
         let redundancy = redundancy(&world)?;
         self.check_votes(&redundancy, &zones)?;
         let (losses, mut outcomes) = (redundancy.fatal_losses(), Vec::new());
@@ -133,7 +137,7 @@ impl Layout {
                 continue;
             }
             let lost = Vec::from_iter((0..world.len()).filter(|&host| is_lost(host)));
-            let serves = self.serves_without(&lost)?;
+            let serves = self.serves_without(&lost, settled_at)?;
             if serves == losses.iter().any(|it| it.is_caused_by(is_lost)) {
                 return Err(format!(
                     "without the hosts {lost:?}, serving is {serves}, although {losses:?} was said of {redundancy:?}"
@@ -177,7 +181,6 @@ impl Layout {
             change_roles(&mut world, &mut rng)?;
             announce_zones(&mut world, |host| zones[host]);
         }
-        world.run_for(SETTLE_MS)?;
         wait_until_synced(&mut world)?;
         Ok((world, zones))
     }
@@ -209,12 +212,15 @@ impl Layout {
         }
     }
 
-    fn serves_without(&self, lost: &[usize]) -> Result<bool, String> {
+    fn serves_without(&self, lost: &[usize], settled_at: u64) -> Result<bool, String> {
         let (mut world, _) = self.build()?;
+        while world.now() < settled_at {
+            world.run_for(STEP_MS)?;
+        }
         lost.iter().for_each(|&host| world.crash(host, FOREVER_MS));
         let start = world.now();
         while world.now() < start + RECOVERY_MS {
-            world.run_for(100)?;
+            world.run_for(STEP_MS)?;
             if (world.service.durability).shards_written_after(start + LEASES_END_MS)
                 == self.shards.len()
             {
@@ -223,6 +229,19 @@ impl Layout {
         }
         Ok(false)
     }
+}
+
+/// Lets the votes follow the roles. Returns the time from which they have stayed the same.
+fn settle(world: &mut World) -> Result<u64, String> {
+    let (end, mut changed_at) = (world.now() + SETTLE_MS, world.now());
+    while world.now() < end {
+        let before = redundancy(world)?.running_voters;
+        world.run_for(STEP_MS)?;
+        if redundancy(world)?.running_voters != before {
+            changed_at = world.now();
+        }
+    }
+    Ok(changed_at + SPREAD_MS)
 }
 
 fn wait_until_synced(world: &mut World) -> Result<(), String> {

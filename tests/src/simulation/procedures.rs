@@ -10,7 +10,6 @@ use super::data::{Data, Log};
 use super::group::SEEDS;
 use super::maintenance::{primary, wait_for, wait_until_ready};
 use super::operators::Operator;
-use super::runtime::unix_ms;
 use super::world::{World, node_id};
 use super::{converge, failovers};
 
@@ -33,12 +32,12 @@ fn disturb_network(world: &mut World, rng: &mut Rng) -> Result<(), String> {
 
 /// Any member gets SENTINEL FAILOVER or an abort, between faults. Afterwards a switchover must succeed and lose nothing.
 fn switchovers(world: &mut World, rng: &mut Rng) -> Result<(), String> {
-    let start = |it: &World| SwitchoverRequest::for_sentinel_failover(unix_ms(it.now) as i64);
+    let start = SwitchoverRequest::SENTINEL;
     world.service.settings = failovers::settings(rng);
     Operator::new(world).form(world, rng)?;
     wait_until_ready(world)?;
     for _ in 0..8 {
-        let request = [start(world), start(world), SwitchoverRequest::Abort][rng.below(3)];
+        let request = [start, start, SwitchoverRequest::Abort][rng.below(3)];
         world.drive(rng.below(SEEDS), Input::Switchover(request))?;
         world.run_for(rng.below(60) as u64)?;
         if rng.below(5) == 0 {
@@ -50,7 +49,7 @@ fn switchovers(world: &mut World, rng: &mut Rng) -> Result<(), String> {
     world.run_for(11_000)?;
     wait_until_ready(world)?;
     let (old, lost) = (primary(world), world.stats().lost);
-    world.drive(rng.below(SEEDS), Input::Switchover(start(world)))?;
+    world.drive(rng.below(SEEDS), Input::Switchover(start))?;
     wait_for(world, "a switchover without loss", |it| {
         primary(it).is_some() && primary(it) != old && it.stats().lost == lost
     })

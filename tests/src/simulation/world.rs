@@ -11,6 +11,7 @@ use almandine_cluster::id::NodeId;
 use almandine_cluster::machine::{Effect, Event, Machine, NodeOptions, Proposal, TICK_MS};
 use almandine_cluster::record::{Records, Write};
 use almandine_cluster::topology::{Address, Kind, Layout, Topology};
+use almandine_cluster::version::ClusterVersion;
 use almandine_storage::Rng;
 
 use super::Stats;
@@ -28,6 +29,8 @@ static IS_TRACED: LazyLock<bool> = LazyLock::new(|| std::env::var_os("SIMULATION
 pub(super) struct Host {
     /// The ID of the node on this host, kept while it is down.
     pub(super) node_id: NodeId,
+    /// The cluster version of the installed release.
+    pub(super) version: ClusterVersion,
     pub(super) machine: Option<Machine>,
     pub(super) disk: Records,
     /// Incremented on each crash, which invalidates events for the previous process.
@@ -168,6 +171,7 @@ impl World {
         let incarnation = self.hosts.get(host).map_or(0, |old| old.incarnation + 1);
         let new = Host {
             node_id: node,
+            version: ClusterVersion::SUPPORTED,
             machine: Some(machine),
             disk: Records::new(),
             incarnation,
@@ -331,6 +335,10 @@ impl World {
     }
 
     fn arrive(&mut self, host: usize, frame: Frame) -> Result<(), String> {
+        let version = self.hosts[host].version;
+        if version < ClusterVersion::SUPPORTED && frame.body.version() > version {
+            return Err(format!("host {host} cannot decode {:?}", frame.body));
+        }
         let source_ip = Some(PEER_IP);
         match self.hosts[host].runtime {
             Some(_) => self.drive(host, Input::Received(frame, source_ip)),

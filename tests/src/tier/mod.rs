@@ -115,7 +115,7 @@ impl Plan {
             .mode(mode)
             .args(&Vec::from_iter(args.split(' ')))
             .start(1);
-        nodes.allow_warning("WARN");
+        nodes.allow_any_line("WARN");
         let seeds = nodes.seeds();
         for _ in 0..2 {
             nodes.add(&["--cluster-seeds", &seeds]);

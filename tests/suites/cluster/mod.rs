@@ -11,6 +11,7 @@
 //!   kills.rs               nodes killed during topology changes
 //!   lost_slots.rs          keys of slots that change owner without a migration
 //!   manual_setup.rs        building a cluster with CLUSTER commands
+//!   node_states.rs         what clients are told about the health and zone of each node
 //!   operators.rs           SHUTDOWN, all forms of CLUSTER FAILOVER, and how they are reported
 //!   parameters.rs          parameters and options of cluster mode, compared with Redis
 //!   quarantine.rs          unreplicated writes of a demoted primary
@@ -37,6 +38,7 @@ mod fixture;
 mod kills;
 mod lost_slots;
 mod manual_setup;
+mod node_states;
 mod operators;
 mod parameters;
 mod quarantine;

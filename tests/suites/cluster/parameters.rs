@@ -6,7 +6,7 @@ use almandine_probe::free_port;
 use almandine_tests::process::{Directory, Server, ServerBuilder, ServerProcess, Tool, wait_until};
 use almandine_tests::resp::Value;
 
-use crate::cluster::fixture::{TIMEOUT, error, pair};
+use crate::cluster::fixture::{TIMEOUT, error, pair, replication, shard};
 
 fn start(server: Server, args: &[&str]) -> ServerProcess {
     let bus_port = free_port().expect("a free port").to_string();
@@ -101,6 +101,27 @@ fn primary_shows_nofailover_of_its_replica() {
         let is_shown = || contains(&cluster.call(0, "CLUSTER NODES"), flags);
         assert!(wait_until(TIMEOUT, is_shown), "{flags}");
     }
+}
+
+#[test]
+fn cluster_replica_priority_ranks_equal_replicas() {
+    let mut cluster = shard(2, &[]);
+    // Without the parameter, the lower ID would win.
+    let mut replicas = [1, 2];
+    replicas.sort_by_key(|&it| cluster.id(it));
+    let [ranked_last, preferred] = replicas;
+    cluster.call_ok(0, "CONFIG SET repl-ping-replica-period 3600");
+    cluster.call_ok(ranked_last, "CONFIG SET cluster-replica-priority 1");
+    let mut client = cluster.client(0);
+    assert_eq!(client.line("SET k v").expect("a reply"), Value::ok());
+    assert_eq!(client.line("WAIT 2 0").expect("a reply"), Value::Integer(2));
+    cluster.kill(0);
+    cluster.wait("a promotion", |it| {
+        replicas
+            .iter()
+            .any(|&node| replication(it, node, "role") == "master")
+    });
+    assert_eq!(replication(&cluster, preferred, "role"), "master");
 }
 
 #[test]

@@ -232,7 +232,7 @@ fn quarantines_writes_after_automatic_failover() {
     }
     let are_replicas = |topology: &Topology| topology.replicas().count() == 2;
     // On a busy host the primary's lease may expire before it writes. Retry in that case.
-    loop {
+    for attempt in 1.. {
         cluster.wait_for_topology("two replicas", are_replicas);
         wait_for_links(&cluster, &[1, 2]);
         wait_for_voters(&cluster, 3);
@@ -242,6 +242,7 @@ fn quarantines_writes_after_automatic_failover() {
         if write_unreplicated(&cluster) {
             break;
         }
+        assert!(attempt < 10, "no write was accepted\n{}", cluster.logs());
         cluster.thaw(1);
         cluster.thaw(2);
     }

@@ -5,6 +5,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use almandine_tests::process::{Directory, TestNode, Tool};
+use almandine_tests::resp::Value;
+
 use crate::command_line::dev::free_ports;
 use crate::command_line::process::{self, Node, TempDir, almandine_in, wait_until};
 
@@ -128,6 +131,43 @@ fn judges_an_aof_like_startup_without_repairing_it() {
         0,
         "would skip a command for the key \"k\"",
     );
+}
+
+#[test]
+fn a_corrupt_aof_tail_within_the_limit_is_moved_aside() {
+    let transaction = format!("*1\r\n$5\r\nMULTI\r\n{SET}garbage\r\n");
+    for damage in ["garbage\r\n", "\0\0", &transaction] {
+        let (dir, tail) = (Directory::new(), format!("{damage}{SET}"));
+        fs::write(dir.path("appendonly.aof"), format!("{SET}{tail}")).unwrap();
+        let flags =
+            |limit: usize| format!("--appendonly yes --aof-load-corrupt-tail-max-size {limit}");
+        let check = |limit| {
+            fs::write(
+                dir.path("a.conf"),
+                format!(
+                    "dir {:?}\n{}",
+                    dir.path(""),
+                    flags(limit).replace("--", "\n")
+                ),
+            )
+            .unwrap();
+            Tool::almandine()
+                .args(["check", "--data"])
+                .args([dir.path("a.conf")])
+                .run(b"")
+        };
+        assert!(!check(tail.len() - 1).succeeded());
+        let run = check(tail.len());
+        assert!(run.succeeded() && (run.out + &run.err).contains("corrupt tail"));
+        let mut node = TestNode::start_in(&dir, &Vec::from_iter(flags(tail.len()).split(' ')));
+        node.allow_warning("The AOF has a corrupt tail");
+        assert_eq!(node.client().line("APPEND k w").unwrap(), Value::Integer(2));
+        let mut paths = tree(&dir.path("")).into_keys();
+        let saved = paths.find(|it| it.extension().is_some_and(|it| it == "tail"));
+        assert_eq!(fs::read_to_string(saved.unwrap()).unwrap(), tail);
+        node.restart(&["--aof-load-corrupt-tail-max-size", "0"]);
+        assert_eq!(node.client().line("GET k").unwrap(), Value::bulk("vw"));
+    }
 }
 
 #[test]

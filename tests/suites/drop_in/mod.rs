@@ -1,6 +1,7 @@
 //! The drop-in image, and the binary under the names of Redis's programs.
 
 mod client;
+mod nodes_conf;
 mod server;
 
 use std::path::{Path, PathBuf};

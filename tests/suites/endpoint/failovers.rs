@@ -179,7 +179,9 @@ fn scans_that_span_a_failover_miss_nothing() {
 fn an_entry_node_that_is_cut_off_returns_errors_and_no_stale_data() {
     let plan = durable(&FAST_DETECTION).args(&["--endpoint-timeout", "500"]);
     let mut group = Deployment::group(plan.proxies());
-    group.nodes.allow_warning("WARN");
+    group
+        .nodes
+        .allow_warning("Delaying a replica's return to the in-sync set");
     for role in [Deployment::replica, Deployment::primary] {
         let cut_off = role(&group, 0);
         let mut client = group.connect_to(cut_off);

@@ -78,7 +78,9 @@ fn a_subscriber_that_stops_reading_is_disconnected_at_its_limit() {
 #[test]
 fn requests_that_wait_for_a_primary_count_toward_maxmemory_clients() {
     let mut group = Deployment::group(durable(&["--maxmemory-clients", "4mb"]));
-    group.nodes.allow_warning("WARN");
+    group
+        .nodes
+        .allow_warning("Delaying a replica's return to the in-sync set");
     let mut clients = Vec::from_iter((0..12).map(|_| group.connect().after(&["PING"])));
     let primary = group.primary(0);
     (0..2).for_each(|node| group.nodes.freeze(node));

@@ -85,8 +85,10 @@ impl Exceptions {
 /// The transcripts expect the default parameters.
 fn start_group() -> Deployment {
     let mut group = Deployment::group(durable(&["--ack-mode", "async", "--appendonly", "no"]));
-    // The transcripts provoke warnings of many kinds. Errors and panics still fail the test.
-    group.nodes.allow_warning("WARN");
+    // On a slow host, the largest values hold the replicas up.
+    group
+        .nodes
+        .allow_warning("Delaying a replica's return to the in-sync set");
     // The requests of a peer's rehearsal would appear in the primary's slow log, statistics and client list.
     for node in [group.replica(0), group.witness] {
         group.nodes.call_ok(node, "DEBUG PAUSE-CRON 1");

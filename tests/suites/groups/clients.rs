@@ -163,3 +163,27 @@ fn the_end_of_a_fast_stream_reaches_unused_replicas() {
         }
     }
 }
+
+#[test]
+fn a_primary_neither_evicts_nor_expires_keys_until_its_lease_returns() {
+    let (mut group, primary) = group(3, &["--maxmemory-policy", "allkeys-lru"]);
+    let replicas = [(primary + 1) % 3, (primary + 2) % 3];
+    group.call_ok(primary, "DEBUG SET-ACTIVE-EXPIRE 0");
+    wait_for_reply(&group, primary, "SET expiring v PX 1", &Value::ok());
+    for number in replicas {
+        group.call_ok(number, "CONFIG SET replica-priority 0");
+    }
+    replicas.into_iter().for_each(|number| group.freeze(number));
+    wait_for_reply(&group, primary, "SET k v", &error(READONLY));
+
+    group.call_ok(primary, "DEBUG SET-ACTIVE-EXPIRE 1");
+    let keys = group.call(primary, "DBSIZE");
+    assert_eq!(group.call(primary, "EXISTS expiring"), Value::Integer(0));
+    group.call_ok(primary, "CONFIG SET maxmemory 1");
+    // An OOM error would not make clients look for another primary.
+    assert_eq!(group.call(primary, "SET k v"), error(READONLY));
+    assert_eq!(group.call(primary, "DBSIZE"), keys);
+
+    replicas.into_iter().for_each(|number| group.thaw(number));
+    wait_for_reply(&group, primary, "DBSIZE", &Value::Integer(0));
+}

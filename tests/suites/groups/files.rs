@@ -207,3 +207,29 @@ fn group_recovers_from_volumes_that_are_too_full_for_a_rewrite() {
     });
     writer.check_after_outage(&mut group);
 }
+
+#[test]
+fn a_primary_that_drops_a_corrupt_tail_gives_way_to_a_replica_with_those_writes() {
+    // The offsets of replicas with priority 0 would not stop the primary.
+    let args = "--appendonly yes --ack-mode durable --aof-load-corrupt-tail-max-size 1mb --replica-priority 0";
+    let (mut group, primary) = group(3, &Vec::from_iter(args.split(' ')));
+    group.allow_warning("The AOF has a corrupt tail");
+    let replica = (primary + 1) % 3;
+    wait_for_reply(&group, primary, "SET damaged v", &Value::ok());
+    group.kill(primary);
+    let files = fs::read_dir(group.dir(primary).path("appendonlydir")).unwrap();
+    for path in files.map(|it| it.unwrap().path()) {
+        let text = String::from_utf8(fs::read(&path).unwrap()).unwrap_or_default();
+        if text.contains("damaged") {
+            fs::write(path, text.replace("$7\r\ndamaged", "?7\r\ndamaged")).unwrap();
+        }
+    }
+    group.restart(primary).expect("the node starts");
+    group.wait("the primary to wait", |it| {
+        it.logs()
+            .contains("The shard waits for the node that has its data")
+    });
+    group.call_ok(replica, "CONFIG SET replica-priority 100");
+    assert_eq!(wait_until_healthy(&group), replica);
+    wait_for_reply(&group, primary, "GET damaged", &Value::bulk("v"));
+}

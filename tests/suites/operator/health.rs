@@ -94,7 +94,7 @@ fn a_replica_that_could_not_log_in_to_the_source_is_reported() {
         &mut start_group(2, &["--cluster-secret", "s"]),
     );
     let (primary, replica) = (with_role(group, "master")[0], with_role(group, "slave")[0]);
-    group.allow_warning("");
+    group.allow_warning("Cannot replicate from the primary");
     group.call_ok(primary, "CONFIG SET masterauth p");
     group.call_ok(primary, &format!("REPLICAOF 127.0.0.1 {}", port(&source)));
     wait_for_status(group.port(0), |it| {
@@ -468,7 +468,7 @@ fn two_primaries_are_critical_and_the_losing_side_is_named() {
         .mode(ClusterMode::Group)
         .args(&["--appendonly", "yes"]);
     let mut group = plan.proxies().start(3);
-    group.allow_warning("");
+    group.allow_warning("Cannot replicate from the primary");
     (1..3).for_each(|node| group.meet(node, 0));
     let before = wait_for_status(group.port(0), |it| it["tolerance"]["nodes"] == 1);
     let (old, replicas) = (with_role(&group, "master")[0], with_role(&group, "slave"));
@@ -489,7 +489,7 @@ fn two_primaries_are_critical_and_the_losing_side_is_named() {
 fn a_dead_link_to_the_source_is_reported() {
     let (source, group) = (TestNode::start(), &mut start_group(1, &[]));
     let address = source.address().to_string();
-    group.allow_warning("");
+    group.allow_warning("Cannot replicate from the primary");
     group.call_ok(0, &format!("REPLICAOF 127.0.0.1 {}", port(&source)));
     let status = wait_for_status(group.port(0), |it| {
         it["health"] == "healthy" && it["source"]["linked"] == true
@@ -526,4 +526,13 @@ fn a_directory_that_is_gone_is_reported_unless_the_node_saves_nothing() {
         "OK"
     );
     run(port(&node), "status").success();
+}
+
+#[test]
+fn a_witness_is_not_compared_with_the_primary() {
+    let mut group = start_group(2, &["--appendonly", "yes"]);
+    let witness = join(&mut group, 0, &["--witness", "yes", "--appendonly", "no"]);
+    wait_for_status(group.port(witness), |it| {
+        it["health"] == "healthy" && it["nodes"].as_array().is_some_and(|nodes| nodes.len() == 3)
+    });
 }

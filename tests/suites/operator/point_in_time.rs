@@ -303,6 +303,28 @@ fn a_replay_excludes_other_writers_and_obeys_permissions() {
 }
 
 #[test]
+fn a_replay_into_a_full_node_fails_instead_of_evicting() {
+    let node = start_node(&["--maxmemory-policy", "allkeys-lru"]);
+    let (mut restoring, mut other) = (node.client(), node.client());
+    let stored = restoring.line("BACKUP REPLAY SET a 1").expect("a reply");
+    assert_eq!(stored, Value::ok());
+    run_all(&node, "CONFIG SET maxmemory 1");
+    for (client, line, reply) in [
+        (&mut restoring, "BACKUP REPLAY SET b 1", "OOM"),
+        (&mut other, "SET b 1", "LOADING"),
+    ] {
+        let found = client.line(line).expect("a reply").text();
+        assert!(
+            found.as_ref().is_some_and(|it| it.starts_with(reply)),
+            "{line}: {found:?}"
+        );
+    }
+    assert_eq!(other.line("DBSIZE").expect("a reply"), Value::Integer(1));
+    let flushed = restoring.line("BACKUP REPLAY FLUSHALL").expect("a reply");
+    assert_eq!(flushed, Value::ok(), "a full target can be replaced");
+}
+
+#[test]
 fn a_recorder_with_an_old_password_says_so() {
     let (source, dir) = (source_node(), Directory::new());
     run_all(&source, "CONFIG SET requirepass old");

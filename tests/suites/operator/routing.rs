@@ -98,7 +98,7 @@ fn a_standalone_replica_leads_to_its_primary_only_on_request() {
 #[test]
 fn without_a_primary_several_addresses_still_reach_a_replica() {
     let (mut replica, closed) = (start_node(&[]), free_port().expect("a free port"));
-    replica.allow_warning("");
+    replica.allow_lost_links();
     call(&replica, &["REPLICAOF", "127.0.0.1", &closed.to_string()]);
     let output = cli(&[closed, port(&replica)], "PING", "");
     assert_eq!(output.out, "PONG\n");

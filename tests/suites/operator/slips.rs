@@ -131,8 +131,15 @@ impl Group {
         }
         let plan = Plan::new().mode(mode).args(&args);
         let mut nodes = plan.proxies().file_limits().tls_ports().start(1);
-        // Each slip causes other warnings. `check` looks for panics.
-        nodes.allow_warning("");
+        for text in [
+            "Cannot authenticate a peer on the bus",
+            "Cannot replicate from the primary",
+            "Error accepting a client connection",
+            "Error setting up a connection",
+            "Delaying a replica's return to the in-sync set",
+        ] {
+            nodes.allow_warning(text);
+        }
         let seeds = nodes.seeds();
         for _ in 0..2 {
             nodes.add(&["--cluster-seeds", &seeds]);

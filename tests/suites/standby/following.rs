@@ -123,7 +123,7 @@ fn the_link_is_compressed_and_counts_as_no_replica() {
 fn a_standby_keeps_its_keys_when_the_source_loses_them() {
     let [mut source, mut standby] =
         [(); 2].map(|()| Site::group(plan().args(&["--appendonly", "no"]), 1));
-    source.allow_warning("WARN");
+    source.allow_warning("Cannot replicate from the primary");
     standby.allow_warning("history is unrelated");
     source.write("SET key0 0");
     standby.follow(&source.host_port(0));

@@ -169,7 +169,7 @@ fn move_a_slot_and_back(source: &Site) {
 fn a_returned_slot_is_incomplete_until_its_keys_are_back() {
     let mut source = Site::cluster(foreign_plan(Server::newest_redis()), 2, 0, 0);
     let mut standby = Site::cluster(plan(), 2, 0, 0);
-    standby.allow_warning("WARN");
+    standby.allow_warning("Cannot replicate from the primary");
     source.order(1, "SET key0 0");
     standby.follow(&source.host_port(0));
     standby.kill_all();
@@ -191,7 +191,7 @@ fn a_returned_slot_is_incomplete_until_its_keys_are_back() {
 fn a_shard_that_is_far_behind_notices_an_undone_migration() {
     let source = Site::cluster(foreign_plan(Server::newest_redis()), 2, 0, 0);
     let mut standby = Site::cluster(plan(), 2, 0, 0);
-    standby.allow_warning("WARN");
+    standby.allow_warning("Cannot replicate from the primary");
     source.order(1, "SET key0 0");
     source.order(1, "SET a 0");
     standby.follow(&source.host_port(0));
@@ -233,7 +233,7 @@ fn a_shard_that_is_far_behind_notices_an_undone_migration() {
 fn a_promotion_keeps_a_slot_that_left_and_returned_within_the_lag() {
     let mut source = Site::cluster(foreign_plan(Server::newest_redis()), 2, 0, 0);
     let mut standby = Site::cluster(plan(), 2, 0, 0);
-    standby.allow_warning("WARN");
+    standby.allow_warning("Cannot replicate from the primary");
     let proxy = Proxy::to(source.address(1));
     let port = proxy.address().port();
     source.order(1, &format!("CONFIG SET cluster-announce-port {port}"));
@@ -277,7 +277,7 @@ fn a_detach_lifts_the_fence_of_an_aborted_switch() {
     let source = redis.run().expect("Redis starts");
     let proxy = Proxy::to(source.address());
     let mut standby = Site::group(plan(), 1);
-    standby.allow_warning("WARN");
+    standby.allow_warning("Cannot replicate from the primary");
     // The standby gets no reply to the request that raises the fence.
     proxy.hold_new_connections(|bytes, _| bytes.windows(15).any(|name| name == b"min_slaves_good"));
     standby.follow(&proxy.address().to_string());

@@ -111,7 +111,7 @@ fn a_standby_that_has_lost_its_copy_neither_takes_over_nor_empties_the_source() 
     let mut source = Site::group(plan(), 1);
     let mut standby = Site::group(plan().args(&["--appendonly", "no"]), 1);
     source.allow_warning("history is unrelated");
-    standby.allow_warning("WARN");
+    standby.allow_warning("Cannot replicate from the primary");
     source.write("SET key0 0");
     standby.follow(&source.host_port(0));
     source.kill_all();

@@ -149,3 +149,13 @@ fn detects_violations_in_any_import_style() {
     );
     assert_eq!(count("fn f(_: &super::super::shard::Shard) {}"), 1);
 }
+
+#[test]
+fn only_the_table_of_restrictions_permits_appends_to_the_journal() {
+    let grants = |source: &Source| {
+        let mut lines = source.product();
+        !source.is_test() && lines.any(|(_, line)| line.contains("Permit::grant"))
+    };
+    let found = Vec::from_iter(sources().into_iter().filter(grants).map(|it| it.path));
+    assert_eq!(found, ["node/engine/src/execution/own_writes.rs"]);
+}

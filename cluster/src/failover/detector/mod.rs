@@ -11,10 +11,13 @@
 //!
 //! A primary *claims* (requests) its lease in each ping.
 
+mod gossip;
 mod peer_selection;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use self::gossip::Gossip;
+use self::gossip::{Hearsay, Polling, Table};
 use super::{DataState, Failover, Now, PING_MS, Report, Settings, Timeout, VoterSets};
 use crate::id::NodeId;
 use crate::view::{Peer, Verdict};
@@ -69,6 +72,7 @@ pub(super) enum Round {
 #[derive(Debug, Clone, Default)]
 struct PeerState {
     view: Peer,
+    hearsay: Hearsay,
     is_pinged: bool,
     is_in_large_cluster: bool,
     /// Whether this node expects heartbeats from the peer.
@@ -163,32 +167,15 @@ pub(super) struct Detector {
     has_changed: bool,
     /// Whether the verdicts must be recomputed.
     verdicts_dirty: bool,
+    gossip: Table,
+    /// `None` unless this node is a learner with peers that it need not monitor.
+    polling: Option<Polling>,
 }
 
 impl Detector {
     /// Returns the peers that this node monitors or knows to be unreachable.
     pub(super) fn observed(&self) -> impl Iterator<Item = NodeId> {
         self.monitored.union(&self.unreachable).copied()
-    }
-
-    /// Returns the peer states to show to clients.
-    ///
-    /// Unmonitored peers appear connected and with a non-zero offset: tools treat disconnected nodes as dead, and
-    /// clients do not read from replicas at offset 0. This node only learns of such peers when they fail.
-    pub(super) fn peers(&self) -> BTreeMap<NodeId, Peer> {
-        let show = |peer: &PeerState| match peer.is_monitored {
-            true => peer.view,
-            false => Peer {
-                is_connected: true,
-                offset: peer.view.offset.max(1),
-                declines_promotion: false,
-                ..peer.view
-            },
-        };
-        let peer_states = self.peer_states.iter();
-        peer_states
-            .map(|(&node, peer)| (node, show(peer)))
-            .collect()
     }
 
     pub(super) fn is_reachable(&self, node: NodeId) -> bool {
@@ -436,6 +423,7 @@ impl Detector {
         }
         peer.reported_at = now;
         peer.view.is_linked = report.data.is_some_and(|data| data.is_linked);
+        peer.view.lacks_data = !report.data.is_some_and(|data| data.is_complete);
         if let Some(data) = report.data {
             peer.view.offset = data.position.offset;
             // A node that is still joining a shard reports priority 0 too.

@@ -54,6 +54,9 @@ impl Detector {
                 continue;
             };
             let (is_pinged, is_monitored) = (pinged.contains(node), monitored.contains(node));
+            if is_monitored != peer.is_monitored {
+                peer.switch_source();
+            }
             if (is_pinged, is_monitored) != (peer.is_pinged, peer.is_monitored) {
                 // The expected kind of heartbeat has changed, so reset the statistics.
                 (peer.is_pinged, peer.is_monitored) = (is_pinged, is_monitored);
@@ -94,6 +97,10 @@ impl Detector {
             .all()
             .chain(in_shard.map(|(&node, _)| node))
             .collect();
+        let needs_gossip = !is_voter && peers.iter().any(|node| !pinged.contains(node));
+        if needs_gossip && self.lacks_gossip() && !topology.is_large() {
+            pinged.extend(&peers);
+        }
         let monitored = if is_voter {
             let shards = topology
                 .shards()
@@ -107,6 +114,7 @@ impl Detector {
         let is_large = topology.is_large() && local.settings().node_timeout_ms >= LARGE_FLOOR_MS;
         let needs_lease = local.shard_with_data(local.id()).is_some();
         self.set_monitored(monitored, &pinged, is_large, now.ms);
+        self.set_polling(needs_gossip);
         // Large clusters ping less often, except for pings to a voter from another voter or from a primary, whose pings
         // renew its lease (permission to serve).
         pinged.retain(|&node| is_large && !((needs_lease || is_voter) && voters.contains(node)));

@@ -115,6 +115,29 @@ fn skips_long_disconnected_replicas() {
 }
 
 #[test]
+fn validity_factor_limits_how_long_a_candidate_may_have_been_disconnected() {
+    for (factor, cut_ms, is_promoted) in [
+        (None, 30_000, true),
+        (Some(2), 3_000, true),
+        (Some(2), 5_000, false),
+    ] {
+        let mut world = healthy_cluster(&[2], 1);
+        let settings = Settings {
+            replica_validity_factor: factor,
+            ..world.settings()
+        };
+        for host in 0..3 {
+            world.deliver(host, Event::Configure(settings));
+        }
+        world.partition(0, 1);
+        world.run(world.now + cut_ms);
+        world.kill(0);
+        world.run(world.now + 3_000);
+        assert_eq!(world.primary(0) == 1, is_promoted, "{factor:?} {cut_ms}");
+    }
+}
+
+#[test]
 fn voter_does_not_fence_reachable_primary() {
     let mut world = healthy_cluster(&[3], 0);
     let round = SeqNo {

@@ -1,6 +1,7 @@
 mod actions;
 mod candidates;
 mod detection;
+mod gossip;
 mod in_sync;
 mod leases;
 mod migrations;

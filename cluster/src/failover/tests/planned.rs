@@ -57,6 +57,24 @@ fn primary_resumes_after_catch_up_timeout() {
 }
 
 #[test]
+fn manual_failover_timeout_shortens_the_pause_but_cannot_extend_it() {
+    for (timeout_ms, expected) in [(800, 700..900), (60_000, 4800..5200)] {
+        let mut world = healthy_cluster(&[2], 1);
+        let settings = Settings {
+            manual_failover_timeout_ms: timeout_ms,
+            ..world.settings()
+        };
+        world.deliver(1, Event::Configure(settings));
+        world.hosts[1].is_stuck = true;
+        world.run(world.now + 1000);
+        let took = run_failover(&mut world, 1, 6000);
+        assert!(expected.contains(&took), "{took}");
+        assert_eq!(refusal(&world, 1), Some(Refusal::CatchUpTimedOut));
+        world.run_until(100, |world| world.hosts[0].paused.is_none());
+    }
+}
+
+#[test]
 fn times_out_if_primary_does_not_pause() {
     let mut world = healthy_cluster(&[2], 1);
     world.hosts[0].is_stuck = true;

@@ -28,6 +28,10 @@ pub(super) struct Host {
     pub(super) is_current: bool,
     pub(super) voter_sets: VoterSets,
     pub(super) verdicts: BTreeMap<NodeId, Verdict>,
+    /// The zones that voters have passed on.
+    pub(super) zones: BTreeMap<NodeId, String>,
+    /// Whether the host runs a release that is sent no requests for gossip.
+    pub(super) predates_gossip: bool,
     pub(super) data: DataState,
     /// A client waits for its CLUSTER FAILOVER.
     pub(super) has_failover_request: bool,
@@ -175,6 +179,8 @@ impl World {
             is_current: false,
             voter_sets: self.voter_sets.clone(),
             verdicts: BTreeMap::new(),
+            zones: BTreeMap::new(),
+            predates_gossip: false,
             data,
             has_failover_request: false,
             outcome: None,
@@ -309,9 +315,11 @@ impl World {
             | Effect::Lagging(_)
             | Effect::AcceptData
             | Effect::PrimaryDrained(_)
+            | Effect::Retained(..)
             | Effect::Synced(_)
             | Effect::Reachability { .. }
             | Effect::Remove(_) => {}
+            Effect::Zones(zones) => self.hosts[number].zones.extend(zones),
             Effect::Propose(change) => self.propose(number, change),
             Effect::PauseWrites { round, .. } => self.hosts[number].paused = Some(round),
             Effect::ResumeWrites => self.hosts[number].paused = None,
@@ -337,6 +345,9 @@ impl World {
     fn send(&mut self, from: usize, to: NodeId, message: Message) {
         let Some(to) = self.number_of(to) else { return };
         if !self.can_send(from, to) || !self.hosts[to].is_alive {
+            return;
+        }
+        if self.hosts[to].predates_gossip && matches!(message, Message::GossipRequest(_)) {
             return;
         }
         let delay = 1 + self.rng.below(self.delay_max);

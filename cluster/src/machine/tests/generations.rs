@@ -4,7 +4,8 @@
 
 use super::*;
 use crate::failover::VoterSets;
-use crate::topology::{Role, Topology};
+use crate::id::ShardId;
+use crate::topology::{AckMode, InSync, Role, Shard, Topology};
 
 impl Net {
     fn force(&mut self, number: u8, is_takeover: bool) -> Result<Applied, Refusal> {
@@ -421,5 +422,82 @@ fn force_skips_the_wait_for_a_leader_only_if_none_can_be_elected() {
             net.machine(2).identity().generation > before,
             starts_generation
         );
+    }
+}
+
+impl Net {
+    /// Creates a durable pair whose primary and Raft leader is node 1.
+    fn durable_pair() -> Net {
+        let mut net = Net::shard(2);
+        assert!(net.machine(1).is_leader());
+        let change = net.set_in_sync(&[2]);
+        net.propose(1, Proposal::Change(change)).unwrap();
+        net
+    }
+
+    fn own_shard(&self) -> (ShardId, &Shard) {
+        let topology = self.machine(1).topology();
+        let id = topology.members()[&node(1)].shard;
+        (id, &topology.shards()[&id])
+    }
+
+    fn set_in_sync(&self, numbers: &[u8]) -> Change {
+        let (shard, state) = self.own_shard();
+        Change::SetInSync(InSync {
+            shard,
+            expected_epoch: state.epoch,
+            expected_revision: state.revision,
+            ack_mode: AckMode::Durable,
+            replicas: numbers.iter().copied().map(node).collect(),
+        })
+    }
+
+    /// Tells node 1 whether node 2 is unreachable.
+    fn report_second(&mut self, is_silent: bool) {
+        let (first, node) = (node(1), node(2));
+        self.event(first, Event::Reachability { node, is_silent });
+    }
+}
+
+#[test]
+fn the_primary_of_a_pair_accepts_force_only_without_its_replica() {
+    let mut net = Net::durable_pair();
+    assert_eq!(net.force(1, false), Err(Refusal::NotReplica));
+    net.kill(2);
+    net.report_second(true);
+    assert_eq!(net.force(1, false), Ok(Applied::Done));
+    assert!(net.own_shard().1.in_sync.is_empty());
+    net.resume(2, true);
+    net.report_second(false);
+    net.converge(2, 2);
+    assert!(net.is_primary(1));
+}
+
+#[test]
+fn a_former_durable_primary_accepts_force_only_while_its_successor_keeps_a_promise() {
+    for (is_promised, has_expired) in [(true, false), (true, true), (false, false)] {
+        let mut net = Net::durable_pair();
+        let (
+            shard,
+            &Shard {
+                epoch, revision, ..
+            },
+        ) = net.own_shard();
+        if is_promised {
+            net.event(node(1), Event::Retained(node(2), revision));
+        }
+        let promotion = Change::forced(shard, epoch, node(2), false);
+        net.propose(2, Proposal::Change(promotion)).unwrap();
+        if has_expired {
+            let alone = net.set_in_sync(&[]);
+            net.propose(2, Proposal::Change(alone)).unwrap();
+        }
+        net.kill(2);
+        net.restart(1);
+        let expected = match is_promised && !has_expired {
+            true => Ok(Applied::Done),
+            false => Err(Refusal::CandidateNotInSync(node(1), shard)),
+        };
+        assert_eq!(net.force(1, false), expected);
     }
 }

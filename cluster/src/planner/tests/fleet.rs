@@ -67,6 +67,7 @@ impl Fleet {
             node(number),
             NodeFacts {
                 has_unowned_keys: false,
+                is_saving: false,
                 health: Health::Starting,
                 zone,
                 is_voter: false,

@@ -45,6 +45,10 @@ impl Claims {
         all
     }
 
+    pub(super) fn are_disjoint(&self) -> bool {
+        self.0.values().map(SlotSet::len).sum::<usize>() == self.since(0).len()
+    }
+
     pub(super) fn latest(&self) -> u64 {
         self.0.last_key_value().map_or(0, |(&version, _)| version)
     }
@@ -65,5 +69,20 @@ impl Claims {
             slots.subtract(released);
             !slots.is_empty()
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn slot_that_is_claimed_twice_is_detected() {
+        let mut claims = Claims::default();
+        claims.record(1, &SlotSet::full());
+        claims.record(2, &SlotSet::full());
+        assert!(claims.are_disjoint());
+        claims.0.insert(1, SlotSet::full());
+        assert!(!claims.are_disjoint());
     }
 }

@@ -202,6 +202,10 @@ impl Site {
         self.claims.since(0)
     }
 
+    pub(super) fn has_disjoint_claims(&self) -> bool {
+        self.claims.are_disjoint()
+    }
+
     /// Fails if this is a standby that lacks a complete copy of the active site's data.
     pub fn require_synced_slots(&self) -> Result<(), SiteRefusal> {
         match SlotSet::full().without(&self.synced_slots()).len() {

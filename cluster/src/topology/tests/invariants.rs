@@ -99,3 +99,45 @@ fn rejects_invalid_shards() {
         });
     }
 }
+
+#[test]
+fn rejects_a_successor_with_a_lower_epoch_or_a_slot_of_two_shards() {
+    let site_change = |topology: &mut Topology, change| {
+        let change = Change::Site {
+            epoch: topology.site().map(|site| site.epoch),
+            change: Box::new(change),
+            at_ms: 1,
+        };
+        apply_ok(topology, change);
+    };
+    let mut before = valid_topology();
+    for number in [1, 2] {
+        let bump = Change::BumpEpoch { node: node(number) };
+        before.apply(&bump).expect("the epoch bump is valid");
+    }
+    before.current_epoch += 1;
+    let (cluster, seeds) = (ClusterId::new([8; 20]), Vec::new());
+    site_change(&mut before, SiteChange::Accept { cluster, seeds });
+    before.managed.site.as_mut().expect("it is paired").epoch = 5;
+    site_change(&mut before, SiteChange::StartSwitch { number: 2 });
+    let counters = Counters::of(&before);
+    assert_eq!(counters.check_successor(&before), Ok(()));
+
+    let assert_detected = |text: &str, corrupt: &dyn Fn(&mut Topology)| {
+        let mut after = before.clone();
+        corrupt(&mut after);
+        let error = counters.check_successor(&after).expect_err(text);
+        assert!(error.contains(text), "{error}");
+    };
+    assert_detected("CurrentEpoch", &|it| it.current_epoch -= 1);
+    assert_detected("ShardEpoch", &|it| first_shard(it).epoch = 0);
+    assert_detected("SiteEpoch", &|it| {
+        it.managed.site.as_mut().expect("it is paired").epoch = 4;
+    });
+    assert_detected("SwitchNumber", &|it| {
+        it.managed.site.as_mut().expect("it is paired").switch = Switch::default();
+    });
+    assert_detected("also owns", &|it| {
+        first_shard(it).slots.insert(slot(12));
+    });
+}

@@ -166,6 +166,7 @@ fn view<'a>(topology: &'a Topology, peers: &'a BTreeMap<NodeId, Peer>) -> View<'
         topology,
         myself: A,
         peers,
+        zones: const { &BTreeMap::new() },
         endpoint_type: EndpointType::Ip,
         over_tls: false,
     }

@@ -150,6 +150,7 @@ fn routing_matches_redis() {
             topology: &topology,
             myself: members[rng.below(members.len() as u64) as usize],
             peers: &no_peers,
+            zones: &BTreeMap::new(),
             endpoint_type: EndpointType::Ip,
             over_tls: false,
         };
@@ -211,6 +212,7 @@ fn views_agree_across_nodes() {
             topology: &topology,
             myself,
             peers: &peers,
+            zones: const { &BTreeMap::new() },
             endpoint_type: EndpointType::Ip,
             over_tls: false,
         };

@@ -254,6 +254,11 @@ impl Params {
     pub fn without_effect(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
         TABLE.iter().filter_map(|param| match param.support {
             Support::Inert(reason) if !param.is_default(self) => Some((param.name, reason)),
+            _ if param.name == "cluster-manual-failover-timeout"
+                && self.cluster_manual_failover_timeout > 5000 =>
+            {
+                Some((param.name, "a switchover pauses writes for at most 5000 ms"))
+            }
             _ if NEED_PEERS.contains(&param.name)
                 && !self.runs_raft()
                 && !param.is_default(self) =>

@@ -104,7 +104,7 @@ parameters! {
         proc_title_template: String = "{title} {listen-addr} {server-mode}", Text::PROCESS_TITLE, Live, TITLE, Free, "Template for the process title.";
         locale_collate: String = "", Text::ANY, Live, Inert("strings are always sorted in byte order"), Free, "Locale for SORT ALPHA.";
         ignore_warnings: String = "", Text::ANY, Live, Inert("the startup checks that it suppresses are not performed"), Free, "Startup warnings to ignore instead of refusing to start.";
-        availability_zone: String = "", Text::ANY, Live, Works, Free, "Availability zone of this node. Raft voters are distributed across zones, then across hosts. Empty means unspecified.";
+        availability_zone: String = "", Text::ANY, Live, Works, Free, "Availability zone of this node. Raft voters are distributed across zones, then across hosts, and clients can read from their own zone. Empty means unspecified.";
         redis_version: RedisVersion = "8.10.0", DottedVersion, Startup, Works, Equal, "Redis version reported by INFO, HELLO and scripts. Clients and tools choose features by it; the available commands do not change.";
         extended_redis_compatibility: bool = "no", YesNo, Live, Inert("the node always identifies itself to clients as Redis"), Free, "Identify the server to clients as Redis.";
         import_mode: bool = "no", YesNo, Live, Inert("import mode is not implemented, so keys expire and are evicted as usual"), Free, "Suspend expiration and eviction while data is imported.";
@@ -276,7 +276,7 @@ parameters! {
         aof_use_rdb_preamble: bool = "yes", YesNo, Live, Works, Free, "Write the AOF base file in RDB format instead of as commands.";
         aof_timestamp_enabled: bool = "no", YesNo, Live, Inert("timestamps are not written to the AOF"), Free, "Write timestamp annotations to the AOF.";
         aof_rewrite_incremental_fsync: bool = "yes", YesNo, Live, Works, Free, "Fsync incrementally during an AOF rewrite, instead of only at the end.";
-        aof_load_corrupt_tail_max_size: u64 = "0", Int::memory(), Live, Inert("only an incomplete tail is truncated; see aof-load-truncated"), Free, "Maximum size in bytes of a corrupt AOF tail to discard when loading. 0 discards none.";
+        aof_load_corrupt_tail_max_size: u64 = "0", Int::memory(), Live, Works, Free, "If the last AOF file is corrupt at most this many bytes before its end, move the rest to a separate file and start without those writes. With 0 the node refuses to start.";
         aof_disable_auto_gc: bool = "no", YesNo, Live, Inert("obsolete AOF files are always removed"), Free, "Keep obsolete AOF files after a rewrite.";
     }
     "Replication" {
@@ -324,7 +324,7 @@ parameters! {
     "Cluster" {
         replication_group: String = "", GroupName, Startup, Works, Free, "Name of the replication group to join: one primary and its replicas with automatic failover, which clients use like a standalone server. Given without a value, the name is `mymaster`. Empty means no group.";
         cluster_enabled ~ "cluster": bool = "no", YesNo, Startup, Works, Free, "Run in cluster mode, with keys partitioned across nodes by hash slot.";
-        cluster_config_file: String = "nodes.conf", Text::FILE_PATH, Startup, Works, Free, "Path of the human-readable copy of the cluster state, absolute or relative to `dir`. The authoritative state is in a `.db` directory next to it. If that directory is missing, an existing Redis or Valkey file with this name is imported.";
+        cluster_config_file: String = "nodes.conf", Text::FILE_PATH, Startup, Works, Free, "Path of the human-readable copy of the cluster state, absolute or relative to `dir`. The authoritative state is in a `.db` directory next to it. If that directory is missing, an existing Redis or Valkey file with this name is imported. If the server is called `redis-server` or `valkey-server`, removing the file resets the node.";
         cluster_port | "bus-port": u16 = "0", Int::new(0, 65535), Startup, Works, Free, "Port of the cluster bus, used between nodes. 0 uses the client port + 10000.";
         cluster_secret: Bytes = "", AnyBytes, Live, Works, Rehearsed, "Shared secret that authenticates nodes on the cluster bus. If unset, protected mode rejects nodes on other hosts. If explicitly set to empty, any host that can reach the bus can join.";
         cluster_secret_accepted: Bytes = "", AnyBytes, Live, Works, Rehearsed, "Additional secret accepted from other nodes while `cluster-secret` is rotated. `*` accepts nodes without a secret; empty accepts only `cluster-secret`.";
@@ -350,7 +350,7 @@ parameters! {
         cluster_require_full_coverage: bool = "no", YesNo, Live, Works, Free, "Reject requests for all keys while any hash slot is not served.";
         cluster_migration_barrier: u32 = "1", Int::new(0, I32), Live, Works, Free, "Minimum number of healthy replicas that a shard must retain when one migrates to a primary without replicas.";
         cluster_allow_replica_migration: bool = "yes", YesNo, Live, Works, Free, "Let replicas migrate to primaries that have lost theirs (the Raft leader's setting applies), and make a shard that loses its last slot replicate from that slot's new owner.";
-        cluster_replica_validity_factor | "cluster-slave-validity-factor": u32 = "10", Int::new(0, I32), Live, CLUSTER, Free, "Multiple of `cluster-node-timeout` after which a disconnected replica is too stale for promotion. 0 disables the check.";
+        cluster_replica_validity_factor | "cluster-slave-validity-factor": u32 = "10", Int::new(0, I32), Live, Works, Free, "Multiple of `cluster-node-timeout` after which a disconnected replica is too stale for automatic promotion in async mode. 0 disables the check. The Raft leader's value applies, so set it on every node, including witnesses.";
         cluster_replica_no_failover | "cluster-slave-no-failover": bool = "no", YesNo, Live, Works, Rehearsed, "Never promote this replica automatically.";
         cluster_allow_reads_when_down: bool = "no", YesNo, Live, Works, Free, "Serve reads while the cluster is down.";
         cluster_allow_pubsubshard_when_down: bool = "yes", YesNo, Live, Works, Free, "Serve sharded pub/sub while the cluster is down.";
@@ -371,12 +371,12 @@ parameters! {
         cluster_slot_stats_enabled: bool = "no", YesNoOr(&["cpu", "net", "mem"]), Live, Works, Free, "Report the execution time and the request and reply bytes of each slot in CLUSTER SLOT-STATS, excluding replication traffic. Every command is then timed individually, which lowers throughput. Any list of metrics means `yes`.";
         cluster_blacklist_ttl: u64 = "60", Int::unsigned(0, I64), Live, CLUSTER, Free, "Seconds for which a node removed with CLUSTER FORGET cannot rejoin.";
         cluster_config_save_behavior: &'static str = "sync", Choice(&["sync", "best-effort"]), Live, CLUSTER, Free, "Whether the cluster config file must be saved synchronously or on a best-effort basis.";
-        cluster_manual_failover_timeout: u64 = "5000", Int::new(1, I32), Live, CLUSTER, Free, "Timeout for CLUSTER FAILOVER in milliseconds.";
+        cluster_manual_failover_timeout: u64 = "5000", Int::new(1, I32), Live, Works, Free, "Milliseconds for which this replica tries to catch up for CLUSTER FAILOVER, while its primary pauses writes. Values above 5000 count as 5000.";
         cluster_slot_migration_log_max_len: u64 = "1000", Int::new(0, I64), Live, Inert("the last 128 slot migrations are remembered"), Free, "Maximum number of finished atomic slot migrations to remember.";
         slot_migration_max_failover_repl_bytes: i64 = "0", Int::new(-1, I64), Live, CATCH_UP, Free, "Maximum replication lag in bytes at which an atomic slot migration may transfer ownership. -1 means no limit.";
         cluster_slot_migration_handoff_max_lag_bytes: u64 = "1048576", Int::memory(), Live, CATCH_UP, Free, "Maximum replication lag in bytes at which an atomic slot migration pauses writes for the handover.";
         cluster_slot_migration_write_pause_timeout: u64 = "10000", Int::new(0, I64), Live, Inert("paused writes resume when the outcome of the slot migration is committed, never on a timer"), Free, "Maximum milliseconds for which an atomic slot migration may pause writes.";
-        cluster_replica_priority: u32 = "0", Int::new(0, I32), Live, CLUSTER, Free, "Rank of this replica in an automatic cluster failover. Use `replica-priority` instead.";
+        cluster_replica_priority: u32 = "0", Int::new(0, I32), Live, Works, Free, "Rank of this replica among equally up-to-date ones in a failover; lower is preferred. It is added to `replica-priority`, unless that is 0.";
         cluster_bus_port_protected_mode: bool = "no", YesNo, Startup, Inert("bus access is controlled by protected-mode and cluster-secret"), Free, "Refuse to run the cluster bus without TLS.";
     }
     "Endpoint" {

@@ -1,4 +1,5 @@
 //! Client pauses for CLIENT PAUSE, failover, startup and shutdown. Each purpose has an independent deadline.
+//! All times are [`steady_ms`](crate::process::moment::steady_ms).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -45,7 +46,7 @@ pub enum PauseScope {
 #[derive(Debug, Default)]
 pub struct Pause {
     active: Mutex<ByPurpose>,
-    /// Deadlines for writes and for all commands, in Unix milliseconds. Derived from `active`.
+    /// Deadlines for writes and for all commands. Derived from `active`.
     writers_until_ms: AtomicI64,
     all_until_ms: AtomicI64,
     /// Number of calls to `wake`, which include every pause that was ended before its deadline.
@@ -65,12 +66,12 @@ pub struct Paused {
     pause: Arc<Pause>,
     client: u64,
     wake_count: u64,
-    /// The earliest pause deadline, in Unix milliseconds.
+    /// The earliest pause deadline.
     until_ms: i64,
 }
 
 impl Pause {
-    /// Pauses until `until_ms` (Unix time). Never shortens or narrows an active pause with the same purpose.
+    /// Pauses until `until_ms`. Never shortens or narrows an active pause with the same purpose.
     pub fn start(&self, purpose: Purpose, until_ms: i64, scope: PauseScope, now_ms: i64) {
         self.change(|active| {
             let active = &mut active[purpose as usize];

@@ -64,8 +64,9 @@ pub fn endpoint_type(params: &Params) -> EndpointType {
 
 /// Returns the promotion priority, which is 0 if the node must not be promoted automatically.
 pub fn priority(params: &Params) -> u32 {
-    match params.cluster_replica_no_failover {
+    match params.cluster_replica_no_failover || params.replica_priority == 0 {
         true => 0,
-        false => params.replica_priority,
+        // Heartbeats use the highest bit for the node's fitness.
+        false => (params.replica_priority + params.cluster_replica_priority).min(u32::MAX >> 1),
     }
 }

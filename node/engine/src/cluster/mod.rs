@@ -14,6 +14,7 @@ pub mod bus_counters;
 pub mod change;
 pub mod errors;
 pub(crate) mod label_query;
+mod pair;
 pub mod relay;
 pub mod search;
 pub mod settings;
@@ -138,7 +139,7 @@ pub struct ConfigStatus {
     pub peer_processes: BTreeMap<NodeId, ProcessId>,
     /// The cluster version that each of those processes supports.
     pub peer_versions: BTreeMap<NodeId, ClusterVersion>,
-    /// The availability zones that nodes have announced.
+    /// The availability zones that nodes have announced, directly or through a voter.
     pub zones: BTreeMap<NodeId, String>,
     /// This primary of a replication group has received FAILOVER, and no replica has been promoted yet.
     pub is_switching: bool,
@@ -292,6 +293,7 @@ impl ClusterView {
             topology: &self.topology,
             myself: self.myself,
             peers: &observations.detector.peers,
+            zones: &observations.config.zones,
             endpoint_type: self.endpoint_type,
             over_tls: false,
         }

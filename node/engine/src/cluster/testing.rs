@@ -67,6 +67,7 @@ pub fn cluster_view_of(myself: u8, topology: Topology, state: State) -> ClusterV
         topology: &topology,
         myself: node(myself),
         peers: &BTreeMap::new(),
+        zones: &BTreeMap::new(),
         endpoint_type: EndpointType::Ip,
         over_tls: false,
     };

@@ -137,7 +137,11 @@ fn write_hello(call: &mut NodeCall<'_>) {
     let (id, version) = (call.session.id() as i64, call.session.version);
     // As in Redis, the reply has no `role` field in Sentinel mode.
     let has_role = call.services.mode().has_role();
-    call.reply.map(6 + usize::from(has_role));
+    // The endpoint sends all reads to the primary, so it reports no zone.
+    let zone = Some(&call.params.availability_zone);
+    let zone = zone.filter(|zone| !zone.is_empty() && call.session.forwarded.is_none());
+    call.reply
+        .map(6 + usize::from(has_role) + usize::from(zone.is_some()));
     for (name, value) in [
         ("server", "redis"),
         ("version", &call.params.redis_version.to_string()),
@@ -163,6 +167,10 @@ fn write_hello(call: &mut NodeCall<'_>) {
         true => super::server::reply_modules(&mut call.reply),
         // The Sentinel port has no data commands.
         false => call.reply.array(0),
+    }
+    if let Some(zone) = zone {
+        call.reply.bulk(b"availability_zone");
+        call.reply.bulk(zone.as_bytes());
     }
 }
 

@@ -173,6 +173,11 @@ impl<'a> Services<'a> {
         self.0.cluster.as_ref()
     }
 
+    /// See [`Cluster::is_stranded`].
+    pub(crate) fn is_stranded(self) -> bool {
+        (self.cluster()).is_some_and(|cluster| cluster.is_stranded(self.0.uptime_ms()))
+    }
+
     /// Whether a shutdown is under way.
     pub(crate) fn is_shutting_down(self) -> bool {
         self.0.is_shutting_down()
@@ -208,6 +213,7 @@ impl NodeCall<'_> {
     pub(crate) fn report(&mut self) -> Source<'_> {
         Source {
             mode: self.visible_mode(),
+            is_endpoint: self.session.forwarded.is_some(),
             shared: Shared::new(self.services.0, self.params, self.cluster.cluster_view()),
             dbs: self.dbs,
             changes: self.changes.total,

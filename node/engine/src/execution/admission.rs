@@ -5,21 +5,26 @@
 
 use almandine_acl::{Access, Context};
 use almandine_catalog::{Args, Cause, CommandError, CommandId, Flags, Traits, index};
+use almandine_cluster::planted::Bug;
 
-use self::Writer::{ActiveExpiry, DropIndex, Indexes, LazyExpiry, Libraries, Migration, Scripts};
 use super::busy_keys::{
     may_have_busy_keys, must_wait_for_expiry, must_wait_for_keys, writes_indexed_key,
 };
 use super::consistency::{ReadBarrier, check_read_barrier};
-use super::eviction::EvictionProgress;
+use super::eviction::{EvictionProgress, ignores_maxmemory};
 use super::forwarded::check_forwarded;
+use super::own_writes::Writer::{
+    self, ActiveExpiry, DropIndex, Eviction, FailoverGetAck, GetAck, Indexes, LazyExpiry,
+    Libraries, Migration, Ping, Scripts, SiteMarker, SiteSeal, UrgentTrim,
+};
 use super::routing::admit_slots;
 use super::{Core, Engine};
+use crate::clients::pause::Purpose;
 use crate::clients::reply_limit::client_memory_limit;
 use crate::clients::restore::RestoreLock;
 use crate::clients::session::{ReplyMode, Session, TrackingMode};
 use crate::commands::server::guard_debug;
-use crate::commands::{Command, settings};
+use crate::commands::{Command, settings, table};
 use crate::replication::Upstream;
 use crate::scripting::busy_text;
 
@@ -59,41 +64,7 @@ pub(super) enum Rounds {
     All,
 }
 
-/// A source of writes that no admitted request covers.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Writer {
-    /// Removes the expired keys that a read finds.
-    LazyExpiry,
-    ActiveExpiry,
-    Eviction,
-    /// Journals the kept scripts.
-    Scripts,
-    /// Applies cluster-wide function libraries.
-    Libraries,
-    /// Journals a member's index definitions.
-    Indexes,
-    /// Imports and deletes the keys of migrating slots.
-    Migration,
-    /// Deletes documents for FT.DROPINDEX DD. It has a client, so the role and disk errors fail it instead.
-    DropIndex,
-}
-
-impl Writer {
-    /// Whether no restriction stops this writer. Only the rows that name it are evaluated.
-    #[inline(always)]
-    pub(super) fn may_write(self, core: &Core) -> bool {
-        let stopping = select(
-            #[inline(always)]
-            |row| row.stops & (1 << self as u8) != 0 && row.own.unwrap_or(row.node)(core),
-        );
-        stopping.0 == 0
-    }
-}
-
-/// A pause stops them all, because a planned failover or a shutdown needs the replication offset to stay fixed.
-const ALL_WRITERS: u8 = u8::MAX;
-
-const fn writers(list: &[Writer]) -> u8 {
+const fn writers(list: &[Writer]) -> u16 {
     match list {
         [] => 0,
         [first, rest @ ..] => (1 << *first as u8) | writers(rest),
@@ -108,15 +79,21 @@ struct Restriction {
     /// Replaces `node` in a row that restricts no request.
     own: Option<fn(&Core) -> bool>,
     /// A bit for each [`Writer`] that must wait.
-    stops: u8,
+    stops: u16,
     session: fn(&Session) -> bool,
     check: fn(&mut Request<'_>) -> Verdict,
     rounds: Rounds,
 }
 
-/// Defines [`TABLE`], and evaluates its conditions without a loop or an indirect call.
+/// Defines [`TABLE`] and [`Row`], and evaluates the conditions without a loop or an indirect call.
 macro_rules! restrictions {
-    ($({ $($field:ident: $value:expr),+ $(,)? })+) => {
+    ($($name:ident { $($field:ident: $value:expr),+ $(,)? })+) => {
+        /// The rows of [`TABLE`].
+        #[derive(Debug, Clone, Copy)]
+        pub(super) enum Row {
+            $($name),+
+        }
+
         const DEFAULT: Restriction = Restriction {
             node: |_| true,
             engine: |_| true,
@@ -130,118 +107,132 @@ macro_rules! restrictions {
 
         #[inline(always)]
         fn select(applies: impl Fn(&Restriction) -> bool) -> Restrictions {
-            let (mut bits, mut at) = (0, 0);
-            $(
-                let _ = stringify!($($field)+);
-                bits |= u64::from(applies(&TABLE[at])) << at;
-                at += 1;
-            )+
-            debug_assert_eq!(at, TABLE.len());
-            Restrictions(bits)
+            Restrictions($((u64::from(applies(&TABLE[Row::$name as usize])) << Row::$name as u8))|+)
         }
     };
 }
 
 // The checks run in this order, which is that of Redis.
 restrictions! {
-    { session: |it| it.login.access() == Access::None, check: check_authentication }
-    { session: |it| it.transaction.is_some(), check: check_queueable }
-    { session: |it| it.login.access() == Access::Limited, check: check_acl, rounds: Rounds::All }
-    { session: |it| it.forwarded.is_some(), check: check_forwarded }
-    { node: |core| core.cluster.is_cluster(), session: |it| it.forwarded.is_none(), check: check_slots, rounds: Rounds::All }
-    { node: |core| core.params.maxmemory > 0, check: check_memory, rounds: Rounds::All }
-    {
+    Unauthenticated { session: |it| it.login.access() == Access::None, check: check_authentication }
+    InTransaction { session: |it| it.transaction.is_some(), check: check_queueable }
+    LimitedUser { session: |it| it.login.access() == Access::Limited, check: check_acl, rounds: Rounds::All }
+    Forwarded { session: |it| it.forwarded.is_some(), check: check_forwarded }
+    Slots { node: |core| core.cluster.is_cluster(), session: |it| it.forwarded.is_none(), check: check_slots, rounds: Rounds::All }
+    Memory { node: |core| core.params.maxmemory > 0, check: check_memory, rounds: Rounds::All }
+    DiskError {
         node: |core| core.node.write_error().is_some(),
         check: check_disk,
         rounds: Rounds::Reads,
         stops: writers(&[Scripts]),
     }
-    {
+    Redirects {
         node: |core| core.role.is_replica(),
         session: |it| it.follows_redirects && !it.is_readonly,
         check: |it| redirect(it, Flags::READONLY),
     }
-    { node: |core| core.role.limits_writes(), check: check_role, rounds: Rounds::Reads }
-    { session: |it| it.subscriptions > 0, check: check_subscriber }
-    {
+    Role { node: |core| core.role.limits_writes(), check: check_role, rounds: Rounds::Reads }
+    Subscriber { session: |it| it.subscriptions > 0, check: check_subscriber }
+    LinkDown {
         node: |core| core.role.is_link_down(),
         check: |it| Ok(check_stale_data(&it.engine.core, it.command, it.args, it.session)?),
     }
-    { node: |core| core.cluster.cluster_view().is_some_and(|view| view.awaits_first_copy()), check: check_first_copy }
-    { node: |core| core.scripting.running.is_some() || core.has_suspended_script(), check: check_busy }
-    {
+    NoFirstCopy { node: |core| core.cluster.cluster_view().is_some_and(|view| view.awaits_first_copy()), check: check_first_copy }
+    Busy { node: |core| core.scripting.running.is_some() || core.has_suspended_script(), check: check_busy }
+    Loading {
         node: |core| !core.is_serving(),
         check: check_loading,
-        stops: writers(&[ActiveExpiry, Scripts, Libraries, Indexes, Migration]),
+        stops: writers(&[ActiveExpiry, Eviction, Scripts, Libraries, Indexes, Migration, UrgentTrim, SiteMarker]),
     }
-    {
+    Restore {
         node: |core| core.registries.restore.is_held(),
         check: check_restore,
-        stops: writers(&[LazyExpiry, ActiveExpiry, DropIndex]),
+        stops: writers(&[LazyExpiry, ActiveExpiry, Eviction, Migration, DropIndex]),
     }
-    { node: |core| core.consistency.barrier.is_some_and(|it| it != ReadBarrier::GroupReplica), check: check_barrier }
-    {
+    Barrier { node: |core| core.consistency.barrier.is_some_and(|it| it != ReadBarrier::GroupReplica), check: check_barrier }
+    GroupReplica {
         node: |core| core.consistency.barrier == Some(ReadBarrier::GroupReplica),
         session: |it| !it.is_readonly && (it.follows_redirects || it.has_seen_primary),
         check: check_barrier,
     }
 
     // A request waits only if it would otherwise succeed.
-    { node: |core| core.node.pause.blocks_writes(core.keyspace.now_ms), check: await_pause, stops: ALL_WRITERS }
-    {
+    Pause {
+        node: |core| core.node.pause.blocks_writes(core.steady_ms),
+        check: await_pause,
+        // A planned failover or a shutdown needs the dataset to stay fixed.
+        stops: !writers(&[UrgentTrim, SiteSeal, Ping, GetAck, FailoverGetAck]),
+    }
+    MemoryWait {
         node: |core| core.params.maxmemory > 0,
         check: |it| wait_if(std::mem::take(&mut it.engine.eviction.delays_request)),
         rounds: Rounds::All,
     }
-    { engine: |engine| engine.slot_transfers.is_running(), check: await_migration }
-    {
+    Migrating { engine: |engine| engine.slot_transfers.is_running(), check: await_migration }
+    BusyKeys {
         node: |core| may_have_busy_keys(core),
         check: |it| wait_if(must_wait_for_keys(&mut it.engine.core, it.command, it.args, it.session)),
     }
-    {
+    MassExpiry {
         engine: |engine| engine.expiry.may_delay_requests(&engine.core),
         check: |it| wait_if(must_wait_for_expiry(&mut it.engine.core, it.command, it.args, it.session)),
     }
-    {
+    IndexQueue {
         node: |core| core.registries.search.indexes.queued().should_delay_writes(),
         check: |it| wait_if(writes_indexed_key(&mut it.engine.core, it.command, it.args, it.session)),
         rounds: Rounds::Reads,
     }
-    { node: |core| is_relay_full(core), check: await_relay, rounds: Rounds::Reads }
+    RelayFull { node: |core| is_relay_full(core), check: await_relay, rounds: Rounds::Reads }
 
     // Only the command thread implements these.
-    { node: |core| core.role.is_fenced() || core.has_monitors() || !core.registries.local_ttls.is_empty() }
-    { session: |it| it.tracking != TrackingMode::Off || it.replies != ReplyMode::On || it.large_request.is_some() }
-    { session: |it| it.is_asking || it.no_touch || it.shows_multi || it.closing }
-    { node: |core| core.params.tier_spill_all }
-    { session: |it| !it.cold_reads.is_empty() || it.parts.is_used() }
+    SerialNode { node: |core| core.role.is_fenced() || core.has_monitors() || !core.registries.local_ttls.is_empty() }
+    SerialReplies { session: |it| it.tracking != TrackingMode::Off || it.replies != ReplyMode::On || it.large_request.is_some() }
+    SerialSession { session: |it| it.is_asking || it.no_touch || it.shows_multi || it.closing }
+    SpillAll { node: |core| core.params.tier_spill_all }
+    ColdReads { session: |it| !it.cold_reads.is_empty() || it.parts.is_used() }
     // A round cannot stop a batch to send its replies.
-    { node: |core| core.params.client_output_buffer_limit.normal.hard > 0 }
-    { node: |core| client_memory_limit(&core.params).is_some(), session: |it| it.no_evict || it.client.is_evicted() }
+    OutputLimit { node: |core| core.params.client_output_buffer_limit.normal.hard > 0 }
+    ClientMemory { node: |core| client_memory_limit(&core.params).is_some(), session: |it| it.no_evict || it.client.is_evicted() }
 
     // These apply only to the node's own writes.
-    { own: Some(|core| core.role.is_replica()), stops: writers(&[LazyExpiry, Scripts, Libraries, Indexes, Migration]) }
+    Replica { own: Some(|core| core.role.is_replica()), stops: !writers(&[ActiveExpiry, Eviction, DropIndex]) }
     // A replica waits for its primary to delete the keys that came from there.
-    {
+    NoLocalTtls {
         own: Some(|core| core.role.is_replica() && core.registries.local_ttls.is_empty()),
         stops: writers(&[ActiveExpiry]),
     }
-    { own: Some(|core| core.role.lacks_replicas()), stops: writers(&[Scripts]) }
-    { own: Some(|core| core.role.lacks_lease()), stops: writers(&[Scripts, Libraries, Indexes]) }
-    {
+    IgnoredMaxmemory { own: Some(ignores_maxmemory), stops: writers(&[Eviction]) }
+    TooFewReplicas { own: Some(|core| core.role.lacks_replicas()), stops: writers(&[Scripts]) }
+    // Another node may be the primary. The links stay alive, because this node may also regain its lease.
+    NoLease {
+        own: Some(|core| core.role.is_primary_without_lease()),
+        stops: !writers(&[Eviction, UrgentTrim, Ping, GetAck, FailoverGetAck]),
+    }
+    NoLeaseToEvict {
+        own: Some(|core| core.role.is_primary_without_lease() && !Bug::UnleasedEviction.is_planted()),
+        stops: writers(&[Eviction]),
+    }
+    Handover { own: Some(is_handing_over), stops: writers(&[Ping, GetAck, FailoverGetAck]) }
+    FailingOver { own: Some(|core| core.node.replication.is_failing_over()), stops: writers(&[Ping, GetAck]) }
+    // A heartbeat after the final snapshot would put the replicas ahead of it.
+    Shutdown { own: Some(|core| core.node.is_shutting_down()), stops: writers(&[Ping]) }
+    NoSlots {
         own: Some(|core| core.cluster.cluster_view().is_some_and(|view| !view.serves_keys())),
         stops: writers(&[Scripts]),
     }
-    {
+    NoSlotsOrStandalone {
         own: Some(|core| core.cluster.cluster_view().is_none_or(|view| !view.serves_keys())),
         stops: writers(&[Libraries, Indexes]),
     }
-    { own: Some(|core| core.has_suspended_script()), stops: writers(&[ActiveExpiry, Scripts, Indexes, Migration]) }
-    { own: Some(|core| core.consistency.suspends_expiry()), stops: writers(&[LazyExpiry, ActiveExpiry]) }
-    { own: Some(|core| !core.node.debug_flags.allows_active_expiry()), stops: writers(&[ActiveExpiry]) }
-    { own: Some(|core| core.node.replication.is_flushed_for_resync()), stops: writers(&[Migration]) }
-    { own: Some(|core| !core.registries.migrating_keys.is_empty()), stops: writers(&[DropIndex]) }
-    { own: Some(|core| core.keyspace.dbs[0].snapshot.is_overdue()), stops: writers(&[DropIndex]) }
+    SuspendedScript {
+        own: Some(|core| core.has_suspended_script()),
+        stops: writers(&[ActiveExpiry, Eviction, Scripts, Indexes, Migration, SiteMarker]),
+    }
+    HiddenData { own: Some(|core| core.consistency.suspends_expiry()), stops: writers(&[LazyExpiry, ActiveExpiry]) }
+    ExpiryDisabled { own: Some(|core| !core.node.debug_flags.allows_active_expiry()), stops: writers(&[ActiveExpiry]) }
+    Flushed { own: Some(|core| core.node.replication.is_flushed_for_resync()), stops: writers(&[Migration, SiteMarker]) }
+    MigrateCommand { own: Some(|core| !core.registries.migrating_keys.is_empty()), stops: writers(&[DropIndex]) }
+    OverdueSnapshot { own: Some(|core| core.keyspace.dbs[0].snapshot.is_overdue()), stops: writers(&[DropIndex]) }
 }
 
 const _: () = assert!(TABLE.len() <= u64::BITS as usize);
@@ -258,6 +249,24 @@ impl Restrictions {
             #[inline(always)]
             |row| row.own.is_none() && (row.node)(&engine.core) && (row.engine)(engine),
         )
+    }
+
+    /// Returns those that stop `writer`. Only the rows that name it are evaluated.
+    #[inline(always)]
+    pub(super) fn of_writer(writer: Writer, core: &Core) -> Self {
+        select(
+            #[inline(always)]
+            |row| row.stops & (1 << writer as u8) != 0 && row.own.unwrap_or(row.node)(core),
+        )
+    }
+
+    #[inline]
+    pub(super) fn is_empty(self) -> bool {
+        self.0 == 0
+    }
+
+    pub(super) fn contains(self, row: Row) -> bool {
+        self.0 & (1 << row as u8) != 0
     }
 
     pub(super) fn for_session(self, session: &Session) -> Self {
@@ -352,9 +361,22 @@ fn check_memory(it: &mut Request<'_>) -> Verdict {
     let bytes = || args.from(0).map(<[u8]>::len).sum();
     let fails = allocates && eviction.evict_for_request(core, bytes) == EvictionProgress::Exhausted;
     fail_if(
-        fails,
+        fails && !is_spared_oom(it),
         "OOM command not allowed when used memory > 'maxmemory'.",
     )
+}
+
+/// Whether a request gets no OOM error, because eviction is only stopped and the error would mislead.
+#[cold]
+fn is_spared_oom(it: &Request<'_>) -> bool {
+    let core = &it.engine.core;
+    if it.session.restore.is_some() && it.command.name == "backup|replay" {
+        // A restore must be able to empty a full target.
+        let replayed = (it.args.len() > 2).then(|| table::resolve_entry(it.args.tail(2)));
+        return !matches!(replayed, Some(Ok((_, command))) if command.flags.contains(Flags::DENYOOM));
+    }
+    // A later row has the error that makes clients retry, or look for another primary.
+    core.role.rejects_writes() || core.registries.restore.is_held()
 }
 
 fn check_disk(it: &mut Request<'_>) -> Verdict {
@@ -431,7 +453,7 @@ fn check_barrier(it: &mut Request<'_>) -> Verdict {
 
 fn await_pause(it: &mut Request<'_>) -> Verdict {
     let core = &it.engine.core;
-    wait_if(core.node.pause.blocks(core.keyspace.now_ms, || {
+    wait_if(core.node.pause.blocks(core.steady_ms, || {
         it.has_any_flag(Flags::WRITE | Flags::MAY_REPLICATE)
             || settings::changes_library(it.command, it.args)
     }))
@@ -440,6 +462,15 @@ fn await_pause(it: &mut Request<'_>) -> Verdict {
 fn await_migration(it: &mut Request<'_>) -> Verdict {
     let (transfers, core) = (&it.engine.slot_transfers, &it.engine.core);
     wait_if(transfers.waits_for_migration(core, it.command, it.args, it.session))
+}
+
+/// Whether writes are paused so that another member or site can be promoted at the current offset. A standalone node's
+/// FAILOVER uses the same pause, but first adds a GETACK to the stream.
+fn is_handing_over(core: &Core) -> bool {
+    let is_paused = |purpose| core.node.pause.is_active(purpose, core.steady_ms);
+    (is_paused(Purpose::Failover) && !core.node.replication.is_failing_over())
+        || is_paused(Purpose::SiteSwitch)
+        || is_paused(Purpose::SiteCheck)
 }
 
 /// Whether the pub/sub queues to other nodes are full.

@@ -23,6 +23,7 @@ use super::consistency::{Consistency, record_loaded_writes};
 use super::forwarded::Forwarding;
 use super::journal_writer::JournalWriter;
 use super::keyspace::{KeyRequest, replace_reply};
+use super::own_writes::permit_for_buffer;
 use super::snapshot::Snapshot;
 use super::tier::pressure::TierPressure;
 use crate::clients::session::{Session, TrackingMode};
@@ -31,7 +32,7 @@ use crate::commands::{Command, CommandResult, NodeCall, Run, Services, table, un
 use crate::journal::Origin;
 use crate::node::Node;
 use crate::node::role_state::RoleState;
-use crate::process::moment::now_ms;
+use crate::process::moment::{now_ms, steady_ms};
 use crate::process::scheduler::{Priority, Scheduler, TimeSlice, Work};
 use crate::registries::pubsub::Subscriptions;
 use crate::registries::wait::Wait;
@@ -51,6 +52,7 @@ pub struct Core {
     pub(super) suspended: Option<Box<SuspendedExecution>>,
 
     // Fixed for the duration of a batch.
+    pub(super) steady_ms: i64,
     pub(super) params: Arc<Params>,
     pub(super) cluster: ClusterState,
     pub(super) role: RoleState,
@@ -102,8 +104,9 @@ impl Core {
             phase: Phase::Serving,
             snapshot: None,
             scheduler: Scheduler::default(),
-            writer: JournalWriter::default(),
+            writer: JournalWriter::new(permit_for_buffer()),
             suspended: None,
+            steady_ms: steady_ms(),
             forwarding: Forwarding::new(&node),
             cluster: ClusterState::new(node.cluster.as_ref(), node.mode().is_cluster()),
             role: RoleState::default(),

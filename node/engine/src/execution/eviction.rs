@@ -12,8 +12,9 @@ use almandine_catalog::params::{Params, Policy};
 use almandine_datatypes::changes::WriteBuffer;
 
 use super::Core;
-use super::admission::Writer;
+use super::admission::{Restrictions, Row};
 use super::client_eviction::client_excess;
+use super::own_writes::Writer;
 use super::tier::spilling;
 use crate::process::memory;
 use crate::process::scheduler::{Priority, Work};
@@ -70,7 +71,7 @@ pub enum EvictionProgress {
     InProgress,
     /// Memory is about to be freed, or eviction is paused. Retry later.
     Waiting,
-    /// No key can be evicted.
+    /// No key can be evicted, or none may be.
     Exhausted,
 }
 
@@ -176,13 +177,18 @@ impl Eviction {
         if excess_with(core, bytes) == 0 {
             return EvictionProgress::WithinLimit;
         }
-        if !Writer::Eviction.may_write(core) {
+        let stopping = Restrictions::of_writer(Writer::Eviction, core);
+        if stopping.contains(Row::Pause) || stopping.contains(Row::SuspendedScript) {
             return EvictionProgress::Waiting;
         }
         let is_freeing = core.node.lazyfree.counts().0 > 0
             || core.registries.search.indexes.queued().about_to_be_freed() > 0;
         if is_freeing && self.await_memory(core) == EvictionProgress::Waiting {
             return EvictionProgress::Waiting;
+        }
+        // A lease may never return, and a restore that waited would never end.
+        if !stopping.is_empty() {
+            return EvictionProgress::Exhausted;
         }
         let (db, key) = match choose_victim(core) {
             Choice::Key(db, key) => (db, key),
@@ -278,7 +284,12 @@ fn tier_buffers(core: &Core) -> usize {
 }
 
 fn enforces_maxmemory(core: &Core) -> bool {
-    core.is_serving() && !(core.role.is_replica() && core.params.replica_ignore_maxmemory)
+    core.is_serving() && !ignores_maxmemory(core)
+}
+
+/// Whether this is a replica that leaves eviction to its primary.
+pub(super) fn ignores_maxmemory(core: &Core) -> bool {
+    core.role.is_replica() && core.params.replica_ignore_maxmemory
 }
 
 /// Whether the excess is tolerated because of keys protected by BLESS, as in Redis.

@@ -6,7 +6,7 @@
 use almandine_storage::Databases;
 
 use super::Core;
-use super::admission::Writer;
+use super::own_writes::Writer;
 use crate::process::scheduler::{Priority, Work};
 use crate::stats::{Stats, latency};
 

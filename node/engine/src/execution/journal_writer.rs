@@ -2,7 +2,7 @@
 
 use almandine_datatypes::changes::WriteBuffer;
 
-use crate::journal::{Changes, Journal};
+use crate::journal::{Changes, Journal, Permit};
 
 /// Writes that have been appended to the journal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -14,8 +14,9 @@ pub struct Journalled {
 }
 
 /// Appends one command thread's writes to the journal.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct JournalWriter {
+    permit: Permit,
     /// The number of times that the stream needed a new SELECT ([`Journal::reselections`]) when this thread last
     /// checked.
     reselections: u64,
@@ -26,6 +27,15 @@ pub(super) struct JournalWriter {
 }
 
 impl JournalWriter {
+    pub(super) fn new(permit: Permit) -> Self {
+        JournalWriter {
+            permit,
+            reselections: 0,
+            early: None,
+            recorded: None,
+        }
+    }
+
     /// Makes `changes` buffer writes, starting with a SELECT if the journal has a new reader.
     #[inline]
     pub(super) fn start_batch(&mut self, journal: &Journal, changes: &mut Changes) {
@@ -70,7 +80,7 @@ impl JournalWriter {
         if let Some(recorded) = &mut self.recorded {
             recorded.extend_from_slice(bytes);
         }
-        journal.append(bytes)
+        journal.append(&self.permit, bytes)
     }
 
     pub(super) fn start_recording(&mut self) {

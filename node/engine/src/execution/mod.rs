@@ -29,6 +29,7 @@ mod journal_writer;
 mod keyspace;
 pub mod loader;
 pub mod migrate_command;
+mod own_writes;
 mod prefetch;
 mod replay;
 pub mod replica_stream;
@@ -67,6 +68,7 @@ pub use self::core::Core;
 use self::core::{Caller, Phase};
 pub use self::journal_writer::Journalled;
 pub use self::keyspace::Keyspace;
+pub use self::own_writes::Writer;
 use self::prefetch::Prefetcher;
 use crate::journal::Origin;
 use crate::node::Node;
@@ -158,6 +160,7 @@ impl Engine {
     /// Reads the parameters and the role, and configures the keyspace for them. Changes no key.
     fn read_batch_state(&mut self, now: Moment) {
         let core = &mut self.core;
+        core.steady_ms = now.steady_ms();
         let has_new_params = core.node.params_changed(&core.params);
         if has_new_params {
             core.params = core.node.params();
@@ -184,7 +187,7 @@ impl Engine {
         }
         let previous = std::mem::replace(&mut core.role, role);
         refresh_consistency(core);
-        let may_expire = admission::Writer::LazyExpiry.may_write(core);
+        let may_expire = Writer::LazyExpiry.may_write(core);
         core.keyspace.dbs.set_keeps_expired(!may_expire);
         if previous.rejects_writes() != rejects_writes {
             routing::set_promotion_pause(core, rejects_writes);

@@ -19,6 +19,7 @@ impl Engine {
 
     fn report_source(&mut self) -> Source<'_> {
         Source {
+            is_endpoint: false,
             mode: self.core.node.mode(),
             shared: Shared::new(
                 &self.core.node,

@@ -21,7 +21,7 @@ impl Core {
             return;
         };
         let offset = self.node.journal.offset();
-        match plan.step(&replication.replicas(), offset, self.keyspace.now_ms) {
+        match plan.step(&replication.replicas(), offset, self.steady_ms) {
             Step::Wait => {}
             // Wait for running migrations, whose final deletions must be in the stream.
             Step::Promote(..) if !self.registries.migrating_keys.is_empty() => {}
@@ -53,7 +53,7 @@ impl Core {
             Purpose::Failover,
             until_ms,
             PauseScope::Writers,
-            self.keyspace.now_ms,
+            self.steady_ms,
         );
         self.publish_has_keys();
         self.registries.migrating_keys.is_empty()

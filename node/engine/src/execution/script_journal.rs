@@ -1,7 +1,7 @@
 //! Journals changes to the kept scripts. SCRIPT LOAD also works on a node that may not write, so they wait until it may.
 
 use super::Core;
-use super::admission::Writer;
+use super::own_writes::Writer;
 use crate::scripting::kept::ScriptChange;
 
 #[inline]

@@ -4,7 +4,7 @@
 use almandine_cluster::site::Marker;
 use almandine_cluster::topology::Site;
 
-use super::admission::Writer;
+use super::own_writes::Writer;
 use super::snapshot::has_postponed_clients;
 use super::{Core, Engine};
 use crate::clients::pause::{FOREVER_MS, PauseScope, Purpose};
@@ -64,7 +64,7 @@ impl SiteStream {
                 Purpose::SiteSwitch,
                 FOREVER_MS,
                 PauseScope::Writers,
-                core.keyspace.now_ms,
+                core.steady_ms,
             ),
             false => pause.end(Purpose::SiteSwitch),
         }
@@ -73,8 +73,7 @@ impl SiteStream {
     #[cold]
     pub(super) fn journal_marker(&mut self, core: &mut Core) {
         if let Some(marker) = &self.marker
-            && Writer::Migration.may_write(core)
-            && !core.role.lacks_lease()
+            && Writer::SiteMarker.may_write(core)
         {
             let changes = &mut core.keyspace.changes;
             let is_first = changes
@@ -111,7 +110,7 @@ impl Engine {
             .is_some_and(|view| view.drain_state() == Some(DrainState::Unconfirmed));
         if is_quiet
             && is_awaited
-            && !core.role.lacks_lease()
+            && Writer::SiteSeal.may_write(core)
             && !std::mem::replace(&mut self.site.is_sealed, true)
         {
             core.keyspace.changes.journal_unawaited(GETACK);

@@ -1,5 +1,6 @@
 //! State shared by all threads of a node: parameters, clients and identity. Nothing here is written per command.
 
+pub mod alarm;
 mod capabilities;
 pub mod effects;
 pub mod file_locks;

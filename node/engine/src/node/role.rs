@@ -11,6 +11,7 @@ use super::effects::{Effect, PersistenceRequest};
 use crate::clients::pause::{FOREVER_MS, PauseScope, Purpose};
 use crate::clients::session::ReplyMode;
 use crate::journal::{Changes, Id};
+use crate::process::moment::steady_ms;
 use crate::registries::ClientRegistries;
 use crate::replication::{Failover, Plan, Upstream};
 use crate::stats::Stats;
@@ -62,7 +63,7 @@ impl RoleChange<'_> {
         }
         self.node
             .replication
-            .become_replica(host, port, self.now_ms);
+            .become_replica(host, port, steady_ms());
         self.publish_role(Some((host.to_owned(), port)));
     }
 
@@ -113,7 +114,7 @@ impl RoleChange<'_> {
             Purpose::Failover,
             FOREVER_MS,
             PauseScope::Writers,
-            self.now_ms,
+            steady_ms(),
         );
     }
 

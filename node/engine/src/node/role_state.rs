@@ -2,7 +2,7 @@
 
 use almandine_catalog::params::Params;
 
-use crate::cluster::ClusterState;
+use crate::cluster::{ClusterState, ClusterView};
 use crate::node::Node;
 use crate::process::moment::Moment;
 use crate::replication::RoleStatus;
@@ -12,6 +12,8 @@ use crate::replication::RoleStatus;
 pub(crate) struct RoleState {
     status: RoleStatus,
     lacks_replicas: bool,
+    /// Whether this member holds a lease, which it may also do as the replica of an external primary.
+    has_lease: bool,
     lacks_lease: bool,
     is_fenced: bool,
     is_read_only: bool,
@@ -29,7 +31,7 @@ impl RoleState {
             && params.min_replicas_max_lag > 0
             && is_primary
             && replication.good_replicas() < required
-            && replication.refresh_good(params.min_replicas_max_lag, now.ms) < required;
+            && replication.refresh_good(params.min_replicas_max_lag, now.steady_ms()) < required;
         let (Some(cluster), Some(view)) = (&node.cluster, state.cluster_view()) else {
             return RoleState {
                 status,
@@ -45,6 +47,7 @@ impl RoleState {
             status,
             lacks_replicas: lacks_replicas
                 || (is_primary && view.in_sync_count.is_some_and(is_too_few)),
+            has_lease,
             lacks_lease,
             is_read_only: !is_primary
                 && (params.replica_read_only || view.topology.standby().is_some()),
@@ -61,6 +64,21 @@ impl RoleState {
     /// Whether this member of a cluster or group may not act as primary.
     pub(crate) fn lacks_lease(&self) -> bool {
         self.lacks_lease
+    }
+
+    /// Whether this member has the primary role, but another node may have been promoted.
+    #[inline]
+    pub(crate) fn is_primary_without_lease(&self) -> bool {
+        self.lacks_lease && !self.is_replica()
+    }
+
+    /// Whether this node is its shard's *acting primary*: it has a lease and a dataset, and has taken the role that
+    /// `view` gives it. In a shard that follows an external primary or another site, that is the role of a replica.
+    pub(crate) fn is_acting_primary(&self, view: &ClusterView, has_dataset: bool) -> bool {
+        self.has_lease
+            && has_dataset
+            && view.topology.is_primary(view.myself)
+            && self.is_replica() == view.replicates_external()
     }
 
     /// Whether the node owns slots but may not serve them, because another node may have been promoted.
@@ -101,5 +119,18 @@ impl RoleState {
     #[inline]
     pub(crate) fn limits_writes(&self) -> bool {
         self.is_replica() || self.lacks_replicas || self.rejects_writes
+    }
+}
+
+impl Node {
+    /// Whether this node is the acting primary now. Within a batch, use `RoleState::is_acting_primary`.
+    pub fn is_acting_primary(&self, view: &ClusterView) -> bool {
+        let cluster = self.cluster.as_ref();
+        let role = RoleState {
+            status: self.replication.role_status(),
+            has_lease: cluster.is_some_and(|it| it.may_act_as_primary(self.uptime_ms())),
+            ..RoleState::default()
+        };
+        role.is_acting_primary(view, !self.lacks_dataset())
     }
 }

@@ -19,15 +19,6 @@ impl Node {
         }));
     }
 
-    /// Whether this node is a primary with a lease and a dataset, and has taken the role that `view` gives it.
-    pub fn is_acting_primary(&self, view: &ClusterView) -> bool {
-        let cluster = self.cluster.as_ref();
-        cluster.is_some_and(|cluster| cluster.may_act_as_primary(self.uptime_ms()))
-            && view.topology.is_primary(view.myself)
-            && self.replication.is_replica() == view.replicates_external()
-            && !self.lacks_dataset()
-    }
-
     /// Returns the offset that this primary has fsynced, and that its possible successors have.
     pub fn stored_offset(&self, view: &ClusterView) -> u64 {
         let (Some(cluster), Some(id), Some(shard)) =

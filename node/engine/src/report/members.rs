@@ -15,7 +15,7 @@ use super::fields::Fields;
 use crate::clients::pause::Purpose;
 use crate::cluster::bus_counters::DropReason;
 use crate::cluster::{ClusterView, Failovers, Observations};
-use crate::process::moment::now_ms;
+use crate::process::moment::{now_ms, steady_ms};
 
 /// The cluster's members as seen by this node.
 #[derive(Debug, Clone)]
@@ -52,7 +52,7 @@ pub struct Members {
     pub lacks_replicas: bool,
     pub topology: Arc<Topology>,
     pub voters: Voters,
-    /// The availability zones that linked nodes have announced.
+    /// The availability zones that nodes have announced.
     pub zones: BTreeMap<NodeId, String>,
 }
 
@@ -138,7 +138,7 @@ impl Members {
             may_act_as_primary,
             has_quorum: observations.detector.has_quorum,
             is_current: cluster_view.is_current,
-            awaits_other_site: node.pause.is_active(Purpose::SiteCheck, now_ms()),
+            awaits_other_site: node.pause.is_active(Purpose::SiteCheck, steady_ms()),
             availability: observations.detector.availability,
             is_out_of_sync: !is_primary
                 && !shared.params.witness

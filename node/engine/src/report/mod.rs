@@ -72,6 +72,8 @@ pub struct Shared<'a> {
 pub struct Source<'a> {
     /// The mode as the reader sees it.
     pub mode: Mode,
+    /// Whether the reader is a client of the endpoint.
+    pub is_endpoint: bool,
     pub shared: Shared<'a>,
     /// The command thread's databases.
     pub dbs: &'a mut Databases,
@@ -189,7 +191,7 @@ impl NodeReport {
         NodeReport {
             server: Server::collect(shared, now_ms),
             persistence: Persistence::collect(shared, node.persistence.changes()),
-            replication: Replication::collect(shared, now_ms),
+            replication: Replication::collect(shared),
             cpu: CpuTime::of_process(),
             bus: Bus::collect(shared),
             members: Members::collect(shared),

@@ -10,15 +10,19 @@ use super::site::SiteInfo;
 use crate::cluster::{Cluster, ClusterView};
 use crate::journal::Journal;
 use crate::node::Node;
+use crate::process::moment::steady_ms;
 use crate::replication::verification::{Healed, Mismatch};
 use crate::replication::{LinkState, Replica, ReplicaState, Standing, Upstream};
 
 #[derive(Debug, Clone)]
 pub struct Replication {
-    /// Collection time in Unix milliseconds.
+    /// Collection time, as [`steady_ms`].
     pub now_ms: i64,
     /// `None` on a primary.
     pub upstream: Option<Upstream>,
+    /// The link of a durable pair is new, and the replica has yet to join the in-sync set. INFO still shows the link as
+    /// down, because scripts take `up` to mean that the replica can be promoted.
+    is_joining_pair: bool,
     /// How this replica is known to differ from its primary.
     pub mismatch: Option<Mismatch>,
     /// An earlier mismatch, which is reported in either role.
@@ -116,7 +120,8 @@ pub struct Stream {
 }
 
 impl Replication {
-    pub fn collect(shared: Shared<'_>, now_ms: i64) -> Replication {
+    pub fn collect(shared: Shared<'_>) -> Replication {
+        let now_ms = steady_ms();
         let Shared {
             node,
             params,
@@ -133,9 +138,13 @@ impl Replication {
             None => (replication.failover().name(), None),
             Some(cluster) => failovers(node, cluster, cluster_view),
         };
+        let upstream = replication.upstream();
+        let is_new = |link: &Upstream| now_ms.abs_diff(link.since_ms) < params.isr_timeout;
         Replication {
             now_ms,
-            upstream: replication.upstream(),
+            is_joining_pair: upstream.as_ref().is_some_and(is_new)
+                && cluster_view.is_some_and(ClusterView::is_outside_set_of_pair),
+            upstream,
             mismatch: (replication.verification.mismatch()).filter(|_| replication.is_replica()),
             healed: replication.verification.healed(),
             replicas: replicas.collect(),
@@ -231,7 +240,8 @@ impl Replication {
     fn upstream_fields(&self, upstream: &Upstream, out: &mut dyn Fields) {
         let now_ms = self.now_ms;
         let seconds = |since_ms: i64| Value::Integer((now_ms - since_ms).max(0) / 1000);
-        let is_up = upstream.state == LinkState::Connected;
+        let is_connected = upstream.state == LinkState::Connected;
+        let is_up = is_connected && !self.is_joining_pair;
         let is_syncing = upstream.state == LinkState::Sync;
         out.text("role", "slave");
         out.text("master_host", &upstream.host);
@@ -270,7 +280,7 @@ impl Replication {
             false => "master_link_down_since_seconds",
         };
         out.field(since, seconds(upstream.since_ms));
-        let down_ms = match is_up {
+        let down_ms = match is_connected {
             true => upstream.down_ms,
             false => upstream.down_ms + now_ms - upstream.since_ms,
         };

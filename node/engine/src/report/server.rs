@@ -43,6 +43,8 @@ pub struct Server {
     pub config_file: Option<PathBuf>,
     /// Number of worker threads.
     pub threads: usize,
+    /// `availability-zone`, on one line.
+    pub zone: String,
     /// Client listeners, formatted as in INFO.
     pub listeners: Vec<String>,
 }
@@ -71,6 +73,7 @@ impl Server {
             lru_clock: (now_ms / 1000) & 0xff_ffff,
             config_file: node.process.config_file.clone(),
             threads: params.worker_threads(),
+            zone: params.availability_zone.replace(['\r', '\n'], " "),
             listeners: listeners(params),
         }
     }
@@ -111,6 +114,7 @@ impl Server {
         out.text("executable", &EXECUTABLE);
         out.text("config_file", &path(self.config_file.as_ref()));
         out.number("io_threads_active", u64::from(self.threads > 1));
+        out.text("availability_zone", &self.zone);
         for (number, listener) in self.listeners.iter().enumerate() {
             out.text(&format!("listener{number}"), listener);
         }

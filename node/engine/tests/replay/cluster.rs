@@ -45,6 +45,7 @@ pub(crate) fn view() -> ClusterView {
         topology: &topology,
         myself,
         peers: &BTreeMap::new(),
+        zones: &BTreeMap::new(),
         endpoint_type: EndpointType::Ip,
         over_tls: false,
     };

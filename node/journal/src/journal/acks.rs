@@ -210,11 +210,11 @@ mod tests {
     #[test]
     fn replies_wait_only_while_acks_are_required() {
         let journal = journal();
-        journal.append(b"12345");
+        journal.push(b"12345");
         assert!(!journal.awaits_replicas());
         assert_eq!(reply_status(&journal, 0, 5), ReplyStatus::Safe);
         journal.await_replicas();
-        journal.append(b"678");
+        journal.push(b"678");
         assert_eq!(journal.confirmed(), Some(5));
         assert_eq!(
             reply_status(&journal, 0, 5),
@@ -224,7 +224,7 @@ mod tests {
         assert_eq!(reply_status(&journal, 0, 8), ReplyStatus::Pending);
         assert!(journal.confirm(8) && !journal.confirm(7));
         assert_eq!(reply_status(&journal, 0, 8), ReplyStatus::Safe);
-        journal.append(b"9");
+        journal.push(b"9");
         journal.stop_awaiting_replicas();
         assert_eq!(reply_status(&journal, 0, 9), ReplyStatus::Safe);
     }
@@ -233,7 +233,7 @@ mod tests {
     fn unconfirmed_write_stays_uncertain_after_epoch_ends() {
         let journal = journal();
         journal.await_replicas();
-        journal.append(b"12345");
+        journal.push(b"12345");
         journal.end_ack_epoch();
         assert_eq!(reply_status(&journal, 0, 5), ReplyStatus::Uncertain);
         assert_eq!(
@@ -251,12 +251,12 @@ mod tests {
         let journal = journal();
         journal.await_replicas();
         let write = || {
-            let (offset, ack_epoch) = (journal.append(b"123"), journal.ack_epoch());
+            let (offset, ack_epoch) = (journal.push(b"123"), journal.ack_epoch());
             journal.record_write(WriteBarrier { offset, ack_epoch });
             offset
         };
         journal.confirm(write());
-        journal.append(b"PING");
+        journal.push(b"PING");
         journal.end_ack_epoch();
         assert!(!journal.has_abandoned_writes(), "only PING is unconfirmed");
         write();
@@ -273,9 +273,9 @@ mod tests {
     fn replies_stop_waiting_when_disk_stays_full() {
         let journal = journal();
         journal.set_aof_enabled(true);
-        journal.append(b"12345");
+        journal.push(b"12345");
         journal.advance(5, false);
-        journal.append(b"678");
+        journal.push(b"678");
         let reply_status = |offset| {
             let barrier = WriteBarrier {
                 offset,
@@ -295,7 +295,7 @@ mod tests {
         assert_eq!(reply_status(8), ReplyStatus::Pending);
         journal.set_disk_full(true);
         journal.await_replicas();
-        journal.append(b"9");
+        journal.push(b"9");
         journal.advance(9, false);
         assert_eq!(
             reply_status(9),
@@ -307,14 +307,14 @@ mod tests {
     #[test]
     fn locally_durable_offset_respects_durability_level() {
         let journal = journal();
-        journal.append(b"12345");
+        journal.push(b"12345");
         assert_eq!(
             journal.locally_durable_offset(AofDurability::Written),
             5,
             "the AOF is disabled"
         );
         journal.set_aof_enabled(true);
-        journal.append(b"678");
+        journal.push(b"678");
         assert_eq!(journal.locally_durable_offset(AofDurability::Nothing), 8);
         assert_eq!(journal.locally_durable_offset(AofDurability::Written), 5);
         journal.advance(8, false);

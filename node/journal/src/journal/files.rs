@@ -307,7 +307,7 @@ mod tests {
         };
         let journal = Journal::new(Id::new(1), limits);
         journal.set_aof_enabled(true);
-        journal.append(b"0123456789ab");
+        journal.push(b"0123456789ab");
         journal.advance(12, false);
         let segments = vec![
             dir.file(0, b"0"),
@@ -363,7 +363,7 @@ mod tests {
             .switch_to_files(9, 4)
             .expect("files cover the offset");
         let rest = dir.file(12, b"cd");
-        journal.append(b"cd");
+        journal.push(b"cd");
         journal.advance(14, false);
         std::fs::remove_file(Path::new(&dir.0).join("3")).expect("remove file");
         let segments = vec![dir.file(7, b"789ab"), rest];

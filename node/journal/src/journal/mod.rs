@@ -112,6 +112,17 @@ pub enum AofChunk {
     Rotate(StartPosition),
 }
 
+/// Allows a call of [`Journal::append`].
+#[derive(Debug)]
+pub struct Permit(());
+
+impl Permit {
+    /// Only the engine's table of restrictions may call this, which a tidy test enforces.
+    pub fn grant() -> Permit {
+        Permit(())
+    }
+}
+
 impl Journal {
     /// Creates an empty journal with replication ID `id`.
     pub fn new(id: Id, limits: JournalLimits) -> Self {
@@ -219,7 +230,7 @@ impl Journal {
     }
 
     /// Appends the writes of a batch and returns the new end offset.
-    pub fn append(&self, writes: &[u8]) -> u64 {
+    pub fn append(&self, _: &Permit, writes: &[u8]) -> u64 {
         let mut inner = self.lock();
         let end = inner.backlog.end() + writes.len() as u64;
         let floor = self.floor(&mut inner, end);
@@ -235,7 +246,24 @@ impl Journal {
             self.forced_offset.store(offset, Ordering::Release);
         }
         self.offset.store(offset, Ordering::Release);
+        drop(inner);
+        self.validate();
         offset
+    }
+
+    /// In a debug build, asserts that `synced <= written <= offset`.
+    #[inline]
+    fn validate(&self) {
+        if cfg!(debug_assertions) {
+            // The lock excludes a restart. The AOF writer raises `written` first, so that is read second.
+            let _inner = self.lock();
+            let synced = self.synced.load(Ordering::Acquire);
+            let (written, offset) = (self.written.load(Ordering::Acquire), self.offset());
+            assert!(
+                synced <= written && written <= offset,
+                "the journal's offsets are out of order: synced {synced}, written {written}, end {offset}"
+            );
+        }
     }
 
     /// Treats the current batch of writes as with `appendfsync always`.
@@ -345,6 +373,7 @@ impl Journal {
         if is_synced {
             self.synced.fetch_max(offset, Ordering::AcqRel);
         }
+        self.validate();
         self.wake_aof_waiters();
     }
 

@@ -297,7 +297,7 @@ mod tests {
             "the journal is disabled"
         );
         journal.enable();
-        journal.append(&[b'a'; 100]);
+        journal.push(&[b'a'; 100]);
         assert_eq!(
             journal.attach(1, Id::new(1), 35),
             Err(OffsetUnavailable::Trimmed)
@@ -311,12 +311,12 @@ mod tests {
             Err(OffsetUnavailable::Diverged)
         );
         assert_eq!(journal.attach(1, Id::new(1), 36), Ok(Id::new(1)));
-        journal.append(&[b'b'; 100]);
+        journal.push(&[b'b'; 100]);
         let mut bytes = Vec::new();
         assert!(journal.read_next(1, 36, 1000, &mut bytes).is_ok());
         assert_eq!(bytes.len(), 164);
         journal.detach(1);
-        journal.append(b"c");
+        journal.push(b"c");
         assert_eq!(journal.backlog(), (137, 64));
         let detached = journal.read_next(1, 200, 1000, &mut bytes);
         assert_eq!(detached, Err(OffsetUnavailable::Diverged));
@@ -327,13 +327,13 @@ mod tests {
         let (journal, scratch) = (journal(), &mut Vec::new());
         journal.set_aof_enabled(true);
         let (_, first) = journal.attach_at_end(1);
-        let end = journal.append(&[b'a'; 10]);
+        let end = journal.push(&[b'a'; 10]);
         journal.advance(end, false);
         let is_safe = |offset| journal.is_durable_up_to(AofDurability::Written, offset);
         assert!(is_safe(end), "the reader may still be in a full resync");
         assert_eq!(journal.read_next(1, first, 10, scratch), Ok(false));
         assert!(is_safe(end), "a released reply is never held again");
-        let end = journal.append(b"b");
+        let end = journal.push(b"b");
         journal.advance(end, false);
         assert!(
             !is_safe(end),
@@ -341,7 +341,7 @@ mod tests {
         );
         assert_eq!(journal.read_next(1, end, 10, scratch), Ok(true));
         assert!(is_safe(end));
-        let end = journal.append(b"b");
+        let end = journal.push(b"b");
         assert!(
             !journal.is_durable_up_to(AofDurability::Nothing, end),
             "also without an AOF"
@@ -351,7 +351,7 @@ mod tests {
         journal.mark_lagging(1);
         assert!(is_safe(end));
         assert_eq!(journal.read_next(1, end, 10, scratch), Ok(false));
-        let end = journal.append(b"c");
+        let end = journal.push(b"c");
         journal.advance(end, false);
         assert!(!is_safe(end));
         journal.detach(1);
@@ -364,7 +364,7 @@ mod tests {
         journal.set_aof_enabled(true);
         let (_, first) = journal.attach_at_end(1);
         assert!(journal.read_next(1, first, 10, &mut Vec::new()).is_ok());
-        let end = journal.append(&[b'a'; 301]);
+        let end = journal.push(&[b'a'; 301]);
         journal.advance(end, false);
         assert!(journal.is_durable_up_to(AofDurability::Written, end));
     }
@@ -382,7 +382,7 @@ mod tests {
         let journal = journal();
         let (_, offset) = journal.attach_at_end(1);
         assert!(!journal.has_more(offset, &waker));
-        journal.append(b"a");
+        journal.push(b"a");
         journal.wake_readers();
         journal.wake_readers();
         assert_eq!(counter.0.load(Ordering::Relaxed), 1);
@@ -393,13 +393,13 @@ mod tests {
     fn evicts_reader_over_limit() {
         let journal = journal();
         let (_, first) = journal.attach_at_end(1);
-        journal.append(&[b'a'; 200]);
+        journal.push(&[b'a'; 200]);
         let (_, second) = journal.attach_at_end(2);
-        journal.append(&[b'b'; 100]);
+        journal.push(&[b'b'; 100]);
         assert_eq!(journal.backlog(), (0, 300), "all of it is needed");
         let scratch = &mut Vec::new();
         assert!(journal.read_next(1, first, 0, scratch).is_ok());
-        journal.append(b"c");
+        journal.push(b"c");
         assert_eq!(journal.check_attached(1), Err(OffsetUnavailable::Trimmed));
         assert_eq!(
             journal.backlog(),

@@ -2,6 +2,12 @@
 
 use super::*;
 
+impl Journal {
+    pub(crate) fn push(&self, writes: &[u8]) -> u64 {
+        self.append(&Permit::grant(), writes)
+    }
+}
+
 pub(super) fn journal() -> Journal {
     let limits = JournalLimits {
         backlog: 64,
@@ -14,7 +20,7 @@ pub(super) fn journal() -> Journal {
 fn watermarks_follow_the_offset() {
     let journal = journal();
     journal.set_aof_enabled(true);
-    assert_eq!(journal.append(b"12345"), 5);
+    assert_eq!(journal.push(b"12345"), 5);
     assert!(!journal.is_durable_up_to(AofDurability::Written, 5));
     let mut bytes = b"old".to_vec();
     assert_eq!(journal.take_unwritten(&mut bytes), AofChunk::Bytes(5));
@@ -30,7 +36,7 @@ fn watermarks_follow_the_offset() {
 #[test]
 fn buffers_nothing_without_aof() {
     let journal = journal();
-    journal.append(b"12345");
+    journal.push(b"12345");
     let mut bytes = Vec::new();
     assert_eq!(journal.take_unwritten(&mut bytes), AofChunk::Bytes(5));
     assert_eq!(bytes, b"");
@@ -49,12 +55,12 @@ fn buffers_nothing_without_aof() {
 fn rotation_splits_pending_bytes() {
     let (journal, mut bytes) = (journal(), Vec::new());
     journal.set_aof_enabled(true);
-    journal.append(b"12345");
+    journal.push(b"12345");
     assert_eq!(journal.rotate_aof(3), 5);
-    journal.append(b"678");
+    journal.push(b"678");
     assert_eq!(journal.take_unwritten(&mut bytes), AofChunk::Bytes(5));
     assert_eq!(bytes, b"12345");
-    journal.append(b"9");
+    journal.push(b"9");
     let start = StartPosition { offset: 5, db: 3 };
     assert_eq!(journal.take_unwritten(&mut bytes), AofChunk::Rotate(start));
     assert_eq!(bytes, b"");
@@ -65,11 +71,11 @@ fn rotation_splits_pending_bytes() {
 #[test]
 fn aof_enabled_mid_stream_starts_at_rotation() {
     let (journal, mut bytes) = (journal(), Vec::new());
-    journal.append(b"12345");
+    journal.push(b"12345");
     assert!(!journal.has_aof());
     assert_eq!(journal.rotate_aof(0), 5);
     assert!(journal.has_aof() && journal.is_enabled());
-    journal.append(b"678");
+    journal.push(b"678");
     assert!(
         journal.is_durable_up_to(AofDurability::Written, 5)
             && !journal.is_durable_up_to(AofDurability::Written, 8)
@@ -84,7 +90,7 @@ fn aof_enabled_mid_stream_starts_at_rotation() {
 fn disabling_resets_id_and_backlog() {
     let journal = journal();
     journal.enable();
-    journal.append(b"abc");
+    journal.push(b"abc");
     journal.disable(Id::new(9));
     assert!(!journal.is_enabled());
     assert_eq!(journal.history(), History::new(Id::new(9)));
@@ -105,7 +111,7 @@ fn restored_backlog_ends_at_current_offset() {
 #[test]
 fn new_id_starts_at_current_offset() {
     let journal = journal();
-    journal.append(b"12345");
+    journal.push(b"12345");
     journal.switch_id(Id::new(2));
     let history = journal.history();
     assert_eq!(history.id(), Id::new(2));
@@ -118,11 +124,22 @@ fn forced_fsync_holds_replies_only_until_its_write_is_synced() {
     let journal = journal();
     journal.set_aof_enabled(true);
     journal.force_fsync();
-    journal.append(b"12345");
+    journal.push(b"12345");
     journal.advance(5, false);
     assert!(journal.awaits_forced_fsync() && !journal.is_durable_up_to(AofDurability::Written, 5));
     journal.advance(5, true);
-    journal.append(b"678");
+    journal.push(b"678");
     journal.advance(8, false);
     assert!(!journal.awaits_forced_fsync() && journal.is_durable_up_to(AofDurability::Written, 8));
+}
+
+#[test]
+#[cfg(debug_assertions)]
+#[should_panic(expected = "out of order")]
+fn progress_of_the_aof_from_before_a_restart_is_detected() {
+    let journal = journal();
+    journal.set_aof_enabled(true);
+    let end = journal.push(b"12345");
+    journal.restart(History::new(Id::new(2)), 2);
+    journal.advance(end, false);
 }

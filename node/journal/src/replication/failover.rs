@@ -15,7 +15,7 @@ use super::replica::{Replica, ReplicaState};
 pub struct Plan {
     /// The replica to promote, or `None` for the first that catches up.
     pub target: Option<(String, u16)>,
-    /// Unix time in milliseconds, or `None` for no timeout.
+    /// `None` for no timeout.
     pub deadline_ms: Option<i64>,
     /// Whether to promote the target at the deadline even if it has not caught up.
     pub is_forced: bool,

@@ -9,6 +9,7 @@
 //! ```
 //! Architecture invariant: no socket here. The role changes only on the command thread, so a batch never sees half a
 //! change. Each change increments the role epoch, which invalidates links started for an earlier role.
+//! The times of links and of FAILOVER are [`steady_ms`](almandine_resources::moment::steady_ms).
 
 pub mod demands;
 mod failover;

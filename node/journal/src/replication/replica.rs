@@ -292,7 +292,7 @@ impl Replica {
         }
     }
 
-    /// Returns the Unix time in milliseconds at which data was last received.
+    /// Returns the time at which data was last received.
     pub fn last_io_ms(&self) -> i64 {
         self.last_io_ms.load(Ordering::Acquire)
     }

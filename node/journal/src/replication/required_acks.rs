@@ -85,11 +85,11 @@ mod tests {
             reader: 300,
         };
         let (journal, replication) = (Journal::new(Id::new(1), limits), Replication::default());
-        journal.append(b"12345");
+        journal.push(b"12345");
         let set = |numbers: &[u8]| numbers.iter().map(|&number| node(number)).collect();
         let first = add(&replication, 1);
         replication.await_replicas(set(&[1, 2]), &journal);
-        journal.append(b"678");
+        journal.push(b"678");
         first.confirm(8, None, 0);
         assert!(
             !replication.update_confirmed(&journal),

@@ -34,7 +34,7 @@ pub struct Upstream {
     pub host: String,
     pub port: u16,
     pub state: LinkState,
-    /// Time at which data was last received, in Unix milliseconds.
+    /// Time at which data was last received.
     pub last_io_ms: i64,
     /// Time at which the link last went up or down.
     pub since_ms: i64,
@@ -46,7 +46,7 @@ pub struct Upstream {
     pub keys: Option<Progress>,
     /// Connection attempts since the link was last up, and in total.
     pub attempts: (u64, u64),
-    /// A persistent error that keeps the link down, and the time of the next attempt in Unix milliseconds.
+    /// A persistent error that keeps the link down, and the time of the next attempt.
     pub failure: Option<(String, i64)>,
     /// Whether this node refuses to sync, because the primary lacks some of its data.
     pub is_refused: bool,

@@ -36,6 +36,7 @@ pub(super) fn build(
         topology: &topology,
         myself,
         peers: &observations.detector.peers,
+        zones: &observations.config.zones,
         endpoint_type: preferred,
         over_tls: false,
     };

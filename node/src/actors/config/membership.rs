@@ -10,16 +10,19 @@ use std::{fs, io};
 use almandine_catalog::params::Params;
 use almandine_cluster::id::NodeId;
 use almandine_cluster::machine::{Effect, Event, Machine, NodeOptions};
+use almandine_cluster::record::Records;
 use almandine_cluster::topology::{Kind, Layout, Settings};
 use almandine_cluster::version::ClusterVersion;
 use almandine_engine::cluster::ClusterView;
 use almandine_engine::cluster::announced;
 use almandine_storage::disk;
 use almandine_storage::meta_store::{self, MetaStore};
-use tracing::info;
+use tracing::{info, warn};
 
+use super::removed_file::{FileState, OnRemovedFile, is_missing, receipt};
 use super::{cluster_view, nodes_conf_import};
 use crate::actors::listener;
+use crate::actors::meta_store::messages::RECEIPT_KEY;
 
 /// The cluster state of a node that has not contacted any peer yet.
 #[derive(Debug)]
@@ -39,12 +42,32 @@ impl Membership {
     ///
     /// # Errors
     /// Fails if the metadata store is locked, corrupt or inconsistent with the parameters, or a socket cannot be bound.
-    pub fn open(params: &Params, seed: u64) -> Result<Option<Membership>, String> {
+    pub fn open(
+        params: &Params,
+        seed: u64,
+        on_removed: OnRemovedFile,
+    ) -> Result<Option<Membership>, String> {
         if !params.runs_raft() {
             return Ok(None);
         }
         let sockets = listener::bind_all(params, params.bus_port())?;
-        let membership = Membership::recover(params, seed, sockets)?;
+        let (mut membership, file_state) = Membership::recover(params, seed)?;
+        let file = &params.cluster_config_file;
+        match (file_state, on_removed) {
+            (FileState::Removed, OnRemovedFile::Reset) => {
+                info!(%file, "cluster-config-file was removed; resetting the node, as Redis does");
+                drop(membership);
+                set_aside(&meta_store_dir(params))?;
+                (membership, _) = Membership::recover(params, seed)?;
+            }
+            (FileState::Removed | FileState::Missing, _) => warn!(
+                %file,
+                "cluster-config-file is missing; the node keeps its identity and writes the file again. To reset the node, \
+                 start it once with --clean-cluster-config"
+            ),
+            (FileState::Recorded | FileState::Unrecorded, _) => {}
+        }
+        membership.sockets = sockets;
         membership.verify_mode(params)?;
         let machine = &membership.machine;
         info!(
@@ -79,39 +102,37 @@ impl Membership {
         {
             return Err(format!("{}: {error}", original.display()));
         }
-        Membership::recover(&copy, seed, Vec::new())
+        Membership::recover(&copy, seed)
+            .map(|(membership, _)| membership)
             .map_err(|reason| reason.replace(scratch, &disk::parent(&original).to_string_lossy()))
     }
 
-    fn recover(params: &Params, seed: u64, sockets: Vec<TcpListener>) -> Result<Self, String> {
+    fn recover(params: &Params, seed: u64) -> Result<(Self, FileState), String> {
         let dir = meta_store_dir(params);
         if params.clean_cluster_config {
             set_aside(&dir)?;
         }
         let mut meta_store = MetaStore::open(&dir).map_err(|error| describe(&error))?;
         let records = meta_store.load().map_err(|error| describe(&error))?;
-        let (machine, effects) = match records.is_empty() {
-            true => initialize(params, seed)?,
+        let ((machine, effects), file_state) = match records.is_empty() {
+            true => (initialize(params, seed)?, FileState::Unrecorded),
             false => {
                 let recovered = Machine::recover(&records, announced::address(params), seed);
                 let (mut machine, effects) = recovered.map_err(|error| error.to_string())?;
                 let effects = persist_initial_writes(&mut machine, effects, &mut meta_store)
                     .map_err(|error| describe(&error))?;
-                nodes_conf_import::set_aside_unless_newer(
-                    &config_file(params),
-                    machine.logged_epoch(),
-                    &timestamp(),
-                )?;
-                (machine, effects)
+                let file_state = check_config_file(params, &machine, &records, &mut meta_store)?;
+                ((machine, effects), file_state)
             }
         };
-        Ok(Membership {
+        let membership = Membership {
             meta_store,
             machine,
             effects,
-            sockets,
+            sockets: Vec::new(),
             version: ClusterVersion::SUPPORTED,
-        })
+        };
+        Ok((membership, file_state))
     }
 
     /// Makes a simulated node act on the bus like a release that supports only `version`. It announces that version, uses
@@ -184,6 +205,26 @@ impl Membership {
         let topology = Arc::new(self.machine.topology().clone());
         cluster_view::build(&self.machine, topology, params, &Default::default())
     }
+}
+
+/// Moves another server's file aside, and returns the state of this node's.
+fn check_config_file(
+    params: &Params,
+    machine: &Machine,
+    records: &Records,
+    meta_store: &mut MetaStore,
+) -> Result<FileState, String> {
+    let (path, incarnation) = (config_file(params), machine.identity().incarnation);
+    let found = FileState::of(&path, records, incarnation);
+    nodes_conf_import::set_aside_unless_newer(&path, machine.logged_epoch(), &timestamp())?;
+    // Renew the receipt, because this run may end before its first export.
+    if found == FileState::Recorded && !is_missing(&path) {
+        let renewed = (RECEIPT_KEY.to_vec(), Some(receipt(&path, incarnation)));
+        meta_store
+            .commit(&[renewed])
+            .map_err(|error| describe(&error))?;
+    }
+    Ok(found)
 }
 
 /// Persists the state machine's initial writes synchronously and returns the remaining effects.
@@ -271,7 +312,8 @@ fn meta_store_dir(params: &Params) -> PathBuf {
 
 fn timestamp() -> String {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    now.unwrap_or_default().as_secs().to_string()
+    // In milliseconds, because a script may reset a node twice within a second.
+    now.unwrap_or_default().as_millis().to_string()
 }
 
 fn set_aside(dir: &Path) -> Result<(), String> {

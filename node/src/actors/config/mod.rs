@@ -14,6 +14,7 @@
 //!                                 │     ├── discovery.rs   finds members whose address has changed
 //!                                 │     └── failover.rs    FAILOVER in a group; clients of a demoted primary
 //!                                 ├── membership.rs   loads the cluster state at startup
+//!                                 │     ├── removed_file.rs           detects that nodes.conf was removed
 //!                                 │     └── nodes_conf_import.rs      imports a nodes.conf written by Redis
 //!                                 ├── requests.rs     pending CLUSTER commands
 //!                                 ├── links.rs        chooses the peers to connect to
@@ -31,6 +32,7 @@ pub mod membership;
 pub mod messages;
 mod names;
 mod nodes_conf_import;
+pub mod removed_file;
 mod requests;
 mod seeds;
 
@@ -316,11 +318,19 @@ impl ConfigActor {
     }
 }
 
-/// Warns about a parameter that is accepted only for compatibility with Redis tools.
-fn warn_if_inert(name: &str) {
-    if let Some((param, _)) = Params::find(name.as_bytes())
-        && let Support::Inert(reason) = param.support
-    {
+/// Warns about a parameter or value that is accepted only for compatibility with Redis tools.
+fn warn_if_inert(name: &str, params: &Params) {
+    let Some((param, _)) = Params::find(name.as_bytes()) else {
+        return;
+    };
+    let reason = match param.support {
+        Support::Inert(reason) => Some(reason),
+        _ => params
+            .without_effect()
+            .find(|it| it.0 == param.name)
+            .map(|it| it.1),
+    };
+    if let Some(reason) = reason {
         tracing::warn!("'{name}' has no effect: {reason}");
     }
 }
@@ -353,7 +363,7 @@ impl Handler<ParametersChanged> for ConfigActor {
                 "tls-auto-reload-interval" => {
                     self.node.effects.emit(Effect::ReloadCertificates);
                 }
-                name => warn_if_inert(name),
+                name => warn_if_inert(name, &params),
             }
         }
         let access = self.access();

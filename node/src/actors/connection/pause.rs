@@ -9,7 +9,7 @@ use actix::{ActorFutureExt, AsyncContext, Context, WrapFuture};
 use almandine_engine::clients::pause::Paused;
 use almandine_engine::clients::session::Session;
 use almandine_engine::node::Node;
-use almandine_engine::process::moment::now_ms;
+use almandine_engine::process::moment::steady_ms;
 
 use super::{ConnectionActor, State};
 
@@ -53,12 +53,12 @@ impl ConnectionActor {
 /// Waits until a pause expires or is lifted.
 pub(in crate::actors) async fn wait_for_unpause(node: Arc<Node>, client: u64) {
     let waker = poll_fn(|task| Poll::Ready(task.waker().clone())).await;
-    let paused = Paused::new(node.pause.clone(), client, waker, now_ms());
+    let paused = Paused::new(node.pause.clone(), client, waker, steady_ms());
     let ended = poll_fn(|_| match paused.was_woken_early() {
         true => Poll::Ready(()),
         false => Poll::Pending,
     });
-    let remaining = Duration::from_millis(paused.remaining_ms(now_ms()));
+    let remaining = Duration::from_millis(paused.remaining_ms(steady_ms()));
     // Either way the request is tried again.
     let _ = tokio::time::timeout(remaining.max(RETRY), ended).await;
 }

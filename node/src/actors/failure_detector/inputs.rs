@@ -12,7 +12,7 @@ use almandine_cluster::failover::{
 use almandine_cluster::topology::AckMode;
 use almandine_engine::cluster::announced;
 use almandine_engine::node::Node;
-use almandine_engine::process::moment::now_ms;
+use almandine_engine::process::moment::{now_ms, steady_ms};
 use almandine_engine::replication::LinkState;
 use almandine_engine::replication::ReplicaState;
 
@@ -22,7 +22,7 @@ const STALL_THRESHOLD_MS: u64 = 500;
 const CONTACT_TIMEOUT_MS: i64 = 2000;
 
 pub(crate) fn settings(params: &Params) -> Settings {
-    let unless_zero = |ms: u64| (ms > 0).then_some(ms);
+    let unless_zero = |value: u64| (value > 0).then_some(value);
     Settings {
         node_timeout_ms: params.cluster_node_timeout.max_ms(),
         timeout: match params.cluster_node_timeout {
@@ -31,6 +31,8 @@ pub(crate) fn settings(params: &Params) -> Settings {
         },
         stall_timeout_ms: unless_zero(params.cluster_stall_timeout),
         dead_member_timeout_ms: unless_zero(params.cluster_dead_member_timeout),
+        replica_validity_factor: unless_zero(params.cluster_replica_validity_factor.into()),
+        manual_failover_timeout_ms: params.cluster_manual_failover_timeout,
         shard_size: match params.cluster_primaries {
             _ if params.is_in_group() => ShardSize::Group,
             0 => ShardSize::Undeclared,
@@ -56,7 +58,7 @@ pub(crate) fn settings(params: &Params) -> Settings {
 pub(super) fn health_sample(node: &Node) -> HealthSample {
     let has_replica_contact = node.replication.replicas().iter().any(|replica| {
         replica.state() != ReplicaState::Online
-            || now_ms() - replica.last_io_ms() < CONTACT_TIMEOUT_MS
+            || steady_ms() - replica.last_io_ms() < CONTACT_TIMEOUT_MS
     });
     // A slow command is not a loss of contact, although it blocks the thread that reads the replicas' acknowledgements.
     let is_finishing = node.is_slow_command_computing();

@@ -5,6 +5,9 @@ use std::path::PathBuf;
 use actix::Message;
 use almandine_storage::meta_store::Change;
 
+/// The key under which [`Export::receipt`] is stored. Earlier releases ignore it.
+pub const RECEIPT_KEY: &[u8] = b"x";
+
 /// Persists changes atomically. Sent by `ConfigActor`, which receives [`Persisted`]. If it fails, the process exits.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
@@ -30,4 +33,6 @@ pub struct Persisted {
 pub struct Export {
     pub path: PathBuf,
     pub text: String,
+    /// Stored once the file is durable, and deleted if a missing file cannot be written.
+    pub receipt: Vec<u8>,
 }

@@ -12,15 +12,15 @@ pub mod messages;
 mod tests;
 
 use std::error::Error;
-use std::mem;
 use std::time::{Duration, Instant};
+use std::{mem, slice};
 
 use actix::{Actor, AsyncContext, Context, Handler, Message, Recipient};
 use almandine_storage::disk::replace_file;
 use almandine_storage::meta_store::{Change, MetaStore, MetaStoreError};
 use tracing::{error, warn};
 
-use self::messages::{Commit, Export, Persisted};
+use self::messages::{Commit, Export, Persisted, RECEIPT_KEY};
 use super::exit_guard::ExitGuard;
 
 /// Mailbox capacity. Applies to `send` but not to `do_send`.
@@ -40,6 +40,8 @@ pub struct MetaStoreActor {
     are_independent: bool,
     /// Whether the store still holds the disk space that it set aside for commits on a full disk.
     has_reserved_space: bool,
+    /// The last change that an export has committed.
+    receipt: Option<Change>,
     _exit_guard: ExitGuard,
 }
 
@@ -53,6 +55,7 @@ impl MetaStoreActor {
             waiting: Vec::new(),
             changes: Vec::new(),
             are_independent: false,
+            receipt: None,
             _exit_guard: exit_guard,
         }
     }
@@ -136,12 +139,33 @@ impl Handler<WritePending> for MetaStoreActor {
 impl Handler<Export> for MetaStoreActor {
     type Result = ();
 
-    fn handle(&mut self, Export { path, text }: Export, _: &mut Context<Self>) {
+    fn handle(
+        &mut self,
+        Export {
+            path,
+            text,
+            receipt,
+        }: Export,
+        _: &mut Context<Self>,
+    ) {
         // The export must not be ahead of the metadata store.
         self.write_pending();
-        if let Err(error) = replace_file(&path, &[text.as_bytes()], 0o666) {
-            let path = path.display();
-            warn!(%error, %path, "Cannot write cluster-config-file");
+        let receipt = match replace_file(&path, &[text.as_bytes()], 0o666) {
+            Ok(()) => Some(receipt),
+            Err(error) => {
+                warn!(%error, path = %path.display(), "Cannot write cluster-config-file");
+                if path.exists() {
+                    return;
+                }
+                None
+            }
+        };
+        let change = (RECEIPT_KEY.to_vec(), receipt);
+        if self.receipt.as_ref() != Some(&change) {
+            if let Err(error) = self.store.commit(slice::from_ref(&change)) {
+                fatal(&error);
+            }
+            self.receipt = Some(change);
         }
     }
 }

@@ -1,6 +1,5 @@
 use std::fs;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::thread;
 
 use actix::{Addr, Arbiter, System};
 
@@ -112,11 +111,11 @@ fn exports_config_file() {
         addr.do_send(Export {
             path: path.clone(),
             text: "one node\n".to_owned(),
+            receipt: b"first run".to_vec(),
         });
         assert_eq!(fixture.persisted.recv(), Ok(1));
-        while !path.exists() {
-            thread::yield_now();
-        }
+        addr.do_send(commit(2));
+        assert_eq!(fixture.persisted.recv(), Ok(2));
         assert_eq!(fs::read_to_string(&path).unwrap(), "one node\n");
     });
 }

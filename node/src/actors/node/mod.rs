@@ -23,7 +23,7 @@ use almandine_engine::execution::loader;
 use almandine_engine::journal::History;
 use almandine_engine::node::Node;
 use almandine_engine::node::effects::ShutdownParams;
-use almandine_engine::process::moment::now_ms;
+use almandine_engine::process::moment::steady_ms;
 use almandine_storage::aof::{Coverage, IdSpan, Manifest};
 use tracing::{error, info, warn};
 
@@ -423,7 +423,9 @@ impl Actor for NodeActor {
         self.start_health(&me);
         self.start_config(&me);
         if let Some((host, port)) = &self.node.params().replicaof {
-            self.node.replication.become_replica(host, *port, now_ms());
+            self.node
+                .replication
+                .become_replica(host, *port, steady_ms());
         }
         self.start_workers(&me);
         self.start_endpoint(&me);

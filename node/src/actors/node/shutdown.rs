@@ -13,7 +13,7 @@ use almandine_catalog::params::ShutdownOptions;
 use almandine_cluster::failover::ShutdownOutcome;
 use almandine_engine::clients::pause::{FOREVER_MS, PauseScope, Purpose};
 use almandine_engine::node::effects::{Shutdown, ShutdownParams};
-use almandine_engine::process::moment::now_ms;
+use almandine_engine::process::moment::steady_ms;
 use tracing::{error, info, warn};
 
 use super::NodeActor;
@@ -108,7 +108,12 @@ impl NodeActor {
         }
         info!("Waiting for replicas before shutting down.");
         let pause = &self.node.pause;
-        pause.start(Purpose::Shutdown, FOREVER_MS, PauseScope::Writers, now_ms());
+        pause.start(
+            Purpose::Shutdown,
+            FOREVER_MS,
+            PauseScope::Writers,
+            steady_ms(),
+        );
         if let Some(replication) = &self.replication {
             replication.do_send(RequestAcks);
         }
@@ -129,7 +134,7 @@ impl NodeActor {
         for replica in self.node.replication.replicas() {
             if !replica.has_reached(self.node.journal.offset(), false) {
                 let (ip, port) = (&replica.ip, replica.port);
-                let (offset, lag) = (replica.acknowledged(), replica.lag_s(now_ms()));
+                let (offset, lag) = (replica.acknowledged(), replica.lag_s(steady_ms()));
                 let state = replica.state().name();
                 warn!(ip, port, offset, lag, state, "Lagging replica");
             }
@@ -155,7 +160,12 @@ impl NodeActor {
             Some(persistence) if by_default || options.contains(ShutdownOptions::SAVE) => {
                 // Later writes would be missing from the snapshot.
                 let pause = &self.node.pause;
-                pause.start(Purpose::Shutdown, FOREVER_MS, PauseScope::Writers, now_ms());
+                pause.start(
+                    Purpose::Shutdown,
+                    FOREVER_MS,
+                    PauseScope::Writers,
+                    steady_ms(),
+                );
                 persistence.do_send(FinalSave(ctx.address().recipient()));
             }
             // This includes a node that is still loading, which must not overwrite its files.
@@ -199,7 +209,7 @@ impl NodeActor {
         self.report_stage();
         self.listener = None;
         let pause = &self.node.pause;
-        pause.start(Purpose::Shutdown, FOREVER_MS, PauseScope::All, now_ms());
+        pause.start(Purpose::Shutdown, FOREVER_MS, PauseScope::All, steady_ms());
         let shard = self.shard.clone();
         let persistence = self.persistence.clone();
         let written = async move {

@@ -155,7 +155,7 @@ impl Sessions {
         }
         self.waker.clone_from(task.waker());
         self.release();
-        let primacy = self.check_tenure();
+        let served = self.check_tenure();
         if let Poll::Ready(Some((attachment, signal))) = self.signals.poll_recv(task) {
             self.on_signal(attachment, signal);
             // The waker is registered only while the queue is empty.
@@ -186,25 +186,25 @@ impl Sessions {
         self.release();
         // The status must come later, because it vouches for the batches of all attachments that have not ended.
         if !self.dropped.is_empty() {
-            self.report_dropped(primacy.is_some());
+            self.report_dropped(served.is_some());
         }
         self.offset = self.node.journal.offset();
-        self.report_status(primacy);
+        self.report_status(served);
         Poll::Pending
     }
 
     /// Drops the sessions if the node has stopped acting as their primary. Returns its shard and epoch if it is one.
     fn check_tenure(&mut self) -> Option<(ShardId, u64)> {
-        let ((primacy, ack_epoch), _) = self
+        let ((served, ack_epoch), _) = self
             .engine
-            .in_batch(|engine| (engine.core.primacy(), engine.core.ack_epoch()));
-        let tenure = primacy.map(|(shard, _)| (shard, ack_epoch));
+            .in_batch(|engine| (engine.core.served_shard(), engine.core.ack_epoch()));
+        let tenure = served.map(|(shard, _)| (shard, ack_epoch));
         if std::mem::replace(&mut self.tenure, tenure) != tenure {
             // A node that is still the primary has given up on its replicas.
             self.drop_all(Some(Obstacle::Replicas));
             self.offset = self.offset.min(self.node.journal.offset());
         }
-        primacy
+        served
     }
 
     fn report_dropped(&mut self, is_primary: bool) {
@@ -226,18 +226,18 @@ impl Sessions {
         }
     }
 
-    fn report_status(&mut self, primacy: Option<(ShardId, u64)>) {
+    fn report_status(&mut self, served: Option<(ShardId, u64)>) {
         let known = self
             .reported
             .map(|status| status.map(|status| (status.shard, status.epoch)));
-        if std::mem::take(&mut self.is_status_due) || known != Some(primacy) {
+        if std::mem::take(&mut self.is_status_due) || known != Some(served) {
             let answered = self
                 .running
                 .values()
                 .copied()
                 .chain(self.outbox.oldest())
                 .fold(self.offset, u64::min);
-            let status = primacy.map(|(shard, epoch)| Status {
+            let status = served.map(|(shard, epoch)| Status {
                 shard,
                 epoch,
                 answered,

@@ -92,14 +92,14 @@ impl Peers {
     }
 }
 
+/// Returns the other data nodes of this node's shard. A witness has none.
 fn shard_peers(view: &ClusterView) -> impl Iterator<Item = NodeId> {
-    let shard = view
-        .own_shard()
-        .and(view.topology.member(view.myself))
-        .map(|it| it.shard);
-    let members = view.topology.members().iter();
-    let peers = members.filter(move |(id, it)| Some(it.shard) == shard && **id != view.myself);
-    peers.map(|(&id, _)| id)
+    let shard = view.shard_id().zip(view.own_shard());
+    let nodes = shard.into_iter().flat_map(|(id, shard)| {
+        let replicas = view.topology.replicas(id).map(|(node, _)| node);
+        replicas.chain([shard.primary])
+    });
+    nodes.filter(|&node| node != view.myself)
 }
 
 /// Returns the running members that this node replicates from, or may have to.
@@ -201,7 +201,8 @@ async fn check_source(
     handshakes: &Handshakes,
     view: &ClusterView,
 ) -> Option<Defect> {
-    let is_successor = view.primary().is_some() && announced::priority(&node.params()) > 0;
+    let is_successor =
+        view.shard_id().and(view.primary()).is_some() && announced::priority(&node.params()) > 0;
     let source = view
         .own_shard()?
         .external_primary

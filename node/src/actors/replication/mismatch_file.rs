@@ -12,6 +12,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use actix::Addr;
 use almandine_engine::node::Node;
+use almandine_engine::node::alarm::Alarm;
 use almandine_engine::quarantine::{FileFormat, Quarantine, QuarantineFile};
 use almandine_engine::replication::verification::{Cause, Healed, Mismatch};
 use almandine_storage::disk::sync_parent;
@@ -45,7 +46,8 @@ pub(super) fn start(node: Arc<Node>, persistence: Addr<PersistenceActor>, change
         error!(
             cause = mismatch.cause.name(),
             reason = mismatch.reason,
-            "This replica differs from its primary"
+            "{}",
+            Alarm::Mismatch
         );
     }
     node.replication.verification.restore(

@@ -29,10 +29,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{Actor, Addr, AsyncContext, Context, Handler};
-use almandine_engine::clients::pause::Purpose;
-use almandine_engine::journal::Id;
+use almandine_engine::execution::Writer;
+use almandine_engine::journal::{Id, Permit};
 use almandine_engine::node::Node;
-use almandine_engine::process::moment::now_ms;
+use almandine_engine::process::moment::steady_ms;
 use almandine_engine::replication::{Failover, Upstream};
 use tokio::sync::Notify;
 use tracing::{error, info};
@@ -53,6 +53,7 @@ use super::handshake::Handshakes;
 use super::persistence::PersistenceActor;
 use super::reply_gate::ReplyGates;
 use super::shard::ShardActor;
+use super::shard::handle::LocalEngine;
 use super::shard::messages::{AdvanceFailover, Migrated};
 use crate::actors::connection::messages::Attach;
 use crate::actors::task;
@@ -71,6 +72,7 @@ const GETACK: &[u8] = b"*3\r\n$8\r\nREPLCONF\r\n$6\r\nGETACK\r\n$1\r\n*\r\n";
 /// Starts and stops the replication links.
 pub struct ReplicationActor {
     node: Arc<Node>,
+    engine: LocalEngine,
     gates: Arc<ReplyGates>,
     handshakes: Handshakes,
     detector: DetectorAddress,
@@ -78,9 +80,9 @@ pub struct ReplicationActor {
     persistence: Addr<PersistenceActor>,
     primary: Option<Addr<PrimaryLinkActor>>,
     replicas: BTreeMap<u64, Addr<ReplicaLinkActor>>,
-    /// The Unix time of the last PING.
+    /// The time of the last PING.
     pinged_ms: i64,
-    /// The Unix time since which no replica has been connected.
+    /// The time since which no replica has been connected.
     no_replicas_since_ms: i64,
     migrate_pool: ConnectionPool,
     /// Wakes the task that updates the mismatch file.
@@ -98,13 +100,14 @@ impl ReplicationActor {
         persistence: Addr<PersistenceActor>,
         exit_guard: ExitGuard,
     ) -> Self {
-        let (now_ms, mismatch_changed) = (now_ms(), Rc::<Notify>::default());
+        let (now_ms, mismatch_changed) = (steady_ms(), Rc::<Notify>::default());
         if node.cluster.is_some() {
             mismatch_file::start(node.clone(), persistence.clone(), mismatch_changed.clone());
         }
         ReplicationActor {
             mismatch_changed,
             node,
+            engine: LocalEngine::current().expect("replication runs on the command thread"),
             gates,
             handshakes,
             detector,
@@ -135,25 +138,21 @@ impl ReplicationActor {
         self.primary = Some(PrimaryLinkActor::new(self, ctx.address()).start());
     }
 
-    fn append(&self, request: &[u8]) {
-        self.node.journal.append(request);
+    fn permit(&self, writer: Writer) -> Option<Permit> {
+        self.engine.in_batch(|engine| writer.permit(&engine.core)).0
+    }
+
+    /// Bypasses the engine's write buffer, which a suspended script holds back.
+    fn append(&self, permit: &Permit, request: &[u8]) {
+        self.node.journal.append(permit, request);
         self.node.wake_journal_consumers();
     }
 
-    /// Returns whether writes are paused so that another member or site can be promoted at the current offset. Anything
-    /// appended now would make this node diverge. A standalone node's FAILOVER (`is_failing_over`) uses the same pause
-    /// but does not count.
-    fn is_handing_over(&self) -> bool {
-        let is_paused = |purpose| self.node.pause.is_active(purpose, now_ms());
-        (is_paused(Purpose::Failover) && !self.node.replication.is_failing_over())
-            || is_paused(Purpose::SiteSwitch)
-            || is_paused(Purpose::SiteCheck)
-    }
-
-    fn request_acks(&mut self) {
-        let is_primary = !self.node.replication.is_replica();
-        if is_primary && self.node.replication.has_replicas() && !self.is_handing_over() {
-            self.append(GETACK);
+    fn request_acks(&self, writer: Writer) {
+        if self.node.replication.has_replicas()
+            && let Some(permit) = self.permit(writer)
+        {
+            self.append(&permit, GETACK);
         }
     }
 
@@ -174,7 +173,7 @@ impl ReplicationActor {
         self.migrate_pool.close_old();
         // Retries a failed write, and covers a promotion.
         self.mismatch_changed.notify_one();
-        let (params, now_ms) = (self.node.params(), now_ms());
+        let (params, now_ms) = (self.node.params(), steady_ms());
         self.node
             .replication
             .refresh_good(params.min_replicas_max_lag, now_ms);
@@ -182,22 +181,17 @@ impl ReplicationActor {
         if has_replicas || !self.node.journal.is_enabled() {
             self.no_replicas_since_ms = now_ms;
         }
-        let replication = &self.node.replication;
-        // A heartbeat after the final snapshot would put the replicas ahead of it.
-        let is_frozen =
-            replication.is_failing_over() || self.is_handing_over() || self.node.is_shutting_down();
-        if replication.is_replica() || is_frozen {
-            return;
-        }
         if has_replicas
             && now_ms - self.pinged_ms >= i64::from(params.repl_ping_replica_period) * 1000
+            && let Some(permit) = self.permit(Writer::Ping)
         {
             self.pinged_ms = now_ms;
-            self.append(PING);
+            self.append(&permit, PING);
         }
         let no_replicas_ms = u64::try_from(now_ms - self.no_replicas_since_ms).unwrap_or(0);
         let ttl_ms = params.repl_backlog_ttl.saturating_mul(1000);
-        if ttl_ms == 0 || no_replicas_ms <= ttl_ms {
+        // A stream that may not grow by a heartbeat must also keep its replication ID.
+        if ttl_ms == 0 || no_replicas_ms <= ttl_ms || self.permit(Writer::Ping).is_none() {
             return;
         }
         self.node.replication.stop_expecting_replicas();
@@ -258,9 +252,7 @@ impl Handler<RequestAcks> for ReplicationActor {
         if let Some(link) = &self.primary {
             link.do_send(RequestAcks);
         }
-        if !self.node.replication.is_failing_over() {
-            self.request_acks();
-        }
+        self.request_acks(Writer::GetAck);
     }
 }
 
@@ -290,7 +282,7 @@ impl Handler<FailOver> for ReplicationActor {
 
     /// This GETACK is the last command in the stream, so a replica that has received it has every write.
     fn handle(&mut self, _: FailOver, ctx: &mut Context<Self>) {
-        self.request_acks();
+        self.request_acks(Writer::FailoverGetAck);
         self.watch_failover(ctx);
     }
 }

@@ -384,7 +384,7 @@ pub struct ChangeRole(pub RoleMessage);
 pub struct PauseWrites {
     /// Identifies the pause in the reply.
     pub round: SeqNo,
-    /// Unix time in milliseconds.
+    /// See [`steady_ms`](almandine_engine::process::moment::steady_ms).
     pub until_ms: i64,
     pub reply_to: Recipient<WritesPaused>,
 }

@@ -32,7 +32,7 @@ use almandine_engine::clients::session::Session;
 use almandine_engine::execution::Engine;
 use almandine_engine::execution::loader::{self, Loader};
 use almandine_engine::node::Node;
-use almandine_engine::process::moment::Moment;
+use almandine_engine::process::moment::{Moment, steady_ms};
 use almandine_engine::replication::Tick;
 use almandine_engine::report::CommandThreadReport;
 use almandine_engine::report::diagnosis::Diagnosis;
@@ -248,7 +248,7 @@ impl Handler<Serve> for ShardActor {
 
     fn handle(&mut self, serve: Serve, _: &mut Context<Self>) {
         if self.node.cluster.is_some() {
-            let now_ms = Moment::now().ms;
+            let now_ms = steady_ms();
             self.node.pause.start(
                 Purpose::Startup,
                 now_ms + STARTUP_MS,

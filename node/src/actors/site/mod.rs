@@ -23,7 +23,7 @@ use almandine_engine::cluster::{Cluster, ClusterView};
 use almandine_engine::execution::Engine;
 use almandine_engine::node::Node;
 use almandine_engine::node::effects::Effect;
-use almandine_engine::process::moment::now_ms;
+use almandine_engine::process::moment::steady_ms;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tracing::{info, warn};
@@ -93,7 +93,7 @@ pub(super) fn pause_if_active(node: &Node) {
     if !Bug::UncheckedRestart.is_planted()
         && view.is_some_and(|view| view.topology.site().is_some_and(|site| !site.is_standby()))
     {
-        let now_ms = now_ms();
+        let now_ms = steady_ms();
         node.pause.start(
             Purpose::SiteCheck,
             now_ms + CHECK_MS,
@@ -169,7 +169,7 @@ impl Pairing<'_> {
         }
         self.decide(&view, site, poll.as_ref().map_err(String::as_str));
         Some(
-            if is_switching || self.node.pause.is_active(Purpose::SiteCheck, now_ms()) {
+            if is_switching || self.node.pause.is_active(Purpose::SiteCheck, steady_ms()) {
                 URGENT
             } else if is_leader || is_acting {
                 USUAL
@@ -224,7 +224,7 @@ impl Pairing<'_> {
         if peer.is_some_and(|peer| peer.epoch > site.epoch && peer.role == SiteRole::Active) {
             pause_if_active(node);
         } else if report.is_some_and(|report| report.is_current)
-            && node.pause.is_active(Purpose::SiteCheck, now_ms())
+            && node.pause.is_active(Purpose::SiteCheck, steady_ms())
         {
             node.pause.end(Purpose::SiteCheck);
         }

@@ -218,3 +218,30 @@ impl Query<'_, '_> {
         Ok(string)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::json::path::Path;
+
+    #[test]
+    fn ordinary_paths_take_a_linear_number_of_steps() {
+        for text in [
+            "$..id",
+            "$.items[*].id",
+            r"$.items[?@.name=~'^\w{3,30}$'&&@.id>avg($.items[*].id)].id",
+        ] {
+            let path = Path::parse(text.as_bytes(), Dialect::Client).unwrap();
+            let [tenth, whole] = [1000, 10_000].map(|count| {
+                let item = |id| format!(r#"{{"id":{id},"name":"item_{id}"}}"#);
+                let items = Vec::from_iter((10_000..10_000 + count).map(item)).join(",");
+                let document = Json::parse(format!(r#"{{"items":[{items}]}}"#).as_bytes()).unwrap();
+                let mut evaluator = Evaluator::new(Dialect::Client, Budget::UNLIMITED);
+                let matches = evaluator.on(&document).select(&path).unwrap().len();
+                assert!(matches >= count / 2, "{text}: {matches}");
+                evaluator.spent()
+            });
+            assert!(whole <= 11 * tenth, "{text}: {tenth}, then {whole}");
+        }
+    }
+}

@@ -20,7 +20,7 @@ fn start(spec: &ServerSpec, shards: usize, replicas: usize) -> Result<Cluster, F
         .args(&["--repl-diskless-sync-delay", "0"])
         .assign_shards(shards, replicas);
     // The benchmark overloads the host on purpose.
-    cluster.allow_warning("WARN");
+    cluster.allow_any_line("WARN");
     await_replicas(&cluster, shards * replicas)?;
     Ok(cluster)
 }

@@ -13,7 +13,7 @@ use super::links::{NodeProxies, Port};
 use super::topology;
 use crate::process::{
     Directory, LinkFault, Proxy, Server, ServerBuilder, ServerProcess, StartError,
-    assert_no_warnings, unexpected_warnings,
+    assert_no_warnings, specific_warning, unexpected_warnings,
 };
 use crate::resp::{Client, Value, info_field};
 use crate::sys;
@@ -117,6 +117,10 @@ impl Cluster {
             proxies,
             is_frozen: false,
         })
+    }
+
+    pub(crate) fn mode(&self) -> ClusterMode {
+        self.plan.mode
     }
 
     /// Returns the number of nodes, including stopped ones.
@@ -456,6 +460,11 @@ impl Cluster {
 
     /// Permits ERROR and WARN lines that contain `text`.
     pub fn allow_warning(&mut self, text: &str) {
+        self.allowed_warnings.push(specific_warning(text));
+    }
+
+    /// Permits every line that contains `text`, which may be a log level. Only for tools that overload or crash nodes.
+    pub(crate) fn allow_any_line(&mut self, text: &str) {
         self.allowed_warnings.push(text.to_owned());
     }
 

@@ -31,7 +31,7 @@ pub(super) fn run(seed: u64, mut rng: Rng) -> Result<World, String> {
     let has_planner = rng.below(2) == 0;
     let hosts = 5 + if has_planner { rng.below(3) } else { 0 };
     let mut world = World::new(seed, &vec![Kind::Data; hosts]);
-    form(&mut world, &mut rng)?;
+    form(&mut world, &mut rng, seed.is_multiple_of(4))?;
     if !has_planner {
         change_goal(&mut world, 0, GoalChange::Cancel);
     }
@@ -60,7 +60,7 @@ pub(super) fn run(seed: u64, mut rng: Rng) -> Result<World, String> {
 }
 
 /// Lets the planner create two shards with a replica each, and writes the keys.
-fn form(world: &mut World, rng: &mut Rng) -> Result<(), String> {
+fn form(world: &mut World, rng: &mut Rng, starts_mixed: bool) -> Result<(), String> {
     let settings = Settings {
         min_insync: 1,
         ..failovers::settings(rng)
@@ -68,6 +68,10 @@ fn form(world: &mut World, rng: &mut Rng) -> Result<(), String> {
     world.service.keyspace = Some(Keyspace::default());
     world.service.zones = [1, 3][rng.below(2)];
     world.serve_clients(settings)?;
+    let old_host = starts_mixed.then(|| rng.below(world.len()));
+    if let Some(host) = old_host {
+        world.hosts[host].version = ClusterVersion::BASE;
+    }
     for host in 0..world.len() {
         world.exchange_announcements(host);
     }
@@ -75,6 +79,9 @@ fn form(world: &mut World, rng: &mut Rng) -> Result<(), String> {
         let client = world.next_client();
         world.meet(host, 0, client);
         world.run_for(100)?;
+    }
+    if let Some(host) = old_host {
+        upgrade_late(world, rng, host)?;
     }
     declare(world, 0, 2, 1);
     world.run_for(2_000)?;
@@ -91,18 +98,27 @@ fn form(world: &mut World, rng: &mut Rng) -> Result<(), String> {
     Ok(())
 }
 
+/// Declares layouts while hosts crash and `old_host` cannot decode such entries, and then upgrades that host.
+fn upgrade_late(world: &mut World, rng: &mut Rng, old_host: usize) -> Result<(), String> {
+    for _ in 0..6 {
+        declare(world, rng.below(world.len()), 2, 1);
+        world.run_for(rng.below(600) as u64)?;
+        let victim = [old_host, rng.below(world.len())][rng.below(2)];
+        world.crash(victim, rng.below(1_000) as u64);
+    }
+    world.run_for(DRAIN_MS)?;
+    world.crash(old_host, 100);
+    world.hosts[old_host].version = ClusterVersion::SUPPORTED;
+    world.run_for(DRAIN_MS)
+}
+
 impl World {
     /// Delivers the versions and zones that `host` and its peers announce when their links open.
     pub(super) fn exchange_announcements(&mut self, host: usize) {
         for (at, from) in (0..self.len()).flat_map(|other| [(host, other), (other, host)]) {
             let (node, zone) = (self.node_id(from), (from % self.service.zones).to_string());
-            self.notify(
-                at,
-                Event::Version {
-                    node,
-                    version: ClusterVersion::SUPPORTED,
-                },
-            );
+            let version = self.hosts[at].version.min(self.hosts[from].version);
+            self.notify(at, Event::Version { node, version });
             self.notify_failover(at, failover::Event::Zone(node, zone.clone()));
             self.notify(at, Event::Zone { node, zone });
         }

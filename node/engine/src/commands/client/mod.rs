@@ -18,6 +18,7 @@ pub(crate) use self::list::describe;
 use super::{CommandResult, NodeCall};
 use crate::clients::pause::{PauseScope, Purpose};
 use crate::clients::session::ReplyMode;
+use crate::process::moment::steady_ms;
 use crate::registries::Waiter;
 
 pub(in crate::commands) fn id(call: &mut NodeCall<'_>) -> CommandResult {
@@ -102,12 +103,11 @@ pub(in crate::commands) fn pause(call: &mut NodeCall<'_>) -> CommandResult {
     if millis < 0 {
         return Err(CommandError::new("ERR timeout is negative"));
     }
-    let until_ms = call
-        .now_ms
-        .checked_add(millis)
-        .ok_or(CommandError::new("ERR timeout is out of range"))?;
-    let pause = call.services.pause();
-    pause.start(Purpose::Client, until_ms, scope, call.now_ms);
+    if call.now_ms.checked_add(millis).is_none() {
+        return Err(CommandError::new("ERR timeout is out of range"));
+    }
+    let (pause, now_ms) = (call.services.pause(), steady_ms());
+    pause.start(Purpose::Client, now_ms + millis, scope, now_ms);
     call.reply.ok();
     Ok(())
 }

@@ -148,7 +148,8 @@ pub(super) fn failover(call: &mut NodeCall<'_>) -> CommandResult {
         .cluster
         .topology()
         .is_some_and(|topology| topology.is_primary(node));
-    if is_primary && force != Force::Takeover {
+    let resumes_alone = force == Force::Force && call.services.is_stranded();
+    if is_primary && force != Force::Takeover && !resumes_alone {
         let text = "ERR You should send CLUSTER FAILOVER to a replica";
         return Err(CommandError::new(text));
     }

@@ -1,5 +1,6 @@
 //! Read-only CLUSTER subcommands.
 
+use std::borrow::Cow;
 use std::net::SocketAddr;
 
 use almandine_catalog::CommandError;
@@ -28,9 +29,17 @@ pub(super) fn with_view<T>(
     let own = peers.entry(cluster_view.myself).or_default();
     own.offset = call.services.journal().offset();
     own.is_linked = call.services.replication().is_linked();
+    own.lacks_data = observations.detector.availability.lacks_data;
     // CONFIG SET shows at once on this node, although a new address is committed only later.
     let params = call.services.latest_params();
     own.declines_promotion = announced::priority(&params) == 0;
+    let (mut zones, zone) = (
+        Cow::Borrowed(&observations.config.zones),
+        &params.availability_zone,
+    );
+    if zones.get(&cluster_view.myself) != Some(zone) {
+        zones.to_mut().insert(cluster_view.myself, zone.clone());
+    }
     let topology = call.cluster.topology().unwrap_or(&cluster_view.topology);
     let topology = topology.with_address(cluster_view.myself, announced::address(&params));
     let topology = topology.for_clients(call.session.client.ip_family());
@@ -38,6 +47,7 @@ pub(super) fn with_view<T>(
         topology: &topology,
         endpoint_type: announced::endpoint_type(&params),
         peers: &peers,
+        zones: &zones,
         over_tls: call.session.client.tls.is_some(),
         ..cluster_view.view(&observations)
     };

@@ -188,8 +188,9 @@ fn attach(call: &mut NodeCall<'_>, view: &ClusterView) -> CommandResult {
             .shard_id()
             .is_some_and(|shard| is_named(5, shard.to_hex()))
         && view.drain_state() != Some(DrainState::Confirmed)
-        && !call.role.lacks_lease()
-        && !call.services.lacks_dataset();
+        && call
+            .role
+            .is_acting_primary(view, !call.services.lacks_dataset());
     if !is_source {
         return Err(Cause::MasterDown.error("This node is not the active primary of that shard"));
     }

@@ -5,6 +5,7 @@ use almandine_catalog::CommandError;
 use super::group;
 use crate::commands::{CommandResult, NodeCall};
 use crate::node::effects::Effect;
+use crate::process::moment::steady_ms;
 use crate::replication::{Plan, ReplicaState};
 
 pub(super) fn failover(call: &mut NodeCall<'_>) -> CommandResult {
@@ -56,7 +57,7 @@ pub(super) fn failover(call: &mut NodeCall<'_>) -> CommandResult {
         .transpose()?;
     let plan = Plan {
         target,
-        deadline_ms: timeout_ms.map(|timeout_ms| call.now_ms.saturating_add(timeout_ms)),
+        deadline_ms: timeout_ms.map(|timeout_ms| steady_ms().saturating_add(timeout_ms)),
         is_forced,
     };
     let is_group_switchover =

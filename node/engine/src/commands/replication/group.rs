@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | primary | `REPLICAOF host port` | the group replicates from that external server |
 //! | primary | `REPLICAOF NO ONE` | the group stops replicating from the external server |
+//! | primary that waits for the other node of a pair | `REPLICAOF NO ONE` | it continues alone |
 //! | primary | `FAILOVER` | a replica, which may be outside the group, is promoted |
 //! | replica | `REPLICAOF NO ONE` | that replica is promoted |
 //!
@@ -21,6 +22,7 @@ use crate::cluster::change::{ClusterChange, Force};
 use crate::cluster::errors::refusal_error;
 use crate::commands::{CommandResult, NodeCall};
 use crate::node::effects::{Effect, SwitchoverRequest};
+use crate::process::moment::steady_ms;
 use crate::replication::{Plan, SourceGroup};
 
 const NO_GROUP: CommandError =
@@ -47,6 +49,18 @@ pub(super) fn replicaof(call: &mut NodeCall<'_>, target: Option<ExternalPrimary>
         (true, Some(_)) if member.is_some() => Err(CommandError::new(
             "ERR The target is a member of this replication group. To make it the primary, run FAILOVER TO host port",
         )),
+        (true, None) if call.services.is_stranded() && !cluster_view.replicates_external() => {
+            // Start scripts send this command to a former primary without knowing whether it has been replaced.
+            if !cluster_view.is_current {
+                return Err(CommandError::new(
+                    "ERR This node has not reached the other since it restarted. If that node is down and was not promoted, run CLUSTER FAILOVER FORCE",
+                ));
+            }
+            call.session.client.profile().wants_promotion = true;
+            call.cluster.request(ClusterChange::Failover(Force::Force));
+            call.reply.ok();
+            Ok(())
+        }
         (true, target) => {
             let replication = call.services.replication();
             let current = cluster_view
@@ -184,7 +198,7 @@ pub(super) fn start_switchover(call: &mut NodeCall<'_>, plan: &Plan) -> bool {
         .effects()
         .emit(Effect::Switchover(SwitchoverRequest::Start {
             to: plan.target.as_ref().and_then(|_| members.first().copied()),
-            deadline_ms: plan.deadline_ms,
+            timeout_ms: (plan.deadline_ms).map(|at| (at - steady_ms()).max(0).unsigned_abs()),
             is_forced: plan.is_forced,
         }))
 }

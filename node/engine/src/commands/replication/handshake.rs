@@ -10,6 +10,7 @@ use crate::clients::session::LinkRequest;
 use crate::commands::{CommandResult, NodeCall};
 use crate::journal::{History, Id};
 use crate::node::role::RoleMessage;
+use crate::process::moment::steady_ms;
 use crate::replication::{LinkState, RdbContents, Reader, ReplconfOptions, SyncKind, SyncRequest};
 
 /// Length limit in bytes for the address that a replica announces.
@@ -106,7 +107,7 @@ fn may_catch_up(call: &NodeCall<'_>) -> bool {
         .upstream()
         .filter(|_| is_mirror(call));
     upstream.is_some_and(|link| {
-        link.state != LinkState::Connected || call.now_ms - link.since_ms < CATCH_UP_MS
+        link.state != LinkState::Connected || steady_ms() - link.since_ms < CATCH_UP_MS
     })
 }
 

@@ -12,6 +12,7 @@ use std::time::Instant;
 use almandine_acl::Access;
 use almandine_catalog::{Args, CommandError, Flags, Group, Traits};
 use almandine_cluster::id::ShardId;
+use almandine_cluster::planted::Bug;
 use almandine_cluster::topology::{Shard, Topology};
 use almandine_forwarding::policy::{Effects, Policies};
 use almandine_forwarding::receipts::{Lookup, Receipts};
@@ -116,22 +117,11 @@ pub fn epoch(topology: &Topology, shard: &Shard) -> u64 {
 
 impl Core {
     /// Returns the shard and its epoch if this node may run forwarded requests.
-    pub fn primacy(&self) -> Option<(ShardId, u64)> {
+    pub fn served_shard(&self) -> Option<(ShardId, u64)> {
         let view = self.cluster.cluster_view()?;
-        let is_acting = if view.topology.standby().is_some() {
-            false
-        } else if view.replicates_external() {
-            self.node
-                .cluster
-                .as_ref()?
-                .may_act_as_primary(self.node.uptime_ms())
-        } else {
-            !self.role.lacks_lease()
-        };
-        let id = view.topology.member(view.myself)?.shard;
-        let shard = view.topology.shards().get(&id)?;
-        (is_acting && self.is_serving() && shard.primary == view.myself)
-            .then_some((id, epoch(&view.topology, shard)))
+        let (id, shard) = view.shard_id().zip(view.own_shard())?;
+        let is_acting = self.role.is_acting_primary(view, self.has_valid_dataset());
+        (is_acting && view.topology.standby().is_none()).then(|| (id, epoch(&view.topology, shard)))
     }
 
     /// Answers a blocked batch. Returns `None` if the session must be attached again, because only the request that
@@ -233,6 +223,12 @@ impl Engine {
                 has_written,
             ));
         }
+        debug_assert!(
+            Bug::IgnoredReceipt.is_planted()
+                || (self.core.forwarding.receipts).last_sequence(transfer::forwarded(session).key)
+                    < Some(batch.sequence),
+            "a batch must not run after its own receipt or a later one"
+        );
         let extras = batch.extras.as_deref();
         session.is_asking = extras.is_some_and(|extras| extras.is_asking);
         transfer::forwarded(session).resume = extras.and_then(|extras| extras.resume.clone());
@@ -378,7 +374,8 @@ fn prepare(
 }
 
 fn block(core: &mut Core, run: Run, client: u64) -> Step {
-    core.forwarding.waiting.insert(client, run);
+    let earlier = core.forwarding.waiting.insert(client, run);
+    debug_assert!(earlier.is_none(), "a session runs one batch at a time");
     if core.suspended.as_ref().map(|it| it.client()) == Some(client) {
         return Step::Busy;
     }
@@ -417,7 +414,10 @@ fn answer_without_running(
     session: &mut Session,
 ) -> Option<(Outcome, End)> {
     let end = |end| Some((Outcome::default(), end));
-    if core.primacy().is_none_or(|(_, epoch)| epoch != batch.epoch) {
+    if core
+        .served_shard()
+        .is_none_or(|(_, epoch)| epoch != batch.epoch)
+    {
         return end(End::Unavailable);
     }
     if let Some(floor) = batch.extras.as_ref().and_then(|extras| extras.doubt) {

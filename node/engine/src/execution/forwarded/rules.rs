@@ -70,13 +70,11 @@ pub(in crate::execution) fn check_forwarded(request: &mut Request<'_>) -> Result
         run.has_written = true;
         return Err(LOST_WRITE.into());
     }
-    if effects.contains(Effects::CACHES_SCRIPTS)
-        && core.node.pause.blocks_writes(core.keyspace.now_ms)
-    {
+    if effects.contains(Effects::CACHES_SCRIPTS) && core.node.pause.blocks_writes(core.steady_ms) {
         return Err(Refusal::Wait);
     }
     // The other site may accept writes before this node learns that the switch is complete, so reads wait too.
-    if core.node.pause.blocks_writes(core.keyspace.now_ms)
+    if core.node.pause.blocks_writes(core.steady_ms)
         && core
             .cluster
             .cluster_view()
@@ -120,7 +118,7 @@ fn prepare_flush(request: &mut Request<'_>, mode: Mode, effects: Effects) {
 
 /// Changes when cursors lose their meaning: on another node, after a restart or a failover, and when slots arrive.
 fn fingerprint(core: &Core) -> u64 {
-    let epoch = core.primacy().map_or(0, |(_, epoch)| epoch);
+    let epoch = core.served_shard().map_or(0, |(_, epoch)| epoch);
     xxh3_64([core.node.seed, epoch].map(u64::to_le_bytes).as_flattened())
 }
 

@@ -279,7 +279,7 @@ impl Run {
         );
         core.forwarding.receipts.insert(&receipt);
         // A script that may not write can publish during a pause, which needs the offset to stay fixed.
-        let is_paused = core.node.pause.blocks_writes(core.keyspace.now_ms);
+        let is_paused = core.node.pause.blocks_writes(core.steady_ms);
         if let Some(writes) = core
             .keyspace
             .changes

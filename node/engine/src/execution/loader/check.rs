@@ -25,6 +25,8 @@ pub struct Checked {
     pub keys: u64,
     /// Length of the incomplete command at the end of the AOF, which startup would remove.
     pub torn_bytes: u64,
+    /// Length of the corrupt tail that `aof-load-corrupt-tail-max-size` lets startup remove.
+    pub corrupt_bytes: u64,
     /// The keys of the commands that startup would skip, as printable text.
     pub conflicting_keys: Vec<String>,
 }
@@ -58,6 +60,7 @@ fn load(node: &Arc<Node>) -> Result<Checked, LoadError> {
     Ok(Checked {
         keys: engine.core.keyspace.key_count(),
         torn_bytes: loader.torn_bytes,
+        corrupt_bytes: loader.corrupt_tail.bytes,
         conflicting_keys: loader.conflicts.into_keys(),
     })
 }

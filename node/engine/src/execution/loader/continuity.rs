@@ -9,6 +9,7 @@ use tracing::error;
 use super::LoadError;
 use super::files::Segment;
 use crate::journal::Id;
+use crate::node::alarm::Alarm;
 
 /// A range of the replication stream that no file holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -92,7 +93,8 @@ impl Continuity {
                 file = %file.path.display(),
                 from = gap.from,
                 to = gap.to,
-                "The AOF lacks the writes before this file; the dataset is incomplete and cannot resume replication"
+                "{}",
+                Alarm::AofGap
             );
         }
         self.has_gap = true;

@@ -6,6 +6,7 @@
 mod check;
 mod conflicts;
 mod continuity;
+mod corrupt_tail;
 mod files;
 mod fingerprint;
 mod replay;
@@ -32,6 +33,7 @@ use tracing::{error, info, warn};
 pub use self::check::{Checked, check};
 use self::conflicts::Conflicts;
 use self::continuity::{Continuity, Gap};
+use self::corrupt_tail::CorruptTail;
 pub use self::files::has_files;
 use self::files::{Files, Segment};
 use self::snapshot::SnapshotFile;
@@ -64,6 +66,7 @@ pub struct Loader {
     truncates_torn_tail: bool,
     /// Length of the torn tail, once it has been found.
     torn_bytes: u64,
+    corrupt_tail: CorruptTail,
     /// Bytes of the current file that may be read.
     read_limit: u64,
     continuity: Continuity,
@@ -239,6 +242,7 @@ impl Loader {
             session,
             truncates_torn_tail: params.aof_load_truncated,
             torn_bytes: 0,
+            corrupt_tail: CorruptTail::new(params),
             read_limit: u64::MAX,
             empty_memory: memory::used(),
             snapshot_sizes: None,
@@ -388,7 +392,10 @@ impl Loader {
         let index = table::index();
         let is_command = |name: &[u8]| index.find(name).or(index.find_canonical(name)).is_some();
         if contains_request(&end, is_command) {
-            return fail("complete commands follow it");
+            return match self.remove_corrupt_tail(path, valid_len)? {
+                true => Ok(()),
+                false => fail("complete commands follow it"),
+            };
         }
         self.torn_bytes = torn_at + end.len() as u64 - valid_len;
         if self.access == Access::ReadOnly {
@@ -468,7 +475,11 @@ impl Engine {
         self.core.registries.search.replace(&[]);
         let loader = Loader::new(&self.core.node.params(), Session::internal(), seed);
         self.core.node.persistence.set_loading(true);
-        let loaded = loader.and_then(|mut loader| loader.step(self, Duration::MAX));
+        let loaded = loader.and_then(|mut loader| {
+            // The running node has these writes, and its replicas too.
+            loader.corrupt_tail = CorruptTail::default();
+            loader.step(self, Duration::MAX)
+        });
         self.core.node.persistence.set_loading(false);
         let read = mem::replace(&mut self.core.keyspace.dbs, old);
         match loaded {

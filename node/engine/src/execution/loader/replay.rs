@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use almandine_catalog::Args;
 use almandine_protocol::Span;
-use almandine_storage::aof::{CommandOrTransaction, RequestReader};
+use almandine_storage::aof::{CommandOrTransaction, ReadError, RequestReader};
 use almandine_storage::tier::Reads;
 
 use super::conflicts::Failure;
@@ -33,7 +33,16 @@ impl Loader {
     ) -> Result<(), LoadError> {
         let (mut ahead, mut bytes) = (Vec::new(), 0);
         loop {
+            let valid_len = requests.position();
             let unit = match requests.next_command_or_transaction() {
+                Err(error @ ReadError::Format { .. }) => {
+                    self.replay_together(&path, ahead.iter(), engine)?;
+                    if !self.remove_corrupt_tail(&path, valid_len)? {
+                        return Err(LoadError::File(path, error));
+                    }
+                    self.continuity.finish_file(valid_len);
+                    return Ok(());
+                }
                 Err(error) => return Err(LoadError::File(path, error)),
                 // The end of the file; `tail` shows whether the last command was complete.
                 Ok(Err(tail)) => {

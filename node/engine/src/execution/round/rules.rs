@@ -16,6 +16,7 @@ use crate::execution::admission::{Restrictions, Rounds};
 use crate::execution::authorizer::Authorizer;
 use crate::execution::eviction::TOLERANCE_DIVISOR;
 use crate::execution::eviction::counted_memory;
+use crate::execution::own_writes::Writer;
 use crate::execution::{Core, Engine};
 use crate::stats::meter::Meter;
 
@@ -233,6 +234,7 @@ fn may_evict_in_partitions(core: &Core, db: usize, partitions: usize) -> bool {
     let count = |db| evictable_keys(db, &core.params);
     let candidates = count(&core.keyspace.dbs[db]);
     !core.has_tier()
+        && Writer::Eviction.may_write(core)
         && candidates >= partitions * CANDIDATES_MIN + core.keyspace.dbs[db].no_evict_count()
         && core.keyspace.dbs.iter().map(count).sum::<usize>() == candidates
         && core.node.lazyfree.counts().0 == 0

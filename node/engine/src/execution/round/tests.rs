@@ -363,7 +363,9 @@ fn writes_stay_on_one_thread_while_a_replica_lags() {
         .add(Arc::new(Replica::new(9, "replica".into(), 1, None)));
     node.journal.attach_at_end(9);
     assert_eq!(fixture.taken("GET a;SET a 1"), 2);
-    let end = node.journal.append(&vec![b'\n'; 5 << 20]);
+    let end = node
+        .journal
+        .append(&crate::journal::Permit::grant(), &vec![b'\n'; 5 << 20]);
     assert_eq!(fixture.taken("GET a;SET a 1"), 1);
     node.journal
         .release_before(9, end)

@@ -308,12 +308,12 @@ pub(super) fn set_promotion_pause(core: &Core, rejects_writes: bool) {
     let pause = &core.node.pause;
     match rejects_writes {
         true => {
-            let until_ms = core.keyspace.now_ms.saturating_add(WRITE_PAUSE_MS);
+            let until_ms = core.steady_ms.saturating_add(WRITE_PAUSE_MS);
             pause.start(
                 Purpose::Promotion,
                 until_ms,
                 PauseScope::Writers,
-                core.keyspace.now_ms,
+                core.steady_ms,
             );
         }
         false => pause.end(Purpose::Promotion),
@@ -329,7 +329,7 @@ pub(super) fn should_await_role(core: &Core, error: &CommandError) -> bool {
         false if error.cause() == Some(Cause::MasterDown) => core.consistency.is_durable_primary,
         false => core.cluster.cluster_view().is_some() && error.cause() == Some(Cause::ReadOnly),
     };
-    let is_active = |purpose| core.node.pause.is_active(purpose, core.keyspace.now_ms);
+    let is_active = |purpose| core.node.pause.is_active(purpose, core.steady_ms);
     may_change && (is_active(Purpose::Promotion) || is_active(Purpose::Startup))
 }
 

@@ -15,10 +15,10 @@ use almandine_storage::tier::Spill;
 use futures_channel::oneshot;
 use tracing::{info, warn};
 
-use super::admission::Writer;
 use super::blocked_clients::fail_blocked;
 use super::core::Caller;
 use super::eviction::counted_memory;
+use super::own_writes::Writer;
 use super::{Core, Engine};
 use crate::clients::session::Session;
 use crate::cluster::search::Answer;

@@ -16,7 +16,7 @@ use tracing::warn;
 
 use self::digest::Digests;
 use super::Core;
-use super::admission::Writer;
+use super::own_writes::Writer;
 use crate::clients::session::Session;
 use crate::commands::{CommandResult, settings};
 

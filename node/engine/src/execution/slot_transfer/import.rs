@@ -13,8 +13,8 @@ use tracing::{info, warn};
 use super::trim::Trim;
 use super::{SlotTransfers, TransferError, TransferStep};
 use crate::clients::session::Session;
-use crate::execution::admission::Writer;
 use crate::execution::eviction::{EvictionProgress, excess_with};
+use crate::execution::own_writes::Writer;
 use crate::execution::prefetch::likely_hash;
 use crate::execution::replay::ReplayError;
 use crate::execution::slot_transfer::slots_of;
@@ -71,7 +71,7 @@ impl SlotTransfers {
     pub fn prepare_import(&mut self, core: &mut Core, attempt: Attempt) -> TransferStep<()> {
         let slots = slots_of(core, attempt)?;
         let has_strays = !self.strays.slots().is_disjoint(&slots);
-        if has_strays || !Writer::Migration.may_write(core) || core.role.lacks_lease() {
+        if has_strays || !Writer::Migration.may_write(core) {
             return Ok(None);
         }
         let mut import = self.imports.remove(&attempt).unwrap_or_else(|| Import {
@@ -330,8 +330,7 @@ fn replicate_now(core: &mut Core) -> u64 {
 fn replica_offsets(core: &Core) -> Vec<(NodeId, u64)> {
     let links = core.node.replication.replicas();
     let live = links.iter().filter(|it| {
-        it.state() == ReplicaState::Online
-            && core.keyspace.now_ms - it.last_io_ms() < SILENCE_MAX_MS
+        it.state() == ReplicaState::Online && core.steady_ms - it.last_io_ms() < SILENCE_MAX_MS
     });
     live.filter_map(|link| Some((link.node?, link.acknowledged())))
         .collect()

@@ -11,7 +11,7 @@ use super::SlotTransfers;
 use super::{Chunk, TransferError, TransferStep};
 use crate::cluster::ClusterView;
 use crate::execution::Core;
-use crate::execution::admission::Writer;
+use crate::execution::own_writes::Writer;
 use crate::execution::slot_transfer::may_transfer;
 
 /// Bytes of keys per step, which bounds how long a step delays clients.

@@ -12,7 +12,7 @@ use almandine_storage::Removed;
 use super::SlotTransfers;
 use crate::cluster::ClusterView;
 use crate::execution::Core;
-use crate::execution::admission::Writer;
+use crate::execution::own_writes::Writer;
 use crate::process::scheduler::{Priority, Work};
 
 /// Keys per UNLINK.
@@ -66,7 +66,7 @@ impl SlotTransfers {
             has_left || view.routing.owns(*slot) || view.routing.is_migrating_or_importing(*slot)
         };
         let mut exposed = Trim::new(&previous.slots.into_iter().filter(is_exposed).collect());
-        while core.is_serving() && !core.role.is_replica() && !exposed.is_done() {
+        while !exposed.is_done() && Writer::UrgentTrim.may_write(core) {
             trim_slice(core, &mut exposed);
         }
     }

@@ -33,6 +33,14 @@ impl ClusterDriver {
         self.record_zone(self.myself, zone);
     }
 
+    /// Records zones that a voter has passed on. Only voters decide by zones, and they have a link to every member.
+    pub(super) fn record_gossiped_zones(&self, zones: Vec<(NodeId, String)>) {
+        self.observe(|status| {
+            status.zones.extend(zones);
+            status.zones.retain(|&node, _| self.is_known(node));
+        });
+    }
+
     pub(super) fn record_zone(&mut self, node: NodeId, zone: String) {
         self.observe(|status| {
             if status.zones.insert(node, zone.clone()).is_none() {

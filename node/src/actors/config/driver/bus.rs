@@ -10,6 +10,7 @@ use almandine_cluster::id::NodeId;
 use almandine_cluster::machine::Event;
 use almandine_cluster::version::ClusterVersion;
 use almandine_cluster::view::{Direction, Link};
+use almandine_engine::node::alarm::Alarm;
 use almandine_engine::process::moment::now_ms;
 use tracing::{debug, info, warn};
 
@@ -198,7 +199,7 @@ impl ClusterDriver {
                 warn!(peer = %self.topology.label(peer), from = %frame.from.short(), "Dropping a frame whose sender ID does not match the link")
             }
             Err(reason) => {
-                warn!(peer = %self.topology.label(peer), reason, "Dropping a frame that cannot be decoded")
+                warn!(peer = %self.topology.label(peer), reason, "{}", Alarm::UnreadableFrame)
             }
         }
     }

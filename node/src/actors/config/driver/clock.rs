@@ -69,7 +69,10 @@ impl Clock {
     pub(super) fn record_sent(&mut self, to: NodeId, message: &Message) {
         match message {
             Message::Ping(_) => drop(self.unanswered.insert(to)),
-            Message::Pong(_) | Message::Status(_) => {}
+            Message::Pong(_)
+            | Message::Status(_)
+            | Message::GossipRequest(_)
+            | Message::Gossip(_) => {}
             _ => self.wake(),
         }
     }
@@ -77,7 +80,10 @@ impl Clock {
     pub(super) fn record_received(&mut self, from: NodeId, message: &Message) {
         match message {
             Message::Pong(_) => drop(self.unanswered.remove(&from)),
-            Message::Ping(_) | Message::Status(_) => {}
+            Message::Ping(_)
+            | Message::Status(_)
+            | Message::GossipRequest(_)
+            | Message::Gossip(_) => {}
             _ => self.wake(),
         }
     }

@@ -7,6 +7,7 @@ use almandine_cluster::nodes_conf;
 use almandine_cluster::topology::Topology;
 
 use super::ClusterDriver;
+use crate::actors::config::removed_file::{is_missing, receipt};
 use crate::actors::meta_store::messages::Export;
 
 /// Minimum ticks between exports (1 s). An export costs as much disk time as several commits and is not urgent.
@@ -48,6 +49,14 @@ impl ClusterDriver {
         }
     }
 
+    /// Writes a missing file before any change is committed, so that a script can remove it right afterwards.
+    pub(super) fn export_if_missing(&mut self) {
+        if is_missing(&self.config_export.path) {
+            self.force_export();
+            self.config_export.delay = COMMIT_DELAY_TICKS;
+        }
+    }
+
     /// Exports immediately, for CLUSTER SAVECONFIG.
     pub(super) fn force_export(&mut self) {
         (self.config_export.exported, self.config_export.delay) = (None, 0);
@@ -70,6 +79,11 @@ impl ClusterDriver {
         let text = nodes_conf::write(&cluster_view.view(&cluster.observations()));
         (self.config_export.exported, self.config_export.delay) = (exported, INTERVAL_TICKS);
         let path = self.config_export.path.clone();
-        self.meta_store.do_send(Export { path, text });
+        let receipt = receipt(&path, self.machine.identity().incarnation);
+        self.meta_store.do_send(Export {
+            path,
+            text,
+            receipt,
+        });
     }
 }

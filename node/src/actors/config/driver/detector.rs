@@ -6,11 +6,12 @@ use almandine_cluster::failover::{Effect, Event, Message};
 use almandine_cluster::frame::Body;
 use almandine_cluster::id::NodeId;
 use almandine_cluster::machine;
+use almandine_cluster::planted::Bug;
 use almandine_cluster::topology::Applied;
 use almandine_cluster::version::Feature;
 use almandine_engine::cluster::change::Force;
 use almandine_engine::node::effects::Effect as EngineEffect;
-use almandine_engine::process::moment::now_ms;
+use almandine_engine::process::moment::steady_ms;
 
 use super::ClusterDriver;
 use crate::actors::failure_detector::messages::{Detect, DetectorReport, PrepareShutdown};
@@ -44,19 +45,26 @@ impl ClusterDriver {
         match effect {
             Effect::Send { to, message }
                 if message.feature() != Feature::Base
-                    && !self.links.supports(to, message.feature()) => {}
+                    && !self.links.supports(to, message.feature())
+                    && !Bug::UnreadableFrame.is_planted() => {}
+            Effect::Zones(zones) => self.record_gossiped_zones(zones),
             Effect::Reply { client, outcome } => {
                 let outcome = outcome.map(|()| Applied::Done);
                 self.carry_out(vec![machine::Effect::Reply { client, outcome }]);
             }
             Effect::PauseWrites { round, until_ms } => {
-                let remaining = until_ms.saturating_sub(self.node.uptime_ms());
+                let remaining = if Bug::LeakedPause.is_planted() {
+                    u64::MAX
+                } else {
+                    until_ms.saturating_sub(self.node.uptime_ms())
+                };
                 self.tell_shard(PauseWrites {
                     round,
-                    until_ms: now_ms().saturating_add_unsigned(remaining),
+                    until_ms: steady_ms().saturating_add_unsigned(remaining),
                     reply_to: self.detector.clone().recipient(),
                 });
             }
+            Effect::ResumeWrites if Bug::LeakedPause.is_planted() => {}
             _ => self.drive(Input::Detector(effect)),
         }
     }

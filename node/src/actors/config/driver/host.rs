@@ -8,7 +8,7 @@ use almandine_cluster::topology::Topology;
 use almandine_cluster::view::Verdict;
 use almandine_engine::node::Node;
 use almandine_engine::node::role::RoleMessage;
-use almandine_engine::process::moment::now_ms;
+use almandine_engine::process::moment::steady_ms;
 use almandine_engine::replication::ReplicaState;
 use tracing::{info, warn};
 
@@ -104,7 +104,7 @@ impl ClusterDriver {
                 Output::EndStartup => self.tell_shard(EndStartup),
                 Output::PauseWrites => self.tell_shard(PauseWrites {
                     round: SeqNo::default(),
-                    until_ms: now_ms().saturating_add(PAUSE_MS),
+                    until_ms: steady_ms().saturating_add(PAUSE_MS),
                     reply_to: self.me.clone().recipient(),
                 }),
                 Output::ResumeWrites => self.tell_shard(ResumeWrites),

@@ -43,7 +43,7 @@ use almandine_engine::cluster::change::ClusterChange;
 use almandine_engine::cluster::{Cluster, ClusterView, ConfigStatus};
 use almandine_engine::node::Node;
 use almandine_engine::node::effects::{ClusterRequest, Effect as EngineEffect};
-use almandine_engine::process::moment::now_ms;
+use almandine_engine::process::moment::{now_ms, steady_ms};
 use tokio::sync::watch;
 use tracing::{error, info, warn};
 
@@ -347,6 +347,7 @@ impl ClusterDriver {
     pub(super) fn start(&mut self, effects: Vec<Effect>) {
         self.carry_out(effects);
         self.on_cluster_change();
+        self.export_if_missing();
         self.announce(&[]);
     }
 
@@ -476,7 +477,7 @@ impl ClusterDriver {
             _ => false,
         };
         if is_primary && is_promoted {
-            let (now_ms, pause) = (now_ms(), &self.node.pause);
+            let (now_ms, pause) = (steady_ms(), &self.node.pause);
             let until_ms = now_ms.saturating_add(PROMOTION_PAUSE_MS);
             pause.start(Purpose::Promotion, until_ms, PauseScope::Writers, now_ms);
         }

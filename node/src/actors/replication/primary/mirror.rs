@@ -17,7 +17,7 @@ use almandine_engine::cluster::{Cluster, ClusterView};
 use almandine_engine::execution::Requests;
 use almandine_engine::node::Node;
 use almandine_engine::node::effects::Effect;
-use almandine_engine::process::moment::now_ms;
+use almandine_engine::process::moment::{now_ms, steady_ms};
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
@@ -137,7 +137,7 @@ impl<'a> Mirror<'a> {
     /// Returns the first request that must wait. `consumed` is the position of the first one.
     pub(super) fn find_stop(&self, requests: Requests<'_>, consumed: u64) -> Option<(usize, Stop)> {
         let node = &self.link.node;
-        if node.pause.is_active(Purpose::Failover, now_ms()) {
+        if node.pause.is_active(Purpose::Failover, steady_ms()) {
             return Some((0, Stop::Switchover));
         }
         let checks_deletions = self.is_foreign && node.mode().is_cluster();
@@ -188,7 +188,12 @@ impl<'a> Mirror<'a> {
             Stop::Deletion => self.passed = self.pass_deletions(connection).await?,
             Stop::Switchover => {
                 let has_ended = |_: &ClusterView, _| {
-                    (!self.link.node.pause.is_active(Purpose::Failover, now_ms())).then_some(())
+                    (!self
+                        .link
+                        .node
+                        .pause
+                        .is_active(Purpose::Failover, steady_ms()))
+                    .then_some(())
                 };
                 self.wait("a replica is taking over", connection, has_ended)
                     .await?;

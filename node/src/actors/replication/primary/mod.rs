@@ -53,7 +53,7 @@ use almandine_cluster::topology::{MirrorState, SiteChange};
 use almandine_engine::journal::{History, Id};
 use almandine_engine::node::Node;
 use almandine_engine::node::effects::Effect as NodeEffect;
-use almandine_engine::process::moment::now_ms;
+use almandine_engine::process::moment::steady_ms;
 use almandine_engine::replication::{Failover, LinkState};
 use tokio::sync::Notify;
 use tracing::{error, info, warn};
@@ -236,7 +236,7 @@ impl Link {
         let replication = &self.node.replication;
         replication.update_upstream(|upstream| {
             if replication.role_epoch() == self.role_epoch {
-                let next_ms = now_ms() + next_attempt_s as i64 * 1000;
+                let next_ms = steady_ms() + next_attempt_s as i64 * 1000;
                 upstream.failure = Some((reason.to_string(), next_ms));
                 upstream.is_refused = matches!(reason, LinkError::LacksData(..));
             }
@@ -444,13 +444,13 @@ impl Link {
     fn set_state(&self, state: LinkState) {
         self.node
             .replication
-            .set_link_state(self.role_epoch, state, now_ms());
+            .set_link_state(self.role_epoch, state, steady_ms());
     }
 
     /// Records that data was received from the primary.
     fn record_activity(&self) {
         let progress = &self.node.replication.progress;
-        progress.last_io_ms.store(now_ms(), Ordering::Relaxed);
+        progress.last_io_ms.store(steady_ms(), Ordering::Relaxed);
     }
 
     fn timeout(&self) -> Duration {

@@ -3,6 +3,7 @@
 
 use almandine_cluster::driver::DetectorInput;
 use almandine_engine::execution::Engine;
+use almandine_engine::node::alarm::Alarm;
 use almandine_engine::node::effects::Effect;
 use almandine_engine::process::moment::{Moment, now_ms};
 use almandine_engine::replication::Standing;
@@ -267,7 +268,8 @@ impl<'a> Prober<'a> {
                 primary = self.link.address(),
                 cause = cause.name(),
                 reason,
-                "This replica differs from its primary"
+                "{}",
+                Alarm::Mismatch
             );
             self.announce();
         }

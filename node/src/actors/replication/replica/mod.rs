@@ -32,7 +32,7 @@ use almandine_cluster::topology::PeerKind;
 use almandine_engine::clients::{Client, Peer};
 use almandine_engine::journal::{FileCursor, Id, OffsetUnavailable};
 use almandine_engine::node::Node;
-use almandine_engine::process::moment::now_ms;
+use almandine_engine::process::moment::steady_ms;
 use almandine_engine::replication::{
     Reader, Replica, ReplicaState, Standing, SyncKind, SyncRequest,
 };
@@ -165,7 +165,7 @@ impl ReplicaLinkActor {
         replica.is_foreign =
             replica.reader == Reader::Replica && !replica.is_tool && !announced.reads_redis_rdb;
         let replica = Arc::new(replica);
-        replica.record_io(now_ms());
+        replica.record_io(steady_ms());
         if announced.capa_probes {
             replica.set_standing(Standing::Unproven);
         }
@@ -234,7 +234,7 @@ impl Link {
                         false => "+CONTINUE\r\n".to_owned(),
                     };
                     self.unsent.extend_from_slice(reply.as_bytes());
-                    self.replica.acknowledge(offset, None, now_ms());
+                    self.replica.acknowledge(offset, None, steady_ms());
                     self.replica.set_state(ReplicaState::Online);
                     return stream::send(self, offset, StreamSource::new(cursor)).await;
                 }

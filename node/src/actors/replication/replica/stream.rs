@@ -9,8 +9,9 @@ use std::time::Duration;
 use almandine_catalog::Args;
 use almandine_engine::execution::Engine;
 use almandine_engine::node::Node;
+use almandine_engine::node::alarm::Alarm;
 use almandine_engine::process::buffers::{Account, MemoryCharge};
-use almandine_engine::process::moment::now_ms;
+use almandine_engine::process::moment::{now_ms, steady_ms};
 use almandine_engine::replication::verification::Probe;
 use almandine_engine::replication::{Reader, Replica, Standing, SyncKind};
 use almandine_engine::stats::bump;
@@ -204,7 +205,7 @@ pub(super) fn read(link: &mut Link) -> Result<(), LinkError> {
         Ok(0) => Err(io::Error::from(io::ErrorKind::UnexpectedEof).into()),
         Ok(count) => {
             bump(&link.client.bytes_in, count as u64);
-            link.replica.record_io(now_ms());
+            link.replica.record_io(steady_ms());
             Ok(())
         }
         Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(()),
@@ -274,7 +275,7 @@ fn handle_ack(link: &Link, args: Args<'_>) -> bool {
     link.replica
         .set_shutting_down(args.is(args.len() - 1, "leaving"));
     record_standing(&link.replica, args);
-    link.replica.confirm(acknowledged, synced, now_ms());
+    link.replica.confirm(acknowledged, synced, steady_ms());
     true
 }
 
@@ -287,7 +288,7 @@ fn record_standing(replica: &Replica, ack: Args<'_>) {
         .into_iter()
         .find(is_named);
     if named == Some(Standing::Differing) && replica.standing() != Standing::Differing {
-        warn!(replica = %replica.label(), "A replica differs from its primary in its key counts");
+        warn!(replica = %replica.label(), "{}", Alarm::ReplicaMismatch);
     }
     replica.set_standing(named.unwrap_or(Standing::Accepted));
 }
@@ -301,7 +302,7 @@ fn check_limits(
 ) -> Result<(), LinkError> {
     // Do not count the time by which this check is late: this thread was busy and could not read acknowledgements.
     let blocked_ms = i64::try_from(due.elapsed().as_millis()).unwrap_or(i64::MAX);
-    let silence_ms = (now_ms() - link.replica.last_io_ms()).saturating_sub(blocked_ms);
+    let silence_ms = (steady_ms() - link.replica.last_io_ms()).saturating_sub(blocked_ms);
     // SYNC clients, such as `redis-cli --replica`, never send acknowledgements.
     let acknowledges = link.sync_request.kind != SyncKind::Legacy;
     if acknowledges && silence_ms > i64::from(link.node.params().repl_timeout) * 1000 {

@@ -7,7 +7,6 @@ use almandine_platform::process::CpuTime;
 
 use self::text::Text;
 use crate::commands::{Command, CommandResult, NodeCall, Run};
-use crate::process::moment::now_ms;
 use crate::report::Source;
 use crate::report::clients::Clients;
 use crate::report::commands::{Commands, Errors, Latencies};
@@ -36,7 +35,11 @@ struct Section {
 /// All sections, in output order.
 const SECTIONS: &[Section] = &[
     section("server", "Server", |source, out| {
-        let server = Server::collect(source.shared, source.now_ms);
+        let mut server = Server::collect(source.shared, source.now_ms);
+        // The endpoint sends all reads to the primary, so it reports no zone.
+        if source.is_endpoint {
+            server.zone.clear();
+        }
         Server {
             mode: source.mode.name(),
             is_cluster: source.mode.is_cluster(),
@@ -60,7 +63,7 @@ const SECTIONS: &[Section] = &[
         Counters::collect(source).fields(out)
     }),
     section("replication", "Replication", |source, out| {
-        Replication::collect(source.shared, now_ms()).fields(out);
+        Replication::collect(source.shared).fields(out);
     }),
     section("health", "Health", |source, out| {
         Health::collect(source.shared, source.now_ms).fields(out);

@@ -1,0 +1,37 @@
+//! The states of a pair: one primary and one replica that are the only two voters.
+
+use almandine_cluster::id::NodeId;
+use almandine_cluster::topology::AckMode;
+use almandine_cluster::view::Verdict;
+
+use super::{Cluster, ClusterView};
+
+impl ClusterView {
+    /// Returns the other node, if this one belongs to a pair.
+    fn partner(&self) -> Option<NodeId> {
+        self.voters.partner(self.myself, &self.topology)
+    }
+
+    /// Whether this node is the replica of a durable pair, and FORCE cannot promote it.
+    pub(crate) fn is_outside_set_of_pair(&self) -> bool {
+        let is_outside = self
+            .own_shard()
+            .is_some_and(|it| !it.may_promote(self.myself));
+        is_outside && self.primary().is_some() && self.partner().is_some()
+    }
+}
+
+impl Cluster {
+    /// Whether this node is the primary of a pair, and acknowledges no write until the other node returns or an operator
+    /// forces it to continue alone.
+    pub(crate) fn is_stranded(&self, uptime_ms: u64) -> bool {
+        let (view, detector) = (self.cluster_view(), self.detector.get());
+        let partner = view.partner().and_then(|node| detector.peers.get(&node));
+        let is_durable = view
+            .own_shard()
+            .is_some_and(|it| it.ack_mode == AckMode::Durable);
+        view.topology.is_primary(view.myself)
+            && partner.is_some_and(|peer| peer.verdict != Verdict::Reachable)
+            && (is_durable || !self.has_lease_and_data(uptime_ms))
+    }
+}

@@ -31,6 +31,9 @@ jobs:
       options: --privileged --init
     steps:
       - uses: actions/checkout@v4
+        with:
+          # The nightly job builds earlier releases from the history.
+          fetch-depth: ${{ matrix.part == 'nightly' && '0' || '1' }}
       - uses: actions/setup-go@v5
         with:
           go-version: stable

@@ -6,6 +6,7 @@
 use std::num::NonZeroUsize;
 use std::process::ExitCode;
 
+use almandine_tests::cluster::ClusterMode;
 use almandine_tests::flags::Flags;
 use almandine_tests::process::Server;
 use almandine_tests::scaling::{faults, formation, large_value, reshape, speed, upgrade};
@@ -27,9 +28,9 @@ large-value [--megabytes 1024] [--type hash|set|zset|list|stream|array] [--node-
     Moves one collection of each type while a client adds to it. Fails if a write takes more than a second.
 formation [--shards 50]
     Forms a cluster with one replica per shard from a seed, and kills a primary.
-upgrade OLD_BINARY [--megabytes 64] [--ack-mode durable|async]
-    Upgrades a 3+3 cluster under load from a release without atomic migration, rolls it back, upgrades it again and
-    migrates slots. New features must be refused while releases are mixed.
+upgrade OLD_BINARY [--group] [--megabytes 64] [--ack-mode durable|async]
+    Upgrades a 3+3 cluster or a group of three under load from any release, rolls it back and upgrades it again. While
+    releases are mixed, primaries switch over and, in durable mode, are killed, and new features must be refused.
 ";
 
 fn log(line: &str) {
@@ -59,7 +60,12 @@ pub(super) fn run_faults(args: &[String]) -> Result<ExitCode, Failure> {
 }
 
 pub(super) fn run_upgrade(args: &[String]) -> Result<ExitCode, Failure> {
-    let mut flags = Flags::parse(args, &[])?;
+    let mut flags = Flags::parse(args, &["group"])?;
+    let mode = if flags.switch("group") {
+        ClusterMode::Group
+    } else {
+        ClusterMode::Cluster
+    };
     let (megabytes, ack_mode) = (
         flags.value("megabytes", 64)?,
         ack_mode(&mut flags, "durable")?,
@@ -69,7 +75,13 @@ pub(super) fn run_upgrade(args: &[String]) -> Result<ExitCode, Failure> {
     };
     // The path must be absolute, because each node's working directory is its data directory.
     let old_binary = std::fs::canonicalize(path).map_err(|error| format!("{path}: {error}"))?;
-    upgrade::run(&old_binary, megabytes, ack_mode, log);
+    let options = upgrade::Options {
+        old_binary,
+        mode,
+        ack_mode,
+        megabytes,
+    };
+    upgrade::run(&options, log);
     Ok(ExitCode::SUCCESS)
 }
 

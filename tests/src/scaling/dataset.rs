@@ -36,7 +36,7 @@ impl Dataset {
             prefix,
             keys: (megabytes << 20) / value_bytes,
         };
-        let mut router = Router::new(cluster);
+        let mut router = Router::for_checks(cluster);
         for batch in dataset.batches() {
             let requests: Vec<_> = batch
                 .map(|it| vec![b"SET".to_vec(), dataset.key(it), value(it, value_bytes)])
@@ -52,7 +52,7 @@ impl Dataset {
     /// If a key is missing or has changed.
     #[track_caller]
     pub fn verify(self, cluster: &Cluster) {
-        let mut router = Router::new(cluster);
+        let mut router = Router::for_checks(cluster);
         for batch in self.batches() {
             let requests: Vec<_> = batch
                 .clone()

@@ -106,7 +106,7 @@ impl Ledger {
         let requests: Vec<_> = (0..KEYS)
             .map(|it| vec!["GET".to_owned(), self.key(it)])
             .collect();
-        let replies = Router::new(cluster).retry(cluster, &requests);
+        let replies = Router::for_checks(cluster).retry(cluster, &requests);
         let values: Vec<String> = replies
             .iter()
             .map(|it| it.text().unwrap_or_default())

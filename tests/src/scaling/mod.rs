@@ -3,7 +3,7 @@
 //! ```text
 //!   reshape.rs    grows and shrinks a cluster under client libraries
 //!   faults.rs     kills and partitions nodes during migrations
-//!   upgrade.rs    a rolling upgrade and its rollback
+//!   upgrade.rs    a rolling upgrade of a group or cluster, and its rollback
 //!   speed.rs      measures migrations and their write pauses
 //!   large_value.rs  moves a large collection under writes
 //!   formation.rs  forms a large cluster

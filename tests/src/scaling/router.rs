@@ -5,9 +5,10 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use almandine_cluster::slot::{SLOTS, Slot};
+use almandine_probe::Deployment;
 
 use super::TIMEOUT;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, ClusterMode};
 use crate::process::wait_until;
 use crate::resp::{Client, ClientError, Value};
 
@@ -32,6 +33,17 @@ impl Router {
             connections: BTreeMap::new(),
             timeout: TIMEOUT,
         }
+    }
+
+    /// Returns a router whose reads see every acknowledged write. The replicas of a group do not redirect reads.
+    #[track_caller]
+    pub(super) fn for_checks(cluster: &Cluster) -> Router {
+        let mut router = Router::new(cluster);
+        if cluster.mode() == ClusterMode::Group {
+            let primary = cluster.retry(|| cluster.primary_among(cluster.running().into_iter()));
+            router.seeds = vec![cluster.address(primary)];
+        }
+        router
     }
 
     /// Sends the next request for `key` to the next seed, instead of the known owner.

@@ -128,7 +128,7 @@ impl Cluster {
         })
     }
 
-    fn check_replicas(&self, primary: usize, replicas: &[usize]) -> Result<(), String> {
+    pub(super) fn check_replicas(&self, primary: usize, replicas: &[usize]) -> Result<(), String> {
         let port = self.address(primary).port().to_string();
         for &replica in replicas {
             if self.group_field(replica, "master_port") != port || !self.is_replicating(replica) {

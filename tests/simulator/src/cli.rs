@@ -10,7 +10,7 @@ use crate::os::forks::{TOTALS, print};
 use crate::programs;
 use crate::trials::{self, Options, Selection, Subject};
 
-const BUGS: [Bug; 10] = [
+const BUGS: [Bug; 13] = [
     Bug::MissingFsync,
     Bug::EarlyPosition,
     Bug::SkippedQuarantine,
@@ -21,6 +21,9 @@ const BUGS: [Bug; 10] = [
     Bug::EarlyYield,
     Bug::UncheckedRestart,
     Bug::UnrecordedResync,
+    Bug::UnleasedEviction,
+    Bug::LeakedPause,
+    Bug::UnreadableFrame,
 ];
 
 /// Runs whole nodes on a simulated operating system

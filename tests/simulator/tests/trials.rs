@@ -42,6 +42,12 @@ simulations! {
         pass("crash-points --only promotion,switchover,pair-switchover/none/durable");
     }
 
+    // `.ci/nightly` runs all points of pairs.
+    fn the_survivor_of_a_pair_serves_again() {
+        pass("crash-points --only pair-loss --every 101");
+        pass("crash-points --only pair-rejoin/cluster/async/primary-survives,pair-rejoin/group/durable/primary-survives");
+    }
+
     fn migrations_survive_every_crash_point() {
         pass("crash-points --only migration,key-migration");
     }
@@ -58,6 +64,23 @@ simulations! {
     fn the_other_operations_survive_every_crash_point_in_one_setting() {
         let cases = "backup/aof/async,restore/snapshots/durable,upgrade/aof/async,drop-index/aof/durable,empty-spare/snapshots/async";
         pass(&format!("crash-points --only {cases},scale-out/aof/async,scale-in/snapshots/async,drain/aof/durable,relocation/none/durable"));
+    }
+
+    // `.ci/nightly` runs all points and settings.
+    fn a_rolling_upgrade_and_its_rollback_survive_failovers_and_crashes() {
+        pass("crash-points --only rolling-group/none/durable,rolling-cluster/aof/durable --every 41");
+    }
+
+    fn eviction_needs_a_lease_and_reaches_the_replicas() {
+        pass("crash-points --only eviction/aof/durable,leaseless-eviction/none/async --every 3");
+    }
+
+    fn a_jump_of_the_wall_clock_neither_ends_nor_prolongs_a_pause() {
+        pass("crash-points --only clock-jumps --points last");
+    }
+
+    fn members_find_new_addresses_within_seconds() {
+        pass("crash-points --only address-change --points last");
     }
 
     fn random_schedules_keep_their_promises_and_converge() {
@@ -105,6 +128,9 @@ simulations! {
             ("EarlyDeletion", "crash-points --only migration/snapshots/async --points power", "must be Present"),
             ("EarlyAcknowledgement", "crash-points --only quarantine/aof/durable --points last", "must be Present"),
             ("IgnoredReceipt", "crash-points --only endpoint-requests/none --points forwarded", "not linearizable"),
+            ("UnreadableFrame", "crash-points --only rolling-cluster/aof/durable --points last", "needs cluster version 10"),
+            ("LeakedPause", "crash-points --only switchover/aof/async", "acknowledge the last write"),
+            ("UnleasedEviction", "crash-points --only leaseless-eviction/none/async --points last", "without a lease has evicted"),
             ("UnheldStream", "crash-points --only site-loss-cut-target/cluster/durable --points last", "the promotion has lost"),
             ("UncheckedRestart", "crash-points --only site-loss-late-contact", "both sites were writable"),
             ("UnrecordedResync", "crash-points --only site-follow-alone/group/durable --points base.rdb", "to converge"),

@@ -1,11 +1,15 @@
 //! Gives simulated code the same addresses in every run. They matter, because `parking_lot` derives from a lock's
 //! address which thread gets it next.
+//!
+//! These blocks count as `used_memory`, which is therefore the sum over all hosts.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::ops::Range;
 use std::ptr;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
+
+use almandine_engine::process::memory::Counting;
 
 use super::IS_INSIDE;
 
@@ -20,11 +24,16 @@ struct Heap {
     free: [AtomicUsize; 64],
 }
 
-#[global_allocator]
-static HEAP: Heap = Heap {
+static HEAP: Counting<Heap> = Counting(Heap {
     unused: AtomicUsize::new(ARENA.start),
     free: [const { AtomicUsize::new(0) }; 64],
-};
+});
+
+/// Uses [`HEAP`] for simulated code, and the system's allocator for the rest.
+struct Dispatcher;
+
+#[global_allocator]
+static DISPATCHER: Dispatcher = Dispatcher;
 
 pub(super) fn map_arena() {
     let flags =
@@ -55,13 +64,49 @@ fn block_size(layout: Layout) -> usize {
         .next_power_of_two()
 }
 
+fn is_simulated(layout: Layout) -> bool {
+    IS_INSIDE.load(Relaxed) && layout.align() <= ALIGNMENT_MAX
+}
+
+// SAFETY: each block returns to the allocator that has provided it, which its address shows.
+unsafe impl GlobalAlloc for Dispatcher {
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        // SAFETY: the caller's guarantees are passed on.
+        unsafe {
+            if is_simulated(layout) {
+                HEAP.alloc(layout)
+            } else {
+                System.alloc(layout)
+            }
+        }
+    }
+
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        // SAFETY: the caller's guarantees are passed on.
+        unsafe {
+            if is_simulated(layout) {
+                HEAP.alloc_zeroed(layout)
+            } else {
+                System.alloc_zeroed(layout)
+            }
+        }
+    }
+
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        // SAFETY: the caller's guarantees are passed on.
+        unsafe {
+            if ARENA.contains(&block.addr()) {
+                HEAP.dealloc(block, layout)
+            } else {
+                System.dealloc(block, layout)
+            }
+        }
+    }
+}
+
 // SAFETY: a block is either in use or in one free list, and its address is a multiple of its size or of `ALIGNMENT_MAX`.
 unsafe impl GlobalAlloc for Heap {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        if !IS_INSIDE.load(Relaxed) || layout.align() > ALIGNMENT_MAX {
-            // SAFETY: the caller's guarantees are passed on.
-            return unsafe { System.alloc(layout) };
-        }
         let size = block_size(layout);
         let list = &self.free[size.ilog2() as usize];
         if let block @ 1.. = list.load(Relaxed) {
@@ -94,13 +139,8 @@ unsafe impl GlobalAlloc for Heap {
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         let list = &self.free[block_size(layout).ilog2() as usize];
-        // SAFETY: the address shows which allocator has provided the block, and the caller no longer uses it.
-        unsafe {
-            if !ARENA.contains(&block.addr()) {
-                return System.dealloc(block, layout);
-            }
-            *block.cast() = list.load(Relaxed);
-        }
+        // SAFETY: the caller no longer uses the block.
+        unsafe { *block.cast() = list.load(Relaxed) };
         list.store(block.addr(), Relaxed);
     }
 }

@@ -18,6 +18,8 @@ const TURN: Duration = Duration::from_micros(3);
 pub(super) struct Host {
     pub(super) disk: Disk,
     pub(super) process: Process,
+    /// How far its wall clock is ahead of the true time.
+    pub(super) clock_offset_ms: i64,
 }
 
 #[derive(Clone, Copy)]
@@ -93,6 +95,7 @@ impl Kernel {
         self.hosts.push(Host {
             disk,
             process: Process::Ghost,
+            clock_offset_ms: self.hosts[host].clock_offset_ms,
         });
         self.threads.transfer(host, ghost);
         self.threads.freeze(ghost);

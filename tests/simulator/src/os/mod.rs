@@ -104,6 +104,7 @@ pub(crate) fn add_host() -> HostId {
         kernel.hosts.push(Host {
             disk: Disk::new(),
             process: Process::None,
+            clock_offset_ms: 0,
         });
         kernel.hosts.len() - 1
     })
@@ -197,6 +198,17 @@ pub(crate) fn isolate(host: HostId) {
 
 pub(crate) fn reconnect(host: HostId) {
     with(|kernel| kernel.network.reconnect(host));
+}
+
+/// Moves the wall clock of a host, also for its later processes. Its monotonic clock is unaffected.
+pub(crate) fn jump_clock(host: HostId, by_ms: i64) {
+    note(host, &format!("the clock jumps by {by_ms} ms"));
+    with(|kernel| kernel.hosts[host].clock_offset_ms += by_ms);
+}
+
+/// Sets all wall clocks right. A node hides the keys that have expired by its own clock, so only then can digests be compared.
+pub(crate) fn synchronize_clocks() {
+    with(|kernel| (kernel.hosts.iter_mut()).for_each(|host| host.clock_offset_ms = 0));
 }
 
 pub(crate) fn set_disk(host: HostId, condition: Condition) {

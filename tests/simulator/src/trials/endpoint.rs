@@ -64,8 +64,8 @@ pub(super) struct Entry {
     clients: Vec<(i64, JoinHandle<Result<(), Failure>>)>,
     /// The number of earlier applications, each with its own keys.
     generation: usize,
-    /// Set from when the witness crashes, or a disk is full or fails, until [`resume`]. It excuses neither a wrong
-    /// reply nor UNCERTAIN.
+    /// Set from when the witness crashes, a disk is full or fails, or a node exceeds `maxmemory`, until [`resume`]. It
+    /// excuses neither a wrong reply nor UNCERTAIN.
     pub(super) allows_errors: bool,
 }
 
@@ -196,9 +196,10 @@ fn conclude(trial: &mut Trial) -> Done {
     let entry = trial.entry.as_mut().ok_or("no entry node")?;
     entry.application.stop();
     for (id, client) in entry.clients.drain(..) {
-        // A write to several shards that a full disk refuses on one of them is in no doubt.
+        // A write to several shards that one of them refuses for lack of space or memory is in no doubt.
+        let refusals = ["the others: MISCONF", "the others: OOM"];
         let is_in_doubt =
-            |it: &str| it.contains("UNCERTAIN") && !it.contains("the others: MISCONF");
+            |it: &str| it.contains("UNCERTAIN") && !refusals.iter().any(|text| it.contains(text));
         let is_excused = |reason: &str| match is_in_doubt(reason) {
             true => has_lost_receipt(id),
             false => entry.allows_errors,

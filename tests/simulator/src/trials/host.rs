@@ -5,6 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use almandine_cluster::version::ClusterVersion;
 use almandine_tests::resp::{Client, Value, info_field};
 
 use super::tripwire;
@@ -13,11 +14,15 @@ use crate::programs;
 
 const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
 const ENDPOINT_OFFSET: u16 = 1000;
+/// A host that moves gets a port this much higher, which no other host has.
+const MOVE_OFFSET: u16 = 200;
 
 pub(super) struct Host {
     pub(super) id: HostId,
     pub(super) port: u16,
     pub(super) args: Vec<String>,
+    /// The cluster version of the release that the next process runs.
+    pub(super) release: ClusterVersion,
 }
 
 impl Host {
@@ -28,6 +33,7 @@ impl Host {
             id,
             port: 7000 + id as u16,
             args: Vec::new(),
+            release: ClusterVersion::SUPPORTED,
         }
     }
 
@@ -75,12 +81,25 @@ impl Host {
         self.args.extend(args.iter().copied().map(str::to_owned));
     }
 
+    /// Replaces the value of a flag that the host has.
+    pub(super) fn set_arg(&mut self, flag: &str, value: &str) {
+        let position = self.args.iter().rposition(|it| it == flag);
+        self.args[position.expect("the flag is set") + 1] = value.to_owned();
+    }
+
+    /// Gives a stopped member new ports.
+    pub(super) fn change_address(&mut self) {
+        self.port += MOVE_OFFSET;
+        self.set_arg("--port", &self.port.to_string());
+        self.set_arg("--endpoint-port", &self.endpoint().port().to_string());
+    }
+
     /// Starts the process without waiting for it, unless a crash has ended the operation.
     pub(super) fn start(&self) {
         assert!(!matches!(os::process(self.id), Process::Running { .. }));
         if tripwire::lock().crashed.is_empty() {
-            let args = self.args.clone();
-            os::start(self.id, move || programs::run(&args));
+            let (args, release) = (self.args.clone(), self.release);
+            os::start(self.id, move || programs::run(&args, release));
         }
     }
 

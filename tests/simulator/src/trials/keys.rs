@@ -1,5 +1,6 @@
 //! The keys of a trial, and the check that a node has those it promised.
 
+use std::fmt;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
@@ -8,7 +9,7 @@ use std::time::Duration;
 
 use almandine_cluster::slot::Slot;
 
-use almandine_tests::resp::{Client, Value};
+use almandine_tests::resp::{Client, ClientError, Value};
 
 /// The pause between the writer's requests.
 const PACE: Duration = Duration::from_millis(15);
@@ -47,6 +48,42 @@ pub(super) enum Promise {
 impl Promise {
     pub(super) fn or_nothing(self, is_promised: bool) -> Promise {
         if is_promised { self } else { Promise::Nothing }
+    }
+}
+
+/// Why a request or a check has failed.
+#[derive(Debug)]
+pub(super) enum Failure {
+    /// An error reply or a lost connection, as when a node's role or slots have just changed. A retry may succeed.
+    Unavailable(String),
+    /// The node has the wrong data.
+    Wrong(String),
+}
+
+impl Failure {
+    pub(super) fn on_port(mut self, port: u16) -> Failure {
+        let (Failure::Unavailable(text) | Failure::Wrong(text)) = &mut self;
+        *text += &format!(", on port {port}");
+        self
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (Failure::Unavailable(text) | Failure::Wrong(text)) = self;
+        f.write_str(text)
+    }
+}
+
+impl From<ClientError> for Failure {
+    fn from(error: ClientError) -> Failure {
+        Failure::Unavailable(error.to_string())
+    }
+}
+
+impl From<Failure> for String {
+    fn from(failure: Failure) -> String {
+        failure.to_string()
     }
 }
 
@@ -127,25 +164,24 @@ pub(super) fn for_each(
     client: &mut Client,
     keys: &[Key],
     command: impl Fn(&Key) -> Vec<&str>,
-) -> Result<Vec<Value>, String> {
+) -> Result<Vec<Value>, Failure> {
     let dbs: Vec<String> = keys.iter().map(|key| key.db.to_string()).collect();
     let requests = keys
         .iter()
         .zip(&dbs)
         .flat_map(|(key, db)| [vec!["SELECT", db], command(key)]);
-    let replies = client
-        .pipeline(&requests.collect::<Vec<_>>())
-        .map_err(|error| error.to_string())?;
+    let replies = client.pipeline(&requests.collect::<Vec<_>>())?;
     if let Some(error) = replies.iter().find(|it| it.is_error()) {
-        return Err(error.text().unwrap_or_else(|| format!("{error:?}")));
+        let text = error.text().unwrap_or_else(|| format!("{error:?}"));
+        return Err(Failure::Unavailable(text));
     }
     Ok(replies.into_iter().skip(1).step_by(2).collect())
 }
 
 /// Returns which of `keys` a node has. Fails if a value is wrong.
-pub(super) fn find(client: &mut Client, keys: &[Key]) -> Result<Vec<bool>, String> {
+pub(super) fn find(client: &mut Client, keys: &[Key]) -> Result<Vec<bool>, Failure> {
     // Only a cluster needs this.
-    client.line("READONLY").map_err(|error| error.to_string())?;
+    client.line("READONLY")?;
     let values = for_each(client, keys, Key::read)?;
     let check = |(key, reply): (&Key, Value)| match reply.elements().as_deref() {
         None | Some([]) => Ok(false),
@@ -164,13 +200,16 @@ pub(super) fn find(client: &mut Client, keys: &[Key]) -> Result<Vec<bool>, Strin
         {
             Ok(true)
         }
-        Some(found) => Err(format!("{key:?} holds {found:?}")),
+        Some(found) => Err(Failure::Wrong(format!("{key:?} holds {found:?}"))),
     };
     keys.iter().zip(values).map(check).collect()
 }
 
 /// Checks the promises on one node. Returns which keys it has.
-pub(super) fn check(client: &mut Client, promises: &[(Key, Promise)]) -> Result<Vec<bool>, String> {
+pub(super) fn check(
+    client: &mut Client,
+    promises: &[(Key, Promise)],
+) -> Result<Vec<bool>, Failure> {
     let keys: Vec<Key> = promises.iter().map(|(key, _)| key.clone()).collect();
     let found = find(client, &keys)?;
     let is_broken = |((_, promise), is_found): &(&(Key, Promise), &bool)| {
@@ -183,11 +222,11 @@ pub(super) fn check(client: &mut Client, promises: &[(Key, Promise)]) -> Result<
     };
     let broken: Vec<_> = promises.iter().zip(&found).filter(is_broken).collect();
     match broken.first() {
-        Some(((key, promise), _)) => Err(format!(
+        Some(((key, promise), _)) => Err(Failure::Wrong(format!(
             "{} of {} keys are not as promised, such as {key:?}, which must be {promise:?}",
             broken.len(),
             keys.len()
-        )),
+        ))),
         None => Ok(found),
     }
 }

@@ -3,22 +3,33 @@
 //! ```text
 //!   operations.rs, reshapes.rs   the long operations that have crash points; a new one is one more row
 //!   steps.rs, tripwire.rs        name the steps, and crash at them
+//!   releases.rs                  rolling upgrades, and nodes of different releases
 //!   schedule.rs                  random faults and operator actions
 //!   trial.rs, host.rs            the deployment and its hosts
 //!   shards.rs                    waits for the nodes to settle, and checks each shard
+//!   last_write.rs                the end of every trial: one more write, and one more kill
+//!   eviction.rs, clocks.rs       memory limits, and wall clocks that jump
+//!   addresses.rs                 nodes that restart at another address
 //!   keys.rs, churn.rs            the clients and the promises
 //!   endpoint.rs                  an application that must notice no fault
+//!   pair.rs                      two nodes that lose one another during a switchover
 //!   one_server/                  schedules that compare the endpoint with one server
 //!   sites/                       operations and schedules for an active site and its standby
 //! ```
 
+mod addresses;
 mod churn;
+mod clocks;
 mod endpoint;
+mod eviction;
 mod healing;
 mod host;
 mod keys;
+mod last_write;
 mod one_server;
 mod operations;
+mod pair;
+mod releases;
 mod report;
 mod reshapes;
 mod schedule;
@@ -28,6 +39,9 @@ mod sites;
 mod steps;
 mod trial;
 mod tripwire;
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 
 use self::operations::{OPERATIONS, Operation};
 use self::trial::{Done, Setting, Trial};
@@ -66,11 +80,25 @@ pub(crate) struct Selection {
     /// Only one in so many points; the seed selects the first
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
     every: u64,
+    /// The entries of `only` that have selected a case.
+    #[arg(skip)]
+    used: RefCell<BTreeSet<String>>,
 }
 
 impl Selection {
     fn has(&self, case: &str) -> bool {
-        self.only.iter().any(|start| case.starts_with(start))
+        let matches = Vec::from_iter(self.only.iter().filter(|it| case.starts_with(*it)).cloned());
+        let is_selected = !matches.is_empty();
+        self.used.borrow_mut().extend(matches);
+        is_selected
+    }
+
+    /// A renamed operation must not drop out of a list unnoticed.
+    fn report_unused(&self) {
+        let used = self.used.borrow();
+        for entry in self.only.iter().filter(|it| !used.contains(*it)) {
+            report::fail(&format!("--only {entry}"), "it selects no case");
+        }
     }
 
     fn trigger(&self, fault: Fault, options: Options) -> Trigger {
@@ -119,8 +147,10 @@ pub(crate) fn crash_points(options: Options, selection: &Selection) {
             }
         }
     }
+    pair::crash_points(&mut children, options, selection);
     sites::operations::crash_points(&mut children, options, selection);
     children.wait_until(0);
+    selection.report_unused();
 }
 
 /// Runs the operation once. At each step the world forks, and the copy crashes there and goes on to the checks.

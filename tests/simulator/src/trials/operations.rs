@@ -10,7 +10,7 @@ use super::keys::{self, Key, Promise};
 use super::trial::{Done, Mode, OTHER_DB, Persistence, Setting, Trial};
 use super::tripwire;
 use super::tripwire::Fault;
-use super::{endpoint, healing, reshapes, search};
+use super::{addresses, clocks, endpoint, eviction, healing, releases, reshapes, search};
 use crate::os;
 use almandine_tests::golden;
 
@@ -92,6 +92,8 @@ pub(super) const OPERATIONS: &[Operation] = &[
         finish: check_upgrade,
         ..on_shard("upgrade", |it| has_aof(it) && is_replicated(it), upgrade)
     },
+    releases::ROLLING_GROUP,
+    releases::ROLLING_CLUSTER,
     reshapes::PAIR_SWITCHOVER,
     reshapes::MIGRATION,
     reshapes::KEY_MIGRATION,
@@ -100,6 +102,10 @@ pub(super) const OPERATIONS: &[Operation] = &[
     reshapes::DRAIN,
     reshapes::RELOCATION,
     reshapes::EMPTY_SPARE,
+    addresses::ADDRESS_CHANGE,
+    eviction::EVICTION,
+    eviction::WITHOUT_LEASE,
+    clocks::JUMPS,
     search::DROP_INDEX,
     endpoint::REQUESTS,
     endpoint::SWITCHOVER,

@@ -39,21 +39,24 @@ pub(super) fn branch(name: String) -> Side {
     side
 }
 
+pub(super) fn fail(name: &str, error: &str) {
+    TOTALS.failed.fetch_add(1, Ordering::Relaxed);
+    print(&format!("FAILED {name}: {error}"));
+}
+
 pub(super) fn finish(result: Done) -> ! {
     let verbosity = VERBOSITY.load(Ordering::Relaxed);
     if verbosity > 1 {
         print(&os::log());
     }
-    let total = if result.is_ok() {
-        &TOTALS.passed
-    } else {
-        &TOTALS.failed
-    };
-    total.fetch_add(1, Ordering::Relaxed);
     match result {
-        Err(error) => print(&format!("FAILED {}: {error}", name())),
-        Ok(()) if verbosity > 0 => print(&format!("ok {}: trace {:016x}", name(), os::trace())),
-        Ok(()) => {}
+        Err(error) => fail(&name(), &error),
+        Ok(()) => {
+            TOTALS.passed.fetch_add(1, Ordering::Relaxed);
+            if verbosity > 0 {
+                print(&format!("ok {}: trace {:016x}", name(), os::trace()));
+            }
+        }
     }
     forks::exit(0)
 }

@@ -1,4 +1,5 @@
 //! Random schedules. In each round an operator acts while clients write, a fault strikes, and the deployment must recover.
+//! Meanwhile a clock may jump, a node may exceed `maxmemory`, and a second fault may strike during the recovery.
 
 use std::ops::Range;
 use std::thread;
@@ -10,7 +11,7 @@ use super::host::Host;
 use super::keys::{moving_slot, request};
 use super::trial::{Done, Mode, Setting, Trial};
 use super::tripwire::{self, Fault, Trigger};
-use super::{Options, churn, endpoint, report, reshapes};
+use super::{Options, churn, clocks, endpoint, eviction, releases, report, reshapes};
 use crate::os::forks::Side;
 use crate::os::{self, Condition, Survivors};
 
@@ -45,14 +46,17 @@ pub(super) fn run_all(options: Options, seeds: Range<u64>) -> Done {
     );
     let mut trial = Trial::new(setting, fault, options);
     if setting.mode != Mode::Standalone && rng.below(2) == 0 {
-        (reshapes::MIGRATION.prepare)(&mut trial)?;
+        reshapes::form(&mut trial, &reshapes::TWO_SHARDS, 2)?;
     } else {
-        trial.start_shard()?;
-        trial.start_writer();
+        trial.form_shard()?;
     }
+    trial.store_saved_keys()?;
+    eviction::store_cache(&mut trial)?;
+    trial.start_writer();
     if setting.mode == Mode::Durable && trial.keeps_acknowledged {
         endpoint::start(&mut trial, 2)?;
     }
+    releases::mix(&mut trial, &mut rng)?;
     for seed in seeds {
         if os::outside(|| report::branch(format!("schedules --seed {seed}"))) == Side::Child {
             os::reseed(seed);
@@ -82,25 +86,73 @@ fn run(trial: &mut Trial, rng: &mut Rng) -> Done {
 }
 
 fn run_round(trial: &mut Trial, rng: &mut Rng) -> Done {
-    // A second draw favours the primaries.
-    let first = rng.below(trial.nodes.len());
-    let victim = if trial.is_primary(first) {
-        first
-    } else {
-        rng.below(trial.nodes.len())
-    };
+    let victim = choose_victim(trial, rng);
     for _ in 0..rng.below(4) {
         operate(trial, rng);
     }
+    let mut is_limited = rng.below(6) == 0;
+    if is_limited {
+        os::note(trial.nodes[victim].id, eviction::LIMIT);
+        allow_errors(trial);
+        trial.nodes[victim].call(eviction::LIMIT)?;
+    }
     thread::sleep(Duration::from_micros(rng.below(20_000) as u64));
     let trouble = choose_trouble(trial, rng);
-    if let (Some(entry), Trouble::Disk(Condition::Full(_) | Condition::Failing)) =
-        (&mut trial.entry, trouble)
-    {
+    let is_disk_error = matches!(
+        trouble,
+        Trouble::Disk(Condition::Full(_) | Condition::Failing)
+    );
+    if is_disk_error {
+        allow_errors(trial);
+    }
+    endure(trial, victim, trouble, rng);
+    // A supervisor restarts a node that had a reason to exit.
+    let may_exit = is_disk_error || matches!(trouble, Trouble::Shutdown);
+    let restart_exited = |trial: &Trial| {
+        let has_exited = trial.nodes[victim].exit_code().is_some();
+        if may_exit && has_exited {
+            trial.nodes[victim].start();
+        }
+        has_exited
+    };
+    let stopped = (trial.nodes.iter()).position(|it| !it.is_started() || it.exit_code().is_some());
+    trial.restart();
+    if rng.below(3) == 0 {
+        restart_exited(trial);
+        strike_during_recovery(trial, stopped, rng);
+        trial.restart();
+    }
+    trial.wait("the deployment to recover", |trial| {
+        is_limited = is_limited && trial.nodes[victim].call(eviction::NO_LIMIT).is_err();
+        let is_settled = trial.shards().is_some();
+        !restart_exited(trial) && is_settled && !is_limited
+    })?;
+    endpoint::resume(trial)
+}
+
+/// A second draw favours the primaries.
+fn choose_victim(trial: &Trial, rng: &mut Rng) -> usize {
+    let first = rng.below(trial.nodes.len());
+    if trial.is_primary(first) {
+        first
+    } else {
+        rng.below(trial.nodes.len())
+    }
+}
+
+fn allow_errors(trial: &mut Trial) {
+    if let Some(entry) = &mut trial.entry {
         entry.allows_errors = true;
     }
+}
+
+/// Lets a trouble last for a while. Only [`Trial::restart`] ends its effects on processes and links.
+fn endure(trial: &Trial, victim: usize, trouble: Trouble, rng: &mut Rng) {
     strike(trial, victim, trouble, rng);
     for _ in 0..2 {
+        if rng.below(6) == 0 {
+            clocks::jump(&trial.nodes[rng.below(trial.nodes.len())], rng);
+        }
         thread::sleep(Duration::from_millis(choose(
             rng,
             &[10, 50, 100, 400, 1200],
@@ -113,21 +165,27 @@ fn run_round(trial: &mut Trial, rng: &mut Rng) -> Done {
     let id = trial.nodes[victim].id;
     os::note(id, "the trouble ends");
     os::set_disk(id, Condition::Healthy);
-    trial.restart();
-    // A supervisor restarts a node that had a reason to exit.
-    let may_exit = matches!(
-        trouble,
-        Trouble::Shutdown | Trouble::Disk(Condition::Failing | Condition::Full(_))
-    );
-    trial.wait("the deployment to recover", |trial| {
-        let is_settled = trial.shards().is_some();
-        let has_exited = trial.nodes[victim].exit_code().is_some();
-        if may_exit && has_exited {
-            trial.nodes[victim].start();
-        }
-        is_settled && !has_exited
-    })?;
-    endpoint::resume(trial)
+}
+
+/// Strikes while nodes still load, resync or elect. `stopped` is a node whose process the first fault has ended.
+fn strike_during_recovery(trial: &Trial, stopped: Option<usize>, rng: &mut Rng) {
+    let limit_us = choose(rng, &[1000, 30_000, 300_000]);
+    thread::sleep(Duration::from_micros(rng.below(limit_us) as u64));
+    let any = rng.below(trial.nodes.len());
+    let power_loss = Trouble::PowerLoss(Survivors::TornAppends);
+    let mut choices = vec![(any, Trouble::Freeze), (any, Trouble::Isolation)];
+    choices.extend(stopped.map(|node| (node, power_loss)));
+    // Where a promise rests on the memory of another node, that node must keep running.
+    let outage = Fault::PowerLoss(Survivors::Nothing);
+    if trial.setting.keeps_saved(outage)
+        && (trial.setting.keeps_acknowledged(outage) || !trial.keeps_acknowledged)
+    {
+        let crashes = [Fault::Kill, trial.fault].map(Trouble::Crash);
+        choices.extend(crashes.into_iter().chain([power_loss]).map(|it| (any, it)));
+    }
+    let (victim, trouble) = choose(rng, &choices);
+    os::note(trial.nodes[victim].id, "a second fault");
+    endure(trial, victim, trouble, rng);
 }
 
 fn choose_trouble(trial: &Trial, rng: &mut Rng) -> Trouble {
@@ -136,7 +194,7 @@ fn choose_trouble(trial: &Trial, rng: &mut Rng) -> Trouble {
         &[Survivors::Nothing, Survivors::Names, Survivors::TornAppends],
     );
     let worst = match trial.fault {
-        Fault::Kill | Fault::Sites(_) => trial.fault,
+        Fault::Kill | Fault::Sites(_) | Fault::Pair(_) => trial.fault,
         Fault::PowerLoss(_) => Fault::PowerLoss(survivors),
     };
     let free = rng.below(2000);
@@ -182,7 +240,11 @@ pub(super) fn shut_down(host: &Host) {
         .client()
         .is_ok_and(|mut it| it.line("SHUTDOWN").is_err());
     let deadline = Instant::now() + EXIT_TIMEOUT;
-    while is_accepted && host.exit_code().is_none() && Instant::now() < deadline {
+    while is_accepted
+        && host.is_started()
+        && host.exit_code().is_none()
+        && Instant::now() < deadline
+    {
         thread::sleep(Duration::from_millis(5));
     }
 }

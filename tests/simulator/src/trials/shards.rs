@@ -1,8 +1,9 @@
 //! Finds out from the nodes of a trial which shards they form, and checks the keys of each.
 
 use super::host::Host;
-use super::keys::{self, Key, Writer};
+use super::keys::{self, Failure, Key, Promise, Writer};
 use super::trial::{Done, Mode, Trial};
+use crate::os;
 use almandine_tests::resp::info_field;
 
 impl Trial {
@@ -96,27 +97,30 @@ impl Trial {
     }
 
     /// Checks the promises on every node, and that replicas have the same keys as their primary.
-    pub(super) fn check(&mut self) -> Done {
-        let mut result = Ok(());
-        self.wait("a check without a change of roles", |it| {
-            let Some(shards) = it.shards() else {
-                return false;
-            };
-            result = shards.iter().try_for_each(|shard| it.check_shard(shard));
-            // Error replies, which start with a code in capitals, mean that a node's role or slots have just changed.
-            let is_refused = result.as_ref().is_err_and(|error| {
-                error.starts_with(char::is_uppercase) && !error.starts_with("Key")
-            });
-            !is_refused
-        })
-        .map_err(|error| format!("{error}: {result:?}"))?;
-        result?;
+    pub(super) fn check_keys(&mut self) -> Done {
+        self.check_promises(&self.promises.clone())?;
+        os::synchronize_clocks();
         self.wait("all copies to have the same digest", |trial| {
             trial
                 .shards()
                 .is_some_and(|shards| shards.iter().all(|shard| trial.has_equal_copies(shard)))
         })?;
         self.check_log()
+    }
+
+    pub(super) fn check_promises(&mut self, promises: &[(Key, Promise)]) -> Done {
+        let mut result = Ok(());
+        self.wait("a check without a change of roles", |it| {
+            let Some(shards) = it.shards() else {
+                return false;
+            };
+            result = shards
+                .iter()
+                .try_for_each(|shard| it.check_shard(shard, promises));
+            !matches!(result, Err(Failure::Unavailable(_)))
+        })
+        .map_err(|error| format!("{error}: {result:?}"))?;
+        Ok(result?)
     }
 
     fn has_equal_copies(&self, shard: &Shard) -> bool {
@@ -131,18 +135,18 @@ impl Trial {
             .all(|digest| !digest.is_empty() && *digest == digests[0])
     }
 
-    fn check_shard(&self, shard: &Shard) -> Done {
-        let own = self.promises.iter().filter(|(key, _)| shard.owns(key));
+    fn check_shard(&self, shard: &Shard, promises: &[(Key, Promise)]) -> Result<(), Failure> {
+        let own = promises.iter().filter(|(key, _)| shard.owns(key));
         let promises: Vec<_> = own.cloned().collect();
         let mut first = None;
         for host in shard.nodes.iter().map(|&it| &self.nodes[it]) {
-            let found = keys::check(&mut host.client()?, &promises);
-            let found = found.map_err(|error| format!("{error}, on port {}", host.port))?;
+            let mut client = host.client().map_err(Failure::Unavailable)?;
+            let found = keys::check(&mut client, &promises).map_err(|it| it.on_port(host.port))?;
             if *first.get_or_insert_with(|| found.clone()) != found {
-                return Err(format!(
+                return Err(Failure::Wrong(format!(
                     "the replica on port {} differs from its primary",
                     host.port
-                ));
+                )));
             }
         }
         Ok(())

@@ -3,6 +3,8 @@
 use std::time::{Duration, Instant};
 use std::{fmt, mem, thread};
 
+use almandine_engine::node::alarm::Alarm;
+
 use super::Options;
 use super::endpoint::Entry;
 use super::host::Host;
@@ -14,9 +16,6 @@ use crate::os;
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The pause between polls doubles up to this.
 const POLL_MAX: Duration = Duration::from_millis(200);
-/// Log lines that fail a trial even if the nodes recover.
-const ALARMS: [&str; 2] = ["The AOF lacks the writes", MISMATCH];
-const MISMATCH: &str = "differs from its primary";
 /// The database of half of the keys outside a cluster.
 pub(super) const OTHER_DB: usize = 3;
 
@@ -138,11 +137,12 @@ impl Trial {
 
     pub(super) fn check_log(&self) -> Done {
         let log = os::log();
-        let mut lines = log
-            .lines()
-            .filter(|line| !(self.expects_mismatch && line.contains(MISMATCH)));
-        lines
-            .find(|line| ALARMS.iter().any(|alarm| line.contains(alarm)))
+        let alarms = Alarm::ALL.into_iter().filter(|alarm| {
+            !(self.expects_mismatch && matches!(alarm, Alarm::Mismatch | Alarm::ReplicaMismatch))
+        });
+        let texts = Vec::from_iter(alarms.map(|alarm| alarm.to_string()));
+        log.lines()
+            .find(|line| texts.iter().any(|text| line.contains(text)))
             .map_or(Ok(()), |line| Err(line.to_owned()))
     }
 
@@ -323,11 +323,12 @@ impl Trial {
         self.on_owners(keys, Key::write)
     }
 
-    fn on_owners(&mut self, keys: &[Key], command: impl Fn(&Key) -> Vec<&str>) -> Done {
+    pub(super) fn on_owners(&mut self, keys: &[Key], command: impl Fn(&Key) -> Vec<&str>) -> Done {
         let shards = self.settled_shards()?;
         shards.iter().try_for_each(|shard| {
             let own: Vec<Key> = keys.iter().filter(|it| shard.owns(it)).cloned().collect();
-            keys::for_each(&mut self.nodes[shard.nodes[0]].client()?, &own, &command).map(drop)
+            keys::for_each(&mut self.nodes[shard.nodes[0]].client()?, &own, &command)?;
+            Ok(())
         })
     }
 

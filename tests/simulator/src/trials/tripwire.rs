@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{LazyLock, Mutex, MutexGuard};
 
+use super::pair::{self, Loss, Pair};
 use super::report;
 use super::steps::{COMMIT, Labeller, is_routine};
 use crate::os::forks::Side;
@@ -18,6 +19,8 @@ pub(super) enum Fault {
     /// All hosts stop, and lose what they had not fsynced.
     PowerLoss(Survivors),
     Sites(Outage),
+    /// One node of a pair is lost, whichever takes the step.
+    Pair(Loss),
 }
 
 /// A fault of a trial with two sites.
@@ -57,6 +60,7 @@ pub(super) struct Tripwire {
     points: u64,
     /// The nodes of each site, if the trial has two.
     pub(super) sites: [Vec<HostId>; 2],
+    pub(super) pair: Pair,
     /// The hosts that the crash has stopped or disconnected.
     pub(super) crashed: Vec<HostId>,
 }
@@ -126,6 +130,10 @@ impl Tripwire {
             || is_handshake
             || (is_commit && !label.contains("primary"))
             || (is_routine(&label) && *count != 1);
+        let is_repeat = match fault {
+            Fault::Pair(_) => !pair::is_step(&label),
+            _ => is_repeat,
+        };
         if is_repeat || (is_opening && !self.counts_store_opening) {
             return;
         }
@@ -164,6 +172,7 @@ impl Tripwire {
             Fault::Sites(Outage::PowerLoss) => &[("site without power", fault)],
             Fault::Sites(Outage::Loss(_)) => &[("site lost", fault)],
             Fault::Sites(Outage::Partition) => &[("partition", fault)],
+            Fault::Pair(_) => &pair::LOSSES,
             _ if follows_rename => &[
                 ("power loss", fault),
                 (
@@ -199,6 +208,7 @@ impl Tripwire {
                 os::hosts().for_each(|host| os::cut_power(host, survivors));
             }
             Fault::Sites(outage) => self.strike_site(host, outage),
+            Fault::Pair(loss) => self.crashed.push(self.pair.strike(loss)),
         }
     }
 

@@ -16,7 +16,7 @@ use crate::os::{Outcome, Process, exit_process};
 
 /// The readings of the monotonic clock and the wall clock when a simulation starts.
 const UPTIME: Duration = Duration::from_secs(100_000);
-const UNIX_TIME: Duration = Duration::from_secs(1_800_000_000);
+const UNIX_TIME_MS: u64 = 1_800_000_000_000;
 /// Reading the clock takes time, so that work which is limited to a time slice is split.
 const READING: Duration = Duration::from_nanos(500);
 
@@ -118,12 +118,12 @@ replace! {
     }
 
     fn clock_gettime(clock: c_int, into: *mut timespec) -> c_int {
-        let now = with(|kernel| {
+        let (now, offset_ms) = with(|kernel| {
             kernel.threads.now += READING;
-            kernel.threads.now
+            (kernel.threads.now, kernel.hosts[kernel.threads.host()].clock_offset_ms)
         });
         let time = match clock {
-            libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE => UNIX_TIME + now,
+            libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE => Duration::from_millis(UNIX_TIME_MS.saturating_add_signed(offset_ms)) + now,
             // Threads are nearly idle.
             ..0 | libc::CLOCK_THREAD_CPUTIME_ID | libc::CLOCK_PROCESS_CPUTIME_ID => now / 100,
             _ => UPTIME + now,

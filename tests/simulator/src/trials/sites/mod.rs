@@ -268,10 +268,7 @@ impl Sites {
         }
         self.active = active;
         self.rounds += 1;
-        self.wait("both sites to have the same slots and digests", |sites| {
-            let [first, second] = sites.map(contents);
-            first.is_some() && first == second
-        })?;
+        self.await_equal_contents()?;
         let keeps_writes = self.sites[0].keeps_acknowledged || !round.has_failed;
         let mut abandoned = Vec::new();
         for write in writes {
@@ -285,18 +282,43 @@ impl Sites {
             abandoned.extend((is_kept && is_abandoned).then_some(write.key));
         }
         for site in &mut self.sites {
-            site.check()?;
+            site.check_keys()?;
             site.save(Persistence::Aof)?;
         }
         let missing = missing_keys(&mut self.sites[active], &abandoned)?;
         quarantine::check(&self.sites[1 - active], &self.sites[active], missing)
     }
 
-    /// Ends a trial with a switch that no fault disturbs.
-    fn check_further_switch(&mut self) -> Done {
+    fn await_equal_contents(&mut self) -> Done {
+        os::synchronize_clocks();
+        self.wait("both sites to have the same slots and digests", |sites| {
+            let [first, second] = sites.map(contents);
+            first.is_some() && first == second
+        })
+    }
+
+    /// Ends a trial with a switch that no fault disturbs, and then as [`Trial::check`] does.
+    fn finish(&mut self) -> Done {
         self.start_round();
         let done = self.switch(self.active).and_then(|()| self.check_round());
-        done.map_err(|error| format!("in a further switch, {error}"))
+        done.map_err(|error| format!("in a further switch, {error}"))?;
+        let written = self.sites[self.active].write_to_every_shard()?;
+        self.await_equal_contents()?;
+        for site in &mut self.sites {
+            site.expect_everywhere(written.clone())?;
+        }
+        let done = self.check_last_kill();
+        done.map_err(|error| format!("after the last kill, {error}"))
+    }
+
+    fn check_last_kill(&mut self) -> Done {
+        for site in [1 - self.active, self.active] {
+            self.sites[site].kill_once_more()?;
+        }
+        if self.converge()? != self.active {
+            return Err("the sites have changed roles".to_owned());
+        }
+        self.sites.iter_mut().try_for_each(Trial::check_keys)
     }
 }
 

@@ -283,7 +283,7 @@ fn crash_at_each_step(mut sites: Sites, operation: &Operation, trigger: Trigger)
     if sites.sites[0].has_crashed() {
         (operation.recover)(&mut sites)?;
         sites.check_round()?;
-        report::finish(sites.check_further_switch());
+        report::finish(sites.finish());
     }
     Ok(())
 }

@@ -13,7 +13,7 @@ use crate::trials::keys::moving_slot;
 use crate::trials::schedule::{choose, operate, send};
 use crate::trials::trial::{Done, Mode, Persistence};
 use crate::trials::tripwire::{self, Fault, Outage, Trigger};
-use crate::trials::{Options, report};
+use crate::trials::{Options, clocks, report};
 
 const DEPLOYMENTS: [(Shape, Mode); 4] = [
     (Shape::Cluster, Mode::Durable),
@@ -54,7 +54,7 @@ fn run(sites: &mut Sites, rng: &mut Rng) -> Done {
         sites.restart();
         sites.check_round()?;
     }
-    sites.check_further_switch()
+    sites.finish()
 }
 
 fn pause(rng: &mut Rng) {
@@ -102,6 +102,9 @@ fn disturb(sites: &mut Sites, rng: &mut Rng) -> Done {
         send(choose(rng, &nodes), "CLUSTER STANDBY SWITCH".to_owned());
     }
     pause(rng);
+    if rng.below(3) == 0 {
+        clocks::jump(choose(rng, &nodes), rng);
+    }
     let victim = choose(rng, &nodes).id;
     let outage = choose(rng, &[Outage::Kill, Outage::PowerLoss, Outage::Partition]);
     match rng.below(6) {

@@ -389,10 +389,7 @@ impl Lane {
 
     /// Applies the answer's changes to `session`. Returns the work unless it remains in doubt.
     pub(crate) fn on_answer(&mut self, answer: &mut Answer, session: &mut Session) -> Option<Work> {
-        debug_assert!(
-            self.flight.as_ref().is_some_and(|flight| flight.is_sent),
-            "a batch is answered once each time that it is sent"
-        );
+        // A connection to another server also ends with this answer, in case a batch is on its way.
         if answer.end == End::Unavailable {
             self.flight.as_mut()?.is_sent = false;
             return self
@@ -400,6 +397,10 @@ impl Lane {
                 .take_if(|flight| flight.doubt.is_none())
                 .map(|flight| flight.work);
         }
+        debug_assert!(
+            self.flight.as_ref().is_some_and(|flight| flight.is_sent),
+            "a batch is answered once each time that it is sent"
+        );
         self.hear(answer.offset);
         if answer.has_written {
             self.written = self.heard;

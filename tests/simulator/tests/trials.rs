@@ -140,8 +140,12 @@ simulations! {
             // Under one seed, a timer can fire within the few milliseconds in which a crash exposes this bug.
             let seeds = if bug == "UnrecordedResync" { 5 } else { 1 };
             let mut runs = (0..seeds).map(|seed| simulate(&format!("{line} --plant {bug} --seed {seed}")));
-            let (_, output) = runs.find(|(has_passed, _)| !has_passed).unwrap_or_default();
-            assert!(output.contains(symptom), "{bug}: {output}");
+            let mut outputs = String::new();
+            let is_found = runs.any(|(has_passed, output)| {
+                outputs += &output;
+                !has_passed && output.contains(symptom)
+            });
+            assert!(is_found, "{bug}: {outputs}");
         }
     }
 }

@@ -11,8 +11,14 @@ fn move_a_cluster(server: &Server, migrate: impl Fn(&Site, usize)) {
     let mut standby = Site::cluster(plan(), 3, 0, 1);
     standby.allow_warning("written during a slot import");
     (0..source.count()).for_each(|node| source.order(node, "ACL SETUSER app on >secret ~* +get"));
+    source.write("SET key0 0");
+    // After an error the writer tries the other site, which must stay empty until it follows.
+    standby.order(
+        0,
+        &format!("CLUSTER STANDBY FOLLOW {}", source.host_port(4)),
+    );
     let writer = Writer::start(&[source.addresses(), standby.addresses()]);
-    standby.follow(&source.host_port(4));
+    standby.await_sync();
     source.await_that("the failover", || {
         source.field(3, "role") == "master" || source.call(3, "CLUSTER FAILOVER").is_error()
     });
@@ -169,7 +175,7 @@ fn move_a_slot_and_back(source: &Site) {
 fn a_returned_slot_is_incomplete_until_its_keys_are_back() {
     let mut source = Site::cluster(foreign_plan(Server::newest_redis()), 2, 0, 0);
     let mut standby = Site::cluster(plan(), 2, 0, 0);
-    standby.allow_warning("Cannot replicate from the primary");
+    allow_gaps(&mut standby);
     source.order(1, "SET key0 0");
     standby.follow(&source.host_port(0));
     standby.kill_all();
@@ -191,7 +197,7 @@ fn a_returned_slot_is_incomplete_until_its_keys_are_back() {
 fn a_shard_that_is_far_behind_notices_an_undone_migration() {
     let source = Site::cluster(foreign_plan(Server::newest_redis()), 2, 0, 0);
     let mut standby = Site::cluster(plan(), 2, 0, 0);
-    standby.allow_warning("Cannot replicate from the primary");
+    allow_gaps(&mut standby);
     source.order(1, "SET key0 0");
     source.order(1, "SET a 0");
     standby.follow(&source.host_port(0));
@@ -233,7 +239,7 @@ fn a_shard_that_is_far_behind_notices_an_undone_migration() {
 fn a_promotion_keeps_a_slot_that_left_and_returned_within_the_lag() {
     let mut source = Site::cluster(foreign_plan(Server::newest_redis()), 2, 0, 0);
     let mut standby = Site::cluster(plan(), 2, 0, 0);
-    standby.allow_warning("Cannot replicate from the primary");
+    allow_gaps(&mut standby);
     let proxy = Proxy::to(source.address(1));
     let port = proxy.address().port();
     source.order(1, &format!("CONFIG SET cluster-announce-port {port}"));
@@ -277,7 +283,7 @@ fn a_detach_lifts_the_fence_of_an_aborted_switch() {
     let source = redis.run().expect("Redis starts");
     let proxy = Proxy::to(source.address());
     let mut standby = Site::group(plan(), 1);
-    standby.allow_warning("Cannot replicate from the primary");
+    allow_gaps(&mut standby);
     // The standby gets no reply to the request that raises the fence.
     proxy.hold_new_connections(|bytes, _| bytes.windows(15).any(|name| name == b"min_slaves_good"));
     standby.follow(&proxy.address().to_string());
@@ -299,4 +305,16 @@ fn a_detach_lifts_the_fence_of_an_aborted_switch() {
         .expect("a reply");
     proxy.open();
     standby.await_that("the end of the fence", accepts_writes);
+}
+
+/// Permits the warnings of a standby whose links to the source are delayed or cut.
+fn allow_gaps(standby: &mut Site) {
+    for text in [
+        "The standby has no complete copy of these slots",
+        "This node has a defect",
+        "Cannot replicate from the primary",
+        "Cannot restore min-replicas-to-write",
+    ] {
+        standby.allow_warning(text);
+    }
 }

@@ -230,7 +230,8 @@ impl Deployment {
             |stage: Stage| os::log()[log_start..].contains(&format!("stage={}", stage.name()));
         // A primary needs no command, unless its demotion may be committed or its promotion may not be.
         let is_primary = match loss.victim {
-            0 => has_reached(Stage::Serving),
+            // A restart can forget that the last entry of the log was committed.
+            0 => has_reached(Stage::Serving) && loss.kind != Kind::KillAndRestart,
             _ => !has_reached(Stage::Proposed),
         };
         let may_force = !is_primary || self.is_strict || trial.setting.mode == Mode::Durable;
@@ -287,11 +288,19 @@ impl Deployment {
 
     /// Runs the usual command, once, and waits until the node accepts a write.
     fn force(self, trial: &mut Trial, node: usize, has_restarted: bool) -> Done {
-        let is_restarted_primary = has_restarted && trial.is_primary(node);
-        trial.nodes[node].call(match self.is_group && !is_restarted_primary {
-            true => "REPLICAOF NO ONE",
-            false => "CLUSTER FAILOVER FORCE",
-        })?;
+        const FORCE: &str = "CLUSTER FAILOVER FORCE";
+        let host = &trial.nodes[node];
+        match host.call(if self.is_group {
+            "REPLICAOF NO ONE"
+        } else {
+            FORCE
+        }) {
+            // A group's restarted primary asks for this command.
+            Err(error) if has_restarted && self.is_group && error.ends_with(FORCE) => {
+                host.call(FORCE)
+            }
+            reply => reply,
+        }?;
         if self.is_strict {
             trial.nodes[node].call("CONFIG SET min-insync 1")?;
         }

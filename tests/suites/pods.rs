@@ -448,6 +448,7 @@ fn the_first_hook_refuses_to_lower_maxmemory_below_the_data() {
             .succeeded()
     };
     assert!(passes(&["--previous-maxmemory=16mb"]));
+    assert!(!passes(&["--previous-maxmemory=16mb", "--require-reply"]));
     assert!(!passes(&["--previous-maxmemory=17mb"]) && !passes(&["--previous-maxmemory=0"]));
     assert!(!passes(&["--cacert=missing.crt"]));
     drop(node);

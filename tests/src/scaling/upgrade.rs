@@ -16,14 +16,15 @@ use super::{Dataset, TIMEOUT, Writers};
 use crate::cluster::{Cluster, ClusterMode, Plan};
 use crate::process::Server;
 
-/// Commands that a primary must refuse while a member lacks their feature.
-const NEW_COMMANDS: [(Feature, &str); 2] = [
-    (Feature::Search, "FT.CREATE new SCHEMA n NUMERIC"),
-    (Feature::SearchOptions, "FT.DICTADD new word"),
+/// Commands that a primary must refuse while a member lacks their feature, and its name in the error.
+const NEW_COMMANDS: [(Feature, &str, &str); 2] = [
+    (Feature::Search, "FT.CREATE new SCHEMA n NUMERIC", "search"),
+    (
+        Feature::SearchOptions,
+        "FT.DICTADD new word",
+        "this search feature",
+    ),
 ];
-/// Further ones, for a cluster.
-const NEW_CLUSTER_COMMANDS: [(Feature, &str); 1] =
-    [(Feature::Managed, "CLUSTER LAYOUT SET SHARDS 2 REPLICAS 2")];
 const GREETING_LEN: usize = 57;
 
 pub struct Options {
@@ -286,25 +287,22 @@ impl Rollout<'_> {
         (kind, after)
     }
 
-    /// Checks that upgraded primaries refuse what the old release lacks, if a node runs that. Returns how many commands.
+    /// Checks that upgraded nodes refuse what the old release lacks, if a node runs that. Returns how many commands.
     fn try_new_features(&self) -> usize {
         if !self.releases.contains(&Release::Old) {
             return 0;
         }
-        let mut commands = NEW_COMMANDS.to_vec();
-        if self.options.mode == ClusterMode::Cluster {
-            commands.extend(NEW_CLUSTER_COMMANDS);
-        }
-        commands.retain(|&(feature, _)| !self.old_version.supports(feature));
-        let primaries = self.settle().into_iter().map(|nodes| nodes[0]);
+        self.settle();
+        let upgraded = (0..self.cluster.count()).filter(|&it| self.releases[it] == Release::New);
         let mut refusals = 0;
-        for number in primaries.filter(|&it| self.releases[it] == Release::New) {
-            for (_, line) in &commands {
-                let reply = self.cluster.call(number, line);
+        for number in upgraded {
+            for (line, reason) in self.new_commands(number) {
+                let reply = self.cluster.call(number, &line);
                 let text = reply.text().unwrap_or_default();
                 assert!(
-                    reply.is_error() && text.contains("a release without"),
-                    "node {number}: {line}: {reply:?}\n{}",
+                    reply.is_error() && text.contains(&format!("a release without {reason}")),
+                    "node {number}: {line}: {reply:?}
+{}",
                     self.cluster.logs()
                 );
                 refusals += 1;
@@ -312,20 +310,58 @@ impl Rollout<'_> {
         }
         refusals
     }
+
+    /// Returns the commands that an upgraded node must refuse, each with the name of its feature in the error.
+    fn new_commands(&self, number: usize) -> Vec<(String, &'static str)> {
+        let (is_primary, mut commands) = (self.cluster.is_primary(number), Vec::new());
+        for (feature, line, reason) in NEW_COMMANDS {
+            if is_primary && !self.old_version.supports(feature) {
+                commands.push((line.to_owned(), reason));
+            }
+        }
+        if self.options.mode == ClusterMode::Cluster && !self.old_version.supports(Feature::Managed)
+        {
+            commands.push((
+                "CLUSTER LAYOUT SET SHARDS 2 REPLICAS 2".to_owned(),
+                "this feature",
+            ));
+            if is_primary {
+                // The first shard, which has slot 0, consists of the nodes 0 and 3.
+                let slot = if number.is_multiple_of(3) {
+                    SLOTS - 1
+                } else {
+                    0
+                };
+                commands.push((
+                    format!("CLUSTER MIGRATION IMPORT {slot} {slot}"),
+                    "this feature",
+                ));
+            }
+        }
+        commands
+    }
 }
 
 /// Checks that nothing is refused any longer, and migrates slots under load.
 fn use_new_features(cluster: &Cluster, mode: ClusterMode, log: fn(&str)) {
     let primary = settled_shards(cluster, mode)[0][0];
     if mode == ClusterMode::Cluster {
-        let writers = Writers::start(cluster, "migrations");
+        // With one release on all nodes, their replies must agree again.
+        cluster.wait_until_healthy();
+        let version = || {
+            cluster
+                .cluster_info(0, "cluster_version")
+                .expect("CLUSTER INFO has the version")
+        };
+        let (before, writers) = (version(), Writers::start(cluster, "migrations"));
         cluster.migrate(cluster.owner_of(SLOTS - 1), 0..=2047);
         cluster.layout("SET SHARDS 3 REPLICAS 1");
         cluster.wait_for_shape(3, 1);
+        assert!(version() > before, "the cluster version is still {before}");
         let tally = writers.finish_without_errors(cluster);
         log(&format!("during the migrations: {tally}"));
     }
-    for (_, line) in NEW_COMMANDS {
+    for (_, line, _) in NEW_COMMANDS {
         cluster.call_ok(primary, line);
     }
 }

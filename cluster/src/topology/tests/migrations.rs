@@ -177,7 +177,7 @@ fn encoding_is_that_of_version_one_until_a_feature_is_used() {
     let released = rmp_serde::to_vec(&fields).unwrap();
     topology.suspend_resharding();
     assert_eq!(rmp_serde::to_vec(&topology).unwrap(), released);
-    // `MANAGED` is version 2 of the format, which adds atomic slot migrations.
+    // `Feature::Managed` is version 2 of the format, which adds atomic slot migrations.
     topology.raise_version(crate::version::Feature::Managed.version());
     let bytes = rmp_serde::to_vec(&topology).unwrap();
     assert_eq!(rmp_serde::from_slice::<Topology>(&bytes).unwrap(), topology);

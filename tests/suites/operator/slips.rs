@@ -137,6 +137,11 @@ impl Group {
             "Error accepting a client connection",
             "Error setting up a connection",
             "Delaying a replica's return to the in-sync set",
+            "This node has a defect",
+            "Cannot write to the AOF",
+            "Cannot start the AOF rewrite",
+            "Background AOF rewrite terminated with error",
+            "This primary cannot serve; stepping down",
         ] {
             nodes.allow_warning(text);
         }

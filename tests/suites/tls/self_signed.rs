@@ -193,8 +193,12 @@ fn one_certificate_serves_every_link_of_a_group_and_its_standby() {
     );
     let [group, standby] = [2, 1].map(|count| {
         let plan = Plan::new().mode(ClusterMode::Group).tls_ports().endpoints();
-        plan.args(&Vec::from_iter(line.split_whitespace()))
-            .start(count)
+        let mut nodes = plan
+            .args(&Vec::from_iter(line.split_whitespace()))
+            .start(count);
+        // One site ends before the other.
+        nodes.allow_warning("Cannot reach the other site");
+        nodes
     });
     group.meet(1, 0);
     group.wait("the replica", |it| {

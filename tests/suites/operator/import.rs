@@ -18,7 +18,7 @@ const NO_REPLY: Value = Value::Null;
 
 /// Runs commands that are separated by semicolons, and returns the last reply.
 #[track_caller]
-pub(super) fn call(server: &ServerProcess, lines: &str) -> Value {
+pub(crate) fn call(server: &ServerProcess, lines: &str) -> Value {
     let requests: Vec<Vec<_>> = lines
         .split(';')
         .map(|line| line.split_whitespace().collect())
@@ -58,7 +58,20 @@ pub(super) fn assert_same(source: &ServerProcess, target: &ServerProcess) {
     assert_eq!(differences(&expected, &found), Vec::<String>::new());
 }
 
+/// Stands for an array that announces `missing` more elements than it has.
+pub(super) fn short_array(mut elements: Vec<Value>, missing: usize) -> Value {
+    elements.extend(vec![NO_REPLY; missing]);
+    Value::Array(elements)
+}
+
 fn encode(reply: &Value) -> Vec<u8> {
+    if let Value::Array(elements) = reply
+        && elements.contains(&NO_REPLY)
+    {
+        let sent = elements.iter().filter(|it| **it != NO_REPLY);
+        let header = format!("*{}\r\n", elements.len()).into_bytes();
+        return header.into_iter().chain(sent.flat_map(encode)).collect();
+    }
     match reply {
         Value::Simple(text) => [b"+", &text[..], b"\r\n"].concat(),
         Value::Error(text) => [b"-", &text[..], b"\r\n"].concat(),
@@ -73,7 +86,7 @@ fn encode(reply: &Value) -> Vec<u8> {
 }
 
 /// Imitates another product: forwards requests to `server`, except those to which `intercept` replies.
-pub(super) fn imitate(
+pub(crate) fn imitate(
     server: &ServerProcess,
     intercept: impl Fn(&[&str]) -> Option<Value> + Clone + Send + 'static,
 ) -> SocketAddr {

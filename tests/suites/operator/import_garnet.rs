@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use almandine_tests::process::{ServerProcess, TestNode};
 use almandine_tests::resp::{Client, Value};
 
-use super::import::{assert_output, assert_same, call, imitate, import, repeat};
+use super::import::{assert_output, assert_same, call, imitate, import, repeat, short_array};
 
 fn garnet(
     source: &ServerProcess,
@@ -117,6 +117,24 @@ fn members_that_expire_during_a_scan_take_no_others_with_them() {
         assert_output(import(from, &target, ""), 0, &["Verified 2 keys"]);
         assert_same(&source, &target);
     }
+}
+
+#[test]
+fn a_reply_that_is_shorter_than_announced_neither_hangs_nor_takes_the_next_one() {
+    let (source, target) = (TestNode::start(), TestNode::start());
+    repeat(&source, 1200, |n| {
+        format!("HSET h {n} v; HSET i {n} w; ZADD z {n} {n}; ZADD y {n} {n}")
+    });
+    let upstream = source.address();
+    // Garnet has counted two members that expire before it writes them.
+    let from = garnet(&source, move |args| {
+        matches!(args[0], "HGETALL" | "ZRANGE").then(|| {
+            let reply = Client::connect(upstream).unwrap().call(args).unwrap();
+            short_array(reply.elements().unwrap(), 4)
+        })
+    });
+    assert_output(import(from, &target, ""), 0, &["Verified 4 keys"]);
+    assert_same(&source, &target);
 }
 
 #[test]

@@ -241,6 +241,23 @@ impl Connection {
         }
     }
 
+    /// Reads a reply that is an array of strings, whatever length it announces, and skips the next reply. That one must
+    /// be no string.
+    pub(crate) fn receive_until_next_reply(&mut self) -> Result<Value> {
+        let is_array = self.stream.fill_buf().is_ok_and(|it| it.starts_with(b"*"));
+        if !is_array {
+            let reply = self.receive()?;
+            return self.receive().map(|_| reply);
+        }
+        let skipped = self.stream.skip_until(b'\n');
+        skipped.map_err(|error| self.describe(&error))?;
+        let mut elements = Vec::new();
+        while let element @ Value::Bulk(_) = self.receive()? {
+            elements.push(element);
+        }
+        Ok(Value::Array(elements))
+    }
+
     /// Waits up to the connect timeout for the node to close the connection.
     fn has_closed(&mut self) -> io::Result<bool> {
         let timeout = self.socket.read_timeout()?;

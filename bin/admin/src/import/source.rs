@@ -291,6 +291,28 @@ pub(super) struct SourceLink {
 }
 
 impl SourceLink {
+    /// Garnet counts the members of a hash or sorted set before it writes them, and leaves out those that expire in
+    /// between. The reply to an EXISTS therefore marks the end of theirs.
+    fn pipeline(&mut self, requests: &[&[u8]]) -> Result<Vec<Value>> {
+        let may_be_short =
+            |request: &[u8]| matches!(peek_argument(request, 0), Some(b"HGETALL" | b"ZRANGE"));
+        let mut replies = Vec::new();
+        for run in requests.chunk_by(|a, b| !may_be_short(a) && !may_be_short(b)) {
+            if !may_be_short(run[0]) {
+                replies.extend(
+                    self.connection
+                        .pipeline(run.iter().copied(), WINDOW_BYTES)?,
+                );
+                continue;
+            }
+            self.connection.send(run[0])?;
+            let key = peek_argument(run[0], 1).unwrap_or_default();
+            self.connection.request(&[&b"EXISTS"[..], key])?;
+            replies.push(self.connection.receive_until_next_reply()?);
+        }
+        Ok(replies)
+    }
+
     /// Runs TYPE requests. An EXISTS follows each, so an integer in place of the type shows a missing reply.
     fn types(&mut self, jobs: &[Job]) -> Result<Vec<Value>> {
         /// The replies to this many fit into the socket buffers.
@@ -322,7 +344,7 @@ impl Server for SourceLink {
             && requests().all(|it| peek_argument(it, 0) == Some(b"TYPE"))
         {
             true => self.types(jobs)?,
-            false => self.connection.pipeline(requests(), WINDOW_BYTES)?,
+            false => self.pipeline(&Vec::from_iter(requests()))?,
         };
         let mut errors = replies
             .iter()

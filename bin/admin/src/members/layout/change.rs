@@ -263,7 +263,16 @@ impl LayoutChange {
             _ => output::progress("Moving", total, Unit::Slots),
         };
         let (mut reported, mut was_declared) = (BTreeSet::new(), false);
+        let was_standby = operation.deployment.standby().is_some();
         operation.poll(&self.size(), |deployment| {
+            ensure!(
+                was_standby || deployment.standby().is_none(),
+                "a switch or promotion has made this site the standby before all slots had moved; repeat the command at the active site"
+            );
+            // The planner moves no slots during a switch, which may still be aborted.
+            if !was_standby && deployment.site().is_some_and(|site| site.is_switching()) {
+                return Ok(false);
+            }
             let is_declared = deployment.plan("shards").eq([self.shards.to_string()])
                 && deployment.plan("replicas").eq([self.replicas.to_string()]);
             ensure!(

@@ -10,7 +10,7 @@ use crate::failover::{DataState, Position};
 use crate::history::{History, Id};
 use crate::id::{ClusterId, NodeId, ShardId};
 use crate::switches::{Rule, test_disables};
-use crate::topology::{MirrorState, Shard, Topology};
+use crate::topology::{MirrorState, Role, Shard, Topology};
 
 /// Where a node's data comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -266,43 +266,34 @@ impl Divergence {
     }
 }
 
-/// A node that is about to sync.
+/// The kind of server that a node replicates from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SyncingNode {
-    /// A replica in a cluster or group. Its primary was chosen for its data.
+pub enum Source {
+    /// The primary of its shard.
     Member,
-    /// The primary of a group that replicates from a server outside it.
-    GroupPrimary,
-    /// The primary of a shard of a standby site.
-    Mirror(MirrorState),
+    /// Any server, if the node itself is standalone.
     Standalone,
+    /// The server that a group's primary follows with REPLICAOF.
+    External,
+    /// The counterpart at another Almandine site.
+    Site(MirrorState),
+    /// Redis or Valkey as the other site.
+    Foreign(MirrorState),
 }
 
-/// What a node does with data that the server it syncs from lacks.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Safeguard {
-    Discard,
-    Quarantine,
-    /// Keep serving the data, and do not sync.
-    Refuse,
-}
-
-impl SyncingNode {
-    /// Chooses the safeguard. `is_requested` is true only for the first sync after an operator has named the server.
-    pub fn safeguard(self, is_requested: bool, divergence: Divergence) -> Safeguard {
-        match self {
-            SyncingNode::Mirror(state)
-                if state != MirrorState::Syncing && divergence == Divergence::Dataset =>
-            {
-                Safeguard::Refuse
+impl Source {
+    /// Returns the source of a member that replicates.
+    pub fn of(topology: &Topology, node: NodeId) -> Source {
+        let shard = topology.role(node).and_then(Role::shard);
+        let site = topology.standby();
+        let pair = site.zip(shard).and_then(|(site, id)| site.pairs.get(&id));
+        match pair {
+            _ if shard.is_some() && !topology.is_primary(node) => Source::Member,
+            None => Source::External,
+            Some(pair) if site.is_some_and(|it| it.peer.is_foreign()) => {
+                Source::Foreign(pair.state)
             }
-            SyncingNode::GroupPrimary if !is_requested => Safeguard::Refuse,
-            SyncingNode::Standalone if is_requested => Safeguard::Discard,
-            // Sentinel and Redis's other tools expect a standalone replica to follow its primary unconditionally.
-            SyncingNode::Member
-            | SyncingNode::GroupPrimary
-            | SyncingNode::Mirror(_)
-            | SyncingNode::Standalone => Safeguard::Quarantine,
+            Some(pair) => Source::Site(pair.state),
         }
     }
 }

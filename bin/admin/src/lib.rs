@@ -10,6 +10,7 @@
 //!   cli/          runs any command, also under the name redis-cli
 //!   backup/       copies snapshots, and records the writes after them
 //!   restore/      loads a backup or RDB files
+//!   quarantine/   reviews and restores the writes that a failover has lost
 //!   status/       health, nodes and warnings; past failovers
 //!   top/          the same, live in the terminal
 //!   probe/        one health check, for containers
@@ -34,6 +35,7 @@ mod cli;
 mod import;
 mod members;
 mod probe;
+mod quarantine;
 mod restore;
 mod status;
 mod top;
@@ -77,6 +79,9 @@ pub enum Task {
     /// Follow another site, switch roles with it, or take over from it
     #[command(subcommand)]
     Standby(standby::Action),
+    /// Review and restore the writes that a failover or a promotion has lost
+    #[command(subcommand)]
+    Quarantine(quarantine::Action),
     /// Copy the data of a whole deployment into a directory or to object storage
     Backup(backup::Flags),
     /// Load a backup or RDB files into a running deployment
@@ -106,6 +111,7 @@ impl Task {
             Task::Remove(flags) => flags.common.guard(|| remove::run(&flags)),
             Task::Recover(flags) => flags.common.guard(|| recover::run(&flags)),
             Task::Standby(action) => standby::run(&action),
+            Task::Quarantine(action) => quarantine::run(&action, lookup),
             Task::Backup(flags) => backup::run(&flags),
             Task::Restore(flags) => restore::run(&flags, lookup),
         };

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::disk::{DiskUsage, DiskVitals};
 pub use self::losses::{Copies, FatalLoss, Redundancy, StopCause};
-pub use self::site::{LinkFacts, SiteFacts, SiteLink};
+pub use self::site::{FENCE_REMEDY, LinkFacts, SiteFacts, SiteLink};
 pub use self::successor::{
     Capabilities, Parameter, Relation, UserLogins, shortfalls, shortfalls_without_report,
 };

@@ -6,9 +6,16 @@ use super::{Finding, Health, ListNames, NodeFacts, Subject};
 /// A standby that is further behind is reported.
 const LAG_MAX_MS: u64 = 10_000;
 
+/// What to do after an aborted switch from Redis or Valkey.
+pub const FENCE_REMEDY: &str = "A node of the source that the standby cannot reach may still refuse writes. If its min-replicas-to-write is 1000000 or more, subtract 1000000 with CONFIG SET.";
+
 /// The pairing, as the node with the most recent Raft state sees it.
 pub struct SiteFacts {
     pub is_standby: bool,
+    /// Whether the source is Redis or Valkey.
+    pub is_foreign: bool,
+    /// Whether this site has its role from a promotion.
+    pub is_promoted: bool,
     /// 0 until a new standby has reached its source.
     pub epoch: u64,
     /// Why the other site does not answer.
@@ -34,7 +41,7 @@ pub enum SiteLink {
     Syncing,
     /// The stream waits for another shard.
     Held,
-    /// The source's history is unrelated to the standby's data.
+    /// The source's history does not continue the standby's data.
     Refused,
     Down,
 }
@@ -85,7 +92,7 @@ const LINK_RULES: &[Rule] = &[
     Rule {
         health: Health::Degraded,
         text: "the link between the sites is down for",
-        remedy: "Run `almandine status` at the other site. The log of the standby's primary has the reason.",
+        remedy: "The log of the standby's primary has the reason. If the other site is Almandine, run `almandine status` there too.",
         applies: |node| has_link(node, SiteLink::Down) && node.vitals.site_error.is_none(),
         reason: link_problem,
     },
@@ -110,10 +117,10 @@ const LINK_RULES: &[Rule] = &[
 const LASTING_RULES: &[Rule] = &[
     Rule {
         health: Health::Degraded,
-        text: "replication has stopped, because the source lacks data that is on",
-        remedy: "To keep the data, run `almandine standby promote`. To quarantine and replace it, repeat `almandine standby follow`.",
+        text: "replication has stopped, so as not to replace the data of",
+        remedy: "Compare the two sites. To take the source's data, repeat `almandine standby follow`, which quarantines this copy. To keep this copy instead, run `almandine standby promote`.",
         applies: |node| has_link(node, SiteLink::Refused),
-        reason: |_| None,
+        reason: link_problem,
     },
     Rule {
         health: Health::Healthy,
@@ -176,7 +183,10 @@ pub(super) fn assess(site: &SiteFacts, nodes: &[NodeFacts], list: ListNames) -> 
     }
     if let Some(reason) = &site.abort_reason {
         let text = format!("the last switch was aborted: {reason}");
-        let remedy = "Repair that, and run `almandine standby switch` again.";
+        let remedy = match site.is_foreign {
+            true => FENCE_REMEDY,
+            false => "Repair that, and run `almandine standby switch` again.",
+        };
         found.push(finding(Health::Healthy, text, remedy));
     }
     found
@@ -184,6 +194,13 @@ pub(super) fn assess(site: &SiteFacts, nodes: &[NodeFacts], list: ListNames) -> 
 
 fn unreachable_peer(site: &SiteFacts) -> Option<Finding> {
     let error = site.peer_error.as_ref()?;
+    if site.is_promoted && !site.is_standby {
+        let text = format!(
+            "the other site is unreachable, and may still accept writes if it has not learned of the promotion: {error}"
+        );
+        let remedy = "Keep clients away from it. Check the network and the standby-* parameters of both sites. If it is gone for good, run `almandine standby detach`.";
+        return Some(finding(Health::Degraded, text, remedy));
+    }
     let (peer, remedy) = match (site.is_standby, site.epoch) {
         (true, 0) => (
             "source",
@@ -195,7 +212,7 @@ fn unreachable_peer(site: &SiteFacts) -> Option<Finding> {
         ),
         (false, _) => (
             "standby",
-            "Check the network and the standby-* parameters. If that site is gone for good, run `almandine standby detach`.",
+            "Check the network and the standby-* parameters. If that site was promoted while this one was down, run `almandine standby promote` here to keep the new writes. If it is gone for good, run `almandine standby detach`.",
         ),
     };
     let text = format!("the {peer} is unreachable: {error}");

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::{NodeId, ShardId};
 use crate::slot::{Slot, SlotSet};
-use crate::topology::{Address, EPOCH_MAX};
+use crate::topology::{Address, EPOCH_MAX, ExternalPrimary};
 use crate::view::View;
 
 /// Marks a file as our export. Redis and Valkey skip unknown variables.
@@ -50,6 +50,9 @@ pub struct NodesConf {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeEntry {
     pub address: Address,
+    /// A name in the place of the IP address. It is resolved before the entry is sent to another node.
+    #[serde(skip)]
+    pub host: Option<String>,
     /// Absent in Redis 7.0.
     pub shard: Option<ShardId>,
     /// The node's primary, or `None` if it is a primary.
@@ -147,8 +150,10 @@ impl Parser {
             "-" => None,
             primary => Some(primary.parse().map_err(|_| "the primary's id is invalid")?),
         };
+        let host = address.split([':', ',']).next().map(str::to_owned);
         let (address, shard) = read_address(address)?;
         let mut entry = NodeEntry {
+            host: host.filter(|host| address.ip.is_none() && ExternalPrimary::is_host(host)),
             address,
             shard,
             primary: primary.filter(|_| !flags.contains(&"master")),

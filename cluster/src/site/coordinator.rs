@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::foreign::Imports;
 use super::lag::Lag;
+use super::settled::{Marks, SETTLING_MS};
 use super::switch::SwitchProgress;
 use super::{PeerShard, Sample, Sighting, pairing, settings};
 use crate::failover::Now;
@@ -54,6 +55,10 @@ pub struct SiteStatus {
     /// The latest sample, and when its poll started.
     pub sample: Option<Arc<(u64, Sample)>>,
     pub shards: Arc<Vec<PeerShard>>,
+    /// See [`SiteStatus::settled_offset`].
+    settled: Option<u64>,
+    /// See [`Sighting::is_stopping`].
+    pub is_source_stopping: bool,
     /// How many data nodes of an Almandine peer are unused.
     pub spare_nodes: Option<usize>,
     /// Why this shard does not confirm the running switch.
@@ -66,6 +71,9 @@ pub struct Coordinator {
     /// The site epoch and the counterpart that the samples belong to.
     subject: (u64, Option<ShardId>),
     lag: Lag,
+    marks: Marks,
+    /// Since when the source has offered older settings than this standby has.
+    reverted_ms: Option<u64>,
     switch: SwitchProgress,
     /// For a foreign source: the version of the next claim, and the sample that the stream must reach first.
     candidate: Option<(u64, Sample)>,
@@ -73,6 +81,15 @@ pub struct Coordinator {
 }
 
 impl SiteStatus {
+    /// Returns the offset up to which the stream of a standby's `shard`, which ends at `end`, is too old to be lost in a
+    /// failover at the source. A shard that is no complete copy of any slot, such as a replaced site's, has no such part.
+    pub fn settled_offset(&self, topology: &Topology, shard: ShardId, end: u64) -> u64 {
+        match topology.complete_slots(shard).is_empty() {
+            true => 0,
+            false => self.settled.unwrap_or(end),
+        }
+    }
+
     /// Whether a foreign counterpart may have received slots in the part of its stream that this shard lacks.
     pub fn may_have_imported(&self) -> bool {
         self.gained_ms > self.caught_up_ms
@@ -117,12 +134,18 @@ impl Coordinator {
                     .and_then(|report| report.reaction(local.topology)),
             );
             if local.is_leader && changes.is_empty() {
-                entries = lead(local, site, sighting);
+                entries = lead(
+                    local,
+                    site,
+                    sighting,
+                    self.trusts_settings(local, site, sighting),
+                );
             }
             if local.is_acting_primary && site.peer.is_foreign() {
-                // A source that has restarted without its keys may have lost its users too.
+                // A source that has restarted without its latest keys may have lost its users too.
                 let is_trusted = sighting.sample.as_ref().is_some_and(|sample| {
-                    site.synced_slots().is_empty() || sample.is_related(local.history, local.offset)
+                    let settled = self.status.settled.unwrap_or(0).min(local.offset);
+                    site.synced_slots().is_empty() || sample.contains(local.history, settled)
                 });
                 let users = sighting.users.as_ref().filter(|_| is_trusted);
                 changes.extend(users.and_then(|lines| {
@@ -137,6 +160,22 @@ impl Coordinator {
             .clone_from(&self.switch.obstacle);
         entries.extend(changes.into_iter().map(|change| local.entry(change)));
         self.submit(entries, local.now)
+    }
+
+    /// Older settings come from a source that has returned with older files. They wait until the links would have refused it.
+    fn trusts_settings(&mut self, local: &Local<'_>, site: &Site, sighting: &Sighting) -> bool {
+        let offered = sighting.report.as_ref().and_then(|it| it.settings.as_ref());
+        let is_older = offered.is_some_and(|it| Some(it.revision) < site.copied_revision);
+        // A source that is still loading accepts no link.
+        let is_paired = local.shard().is_some_and(|it| site.pairs.contains_key(&it));
+        let since_ms = self
+            .reverted_ms
+            .filter(|_| sighting.sample.is_some() || !is_paired);
+        self.reverted_ms = is_older.then(|| since_ms.unwrap_or(local.now.ms));
+        site.pairs
+            .values()
+            .all(|it| it.state != MirrorState::Refusing)
+            && (self.reverted_ms).is_none_or(|ms| local.now.ms > ms + SETTLING_MS)
     }
 
     /// Aborts a switch that is overdue. Call it during a poll too, because that can take seconds.
@@ -168,13 +207,33 @@ impl Coordinator {
         let subject = (site.epoch, pair.map(|pair| pair.peer));
         let status = &mut self.status;
         if std::mem::replace(&mut self.subject, subject) != subject {
-            self.lag = Lag::default();
+            (self.lag, self.marks) = Default::default();
+            status.settled = None;
             self.candidate = None;
             status.caught_up_ms = None;
             status.caught_up_imports = None;
             status.sample = None;
         }
         status.error = poll.err().map(str::to_owned);
+        status.is_source_stopping = poll.is_ok_and(|sighting| sighting.is_stopping);
+        if let Some(pair) = pair.filter(|_| site.is_standby()) {
+            // The first sync may already be older than the copy's end, so the samples before it count too.
+            let is_syncing = pair.state == MirrorState::Syncing;
+            status.settled = (!is_syncing).then(|| {
+                self.marks
+                    .settled(local.now.ms, local.history, local.offset)
+            });
+            if let Ok(Sighting {
+                at_ms,
+                sample: Some(sample),
+                ..
+            }) = poll
+                && (is_syncing || sample.history.id() == local.history.id())
+            {
+                self.marks
+                    .record(*at_ms, sample.history.id(), sample.offset);
+            }
+        }
         if let Ok(sighting) = poll {
             status.contact_ms = Some(sighting.at_ms);
             status.spare_nodes = sighting.report.as_ref().map(|report| report.spare_nodes());
@@ -220,6 +279,13 @@ impl Coordinator {
     fn claim(&mut self, local: &Local<'_>, site: &Site, sighting: &Sighting) -> Option<SiteChange> {
         let sample = sighting.sample.as_ref()?;
         let is_synced = site.pairs.get(&local.shard()?)?.state == MirrorState::Synced;
+        if !is_synced
+            && local.offset > sample.offset
+            && self.marks.has_shrunk(sample.history.id(), sample.offset)
+        {
+            self.candidate = None;
+            return None;
+        }
         let complete = local.complete_slots();
         let is_needless = |sample: &Sample| is_synced && sample.slots.without(&complete).is_empty();
         self.candidate.take_if(|(_, earlier)| {
@@ -238,9 +304,11 @@ impl Coordinator {
             missing.slots.subtract(&complete);
             (sighting.claim_version, missing)
         });
-        let (version, Sample { slots, .. }) = self
-            .candidate
-            .take_if(|(_, sample)| sample.is_within(local.history, local.stored_offset))?;
+        // A source that has lost writes is within this stream too, although the link does not follow it.
+        let is_followed = sample.history.id() == local.history.id();
+        let (version, Sample { slots, .. }) = self.candidate.take_if(|(_, sample)| {
+            is_followed && sample.is_within(local.history, local.stored_offset)
+        })?;
         let slots = slots.without(&complete);
         Some(SiteChange::Claim {
             node: local.myself,
@@ -250,7 +318,7 @@ impl Coordinator {
 }
 
 /// Returns what the Raft leader proposes.
-fn lead(local: &Local<'_>, site: &Site, sighting: &Sighting) -> Vec<Change> {
+fn lead(local: &Local<'_>, site: &Site, sighting: &Sighting, copies_settings: bool) -> Vec<Change> {
     if let Some(peer) = sighting.kind.clone().filter(|_| site.epoch == 0) {
         return vec![local.entry(SiteChange::Adopt {
             epoch: 1,
@@ -287,7 +355,7 @@ fn lead(local: &Local<'_>, site: &Site, sighting: &Sighting) -> Vec<Change> {
         }
         _ => {
             changes.extend(
-                report.and_then(|report| {
+                report.filter(|_| copies_settings).and_then(|report| {
                     settings::copy_from_report(local.topology.settings(), report)
                 }),
             );

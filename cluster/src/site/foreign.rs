@@ -140,7 +140,7 @@ pub fn read_cluster(
     let peer_node = |(&id, entry): (&NodeId, &NodeEntry)| {
         let host = match entry.address.ip {
             Some(ip) => ip.to_string(),
-            None => host.to_owned(),
+            None => entry.host.as_deref().unwrap_or(host).to_owned(),
         };
         let port = entry.address.port;
         PeerNode {

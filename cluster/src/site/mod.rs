@@ -11,6 +11,7 @@ mod marker;
 mod pairing;
 mod report;
 mod settings;
+mod settled;
 mod switch;
 #[cfg(test)]
 mod tests;
@@ -19,10 +20,14 @@ pub use self::coordinator::{Coordinator, Local, SiteStatus};
 pub use self::marker::{Marker, TRIM_TAG};
 pub use self::report::{Mismatch, Position, Report, Summary};
 pub use self::settings::parse_users;
+pub use self::settled::SETTLING_MS;
 use crate::history::History;
 use crate::id::ShardId;
 use crate::slot::SlotSet;
 use crate::topology::{ExternalPrimary, PeerKind, PeerNode};
+
+/// Starts the reason of a link that the other site rejects during the handshake.
+pub const REFUSES_LINK: &str = "the other site refuses the link";
 
 /// What one poll has shown of the other site.
 #[derive(Debug, Clone, Default)]
@@ -41,6 +46,8 @@ pub struct Sighting {
     pub sentinels: Vec<ExternalPrimary>,
     /// The nodes that are in none of `shards`.
     pub idle_nodes: Vec<PeerNode>,
+    /// Whether the counterpart's primary waits for its replicas in order to shut down.
+    pub is_stopping: bool,
     /// The reply to ACL LIST.
     pub users: Option<Vec<Vec<u8>>>,
     /// The state that the counterpart's nodes were brought into before the sample was taken, or why they were not.
@@ -75,12 +82,6 @@ impl Sample {
     fn is_within(&self, history: &History, offset: u64) -> bool {
         offset >= self.offset
             && history.common_offset(offset, &self.history, self.offset) >= Some(self.offset)
-    }
-
-    fn is_related(&self, history: &History, offset: u64) -> bool {
-        history
-            .common_offset(offset, &self.history, self.offset)
-            .is_some()
     }
 
     fn contains(&self, history: &History, offset: u64) -> bool {

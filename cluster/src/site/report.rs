@@ -79,13 +79,13 @@ impl fmt::Display for Mismatch {
         f.write_str(match self {
             Mismatch::Same => "it is a node of this deployment",
             Mismatch::Mode => {
-                "only a cluster can follow a cluster, and only a group a single primary"
+                "only a cluster can follow a cluster and only a group a single primary"
             }
             Mismatch::Stranger => {
-                "it is another deployment, or has been paired again; run `almandine standby detach` here to end the old pairing"
+                "it is another deployment or has been paired again; run `almandine standby detach` here to end the old pairing"
             }
             Mismatch::Taken => "it is already paired; run `almandine standby detach` there first",
-            Mismatch::Detached => "it has ended the pairing, or has not recorded it yet",
+            Mismatch::Detached => "it has ended the pairing or has not recorded it yet",
         })
     }
 }

@@ -77,6 +77,18 @@ fn accesses_keyspace<H: Handlers>(command: &Command<H>) -> bool {
         || keys::has_keys(command)
 }
 
+/// Returns the database into which MOVE or `COPY ... DB` writes, and the position of the key there.
+pub fn destination(args: Args<'_>) -> Option<(usize, usize)> {
+    let (db_at, key_at) = if args.is(0, "move") {
+        (2, 1)
+    } else if args.is(0, "copy") {
+        ((3..args.len()).rfind(|&at| args.is(at, "db"))? + 1, 2)
+    } else {
+        return None;
+    };
+    Some((str::from_utf8(args.get(db_at)?).ok()?.parse().ok()?, key_at))
+}
+
 #[cfg(test)]
 mod tests {
     use almandine_protocol::Span;

@@ -8,6 +8,7 @@
 //!   docs.rs      synopses, COMMAND DOCS           renames.rs     `rename-command`
 //!   error.rs     error replies                    events.rs      keyspace event classes
 //!   module.rs    built-in equivalents of Redis modules
+//!   stream.rs    the requests of a replication stream
 //!   params/      parameters: types, config files, precedence
 //! ```
 //!
@@ -28,6 +29,7 @@ pub mod keys;
 mod module;
 pub mod params;
 mod renames;
+pub mod stream;
 mod value_use;
 
 pub use args::{Args, OwnedRequest};

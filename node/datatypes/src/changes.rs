@@ -6,6 +6,7 @@ use std::mem;
 
 use almandine_catalog::Args;
 use almandine_catalog::events::Class;
+use almandine_catalog::stream::{is_removal, spell_removal};
 use almandine_protocol::write_request;
 use almandine_resources::buffers::{Account, MemoryCharge};
 use almandine_storage::rdb::{self, Compression};
@@ -53,6 +54,8 @@ pub struct Changes {
     pub writes: Option<WriteBuffer>,
     /// Collected only during the export of slots.
     pub links: Option<Links>,
+    /// Whether removals get the spelling of [`spell_removal`]. A standalone node writes the same stream as Redis.
+    pub marks_removals: bool,
 }
 
 /// For each time series that a request has named, the other keys that its rules have led to.
@@ -325,8 +328,16 @@ impl Changes {
         self.total += 1;
         self.touch_unrequested(db, key);
         self.notify(db, key, class, event);
+        let command = self.removal(b"DEL");
         if let Some(writes) = &mut self.writes {
-            writes.append(db, [b"DEL".as_slice(), key].into_iter());
+            writes.append(db, [command, key].into_iter());
+        }
+    }
+
+    fn removal(&self, command: &'static [u8]) -> &'static [u8] {
+        match self.marks_removals {
+            true => spell_removal(command),
+            false => command,
         }
     }
 
@@ -335,8 +346,9 @@ impl Changes {
     pub fn unlinked(&mut self, keys: &[Vec<u8>]) {
         self.total += keys.len() as u64;
         keys.iter().for_each(|key| self.touch(0, key));
+        let name = self.removal(b"UNLINK");
         if let Some(writes) = self.writes.as_mut().filter(|_| !keys.is_empty()) {
-            let command: Vec<&[u8]> = [b"UNLINK".as_slice()]
+            let command: Vec<&[u8]> = [name]
                 .into_iter()
                 .chain(keys.iter().map(Vec::as_slice))
                 .collect();
@@ -369,6 +381,7 @@ impl Changes {
         if expired.key_deleted {
             self.notify(db, key, Class::GENERIC, "del");
         }
+        let command = self.removal(command);
         if let Some(writes) = &mut self.writes {
             let fields = expired.fields.iter().map(Vec::as_slice);
             let command: Vec<&[u8]> = [command, key].into_iter().chain(fields).collect();
@@ -505,6 +518,10 @@ impl WriteBuffer {
     fn append_request(&mut self, db: usize, args: Args<'_>) {
         self.write_prelude(db);
         match args.as_resp() {
+            _ if is_removal(args) => {
+                let name = args.at(0).to_ascii_uppercase();
+                self.write((0..args.len()).map(|at| if at == 0 { &name } else { args.at(at) }));
+            }
             Some(bytes) => self.bytes.extend_from_slice(bytes),
             None => self.write(args.from(0)),
         }

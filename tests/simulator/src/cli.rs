@@ -52,6 +52,9 @@ enum Task {
         /// Compare what the endpoint's clients see with one server
         #[arg(long, conflicts_with = "sites")]
         endpoint: bool,
+        /// Lose, restart and promote both sites in any order
+        #[arg(long, conflicts_with_all = ["sites", "endpoint"])]
+        promotions: bool,
     },
 }
 
@@ -81,10 +84,12 @@ pub(crate) fn run() -> i32 {
             count,
             sites,
             endpoint,
+            promotions,
         } => {
             let subject = match (sites, endpoint) {
                 (true, _) => Subject::TwoSites,
                 (_, true) => Subject::Endpoint,
+                _ if promotions => Subject::Promotions,
                 _ => Subject::OneSite,
             };
             trials::schedules(options, count, subject);

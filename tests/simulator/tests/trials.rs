@@ -109,6 +109,10 @@ simulations! {
         pass("schedules --sites --count 8");
     }
 
+    fn the_latest_promotion_wins_and_every_write_is_kept_or_quarantined() {
+        pass("schedules --promotions --count 12");
+    }
+
     fn a_seed_reproduces_a_run_exactly() {
         let (_, batch) = simulate("schedules --seed 10 --count 20 -v");
         let trials = Vec::from_iter(batch.lines().filter_map(|line| line.strip_prefix("ok ")));

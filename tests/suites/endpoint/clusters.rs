@@ -236,6 +236,8 @@ fn the_quarantine_file_of_a_pipeline_over_several_slots_can_be_replayed() {
             .send_raw(&std::fs::read(file.path()).expect("a file"))
             .expect("a connection");
     }
-    assert_eq!([(); 3].map(|()| primary.receive()), ["OK"; 3]);
+    let replies = std::iter::repeat_with(|| primary.receive())
+        .filter(|it| !it.contains("MULTI") && !it.contains("EXEC"));
+    assert_eq!(Vec::from_iter(replies.take(3)), ["OK"; 3]);
     client.check("EXISTS a b c", "3");
 }

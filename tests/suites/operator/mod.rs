@@ -8,7 +8,7 @@ pub(crate) mod fixture;
 mod healing;
 mod health;
 mod history;
-mod import;
+pub(crate) mod import;
 mod import_garnet;
 mod label_queries;
 mod memory;

@@ -119,7 +119,7 @@ fn a_source_that_has_lost_its_keys_deletes_no_users() {
         ServerBuilder::new(Server::newest_redis()).args(["--repl-diskless-sync-delay", "0"]);
     let source = redis.run().expect("Redis starts");
     let mut standby = Site::group(plan(), 1);
-    standby.allow_warning("history is unrelated");
+    standby.allow_warning("the source has a new replication ID");
     let order = |line| {
         assert!(
             !source.client().line(line).expect("a reply").is_error(),

@@ -7,4 +7,7 @@ mod following;
 mod foreign;
 mod forwarding;
 mod monitoring;
+mod quarantine;
+mod recordings;
 mod roles;
+mod sources;

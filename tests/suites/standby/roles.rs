@@ -3,6 +3,7 @@
 use almandine_tests::resp::Value;
 
 use super::fixture::{Site, Writer, plan};
+use crate::operator::fixture::{run, wait_for_status};
 
 fn switch_back_and_forth(mut active: Site, mut standby: Site) {
     standby.follow(&active.host_port(0));
@@ -201,5 +202,103 @@ fn a_quarantine_omits_the_deletions_of_a_migration_that_the_standby_has_missed()
     assert!(
         saved.contains("{b}unlinked") && !saved.contains("moved"),
         "{saved}"
+    );
+}
+
+#[test]
+fn a_source_that_returns_with_older_files_does_not_roll_the_standby_back() {
+    let [mut source, mut standby] = [(); 2].map(|()| Site::group(plan(), 1));
+    standby.allow_warning("the source has lost writes");
+    source.write("SET key0 0");
+    standby.follow(&source.host_port(0));
+    let size = source.aof_size(0).expect("an AOF");
+    source.write("SET key1 1");
+    standby.await_keys(2);
+    // A standby that has restarted takes all its data as settled, so the test need not wait for that.
+    source.kill_all();
+    standby.kill_all();
+    let lost = source.aof_size(0).expect("an AOF") - size;
+    assert_eq!(source.truncate_aof(0, lost).expect("a shorter AOF"), lost);
+    standby.restart_all();
+    source.restart_all();
+    standby.await_that("the refusal", || standby.field(0, "site_link") == "refused");
+    standby.await_keys(2);
+    standby.follow(&source.host_port(0));
+    assert_eq!(standby.call(0, "DBSIZE"), Value::Integer(1));
+    assert!(standby.quarantined().contains("key1"));
+}
+
+#[test]
+fn a_later_promotion_of_the_active_site_beats_an_earlier_one_of_the_standby() {
+    let [mut first, mut second] = [(); 2].map(|()| Site::group(plan(), 1));
+    first.write("SET key0 0");
+    second.follow(&first.host_port(0));
+    first.kill_all();
+    second.order(0, "CLUSTER STANDBY PROMOTE");
+    second.write("SET abandoned 1");
+    second.kill_all();
+    first.restart_all();
+    let printed = run(first.port(0), "standby promote --yes").out;
+    assert!(printed.contains("Promoted"), "{printed}");
+    first.write("SET key1 1");
+    second.restart_all();
+    second.await_role("standby");
+    second.await_sync();
+    second.await_keys(2);
+    assert!(second.quarantined().contains("abandoned"));
+}
+
+#[test]
+fn the_old_site_yields_although_the_password_of_the_link_has_changed() {
+    let login = ["--standby-user", "link", "--standby-password", "old"];
+    let [mut old, mut new] = [(); 2].map(|()| Site::group(plan().args(&login), 1));
+    for site in [&mut old, &mut new] {
+        site.allow_warning("Cannot replicate from the primary");
+        site.allow_warning("This node has a defect");
+        site.order(0, "CLUSTER SETTINGS ACL SETUSER link on >old +@all");
+    }
+    new.follow(&old.host_port(0));
+    old.kill_all();
+    new.order(0, "CLUSTER STANDBY PROMOTE");
+    new.order(0, "CLUSTER SETTINGS ACL SETUSER link >new <old");
+    new.order(0, "CONFIG SET standby-password new");
+    wait_for_status(new.port(0), |it| {
+        it.to_string().contains("may still accept writes")
+    });
+    assert_eq!(
+        new.call(0, "CLUSTER SITEEPOCH stranger 1"),
+        Value::Integer(0)
+    );
+    old.restart_all();
+    old.await_role("standby");
+    old.order(0, "CONFIG SET standby-password new");
+    old.await_sync();
+}
+
+#[test]
+fn a_switch_that_cuts_scale_short_makes_it_fail() {
+    let [old, mut new] = [(); 2].map(|()| Site::cluster(plan(), 1, 0, 1));
+    old.write("SET key0 0");
+    new.follow(&old.host_port(0));
+    old.await_all("the pairs", |node| {
+        old.field(node, "site_unpaired_shards") == "0"
+    });
+    // The frozen counterpart holds the switch up, during which the planner moves no slots.
+    let port = old.port(0);
+    new.freeze(0);
+    old.order(0, "CLUSTER STANDBY SWITCH");
+    let scale = std::thread::spawn(move || run(port, "scale --shards 2 --replicas 0"));
+    old.await_that("the layout", || {
+        scale.is_finished()
+            || old
+                .call(0, "CLUSTER LAYOUT SHOW")
+                .text()
+                .is_some_and(|it| it.contains("shards:2"))
+    });
+    new.thaw(0);
+    let output = scale.join().expect("the command ends");
+    assert!(
+        !output.succeeded() && output.err.contains("repeat the command at the active site"),
+        "{output:?}"
     );
 }

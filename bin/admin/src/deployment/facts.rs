@@ -116,6 +116,8 @@ fn defects(info: &Fields) -> Vec<Defect> {
 fn site_facts(site: Site<'_>) -> SiteFacts {
     SiteFacts {
         is_standby: site.is_standby(),
+        is_foreign: site.is_foreign(),
+        is_promoted: site.cause() == "promote",
         epoch: site.epoch,
         peer_error: site.peer_error().map(str::to_owned),
         unpaired_shards: site.unpaired_shards(),

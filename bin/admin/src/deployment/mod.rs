@@ -210,6 +210,11 @@ impl Deployment {
     /// Fails unless every slot belongs to a reachable node that acts as a primary.
     pub(crate) fn check_all_slots_served(&self) -> Result<()> {
         if let Some(site) = self.standby() {
+            ensure!(
+                site.peer_kind() == "almandine",
+                "this site is a read-only standby of {}; `almandine standby detach` makes it writable",
+                site.peer()
+            );
             bail!(
                 "this site is a read-only standby; use the active site, {}",
                 site.peer()

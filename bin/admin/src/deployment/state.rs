@@ -3,6 +3,7 @@
 pub(crate) use almandine_cluster::health::State;
 
 use super::{Deployment, Mode, Node, Role};
+use almandine_cluster::slot::SLOTS;
 
 impl Node {
     pub(crate) fn is_durable(&self) -> bool {
@@ -43,8 +44,13 @@ impl Deployment {
         let lacks_replicas = node
             .number("min_slaves_good_slaves")
             .is_some_and(|good| Some(good as usize) < node.numeric_param("min-replicas-to-write"));
+        // The primary of a standby keeps its copy until the snapshot of a full resync has arrived.
+        let serves_copy =
+            node.site_link().is_some() && node.number("site_synced_slots") == Some(SLOTS as u64);
         match node.get("shard_state").or(node.get("group_state")) {
-            _ if node.number("master_sync_in_progress") == Some(1) => State::Syncing,
+            _ if node.number("master_sync_in_progress") == Some(1) && !serves_copy => {
+                State::Syncing
+            }
             _ if node.number("loading") == Some(1) => State::Loading,
             Some("no-majority") => State::NoQuorum,
             Some("impaired") => State::Impaired,

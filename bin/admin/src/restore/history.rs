@@ -165,7 +165,9 @@ impl Stream {
                 output::word(args.at(0))
             )
         };
-        let RecordedCommand { name, module, keys } = (self.lookup)(args).with_context(unknown)?;
+        let RecordedCommand {
+            name, module, keys, ..
+        } = (self.lookup)(args).with_context(unknown)?;
         let words = Vec::from_iter(args.from(0));
         match name {
             // A point is never inside a transaction.

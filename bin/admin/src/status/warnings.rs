@@ -48,7 +48,7 @@ const NODE_RULES: &[NodeRule] = &[
     },
     NodeRule {
         message: "there are quarantined writes",
-        remedy: "Inspect them with CLUSTER QUARANTINE LIST, then apply or drop them. Nodes of one shard may hold the same writes.",
+        remedy: "Review them with `almandine quarantine list`, and then apply or drop them.",
         applies: |node| node.quarantined > Some(0),
     },
     NodeRule {

@@ -164,6 +164,36 @@ impl Site {
     }
 }
 
+impl Site {
+    /// Returns the change to another epoch that keeps the pairs.
+    fn enter(&self, epoch: u64, role: SiteRole) -> SiteChange {
+        SiteChange::Adopt {
+            epoch,
+            paired_ms: self.paired_ms,
+            role,
+            cause: SiteCause::Promote,
+            peer: self.peer.clone(),
+            pairs: self.pairs.iter().map(|(&id, it)| (id, it.peer)).collect(),
+        }
+    }
+
+    /// Returns the reaction to a peer that has told only that it is active in this epoch.
+    pub fn yield_to(&self, epoch: u64) -> Option<SiteChange> {
+        (epoch > self.epoch).then(|| self.enter(epoch, SiteRole::Standby))
+    }
+
+    /// Returns the change that raises the epoch of a promoted site to the Unix time, so that it supersedes the earlier
+    /// promotions of the other site, including those that this one has not learned of. One site takes the odd numbers.
+    pub fn date_promotion(&self, own: ClusterId, now_ms: u64) -> Option<SiteChange> {
+        let PeerKind::Almandine(peer) = self.peer else {
+            return None;
+        };
+        let epoch = now_ms.max(self.epoch.saturating_add(1));
+        let epoch = epoch.saturating_add((epoch ^ u64::from(own > peer)) & 1);
+        Some(self.enter(epoch, SiteRole::Active))
+    }
+}
+
 impl Topology {
     /// Returns an entry that takes effect only in the current site epoch.
     pub fn site_entry(&self, change: SiteChange, at_ms: u64) -> Change {

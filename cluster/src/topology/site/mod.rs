@@ -1,7 +1,7 @@
 //! The pairing of this deployment with another *site*, as the Raft log records it.
 //!
-//! Only a standby raises the site epoch to become active, and only an active site raises it to yield. Each epoch thus
-//! belongs to one of the two sites, and a site that sees a higher one takes the role that its peer has left to it.
+//! An active site raises the site epoch by one to yield, and a promotion raises it to the time. A site that sees a higher
+//! epoch takes the role that its peer has left to it.
 
 mod change;
 mod claims;

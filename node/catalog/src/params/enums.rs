@@ -205,3 +205,25 @@ impl Keywords for Supervised {
         ("no", Supervised::No),
     ];
 }
+
+/// How a replica loads a full resync (`repl-diskless-load`).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum DisklessLoad {
+    #[default]
+    Disabled,
+    OnEmptyDb,
+    SwapDb,
+    FlushBeforeLoad,
+    /// Redis's name for Valkey's `FlushBeforeLoad`.
+    FlushDb,
+}
+
+impl Keywords for DisklessLoad {
+    const KEYWORDS: &'static [(&'static str, Self)] = &[
+        ("disabled", DisklessLoad::Disabled),
+        ("on-empty-db", DisklessLoad::OnEmptyDb),
+        ("swapdb", DisklessLoad::SwapDb),
+        ("flush-before-load", DisklessLoad::FlushBeforeLoad),
+        ("flushdb", DisklessLoad::FlushDb),
+    ];
+}

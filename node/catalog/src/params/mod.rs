@@ -58,7 +58,7 @@ use almandine_storage::{Access, Thresholds};
 pub use crate::params::compound::{OutputLimit, OutputLimits, SavePoint, ShutdownOptions};
 pub use crate::params::entry::{Change, Param, Support};
 pub use crate::params::enums::{
-    Fsync, IoUring, LogFormat, LogLevel, Permission, Policy, Supervised,
+    DisklessLoad, Fsync, IoUring, LogFormat, LogLevel, Permission, Policy, Supervised,
 };
 pub use crate::params::kind::{Bytes, MemoryOrPercent};
 pub use crate::params::password::{PasswordHash, sha256_hex};

@@ -17,7 +17,9 @@ use crate::params::compound::{
     Percentiles, SavePoint, SavePoints, Seeds, ShutdownOptions, ShutdownWords,
 };
 use crate::params::entry::parameters;
-use crate::params::enums::{Fsync, IoUring, LogFormat, LogLevel, Permission, Policy, Supervised};
+use crate::params::enums::{
+    DisklessLoad, Fsync, IoUring, LogFormat, LogLevel, Permission, Policy, Supervised,
+};
 use crate::params::group_name::GroupName;
 use crate::params::kind::{
     AnyBytes, Bytes, Choice, FileName, Int, MemoryOrPercent, MemoryShare, OneOf, Text, YesNo,
@@ -304,7 +306,7 @@ parameters! {
         repl_diskless_sync: bool = "yes", YesNo, Live, Inert("snapshots are always streamed to replicas"), Free, "Stream the snapshot for a full resync without writing an RDB file first.";
         repl_diskless_sync_delay: u32 = "5", Int::new(0, I32), Live, Inert("a full resync never waits for more replicas"), Free, "Seconds to wait for more replicas before starting a diskless full resync.";
         repl_diskless_sync_max_replicas: u32 = "0", Int::new(0, I32), Live, Inert("a full resync never waits for more replicas"), Free, "Number of waiting replicas that starts a diskless full resync early. 0 always waits for the full delay.";
-        repl_diskless_load: &'static str = "disabled", Choice(&["disabled", "on-empty-db", "swapdb", "flush-before-load", "flushdb"]), Live, Works, Free, "How a replica loads a full resync. `disabled` and `on-empty-db` save and verify the snapshot before replacing existing data, and load directly if there is none. `swapdb` loads directly while keeping the old data in memory. `flush-before-load` and `flushdb` discard the old data, then load directly. They act like `disabled` on a standby's primary, and on a replica that has a complete copy of a durable shard.";
+        repl_diskless_load: DisklessLoad = "disabled", OneOf::ANY, Live, Works, Free, "How a replica loads a full resync. `disabled` and `on-empty-db` save and verify the snapshot before replacing existing data, and load directly if there is none. `swapdb` loads directly while keeping the old data in memory. `flush-before-load` and `flushdb` discard the old data, then load directly. They act like `disabled` on a standby's primary, and on a replica that has a complete copy of a durable shard.";
         repl_mptcp: bool = "no", YesNo, Startup, Inert("Multipath TCP is not supported"), Free, "Use Multipath TCP for replication links.";
         dual_channel_replication_enabled: bool = "no", YesNo, Live, Inert("the snapshot and the replication stream share one connection"), Free, "Send the snapshot for a full resync over a separate connection.";
         min_replicas_to_write | "min-slaves-to-write": u32 = "0", Int::new(0, I32), Live, Works, Rehearsed, "Reject writes unless at least this many replicas are within `min-replicas-max-lag`. 0 disables the check.";
@@ -315,6 +317,7 @@ parameters! {
         standby_user: String = "", Text::ANY, Live, Works, Rehearsed, "ACL user that this node authenticates as at the other site. Empty means the default user.";
         standby_password: Bytes = "", AnyBytes, Live, Works, Rehearsed, "Password with which this node authenticates at the other site. Empty sends no password.";
         standby_password_file: String = "", Text::ANY, Startup, Works, Rehearsed, "File that overrides `standby-password`. Changes apply without a restart.";
+        standby_sentinel_user: String = "", Text::ANY, Live, Works, Rehearsed, "ACL user that a standby authenticates as at the Sentinels of its source.";
         standby_sentinel_password: Bytes = "", AnyBytes, Live, Works, Rehearsed, "Password of the Sentinels through which a standby finds its source.";
         standby_tls: bool = "no", YesNo, Live, Works, Rehearsed, "Connect to the TLS ports of the other site.";
         standby_tls_ca_cert_file: String = "", Text::ANY, Live, Works, Rehearsed, "CAs that sign the certificates of the other site. Empty trusts those of the operating system, and checks the host name.";

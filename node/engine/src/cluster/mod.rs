@@ -26,7 +26,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
-use almandine_cluster::dataset::{Contents, Provenance};
+use almandine_cluster::dataset::{Contents, Provenance, Source};
 use almandine_cluster::duplicates::ProcessId;
 use almandine_cluster::failover::{Availability, FailoverRecord, HandoverState};
 use almandine_cluster::id::{ClusterId, NodeId, ShardId};
@@ -265,6 +265,11 @@ impl ClusterView {
     /// Identifies this node's shard. The shard's ID alone can outlast the node's membership in the cluster.
     pub fn shard_key(&self) -> Option<(ClusterId, ShardId)> {
         Some((self.topology.cluster, self.shard_id()?))
+    }
+
+    /// Returns the kind of server that this node follows when it replicates.
+    pub fn source(&self) -> Source {
+        Source::of(&self.topology, self.myself)
     }
 
     /// Returns whether this node is the primary of a shard that replicates from an external server.

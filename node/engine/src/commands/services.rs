@@ -65,6 +65,12 @@ impl<'a> Services<'a> {
         &self.0.effects
     }
 
+    /// Whether the other site has answered this node's last poll.
+    pub(crate) fn reaches_other_site(self) -> bool {
+        let status = self.0.site_status();
+        status.is_some_and(|it| it.contact_ms.is_some() && it.error.is_none())
+    }
+
     pub(crate) fn site_report(self, view: &ClusterView) -> Report {
         self.0.site_report(view)
     }

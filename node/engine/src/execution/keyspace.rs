@@ -50,7 +50,10 @@ impl Keyspace {
     pub(super) fn new(dbs: Databases, params: &Params, seed: u64) -> Self {
         Keyspace {
             dbs,
-            changes: Changes::default(),
+            changes: Changes {
+                marks_removals: params.runs_raft(),
+                ..Changes::default()
+            },
             rng: Rng::new(seed),
             thresholds: params.thresholds(),
             now_ms: 0,

@@ -119,7 +119,8 @@ impl Node {
     pub fn address_of(&self, node: NodeId) -> String {
         let view = self.cluster.as_ref().map(|it| it.cluster_view());
         let member = view.as_ref().and_then(|it| it.topology.member(node));
-        member.map_or_else(
+        // A node that has never had a peer does not know its own address.
+        member.filter(|it| it.address.ip.is_some()).map_or_else(
             || node.short().to_string(),
             |it| announced::display(&it.address),
         )

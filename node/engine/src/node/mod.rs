@@ -8,6 +8,7 @@ pub mod incidents;
 pub mod lazyfree;
 pub mod persistence;
 mod progress;
+mod quarantine;
 pub mod rehearsals;
 pub mod role;
 pub(crate) mod role_state;

@@ -1,7 +1,9 @@
 //! What this node tells the other site about itself.
 
+use std::sync::Arc;
+
 use almandine_cluster::machine::Proposal;
-use almandine_cluster::site::{Position, Report};
+use almandine_cluster::site::{Position, Report, SiteStatus};
 use almandine_cluster::topology::Change;
 use almandine_cluster::view::Verdict;
 
@@ -57,9 +59,13 @@ impl Node {
         }
     }
 
+    pub fn site_status(&self) -> Option<Arc<SiteStatus>> {
+        Some(self.cluster.as_ref()?.site.get().clone())
+    }
+
     /// Returns an upper bound on the standby's lag in this shard, if one is known.
     pub fn site_lag_ms(&self) -> Option<u64> {
-        let caught_up_ms = self.cluster.as_ref()?.site.get().caught_up_ms?;
+        let caught_up_ms = self.site_status()?.caught_up_ms?;
         Some(self.uptime_ms().saturating_sub(caught_up_ms))
     }
 

@@ -174,6 +174,29 @@ impl Journal {
         Some((history.id(), file_cursor))
     }
 
+    /// Appends up to `max` bytes from `offset`, from the backlog or else the files. `files` keeps those open for the next call.
+    ///
+    /// # Errors
+    /// Fails with `NotFound` if neither has that part of the stream any more.
+    pub fn read_kept(
+        &self,
+        files: &mut Option<FileCursor>,
+        offset: u64,
+        max: usize,
+        into: &mut Vec<u8>,
+    ) -> io::Result<()> {
+        if self.read(offset, max, into) {
+            return Ok(());
+        }
+        if files.is_none() {
+            *files = self
+                .resume_from_files(self.history().id(), offset)
+                .map(|it| it.1);
+        }
+        let files = files.as_mut().ok_or(io::ErrorKind::NotFound)?;
+        files.read(self, offset, max, into)
+    }
+
     /// Detaches `reader` from the backlog and returns a cursor, if the files cover `offset`.
     pub fn switch_to_files(&self, reader: u64, offset: u64) -> Option<FileCursor> {
         let file_cursor = self.files.file_cursor(offset)?;

@@ -3,22 +3,27 @@
 //! entire dataset is stored as an RDB snapshot. Quarantined data is never loaded automatically.
 //!
 //! ```text
-//!   mod.rs        file names, LIST, DROP and the size limit
+//!   mod.rs        file names, LIST, SHOW, DROP and the size limit
 //!   writer.rs     writes and fsyncs a file before any data is replaced
-//!   requests.rs   splits bytes into requests; SHOW
+//!   affected.rs   the keys that the commands have changed
+//!   states.rs     the states of those keys
 //! ```
 //! Files are named `NODE-REPLID-FROM-TO-TIME.resp` or `.rdb`. The fields are hex or decimal digits, so a
 //! client-supplied name cannot escape the directory.
 
-mod requests;
+mod affected;
+mod states;
 mod writer;
 
-use std::fs;
-use std::io;
+use std::fs::{self, File};
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use almandine_catalog::stream::{Next, RequestSplitter};
 use almandine_storage::disk::sync_parent;
 
+pub use self::affected::AffectedKeys;
+pub use self::states::States;
 pub use self::writer::{Outcome, PendingFile};
 use crate::journal::Id;
 
@@ -74,6 +79,7 @@ impl FileFormat {
     }
 }
 
+const READ_SIZE: usize = 256 << 10;
 /// Number of hex digits in a node ID.
 const NODE_ID_LEN: usize = 40;
 
@@ -172,14 +178,48 @@ impl Quarantine {
         Ok(files.find(|file| file.name().as_bytes() == name))
     }
 
-    /// Removes a file durably.
+    /// Returns up to `count` requests of a file, after the first `skipped`.
+    ///
+    /// # Errors
+    /// The file cannot be read.
+    pub fn requests(
+        &self,
+        saved: &QuarantineFile,
+        skipped: usize,
+        count: usize,
+    ) -> io::Result<Vec<Vec<Vec<u8>>>> {
+        let mut file = File::open(self.path(saved))?;
+        let (mut splitter, mut chunk) = (RequestSplitter::default(), vec![0; READ_SIZE]);
+        let (mut requests, mut number) = (Vec::new(), 0);
+        while requests.len() < count {
+            let length = file.read(&mut chunk)?;
+            if length == 0 {
+                break;
+            }
+            splitter.add(&chunk[..length], |args, _| {
+                number += 1;
+                if number > skipped {
+                    let words = (0..args.len()).map(|i| args.at(i).to_vec());
+                    requests.push(words.collect());
+                }
+                Ok(match requests.len() < count {
+                    true => Next::Continue,
+                    false => Next::Stop,
+                })
+            })?;
+        }
+        Ok(requests)
+    }
+
+    /// Removes a file durably, and then its states.
     ///
     /// # Errors
     /// Returns any I/O error.
     pub fn remove(&self, file: &QuarantineFile) -> io::Result<()> {
         let path = self.path(file);
         fs::remove_file(&path)?;
-        sync_parent(&path)
+        sync_parent(&path)?;
+        self.remove_orphaned_states()
     }
 
     /// Removes and returns the oldest files of one format until the rest fit in `max_bytes`, always keeping the newest.
@@ -206,14 +246,15 @@ impl Quarantine {
         {
             files.remove(index);
         }
-        let mut bytes: u64 = files.iter().map(|file| file.bytes).sum();
+        let size = |file: &QuarantineFile| file.bytes + self.states_bytes(file);
+        let mut bytes: u64 = files.iter().map(size).sum();
         let older = files.len().saturating_sub(1);
         let mut removed = Vec::new();
         for file in files.into_iter().take(older) {
             if bytes <= max_bytes {
                 break;
             }
-            bytes -= file.bytes;
+            bytes = bytes.saturating_sub(size(&file));
             self.remove(&file)?;
             removed.push(file);
         }

@@ -29,13 +29,17 @@ impl Fixture {
             offset: from,
             db: Some(0),
         };
-        let saved = self
-            .quarantine
-            .save(divergent_range, Some(checkpoint), time_ms, |at, into| {
+        let saved = self.quarantine.save(
+            divergent_range,
+            Some(checkpoint),
+            time_ms,
+            &mut AffectedKeys::new(|_| Vec::new()),
+            |at, into| {
                 let rest = &stream[(at - from) as usize..];
                 into.extend_from_slice(&rest[..rest.len().min(step)]);
                 Ok(())
-            });
+            },
+        );
         saved.expect("save suffix")
     }
 
@@ -140,10 +144,16 @@ fn starts_in_the_database_of_the_stream() {
         let stream = bytes(&format!("{before}{after}"));
         let range = divergent_range(bytes(&before).len() as u64, stream.len() as u64);
         let checkpoint = Some(Checkpoint { offset: 0, db });
-        let saved = fixture.quarantine.save(range, checkpoint, 1, |at, into| {
-            into.push(stream[at as usize]);
-            Ok(())
-        });
+        let saved = fixture.quarantine.save(
+            range,
+            checkpoint,
+            1,
+            &mut AffectedKeys::new(|_| Vec::new()),
+            |at, into| {
+                into.push(stream[at as usize]);
+                Ok(())
+            },
+        );
         match (saved, expected) {
             (Ok(Outcome::Saved(saved, 1)), Some(prefix)) => {
                 let file = fs::read(fixture.quarantine.path(&saved)).expect("read file");
@@ -159,9 +169,13 @@ fn starts_in_the_database_of_the_stream() {
 fn read_error_leaves_no_file() {
     let fixture = Fixture::new("broken");
     let lost = |_: u64, _: &mut Vec<u8>| Err(ErrorKind::NotFound.into());
-    let error = fixture
-        .quarantine
-        .save(divergent_range(1, 9), None, 1, lost);
+    let error = fixture.quarantine.save(
+        divergent_range(1, 9),
+        None,
+        1,
+        &mut AffectedKeys::new(|_| Vec::new()),
+        lost,
+    );
     assert_eq!(error.expect_err("lost").kind(), ErrorKind::NotFound);
     assert_eq!(fixture.names(), Vec::<String>::new());
 }
@@ -283,4 +297,33 @@ fn a_flush_is_saved_only_among_other_writes() {
     assert!(fixture.names().is_empty());
     let outcome = fixture.save(&format!("{flush}{STREAM}"), 0, 2, 1000);
     assert!(matches!(outcome, Outcome::Saved(_, 3)));
+}
+
+fn encode(lines: &str) -> String {
+    let words = |line: &str| {
+        let bulks = line
+            .split(' ')
+            .map(|word| format!("${};{word};", word.len()));
+        format!("*{};{}", line.split(' ').count(), bulks.collect::<String>())
+    };
+    lines.split(',').map(words).collect()
+}
+
+#[test]
+fn leaves_out_expiries_evictions_and_migrations_and_lets_stream_entries_get_new_ids() {
+    let fixture = Fixture::new("removals");
+    let removals = "dEL a,hDEL h f,uNLINK b c,DEL moved,PING ALT1";
+    assert_eq!(
+        fixture.save(&encode(removals), 100, 1, 9),
+        Outcome::NoWrites
+    );
+    let stream = encode(&format!("{removals},DEL d,XADD s MAXLEN = 5 7-0 f v"));
+    let Outcome::Saved(saved, 2) = fixture.save(&stream, 100, 1, 9) else {
+        panic!("expected two saved requests");
+    };
+    let file = fs::read_to_string(fixture.quarantine.path(&saved)).expect("read file");
+    assert_eq!(
+        file.replace("\r\n", ";"),
+        encode("DEL d,ECHO 7-0,XADD s MAXLEN = 5 * f v")
+    );
 }

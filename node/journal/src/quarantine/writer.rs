@@ -7,13 +7,14 @@ use std::io::{self, Seek, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use almandine_catalog::Args;
+use almandine_catalog::stream::{Next, RequestSplitter, entry_id_position, is_removal};
+use almandine_catalog::{Args, OwnedRequest};
 use almandine_cluster::site::TRIM_TAG;
+use almandine_protocol::write_request;
 use almandine_storage::aof::RequestEncoder;
 use almandine_storage::disk::{Disk, RealDisk, sync_parent};
 
-use super::requests::{Next, RequestSplitter};
-use super::{DivergentRange, FileFormat, Quarantine, QuarantineFile};
+use super::{AffectedKeys, DivergentRange, FileFormat, Quarantine, QuarantineFile};
 use crate::journal::Checkpoint;
 
 /// The result of quarantining a divergent range.
@@ -41,13 +42,14 @@ impl Quarantine {
         divergent_range: DivergentRange,
         checkpoint: Option<Checkpoint>,
         time_ms: u64,
+        keys: &mut AffectedKeys,
         read: impl FnMut(u64, &mut Vec<u8>) -> io::Result<()>,
     ) -> io::Result<Outcome> {
         if let Some(saved) = self.find_range(&divergent_range)? {
             return Ok(Outcome::AlreadySaved(saved));
         }
         let mut pending = self.create()?;
-        let requests = pending.fill(&divergent_range, checkpoint, read)?;
+        let requests = pending.fill(&divergent_range, checkpoint, keys, read)?;
         if requests == 0 {
             return Ok(Outcome::NoWrites);
         }
@@ -89,7 +91,7 @@ impl Quarantine {
                 fs::remove_file(entry.path())?;
             }
         }
-        Ok(())
+        self.remove_orphaned_states()
     }
 
     /// Fsyncs a complete file and renames it to its final name.
@@ -103,7 +105,6 @@ impl Quarantine {
         format: FileFormat,
         time_ms: u64,
     ) -> io::Result<QuarantineFile> {
-        almandine_platform::fs::sync_all(&pending.file)?;
         let saved = QuarantineFile {
             divergent_range,
             format,
@@ -111,7 +112,7 @@ impl Quarantine {
             bytes: pending.file.metadata()?.len(),
         };
         let path = self.path(&saved);
-        almandine_platform::fs::rename(&pending.path, &path)?;
+        pending.install(&path)?;
         sync_parent(&path)?;
         Ok(saved)
     }
@@ -143,13 +144,19 @@ impl PendingFile {
         self.file.write_all(bytes)
     }
 
+    pub(super) fn install(self, path: &Path) -> io::Result<()> {
+        almandine_platform::fs::sync_all(&self.file)?;
+        almandine_platform::fs::rename(&self.path, path)
+    }
+
     fn remove_last(&mut self, length: usize) -> io::Result<()> {
         self.file.seek_relative(-(length as i64))?;
         let end = self.file.stream_position()?;
         self.file.set_len(end)
     }
 
-    fn select(&mut self, db: usize) -> io::Result<()> {
+    fn select(&mut self, db: usize, keys: &mut AffectedKeys) -> io::Result<()> {
+        keys.select(db);
         let mut request = Vec::new();
         // The connection that replays the file starts in database 0.
         if db > 0 {
@@ -158,19 +165,20 @@ impl PendingFile {
         self.write(&request)
     }
 
-    /// Copies the range without its keepalives and returns the number of write requests. A range with only FLUSHALL
+    /// Copies the range without keepalives and the node's own removals, and returns the number of write requests. A range with only FLUSHALL
     /// counts as empty: a spare runs that to clean up after itself, and replaying it would empty a shard.
     fn fill(
         &mut self,
         divergent_range: &DivergentRange,
         checkpoint: Option<Checkpoint>,
+        keys: &mut AffectedKeys,
         mut read: impl FnMut(u64, &mut Vec<u8>) -> io::Result<()>,
     ) -> io::Result<u64> {
         let (mut requests, mut flushes, mut has_database) = (0, 0, false);
         let (mut splitter, mut chunk) = (RequestSplitter::default(), Vec::new());
         let mut transaction = Transaction::default();
-        // The length of the previous request, if it is a deletion that ends the file.
-        let mut last_written = None;
+        // The previous request and its length, if it is a deletion that ends the file.
+        let mut last_written: Option<(OwnedRequest, usize)> = None;
         let (mut at, mut is_parseable) = (divergent_range.from, true);
         while at < divergent_range.to {
             chunk.clear();
@@ -184,23 +192,35 @@ impl PendingFile {
             }
             let result = splitter.add(&chunk, |args, raw| {
                 let is_any = |words: &[&str]| words.iter().any(|word| args.is(0, word));
-                if let Some(length) = last_written.take()
+                if let Some((deletion, length)) = last_written.take()
                     && args.is(0, "ping")
                     && args.get(1) == Some(TRIM_TAG)
                 {
                     self.remove_last(length)?;
+                    keys.note_removal(deletion.args().from(1));
                     requests -= 1;
+                } else if is_removal(args) {
+                    let count = if is_any(&["del", "unlink"]) {
+                        usize::MAX
+                    } else {
+                        1
+                    };
+                    keys.note_removal(args.from(1).take(count));
                 } else if is_any(&["ping", "replconf", "script"]) {
                     transaction.has_receipt |= args.is(0, "ping") && args.len() == 2;
                 } else {
                     if !std::mem::replace(&mut has_database, true) && !args.is(0, "select") {
-                        self.select(database_at(divergent_range.from, checkpoint, &mut read)?)?;
+                        self.select(
+                            database_at(divergent_range.from, checkpoint, &mut read)?,
+                            keys,
+                        )?;
                     }
                     requests += u64::from(!is_any(&["select", "multi", "exec"]));
                     flushes += u64::from(args.is(0, "flushall"));
-                    transaction.copy(args, raw, self)?;
+                    keys.note_write(args);
+                    transaction.copy(args, with_new_id(args).as_deref().unwrap_or(raw), self)?;
                     last_written = (is_any(&["del", "unlink"]) && transaction.bytes.is_empty())
-                        .then_some(raw.len());
+                        .then(|| (OwnedRequest::copy(args), raw.len()));
                 }
                 Ok(Next::Continue)
             });
@@ -220,26 +240,47 @@ impl PendingFile {
     }
 }
 
+/// Lets an XADD choose a new ID, because the stream may have later entries by now. An ECHO before it keeps the old one.
+fn with_new_id(args: Args<'_>) -> Option<Vec<u8>> {
+    let (at, mut requests) = (entry_id_position(args)?, Vec::new());
+    write_request([b"ECHO", args.at(at)].into_iter(), &mut requests);
+    let words = (0..args.len()).map(|i| if i == at { b"*" } else { args.at(i) });
+    write_request(words, &mut requests);
+    Some(requests)
+}
+
 /// Holds a transaction back until its end. One with a receipt is a batch of the endpoint, whose keys can span slots, so
-/// a cluster could not replay it with its MULTI and EXEC.
+/// a cluster could not replay it with its MULTI and EXEC. They are only echoed.
 #[derive(Default)]
 struct Transaction {
     /// Empty outside a transaction.
     bytes: Vec<u8>,
     multi_length: usize,
     has_receipt: bool,
+    requests: usize,
 }
 
 impl Transaction {
     fn copy(&mut self, args: Args<'_>, raw: &[u8], file: &mut PendingFile) -> io::Result<()> {
         if args.is(0, "multi") {
             self.flush(file)?;
-            (self.multi_length, self.has_receipt) = (raw.len(), false);
+            (self.multi_length, self.has_receipt, self.requests) = (raw.len(), false, 0);
         } else if self.bytes.is_empty() {
             return file.write(raw);
         } else if args.is(0, "exec") && self.has_receipt {
-            self.bytes.drain(..self.multi_length);
+            let [begin, end] = match self.requests {
+                ..2 => [&b""[..]; 2],
+                _ => [
+                    &b"*2\r\n$4\r\nECHO\r\n$5\r\nMULTI\r\n"[..],
+                    b"*2\r\n$4\r\nECHO\r\n$4\r\nEXEC\r\n",
+                ],
+            };
+            self.bytes
+                .splice(..self.multi_length, begin.iter().copied());
+            self.bytes.extend(end);
             return self.flush(file);
+        } else {
+            self.requests += 1;
         }
         self.bytes.extend_from_slice(raw);
         match args.is(0, "exec") {

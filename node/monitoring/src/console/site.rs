@@ -2,7 +2,7 @@
 
 use almandine_cluster::health::{LinkFacts, SiteFacts, SiteLink};
 use almandine_cluster::slot::SLOTS;
-use almandine_cluster::topology::{SiteRole, SwitchStage};
+use almandine_cluster::topology::{SiteCause, SiteRole, SwitchStage};
 use almandine_engine::report::NodeReport;
 use serde::{Deserialize, Serialize};
 
@@ -81,6 +81,8 @@ pub(super) fn facts(report: &NodeReport) -> Option<SiteFacts> {
     let peer = site.peer.as_ref()?;
     Some(SiteFacts {
         is_standby: site.role == SiteRole::Standby,
+        is_foreign: !matches!(peer.kind, "almandine" | "unknown"),
+        is_promoted: site.cause == SiteCause::Promote,
         epoch: site.epoch,
         peer_error: peer.error.clone(),
         unpaired_shards: peer.unpaired_shards,

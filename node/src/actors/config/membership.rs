@@ -277,7 +277,9 @@ fn initialize(params: &Params, seed: u64) -> Result<(Machine, Vec<Effect>), Stri
             "{} belongs to a data node: a witness needs a separate directory",
             file.display()
         )),
-        Some(conf) => {
+        Some(mut conf) => {
+            super::names::resolve_entries(&mut conf)
+                .map_err(|reason| format!("{}: {reason}", file.display()))?;
             Machine::adopt(conf, options).map_err(|reason| format!("{}: {reason}", file.display()))
         }
         None => Ok(Machine::create(options)),

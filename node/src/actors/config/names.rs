@@ -1,14 +1,16 @@
-//! Resolves the host names in `cluster-announce-ip` and CLUSTER MEET, without blocking heartbeats.
+//! Resolves the host names in `cluster-announce-ip` and CLUSTER MEET, without blocking heartbeats, and those in the
+//! `nodes.conf` of Redis.
 
 use std::io;
-use std::net::IpAddr;
-use std::time::Duration;
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::time::{Duration, Instant};
 
 use actix::{ActorFutureExt, AsyncContext, Context, WrapFuture};
 
+use almandine_cluster::nodes_conf::NodesConf;
 use almandine_engine::cluster::change::ClusterChange;
 use almandine_engine::node::effects::ClusterRequest;
-use tracing::warn;
+use tracing::{info, warn};
 
 use super::ConfigActor;
 use super::messages::ChangeCluster;
@@ -16,14 +18,47 @@ use super::messages::ChangeCluster;
 /// Interval between lookups of the announced name, whose address can change.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Resolves a host name, preferring non-loopback addresses and then IPv4.
-async fn resolve(name: String) -> io::Result<IpAddr> {
-    let found = tokio::net::lookup_host((name, 0))
-        .await?
-        .map(|address| address.ip());
-    found
-        .min_by_key(|ip| (ip.is_loopback(), ip.is_ipv6(), *ip))
+/// The name of a container resolves only once that has started.
+const ADOPTION_TIMEOUT: Duration = Duration::from_secs(120);
+const ADOPTION_RETRY: Duration = Duration::from_secs(1);
+
+/// Prefers non-loopback addresses and then IPv4.
+fn choose(found: impl Iterator<Item = SocketAddr>) -> io::Result<IpAddr> {
+    let ips = found.map(|address| address.ip());
+    ips.min_by_key(|ip| (ip.is_loopback(), ip.is_ipv6(), *ip))
         .ok_or_else(|| io::ErrorKind::NotFound.into())
+}
+
+async fn resolve(name: String) -> io::Result<IpAddr> {
+    choose(tokio::net::lookup_host((name, 0)).await?)
+}
+
+/// Gives an address to each node that has announced a name. This blocks, so it runs before the node serves.
+pub(super) fn resolve_entries(conf: &mut NodesConf) -> Result<(), String> {
+    let began = Instant::now();
+    for (id, entry) in &mut conf.nodes {
+        let Some(name) = entry.host.take() else {
+            continue;
+        };
+        let is_needed = *id != conf.myself && !entry.is_failed;
+        entry.address.ip = loop {
+            match (name.as_str(), 0).to_socket_addrs().and_then(choose) {
+                Ok(ip) if !is_needed && ip.is_loopback() && name != "localhost" => break None,
+                Ok(ip) => break Some(ip),
+                Err(_) if !is_needed => break None,
+                Err(error) if began.elapsed() > ADOPTION_TIMEOUT => {
+                    return Err(format!(
+                        "cannot resolve {name}, the address of node {id}: {error}"
+                    ));
+                }
+                Err(error) => {
+                    info!(name, %error, "Waiting for the name of a node in nodes.conf to resolve")
+                }
+            }
+            std::thread::sleep(ADOPTION_RETRY);
+        };
+    }
+    Ok(())
 }
 
 impl ConfigActor {

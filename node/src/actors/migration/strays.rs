@@ -108,12 +108,7 @@ async fn quarantine(transfers: &Transfers, view: &ClusterView) -> io::Result<()>
     if let Some(file) = file {
         let (journal, node) = (&transfers.node.journal, transfers.node.clone());
         let offset = journal.offset();
-        let range = DivergentRange {
-            node: view.myself.to_hex(),
-            replid: journal.history().id(),
-            from: offset,
-            to: offset,
-        };
+        let range = node.divergent_range(journal.history().id(), offset, offset);
         spawn_blocking(move || commit(&node, file, range)).await??;
     }
     // This fails only during a shutdown.
@@ -130,12 +125,5 @@ fn commit(node: &Node, file: PendingFile, range: DivergentRange) -> io::Result<(
         bytes = saved.bytes,
         "Quarantined keys that this node had in slots of other shards"
     );
-    for removed in quarantine.shrink(format, node.params().quarantine_max_bytes)? {
-        warn!(
-            file = removed.name(),
-            bytes = removed.bytes,
-            "Removed a quarantine file to stay within quarantine-max-bytes"
-        );
-    }
-    Ok(())
+    node.shrink_quarantine(format)
 }

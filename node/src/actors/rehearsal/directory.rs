@@ -5,6 +5,7 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
+use almandine_catalog::params::DisklessLoad;
 use almandine_cluster::defect::{Defect, DefectKind};
 use almandine_cluster::health::{DiskUsage, DiskVitals};
 use almandine_engine::node::Node;
@@ -87,9 +88,9 @@ fn account(node: &Node, usage: DiskUsage) -> DiskVitals {
     let stores_resyncs = view.is_some_and(|view| {
         let has_peers = view.topology.members().len() > 1 || view.topology.site().is_some();
         let needs_file = match params.repl_diskless_load {
-            "swapdb" => params.has_tier(),
-            "flush-before-load" | "flushdb" => view.in_sync_count.is_some(),
-            _ => true,
+            DisklessLoad::SwapDb => params.has_tier(),
+            DisklessLoad::FlushBeforeLoad | DisklessLoad::FlushDb => view.in_sync_count.is_some(),
+            DisklessLoad::Disabled | DisklessLoad::OnEmptyDb => true,
         };
         has_peers && needs_file && !params.witness
     });

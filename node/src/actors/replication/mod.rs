@@ -16,6 +16,7 @@
 
 mod compression;
 mod disk;
+mod key_states;
 pub mod messages;
 mod migrate_command;
 mod mismatch_file;

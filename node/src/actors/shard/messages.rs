@@ -19,6 +19,7 @@ use almandine_engine::node::role::RoleMessage;
 use almandine_engine::replication::Incompatibility;
 use almandine_engine::report::diagnosis::Diagnosis;
 use almandine_engine::report::{CommandThreadReport, Detail};
+pub use almandine_link::attempt::Preserved;
 use almandine_protocol::Batch;
 use almandine_storage::tier::Unreadable;
 
@@ -116,14 +117,6 @@ pub struct AcceptData;
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "bool")]
 pub struct HasData;
-
-/// Proof that discarding the node's data loses no write up to this offset: the primary has each one, or it has been
-/// copied to the `quarantine/` directory.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Preserved {
-    /// The replication offset at the time of the check.
-    pub offset: u64,
-}
 
 /// Releases the requests that were waiting for the node's initial role. Sent once by `ConfigActor`.
 #[derive(Debug, Clone, Copy, Message)]

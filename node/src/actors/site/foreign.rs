@@ -90,7 +90,9 @@ pub(super) async fn read_server(
         });
         (info, slots, Some(imports))
     } else {
-        (text(client.call(INFO).await?)?, SlotSet::full(), None)
+        let [server, info] = client.pipeline([&[b"INFO", b"server"], INFO]).await?;
+        sighting.is_stopping |= text(server)?.contains("shutdown_in_milliseconds:");
+        (text(info)?, SlotSet::full(), None)
     };
     let position = foreign::position(|name| info_field(&info, name));
     if site.peer == PeerKind::Server {

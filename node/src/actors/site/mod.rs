@@ -23,7 +23,7 @@ use almandine_engine::cluster::{Cluster, ClusterView};
 use almandine_engine::execution::Engine;
 use almandine_engine::node::Node;
 use almandine_engine::node::effects::Effect;
-use almandine_engine::process::moment::steady_ms;
+use almandine_engine::process::moment::{now_ms, steady_ms};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tracing::{info, warn};
@@ -164,6 +164,11 @@ impl Pairing<'_> {
             never = tend_switch(self.node, self.cluster, &self.engine, &mut self.coordinator), if is_switching => match never {},
             poll = self.poller.poll(&view, site) => poll,
         };
+        let epoch = self.poller.ask_epoch(&view, site).await;
+        if let Some(change) = epoch.and_then(|epoch| site.yield_to(epoch)) {
+            pause_if_active(self.node);
+            (self.node).propose(view.topology.site_entry(change, now_ms().unsigned_abs()));
+        }
         if is_acting && site.peer.is_foreign() && lacks_slots(&view, &poll) {
             self.node.request_fsync();
         }

@@ -16,7 +16,7 @@ use tracing::warn;
 
 use super::foreign::{self, Duty};
 use crate::actors::handshake::Handshakes;
-use crate::actors::site_link::{self, Client, accept};
+use crate::actors::site_link::{self, Client, LOGIN_ADVICE, accept};
 
 /// The limit for connecting, and again for a reply.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -39,6 +39,8 @@ pub(super) struct Poller<'a> {
     fence: Option<Result<Fence, String>>,
     /// The nodes that this result covers. One that had failed then may return with its fence.
     fenced: Vec<PeerNode>,
+    /// The node that has last rejected this one's login.
+    denied_by: Option<ExternalPrimary>,
 }
 
 pub(super) fn mismatch(reason: Mismatch) -> io::Error {
@@ -57,6 +59,7 @@ impl<'a> Poller<'a> {
             idle_nodes: Vec::new(),
             fence: None,
             fenced: Vec::new(),
+            denied_by: None,
         }
     }
 
@@ -116,15 +119,7 @@ impl<'a> Poller<'a> {
         let node = self.node;
         let params = node.params();
         if let (PeerKind::Sentinel(name), Duty::Other) = (&site.peer, duty) {
-            let login: &[&[u8]] = match params.standby_sentinel_password.as_bytes() {
-                b"" => &[],
-                password => &[b"AUTH", password],
-            };
-            let read = async |client: &mut Client| match node.mode().is_cluster() {
-                true => Err(mismatch(Mismatch::Mode)),
-                false => foreign::read_sentinel(client, name, sighting).await,
-            };
-            return self.exchange(to, login, TIMEOUT, read).await;
+            return self.ask_sentinel(to, name, sighting).await;
         }
         // Each node of Redis has its own users. Those of the first slot's owner count, and are copied before that slot.
         let has_first = |slots: &SlotSet| Slot::all().take(1).all(|first| slots.contains(first));
@@ -153,7 +148,7 @@ impl<'a> Poller<'a> {
             let [reply] = client
                 .pipeline([&[b"CLUSTER", b"SITELINK", b"REPORT", &own]])
                 .await?;
-            if site.peer == PeerKind::Unknown && is_unknown_command(&reply) {
+            if site.peer == PeerKind::Unknown && is_foreign_reply(client, &reply).await {
                 sighting.kind = Some(foreign::identify(client, node.mode().is_cluster()).await?);
                 return Ok(());
             }
@@ -174,6 +169,40 @@ impl<'a> Poller<'a> {
         };
         self.exchange(to, &site_link::login(&params), limit, read)
             .await
+    }
+
+    async fn ask_sentinel(
+        &mut self,
+        to: &ExternalPrimary,
+        name: &str,
+        sighting: &mut Sighting,
+    ) -> Result<(), String> {
+        let (node, params) = (self.node, self.node.params());
+        let login = site_link::auth(
+            params.standby_sentinel_user.as_bytes(),
+            params.standby_sentinel_password.as_bytes(),
+        );
+        let read = async |client: &mut Client| match node.mode().is_cluster() {
+            true => Err(mismatch(Mismatch::Mode)),
+            false => foreign::read_sentinel(client, name, sighting).await,
+        };
+        let advice = "(check standby-sentinel-user and standby-sentinel-password)";
+        let result = self.exchange(to, &login, TIMEOUT, read).await;
+        result.map_err(|error| error.replace(LOGIN_ADVICE, advice))
+    }
+
+    /// Returns the epoch of an active site that has just rejected this node's login. The password may have changed
+    /// there after a promotion.
+    pub(super) async fn ask_epoch(&mut self, view: &ClusterView, site: &Site) -> Option<u64> {
+        let to = self.denied_by.take().filter(|_| !site.is_standby())?;
+        let (cluster, paired) = (view.topology.cluster.to_hex(), site.paired_ms.to_string());
+        let request = ["CLUSTER", "SITEEPOCH", &cluster, &paired].map(str::as_bytes);
+        let ask = async {
+            let mut client = Client::open(self.node, self.handshakes, &to, &[]).await?;
+            client.call(&request).await
+        };
+        let reply = timeout(TIMEOUT, ask).await.ok()?.ok()?;
+        reply.integer()?.try_into().ok()
     }
 
     /// Brings the counterpart's nodes, and those that could receive its slots, into the state that the switch needs.
@@ -248,17 +277,27 @@ impl<'a> Poller<'a> {
             self.used.insert(to.clone(), client);
             Ok(())
         };
-        attempt
-            .await
-            .map_err(|error: io::Error| format!("{to}: {error}"))
+        let result: io::Result<()> = attempt.await;
+        result.map_err(|error| {
+            if error.kind() == io::ErrorKind::PermissionDenied {
+                self.denied_by = Some(to.clone());
+            }
+            format!("{to}: {error}")
+        })
     }
 }
 
-fn is_unknown_command(reply: &Value) -> bool {
+/// Whether the reply to CLUSTER SITELINK comes from another product. Redis 6 checks the permission first.
+async fn is_foreign_reply(client: &mut Client, reply: &Value) -> bool {
     let text = reply
         .text()
         .filter(|_| reply.is_error())
         .unwrap_or_default()
         .to_lowercase();
+    if text.starts_with("noperm") {
+        let info = client.call(&[b"INFO", b"server"]).await.ok();
+        return (info.and_then(|it| it.text()))
+            .is_some_and(|it| !it.contains("almandine_version:"));
+    }
     text.starts_with("err unknown") || text.contains("cluster support disabled")
 }

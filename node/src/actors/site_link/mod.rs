@@ -18,6 +18,7 @@ use super::stream::Stream;
 /// The largest replies are the cluster-wide settings and the nodes of a large cluster.
 const REPLIES_MAX: usize = 16 << 20;
 const READ_SIZE: usize = 4096;
+pub(super) const LOGIN_ADVICE: &str = "(check standby-user and standby-password)";
 /// The limit for opening a connection that carries the requests of clients.
 pub(super) const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -51,10 +52,14 @@ pub(super) async fn secure(
 
 /// Returns the AUTH request for a data port, or no words if there is no password.
 pub(super) fn login(params: &Params) -> Vec<&[u8]> {
-    match (
+    auth(
         params.standby_user.as_bytes(),
         params.standby_password.as_bytes(),
-    ) {
+    )
+}
+
+pub(super) fn auth<'a>(user: &'a [u8], password: &'a [u8]) -> Vec<&'a [u8]> {
+    match (user, password) {
         (_, b"") => Vec::new(),
         (b"", password) => vec![b"AUTH", password],
         (user, password) => vec![b"AUTH", user, password],
@@ -67,12 +72,14 @@ pub(super) fn accept(reply: Value) -> io::Result<Value> {
         return Ok(reply);
     };
     let text = text.escape_ascii().to_string().replace("\\'", "'");
-    Err(io::Error::other(match text.split(' ').next() {
-        Some("NOAUTH" | "WRONGPASS" | "NOPERM") => {
-            format!("{text} (check standby-user and standby-password)")
-        }
-        _ => text,
-    }))
+    let denials = ["NOAUTH ", "WRONGPASS ", "NOPERM ", "ERR AUTH "];
+    Err(match denials.iter().any(|it| text.starts_with(it)) {
+        true => io::Error::new(
+            io::ErrorKind::PermissionDenied,
+            format!("{text} {LOGIN_ADVICE}"),
+        ),
+        false => io::Error::other(text),
+    })
 }
 
 /// A connection for requests. It is unusable after an error or a cancelled call.

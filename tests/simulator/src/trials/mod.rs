@@ -178,7 +178,19 @@ fn crash_at_each_step(mut trial: Trial, operation: &Operation, trigger: Trigger)
 pub(crate) enum Subject {
     OneSite,
     TwoSites,
+    Promotions,
     Endpoint,
+}
+
+impl Subject {
+    fn flag(self) -> &'static str {
+        match self {
+            Subject::OneSite => "",
+            Subject::TwoSites => " --sites",
+            Subject::Promotions => " --promotions",
+            Subject::Endpoint => " --endpoint",
+        }
+    }
 }
 
 pub(crate) fn schedules(options: Options, count: u64, subject: Subject) {
@@ -188,17 +200,14 @@ pub(crate) fn schedules(options: Options, count: u64, subject: Subject) {
     while first < end {
         let seed = first / SCHEDULES_PER_DEPLOYMENT;
         let seeds = first..end.min((seed + 1).saturating_mul(SCHEDULES_PER_DEPLOYMENT));
-        let flag = match subject {
-            Subject::OneSite => "",
-            Subject::TwoSites => " --sites",
-            Subject::Endpoint => " --endpoint",
-        };
-        let name = format!("schedules{flag} --seed {first}");
+        let name = format!("schedules{} --seed {first}", subject.flag());
         first = seeds.end;
         let options = Options { seed, ..options };
         simulate(&mut children, options, name, move || match subject {
             Subject::OneSite => schedule::run_all(options, seeds),
-            Subject::TwoSites => sites::schedule::run_all(options, seeds),
+            Subject::TwoSites | Subject::Promotions => {
+                sites::schedule::run_all(options, seeds, subject)
+            }
             Subject::Endpoint => one_server::run_all(options, seeds),
         });
     }

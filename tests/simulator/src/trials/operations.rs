@@ -411,7 +411,7 @@ fn promote(trial: &mut Trial) -> Done {
     trial.settle()
 }
 
-fn run_tool(trial: &mut Trial, args: &[&str], port: u16) -> Done {
+pub(super) fn run_tool(trial: &mut Trial, args: &[&str], port: u16) -> Done {
     trial.tool.args.clear();
     trial.tool.add_args(args);
     trial.tool.add_args(&["--node", &port.to_string()]);

@@ -2,13 +2,14 @@
 
 use std::time::{Duration, Instant};
 
+use almandine_cluster::site::REFUSES_LINK;
 use almandine_cluster::slot::SLOTS;
 use almandine_cluster::topology::{ExternalPrimary, Site};
 use anyhow::{Result, bail, ensure};
 
-use super::{Progress, end_pairing, is_following, link_problems, start};
+use super::{Progress, end_pairing, is_following, link_problems, start, wait_until_writable};
 use crate::client::Endpoint;
-use crate::deployment::{Deployment, Role, State};
+use crate::deployment::{Deployment, Node, Role, State};
 use crate::members::operation::{CommonFlags, Operation};
 use crate::output::{self, Unit, count, list};
 
@@ -81,7 +82,7 @@ pub(super) fn run(flags: &Flags) -> Result<()> {
     }
     if !refusing.is_empty() {
         output::line(format_args!(
-            "  Quarantine and replace the data of {refusing}, which the source lacks. To keep it, run `almandine standby promote` instead."
+            "  Quarantine and replace the data of {refusing}, which the source does not continue. To keep it, run `almandine standby promote` instead."
         ));
     }
     if flags.common.stops_after_plan() {
@@ -154,7 +155,7 @@ fn wait_for_contact(operation: &mut Operation) -> Result<()> {
             site.epoch > 0
         })
     })?;
-    let advice = "Check --from, the network, and the standby-* parameters of the nodes";
+    let advice = "Check --from, the network, and the standby-* parameters of the nodes. For Sentinels, add --sentinel";
     match failure {
         None => Ok(()),
         Some((0, error)) => {
@@ -169,6 +170,7 @@ fn wait_for_contact(operation: &mut Operation) -> Result<()> {
 
 fn wait_for_copy(operation: &mut Operation) -> Result<()> {
     let mut progress = Progress::new(output::progress("Syncing", SLOTS as u64, Unit::Slots));
+    let (mut last_accepted, mut refusal) = (Instant::now(), None);
     operation.poll("the standby to sync", |deployment| {
         let Some(site) = deployment.standby() else {
             bail!("another client has promoted or detached this site");
@@ -183,6 +185,28 @@ fn wait_for_copy(operation: &mut Operation) -> Result<()> {
             .bar
             .set_position((SLOTS - site.missing_slots()) as u64);
         progress.report(link_problems(site));
-        Ok(is_following(site))
-    })
+        // A node reports its last failure until the link is up.
+        let idle = site
+            .shards()
+            .filter(|it| it.get("master_sync_in_progress") != Some("1"));
+        let mut problems = idle.filter_map(Node::site_link_problem);
+        refusal = problems
+            .find(|it| it.starts_with(REFUSES_LINK))
+            .map(str::to_owned);
+        if refusal.is_none() {
+            last_accepted = Instant::now();
+        }
+        Ok(is_following(site) || last_accepted.elapsed() > CONTACT_TIME)
+    })?;
+    drop(progress);
+    let (Some(refusal), Some(site)) = (refusal, operation.deployment.standby()) else {
+        return Ok(());
+    };
+    let advice = "Allow PSYNC and REPLCONF at the source, or copy its keys with `almandine import`";
+    if site.is_foreign() && site.missing_slots() == SLOTS && operation.deployment.keys() == 0 {
+        end_pairing(operation)?;
+        wait_until_writable(operation)?;
+        bail!("cannot follow the source: {refusal}\n{advice}. This deployment is not a standby.");
+    }
+    bail!("cannot follow the source: {refusal}\nThe standby keeps trying.")
 }

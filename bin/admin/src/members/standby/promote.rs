@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 
 use super::{paired, require_fit, start, wait_until_writable};
 use crate::deployment::{Deployment, Node, Site};
-use crate::members::operation::CommonFlags;
+use crate::members::operation::{CommonFlags, Operation};
 use crate::output::{self, count, seconds};
 
 #[derive(Debug, clap::Args)]
@@ -21,13 +21,9 @@ pub struct Flags {
 
 pub(super) fn run(flags: &Flags) -> Result<()> {
     let mut operation = start(&flags.common)?;
-    if operation
-        .deployment
-        .last_site()
-        .is_some_and(|site| !site.is_standby())
-    {
-        output::line("Nothing to do: this site is not a standby.");
-        return Ok(());
+    let site = operation.deployment.last_site();
+    if site.is_some_and(|site| !site.is_standby()) {
+        return promote_active(flags, operation);
     }
     operation.rehearse();
     let deployment = &operation.deployment;
@@ -67,8 +63,53 @@ pub(super) fn run(flags: &Flags) -> Result<()> {
     }
     let mut request = vec!["CLUSTER", "STANDBY", "PROMOTE"];
     request.extend(flags.force.then_some("FORCE"));
+    let undated = site.epoch + 1;
     operation.commit_unless(&request, |it| it.standby().is_none())?;
+    // A node can die between the promotion and the entry that gives it its time. A repeat adds that entry.
+    let site = operation.deployment.site();
+    if site.is_some_and(|it| it.epoch == undated && it.peer_error().is_some())
+        && let Err(error) = operation.commit_once(&request)
+    {
+        output::notice(format_args!(
+            "warning: this promotion may not overrule an earlier one at the other site: {error:#}"
+        ));
+    }
     wait_until_writable(&mut operation)?;
+    output::line("Promoted: this site accepts writes.");
+    if operation.deployment.site().is_some() {
+        output::line(
+            "Once the other site has returned, review its lost writes with `almandine quarantine list`.",
+        );
+    }
+    Ok(())
+}
+
+/// The other site may have been promoted while this one was down. It would then replace this one when it returns.
+fn promote_active(flags: &Flags, mut operation: Operation) -> Result<()> {
+    operation.wait_for("a poll of the other site", |deployment| {
+        Ok(deployment
+            .site()
+            .is_none_or(|site| site.peer_error().is_some() || site.silence_ms().is_some()))
+    })?;
+    let site = operation.deployment.site();
+    ensure!(
+        site.is_none_or(|site| !site.is_standby()),
+        "this site has just become the standby; see `almandine status`"
+    );
+    if site.is_none_or(|site| site.peer_error().is_none()) {
+        output::line("Nothing to do: this site is not a standby.");
+        return Ok(());
+    }
+    output::line(
+        "Plan: keep this site active, even if the unreachable one has been promoted. When the sites meet again, the other one quarantines the writes that are missing here, and follows.",
+    );
+    if flags.common.stops_after_plan() {
+        return Ok(());
+    }
+    if !flags.yes {
+        output::confirm("Promote this site?")?;
+    }
+    operation.commit(&["CLUSTER", "STANDBY", "PROMOTE"])?;
     output::line("Promoted: this site accepts writes.");
     Ok(())
 }

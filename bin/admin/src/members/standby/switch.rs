@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use almandine_cluster::defect::DefectKind;
+use almandine_cluster::health::FENCE_REMEDY;
 use anyhow::{Context, Result, bail, ensure};
 
 use super::{
@@ -18,7 +19,7 @@ const CONTACT_TIME: Duration = Duration::from_secs(5);
 
 const FOREIGN_PLAN: &str = "  \
 The source stays fenced: min-replicas-to-write is raised by 1000000 on its nodes, so writes there get NOREPLICAS.
-  A restart of those nodes lifts the fence. They cannot follow this site, so there is no switch back.
+  Lowering it again, or a restart of those nodes, lifts the fence. This command cannot switch back.
   The `default` user is not copied; set its password at this site.";
 
 #[derive(Debug, clap::Args)]
@@ -114,7 +115,7 @@ fn check(site: Site<'_>) -> Result<()> {
     let refusing = list(site.with_link("refused"));
     ensure!(
         refusing.is_empty(),
-        "the source lacks data that is on {refusing}; see `almandine status`"
+        "the source does not continue the data of {refusing}; see `almandine status`"
     );
     for node in site.shards() {
         if let Some(reason) = &node.rehearsal.fence_obstacle {
@@ -149,8 +150,13 @@ fn wait_for_epoch(operation: &mut Operation, epoch: u64, number: u64) -> Result<
         if site.switch_number() >= number {
             ensure!(
                 site.switch_stage() != "aborted",
-                "the switch was aborted, and the sites keep their roles: {}",
-                site.switch_problem().unwrap_or_default()
+                "the switch was aborted, and the sites keep their roles: {}{}",
+                site.switch_problem().unwrap_or_default(),
+                if site.is_foreign() {
+                    format!("\n{FENCE_REMEDY}")
+                } else {
+                    String::new()
+                }
             );
             progress
                 .bar

@@ -306,7 +306,7 @@ const SUBCOMMANDS: &[Command] = &[
         documented(
             "Lists, shows or deletes quarantined writes, which this node had but its new primary did not.",
             "O(N) with N files or requests",
-            "subcommand=<list=LIST|SHOW show=(file [OFFSET offset:integer] [COUNT count:integer])|DROP file>",
+            "subcommand=<list=LIST|SHOW show=(file [OFFSET offset:integer] [COUNT count:integer])|READ read=(file offset:integer [states=<BEFORE|AFTER>])|STREAM stream=(replid fork:integer offset:integer)|DROP file>",
             Command {
                 tips: &["nondeterministic_output"],
                 ..entry("cluster|quarantine", -3, ADMIN, quarantine::quarantine)
@@ -366,6 +366,7 @@ const SUBCOMMANDS: &[Command] = &[
         entry("cluster|setslot", -4, MUTATION, slots::setslot),
     ),
     settings::COMMAND,
+    super::site::SITE_EPOCH,
     super::site::SITELINK,
     super::site::STANDBY,
     since(

@@ -41,6 +41,36 @@ pub(super) const SITELINK: Command = Command {
     )
 };
 
+pub(super) const SITE_EPOCH: Command = Command {
+    since: "8.10.0",
+    summary: "Tells the other site, which may be unable to log in, the epoch of this active site.",
+    complexity: "O(1)",
+    args: "cluster paired:integer",
+    ..entry(
+        "cluster|siteepoch",
+        4,
+        Flags::NO_AUTH
+            .union(Flags::LOADING)
+            .union(Flags::STALE)
+            .union(Flags::NOSCRIPT)
+            .union(Flags::NO_MULTI),
+        site_epoch,
+    )
+};
+
+/// Returns 0 unless this site is active, and the caller knows the other site's ID and the time of the pairing.
+fn site_epoch(call: &mut NodeCall<'_>) -> CommandResult {
+    let view = view(call)?;
+    let is_named = |at: usize, name: String| call.args.at(at) == name.as_bytes();
+    let site = view.topology.site().filter(|site| {
+        !site.is_standby()
+            && matches!(site.peer, PeerKind::Almandine(peer) if is_named(2, peer.to_hex()))
+            && is_named(3, site.paired_ms.to_string())
+    });
+    call.reply.integer(site.map_or(0, |site| site.epoch as i64));
+    Ok(())
+}
+
 fn view(call: &NodeCall<'_>) -> Result<Arc<ClusterView>, CommandError> {
     call.cluster.cluster_view().cloned().ok_or(DISABLED)
 }
@@ -75,10 +105,8 @@ fn standby(call: &mut NodeCall<'_>) -> CommandResult {
                 number: site.switch.number.saturating_add(1),
             }
         }
-        3 if args.is(2, "promote") => SiteChange::Promote { is_forced: false },
-        4 if args.is(2, "promote") && args.is(3, "force") => {
-            SiteChange::Promote { is_forced: true }
-        }
+        3 if args.is(2, "promote") => return promote(call, false),
+        4 if args.is(2, "promote") && args.is(3, "force") => return promote(call, true),
         3 if args.is(2, "detach") => SiteChange::Detach,
         _ => return Err(wrong_subcommand_syntax(args)),
     };
@@ -86,6 +114,32 @@ fn standby(call: &mut NodeCall<'_>) -> CommandResult {
         call,
         topology.site_entry(change, call.now_ms.unsigned_abs()),
     )
+}
+
+/// An active site that cannot reach the other one is promoted too, because that may have been promoted meanwhile.
+fn promote(call: &mut NodeCall<'_>, is_forced: bool) -> CommandResult {
+    let (view, now_ms) = (view(call)?, call.now_ms.unsigned_abs());
+    match view.topology.site() {
+        Some(site) if !site.is_standby() && !call.services.reaches_other_site() => {
+            if site.switch.is_running() {
+                return Err(refuse(SiteRefusal::Switching));
+            }
+        }
+        _ => {
+            let entry = view
+                .topology
+                .site_entry(SiteChange::Promote { is_forced }, now_ms);
+            call.cluster.propose(entry).map_err(refusal_error)?;
+        }
+    }
+    let topology = call.cluster.topology().ok_or(DISABLED)?;
+    let site = topology.site();
+    if let Some(change) = site.and_then(|site| site.date_promotion(topology.cluster, now_ms)) {
+        let entry = topology.site_entry(change, now_ms);
+        call.cluster.propose(entry).map_err(refusal_error)?;
+    }
+    call.reply.ok();
+    Ok(())
 }
 
 fn parse_follow(call: &NodeCall<'_>) -> Result<SiteChange, CommandError> {

@@ -21,7 +21,7 @@ impl ColdValues {
     }
 
     /// Returns the key with its value in memory, or `None` if that is unreadable.
-    pub(super) fn thawed<'a>(&'a mut self, entry: AnyKey<'a>) -> Option<StoredKey<'a>> {
+    pub(crate) fn thawed<'a>(&'a mut self, entry: AnyKey<'a>) -> Option<StoredKey<'a>> {
         let cold = match entry.value {
             Stored::Warm(value) => return Some(entry.with(value)),
             Stored::Cold(cold) => cold,

@@ -36,7 +36,7 @@ pub struct Step {
 
 impl<'a> Dataset<'a> {
     /// Returns a key, even if it has expired.
-    pub(super) fn find(&self, db: u64, key: &[u8]) -> Option<AnyKey<'a>> {
+    pub(crate) fn find(&self, db: u64, key: &[u8]) -> Option<AnyKey<'a>> {
         let db = usize::try_from(db).ok().filter(|db| *db < self.dbs.count());
         self.dbs[db?].stored(key)
     }

@@ -7,6 +7,7 @@ use std::io;
 use std::pin::Pin;
 use std::time::{Duration, Instant};
 
+use almandine_cluster::dataset::Source;
 use tokio::time::{Sleep, sleep};
 
 use super::Link;
@@ -66,7 +67,8 @@ impl Coalescer {
         self.is_demanded = std::mem::replace(&mut self.reads, reads) != reads
             || reads.is_none()
             || link.node.replication.has_replicas()
-            || !is_replica_of_member(link);
+            // A failover between members waits for the stream. REPLICAOF NO ONE drops the link with its unread bytes.
+            || link.view().is_none_or(|view| view.source() != Source::Member);
         if !self.is_demanded {
             connection.wake_at(BYTES_MAX)?;
             self.timer.as_mut().reset((now + WINDOW).into());
@@ -89,10 +91,4 @@ impl Coalescer {
         self.is_collecting = false;
         connection.wake_at(1)
     }
-}
-
-/// A failover between members waits for the stream. Elsewhere, REPLICAOF NO ONE drops the link with its unread bytes.
-fn is_replica_of_member(link: &Link) -> bool {
-    let cluster = link.node.cluster.as_ref();
-    cluster.is_some_and(|cluster| cluster.cluster_view().primary().is_some())
 }

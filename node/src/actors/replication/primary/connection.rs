@@ -11,6 +11,7 @@ use actix::{Actor, Addr, Context, Handler};
 use almandine_engine::clients::{Client, Identity, Peer};
 use almandine_engine::node::Node;
 use almandine_engine::stats::bump;
+use almandine_link::mirror::AHEAD_MAX;
 use almandine_platform::net::{set_keepalive, socket_id};
 use almandine_protocol::{Value, decode, write_request};
 use socket2::TcpKeepalive;
@@ -31,8 +32,7 @@ use crate::actors::stream::Stream;
 const LINE_MAX: usize = 4096;
 /// The buffer space for one read, in bytes.
 const READ_SIZE: usize = 256 << 10;
-/// The most bytes that are received while the stream is held, and the longest reply in the handshake.
-pub(super) const AHEAD_MAX: usize = 64 << 20;
+/// The longest reply in the handshake.
 const REPLY_MAX: usize = 1 << 20;
 /// The largest values that Linux accepts.
 const KEEPALIVE_PROBES: u32 = 127;
@@ -122,21 +122,16 @@ impl Connection {
         let params = node.params();
         let io_timeout = Duration::from_secs(u64::from(params.repl_timeout));
         // The kernel's retries would delay the link for long after a site has returned.
-        let limit = if target == Target::OtherSite {
-            SITE_CONNECT_TIMEOUT
-        } else {
-            io_timeout
+        let limit = match target {
+            Target::OtherSite => SITE_CONNECT_TIMEOUT,
+            Target::Primary => io_timeout,
         };
-        let stream = timeout(limit, connect(address, &params.bind_source_addr)).await;
-        let stream = stream.map_err(|_| LinkError::Timeout)??;
+        let stream = timeout(limit, connect(address, &params.bind_source_addr)).await??;
         stream.set_nodelay(true)?;
         // This node only reads during a resync, so it would not notice that the primary's host has restarted and
         // forgotten the connection. Unanswered probes outlast `repl-timeout`.
-        let interval = Duration::from_secs(
-            (params.repl_timeout / KEEPALIVE_PROBES + 1)
-                .min(KEEPALIVE_MAX_S)
-                .into(),
-        );
+        let seconds = (params.repl_timeout / KEEPALIVE_PROBES + 1).min(KEEPALIVE_MAX_S);
+        let interval = Duration::from_secs(seconds.into());
         let times = TcpKeepalive::new()
             .with_time(interval)
             .with_interval(interval);
@@ -155,10 +150,7 @@ impl Connection {
             _ if target == Target::OtherSite => {
                 site_link::secure(node, handshakes, stream, address.0).await?
             }
-            true => {
-                let established = timeout(io_timeout, handshakes.dial(stream, address.0)).await;
-                established.map_err(|_| LinkError::Timeout)??
-            }
+            true => timeout(io_timeout, handshakes.dial(stream, address.0)).await??,
             false => Stream::plain(stream),
         };
         let client = Arc::new(Client::new(identity, Some(mailbox)));
@@ -190,6 +182,11 @@ impl Connection {
         self.line().await
     }
 
+    pub(super) async fn replconf(&mut self, name: &str, value: &str) -> Result<String, LinkError> {
+        let words = ["REPLCONF", name, value];
+        self.call(&words.map(str::as_bytes)).await
+    }
+
     /// Sends bytes.
     pub(super) async fn send(&mut self, bytes: &[u8]) -> Result<(), LinkError> {
         bump(&self.client.bytes_out, bytes.len() as u64);
@@ -200,8 +197,7 @@ impl Connection {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => 0,
             Err(error) => return Err(error.into()),
         };
-        let sent = timeout(self.io_timeout, self.stream.write_all(&bytes[accepted..])).await;
-        Ok(sent.map_err(|_| LinkError::Timeout)??)
+        Ok(timeout(self.io_timeout, self.stream.write_all(&bytes[accepted..])).await??)
     }
 
     /// Reads the next line, without its terminator. Empty lines are keepalives and are skipped.
@@ -218,8 +214,7 @@ impl Connection {
             if self.unread.len() > LINE_MAX {
                 return Err(LinkError::Refused("the line is too long".into()));
             }
-            let read = timeout(self.io_timeout, self.read()).await;
-            read.map_err(|_| LinkError::Timeout)??;
+            timeout(self.io_timeout, self.read()).await??;
         }
     }
 
@@ -244,26 +239,18 @@ impl Connection {
                 self.consume(length);
                 return Ok(reply);
             }
-            timeout(self.io_timeout, self.read())
-                .await
-                .map_err(|_| LinkError::Timeout)??;
+            timeout(self.io_timeout, self.read()).await??;
         }
         Err(LinkError::Refused("the reply is too long".into()))
     }
 
     /// Decompresses the reply to PSYNC and all that follows it, unless it is an error.
     pub(super) async fn start_decompressing(&mut self) -> Result<(), LinkError> {
-        timeout(self.io_timeout, self.read())
-            .await
-            .map_err(|_| LinkError::Timeout)??;
+        timeout(self.io_timeout, self.read()).await??;
         if self.unread.first() != Some(&b'-') {
             self.decompressor = Some(Decompressor::new(std::mem::take(&mut self.unread))?);
         }
         Ok(())
-    }
-
-    pub(super) fn received(&self) -> u64 {
-        self.received
     }
 
     /// Returns the position of the first unread byte.
@@ -271,7 +258,7 @@ impl Connection {
         self.received - (self.unread.len() + self.ahead.1) as u64
     }
 
-    /// Returns the bytes from [`Connection::consumed`] to [`Connection::received`], in pieces.
+    /// Returns the bytes from [`Connection::consumed`] on, in pieces.
     pub(super) fn buffered(&self) -> impl Iterator<Item = &[u8]> {
         std::iter::once(&self.unread[..]).chain(self.ahead.0.iter().map(|piece| &piece[..]))
     }
@@ -287,12 +274,8 @@ impl Connection {
                 count = self.receive(), if self.ahead.1 < AHEAD_MAX => count?,
             };
             let bytes = self.unread.drain(self.unread.len() - count..);
-            match self
-                .ahead
-                .0
-                .back_mut()
-                .filter(|last| last.len() < READ_SIZE)
-            {
+            let last = self.ahead.0.back_mut();
+            match last.filter(|last| last.len() < READ_SIZE) {
                 Some(last) => last.extend(bytes),
                 None => self.ahead.0.push_back(bytes.collect()),
             }
@@ -327,13 +310,11 @@ impl Connection {
     }
 
     async fn read_socket(&mut self) -> Result<usize, LinkError> {
-        let buffer = self
-            .decompressor
-            .as_mut()
-            .map_or(&mut self.unread, |decompressor| &mut decompressor.input);
+        let decompressor = self.decompressor.as_mut();
+        let buffer = decompressor.map_or(&mut self.unread, |it| &mut it.input);
         let count = tokio::select! {
             biased;
-            () = self.killed.notified() => return Err(LinkError::Killed),
+            () = self.killed.notified() => return Err(LinkError::Closed("the connection was killed")),
             count = self.stream.read_buf(buffer) => count?,
         };
         if count == 0 {

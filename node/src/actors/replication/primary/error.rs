@@ -3,11 +3,18 @@
 use std::{fmt, io};
 
 use actix::MailboxError;
-use almandine_cluster::dataset::{Divergence, SyncingNode};
+use almandine_cluster::dataset::{Divergence, Source};
+use almandine_cluster::site::REFUSES_LINK;
 use almandine_engine::replication::Incompatibility;
 use almandine_engine::replication::verification::Malformed;
+use tokio::time::error::Elapsed;
 
 use crate::actors::shard::messages::ReplicaError;
+
+const SAMPLE_TIMES: &str =
+    "a full resync replaces the times that this node gave to TS.INCRBY samples";
+const UNAUTHORIZED: &str = "authentication failed; check masterauth and masteruser: ";
+const WRONG_NODE: &str = "the server at the primary's address is not the primary: ";
 
 /// The reason that a connection attempt ended.
 #[derive(Debug)]
@@ -31,87 +38,84 @@ pub(super) enum LinkError {
     /// Unreplicated writes could not be quarantined.
     Quarantine(io::Error),
     /// A sync from this external server would discard data, and no operator has agreed to that.
-    LacksData(Divergence, SyncingNode),
+    LacksData(Divergence, Source),
     /// A shard of a standby site may not start a full resync yet.
     Postponed(&'static str),
     /// The other site rejects a request of the handshake.
     Site(io::Error),
     /// The server at the primary's address is another node, or no member at all.
     WrongNode(String),
-    /// The local data changed after it was compared with the primary's history, so a resync could discard writes that
-    /// have not been quarantined.
-    Unpreserved,
     /// The node has rewound its stream and may still be reloading the AOF.
     Rewinding,
-    /// The data differs from the primary's, and must be quarantined before the full resync that is due.
-    Differs,
-    /// The resync that was to end a mismatch does not fit on the volume.
-    HealingPostponed,
-    /// Closed by CLIENT KILL.
-    Killed,
+    /// This replica has closed the connection for this reason, and connects again.
+    Closed(&'static str),
     /// The role has changed.
     RoleChanged,
     /// The node is shutting down.
     ShuttingDown,
 }
 
+impl LinkError {
+    pub(super) const DIFFERS: LinkError =
+        LinkError::Closed("the differing data is quarantined before a full resync");
+
+    /// Names the other site in its refusal of PSYNC.
+    pub(super) fn at(self, source: Source) -> LinkError {
+        let is_site = matches!(source, Source::Site(_) | Source::Foreign(_));
+        match self {
+            Self::Refused(it) | Self::Unauthorized(it) if is_site => {
+                Self::Site(io::Error::other(it))
+            }
+            error => error,
+        }
+    }
+}
+
 impl fmt::Display for LinkError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            LinkError::Io(error) => write!(f, "{error}"),
-            LinkError::LocalSampleTimes => write!(
-                f,
-                "a full resync replaces the times that this node gave to TS.INCRBY samples"
-            ),
-            LinkError::Timeout => write!(f, "timeout: no data nor PING received"),
-            LinkError::NotReady(reply) => write!(f, "the primary is not ready: {reply}"),
-            LinkError::Refused(reply) => write!(f, "unexpected reply: {reply}"),
-            LinkError::Unauthorized(reply) => write!(
-                f,
-                "authentication failed; check masterauth and masteruser: {reply}"
-            ),
-            LinkError::Incompatible(cause) => {
-                write!(f, "the primary's data is incompatible: {cause}")
-            }
-            LinkError::Disk(error) => write!(f, "cannot store the snapshot: {error}"),
-            LinkError::Quarantine(error) => {
-                write!(f, "cannot quarantine unreplicated writes: {error}")
-            }
-            LinkError::WrongNode(reply) => write!(
-                f,
-                "the server at the primary's address is not the primary: {reply}"
-            ),
-            LinkError::Postponed(reason) => f.write_str(reason),
-            LinkError::Site(error) => write!(f, "the other site refuses the link: {error}"),
-            LinkError::LacksData(_, SyncingNode::Mirror(_)) => f.write_str(
-                "the source's history is unrelated to this standby's data; run `almandine standby promote` to keep the data, or repeat `almandine standby follow` to quarantine and replace it",
-            ),
-            LinkError::LacksData(divergence, _) => {
-                match divergence {
-                    Divergence::Suffix { from } => write!(
-                        f,
-                        "the primary lacks this group's writes after offset {from}"
-                    )?,
-                    _ => write!(f, "the primary's history is unrelated to this group's data")?,
-                }
-                f.write_str("; run REPLICAOF NO ONE to keep the data, or repeat REPLICAOF host port to quarantine and replace it")
-            }
-            LinkError::Unpreserved => write!(f, "the local data changed during the handshake"),
-            LinkError::Rewinding => write!(f, "the node is rewinding its data"),
-            LinkError::Differs => {
-                write!(f, "the differing data is quarantined before a full resync")
-            }
-            LinkError::HealingPostponed => write!(f, "the resync is postponed"),
-            LinkError::Killed => write!(f, "the connection was killed"),
-            LinkError::RoleChanged => write!(f, "the role has changed"),
-            LinkError::ShuttingDown => write!(f, "the node is shutting down"),
-        }
+        let (text, cause): (&str, &dyn fmt::Display) = match self {
+            Self::Io(error) => ("", error),
+            Self::LocalSampleTimes => (SAMPLE_TIMES, &""),
+            Self::Timeout => ("timeout: no data nor PING received", &""),
+            Self::NotReady(reply) => ("the primary is not ready: ", reply),
+            Self::Refused(reply) => ("unexpected reply: ", reply),
+            Self::Unauthorized(reply) => (UNAUTHORIZED, reply),
+            Self::Incompatible(cause) => ("the primary's data is incompatible: ", cause),
+            Self::Disk(error) => ("cannot store the snapshot: ", error),
+            Self::Quarantine(error) => ("cannot quarantine unreplicated writes: ", error),
+            Self::WrongNode(reply) => (WRONG_NODE, reply),
+            Self::Postponed(reason) | Self::Closed(reason) => (reason, &""),
+            Self::Site(error) => return write!(f, "{REFUSES_LINK}: {error}"),
+            Self::LacksData(lost, source) => ("", &describe_loss(*lost, *source)),
+            Self::Rewinding => ("the node is rewinding its data", &""),
+            Self::RoleChanged => ("the role has changed", &""),
+            Self::ShuttingDown => ("the node is shutting down", &""),
+        };
+        write!(f, "{text}{cause}")
+    }
+}
+
+fn describe_loss(lost: Divergence, source: Source) -> String {
+    use Divergence::{Dataset, Suffix};
+    let advice = "run REPLICAOF NO ONE to keep the data, or repeat REPLICAOF host port to quarantine and replace it";
+    match (source, lost) {
+        (Source::Foreign(_), Dataset) => "the source has a new replication ID as after a restart or a long outage; its data may be older or newer than this copy".to_owned(),
+        (Source::Site(_), Dataset) => "the source's history is unrelated to this copy".to_owned(),
+        (Source::Site(_) | Source::Foreign(_), _) => "the source has lost writes that this copy has".to_owned(),
+        (_, Suffix { from }) => format!("the primary lacks this group's writes after offset {from}; {advice}"),
+        _ => format!("the primary's history is unrelated to this group's data; {advice}"),
     }
 }
 
 impl From<io::Error> for LinkError {
     fn from(error: io::Error) -> Self {
         LinkError::Io(error)
+    }
+}
+
+impl From<Elapsed> for LinkError {
+    fn from(_: Elapsed) -> Self {
+        LinkError::Timeout
     }
 }
 
@@ -131,7 +135,9 @@ impl From<ReplicaError> for LinkError {
     fn from(error: ReplicaError) -> Self {
         match error {
             ReplicaError::RoleChanged => LinkError::RoleChanged,
-            ReplicaError::Unpreserved => LinkError::Unpreserved,
+            ReplicaError::Unpreserved => {
+                LinkError::Closed("the local data changed during the handshake")
+            }
             ReplicaError::Refused(cause) => LinkError::Incompatible(cause),
         }
     }

@@ -1,14 +1,6 @@
 //! The replica's side of a full resync: receives, validates and installs the primary's snapshot, according to
 //! `repl-diskless-load`.
 //!
-//! ```text
-//!                        received into a file   validated  old data freed  loaded    installed
-//!   disabled (with data) ●──────────────────────────●───────────●─────────────●─────────●
-//!   swapdb                                                (loaded from the socket) ─────●
-//!   flush-before-load                                ●─── (loaded from the socket) ─────●
-//!   on-empty-db          flush-before-load if the dataset is empty, otherwise disabled
-//! ```
-//!
 //! Except with `flush-before-load`, an incompatible snapshot loses nothing: the old data is served until the entire
 //! snapshot is known to be valid. A completely received snapshot is installed even if the link breaks. With an AOF, the
 //! snapshot becomes the new base atomically; until then the AOF holds the old data.
@@ -23,21 +15,21 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use almandine_cluster::dataset::Source;
 use almandine_cluster::planted::Bug;
 use almandine_cluster::topology::AckMode;
 use almandine_engine::execution::replica_stream::FullResync;
 use almandine_engine::journal::History;
 use almandine_engine::node::Node;
 use almandine_engine::replication::{LinkState, RdbFraming};
+use almandine_link::replacement::{Facts, LocalStep, Outcome, Replacement, Step};
 use almandine_storage::aof::StartPosition;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{MissedTickBehavior, interval};
 
 use super::connection::Connection;
 use super::load::{ChunkReader, Loaded, Work};
-use super::machine::{LocalStep, Replacement, Step};
 use super::provenance::Incoming;
-use super::{Link, LinkError};
+use super::{Link, LinkError, ticks};
 use crate::actors::persistence::messages::{Replace, Resume, Suspend};
 use crate::actors::replication::disk::close_in_background;
 use crate::actors::replication::messages::ReplicationIdChanged;
@@ -57,7 +49,7 @@ pub(super) async fn receive(
     connection: &mut Connection,
     (history, offset): (History, u64),
     mut preserved: Preserved,
-    is_mirror: bool,
+    source: Source,
 ) -> Result<(), LinkError> {
     link.set_state(LinkState::Sync);
     if Bug::EarlyPosition.is_planted() {
@@ -68,15 +60,10 @@ pub(super) async fn receive(
     let framing = RdbFraming::parse(&line)
         .ok_or_else(|| LinkError::Refused(format!("invalid snapshot header: {line}")))?;
     if let RdbFraming::Length(length) = &framing {
-        link.node
-            .replication
-            .update_upstream(|upstream| upstream.transfer.0 = Some(*length));
+        (link.node.replication).update_upstream(|it| it.transfer.0 = Some(*length));
     }
-    let view = link.node.cluster.as_ref().map(|it| it.cluster_view());
-    let is_member = view.as_ref().is_some_and(|it| !it.replicates_external());
-    let shard = view
-        .filter(|_| is_mirror || is_member)
-        .and_then(|it| it.shard_key());
+    let view = link.view().filter(|_| source != Source::External);
+    let shard = view.and_then(|it| it.shard_key());
     let mut resync = Resync {
         link: link.clone(),
         preserved,
@@ -84,37 +71,36 @@ pub(super) async fn receive(
         start: StartPosition { offset, db: 0 },
         file: TempFile::new(&link.node),
         loaded: None,
+        incoming: None,
+        machine: Replacement::default(),
+        error: None,
         discard_mode: shard.map_or(DiscardMode::Always, DiscardMode::KeepingRole),
     };
     let node = &link.node;
-    let is_healing =
-        node.replication.verification.key_counts_differ() && node.params().quarantine_max_bytes > 0;
-    let mode = match node.params().repl_diskless_load {
-        // The active site may be lost during the transfer.
-        "flush-before-load" | "flushdb" if is_mirror => "disabled",
-        "flush-before-load" | "flushdb" | "on-empty-db" if is_member && is_durable_copy(node) => {
-            "disabled"
-        }
-        "flushdb" => "flush-before-load",
-        mode => mode,
-    };
-    let is_empty = mode == "disabled" && !link.shard.send(HasData).await?;
-    let uses_tier = node.tier.as_ref().is_some_and(|tier| tier.store.is_used());
-    let mut machine = Replacement::default();
-    let mut next = Some(Step::first(mode, is_empty, uses_tier, is_healing));
+    let params = node.params();
+    let mut next = Some(Step::first(Facts {
+        mode: params.repl_diskless_load,
+        source,
+        is_durable_copy: is_durable_copy(node),
+        is_empty: !link.shard.send(HasData).await?,
+        uses_tier: node.tier.as_ref().is_some_and(|tier| tier.store.is_used()),
+        is_healing: node.replication.verification.key_counts_differ()
+            && params.quarantine_max_bytes > 0,
+    }));
     while let Some(step) = next {
         let result = match step {
-            Step::DiscardEarly(mode) => resync.discard_dataset(mode).await,
+            Step::Flush => resync.discard_dataset(DiscardMode::Always).await,
+            Step::FlushIfEmpty => resync.discard_dataset(DiscardMode::IfEmpty).await,
             Step::LoadFromSocket | Step::Validate => resync.read(step, connection, &framing).await,
             Step::Local(_) => break,
         };
-        next = machine.after(step, result)?;
+        next = resync.after(step, result)?;
     }
     // A separate task: the local steps must finish even if the link stops.
     let steps = task::spawn(async move {
-        let _incoming = Incoming::record(resync.link.clone(), resync.history.id()).await;
         while let Some(step @ Step::Local(local)) = next {
-            next = machine.after(step, resync.perform(local).await)?;
+            let result = resync.perform(local).await;
+            next = resync.after(step, result)?;
         }
         Ok(())
     });
@@ -122,7 +108,7 @@ pub(super) async fn receive(
     wait(link, connection, done).await
 }
 
-/// Whether this member may be the only one that its durable shard can promote. Its view of the in-sync set can be outdated.
+/// The node's view of the in-sync set can be outdated, so this does not depend on it.
 fn is_durable_copy(node: &Node) -> bool {
     node.cluster.as_ref().is_some_and(|cluster| {
         let mode = cluster.cluster_view().own_shard().map(|it| it.ack_mode);
@@ -139,10 +125,30 @@ struct Resync {
     start: StartPosition,
     file: TempFile,
     loaded: Option<Loaded>,
+    incoming: Option<Incoming>,
     discard_mode: DiscardMode,
+    machine: Replacement,
+    /// The error to return after the steps that clean up.
+    error: Option<LinkError>,
 }
 
 impl Resync {
+    fn after(
+        &mut self,
+        step: Step,
+        result: Result<bool, LinkError>,
+    ) -> Result<Option<Step>, LinkError> {
+        let outcome = match result {
+            Ok(true) => Outcome::Done,
+            Ok(false) => Outcome::Kept,
+            Err(LinkError::ShuttingDown) => Outcome::ShuttingDown,
+            Err(_) => Outcome::Failed,
+        };
+        self.error = result.err().or(self.error.take());
+        let next = self.machine.after(step, outcome);
+        self.error.take_if(|_| next.is_none()).map_or(Ok(next), Err)
+    }
+
     /// Validates or loads the snapshot as it arrives.
     async fn read(
         &mut self,
@@ -165,6 +171,9 @@ impl Resync {
         let link = &self.link;
         let role_epoch = link.role_epoch;
         match step {
+            LocalStep::Record => {
+                self.incoming = Some(Incoming::record(link.clone(), self.history.id()).await)
+            }
             LocalStep::Discard => return self.discard_dataset(self.discard_mode).await,
             LocalStep::LoadFile => {
                 let work = Work::Load(self.file.path.clone());
@@ -173,9 +182,9 @@ impl Resync {
             // With `appendonly no` too: a backup or BGREWRITEAOF may have an append-only file open.
             LocalStep::Suspend => link.persistence.send(Suspend).await?,
             LocalStep::Install => self.install().await?,
+            LocalStep::DisconnectReplicas => link.supervisor.do_send(ReplicationIdChanged),
             LocalStep::ReplaceFiles => {
-                let base = self.file.path.clone();
-                let start = self.start;
+                let (base, start) = (self.file.path.clone(), self.start);
                 link.persistence.send(Replace { base, start }).await?;
             }
             LocalStep::Resume => link.persistence.send(Resume).await?,
@@ -214,8 +223,6 @@ impl Resync {
         };
         self.link.shard.send(request).await??;
         self.link.node.replication.clear_consent();
-        // Their links would not notice a shorter stream at once, and their old offsets would confirm its writes.
-        self.link.supervisor.do_send(ReplicationIdChanged);
         Ok(())
     }
 }
@@ -228,8 +235,7 @@ async fn transfer(
     mut thread: LoaderThread,
 ) -> Result<Option<Loaded>, LinkError> {
     let (mut received, mut last_read) = (0, Instant::now());
-    let mut clock = interval(KEEPALIVE_INTERVAL);
-    clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut clock = ticks(KEEPALIVE_INTERVAL);
     loop {
         let (chunk, is_last) = framing.take_payload(&mut connection.unread, received);
         received += chunk.len() as u64;
@@ -265,8 +271,7 @@ async fn wait<T>(
     connection: &mut Connection,
     work: impl Future<Output = Result<T, LinkError>>,
 ) -> Result<T, LinkError> {
-    let mut clock = interval(KEEPALIVE_INTERVAL);
-    clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut clock = ticks(KEEPALIVE_INTERVAL);
     tokio::pin!(work);
     let mut is_connected = true;
     loop {
@@ -330,10 +335,8 @@ impl TempFile {
     /// Creates the file. Doing this on the loader thread could race with its removal.
     fn create(&self) -> Result<File, LinkError> {
         File::create(&self.path).map_err(|error| {
-            LinkError::Disk(io::Error::new(
-                error.kind(),
-                format!("{}: {error}", self.path.display()),
-            ))
+            let text = format!("{}: {error}", self.path.display());
+            LinkError::Disk(io::Error::new(error.kind(), text))
         })
     }
 }

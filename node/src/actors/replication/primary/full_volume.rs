@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tracing::debug;
 
-use super::{Link, LinkError, handshake, process};
+use super::{Link, LinkError, handshake};
 use crate::actors::persistence::messages::DiscardAof;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -15,11 +15,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) async fn watch(link: &Link) -> Infallible {
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        let is_full = link
-            .node
-            .persistence
-            .aof()
-            .is_some_and(|aof| aof.is_disk_full);
+        let aof = link.node.persistence.aof();
+        let is_full = aof.is_some_and(|aof| aof.is_disk_full);
         if !is_full || link.node.cluster.is_none() || link.up_since.get().is_none() {
             continue;
         }
@@ -42,8 +39,8 @@ async fn stored_on_primary(link: &Link) -> Result<Option<u64>, LinkError> {
     let Some((history, _)) = primary.position else {
         return Ok(None);
     };
-    process::confirm(&mut connection, &link.node).await?;
-    let reply = connection.call(&[b"REPLCONF", b"aof-offset", b"*"]).await?;
+    handshake::confirm_process(&mut connection, &link.node).await?;
+    let reply = connection.replconf("aof-offset", "*").await?;
     let stored = reply
         .strip_prefix('+')
         .and_then(|offset| offset.parse().ok());

@@ -2,32 +2,23 @@
 
 use std::sync::Arc;
 
-use almandine_cluster::dataset::{Divergence, SyncingNode};
-use almandine_cluster::topology::MirrorState;
+use almandine_cluster::dataset::{Divergence, Source};
 use almandine_engine::cluster::ClusterView;
 use almandine_engine::journal::{History, Id};
 use almandine_engine::node::Node;
+use almandine_link::attempt::{Comparison, PsyncReply};
 use tracing::info;
 
 use super::LinkError;
-use super::comparison::Comparison;
 use super::connection::Connection;
 
 /// The newest Valkey version whose RDB files this node reads. Unless it is announced, Valkey 9 writes the format of
 /// version 8, which cannot hold field TTLs, and the full resync of such data fails.
-pub(super) const VALKEY_VERSION: &[u8] = b"9.2.0";
+pub(super) const VALKEY_VERSION: &str = "9.2.0";
+pub(super) const CAPABILITIES: &str = "REPLCONF capa eof capa psync2 capa rdb-redis capa probes";
 
 /// The error for an unknown REPLCONF option.
 pub(super) const UNKNOWN_OPTION: &str = "-ERR Unrecognized REPLCONF option";
-
-/// The primary's reply to PSYNC.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum PsyncReply {
-    /// A partial resync from the journal's offset, possibly with a new replication ID.
-    Continue(Option<Id>),
-    /// A full resync, after which the stream with this ID continues at this offset.
-    FullResync(Id, u64),
-}
 
 /// What the handshake has shown about the primary.
 #[derive(Debug)]
@@ -36,8 +27,7 @@ pub(super) struct Primary {
     pub(super) position: Option<(History, u64)>,
     pub(super) answers_probes: bool,
     pub(super) lists_hot_keys: bool,
-    /// Set if the primary is at the active site.
-    pub(super) mirror: Option<MirrorState>,
+    pub(super) source: Source,
 }
 
 /// Describes this replica.
@@ -53,57 +43,48 @@ pub(super) async fn perform(
         0 => params.port,
         port => port,
     };
-    let ip = params.replica_announce_ip.as_bytes();
-    let port = port.to_string();
-    let mut commands: Vec<Vec<&[u8]>> = vec![vec![b"REPLCONF", b"listening-port", port.as_bytes()]];
+    // The primary may not support these options, so errors are ignored.
+    let (ip, port) = (&params.replica_announce_ip, port.to_string());
+    connection.replconf("listening-port", &port).await?;
     if !ip.is_empty() {
-        commands.push(vec![b"REPLCONF", b"ip-address", ip]);
+        connection.replconf("ip-address", ip).await?;
     }
-    commands.push(vec![
-        b"REPLCONF",
-        b"capa",
-        b"eof",
-        b"capa",
-        b"psync2",
-        b"capa",
-        b"rdb-redis",
-        b"capa",
-        b"probes",
-    ]);
-    commands.push(vec![b"REPLCONF", b"version", VALKEY_VERSION]);
-    let mut answers_probes = false;
-    for words in commands {
-        connection.request(&words).await?;
-        // The primary may not support these options, so errors are ignored.
-        answers_probes |= connection.line().await? == "+PROBES";
-    }
-    let lists_hot_keys =
-        answers_probes && node.tier.is_some() && lists_hot_keys(connection).await?;
-    let position = match &node.cluster {
-        Some(cluster) => identify(connection, &cluster.cluster_view()).await?,
-        None => None,
+    let capabilities = Vec::from_iter(CAPABILITIES.split(' ').map(str::as_bytes));
+    let answers_probes = connection.call(&capabilities).await? == "+PROBES";
+    connection.replconf("version", VALKEY_VERSION).await?;
+    let lists_hot_keys = answers_probes
+        && node.tier.is_some()
+        && connection.replconf("capa", "hot-keys").await? == "+HOT-KEYS";
+    let view = node.cluster.as_ref().map(|it| it.cluster_view());
+    let (position, source) = match &view {
+        Some(view) => (identify(connection, view).await?, view.source()),
+        None => (None, Source::Standalone),
     };
-    if answers_probes
-        && node
-            .cluster
-            .as_ref()
-            .is_some_and(|cluster| cluster.cluster_view().replicates_external())
-    {
+    if answers_probes && view.is_some_and(|view| view.replicates_external()) {
         super::source_group::learn(connection, node).await?;
     }
     Ok(Primary {
         position,
         answers_probes,
         lists_hot_keys,
-        mirror: None,
+        source,
     })
 }
 
-async fn lists_hot_keys(connection: &mut Connection) -> Result<bool, LinkError> {
-    Ok(connection
-        .call(&[b"REPLCONF", b"capa", b"hot-keys"])
-        .await?
-        == "+HOT-KEYS")
+/// Fails unless the primary's bus has admitted this process as the member. Copies of several members' directories form a
+/// quorum among themselves, but have the original's addresses and node IDs until they have committed new addresses.
+pub(super) async fn confirm_process(to: &mut Connection, node: &Node) -> Result<(), LinkError> {
+    let cluster = node.cluster.as_ref();
+    let member = cluster.filter(|it| it.cluster_view().primary().is_some());
+    let Some(process) = member.and_then(|it| it.config.get().process) else {
+        return Ok(());
+    };
+    let process = u64::from_be_bytes(process.0).to_string();
+    let reply = to.replconf("process-id", &process).await?;
+    match reply.starts_with('+') || reply.starts_with(UNKNOWN_OPTION) {
+        true => Ok(()),
+        false => Err(refusal("REPLCONF", &reply)),
+    }
 }
 
 /// Exchanges node IDs. A member replicates from a node, not from whichever server has that node's address.
@@ -112,9 +93,7 @@ async fn identify(
     view: &ClusterView,
 ) -> Result<Option<(History, u64)>, LinkError> {
     let myself = view.myself.to_hex();
-    let reply = connection
-        .call(&[b"REPLCONF", b"node-id", myself.as_bytes()])
-        .await?;
+    let reply = connection.replconf("node-id", &myself).await?;
     let Some(primary) = view.primary() else {
         // A group's primary replicates from a server outside the group, which the operator has named.
         return Ok(None);
@@ -123,9 +102,7 @@ async fn identify(
         return Err(LinkError::WrongNode("it is a standalone server".to_owned()));
     }
     let expected = format!("{}:{primary}", view.topology.cluster);
-    let reply = connection
-        .call(&[b"REPLCONF", b"primary-id", expected.as_bytes()])
-        .await?;
+    let reply = connection.replconf("primary-id", &expected).await?;
     if let Some(Ok(position)) = reply.strip_prefix('+').map(History::parse) {
         Ok(Some(position))
     } else if reply.starts_with(UNKNOWN_OPTION) {
@@ -153,13 +130,13 @@ pub(super) fn refusal(command: &str, line: &str) -> LinkError {
 /// an earlier ID is used if nothing was written since.
 pub(super) fn resumable_id(node: &Node, comparison: &Comparison) -> Id {
     let (own, offset) = (node.journal.history(), node.journal.offset());
-    match &comparison.primary_history {
+    match &comparison.source_history {
         // The dataset was discarded, so the offset no longer describes it.
         _ if node.replication.is_flushed_for_resync() => own.id(),
         Some(primary) => own.resumable_id(offset, primary).unwrap_or(own.id()),
         // The source has said that it has this group's whole stream.
-        None if (comparison.node, comparison.reported)
-            == (SyncingNode::GroupPrimary, Some(Divergence::None)) =>
+        None if (comparison.source, comparison.reported)
+            == (Source::External, Some(Divergence::None)) =>
         {
             own.id_of_last_write(offset)
         }

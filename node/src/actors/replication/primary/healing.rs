@@ -89,13 +89,12 @@ pub(super) async fn abandon(link: &Link, error: LinkError) -> LinkError {
             warn!(%error, "Cannot remove the quarantine file of a postponed healing");
         }
     }
-    LinkError::HealingPostponed
+    LinkError::Closed("the resync is postponed")
 }
 
 async fn save(link: &Link) -> Result<(), LinkError> {
-    remove_repeats(&link.node)
-        .await
-        .map_err(LinkError::Quarantine)?;
+    let removed = remove_repeats(&link.node).await;
+    removed.map_err(LinkError::Quarantine)?;
     if link.node.replication.verification.is_healing() {
         let admitted = link.healing_space.admit(&link.node).await;
         admitted.map_err(LinkError::Quarantine)?;
@@ -105,12 +104,9 @@ async fn save(link: &Link) -> Result<(), LinkError> {
         return Ok(());
     }
     let verification = &link.node.replication.verification;
-    let files = run_blocking(|| Quarantine::default().list())
-        .await
-        .map_err(LinkError::Quarantine)?;
-    let newest = files
-        .iter()
-        .rfind(|file| file.format == FileFormat::Snapshot);
+    let files = run_blocking(|| Quarantine::default().list()).await;
+    let files = files.map_err(LinkError::Quarantine)?;
+    let newest = files.iter().rfind(|it| it.format == FileFormat::Snapshot);
     if let Some(file) = newest.filter(|file| !verification.predates_mismatch(file.time_ms)) {
         verification.record_quarantine(file.name());
     }
@@ -127,11 +123,8 @@ async fn remove_repeats(node: &Node) -> io::Result<()> {
     let mut shortfall = Volume::measure(node).await?.shortfall_for_healing();
     let history = node.journal.history();
     let files = run_blocking(|| Quarantine::default().list()).await?;
-    for file in files
-        .into_iter()
-        .skip_while(|file| file.name() != first)
-        .skip(1)
-    {
+    let from_first = files.into_iter().skip_while(|file| file.name() != first);
+    for file in from_first.skip(1) {
         let is_repeat = file.format == FileFormat::Snapshot
             && file.divergent_range.from == 0
             && history.has(file.divergent_range.replid)

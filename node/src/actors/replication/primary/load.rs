@@ -140,9 +140,8 @@ fn validate(source: impl Read, node: &Node) -> Result<(), LinkError> {
         if let Item::Entry(entry) = &item {
             check_releases(node, entry.value.kind(), at)?;
         }
-        import
-            .validate(&item, &mut empty)
-            .map_err(|message| incompatible(message, at))?;
+        let result = import.validate(&item, &mut empty);
+        result.map_err(|message| incompatible(message, at))?;
     }
 }
 
@@ -156,24 +155,17 @@ fn load(source: impl Read, node: &Arc<Node>, is_validated: bool) -> Result<Loade
         replaces: is_validated,
         ..RdbImport::default()
     };
-    let (mut reader, mut progress) = (
-        open(source, node)?.with_overflow(node.overflow()),
-        Progress::since(Instant::now()),
-    );
+    let mut reader = open(source, node)?.with_overflow(node.overflow());
+    let mut progress = Progress::since(Instant::now());
     while let Some(batch) = reader.next_batch().map_err(rdb_error)? {
         if !is_validated {
-            batch
-                .kinds()
-                .try_for_each(|(at, kind)| check_releases(node, kind, at))?;
+            (batch.kinds()).try_for_each(|(at, kind)| check_releases(node, kind, at))?;
         }
         let result = import.load_batch(batch, &mut dbs);
         result.map_err(|(at, message)| incompatible(message, at))?;
         node.spill_blocking(&mut dbs, 0).map_err(LinkError::Disk)?;
-        progress.advance(
-            import.keys.0,
-            import.declared_keys,
-            "Loading the primary's snapshot",
-        );
+        let label = "Loading the primary's snapshot";
+        progress.advance(import.keys.0, import.declared_keys, label);
         node.replication.progress.keys.store(Some(progress.into()));
     }
     check_end(reader)?;
@@ -200,26 +192,17 @@ fn check_releases(node: &Node, kind: Kind, offset: u64) -> Result<(), LinkError>
 
 fn open<R: Read>(source: R, node: &Node) -> Result<Reader<R>, LinkError> {
     let (params, mut rng) = (node.params(), new_rng(node));
-    Reader::new(
-        source,
-        &params.thresholds(),
-        &mut rng,
-        params.rdb_load_checks(),
-    )
-    .map_err(rdb_error)
+    let (thresholds, checks) = (params.thresholds(), params.rdb_load_checks());
+    Reader::new(source, &thresholds, &mut rng, checks).map_err(rdb_error)
 }
 
 /// Fails if any bytes follow the snapshot.
 fn check_end(reader: Reader<impl Read>) -> Result<(), LinkError> {
     let end = reader.offset();
     let (rest, mut source) = reader.into_rest();
-    match rest.is_empty() && source.read(&mut [0])? == 0 {
-        true => Ok(()),
-        false => Err(incompatible(
-            "trailing bytes after the end of the snapshot".to_owned(),
-            end,
-        )),
-    }
+    let is_at_end = rest.is_empty() && source.read(&mut [0])? == 0;
+    let error = || incompatible("trailing bytes after the end of the snapshot".into(), end);
+    is_at_end.then_some(()).ok_or_else(error)
 }
 
 fn new_rng(node: &Node) -> Rng {

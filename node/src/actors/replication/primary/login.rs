@@ -11,6 +11,7 @@ use super::LinkError;
 use super::connection::{Connection, Target};
 use crate::actors::handshake::Handshakes;
 use crate::actors::listener::{CLAIM, FULL};
+use crate::actors::site_link::auth;
 
 /// Connects to the current primary and logs in.
 pub(super) async fn connect(
@@ -35,10 +36,8 @@ pub(super) async fn connect(
     if !pong.starts_with('+') && !harmless.iter().any(|text| pong.starts_with(text)) {
         return Err(LinkError::NotReady(pong));
     }
-    let primary = node
-        .cluster
-        .as_ref()
-        .and_then(|it| it.cluster_view().primary());
+    let cluster = node.cluster.as_ref();
+    let primary = cluster.and_then(|it| it.cluster_view().primary());
     authenticate(&mut connection, &node.params(), primary).await?;
     Ok(connection)
 }
@@ -51,21 +50,19 @@ pub(super) async fn authenticate(
 ) -> Result<(), LinkError> {
     let secret = params.cluster_secret.as_bytes();
     if let Some(member) = member.filter(|_| !secret.is_empty())
-        && let Some(challenge) = connection
-            .call(&[b"CLIENT", b"MEMBER"])
-            .await?
-            .strip_prefix('+')
+        && let reply = connection.call(&[b"CLIENT", b"MEMBER"]).await?
+        && let Some(challenge) = reply.strip_prefix('+')
     {
         let proof = member::prove(secret, member, challenge.as_bytes());
         if connection.call(&[b"CLIENT", b"MEMBER", &proof]).await? == "+OK" {
             return Ok(());
         }
     }
-    let reply = match (params.masteruser.as_bytes(), params.masterauth.as_bytes()) {
-        (_, b"") => return Ok(()),
-        (b"", password) => connection.call(&[b"AUTH", password]).await?,
-        (user, password) => connection.call(&[b"AUTH", user, password]).await?,
-    };
+    let login = auth(params.masteruser.as_bytes(), params.masterauth.as_bytes());
+    if login.is_empty() {
+        return Ok(());
+    }
+    let reply = connection.call(&login).await?;
     match reply.starts_with('+') {
         true => Ok(()),
         false => Err(LinkError::Unauthorized(reply)),

@@ -11,7 +11,7 @@
 //! ```
 //!
 //! Before a resync, writes that the primary lacks are saved to a file (quarantined) and, if possible, undone by
-//! truncating and reloading the AOF (a rewind). `machine.rs` orders these steps, and `retry.rs` the attempts.
+//! truncating and reloading the AOF (a rewind). `almandine_link` decides about these steps, and `retry.rs` about the attempts.
 
 mod coalescing;
 mod comparison;
@@ -23,11 +23,8 @@ mod handshake;
 mod healing;
 mod load;
 mod login;
-mod machine;
-mod migrations;
 mod mirror;
 mod probes;
-mod process;
 mod provenance;
 mod quarantine;
 pub(super) mod rehearsal;
@@ -50,20 +47,21 @@ use actix::{
 };
 use almandine_cluster::driver::DetectorInput;
 use almandine_cluster::topology::{MirrorState, SiteChange};
+use almandine_engine::cluster::{Cluster, ClusterView};
 use almandine_engine::journal::{History, Id};
 use almandine_engine::node::Node;
 use almandine_engine::node::effects::Effect as NodeEffect;
 use almandine_engine::process::moment::steady_ms;
-use almandine_engine::replication::{Failover, LinkState};
+use almandine_engine::replication::{Failover, LinkState, Upstream};
+use almandine_link::attempt::{Attempt, Comparison, Effect, Event, PsyncReply};
 use tokio::sync::Notify;
+use tokio::time::{Interval, MissedTickBehavior, interval};
 use tracing::{error, info, warn};
 
-use self::comparison::Comparison;
 use self::connection::Connection;
 use self::error::LinkError;
-use self::handshake::{Primary, PsyncReply};
-use self::machine::{Attempt, Effect, Event};
-use self::mirror::Mirror;
+use self::handshake::Primary;
+use self::mirror::Standby;
 use self::probes::{Checks, Prober};
 use self::retry::{Report, Retry};
 use crate::actors::exit_guard::{Child, ExitGuard};
@@ -72,6 +70,7 @@ use crate::actors::failure_detector::messages::Detect;
 use crate::actors::handshake::Handshakes;
 use crate::actors::persistence::PersistenceActor;
 use crate::actors::replication::ReplicationActor;
+use crate::actors::replication::key_states::Capture;
 use crate::actors::replication::messages::{
     ReplicationIdChanged, RequestAcks, VerificationChanged,
 };
@@ -121,6 +120,10 @@ pub(super) struct Link {
     /// The history up to a command that could not be applied. The journal drops it to force a full resync, but it still
     /// shows where the data came from.
     interrupted_history: RefCell<Option<History>>,
+    /// The journal's count of replication ID changes at the last comparison.
+    id_changes: Cell<u64>,
+    /// The keys of the latest quarantined writes, until their state after the rewind is saved.
+    quarantined_keys: Cell<Option<Capture>>,
 }
 
 /// The progress of PSYNC FAILOVER, which promotes the target of a failover.
@@ -155,6 +158,8 @@ impl PrimaryLinkActor {
                 healing_space: healing::Space::default(),
                 sample_resync: sample_times::Resync::default(),
                 interrupted_history: RefCell::default(),
+                id_changes: Cell::default(),
+                quarantined_keys: Cell::default(),
             }),
         }
     }
@@ -193,21 +198,13 @@ impl Link {
         let started = Instant::now();
         let mut proposed: Option<Instant> = None;
         while started.elapsed() < timeout && !self.node.replication.has_consent() {
-            let view = self
-                .node
-                .cluster
-                .as_ref()
-                .map(|cluster| cluster.cluster_view());
-            match view
-                .as_ref()
-                .and_then(|view| Some((view, view.mirror_state()?)))
-            {
-                Some((_, MirrorState::Syncing)) => return,
-                Some((view, MirrorState::Synced))
+            match self.view().and_then(|it| Some((it.mirror_state()?, it))) {
+                Some((MirrorState::Syncing, _)) => return,
+                Some((MirrorState::Synced, view))
                     if proposed.is_none_or(|at| at.elapsed().as_secs() > 0) =>
                 {
                     proposed = Some(Instant::now());
-                    mirror::propose(&self.node, view, SiteChange::Refuse { node: view.myself });
+                    mirror::propose(&self.node, &view, SiteChange::Refuse { node: view.myself });
                 }
                 _ => {}
             }
@@ -215,11 +212,8 @@ impl Link {
         }
     }
 
-    fn report_hold(&self, reason: Option<&'static str>) {
-        let replication = &self.node.replication;
-        if replication.role_epoch() == self.role_epoch {
-            replication.update_upstream(|upstream| upstream.hold = reason);
-        }
+    fn view(&self) -> Option<Arc<ClusterView>> {
+        self.node.cluster.as_ref().map(Cluster::cluster_view)
     }
 
     fn address(&self) -> Option<String> {
@@ -233,30 +227,29 @@ impl Link {
         if is_new {
             error!(primary = self.address(), %reason, next_attempt_s, "Cannot replicate from the primary");
         }
-        let replication = &self.node.replication;
-        replication.update_upstream(|upstream| {
-            if replication.role_epoch() == self.role_epoch {
-                let next_ms = steady_ms() + next_attempt_s as i64 * 1000;
-                upstream.failure = Some((reason.to_string(), next_ms));
-                upstream.is_refused = matches!(reason, LinkError::LacksData(..));
-            }
+        self.report(|upstream| {
+            let next_ms = steady_ms() + next_attempt_s as i64 * 1000;
+            upstream.failure = Some((reason.to_string(), next_ms));
+            upstream.is_refused = matches!(reason, LinkError::LacksData(..));
         });
+    }
+
+    fn report(&self, change: impl FnOnce(&mut Upstream)) {
+        if self.node.replication.role_epoch() == self.role_epoch {
+            self.node.replication.update_upstream(change);
+        }
     }
 
     async fn connect(&self) -> Result<(Connection, Primary), LinkError> {
         // The role follows the view a moment later. Until then this link leads to the other site.
-        let view = self
-            .node
-            .cluster
-            .as_ref()
-            .map(|cluster| cluster.cluster_view());
+        let view = self.view();
         if view.is_some_and(|view| view.topology.site().is_some() && view.primary().is_none()) {
             return Err(LinkError::NotReady("the role is changing".to_owned()));
         }
         let mut connection = login::connect(&self.node, &self.handshakes).await?;
         self.set_state(LinkState::Handshake);
         let primary = handshake::perform(&mut connection, &self.node).await?;
-        process::confirm(&mut connection, &self.node).await?;
+        handshake::confirm_process(&mut connection, &self.node).await?;
         Ok((connection, primary))
     }
 
@@ -265,28 +258,35 @@ impl Link {
         if self.node.persistence.is_loading() && self.node.replication.is_flushed_for_resync() {
             return Err(LinkError::Rewinding);
         }
+        if let Some(capture) = self.quarantined_keys.take() {
+            capture.save_before(&self.node, &self.local).await;
+        }
         self.set_state(LinkState::Connecting);
-        let mirror = Mirror::of(self);
-        let (mut connection, primary) = match &mirror {
-            Some(mirror) => mirror.connect().await?,
+        let mut standby = Standby::of(self);
+        let (mut connection, primary) = match &mut standby {
+            Some(standby) => standby.connect().await?,
             None => self.connect().await?,
         };
-        let comparison = Comparison::request(self, &mut connection, &primary).await?;
+        let comparison = comparison::request(self, &mut connection, &primary).await?;
         let snapshot_offset = self
-            .sync(&mut connection, &comparison, mirror.as_ref())
+            .sync(&mut connection, &comparison, &mut standby)
             .await?;
         let primary_offset = primary.position.map(|(_, offset)| offset);
         let target_offset = snapshot_offset.or(primary_offset).unwrap_or(0);
         let is_proven = snapshot_offset.is_some();
         let checks = match (primary.answers_probes, primary_offset) {
             (false, _) => Checks::Unsupported,
-            (true, Some(_)) if mirror.is_none() => Checks::KeyCounts { is_proven },
+            (true, Some(_)) if standby.is_none() => Checks::KeyCounts { is_proven },
             (true, _) => Checks::OnRequest,
         };
-        let prober = Prober::new(self, checks, primary.lists_hot_keys);
+        let stream = stream::Stream {
+            link: self,
+            connection,
+            prober: Prober::new(self, checks, primary.lists_hot_keys),
+            standby,
+        };
         let history = self.node.journal.history();
-        let Err(error) =
-            stream::replicate(self, &mut connection, target_offset, prober, mirror).await;
+        let Err(error) = stream.replicate(target_offset).await;
         self.interrupted_history
             .replace(matches!(error, LinkError::Incompatible(_)).then_some(history));
         Err(error)
@@ -297,18 +297,21 @@ impl Link {
         self: &Rc<Self>,
         connection: &mut Connection,
         comparison: &Comparison,
-        mirror: Option<&Mirror<'_>>,
+        standby: &mut Option<Standby<'_>>,
     ) -> Result<Option<u64>, LinkError> {
         let verification = &self.node.replication.verification;
-        let primary = comparison.primary_history.as_ref();
         let mut attempt = Attempt::default();
         let mut event = Event::Compared;
         loop {
-            event = match attempt.step(event, comparison)? {
-                Effect::Preserve(divergence) => {
+            event = match attempt.step(event, comparison) {
+                Effect::Inspect(lost) => {
+                    Event::Inspected(lost, quarantine::has_data(self, lost).await?)
+                }
+                Effect::Refuse(lost) => return Err(LinkError::LacksData(lost, comparison.source)),
+                Effect::Quarantine(divergence) => {
                     Event::Preserved(quarantine::preserve(self, comparison, divergence).await?)
                 }
-                Effect::PrepareHealing { is_divergent } => {
+                Effect::PrepareHealing(is_divergent) => {
                     // A rewind would replace the data in memory too.
                     if is_divergent {
                         verification.request_resync();
@@ -316,27 +319,30 @@ impl Link {
                     Event::HealingPrepared(healing::prepare(self).await?)
                 }
                 Effect::Rewind(preserved, offset) => {
-                    Event::Rewound(rewind::rewind(self, preserved, offset).await?)
+                    if rewind::rewind(self, preserved, offset).await? {
+                        return Err(LinkError::Rewinding);
+                    }
+                    self.quarantined_keys.take();
+                    Event::NotRewound
                 }
                 Effect::Psync => Event::Replied(self.psync(connection, comparison).await?),
-                Effect::CheckMismatch => Event::MismatchChecked(verification.request_resync()),
+                Effect::CheckMismatch if verification.request_resync() => {
+                    return Err(LinkError::DIFFERS);
+                }
+                Effect::CheckMismatch => Event::NoMismatch,
                 Effect::PartialResync(id) => {
-                    self.resume(id, primary.cloned()).await?;
+                    self.resume(id, comparison.source_history.clone()).await?;
                     self.set_state(LinkState::Sync);
                     return Ok(None);
                 }
                 Effect::FullResync(preserved, history, offset) => {
-                    if let Some(mirror) = mirror {
-                        mirror.check_snapshot(connection).await?;
+                    if let Some(standby) = standby {
+                        standby.check_snapshot(connection).await?;
                     }
                     info!(id = %history.id(), offset, "Full resync from master");
-                    let received = full_resync::receive(
-                        self,
-                        connection,
-                        (history, offset),
-                        preserved,
-                        mirror.is_some(),
-                    );
+                    let (position, source) = ((history, offset), comparison.source);
+                    let received =
+                        full_resync::receive(self, connection, position, preserved, source);
                     if let Err(error) = received.await {
                         return Err(healing::abandon(self, error).await);
                     }
@@ -350,24 +356,18 @@ impl Link {
 
     /// Starts a partial resync.
     async fn resume(&self, id: Option<Id>, history: Option<History>) -> Result<(), LinkError> {
-        if history
-            .as_ref()
-            .is_some_and(|history| Some(history.id()) != id)
-        {
-            return Err(LinkError::NotReady(
-                "its replication ID has changed".to_owned(),
-            ));
+        if history.as_ref().is_some_and(|it| Some(it.id()) != id) {
+            let reason = "its replication ID has changed";
+            return Err(LinkError::NotReady(reason.to_owned()));
         }
         let journal = &self.node.journal;
-        let (role_epoch, offset, before) =
-            (self.role_epoch, journal.offset(), journal.history().id());
-        self.shard
-            .send(ContinueStream {
-                role_epoch,
-                id,
-                history,
-            })
-            .await??;
+        let (offset, before) = (journal.offset(), journal.history().id());
+        let request = ContinueStream {
+            role_epoch: self.role_epoch,
+            id,
+            history,
+        };
+        self.shard.send(request).await??;
         self.node.replication.clear_consent();
         if journal.history().id() != before {
             self.supervisor.do_send(ReplicationIdChanged);
@@ -402,7 +402,8 @@ impl Link {
         if !matches!(self.node.replication.failover(), Failover::InProgress(..)) {
             let id = handshake::resumable_id(&self.node, comparison);
             let id = Some(id).filter(|_| !self.sample_resync.is_due());
-            let reply = handshake::psync(connection, &self.node, id, false).await?;
+            let reply = handshake::psync(connection, &self.node, id, false).await;
+            let reply = reply.map_err(|error| error.at(comparison.source))?;
             self.sample_resync.start();
             return Ok(reply);
         }
@@ -424,13 +425,11 @@ impl Link {
                 return reply;
             }
         };
-        let role_epoch = self.role_epoch;
-        self.shard
-            .send(EndFailover {
-                role_epoch,
-                is_promoted,
-            })
-            .await??;
+        let end = EndFailover {
+            role_epoch: self.role_epoch,
+            is_promoted,
+        };
+        self.shard.send(end).await??;
         reply
     }
 
@@ -442,9 +441,7 @@ impl Link {
     }
 
     fn set_state(&self, state: LinkState) {
-        self.node
-            .replication
-            .set_link_state(self.role_epoch, state, steady_ms());
+        (self.node.replication).set_link_state(self.role_epoch, state, steady_ms());
     }
 
     /// Records that data was received from the primary.
@@ -456,6 +453,12 @@ impl Link {
     fn timeout(&self) -> Duration {
         Duration::from_secs(u64::from(self.node.params().repl_timeout))
     }
+}
+
+fn ticks(period: Duration) -> Interval {
+    let mut clock = interval(period);
+    clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    clock
 }
 
 impl Actor for PrimaryLinkActor {

@@ -108,7 +108,7 @@ impl<'a> Prober<'a> {
     /// Acts on an operator's requests.
     pub(super) fn accept_requests(&mut self) -> Result<(), LinkError> {
         if self.verification().wants_resync() {
-            return Err(LinkError::Differs);
+            return Err(LinkError::DIFFERS);
         }
         if self.run.is_none() {
             self.run = self.verification().start_run();
@@ -135,20 +135,13 @@ impl<'a> Prober<'a> {
             self.finish_run(findings);
             self.run = self.verification().start_run();
         }
-        let Some((due, from)) = self
-            .hot_keys
-            .as_mut()
-            .filter(|(due, _)| *due <= Instant::now())
-        else {
+        let hot_keys = self.hot_keys.as_mut();
+        let Some((due, from)) = hot_keys.filter(|(due, _)| *due <= Instant::now()) else {
             return Ok(None);
         };
         *due = Instant::now() + HOT_KEYS_PASS_PAUSE;
-        let has_cold_keys = self
-            .link
-            .node
-            .tier
-            .as_ref()
-            .is_some_and(|it| it.store.counters.values.get() > 0);
+        let tier = self.link.node.tier.as_ref();
+        let has_cold_keys = tier.is_some_and(|it| it.store.counters.values.get() > 0);
         Ok(has_cold_keys.then(|| {
             self.sent = Some(Sent::HotKeys);
             Probe::Hot(*from).encode()
@@ -185,9 +178,7 @@ impl<'a> Prober<'a> {
             (Some(Sent::HotKeys), Answer::Hot { db, next, keys }, _) => {
                 link.local.if_role_unchanged(link.role_epoch, |engine| {
                     engine.start_batch(Moment::now());
-                    engine
-                        .core
-                        .adopt_hot_keys(db as usize, &keys, &values.reads);
+                    (engine.core).adopt_hot_keys(db as usize, &keys, &values.reads);
                     Ok(())
                 })?;
                 let pause = next.map_or(HOT_KEYS_PASS_PAUSE, |_| HOT_KEYS_PAUSE);
@@ -213,10 +204,8 @@ impl<'a> Prober<'a> {
         // mismatch file should learn of it first.
         let mut persists = self.key_counts_differ;
         if let Some(difference) = own.count_difference(primary) {
-            self.report(
-                Cause::KeyCounts,
-                format!("{difference}, at offset {offset}"),
-            );
+            let reason = format!("{difference}, at offset {offset}");
+            self.report(Cause::KeyCounts, reason);
             self.has_rechecked = false;
         } else if self.key_counts_differ {
             if !std::mem::replace(&mut self.has_rechecked, true) {
@@ -231,7 +220,7 @@ impl<'a> Prober<'a> {
         if self.key_counts_differ && may_change_replicated_keys(&params) {
             self.exempt();
         } else if persists && healing::is_enabled(&params) && verification.start_healing() {
-            return Err(LinkError::Differs);
+            return Err(LinkError::DIFFERS);
         }
         Ok(())
     }

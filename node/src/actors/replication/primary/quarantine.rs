@@ -1,24 +1,21 @@
 //! Saves the data that only this node has in `quarantine/`, before a resync replaces it.
-//!
-//! A group does not even start such a resync from an external server, unless an operator has just requested it.
 
 use std::io;
 use std::sync::Arc;
 
 use actix::{Actor, ActorContext, Addr, Context, Handler};
-use almandine_cluster::dataset::{Divergence, Safeguard};
-use almandine_cluster::id::NodeId;
+use almandine_cluster::dataset::Divergence;
 use almandine_cluster::planted::Bug;
 use almandine_engine::execution::snapshot::Purpose;
-use almandine_engine::journal::{FileCursor, History};
 use almandine_engine::node::Node;
 use almandine_engine::process::moment::now_ms;
 use almandine_engine::quarantine::{DivergentRange, FileFormat, Outcome, Quarantine};
+use almandine_link::attempt::Comparison;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{error, info, warn};
 
-use super::comparison::Comparison;
 use super::{Link, LinkError, rewind};
+use crate::actors::replication::key_states::{self, Capture};
 use crate::actors::shard::ShardActor;
 use crate::actors::shard::messages::{
     AbortSnapshot, HasData, Preserved, SnapshotAck, SnapshotPart, SnapshotPiece, TakeSnapshot,
@@ -28,33 +25,20 @@ use crate::actors::shard::messages::{
 /// Bytes read from the journal at a time.
 const READ_SIZE: usize = 256 << 10;
 
-/// Applies the node's [`Safeguard`] to the data that the primary lacks.
+/// Saves the data that the primary lacks.
 pub(super) async fn preserve(
     link: &Link,
     comparison: &Comparison,
     divergence: Divergence,
 ) -> Result<Preserved, LinkError> {
-    let preserved = Preserved {
-        offset: comparison.end,
-    };
-    match comparison
-        .node
-        .safeguard(link.node.replication.has_consent(), divergence)
-    {
-        _ if Bug::SkippedQuarantine.is_planted() => return Ok(preserved),
-        Safeguard::Discard => return Ok(preserved),
-        Safeguard::Refuse if loses_data(link, divergence).await? => {
-            return Err(LinkError::LacksData(divergence, comparison.node));
-        }
-        Safeguard::Refuse | Safeguard::Quarantine => {}
-    }
+    let offset = comparison.end;
     match save_divergent(link, comparison, divergence).await {
         Err(LinkError::Quarantine(error)) if is_cache(&link.node) => {
             error!(%error, "Cannot quarantine data that the primary lacks; discarding it, because this node persists nothing");
         }
         result => result?,
     }
-    Ok(preserved)
+    Ok(Preserved { offset })
 }
 
 /// Whether the node is standalone and configured to lose its data at any restart. It may have no writable volume.
@@ -68,34 +52,31 @@ async fn save_divergent(
     comparison: &Comparison,
     divergence: Divergence,
 ) -> Result<(), LinkError> {
-    let range_after = |from| DivergentRange {
-        node: node_name(&link.node),
-        replid: comparison.history.id(),
-        from,
-        to: comparison.end,
-    };
+    let (replid, end) = (comparison.history.id(), comparison.end);
+    let range_after = |from| link.node.divergent_range(replid, from, end);
     let unsaved = match divergence {
+        _ if Bug::SkippedQuarantine.is_planted() => None,
         Divergence::None => None,
         Divergence::Dataset => Some(range_after(0)),
         Divergence::Suffix { from } => {
-            let node = link.node.clone();
-            let suffix = range_after(from);
-            let history = comparison.history.clone();
-            let id_changes = comparison.id_changes;
-            let is_saved =
-                on_thread(move || save_commands(&node, suffix, id_changes, &history)).await?;
+            let (node, suffix) = (link.node.clone(), range_after(from));
+            let id_changes = link.id_changes.get();
+            let (is_saved, capture) =
+                on_thread(move || save_commands(&node, suffix, id_changes)).await?;
+            if let Some(capture) = capture {
+                capture.save_after(&link.node, &link.local).await;
+                link.quarantined_keys.set(Some(capture));
+            }
             (!is_saved).then(|| range_after(from))
         }
     };
-    if let Some(range) = unsaved
-        && link.shard.send(HasData).await?
-    {
-        save_snapshot(link, range).await?;
+    match unsaved {
+        Some(range) => save_snapshot(link, range).await,
+        None => Ok(()),
     }
-    Ok(())
 }
 
-async fn loses_data(link: &Link, divergence: Divergence) -> Result<bool, LinkError> {
+pub(super) async fn has_data(link: &Link, divergence: Divergence) -> Result<bool, LinkError> {
     let has_writes = match divergence {
         Divergence::None => false,
         Divergence::Suffix { from } => rewind::undone(&link.node.journal, from) == Undone::Writes,
@@ -106,28 +87,10 @@ async fn loses_data(link: &Link, divergence: Divergence) -> Result<bool, LinkErr
         && (link.node.replication.is_flushed_for_resync() || link.shard.send(HasData).await?))
 }
 
-/// Returns the node ID for file names, which is all zeros on a standalone node.
-fn node_name(node: &Node) -> String {
-    let myself = node
-        .cluster
-        .as_ref()
-        .map(|cluster| cluster.cluster_view().myself);
-    myself.unwrap_or(NodeId::new([0; 20])).to_hex()
-}
-
 /// Quarantines the entire dataset, as when it differs from the primary's and either may be the wrong one.
 pub(super) async fn preserve_dataset(link: &Link) -> Result<(), LinkError> {
-    let (node, journal) = (&link.node, &link.node.journal);
-    let all = DivergentRange {
-        node: node_name(node),
-        replid: journal.history().id(),
-        from: 0,
-        to: journal.offset(),
-    };
-    if link.shard.send(HasData).await? {
-        save_snapshot(link, all).await?;
-    }
-    Ok(())
+    let (replid, end) = (link.node.journal.history().id(), link.node.journal.offset());
+    save_snapshot(link, link.node.divergent_range(replid, 0, end)).await
 }
 
 /// Runs blocking disk I/O on a separate thread.
@@ -152,27 +115,21 @@ fn save_commands(
     node: &Arc<Node>,
     suffix: DivergentRange,
     id_changes: u64,
-    history: &History,
-) -> io::Result<bool> {
+) -> io::Result<(bool, Option<Capture>)> {
     let (from, to) = (suffix.from, suffix.to);
     let mut files = None;
     let read = |at, into: &mut Vec<u8>| {
-        read_stream(node, history, &mut files, at, into)?;
+        let read = node.journal.read_kept(&mut files, at, READ_SIZE, into);
         // After a change of replication ID, these offsets may belong to a different stream.
-        match node.journal.id_changes() == id_changes {
-            true => Ok(()),
-            false => Err(io::Error::new(
-                io::ErrorKind::StaleNetworkFileHandle,
-                "the replication ID has changed",
-            )),
+        if node.journal.id_changes() != id_changes {
+            let kind = io::ErrorKind::StaleNetworkFileHandle;
+            return Err(io::Error::new(kind, "the replication ID has changed"));
         }
+        read.and_then(|()| into.first().map(drop).ok_or(io::ErrorKind::NotFound.into()))
     };
-    match Quarantine::default().save(
-        suffix,
-        node.journal.checkpoint_before(from),
-        time_ms(),
-        read,
-    ) {
+    let (mut keys, mut capture) = (key_states::affected_keys(), None);
+    let checkpoint = node.journal.checkpoint_before(from);
+    match Quarantine::default().save(suffix, checkpoint, now_ms().unsigned_abs(), &mut keys, read) {
         Ok(Outcome::Saved(saved, commands)) => {
             node.record_quarantine(&saved, Some(commands));
             warn!(
@@ -183,6 +140,7 @@ fn save_commands(
                 to,
                 "Quarantined writes that the primary never received"
             );
+            capture = Capture::new(node, saved, keys);
         }
         Ok(Outcome::AlreadySaved(saved)) => {
             info!(file = saved.name(), "The writes are already in quarantine")
@@ -191,16 +149,18 @@ fn save_commands(
             from,
             to, "The unreplicated end of the stream holds no writes"
         ),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok((false, None)),
         Err(error) => return Err(error),
     }
-    enforce_quarantine_limit(node, FileFormat::Commands)?;
-    Ok(true)
+    node.shrink_quarantine(FileFormat::Commands)?;
+    Ok((true, capture))
 }
 
 /// Saves all keys and functions as an RDB file.
 async fn save_snapshot(link: &Link, suffix: DivergentRange) -> Result<(), LinkError> {
-    if link.node.params().quarantine_max_bytes == 0 {
+    if !link.shard.send(HasData).await? {
+        return Ok(());
+    } else if link.node.params().quarantine_max_bytes == 0 {
         warn!("Discarding data that the primary may not have, because quarantine-max-bytes is 0");
         return Ok(());
     }
@@ -213,11 +173,8 @@ async fn save_snapshot(link: &Link, suffix: DivergentRange) -> Result<(), LinkEr
         return Ok(());
     }
     let (sender, pieces) = mpsc::unbounded_channel();
-    let (node, shard, id) = (
-        link.node.clone(),
-        link.shard.clone(),
-        link.node.next_snapshot_id(),
-    );
+    let (node, shard) = (link.node.clone(), link.shard.clone());
+    let id = node.next_snapshot_id();
     shard.do_send(TakeSnapshot {
         id,
         purpose: Purpose::Quarantine,
@@ -226,7 +183,7 @@ async fn save_snapshot(link: &Link, suffix: DivergentRange) -> Result<(), LinkEr
     on_thread(move || {
         let written = write_snapshot(&node, &shard, id, pieces, suffix);
         shard.do_send(AbortSnapshot { id });
-        written.and_then(|()| enforce_quarantine_limit(&node, FileFormat::Snapshot))
+        written.and_then(|()| node.shrink_quarantine(FileFormat::Snapshot))
     })
     .await
 }
@@ -255,8 +212,9 @@ fn write_snapshot(
             }
         }
     }
-    let saved = quarantine.commit(file, suffix, FileFormat::Snapshot, time_ms())?;
+    let saved = quarantine.commit(file, suffix, FileFormat::Snapshot, now_ms().unsigned_abs())?;
     node.record_quarantine(&saved, None);
+    key_states::save_history(node, &saved);
     warn!(
         file = saved.name(),
         bytes = saved.bytes,
@@ -280,47 +238,5 @@ impl Handler<SnapshotPart> for SnapshotRelay {
         if self.0.send(part.piece).is_err() {
             ctx.stop();
         }
-    }
-}
-
-fn enforce_quarantine_limit(node: &Node, format: FileFormat) -> io::Result<()> {
-    let quarantine =
-        Quarantine::default().keeping(node.replication.verification.first_quarantine());
-    for saved in quarantine.shrink(format, node.params().quarantine_max_bytes)? {
-        warn!(
-            file = saved.name(),
-            bytes = saved.bytes,
-            "Removed a quarantine file to stay within quarantine-max-bytes"
-        );
-    }
-    Ok(())
-}
-
-fn time_ms() -> u64 {
-    u64::try_from(now_ms()).unwrap_or(0)
-}
-
-/// Reads part of the stream at offset `at`, from the backlog or the AOF.
-fn read_stream(
-    node: &Node,
-    history: &History,
-    files: &mut Option<FileCursor>,
-    at: u64,
-    into: &mut Vec<u8>,
-) -> io::Result<()> {
-    let journal = &node.journal;
-    if !journal.read(at, READ_SIZE, into) {
-        let file_cursor = match files {
-            Some(file_cursor) => file_cursor,
-            None => {
-                let resumed = journal.resume_from_files(history.id(), at);
-                files.insert(resumed.ok_or(io::ErrorKind::NotFound)?.1)
-            }
-        };
-        file_cursor.read(journal, at, READ_SIZE, into)?;
-    }
-    match into.is_empty() {
-        true => Err(io::ErrorKind::NotFound.into()),
-        false => Ok(()),
     }
 }

@@ -52,11 +52,7 @@ pub(in crate::actors) async fn rehearse_link(
             _ if reply.starts_with(UNKNOWN_OPTION) => {
                 // A server that is in no cluster does not know this option either.
                 let myself = view.myself.to_hex();
-                match connection
-                    .call(&[b"REPLCONF", b"node-id", myself.as_bytes()])
-                    .await?
-                    .as_str()
-                {
+                match connection.replconf("node-id", &myself).await?.as_str() {
                     "+OK" => Ok(None),
                     _ => Err(LinkError::Refused(
                         "a standalone server has this address".to_owned(),
@@ -78,10 +74,8 @@ pub(in crate::actors) async fn rehearse_standalone(
         let mut connection = Connection::dial(node, handshakes, primary).await?;
         login::authenticate(&mut connection, &node.params(), None).await?;
         // Any other server gets no digests of this node's passwords.
-        if ask(&mut connection, node, "-", Users::Skipped)
-            .await?
-            .is_err()
-        {
+        let reply = ask(&mut connection, node, "-", Users::Skipped).await?;
+        if reply.is_err() {
             return Ok(None);
         }
         Ok(ask(&mut connection, node, "-", Users::Compared).await?.ok())
@@ -127,7 +121,7 @@ pub(in crate::actors) async fn rehearse_source(
     let attempt = async {
         let mut connection = Connection::dial(node, handshakes, source).await?;
         login::authenticate(&mut connection, &node.params(), None).await?;
-        let reply = connection.call(&[b"REPLCONF", b"capa", b"probes"]).await?;
+        let reply = connection.replconf("capa", "probes").await?;
         match refusal("REPLCONF", &reply) {
             _ if reply == "+PROBES" => super::source_group::learn(&mut connection, node).await,
             _ if reply.starts_with('+') => Ok(()),

@@ -56,8 +56,7 @@ impl Retry {
     }
 }
 
-/// Backoff for persistent failures, such as an unsupported key or command or a full disk. Each attempt costs the
-/// primary a full resync, so the delays are long. REPLICAOF resets them.
+/// Backoff for persistent failures, such as a full disk, where each attempt costs a full resync. REPLICAOF resets it.
 #[derive(Debug, Default)]
 struct SlowBackoff {
     delay: Duration,
@@ -75,11 +74,8 @@ impl SlowBackoff {
             *self = SlowBackoff::default();
         }
         self.delay = (self.delay * 2).clamp(first, longest);
-        let is_new = self.logged.as_deref() != Some(reason);
-        if is_new {
-            self.logged = Some(reason.to_owned());
-        }
-        (self.delay, is_new)
+        let logged = self.logged.replace(reason.to_owned());
+        (self.delay, logged.as_deref() != Some(reason))
     }
 }
 

@@ -5,8 +5,8 @@
 
 use std::cell::Cell;
 
-use almandine_cluster::topology::AckMode;
 use almandine_cluster::view::Verdict;
+use almandine_link::replacement::optional_turn;
 
 use super::{Link, LinkError, healing};
 
@@ -64,33 +64,13 @@ impl Resync {
     }
 }
 
-/// Returns this member's position among the replicas, if the others are linked and the shard can accept writes without it.
 fn turn(link: &Link) -> Option<usize> {
-    let cluster = link.node.cluster.as_ref()?;
-    let view = cluster.cluster_view();
-    let params = link.node.params();
-    let shard = view
-        .own_shard()
-        .filter(|shard| shard.external_primary.is_none() && healing::is_enabled(&params))?;
-    let replicas = Vec::from_iter(
-        view.topology
-            .replicas(view.shard_id()?)
-            .map(|(node, _)| node),
-    );
-    let detector = cluster.detector.get();
-    let are_linked = replicas
-        .iter()
-        .filter(|node| **node != view.myself)
-        .all(|node| {
-            detector
-                .peers
-                .get(node)
-                .is_some_and(|peer| peer.is_linked && peer.verdict == Verdict::Reachable)
-        });
-    let is_needed = shard.ack_mode == AckMode::Durable
-        && shard.in_sync.len() < replicas.len().max(params.min_insync as usize);
-    replicas
-        .iter()
-        .position(|node| *node == view.myself)
-        .filter(|_| are_linked && !is_needed)
+    let (cluster, params) = (link.node.cluster.as_ref()?, link.node.params());
+    let (view, detector) = (cluster.cluster_view(), cluster.detector.get());
+    let is_linked = |node| {
+        let peer = detector.peers.get(&node);
+        peer.is_some_and(|it| it.is_linked && it.verdict == Verdict::Reachable)
+    };
+    let turn = optional_turn(&view.topology, view.myself, params.min_insync, is_linked);
+    turn.filter(|_| healing::is_enabled(&params))
 }

@@ -10,7 +10,7 @@ use almandine_engine::replication::LinkState;
 use almandine_protocol::{Value, info_field};
 
 use super::connection::{Connection, Target};
-use super::handshake::{Primary, VALKEY_VERSION, refusal};
+use super::handshake::{CAPABILITIES, Primary, VALKEY_VERSION, refusal};
 use super::{Link, LinkError};
 use crate::actors::site_link;
 
@@ -21,21 +21,15 @@ pub(super) async fn perform(link: &Link) -> Result<(Connection, Primary), LinkEr
     let node = &link.node;
     let cluster = node.cluster.as_ref().ok_or(LinkError::RoleChanged)?;
     while awaits_turn(cluster) == Some(true) {
-        link.report_hold(Some("it waits for the first sync of another shard"));
+        link.report(|it| it.hold = Some("it waits for the first sync of another shard"));
         tokio::time::sleep(TURN_POLL).await;
     }
     let view = cluster.cluster_view();
     let upstream = node.replication.upstream().ok_or(LinkError::RoleChanged)?;
-    let source = view
-        .own_shard()
-        .and_then(|shard| shard.external_primary.as_ref());
+    let source = view.own_shard().and_then(|it| it.external_primary.as_ref());
     let is_current = source.is_some_and(|source| upstream.is_at(&source.host, source.port));
-    let (Some(site), Some(counterpart), Some(state), true) = (
-        view.topology.standby(),
-        view.counterpart(),
-        view.mirror_state(),
-        is_current,
-    ) else {
+    let site = view.mirror_state().and(view.topology.standby());
+    let (Some(site), Some(counterpart), true) = (site, view.counterpart(), is_current) else {
         return Err(LinkError::NotReady("the role is changing".to_owned()));
     };
     let mut connection = Connection::open(node, &link.handshakes, Target::OtherSite).await?;
@@ -45,44 +39,26 @@ pub(super) async fn perform(link: &Link) -> Result<(Connection, Primary), LinkEr
     if !login.is_empty() {
         query(&mut connection, &login).await?;
     }
-    let capabilities = [
-        "REPLCONF",
-        "capa",
-        "eof",
-        "capa",
-        "psync2",
-        "capa",
-        "rdb-redis",
-        "capa",
-        "probes",
-    ];
-    let answers_probes =
-        query(&mut connection, &capabilities.map(str::as_bytes)).await? == "PROBES";
+    let capabilities = Vec::from_iter(CAPABILITIES.split(' ').map(str::as_bytes));
+    let answers_probes = query(&mut connection, &capabilities).await? == "PROBES";
     let position = if site.peer.is_foreign() {
         // Redis does not know this option.
-        connection
-            .call(&[b"REPLCONF", b"version", VALKEY_VERSION])
-            .await?;
+        connection.replconf("version", VALKEY_VERSION).await?;
         let info = query(&mut connection, &[b"INFO", b"replication"]).await?;
         foreign::position(|name| info_field(&info, name))
     } else {
-        let names = [
-            view.topology.cluster.to_hex(),
-            site.epoch.to_string(),
-            counterpart.to_hex(),
-        ];
-        let attach = [
-            "CLUSTER", "SITELINK", "ATTACH", &names[0], &names[1], &names[2],
-        ];
+        let (cluster, epoch) = (view.topology.cluster, site.epoch);
+        let attach = format!("CLUSTER SITELINK ATTACH {cluster} {epoch} {counterpart}");
+        let attach = Vec::from_iter(attach.split(' ').map(str::as_bytes));
         connection.is_compressed = true;
-        History::parse(&query(&mut connection, &attach.map(str::as_bytes)).await?).ok()
+        History::parse(&query(&mut connection, &attach).await?).ok()
     };
     let position = position.ok_or_else(|| LinkError::NotReady("it is not a primary".to_owned()))?;
     let primary = Primary {
         position: Some(position),
         answers_probes,
         lists_hot_keys: false,
-        mirror: Some(state),
+        source: view.source(),
     };
     Ok((connection, primary))
 }
@@ -90,15 +66,11 @@ pub(super) async fn perform(link: &Link) -> Result<(Connection, Primary), LinkEr
 /// The shards of a Redis cluster sync one at a time, because each forks for its snapshot, often on a shared host.
 fn awaits_turn(cluster: &Cluster) -> Option<bool> {
     let view = cluster.cluster_view();
-    let site = view
-        .topology
-        .standby()
-        .filter(|site| site.peer == PeerKind::Cluster)?;
+    let site = view.topology.standby();
+    let site = site.filter(|site| site.peer == PeerKind::Cluster)?;
     let mut earlier = site.pairs.range(..view.shard_id()?);
-    Some(
-        view.mirror_state()? == MirrorState::Syncing
-            && earlier.any(|(_, pair)| pair.state == MirrorState::Syncing),
-    )
+    let is_syncing = view.mirror_state()? == MirrorState::Syncing;
+    Some(is_syncing && earlier.any(|(_, pair)| pair.state == MirrorState::Syncing))
 }
 
 async fn query(connection: &mut Connection, request: &[&[u8]]) -> Result<String, LinkError> {
@@ -108,8 +80,6 @@ async fn query(connection: &mut Connection, request: &[&[u8]]) -> Result<String,
     {
         return Err(error);
     }
-    Ok(site_link::accept(reply)
-        .map_err(LinkError::Site)?
-        .text()
-        .unwrap_or_default())
+    let reply = site_link::accept(reply).map_err(LinkError::Site)?;
+    Ok(reply.text().unwrap_or_default())
 }

@@ -15,7 +15,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns `None` if the server is in no group.
 async fn ask(connection: &mut Connection) -> Result<Option<SourceGroup>, LinkError> {
-    let reply = connection.call(&[b"REPLCONF", b"members", b"1"]).await?;
+    let reply = connection.replconf("members", "1").await?;
     Ok(reply.strip_prefix('+').and_then(SourceGroup::parse))
 }
 

@@ -10,17 +10,18 @@ use std::time::{Duration, Instant};
 use almandine_cluster::planted::Bug;
 use almandine_engine::execution::Requests;
 use almandine_engine::process::moment::Moment;
+use almandine_engine::replication::Incompatibility;
 use almandine_engine::replication::verification::Answer;
-use almandine_engine::replication::{Incompatibility, Standing};
+use almandine_link::mirror::awaits_acks;
 use almandine_protocol::number::Itoa;
 use almandine_protocol::{Batch, Limits, Parser};
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::sleep;
 
 use super::coalescing::Coalescer;
 use super::connection::Connection;
-use super::mirror::Mirror;
+use super::mirror::{POLL, Standby};
 use super::probes::Prober;
-use super::{Link, LinkError, tier};
+use super::{Link, LinkError, ticks, tier};
 use crate::actors::shard::messages::ReplicaError;
 
 /// The interval between periodic acknowledgements.
@@ -28,117 +29,203 @@ const ACK_INTERVAL: Duration = Duration::from_secs(1);
 /// After a read of this many bytes, clients get a turn before the next one.
 const YIELD_AFTER: usize = 64 << 10;
 
-/// Applies the stream until an error occurs. The sync is complete at `target_offset`, once the key counts are compared.
-pub(super) async fn replicate(
-    link: &Link,
-    connection: &mut Connection,
-    target_offset: u64,
-    mut prober: Prober<'_>,
-    mut mirror: Option<Mirror<'_>>,
-) -> Result<Infallible, LinkError> {
-    if let Some(mirror) = &mut mirror {
-        mirror.start_stream(connection);
-        // Its stream may be held at once.
-        link.complete_sync()?;
-    }
-    let Err(error) =
-        apply_and_acknowledge(link, connection, target_offset, &mut prober, &mut mirror).await;
-    // A send can notice the primary's death while its last writes are still in the socket.
-    if matches!(&error, LinkError::Io(error) if matches!(error.kind(), ErrorKind::BrokenPipe | ErrorKind::ConnectionReset))
-    {
-        let mut parser = Parser::default();
-        let mut batch = Batch::default();
-        while !link.local.has_suspended_script() && connection.read().await.is_ok() {
-            apply(
-                link,
-                connection,
-                &mut parser,
-                &mut batch,
-                &mut prober,
-                &mut mirror,
-            )
-            .await?;
-        }
-    }
-    Err(error)
+/// The stream of one connection.
+pub(super) struct Stream<'a> {
+    pub(super) link: &'a Link,
+    pub(super) connection: Connection,
+    pub(super) prober: Prober<'a>,
+    pub(super) standby: Option<Standby<'a>>,
 }
 
-async fn apply_and_acknowledge(
-    link: &Link,
-    connection: &mut Connection,
-    target_offset: u64,
-    prober: &mut Prober<'_>,
-    mirror: &mut Option<Mirror<'_>>,
-) -> Result<Infallible, LinkError> {
-    let mut target_offset = Some(target_offset).filter(|_| mirror.is_none());
-    let (mut parser, mut batch) = (Parser::default(), Batch::default());
-    let mut last_read = Instant::now();
-    let mut clock = interval(ACK_INTERVAL);
-    clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut coalescer = Coalescer::new();
-    let mut acked = acknowledge(link, connection, prober.standing()).await?;
-    loop {
-        let is_awaited = mirror.is_none() && link.node.primary_awaits_acks();
-        // Applying the stream aborts a busy script, which is justified only if the primary's clients would wait for it.
-        let is_held = !is_awaited && link.local.has_suspended_script();
-        let Applied {
-            requests,
-            wants_acknowledgement,
-        } = match is_held {
-            true => Applied::default(),
-            false => apply(link, connection, &mut parser, &mut batch, prober, mirror).await?,
-        };
-        if is_awaited || wants_acknowledgement {
-            coalescer.record_demand();
-        } else if requests > 0 && target_offset.is_none() {
-            coalescer.after_read(link, connection, last_read, requests)?;
+impl Stream<'_> {
+    /// Applies the stream until an error occurs. The sync is complete at `target`, once the key counts are compared.
+    pub(super) async fn replicate(mut self, target: u64) -> Result<Infallible, LinkError> {
+        if let Some(Standby { mirror, .. }) = &mut self.standby {
+            mirror.on_stream(self.link.node.journal.offset(), self.connection.consumed());
+            // Its stream may be held at once.
+            self.link.complete_sync()?;
         }
-        if target_offset
-            .take_if(|target_offset| {
-                link.node.journal.offset() >= *target_offset && !prober.is_unproven()
-            })
-            .is_some()
+        let Err(error) = self.run(self.standby.is_none().then_some(target)).await;
+        // A send can notice the primary's death while its last writes are still in the socket.
+        if matches!(&error, LinkError::Io(error) if matches!(error.kind(), ErrorKind::BrokenPipe | ErrorKind::ConnectionReset))
         {
-            link.complete_sync()?;
+            let (parser, batch) = (&mut Parser::default(), &mut Batch::default());
+            while !self.link.local.has_suspended_script() && self.connection.read().await.is_ok() {
+                self.apply(parser, batch).await?;
+            }
         }
-        if wants_acknowledgement || (is_awaited && link.node.locally_durable_offset() > acked) {
-            acked = acknowledge(link, connection, prober.standing()).await?;
-        }
-        if let Some(probe) = prober.next_probe()? {
-            connection.send(&probe).await?;
-        }
-        let is_behind = is_awaited && acked < link.node.journal.offset();
-        tokio::select! {
-            () = link.local.script_finished(), if is_held => last_read = Instant::now(),
-            read = connection.read(), if !is_held => {
-                if read? >= YIELD_AFTER {
-                    tokio::task::yield_now().await;
+        Err(error)
+    }
+
+    async fn run(&mut self, mut target: Option<u64>) -> Result<Infallible, LinkError> {
+        let (link, node) = (self.link, &self.link.node);
+        let (mut parser, mut batch) = (Parser::default(), Batch::default());
+        let (mut last_read, mut clock) = (Instant::now(), ticks(ACK_INTERVAL));
+        let mut coalescer = Coalescer::new();
+        let mut acked = self.acknowledge().await?;
+        loop {
+            let is_awaited = self.standby.is_none() && node.primary_awaits_acks();
+            // Applying the stream aborts a busy script, which is justified only if the primary's clients would wait for it.
+            let is_held = !is_awaited && link.local.has_suspended_script();
+            let (requests, wants_ack) = match is_held {
+                true => (0, false),
+                false => self.apply(&mut parser, &mut batch).await?,
+            };
+            if is_awaited || wants_ack {
+                coalescer.record_demand();
+            } else if requests > 0 && target.is_none() {
+                coalescer.after_read(link, &self.connection, last_read, requests)?;
+            }
+            let is_reached = |target: &mut u64| node.journal.offset() >= *target;
+            if !self.prober.is_unproven() && target.take_if(is_reached).is_some() {
+                link.complete_sync()?;
+            }
+            if wants_ack || (is_awaited && node.locally_durable_offset() > acked) {
+                acked = self.acknowledge().await?;
+            }
+            if let Some(probe) = self.prober.next_probe()? {
+                self.connection.send(&probe).await?;
+            }
+            let has_claim = (self.standby.as_ref()).is_some_and(|it| it.mirror.has_claim());
+            if has_claim {
+                self.step_mirror().await?;
+            }
+            let is_behind = is_awaited && acked < node.journal.offset();
+            tokio::select! {
+                () = link.local.script_finished(), if is_held => last_read = Instant::now(),
+                read = self.connection.read(), if !is_held => {
+                    if read? >= YIELD_AFTER {
+                        tokio::task::yield_now().await;
+                    }
+                    last_read = Instant::now();
+                    link.record_activity();
                 }
-                last_read = Instant::now();
-                link.record_activity();
-            }
-            () = coalescer.elapsed(), if coalescer.is_collecting() => coalescer.end_window(connection)?,
-            () = prober.hot_keys_due() => {}
-            () = link.ack_requested.notified() => {
-                prober.accept_requests()?;
-                announce_switchover_client(link, connection).await?;
-                acked = acknowledge(link, connection, prober.standing()).await?;
-            }
-            () = wait_durable_past(link, acked), if is_behind => {
-                acked = acknowledge(link, connection, prober.standing()).await?;
-            }
-            due = clock.tick() => {
-                // A late tick means that this thread was blocked, and the primary's bytes may be waiting in the socket.
-                last_read = (last_read + due.elapsed()).min(Instant::now());
-                if !is_held && last_read.elapsed() > link.timeout() {
-                    return Err(LinkError::Timeout);
+                () = coalescer.elapsed(), if coalescer.is_collecting() => coalescer.end_window(&self.connection)?,
+                () = self.prober.hot_keys_due() => {}
+                () = async { sleep(POLL).await }, if has_claim => {}
+                () = link.ack_requested.notified() => {
+                    self.prober.accept_requests()?;
+                    // Earlier releases ignore this request.
+                    if let Some(name) = node.replication.take_switchover_client() {
+                        self.connection.request(&[b"REPLCONF", b"switchover-client", &name]).await?;
+                    }
+                    acked = self.acknowledge().await?;
                 }
-                tier::replace_damaged(link)?;
-                link.sample_resync.check(link)?;
-                prober.schedule_key_counts();
-                acked = acknowledge(link, connection, prober.standing()).await?;
+                () = wait_durable_past(link, acked), if is_behind => acked = self.acknowledge().await?,
+                due = clock.tick() => {
+                    // A late tick means that this thread was blocked, and the primary's bytes may be waiting in the socket.
+                    last_read = (last_read + due.elapsed()).min(Instant::now());
+                    if !is_held && last_read.elapsed() > link.timeout() {
+                        return Err(LinkError::Timeout);
+                    }
+                    self.step_mirror().await?;
+                    tier::replace_damaged(link)?;
+                    link.sample_resync.check(link)?;
+                    self.prober.schedule_key_counts();
+                    acked = self.acknowledge().await?;
+                }
             }
         }
+    }
+
+    async fn step_mirror(&mut self) -> Result<(), LinkError> {
+        match &mut self.standby {
+            Some(standby) => standby.run(Some(&mut self.connection)).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Applies all complete requests, and compares the answer to a probe at its position among them. Returns their
+    /// number, and whether an acknowledgement is due.
+    async fn apply(
+        &mut self,
+        parser: &mut Parser,
+        batch: &mut Batch,
+    ) -> Result<(usize, bool), LinkError> {
+        let (link, mut requests, mut wants_ack) = (self.link, 0, false);
+        while !self.connection.unread.is_empty() {
+            batch.clear();
+            let buffer = &self.connection.unread;
+            let parsed = parser.parse(buffer, &Limits::STREAM, batch);
+            if batch.requests.is_empty() {
+                let skipped = parsed.map_err(|error| {
+                    let text = error.text().escape_ascii().to_string();
+                    LinkError::Incompatible(Incompatibility {
+                        reason: format!("protocol error in the replication stream: {text}"),
+                        location: format!("offset {} of the stream", link.node.journal.offset()),
+                    })
+                })?;
+                self.connection.unread.drain(..skipped);
+                if skipped == 0 {
+                    break;
+                }
+                continue;
+            }
+            if let Some(standby) = &mut self.standby {
+                let count = standby.admit(Requests { buffer, batch }, self.connection.consumed());
+                shorten(batch, parser, count);
+                if count == 0 {
+                    self.step_mirror().await?;
+                    continue;
+                }
+            }
+            if link.node.tier.is_some() {
+                let count = tier::prepare(link, Requests { buffer, batch }).await?;
+                shorten(batch, parser, count);
+            }
+            let awaited = Some(Requests { buffer, batch }).filter(|_| self.prober.awaits_answer());
+            let answer = awaited.and_then(find_answer);
+            let last = answer.as_ref().map_or(batch.requests.len() - 1, |it| it.0);
+            let used = batch.requests[last].end as usize;
+            answer.iter().for_each(|it| shorten(batch, parser, it.0));
+            if !batch.requests.is_empty() {
+                let applied = link.local.flushing(|| {
+                    link.local.if_role_unchanged(link.role_epoch, |shard| {
+                        let applied = shard.apply_stream(Moment::now(), Requests { buffer, batch });
+                        applied.map_err(ReplicaError::Refused)
+                    })
+                });
+                if applied.is_err() {
+                    tier::replace_damaged(link)?;
+                }
+                wants_ack |=
+                    applied?.wants_ack || link.view().is_some_and(|it| awaits_acks(&it.topology));
+                requests += batch.requests.len();
+            }
+            if let Some((_, payload)) = answer {
+                let before = self.prober.standing();
+                self.prober.receive(&payload).await?;
+                wants_ack |= self.prober.standing() != before;
+            }
+            self.connection.consume(used);
+        }
+        Ok((requests, wants_ack))
+    }
+
+    /// Sends the replication and fsynced offsets, and returns the former. If the primary waits for this replica, only the
+    /// durable offset is acknowledged.
+    async fn acknowledge(&mut self) -> Result<u64, LinkError> {
+        let node = &self.link.node;
+        let acked = match node.primary_awaits_acks() {
+            true => node.locally_durable_offset(),
+            false => node.journal.offset(),
+        };
+        let [offset, synced] = &mut [Itoa::new(); 2];
+        let sent = (self.standby.as_ref()).map_or(acked, |it| it.acknowledgement(acked));
+        let offset = offset.format(sent + 1000 * u64::from(Bug::EarlyAcknowledgement.is_planted()));
+        let mut args: Vec<&[u8]> = Vec::with_capacity(8);
+        args.extend([b"REPLCONF", b"ACK".as_slice(), offset.as_bytes()]);
+        let synced = synced.format(node.journal.synced_offset().unwrap_or(0));
+        if node.params().appendonly {
+            args.extend([b"FACK".as_slice(), synced.as_bytes()]);
+        }
+        args.extend(self.prober.standing().word().map(str::as_bytes));
+        if node.is_shutting_down() && node.primary_awaits_acks() {
+            // An extension of REPLCONF ACK: announces to the primary that this replica is shutting down.
+            args.push(b"LEAVING");
+        }
+        self.connection.request(&args).await?;
+        Ok(acked)
     }
 }
 
@@ -155,154 +242,15 @@ async fn wait_durable_past(link: &Link, acked: u64) {
     .await;
 }
 
-#[derive(Default)]
-struct Applied {
-    requests: usize,
-    wants_acknowledgement: bool,
-}
-
-/// Applies all complete requests, and compares the answer to a probe at its position among them.
-async fn apply(
-    link: &Link,
-    connection: &mut Connection,
-    parser: &mut Parser,
-    batch: &mut Batch,
-    prober: &mut Prober<'_>,
-    mirror: &mut Option<Mirror<'_>>,
-) -> Result<Applied, LinkError> {
-    let mut done = Applied::default();
-    while !connection.unread.is_empty() {
-        batch.clear();
-        let parsed = parser.parse(&connection.unread, &Limits::STREAM, batch);
-        let Some(last) = batch.requests.last() else {
-            let skipped = parsed.map_err(|error| {
-                LinkError::Incompatible(Incompatibility {
-                    reason: format!(
-                        "protocol error in the replication stream: {}",
-                        error.text().escape_ascii()
-                    ),
-                    location: format!("offset {} of the stream", link.node.journal.offset()),
-                })
-            })?;
-            connection.unread.drain(..skipped);
-            if skipped == 0 {
-                break;
-            }
-            continue;
-        };
-        let (buffer, mut used) = (&connection.unread, last.end as usize);
-        if let Some(mirror) = mirror
-            && let Some((count, stop)) =
-                mirror.find_stop(Requests { buffer, batch }, connection.consumed())
-        {
-            if count == 0 {
-                mirror.pass(stop, connection).await?;
-                *parser = Parser::default();
-                continue;
-            }
-            used = shorten(batch, parser, count);
-        }
-        if link.node.tier.is_some() {
-            let count = tier::prepare(link, Requests { buffer, batch }).await?;
-            if count < batch.requests.len() {
-                used = shorten(batch, parser, count);
-            }
-        }
-        let answer = match prober.awaits_answer() {
-            true => find_answer(Requests { buffer, batch }),
-            false => None,
-        };
-        if let Some((index, _)) = answer {
-            // The requests after the answer are parsed again.
-            used = batch.requests[index].end as usize;
-            batch.requests.truncate(index);
-            *parser = Parser::default();
-        }
-        if !batch.requests.is_empty() {
-            let applied = link.local.flushing(|| {
-                link.local.if_role_unchanged(link.role_epoch, |shard| {
-                    let applied = shard.apply_stream(Moment::now(), Requests { buffer, batch });
-                    applied.map_err(ReplicaError::Refused)
-                })
-            });
-            if applied.is_err() {
-                tier::replace_damaged(link)?;
-            }
-            done.wants_acknowledgement |= applied?.wants_ack || is_leaving_source(link);
-            done.requests += batch.requests.len();
-        }
-        if let Some((_, payload)) = answer {
-            let before = prober.standing();
-            prober.receive(&payload).await?;
-            done.wants_acknowledgement |= prober.standing() != before;
-        }
-        connection.consume(used);
+/// Keeps the first `count` requests. The others are parsed again.
+fn shorten(batch: &mut Batch, parser: &mut Parser, count: usize) {
+    if count < batch.requests.len() {
+        batch.requests.truncate(count);
+        *parser = Parser::default();
     }
-    Ok(done)
-}
-
-/// Whether a switch from Redis or Valkey waits for this replica. Their streams do not ask it to acknowledge.
-fn is_leaving_source(link: &Link) -> bool {
-    link.node.cluster.as_ref().is_some_and(|cluster| {
-        let view = cluster.cluster_view();
-        view.topology
-            .standby()
-            .is_some_and(|site| site.peer.is_foreign() && site.switch.is_running())
-    })
-}
-
-/// Keeps the first `count` requests, and returns their length. The others are parsed again.
-fn shorten(batch: &mut Batch, parser: &mut Parser, count: usize) -> usize {
-    batch.requests.truncate(count);
-    *parser = Parser::default();
-    batch.requests[count - 1].end as usize
 }
 
 /// Returns the index and the payload of the answer to a probe.
 fn find_answer(requests: Requests<'_>) -> Option<(usize, Vec<u8>)> {
     (0..requests.len()).find_map(|i| Some((i, Answer::payload(requests.args(i))?.to_vec())))
-}
-
-/// Sends the replication and fsynced offsets, and returns the former. If the primary waits for this replica, only the
-/// durable offset is acknowledged.
-async fn acknowledge(
-    link: &Link,
-    connection: &mut Connection,
-    standing: Standing,
-) -> Result<u64, LinkError> {
-    let acked = match link.node.primary_awaits_acks() {
-        true => link.node.locally_durable_offset(),
-        false => link.node.journal.offset(),
-    };
-    let mut digits = [Itoa::new(); 2];
-    let [offset, synced] = &mut digits;
-    let offset = offset.format(acked + 1000 * u64::from(Bug::EarlyAcknowledgement.is_planted()));
-    let mut args: Vec<&[u8]> = Vec::with_capacity(8);
-    args.extend([b"REPLCONF", b"ACK".as_slice(), offset.as_bytes()]);
-    let synced = synced.format(link.node.journal.synced_offset().unwrap_or(0));
-    if link.node.params().appendonly {
-        args.extend([b"FACK".as_slice(), synced.as_bytes()]);
-    }
-    args.extend(standing.word().map(str::as_bytes));
-    if link.node.is_shutting_down() && link.node.primary_awaits_acks() {
-        // An extension of REPLCONF ACK: announces to the primary that this replica is shutting down.
-        args.push(b"LEAVING");
-    }
-    connection.request(&args).await?;
-    Ok(acked)
-}
-
-/// Earlier releases ignore this request.
-async fn announce_switchover_client(
-    link: &Link,
-    connection: &mut Connection,
-) -> Result<(), LinkError> {
-    match link.node.replication.take_switchover_client() {
-        Some(name) => {
-            connection
-                .request(&[b"REPLCONF", b"switchover-client", &name])
-                .await
-        }
-        None => Ok(()),
-    }
 }

@@ -5,6 +5,7 @@
 
 mod clients;
 pub(super) mod operations;
+mod promotions;
 mod quarantine;
 pub(super) mod schedule;
 

@@ -8,16 +8,22 @@ use crate::trials::host::Host;
 use crate::trials::keys::{Key, moving_slot};
 use crate::trials::trial::{Done, Trial};
 
-/// Fails unless a quarantine file has the write of each key, or the key itself.
-pub(super) fn check(old: &Trial, promoted: &Trial, mut keys: Vec<Key>) -> Done {
-    for path in files(old, "resp") {
+/// Returns the keys of which no quarantine file at `site` has the write, or the key itself.
+pub(super) fn not_saved(site: &Trial, mut keys: Vec<Key>) -> Result<Vec<Key>, String> {
+    for path in files(site, "resp") {
         let bytes = fs::read(&path).map_err(|error| error.to_string())?;
         let text = String::from_utf8_lossy(&bytes);
         keys.retain(|key| !has_write(&text, key));
     }
-    for path in files(old, "rdb") {
+    for path in files(site, "rdb") {
         keys = missing_in(&path, "dump.rdb", &[], keys)?;
     }
+    Ok(keys)
+}
+
+/// Fails unless all keys are in quarantine.
+pub(super) fn check(old: &Trial, promoted: &Trial, keys: Vec<Key>) -> Done {
+    let mut keys = not_saved(old, keys)?;
     // A write to the target of an unfinished migration may have reached the standby. The sites then share it, and the
     // promoted one saves it with the rest of the import.
     if keys.iter().all(|key| key.slot() == moving_slot()) {
@@ -32,6 +38,17 @@ pub(super) fn check(old: &Trial, promoted: &Trial, mut keys: Vec<Key>) -> Done {
             key.name
         ))
     })
+}
+
+/// Whether all files hold writes, and no crash has kept a node from saving the states of their keys.
+pub(super) fn has_all_states(site: &Trial) -> bool {
+    let has_states = |path: PathBuf| {
+        let path = path
+            .to_string_lossy()
+            .replace("quarantine/", "quarantine-states/");
+        fs::metadata(path + ".after").is_ok()
+    };
+    files(site, "rdb").is_empty() && files(site, "resp").into_iter().all(has_states)
 }
 
 fn files(site: &Trial, extension: &str) -> Vec<PathBuf> {

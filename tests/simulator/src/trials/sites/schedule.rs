@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use almandine_storage::Rng;
 
-use super::{OUTAGES_MS, STREAM, Shape, Sites};
+use super::{OUTAGES_MS, STREAM, Shape, Sites, promotions};
 use crate::os;
 use crate::os::forks::Side;
 use crate::trials::keys::moving_slot;
 use crate::trials::schedule::{choose, operate, send};
 use crate::trials::trial::{Done, Mode, Persistence};
 use crate::trials::tripwire::{self, Fault, Outage, Trigger};
-use crate::trials::{Options, clocks, report};
+use crate::trials::{Options, Subject, clocks, report};
 
 const DEPLOYMENTS: [(Shape, Mode); 4] = [
     (Shape::Cluster, Mode::Durable),
@@ -23,13 +23,18 @@ const DEPLOYMENTS: [(Shape, Mode); 4] = [
 ];
 
 /// Sets up the sites of `options.seed`, and runs each schedule on a copy of them.
-pub(crate) fn run_all(options: Options, seeds: Range<u64>) -> Done {
+pub(crate) fn run_all(options: Options, seeds: Range<u64>, subject: Subject) -> Done {
+    let run = match subject {
+        Subject::Promotions => promotions::run,
+        _ => run,
+    };
     let (shape, mode) = DEPLOYMENTS[options.seed as usize % DEPLOYMENTS.len()];
     let mut sites = Sites::start(shape, mode, options)?;
     sites.follow()?;
     sites.sites[1].save(Persistence::Aof)?;
     for seed in seeds {
-        if os::outside(|| report::branch(format!("schedules --sites --seed {seed}"))) == Side::Child
+        if os::outside(|| report::branch(format!("schedules{} --seed {seed}", subject.flag())))
+            == Side::Child
         {
             os::reseed(seed);
             let result = run(&mut sites, &mut Rng::new(!seed));

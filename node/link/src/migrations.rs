@@ -1,8 +1,8 @@
 //! Recognizes slot migrations in the stream of a Redis or Valkey cluster, where they look like ordinary writes.
 
 use almandine_catalog::Args;
+use almandine_catalog::stream::{Next, RequestSplitter};
 use almandine_cluster::slot::{Slot, SlotSet};
-use almandine_protocol::{Batch, Limits, Parser};
 
 /// Whether the request may remove keys that have moved to another shard.
 pub(super) fn is_deletion(args: Args<'_>) -> bool {
@@ -17,38 +17,27 @@ fn deletes_slots(args: Args<'_>) -> bool {
     args.is(0, "trimslots") || (args.is(0, "cluster") && args.is(1, "flushslot"))
 }
 
-/// Returns at least the slots that a part of the stream deletes and then imports again.
-pub(super) async fn returned_slots(pieces: impl Iterator<Item = &[u8]>) -> SlotSet {
-    let mut moves = Moves::default();
-    let (mut parser, mut batch, mut unread) = (Parser::default(), Batch::default(), Vec::new());
-    for piece in pieces {
-        unread.extend_from_slice(piece);
-        loop {
-            batch.clear();
-            let Ok(used) = parser.parse(&unread, &Limits::STREAM, &mut batch) else {
-                return SlotSet::full();
-            };
-            for request in 0..batch.requests.len() {
-                let (buffer, spans) = batch.slices(&unread, request);
-                moves.note(Args::new(buffer, spans));
-            }
-            if used == 0 {
-                break;
-            }
-            unread.drain(..used);
-        }
-        tokio::task::yield_now().await;
-    }
-    moves.returned
-}
-
+/// Finds at least the slots that a part of the stream deletes and then imports again.
 #[derive(Default)]
-struct Moves {
+pub(super) struct Moves {
+    splitter: RequestSplitter,
     deleted: SlotSet,
-    returned: SlotSet,
+    pub(super) returned: SlotSet,
 }
 
 impl Moves {
+    pub(super) fn read(&mut self, piece: &[u8]) {
+        let mut splitter = std::mem::take(&mut self.splitter);
+        let parsed = splitter.add(piece, |args, _| {
+            self.note(args);
+            Ok(Next::Continue)
+        });
+        match parsed {
+            Ok(_) => self.splitter = splitter,
+            Err(_) => self.returned = SlotSet::full(),
+        }
+    }
+
     fn note(&mut self, args: Args<'_>) {
         if deletes_keys(args) {
             for key in args.from(1) {
@@ -98,6 +87,12 @@ mod tests {
 
     use super::*;
 
+    fn returned_slots(stream: &[u8], piece_size: usize) -> SlotSet {
+        let mut moves = Moves::default();
+        stream.chunks(piece_size).for_each(|it| moves.read(it));
+        moves.returned
+    }
+
     fn encode(lines: &str) -> Vec<u8> {
         let mut stream = Vec::new();
         for line in lines.split(';') {
@@ -109,7 +104,6 @@ mod tests {
 
     #[test]
     fn an_import_with_damaged_ranges_covers_all_slots() {
-        let system = actix::System::new();
         for seed in 0..200 {
             let mut rng = Rng::new(seed);
             let first = rng.below(16_384);
@@ -120,7 +114,7 @@ mod tests {
                 _ => format!("CONF ASM-TASK i:s:t:import:none:{first}-{last}"),
             };
             let stream = encode(&format!("TRIMSLOTS;CLUSTER SYNCSLOTS {notice}{damage}"));
-            let returned = system.block_on(returned_slots(stream.chunks(1 + rng.below(50))));
+            let returned = returned_slots(&stream, 1 + rng.below(50));
             let expected = if damage.is_empty() {
                 first..=last
             } else {
@@ -137,7 +131,6 @@ mod tests {
     fn only_an_import_after_a_deletion_counts_as_a_return() {
         let only_a = SlotSet::from_iter([Slot::of(b"a")]);
         let none = SlotSet::default();
-        let system = actix::System::new();
         for (lines, expected) in [
             ("DEL b a;SET b 1;RESTORE-ASKING {a}x 0 v", &only_a),
             (
@@ -160,7 +153,7 @@ mod tests {
         ] {
             let stream = encode(lines);
             for size in 1..=stream.len() {
-                let returned = system.block_on(returned_slots(stream.chunks(size)));
+                let returned = returned_slots(&stream, size);
                 assert_eq!(&returned, expected, "{lines} in pieces of {size}");
             }
         }

@@ -57,6 +57,8 @@ pub struct SiteStatus {
     pub shards: Arc<Vec<PeerShard>>,
     /// See [`SiteStatus::settled_offset`].
     settled: Option<u64>,
+    /// A claim from a foreign source's sample, until the Raft log has it. The link deletes no keys meanwhile.
+    pub pending_claim: Option<Claim>,
     /// See [`Sighting::is_stopping`].
     pub is_source_stopping: bool,
     /// How many data nodes of an Almandine peer are unused.
@@ -151,7 +153,11 @@ impl Coordinator {
                 changes.extend(users.and_then(|lines| {
                     settings::copy_users(local.topology.settings(), site, lines)
                 }));
-                changes.extend(self.claim(local, site, sighting));
+                let claim = self.claim(local, site, sighting);
+                let (node, pending) = (local.myself, &mut self.status.pending_claim);
+                let claim = pending.clone().or(claim);
+                *pending = claim.clone().filter(|claim| !claim.slots.is_empty());
+                changes.extend(claim.map(|claim| SiteChange::Claim { node, claim }));
             }
         }
         changes.extend(self.switch.step(local, site, poll));
@@ -208,12 +214,15 @@ impl Coordinator {
         let status = &mut self.status;
         if std::mem::replace(&mut self.subject, subject) != subject {
             (self.lag, self.marks) = Default::default();
-            status.settled = None;
+            (status.settled, status.pending_claim) = (None, None);
             self.candidate = None;
             status.caught_up_ms = None;
             status.caught_up_imports = None;
             status.sample = None;
         }
+        status.pending_claim.take_if(|claim| {
+            !local.is_acting_primary || local.shard().is_none_or(|it| site.has_recorded(it, claim))
+        });
         status.error = poll.err().map(str::to_owned);
         status.is_source_stopping = poll.is_ok_and(|sighting| sighting.is_stopping);
         if let Some(pair) = pair.filter(|_| site.is_standby()) {
@@ -276,7 +285,7 @@ impl Coordinator {
     }
 
     /// A foreign stream has no markers, so the shard claims the slots of a sample once it has reached that sample.
-    fn claim(&mut self, local: &Local<'_>, site: &Site, sighting: &Sighting) -> Option<SiteChange> {
+    fn claim(&mut self, local: &Local<'_>, site: &Site, sighting: &Sighting) -> Option<Claim> {
         let sample = sighting.sample.as_ref()?;
         let is_synced = site.pairs.get(&local.shard()?)?.state == MirrorState::Synced;
         if !is_synced
@@ -310,10 +319,7 @@ impl Coordinator {
             is_followed && sample.is_within(local.history, local.stored_offset)
         })?;
         let slots = slots.without(&complete);
-        Some(SiteChange::Claim {
-            node: local.myself,
-            claim: Claim { version, slots },
-        })
+        Some(Claim { version, slots })
     }
 }
 

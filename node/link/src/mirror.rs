@@ -338,6 +338,9 @@ impl Mirror {
                     return Progress::Held(AWAITS_SHARD);
                 }
             }
+            Stage::Release { .. } if now.status.pending_claim.is_some() => {
+                return Progress::Held(AWAITS_REPLICAS);
+            }
             Stage::Release { is_reported } if !at_risk.is_empty() => {
                 if !std::mem::replace(is_reported, true) {
                     effects.push(Effect::ReportGap(at_risk.clone()));

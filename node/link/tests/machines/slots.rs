@@ -105,6 +105,23 @@ fn a_deletion_inside_a_transaction_does_not_hold_a_quiet_stream() {
 }
 
 #[test]
+fn a_deletion_waits_for_a_claim_that_is_on_its_way_into_the_log() {
+    let (mut world, _) = world();
+    let second = world.mirror_of(1);
+    world.source.move_atomically(slot_of("b"), 1);
+    world.replicate(second, usize::MAX, usize::MAX);
+    world.poll(second);
+    world.source.move_atomically(slot_of("b"), 2);
+    for _ in 0..5 {
+        world.replicate(second, usize::MAX, usize::MAX);
+        world.poll(second);
+    }
+    world.commit(usize::MAX);
+    assert!(has_b(&world, second) && world.shards[second].keys.contains("{b}1"));
+    world.settle();
+}
+
+#[test]
 fn a_held_stream_is_acknowledged() {
     let (mut world, first) = world();
     world.source.move_atomically(slot_of("b"), 1);

@@ -226,7 +226,9 @@ impl World {
         self.shards[shard].link = None;
     }
 
+    /// The node's proposals are in the Raft log or lost by the time that it serves again.
     pub(crate) fn restart(&mut self, shard: usize) {
+        self.commit(usize::MAX);
         self.disconnect(shard);
         self.shards[shard].coordinator = Coordinator::default();
     }

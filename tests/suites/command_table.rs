@@ -79,6 +79,7 @@ const EXTENSIONS: &[(&str, &str)] = &[
         "cluster|settings",
         "other servers have no cluster-wide settings",
     ),
+    ("cluster|siteepoch", "other servers have no standby sites"),
     ("cluster|sitelink", "other servers have no standby sites"),
     ("cluster|standby", "other servers have no standby sites"),
     ("cluster|voters", "other servers have no Raft voters"),

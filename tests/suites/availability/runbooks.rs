@@ -6,6 +6,7 @@ use almandine_tests::cluster::Cluster;
 use almandine_tests::resp::Value;
 
 use crate::availability::{ENDLESS, assert_serves, group, group_plan, send, wait_for_reply};
+use crate::operator::fixture::run;
 
 /// Sends each `redis-cli` command of a runbook to node `number`, with its placeholders filled in. Returns the replies as text.
 fn run_runbook(name: &str, nodes: &Cluster, number: usize, values: &[(&str, &str)]) -> String {
@@ -108,7 +109,9 @@ fn the_writes_of_an_endless_script_are_found_in_quarantine() {
         .lines()
         .find(|line| line.contains(".resp"))
         .expect("a quarantined file");
-    assert!(run_runbook("quarantined-writes", &group, former, &[("FILE", file)]).contains("half"));
+    let quarantine = |line: &str| run(group.port(former), &format!("quarantine {line} {file}"));
+    assert!(quarantine("show").success().contains("half"));
+    quarantine("drop --yes").success();
     assert!(!list().contains(file));
 }
 

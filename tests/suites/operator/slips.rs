@@ -138,9 +138,9 @@ impl Group {
             "Error setting up a connection",
             "Delaying a replica's return to the in-sync set",
             "This node has a defect",
-            "Cannot write to the AOF",
-            "Cannot start the AOF rewrite",
-            "Background AOF rewrite terminated with error",
+            // Which write meets a read-only directory or a full disk first depends on timing.
+            "Permission denied",
+            "File too large",
             "This primary cannot serve; stepping down",
         ] {
             nodes.allow_warning(text);

@@ -86,7 +86,7 @@ metadata:
   labels: {app.kubernetes.io/name: almandine-cluster}
   annotations:
     almandine/fixed-values: cluster
-    almandine/pod-checksum: "d239af96c263d6d908cd46f85e79c631050c5a9cd112a39d9f9c85cf548bdd01"
+    almandine/pod-checksum: "7e8c3af5ef08f14669ac92d8df1dcd184c26e5dbe384fe4af71948b677a410b5"
 spec:
   serviceName: almandine-cluster-nodes
   replicas: 6

@@ -87,7 +87,7 @@ metadata:
   labels: {app.kubernetes.io/name: almandine}
   annotations:
     almandine/fixed-values: group mymaster
-    almandine/pod-checksum: "d8e3dd785cf1aed0c20dbf20bcb8d612e6415feeefdd038a052df7c3ab1e0ebf"
+    almandine/pod-checksum: "fb84e9e5a360b7f26845f8dfab39821b9b815f42fa4d1d92eda8d8794089cadc"
 spec:
   serviceName: almandine-nodes
   replicas: 3

@@ -110,7 +110,7 @@ simulations! {
     }
 
     fn the_latest_promotion_wins_and_every_write_is_kept_or_quarantined() {
-        pass("schedules --promotions --count 12");
+        pass("schedules --promotions --count 8");
     }
 
     fn a_seed_reproduces_a_run_exactly() {

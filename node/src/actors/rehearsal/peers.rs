@@ -233,6 +233,9 @@ async fn silent_peers(cluster: &Cluster, view: &ClusterView) -> Vec<NodeId> {
     };
     loop {
         let mut is_undecided = false;
+        // A node of another shard gets no more heartbeats once its vote has moved.
+        let now = cluster.cluster_view();
+        peers.retain(|id| now.voters.voters.contains(id) || shard_peers(&now).any(|it| it == *id));
         {
             let detector = cluster.detector.get();
             peers.retain(|id| {

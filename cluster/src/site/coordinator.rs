@@ -226,22 +226,7 @@ impl Coordinator {
         status.error = poll.err().map(str::to_owned);
         status.is_source_stopping = poll.is_ok_and(|sighting| sighting.is_stopping);
         if let Some(pair) = pair.filter(|_| site.is_standby()) {
-            // The first sync may already be older than the copy's end, so the samples before it count too.
-            let is_syncing = pair.state == MirrorState::Syncing;
-            status.settled = (!is_syncing).then(|| {
-                self.marks
-                    .settled(local.now.ms, local.history, local.offset)
-            });
-            if let Ok(Sighting {
-                at_ms,
-                sample: Some(sample),
-                ..
-            }) = poll
-                && (is_syncing || sample.history.id() == local.history.id())
-            {
-                self.marks
-                    .record(*at_ms, sample.history.id(), sample.offset);
-            }
+            status.settled = settle(&mut self.marks, local, pair.state, poll.ok());
         }
         if let Ok(sighting) = poll {
             status.contact_ms = Some(sighting.at_ms);
@@ -321,6 +306,24 @@ impl Coordinator {
         let slots = slots.without(&complete);
         Some(Claim { version, slots })
     }
+}
+
+/// Marks where the source's stream is, and returns the offset up to which this copy has settled.
+fn settle(
+    marks: &mut Marks,
+    local: &Local<'_>,
+    state: MirrorState,
+    sighting: Option<&Sighting>,
+) -> Option<u64> {
+    // The first sync may already be older than the copy's end, so the samples before it count too.
+    let is_syncing = state == MirrorState::Syncing;
+    let settled = (!is_syncing).then(|| marks.settled(local.now.ms, local.history, local.offset));
+    if let Some((at_ms, sample)) = sighting.and_then(|it| Some((it.at_ms, it.sample.as_ref()?)))
+        && (is_syncing || sample.history.id() == local.history.id())
+    {
+        marks.record(at_ms, sample.history.id(), sample.offset);
+    }
+    settled
 }
 
 /// Returns what the Raft leader proposes.

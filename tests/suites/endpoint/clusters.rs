@@ -237,7 +237,7 @@ fn the_quarantine_file_of_a_pipeline_over_several_slots_can_be_replayed() {
             .expect("a connection");
     }
     let replies = std::iter::repeat_with(|| primary.receive())
-        .filter(|it| !it.contains("MULTI") && !it.contains("EXEC"));
+        .filter(|it| !["MULTI", "EXEC"].contains(&it.trim_matches('"')));
     assert_eq!(Vec::from_iter(replies.take(3)), ["OK"; 3]);
     client.check("EXISTS a b c", "3");
 }

@@ -4,7 +4,7 @@
 //! finds restored keys equal. Only stream entries need a *receipt*: a set of those that were added.
 
 use std::collections::btree_map::{BTreeMap, Entry};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use almandine_cluster::slot::Slot;
 use almandine_protocol::{Value, write_request};
@@ -21,6 +21,7 @@ use crate::client::{Connection, Connector};
 use crate::deployment::{Deployment, Mode};
 use crate::output;
 use crate::restore::CommandLookup;
+use crate::time::Time;
 
 const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 const WINDOW_BYTES: usize = 16 << 10;
@@ -309,7 +310,7 @@ fn transaction(group: &Group, current: &[Current], rows: &[Row]) -> Requests {
     for ((loss, current), row) in group.iter().zip(current).zip(rows) {
         let name = &loss.key.1[..];
         requests.select(loss);
-        match (row.verdict, loss.after.content(now_ms())) {
+        match (row.verdict, loss.after.content(Time::now().0)) {
             (Verdict::Restore, Some(it)) => {
                 let expiry = it.expire_at.unwrap_or(0).to_string();
                 requests.push(&[
@@ -378,12 +379,6 @@ impl Receipt {
     }
 }
 
-fn now_ms() -> i64 {
-    SystemTime::UNIX_EPOCH
-        .elapsed()
-        .map_or(0, |it| it.as_millis() as i64)
-}
-
 fn row(loss: &Loss, current: &State, verdict: Verdict, reason: Option<&'static str>) -> Row {
     Row {
         db: loss.key.0,
@@ -398,7 +393,7 @@ fn row(loss: &Loss, current: &State, verdict: Verdict, reason: Option<&'static s
 
 /// Returns why the key must not be replaced, if there is a reason.
 fn obstacle(loss: &Loss, current: &State, since: Since, options: Options) -> Option<&'static str> {
-    let now_ms = now_ms();
+    let now_ms = Time::now().0;
     match since {
         Since::Untouched => None,
         Since::Written | Since::Restored => Some(WRITTEN),
@@ -415,7 +410,7 @@ fn obstacle(loss: &Loss, current: &State, since: Since, options: Options) -> Opt
 }
 
 fn judge_key(loss: &Loss, current: &State, since: Since, options: Options) -> Row {
-    let now_ms = now_ms();
+    let now_ms = Time::now().0;
     let is_gone = matches!(loss.after, State::Removed) && current.is_missing(now_ms);
     // Equal counters do not prove that the lost increments have been applied.
     let is_coincidence =
@@ -460,7 +455,7 @@ fn judge(group: &Group, current: &[Current], evidence: &Evidence, options: Optio
         if row.verdict == Verdict::Conflict
             && takes_entries
             && !loss.entries.is_empty()
-            && !loss.after.is_missing(now_ms())
+            && !loss.after.is_missing(Time::now().0)
         {
             row.added_entries = current.receipts.iter().filter(|it| !**it).count() as u64;
             if !loss.has_other_writes {

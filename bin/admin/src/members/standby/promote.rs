@@ -19,6 +19,19 @@ pub struct Flags {
     pub(super) common: CommonFlags,
 }
 
+impl Flags {
+    /// Returns false for a dry run, and fails unless the operator agrees.
+    fn confirm(&self) -> Result<bool> {
+        if self.common.stops_after_plan() {
+            return Ok(false);
+        }
+        if !self.yes {
+            output::confirm("Promote this site?")?;
+        }
+        Ok(true)
+    }
+}
+
 pub(super) fn run(flags: &Flags) -> Result<()> {
     let mut operation = start(&flags.common)?;
     let site = operation.deployment.last_site();
@@ -55,11 +68,8 @@ pub(super) fn run(flags: &Flags) -> Result<()> {
             "warning: the source still answers; `almandine standby switch` would lose no write",
         );
     }
-    if flags.common.stops_after_plan() {
+    if !flags.confirm()? {
         return Ok(());
-    }
-    if !flags.yes {
-        output::confirm("Promote this site?")?;
     }
     let mut request = vec!["CLUSTER", "STANDBY", "PROMOTE"];
     request.extend(flags.force.then_some("FORCE"));
@@ -103,11 +113,8 @@ fn promote_active(flags: &Flags, mut operation: Operation) -> Result<()> {
     output::line(
         "Plan: keep this site active, even if the unreachable one has been promoted. When the sites meet again, the other one quarantines the writes that are missing here, and follows.",
     );
-    if flags.common.stops_after_plan() {
+    if !flags.confirm()? {
         return Ok(());
-    }
-    if !flags.yes {
-        output::confirm("Promote this site?")?;
     }
     operation.commit(&["CLUSTER", "STANDBY", "PROMOTE"])?;
     output::line("Promoted: this site accepts writes.");
